@@ -112,3 +112,5 @@ export const S3_CLOCK_SKEW_MS = 60_000;
 export const S3_CONDITIONS_RECHECK_MS = 600_000;
 /** Credentials are requested again after this long, and this long before they expire. */
 export const S3_CREDENTIALS_REFRESH_MS = 300_000;
+/** Uploads that are compared with the log to detect another history. Each takes a read of one entry. */
+export const BACKUP_FORK_CHECKS_MAX = 32;

@@ -77,6 +77,7 @@ export class ClientCore {
     switch (message.kind) {
       case "status": {
         calls.featureLevel = message.status.members.featureLevel;
+        calls.isNodeHung = false;
         const failure = this.status.onStatus(message.status, this.lifecycle.isClosing);
         // A failed node sends nothing more to watches.
         if (failure !== undefined)

@@ -657,6 +657,8 @@ export const MATCHED_ENTRIES_BYTES_MAX: number = 512 << 10;
 export const PEER_SILENT_MS = 30_000;
 /** A leader steps down after this many election timeouts without the cluster lease, which takes three requests to a bucket. */
 export const CLUSTER_LEASE_WAIT_TIMEOUTS = 3;
+/** Wins in a configuration. A joint one can need two, and each costs every replica a request per check of the bucket. */
+export const WINS_MAX = 3;
 /**
  * Entries that follow this much idle time count as an isolated write rather than part of a stream,
  * so their commit is announced immediately.

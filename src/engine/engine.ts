@@ -46,7 +46,8 @@ export interface Engine extends Client {
   watchLeader(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
   /**
    * Returns liveness and readiness, for the application's /livez and /readyz endpoints. `live` is false if the node
-   * has failed or is closed. `reasons` explains why it is not ready, and lists unreachable members.
+   * has failed or is closed. `ready` means that a call would succeed: the node and its leader hear each other, and it applies
+   * writes without a stall. `reasons` explains why it is not ready, and lists unreachable members.
    *
    * A full store is listed too, but leaves the node ready, because reads and deletes still work. Only a follower whose
    * disk is full while the cluster accepts writes is not ready.

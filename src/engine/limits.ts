@@ -175,10 +175,6 @@ export const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
 /** Delays between a waiting replica's looks at the ledger, and between attempts to leave or seal. */
 export const DISCOVERY_POLL_MS_MIN = 250;
 export const DISCOVERY_POLL_MS_MAX = 2_000;
-/** How long a second replica waits for its vote, in election timeouts. That takes a few round trips, or the leader is withholding it. */
-export const DISCOVERY_VOTE_WAIT_TIMEOUTS = 2;
-/** How often it checks its own status meanwhile. */
-export const DISCOVERY_VOTE_POLL_MS = 10;
 /** After this long, a replica that has not found its cluster logs what it knows. */
 export const DISCOVERY_PATIENCE_MS = 10_000;
 /** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
@@ -193,8 +189,6 @@ export const LEDGER_RETRY_MS = 1_000;
 export const LEDGER_ENTRY_BYTES_MAX: number = 16 << 10;
 /** Maximum heartbeats, or tiebreaks, in flight. Requests to S3 time out before that, but those to a hung mount never do. */
 export const LEDGER_ATTEMPTS_MAX = 30;
-/** A replica that is stopping lets its peer claim the tiebreaker first, for this many election timeouts. The peer needs one. */
-export const LEAVING_TIEBREAK_DELAY_TIMEOUTS = 3;
 /** At most this much of the time between two polls of the heartbeats counts as silence. Polls are two seconds apart. */
 export const LEADER_WATCH_GAP_MS_MAX = 5_000;
 /** A successor waits this long after the fence, so that leaderless survivors notice it and offer their copies. */
@@ -208,7 +202,7 @@ export const FENCE_LOCK_WAIT_MS = 30_000;
 export const FENCE_COPY_WAIT_MS = 120_000;
 /** A waiting replica repeats an unchanged reason this often. */
 export const DISCOVERY_LOG_INTERVAL_MS = 60_000;
-/** How often a running replica checks that its cluster has no successor, at the cost of one request. */
+/** How often a running replica reads the claims that it relies on, in two to seven requests. A loser must stop within 15 seconds. */
 export const DISCOVERY_CHECK_MS = 10_000;
 /** How often the leader looks for expired timelines of sealed clusters, at two requests for each that is retained. */
 export const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;

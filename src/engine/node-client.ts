@@ -12,6 +12,8 @@ import { EngineError } from "../errors.ts";
 import { withPeerProblems } from "../protocol/peer-problems.ts";
 import { onAbort } from "../host/cancellation.ts";
 
+const STALLED = "stalled: writes have not been applied for several seconds; check the disks and the network";
+
 /** See the Engine and RaftNode interfaces for method documentation. */
 export abstract class NodeClient {
   readonly #port: NodePort;
@@ -59,10 +61,12 @@ export abstract class NodeClient {
 
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] } {
     const state = this.#status.state.value;
-    const ready = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
+    const { peerProblems, isStalled } = this.#status.node;
+    const isServing = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
+    const stalls = isServing && (isStalled === true || this.#context.calls.isNodeHung);
+    const ready = isServing && !stalls;
     const live = state.kind !== "failed" && state.kind !== "closed";
-    const { peerProblems } = this.#status.node;
-    const reasons = state.kind === "ready" ? [] : [describeState(state)];
+    const reasons = [...(state.kind === "ready" ? [] : [describeState(state)]), ...(stalls ? [STALLED] : [])];
     return { live, ready, reasons: live ? [...reasons, ...peerProblems] : reasons };
   }
 

@@ -164,7 +164,7 @@ export class CallRouter {
         backup.onLocalReport(call, now);
         monitor.events.onBackupReport(call.report.status.error);
       },
-      ledgerReport: ({ report }) => membership.ledger.onReport(report),
+      ledgerReport: ({ report }) => membership.onLedgerReport(report),
       diagnostics: (call, now) => this.#expireBy(diagnostics.add(call, now)),
       threadReport: (call) => monitor.onThreadReport(call),
       publish: (call) => channels.publish(call),

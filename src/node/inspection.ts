@@ -5,6 +5,7 @@ import type { StatusReporter } from "./status-reporter.ts";
 import type { Proposals } from "./consensus/proposals.ts";
 import type { Quota } from "./persistence/quota.ts";
 import type { Call } from "../protocol/call-table.ts";
+import type { Raft } from "../core/raft/raft.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { BackupFeed } from "./persistence/backup-feed.ts";
@@ -48,6 +49,7 @@ export function inspect(
     featureLevels: membership.levels.state(),
     laggingLearners: membership.laggingLearners.names(),
     redundancy: membership.redundancy(),
+    durableIndexes: raft?.role === "leader" && options.discovered !== undefined ? listDurableIndexes(raft) : undefined,
     limits: state.kv === undefined ? [] : inspectLimits(state.kv, limitsFor),
     ...backup.inspect(),
     ...backup.lag(),
@@ -55,6 +57,11 @@ export function inspect(
     slowRequestCount: monitor.slowRequests.total,
     channels: channels.stats,
   };
+}
+
+function listDurableIndexes(raft: Raft): Readonly<Record<string, number>> {
+  const persisted = (id: string): number => (id === raft.id ? raft.persistedIndex : (raft.progressOf(id)?.matchIndex ?? 0));
+  return Object.fromEntries(raft.configuration.incoming.map((id) => [id, Math.min(persisted(id), raft.commitIndex)]));
 }
 
 function inspectLimits(kv: KvMachine, scope: Call<"inspect">["limitsFor"]): readonly LimitInspection[] {

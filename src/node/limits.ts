@@ -263,6 +263,21 @@ export const VACANCY_MS = 600_000;
 export const TIEBREAK_LEADERLESS_TIMEOUTS = 3;
 /** A pair's leader goes on alone after this many election timeouts in which its peer has persisted nothing. */
 export const TIEBREAK_STALL_TIMEOUTS = 5;
+/** A voter that may itself be the unreachable one lets its peer claim first, for this many election timeouts. The peer needs one. */
+export const TIEBREAK_YIELD_TIMEOUTS = 3;
+/** A replica delays its readiness by at most this many election timeouts until its pair is complete. That takes a few round trips. */
+export const PAIR_READY_WAIT_TIMEOUTS = 2;
+/** A member is not ready if an entry takes this many election timeouts to be applied. A call times out after five, by default. */
+export const READY_STALL_TIMEOUTS = 4;
+/** A run that may have a twin, and has never had a leader, claims no tiebreaker for this long. By then the twin has read of it and stopped. */
+export const TWIN_CLAIM_DELAY_MS = 15_000;
+/**
+ * How long a starting member waits for its former address to accept a connection, in heartbeat intervals, each of which exceeds a
+ * round trip. Only a silent address takes that long. Other voters would notice a twin too, so they allow a shorter wait.
+ */
+export const TWIN_CONNECT_HEARTBEATS = { alone: 2, withVoters: 0.5 } as const;
+/** How long it then waits for the response, in election timeouts. A member that is slower than that loses its role anyway. */
+export const TWIN_RESPONSE_TIMEOUTS = 2;
 /** From its second such stall on, the peer waits this long for its vote, and up to the maximum after further ones. */
 export const STALLED_VOTER_BACKOFF_MS_MIN = 60_000;
 export const STALLED_VOTER_BACKOFF_MS_MAX = 240_000;

@@ -39,6 +39,7 @@ import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption }
 import { levelOfEntries } from "./membership/feature-levels.ts";
 import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/member-recovery.ts";
+import { checkForTwin } from "./membership/twins.ts";
 import { openState, type OpenedState } from "./open-state.ts";
 import { BYPASS_MS_MAX, REPLICATION_BATCH_DELAY_MS } from "./limits.ts";
 
@@ -204,11 +205,15 @@ export class Node {
             log: undefined,
           }
         : await recoverMember(storage, options, environment);
+      const advertised = withAdvertised(options, identity);
+      const isNew = storage.recovered.identity === undefined;
+      const twinCheck = checkForTwin(identity, isNew ? undefined : log, advertised, environment);
+      twinCheck.catch(() => {}); // It overlaps with loading, and is awaited below.
       const stateFactory = await openState(environment, options, storage, (fraction) => reportProgress("loading", fraction));
       const createState = (host: StateHost): OpenedState => (opened = stateFactory(host));
       const node = new Node({
         environment,
-        options: withAdvertised(options, identity),
+        options: advertised,
         storage,
         identity,
         corruption,
@@ -216,7 +221,8 @@ export class Node {
         deliver,
       });
       environment.observe?.(() => ({ raft: node.#raft, machine: node.#state.kv, appliedIndex: node.#state.appliedIndex }));
-      if (storage.recovered.identity === undefined && log !== undefined) node.#membership.formation.logSingleNodeBootstrap();
+      if (await twinCheck) node.#membership.onPossibleTwin();
+      if (isNew && log !== undefined) node.#membership.formation.logSingleNodeBootstrap();
       await node.#start(log);
       return node;
     } catch (error) {
@@ -467,6 +473,7 @@ export class Node {
     const type = bytes[0];
     const raft = this.#raft;
     if (type === undefined || raft === undefined) return;
+    this.#membership.links.onHeard(from, now);
     if (type >= FRAME_FORWARD) return this.#components.frameHandlers[type]?.(from, bytes, raft, now);
     const message = decodeRaftMessage(bytes, { from, to: raft.id });
     if (message === undefined || this.#membership.levels.isTooNew(from, levelOfEntries(message))) return;

@@ -14,6 +14,7 @@ import { openStorageOn } from "../storage/thread/disk-storage.ts";
 import { openDiskThread, openInlineDisk } from "../storage/thread/disk-thread.ts";
 import type { DiskOptions } from "../storage/thread/open-disk-server.ts";
 import type { TransportLimits } from "../transport/limits.ts";
+import { PeerRequester } from "../transport/peer-requester.ts";
 import { PeerResolver } from "../transport/peer-resolver.ts";
 import { createTcpTransport } from "../transport/tcp-transport.ts";
 import type { Environment } from "./context/environment.ts";
@@ -71,6 +72,10 @@ function createEnvironment(
       const dataDir = options.directory ?? "memory:";
       if (openMachine !== undefined) return openStateMachine(openMachine, { name: "the function", options: undefined, dataDir });
       return loadStateMachine(options.stateMachine!, dataDir);
+    },
+    probeAddress: async (probe) => {
+      const requester = new PeerRequester({ tls: options.peer!.tls, searchDomains: options.searchDomains, clock, random });
+      return await requester.probe(probe).finally(() => requester.close());
     },
     createTransport: (hello, events) => {
       const { listen, tls } = options.peer!;

@@ -22,6 +22,7 @@ interface StatusInputs {
   readonly hasCommittedInTerm: boolean;
   readonly hasCaughtUp: boolean;
   readonly servesReads: boolean;
+  readonly isStalled: boolean;
   readonly configurationIndex: number;
   readonly isCommitted: boolean;
   readonly shortage: Shortage | undefined;
@@ -36,7 +37,9 @@ interface StatusInputs {
 /** The components that the status is derived from. Each array is replaced on every change. */
 interface StatusSources {
   readonly quota: Quota;
-  readonly membership: Pick<Membership, "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger">;
+  readonly membership: Pick<Membership, "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger" | "readiness">;
+  /** Returns the node's clock in the current iteration. */
+  readonly now: () => number;
   readonly reads: { readonly hasCaughtUp: boolean };
 }
 
@@ -86,13 +89,17 @@ export class StatusReporter {
   refresh(): void {
     const { raft, phase } = this.#context;
     const configurationIndex = raft?.configurationIndex ?? 0;
-    const hasCommittedInTerm = raft !== undefined && raft.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term;
-    const servesReads = this.#previous?.servesReads === true || this.#sources.reads.hasCaughtUp;
-    const hasCaughtUp = hasCommittedInTerm && raft.hasCaughtUp && servesReads;
+    const { quota, membership, reads } = this.#sources;
+    const now = this.#sources.now();
+    const hasCommittedInTerm =
+      raft?.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term && !membership.readiness.isCutOff(raft, now);
+    const servesReads = this.#previous?.servesReads === true || reads.hasCaughtUp;
+    const isCurrent = hasCommittedInTerm && raft.hasCaughtUp && servesReads;
+    const hasCaughtUp = raft !== undefined && !membership.readiness.awaitsPair(raft, isCurrent, now) && isCurrent;
+    const isStalled = raft !== undefined && membership.readiness.isStalled(raft, isCurrent, now);
     const leader = raft?.leader;
     const role = raft?.role ?? "follower";
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
-    const { quota, membership } = this.#sources;
     const { peerProblems: peers } = membership;
     const shortage = quota.rejection?.of;
     const { spaceAlarms } = quota;
@@ -115,6 +122,7 @@ export class StatusReporter {
       previous.hasCommittedInTerm === hasCommittedInTerm &&
       previous.hasCaughtUp === hasCaughtUp &&
       previous.servesReads === servesReads &&
+      previous.isStalled === isStalled &&
       previous.configurationIndex === configurationIndex &&
       previous.isCommitted === isCommitted &&
       previous.shortage === shortage &&
@@ -137,6 +145,7 @@ export class StatusReporter {
       hasCommittedInTerm,
       hasCaughtUp,
       servesReads,
+      isStalled,
       configurationIndex,
       isCommitted,
       shortage,
@@ -192,7 +201,7 @@ export class StatusReporter {
       unreachableMembers: peers.unreachable,
       isAuthEnabled,
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
-      ...(raft !== undefined && awaitsVote(raft) ? { awaitsVote: true } : {}),
+      ...(isStalled ? { isStalled } : {}),
       ...(ledgerRequests === undefined ? {} : { ledgerRequests }),
     };
     this.#context.post({ kind: "status", status: this.#status });
@@ -212,13 +221,6 @@ export class StatusReporter {
       return { kind: "full", error: toWire(quota.error()) };
     return hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };
   }
-}
-
-/** A joint configuration still needs its outgoing voter, so the wait ends only with the entry that follows it. */
-function awaitsVote({ id: self, configuration: { incoming, outgoing, members } }: Raft): boolean {
-  const voters = outgoing.length > 0 ? outgoing : incoming;
-  if (voters.length !== 1 || voters[0] === self) return false;
-  return incoming.includes(self) || members.some(({ id, promotable }) => id === self && promotable);
 }
 
 function toMembersState({ configuration, configurationIndex: index, leader }: Raft): MembersState {

@@ -13,6 +13,8 @@ export interface BackupPosition {
   /** The timestamp of the last write, or the current time if it has none. */
   readonly timeMs: number;
   readonly featureLevel: number;
+  /** Changes with the membership. */
+  readonly configurationIndex: number;
 }
 
 /** The entry after which the next increment starts. */

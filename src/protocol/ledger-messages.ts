@@ -1,12 +1,13 @@
 /** What a node and its replica (engine/discovery) exchange about the ledger, which only the replica can reach. */
+import type { Win } from "../core/raft/configuration.ts";
 import type { Tiebreak } from "../core/raft/tiebreak.ts";
 
 /** The part of a node's status that asks the replica to act. */
 export interface LedgerRequests {
   /** The next claim that restores the quorum. */
   readonly tiebreak: Tiebreak | undefined;
-  /** The pair's tiebreaker, unless it is known to be taken. A claim that timed out may still take it. */
-  readonly openTiebreaker: string | undefined;
+  /** The tiebreaks that this member's log relies on. The bucket must go on naming their winners. */
+  readonly wins: readonly Win[];
   /** Whether this leader and all later ones need the cluster lease. "unsettled" until that is committed in this term. */
   readonly clusterLease: "needed" | "unneeded" | "unsettled";
   /** Whether this leader cannot serve until its next heartbeat is recorded. */
@@ -33,6 +34,9 @@ export type LedgerReport =
       readonly recovery: Recovery | undefined;
     }
   | ({ readonly kind: "tiebreak" } & Tiebreak)
+  | { readonly kind: "closing" }
+  /** A claim that this member relies on names another. `revision` is the last that the two have in common, if it is known. */
+  | { readonly kind: "lost"; readonly reason: string; readonly revision: number | undefined }
   | {
       readonly kind: "heartbeat";
       readonly term: number;

@@ -337,10 +337,10 @@ export interface NodeStatus {
   readonly hasCaughtUp?: boolean;
   /** The revision at which it caught up, without the writes that it has accepted since it started. */
   readonly caughtUpRevision?: number | undefined;
+  /** Set while entries take too long to be committed, or to be applied here. */
+  readonly isStalled?: true;
   /** Set once the log has the cluster's seal, which may not be committed yet. */
   readonly isSealed?: true;
-  /** Set while the cluster depends on a single other voter, and this member may become the second. */
-  readonly awaitsVote?: true;
   readonly members: MembersState;
   readonly durable: boolean;
   readonly listening: string | undefined;
@@ -401,6 +401,8 @@ export interface NodeInspection {
   readonly laggingLearners: readonly string[];
   /** Not reported by etcd, nor by a node that has not joined its cluster. */
   readonly redundancy?: Redundancy | undefined;
+  /** By voter, a committed index that is on its disk. Reported only by a leader with discovery. */
+  readonly durableIndexes?: Readonly<Record<string, number>> | undefined;
   readonly backup?: EncodedBackupStatus;
   /** Set if this member has the backup settings, but no member has ever reported an upload. */
   readonly backupWarning?: string;

@@ -114,6 +114,8 @@ export const PEER_DNS_RETRY_MS = 500;
 export const PEER_SEARCH_DOMAINS_MAX = 8;
 /** Maximum number of IP addresses kept per host name. */
 export const PEER_HOST_ADDRESSES_MAX = 16;
+/** How often a probe checks whether its host has been resolved. A starting node waits for it. */
+export const PROBE_RESOLVE_POLL_MS = 2;
 /** Timeout for resolving the host in the peer listen address. */
 export const LISTEN_RESOLVE_TIMEOUT_MS = 5000;
 

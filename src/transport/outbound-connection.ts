@@ -25,7 +25,7 @@ import type { PeerResolver } from "./peer-resolver.ts";
 import { explainClosed } from "./socket-errors.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
-import type { Hello, Lane, TransportEvents } from "./transport.ts";
+import { PROVISIONAL_REJECTION, type Hello, type Lane, type TransportEvents } from "./transport.ts";
 
 /** Context shared by all of a transport's connections. */
 export interface PeerContext {
@@ -86,6 +86,9 @@ export class OutboundConnection {
    * know this member yet.
    */
   #wasDialedByPeer = false;
+  #isRejectionProvisional = false;
+  /** Whether nothing listened at the target of the last dial. */
+  #wasRefused = false;
   /** Why either side rejected the other during the last dial. */
   #rejection: string | undefined;
   /** Why none of the peer's own addresses can be dialed. */
@@ -183,6 +186,12 @@ export class OutboundConnection {
     if (this.#endpoints.some((endpoint) => "host" in endpoint && endpoint.host === host)) this.#dialNow();
   }
 
+  ping(): void {
+    if (!this.isUp) return;
+    this.#pingSentAt ??= this.#context.clock.now();
+    this.#connection!.sendPing();
+  }
+
   checkLiveness(): void {
     const connection = this.#connection;
     if (this.#state !== "up" || connection === undefined) return;
@@ -242,7 +251,7 @@ export class OutboundConnection {
     const target = targets[position];
     this.#attempts += 1;
     this.#target = target;
-    this.#wasDialedByPeer = false;
+    this.#wasDialedByPeer = this.#isRejectionProvisional = this.#wasRefused = false;
     this.#rejection = undefined;
     const hosts = own.length > 0 ? [] : this.#endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
     const resolveProblem = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`).join("; ");
@@ -264,6 +273,7 @@ export class OutboundConnection {
       this.#helloSentAt = clock.now();
       connection.sendHello(this.#context.hello(), this.#purpose, this.#peer);
     });
+    socket.once("error", (error: NodeJS.ErrnoException) => (this.#wasRefused = error.code === "ECONNREFUSED"));
     if (isTlsOptional(tls) && !isFallback) socket.once("connect", () => (this.#mayFallBack = true));
     const connection: PeerConnection = new PeerConnection(socket, limits, {
       onFrame: (lane, body) => this.#onFrame(connection, lane, body),
@@ -278,6 +288,8 @@ export class OutboundConnection {
     switch (control?.kind) {
       case "rejection":
         this.#rejection = `rejected by the peer: ${control.reason}`;
+        this.#isRejectionProvisional = control.reason.startsWith(PROVISIONAL_REJECTION);
+        if (this.#isRejectionProvisional) this.#attempts -= 1;
         connection.close(this.#rejection);
         if (!this.#isGuessedTarget) this.#context.events.onRejected(this.#peer, control.reason);
         return;
@@ -308,6 +320,7 @@ export class OutboundConnection {
       this.#roundTripsMs = [this.#roundTripsMs[1], roundTripMs];
     }
     this.#pingSentAt = undefined;
+    this.#events?.onPong?.(this.#peer);
   }
 
   #onHello(connection: PeerConnection, hello: Hello): void {
@@ -359,7 +372,8 @@ export class OutboundConnection {
       // The peer may be restarting with TLS required, and would log a plaintext attempt.
       this.#usesPlaintext = false;
       this.#backOff(explainClosed(reason, wasTlsHandshake, usesJoinKey(this.#context.tls())));
-      if (!wasUp && isSameTarget(this.#target!, this.#connectedTarget)) this.#events?.onRedialFailed?.(this.#peer);
+      if (!wasUp && isSameTarget(this.#target!, this.#connectedTarget))
+        this.#events?.onRedialFailed?.(this.#peer, this.#wasRefused);
     }
     if (wasUp) this.#events?.onDown(this.#peer, reason);
   }
@@ -374,7 +388,7 @@ export class OutboundConnection {
     if (problem !== undefined) this.#events?.onProblem?.(this.#peer, problem);
     this.#backoffMs = nextBackoff(this.#backoffMs, limits.backoffMinMs, limits.backoffMaxMs);
     const backoffMs =
-      this.#isGuessedTarget || (this.#rejection !== undefined && this.#wasDialedByPeer)
+      this.#isGuessedTarget || this.#isRejectionProvisional || (this.#rejection !== undefined && this.#wasDialedByPeer)
         ? limits.backoffMinMs
         : this.#rejection !== undefined
           ? limits.backoffRejectedMs

@@ -128,8 +128,12 @@ export class PeerConnection {
     } else if (this.#beatsStalled > this.#limits.maxSilentIntervals) {
       this.close("peer is not reading");
     } else if (sendsPings) {
-      this.#queueControl(PING_BODY);
+      this.sendPing();
     }
+  }
+
+  sendPing(): void {
+    this.#queueControl(PING_BODY);
   }
 
   sendPong(): void {

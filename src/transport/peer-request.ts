@@ -2,6 +2,7 @@
  * Sends a member a single request on a dedicated connection. A joining node uses this because it
  * has no peer connections yet. The member responds immediately and closes the connection.
  */
+import type { Socket } from "node:net";
 import { EngineError } from "../errors.ts";
 import type { MemberEndpoint } from "../host/address.ts";
 import { PeerConnection } from "./peer-connection.ts";
@@ -27,18 +28,31 @@ export function sendPeerRequest(
   if (target === undefined) {
     return Promise.reject(unavailable(`${hosts.join(", ")} has not been resolved yet`));
   }
+  return sendToTarget(context, { target, hosts }, request);
+}
+
+interface Destination {
+  readonly target: DialTarget;
+  /** The names to resolve again afterward. */
+  readonly hosts: readonly string[];
+  readonly onDial?: (socket: Socket) => void;
+}
+
+/** Like sendPeerRequest(), for one resolved address. */
+export function sendToTarget(context: RequestContext, destination: Destination, request: Uint8Array): Promise<Uint8Array> {
   const tls = context.tls();
-  const response = sendOnce(context, { target, hosts, tls }, request);
-  return isTlsOptional(tls) ? response.catch(() => sendOnce(context, { target, hosts, tls: undefined }, request)) : response;
+  const response = sendOnce(context, { ...destination, tls }, request);
+  return isTlsOptional(tls) ? response.catch(() => sendOnce(context, { ...destination, tls: undefined }, request)) : response;
 }
 
 function sendOnce(
   { clock, limits, resolver }: RequestContext,
-  { target, hosts, tls }: { readonly target: DialTarget; readonly hosts: readonly string[]; readonly tls: DialTls | undefined },
+  { target, hosts, tls, onDial }: Destination & { readonly tls: DialTls | undefined },
   request: Uint8Array,
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const socket = dial(target, tls, () => connection.sendControl(encodeControlRequest(request)));
+    onDial?.(socket);
     const timer = clock.setTimer(limits.handshakeTimeoutMs, () =>
       connection.close(`no response within ${limits.handshakeTimeoutMs} ms`),
     );

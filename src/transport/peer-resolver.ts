@@ -118,6 +118,11 @@ export class PeerResolver {
     return isIP(host) === 0 ? (this.#entries.get(host)?.addresses ?? []) : [host];
   }
 
+  /** Returns whether a lookup of a retained host is in flight. */
+  isResolving(host: string): boolean {
+    return this.#entries.has(host) && this.#entries.get(host)!.timer === undefined;
+  }
+
   /** Returns why the last lookup failed, or undefined if it succeeded. */
   problem(host: string): string | undefined {
     return this.#entries.get(host)?.problem;

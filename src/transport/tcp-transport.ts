@@ -236,6 +236,10 @@ class TcpPeerTransport implements TcpTransport {
     });
   }
 
+  ping(to: MemberId): void {
+    this.#peers.get(to)?.consensus?.ping();
+  }
+
   roundTripMs(to: MemberId): number {
     return this.#peers.get(to)?.consensus?.roundTripMs ?? 0;
   }

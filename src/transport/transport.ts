@@ -25,6 +25,9 @@ export interface Hello {
   readonly electionTimeoutMs: number;
 }
 
+/** Starts a rejection that will soon be reconsidered, so the peer redials without the usual backoff. */
+export const PROVISIONAL_REJECTION = "retry: ";
+
 /** A member to stay connected to. */
 export interface PeerAddress {
   readonly id: MemberId;
@@ -55,6 +58,18 @@ export interface RejectedConnection {
   readonly problem: string;
 }
 
+/** A request to whoever may be listening at an address, where most likely nobody is. */
+export interface AddressProbe {
+  readonly address: string;
+  readonly request: Uint8Array;
+  /** How long to wait for a connection, which a machine accepts even if the process is busy, and then for the response. */
+  readonly connectMs: number;
+  readonly responseMs: number;
+}
+
+/** What came of a probe at one of the address's endpoints. "refused" means that nothing listens there. */
+export type ProbeOutcome = Uint8Array | "refused" | "unknown";
+
 /** Events that a transport reports to its node. */
 export interface TransportEvents {
   /**
@@ -74,9 +89,11 @@ export interface TransportEvents {
   onDown(peer: MemberId, reason: string): void;
   /**
    * Called when the address at which the peer was last connected no longer accepts a connection.
-   * Unlike onDown, this suggests that the peer's process has exited.
+   * Unlike onDown, this suggests that the peer's process has exited. `isRefused` means that its machine said so.
    */
-  onRedialFailed?(peer: MemberId): void;
+  onRedialFailed?(peer: MemberId, isRefused: boolean): void;
+  /** Called when the peer has responded to a ping on the connection that this member dialed. */
+  onPong?(peer: MemberId): void;
   /** Called with the reason whenever a connection to the peer fails or breaks. */
   onProblem?(peer: MemberId, problem: string): void;
   /** Called when the peer rejects this member's handshake. */
@@ -106,6 +123,8 @@ export interface Transport {
    * the response, or rejects with UNAVAILABLE if there is none.
    */
   sendRequest?(address: string, request: Uint8Array): Promise<Uint8Array>;
+  /** Pings a peer now, if it is connected. */
+  ping(to: MemberId): void;
   /** Returns the measured round-trip time to a peer, or 0 if the connection is down. */
   roundTripMs(to: MemberId): number;
   /** Returns the bytes queued on the lane. */

@@ -1,6 +1,6 @@
 /** Discovery with real disks, sockets and threads. The simulator covers the faults (test/simulation/discovery-scenarios.ts). */
 import assert from "node:assert/strict";
-import { appendFileSync, existsSync, writeFileSync } from "node:fs";
+import { appendFileSync, cpSync, existsSync, lstatSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { hostname } from "node:os";
 import path from "node:path";
@@ -89,6 +89,32 @@ test("members that all return at new addresses, or at each other's, elect a lead
     await until(async () => (await Promise.all(engines.map(describe))).join() === expected.join());
     await Promise.all(engines.map((engine) => engine.close({ leave: false })));
   }
+});
+
+test("a copy of a running member is rejected, or with discovery joins as a new one and keeps its files readable", async (context) => {
+  const { root, ports, open } = await createDeployment(context);
+  const copy = (from: string, to: string): void =>
+    cpSync(path.join(root, from), path.join(root, to), { recursive: true, filter: (file) => !lstatSync(file).isSocket() });
+  const first = await open(0);
+  const { revision } = await first.put("k", "1");
+  await first.close({ leave: false });
+  copy("data-0", "data-1");
+  const original = await open(0);
+  const withoutDiscovery = { discovery: undefined, backup: undefined };
+  await assert.rejects(open(1, withoutDiscovery), {
+    code: "INCOMPATIBLE",
+    message: new RegExp(`is a copy of .* running at 127.0.0.1:${ports[0]}. To add a member, start it with an empty directory`),
+  });
+
+  const twin = await open(1);
+  assert.deepEqual([twin.clusterId === original.clusterId, twin.memberId === original.memberId], [true, false]);
+  await using _ = await original.lock("lock");
+  assert.equal(await twin.tryLock("lock"), undefined);
+
+  copy(`data-1/abandoned-${original.memberId}`, "data-2");
+  await Engine.recover({ from: path.join(root, "data-2") });
+  const kept = await open(2, withoutDiscovery);
+  assert.equal((await kept.get("k"))?.modRevision, revision);
 });
 
 test("of the engines that share a replica's directory, only the last seals", async (context) => {

@@ -8,14 +8,14 @@ import { deploy as deployAnywhere, expectRoles, expectWaiting, withBucket } from
 import type { Scenarios } from "./scenario-tests.ts";
 
 /** A crash kills only the process, so its address refuses connections. */
-async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
+export async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
   const deployment = await deployAnywhere(count, options);
   deployment.network.resetOnExitRate = 1;
   return deployment;
 }
 
 /** Waits until all of the replicas vote. */
-async function deployVoters(count: number, options: DeploymentOptions): Promise<SimDeployment> {
+export async function deployVoters(count: number, options: DeploymentOptions): Promise<SimDeployment> {
   const deployment = await deploy(count, options);
   await expectRoles(deployment, count, 0);
   await deployment.scheduler.advance(deployment.random.between(1_000, 3_000));
@@ -26,12 +26,12 @@ function withRecovery(seed: number): DeploymentOptions {
   return { ...withBucket(seed), ifQuorumLost: "recover" };
 }
 
-function followerOf(deployment: SimDeployment): SimReplica {
+export function followerOf(deployment: SimDeployment): SimReplica {
   return deployment.running.find((replica) => replica !== deployment.leader)!;
 }
 
 /** Resolves with the result of a call, in virtual time. */
-async function call<T>(deployment: SimDeployment, { process }: SimReplica, request: () => Promise<T>): Promise<T> {
+export async function call<T>(deployment: SimDeployment, { process }: SimReplica, request: () => Promise<T>): Promise<T> {
   let result: Promise<T> | undefined;
   process.deliver(() => {
     const pending = request();
@@ -45,26 +45,29 @@ async function warningsOf(deployment: SimDeployment, replica: SimReplica): Promi
   return (await call(deployment, replica, () => replica.engine!.maintenance.status())).warnings.join("\n");
 }
 
-async function expectWrite(deployment: SimDeployment, replica: SimReplica, withinMs: number): Promise<void> {
+export async function expectWrite(deployment: SimDeployment, replica: SimReplica, withinMs: number): Promise<void> {
   const { now } = deployment.scheduler;
   await deployment.until(`${replica.name} writes`, () => replica.wroteAt >= now, withinMs);
 }
 
-async function startReady(deployment: SimDeployment, options?: Parameters<SimDeployment["start"]>[0]): Promise<SimReplica> {
+export async function startReady(
+  deployment: SimDeployment,
+  options?: Parameters<SimDeployment["start"]>[0],
+): Promise<SimReplica> {
   const replica = deployment.start(options);
   await deployment.until(`${replica.name} is ready`, () => replica.engine !== undefined, 3_000);
   return replica;
 }
 
 /** Cuts the replicas off from all others, including later ones, and from the bucket. */
-function isolate(deployment: SimDeployment, replicas: readonly SimReplica[]): void {
+export function isolate(deployment: SimDeployment, replicas: readonly SimReplica[]): void {
   const all = Array.from({ length: deployment.replicas.length + 10 }, (_, at) => `r${at + 1}`);
   const names = replicas.map(({ name }) => name);
   deployment.network.partition(all, [names, all.filter((name) => !names.includes(name))]);
   for (const { process } of replicas) deployment.bucket.cutOff.add(process);
 }
 
-function split(deployment: SimDeployment): void {
+export function split(deployment: SimDeployment): void {
   const names = deployment.running.map(({ name }) => name);
   deployment.network.partition(names, []);
 }
@@ -352,27 +355,6 @@ const PAIRS: Scenarios = {
     await deployment.scheduler.advance(500);
   },
 
-  "a claim that takes effect late does not lock out the other replica": async (seed) => {
-    const deployment = await deployVoters(2, withBucket(seed, false));
-    const { bucket, network, scheduler } = deployment;
-    Object.assign(bucket, { lateRate: 1, lateMs: [15_000, 20_000] });
-    split(deployment);
-    await scheduler.advance(4_000);
-    bucket.lateRate = 0;
-    bucket.isDown = true;
-    network.heal();
-    await deployment.settle();
-    bucket.isDown = false;
-    await scheduler.advance(40_000);
-    const [claim] = [...bucket.objects]
-      .filter(([name]) => name.includes("/tiebreakers/"))
-      .map(([, bytes]) => Buffer.from(bytes).toString());
-    const winner = deployment.running.find(({ engine }) => claim!.includes(engine!.memberId))!;
-    deployment.crash(winner);
-    await expectWrite(deployment, deployment.running[0]!, 1_000);
-    await deployment.settle();
-  },
-
   "a request that fails after its retry has succeeded leaves no lasting problem": async (seed) => {
     const deployment = await deployVoters(2, { ...withBucket(seed, false), maxRequestGapMs: 600 });
     const { bucket, scheduler, leader } = deployment;
@@ -499,15 +481,6 @@ const PAIRS: Scenarios = {
     }
   },
 
-  "a replica that loses its network as it stops leaves the tiebreaker to the other": async (seed) => {
-    const deployment = await deployVoters(2, { ...withBucket(seed, false), maxRequestGapMs: 600 });
-    const [leaving, survivor] = [deployment.leader, followerOf(deployment)];
-    split(deployment);
-    deployment.stop(leaving);
-    await deployment.until("it has stopped", () => !leaving.process.alive);
-    await expectWrite(deployment, survivor, 5_000);
-  },
-
   "a pair goes on without a replica whose disk hangs": async (seed) => {
     for (const role of ["leader", "follower"]) {
       const deployment = await deployVoters(2, withBucket(seed));
@@ -583,7 +556,7 @@ const RECOVERY: Scenarios = {
       const deployment = await deployVoters(3, withRecovery(seed));
       const survivor = deployment.leader;
       // Only heartbeats still fit.
-      deployment.bucket.maxObjectBytes = 100;
+      deployment.bucket.maxObjectBytes = 200;
       await deployment.scheduler.advance(5_000);
       for (const replica of deployment.running) if (replica !== survivor || !isRunning) deployment.crash(replica);
       await deployment.scheduler.advance(100);

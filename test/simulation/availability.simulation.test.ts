@@ -47,7 +47,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a second replica is ready before it votes",
     "either of two replicas",
     /no progress/,
-    ["engine/discovery/cluster-discovery.ts", "await replica.waitForVote();", ""],
+    ["node/membership/readiness.ts", "(awaitsVote(raft) ||", "("],
   ],
   ["a replacement waits for its probation", "a replacement skips", /wrong replicas/, [PROBATION, " || fillsVacancy", ""]],
   [
@@ -95,12 +95,6 @@ testMutants("test/simulation/availability-scenarios.ts", [
       "  const reduce =",
       "  if (winners.get(outgoingTiebreaker!) === self) return { incoming: [self], outgoing: [] };\n  const reduce =",
     ],
-  ],
-  [
-    "the leader does not look for late claims",
-    "a claim that takes effect late",
-    /no progress/,
-    [AGENT, 'role === "leader" ? ledgerRequests?.openTiebreaker : undefined', "undefined"],
   ],
   ["a winner counts in an emptied bucket", "an emptied bucket", SPLIT_BRAIN, [AGENT, "!(await this.#isCurrent()) ||", ""]],
   [

@@ -17,9 +17,11 @@ import "../../src/engine/discovery/surviving-copy.ts";
 import "../../src/node/membership/member-recovery.ts";
 import "../../src/node/membership/restored-member.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "../../src/engine/embedded-engine.ts";
+import { internalsOf } from "../../src/engine/engine-internals.ts";
 import type { EngineOptions } from "../../src/engine/options/engine-options.ts";
 import { resolveOptions } from "../../src/engine/options/resolve-options.ts";
 import { EngineError } from "../../src/errors.ts";
+import { raceTimer } from "../../src/host/clock.ts";
 import type { LockContext } from "../../src/index.ts";
 import { decodeFields, decodeJoinRequest } from "../../src/node/frames/join-frames.ts";
 import type { LogRecord } from "../../src/client/settings.ts";
@@ -62,6 +64,8 @@ export interface SimReplica {
   isStopping: boolean;
   /** When the last of its acknowledged writes was issued. */
   wroteAt: number;
+  /** Since when it has reported that it is ready, or Infinity. */
+  readySince: number;
   /** The replica loses power when it has sent this many more requests to the bucket, each of which still takes effect. */
   requestsLeft: number;
 }
@@ -80,6 +84,8 @@ const DNS_NAME = "replicas.test";
 const PORT = 7000;
 const NO_EVENTS: TransportEvents = { admit: () => "", onFrame: () => {}, onUp: () => {}, onDown: () => {}, onRejected: () => {} };
 export const RETENTION_MS = 60_000;
+/** The loser of a split stops within this time after it can see that. */
+const SPLIT_MS_MAX = 15_000;
 
 function close(replica: SimReplica): Promise<void> {
   return replica.engine!.close().catch((error: Error) => void (replica.closeError = error));
@@ -112,6 +118,8 @@ export class SimDeployment {
   readonly #tokens = new Set<number>();
   /** The cluster that acknowledged each key. */
   readonly #writers = new Map<string, string>();
+  /** While two sides may serve, the replica that acknowledged each key. */
+  #split: Map<string, SimReplica> | undefined;
   readonly #abandoned = new Set<string>();
   readonly #lockHolders = new Map<SimReplica, LockContext>();
   #lastKey: string | undefined;
@@ -152,6 +160,7 @@ export class SimDeployment {
       machine: () => undefined,
       isStopping: false,
       wroteAt: Number.NEGATIVE_INFINITY,
+      readySince: Number.POSITIVE_INFINITY,
       requestsLeft: Number.POSITIVE_INFINITY,
     };
     this.replicas.push(replica);
@@ -160,7 +169,8 @@ export class SimDeployment {
       const engine = (replica.engine = await this.#open(replica, random, options));
       if (replica.isStopping) await close(replica);
       else void this.#work(replica, engine, random).catch((error: Error) => (this.#violation ??= error));
-      for await (const _ of engine.watchState());
+      for await (const _ of engine.watchState())
+        replica.readySince = engine.health().ready ? Math.min(replica.readySince, scheduler.now) : Number.POSITIVE_INFINITY;
       await close(replica);
     };
     const onError = (error: Error): void => {
@@ -191,6 +201,50 @@ export class SimDeployment {
     this.scheduler.note(`${name} is killed`);
     process.kill();
     disk.crash();
+  }
+
+  /** Returns a snapshot of the replica's volume, as of this instant. */
+  copyDisk({ disk }: SimReplica): SimDisk {
+    const copy = new SimDisk({
+      scheduler: this.scheduler,
+      random: this.random.split(`copy ${this.scheduler.now}`),
+      segmentBytes: disk.segmentBytes,
+    });
+    copy.fileSystem.restore(disk.fileSystem.durableCopy());
+    return copy;
+  }
+
+  /** Lets nothing reach the replica, while its own connections work, until the network is healed. */
+  deafen({ name: to }: SimReplica): void {
+    for (const { name: from } of this.running)
+      if (from !== to) this.network.setLinkFaults(from, to, { ...this.network.linkFaults(from, to), cut: true });
+  }
+
+  /** Suspends the checks, for a fault under which the guarantees allow two sides to serve for a while. */
+  allowSplit(): void {
+    this.#split = new Map();
+  }
+
+  /** Resumes them once the losers must have stopped. Only the writes that one of them has reported may be lost. Returns the losers. */
+  async endSplit(): Promise<readonly SimReplica[]> {
+    await this.scheduler.advance(SPLIT_MS_MAX);
+    const losers = this.running.filter(({ engine }) => engine?.state.kind === "failed");
+    for (const loser of losers) {
+      const { engine, name } = loser;
+      const [, from = "0", to = "0"] = /revisions? (?:(\d+) to )?(\d+)/.exec(engine!.health().reasons.join()) ?? [];
+      for (const [key, writer] of this.#split!) {
+        const revision = this.acknowledged.get(key)!;
+        if (writer === loser && revision >= Number(from) && revision <= Number(to)) this.acknowledged.delete(key);
+      }
+      const { signal } = this.#lockHolders.get(loser) ?? {};
+      assert.ok(signal?.aborted !== false, `two holders: ${name} has stopped, but still holds its lock`);
+    }
+    const isServing = (clusterId: string): boolean =>
+      this.running.some(({ engine }) => engine?.clusterId === clusterId && engine.health().live);
+    const lostClusters = losers.map(({ engine }) => engine!.clusterId).filter((clusterId) => !isServing(clusterId));
+    this.clusters.splice(0, Infinity, ...this.clusters.filter((clusterId) => !lostClusters.includes(clusterId)));
+    this.#lastKey = this.#split = undefined;
+    return losers;
   }
 
   /** Keeps checking a cluster for which `abandonCluster` only replaces a lost ledger. */
@@ -285,6 +339,15 @@ export class SimDeployment {
         replica.machine = () => getInternals().machine;
       },
       openStorage: ({ isCorrupt }) => openStorage({ port: disk.open(process), inlineHost: disk.tailHost(process), isCorrupt }),
+      probeAddress: async ({ address, request, connectMs, responseMs }) => {
+        const host = address.split(":")[0]!;
+        const isCut = this.network.linkFaults(name, host).cut || this.network.linkFaults(host, name).cut;
+        // The machine of a process that has exited may have vanished with it.
+        const isListening = !isCut && this.network.endpointAt(address)?.isOpen === true;
+        if (!isCut && !isListening && random.chance(this.network.resetOnExitRate)) return ["refused"];
+        const response = isListening ? requester.sendRequest!(address, request) : new Promise<never>(() => {});
+        return [(await raceTimer(process.clock, isListening ? responseMs : connectMs, response).catch(() => {})) ?? "unknown"];
+      },
       createTransport: (hello, events) => {
         const transport = this.network.open({ process, address: `${name}:${PORT}`, hello, events, hints });
         const send = transport.sendRequest!.bind(transport);
@@ -347,10 +410,22 @@ export class SimDeployment {
     this.onOpened?.(replica, engine);
     const prefix = `k/${this.replicas.indexOf(replica)}/`;
     const serve = async (request: () => Promise<unknown>): Promise<void> => {
-      const isSuperseded = this.clusters.at(-1) !== clusterId && !this.#abandoned.has(clusterId);
+      const isSuperseded = this.clusters.at(-1) !== clusterId && !this.#abandoned.has(clusterId) && this.#split === undefined;
+      const issuedAt = this.scheduler.now;
       try {
         await request();
       } catch (error) {
+        // A paused process reports nothing, and sees its timeout late.
+        const isMisleading =
+          EngineError.is(error, "TIMEOUT") &&
+          error.details.timeoutMs === internalsOf(engine)!.settings.timeoutMs &&
+          engine.health().ready &&
+          this.scheduler.now - issuedAt < 1.1 * error.details.timeoutMs &&
+          this.scheduler.now - Math.max(issuedAt, replica.readySince) >= 0.9 * error.details.timeoutMs;
+        assert.ok(
+          !isMisleading || replica.isStopping,
+          `${replica.name} was ready throughout a call that failed: ${String(error)}`,
+        );
         if (EngineError.is(error)) return;
         throw error;
       }
@@ -369,6 +444,7 @@ export class SimDeployment {
         this.#lastKey = key;
         this.acknowledged.set(key, revision);
         this.#writers.set(key, clusterId);
+        this.#split?.set(key, replica);
       };
       const lock = (): Promise<void> => engine.withLock(key, ({ token }) => this.#issue(token));
       const get = (): Promise<void> => this.#checkRead(engine, count % 2 === 0 ? "lease" : "linearizable");
@@ -385,7 +461,8 @@ export class SimDeployment {
     const hold = async (lock: LockContext): Promise<void> => {
       const isHeld = ({ signal, remainingMs }: LockContext): boolean => !signal.aborted && remainingMs() > 0;
       const rival = [...this.#lockHolders].find(([other, held]) => other.process.alive && isHeld(held))?.[0];
-      if (rival !== undefined && isHeld(lock)) this.#violation ??= new Error(`two holders: ${replica.name} and ${rival.name}`);
+      if (rival !== undefined && isHeld(lock) && this.#split === undefined)
+        this.#violation ??= new Error(`two holders: ${replica.name} and ${rival.name}`);
       this.#lockHolders.set(replica, lock);
       await sleep(holdMs);
       this.#lockHolders.delete(replica);
@@ -414,12 +491,19 @@ export class SimDeployment {
   async #checkRead(engine: EmbeddedEngine, consistency: "lease" | "linearizable"): Promise<void> {
     const key = this.#lastKey;
     const isMissing = (await engine.get(key ?? "none", { consistency })) === undefined;
-    if (isMissing && key !== undefined && !this.#abandoned.has(engine.clusterId))
+    if (
+      isMissing &&
+      key !== undefined &&
+      this.#split === undefined &&
+      this.acknowledged.has(key) &&
+      !this.#abandoned.has(engine.clusterId)
+    )
       assert.ok(this.#mayBeLost(key, this.claims), `stale read: the acknowledged write of ${key} was lost`);
   }
 
   /** A fencing token is a revision, so no revision may be issued twice. */
   #issue(token: number): void {
+    if (this.#split !== undefined) return;
     assert.ok(!this.#tokens.has(token), `fencing token ${token} was issued twice`);
     this.#tokens.add(token);
   }
@@ -429,7 +513,7 @@ export class SimDeployment {
     const expected = [...this.acknowledged].filter(([key]) => !this.#mayBeLost(key, claims));
     const found = new Map<string, number>();
     for await (const { key, modRevision } of engine.scan({ prefix: "k/" })) found.set(key, modRevision);
-    if (this.#abandoned.has(engine.clusterId)) return;
+    if (this.#abandoned.has(engine.clusterId) || this.#split !== undefined) return;
     for (const [key, revision] of expected) assert.ok(found.get(key) === revision, `the acknowledged write of ${key} was lost`);
   }
 }

@@ -53,7 +53,7 @@ async function untilJust({ scheduler }: SimDeployment, condition: () => boolean)
     assert.ok(scheduler.now < deadline, "no progress");
 }
 
-function identityOf({ disk: { fileSystem } }: SimReplica): Identity | undefined {
+export function identityOf({ disk: { fileSystem } }: SimReplica): Identity | undefined {
   const bytes = loadIdentity(fileSystem, DISK_DIRECTORY);
   return bytes && decodeIdentity(bytes);
 }

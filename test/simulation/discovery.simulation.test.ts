@@ -16,7 +16,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
       "identity.clusterId === newest?.clusterId",
       "newest !== undefined && (isPrepared(identity) || identity.clusterId === newest.clusterId)",
     ],
-    [DISCOVERY, "discovered: { clusterId: generation?.clusterId }", "discovered: { clusterId: undefined }"],
+    [DISCOVERY, "discovered = { clusterId: generation?.clusterId,", "discovered = { clusterId: undefined,"],
   ],
   [
     "the bucket is not probed",
@@ -106,7 +106,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a member that restarts at a new address does not publish it",
     "all replicas crash and come back with their disks at new addresses",
     /no progress/,
-    [DISCOVERY, 'generation !== undefined && identity?.phase === "active"', "false"],
+    [DISCOVERY, 'isResumed && identity.phase === "active"', "false"],
   ],
   [
     "a new member dates another's admission by its join base",

@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { requestedSeeds } from "../support/seeds.ts";
-import { MODES, simulate, type Outcome } from "./orchestrator.ts";
+import { testMutants, testScenarios } from "./scenario-tests.ts";
+import { MODES, SCENARIOS, simulate, type Outcome } from "./orchestrator.ts";
 
 /**
  * Seeds that have found bugs: a dead voter that was kept in a promotion, a learner that never forgot its leader,
@@ -30,3 +31,35 @@ test("no deployment has two serving clusters, lacks an acknowledged write, or ne
   context.diagnostic(JSON.stringify({ counts }));
   if (seeds.size >= 30) assert.ok(total("tiebreaks") > 0 && total("recoveries") > 0 && total("hasWaited") > 0);
 });
+
+const MEMBERSHIP = "node/membership";
+const SPLIT_BRAIN = /two clusters|two holders|issued twice|was lost/;
+
+testScenarios(SCENARIOS);
+
+testMutants("test/simulation/orchestrator.ts", [
+  [
+    "a copy does not look for its original",
+    "cloned volume",
+    SPLIT_BRAIN,
+    [`${MEMBERSHIP}/twins.ts`, "&& decodeTwinResponse(outcome)", "&& false"],
+  ],
+  [
+    "a late claim is forgotten",
+    "late claims",
+    /no progress/,
+    [`${MEMBERSHIP}/ledger-link.ts`, ": this.#suspect.includes(tiebreaker!)", ": false"],
+  ],
+  [
+    "one-way links go unnoticed",
+    "one-way partition",
+    /no progress|was ready throughout/,
+    [`${MEMBERSHIP}/one-way-links.ts`, "transport?.ping(peer);", ""],
+  ],
+  [
+    "a winner does not read the tiebreaker again",
+    "regional bucket",
+    SPLIT_BRAIN,
+    ["engine/discovery/ledger-agent.ts", "recorded === undefined || recorded === winner", "true"],
+  ],
+]);

@@ -6,10 +6,13 @@
  *   tolerable   one event at a time, of those that the discovery guide says need no operator. Service must go on.
  *   hostile     any events, overlapping. The cluster may wait, but must resume once the old disks are back.
  *   recovering  the same with ifQuorumLost: "recover". It must resume without them.
+ *
+ * The tolerable events include a cloned volume, and a bucket that converges late, after which one side must stop.
  */
 import assert from "node:assert/strict";
 import type { SimDisk } from "../../src/testing/simulated/sim-disk.ts";
 import { SimDeployment, type SimReplica } from "./discovery-deployment.ts";
+import type { Scenarios } from "./scenario-tests.ts";
 
 export const MODES = ["tolerable", "hostile", "recovering"] as const;
 
@@ -38,9 +41,17 @@ export interface Outcome {
   readonly hasWaited: boolean;
 }
 
+/** Tolerable deployments that start as a pair, and suffer one kind of event whenever it is possible. Mutants run these. */
+export const SCENARIOS: Scenarios = Object.fromEntries(
+  ["cloned volume", "late claims", "one-way partition", "regional bucket"].map((event) => [
+    event,
+    async (seed: number) => void (await simulate(seed * MODES.length, event)),
+  ]),
+);
+
 /** Rejects if a guarantee is violated. */
-export async function simulate(seed: number): Promise<Outcome> {
-  const orchestrator = new Orchestrator(seed);
+export async function simulate(seed: number, preferredEvent?: string): Promise<Outcome> {
+  const orchestrator = new Orchestrator(seed, preferredEvent);
   try {
     return await orchestrator.run();
   } catch (cause) {
@@ -60,8 +71,10 @@ class Orchestrator {
   /** Whether the application calls close() on SIGTERM. */
   readonly #closes: boolean;
   readonly #memberName: string | undefined;
+  readonly #preferredEvent: string | undefined;
 
-  constructor(seed: number) {
+  constructor(seed: number, preferredEvent: string | undefined) {
+    this.#preferredEvent = preferredEvent;
     this.mode = MODES[seed % MODES.length]!;
     const ifQuorumLost = this.mode === "recovering" ? "recover" : "wait";
     const discovery = "bucket";
@@ -81,7 +94,7 @@ class Orchestrator {
   async run(): Promise<Outcome> {
     const deployment = this.#deployment;
     const { random, bucket } = deployment;
-    this.#add(this.#chooseCount());
+    this.#add(this.#preferredEvent === undefined ? this.#chooseCount() : 2);
     await this.#settle();
     for (let event = 0; event < EVENTS; event++) {
       await this.#runEvent();
@@ -145,17 +158,84 @@ class Orchestrator {
         if (random.chance(0.5)) for (const { process } of victims) bucket.cutOff.add(process);
         return last();
       },
+      "one-way partition": () => {
+        for (const replica of victims) this.#deployment.deafen(replica);
+        // The platform's own health checks do not get through either.
+        return isHostile || count === 1 || random.chance(0.5)
+          ? last()
+          : this.#killAfter(victims[0]!, random.between(2_000, 10_000));
+      },
+      "late claims": count === 2 && (() => this.#delayClaims(victims[0]!)),
+      "cloned volume": !isHostile && (() => this.#clone(victims[0]!)),
+      "regional bucket": !isHostile && count === 2 && (() => this.#splitRegions(victims[0]!)),
       "bucket outage": () => {
         if (random.chance(0.5)) bucket.isDown = true;
         else Object.assign(bucket, { failureRate: 0.2, lateRate: 0.2, maxLatencyMs: 400 });
         return last();
       },
     };
-    const [name, run] = random.shuffle(Object.entries(choices).filter(([, each]) => each !== false))[0]!;
+    const possible = random.shuffle(Object.entries(choices).filter(([, each]) => each !== false));
+    const [name, run] = possible.find(([each]) => each === this.#preferredEvent) ?? possible[0]!;
     this.events.push(
       `${name} of ${count}${this.#closes ? "" : " that never close"} at ${Math.round(this.#deployment.scheduler.now)} ms`,
     );
     await (run as () => Promise<void> | void)();
+  }
+
+  async #killAfter(replica: SimReplica, delayMs: number): Promise<void> {
+    await this.#pass(delayMs);
+    this.#deployment.crash(replica);
+    this.#heal();
+  }
+
+  /** The claims of a short partition take effect after it has healed, and then a claimant is killed. */
+  async #delayClaims(victim: SimReplica): Promise<void> {
+    const { bucket, network, random, running } = this.#deployment;
+    Object.assign(bucket, { lateRate: 1, lateMs: [8_000, 10_000] });
+    network.partition(
+      running.map(({ name }) => name),
+      [],
+    );
+    await this.#pass(random.between(1_000, 2_500));
+    bucket.isDown = true;
+    bucket.lateRate = 0;
+    network.heal();
+    await this.#pass(4_000);
+    this.#heal();
+    await this.#killAfter(victim, random.between(6_500, 9_000));
+  }
+
+  /** Adds a replica on a snapshot of another's volume, which may have been restarted meanwhile. */
+  async #clone(original: SimReplica): Promise<void> {
+    const deployment = this.#deployment;
+    const { random } = deployment;
+    const disk = deployment.copyDisk(original);
+    await this.#pass(random.chance(0.5) ? 0 : random.between(0, 20_000));
+    if (random.chance(0.3)) {
+      deployment.crash(original);
+      await deployment.scheduler.advance(100);
+      this.#pods.find(({ replica }) => replica === original)!.replica = this.#start(original.disk, undefined);
+      await this.#settle();
+    }
+    this.#pods.push(this.#createPod(this.#start(disk, undefined), false));
+  }
+
+  /** Each side of a partitioned pair wins in its own region. */
+  async #splitRegions({ name: remote }: SimReplica): Promise<void> {
+    const deployment = this.#deployment;
+    const { bucket, network, random, running } = deployment;
+    deployment.allowSplit();
+    bucket.diverge(({ machine }) => machine.name === remote);
+    network.partition(
+      running.map(({ name }) => name),
+      [],
+    );
+    await this.#pass(random.between(3_000, 8_000));
+    if (random.chance(0.5)) network.heal();
+    await this.#pass(random.between(0, 5_000));
+    bucket.converge(random.chance(0.5) ? "first" : "last");
+    await deployment.endSplit();
+    network.heal();
   }
 
   /** Small deployments are the most common, and the most fragile. */
@@ -264,6 +344,7 @@ class Orchestrator {
         this.#competing.add(replica);
         deployment.competeForLock(replica, { ttlMs: 10_000, holdMs: 3_000 });
       }
+      if (replica.engine?.state.kind === "failed" && !replica.isStopping) deployment.stop(replica);
       if (replica.process.alive && !(isBad && replica.engine !== undefined)) continue;
       pod.dueAt ??= scheduler.now + random.between(200, replica.process.alive ? 6_000 : 3_000);
       if (scheduler.now < pod.dueAt) continue;
@@ -301,8 +382,6 @@ class Orchestrator {
     await this.#until(isSettled, this.mode === "recovering" ? 240_000 : 60_000);
     await deployment.until("every replica serves, and the cluster is redundant", isSettled, 0);
     await deployment.settle();
-    // A claim that timed out during a bucket outage may still land, and the leader finds it within ten seconds.
-    if (this.events.at(-1)?.startsWith("bucket") === true) await this.#pass(12_000);
   }
 
   async #pass(ms: number): Promise<void> {

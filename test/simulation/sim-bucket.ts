@@ -23,7 +23,7 @@ export class SimBucket {
   /** Processes whose requests all fail. */
   readonly cutOff: Set<SimProcess> = new Set();
   /** Selects the requests that never get a response, and says whether they take effect. */
-  stall: ((operation: string) => "before" | "after" | undefined) | undefined;
+  stall: ((operation: string, process: SimProcess) => "before" | "after" | undefined) | undefined;
   /** When a stalled request times out. By default it never does. */
   stallTimeoutMs: number | undefined;
   /** Objects get their timestamps from the host that stores them, as on some shared file systems. */
@@ -32,19 +32,41 @@ export class SimBucket {
   clockOffsetMs = 0;
   readonly #random: SimRandom;
   readonly #storedAtMs = new WeakMap<Uint8Array, number>();
+  /** A second region, with its own copy of the objects, and the objects that either has stored since they last agreed, oldest first. */
+  #region:
+    | {
+        includes(process: SimProcess): boolean;
+        readonly objects: Map<string, Uint8Array>;
+        readonly stored: [string, Uint8Array][];
+      }
+    | undefined;
 
   constructor(random: SimRandom) {
     this.#random = random;
   }
 
+  /** From now on, the selected processes are in a region that checks conditions by itself, and exchanges nothing with the other. */
+  diverge(includes: (process: SimProcess) => boolean): void {
+    this.#region = { includes, objects: new Map(this.objects), stored: [] };
+  }
+
+  /** Ends that. Of two objects with one name, the `"last"` or the `"first"` to be stored remains. */
+  converge(keeps: "last" | "first" = "last"): void {
+    const { objects, stored } = this.#region!;
+    const kept = stored.filter(([name, bytes]) => objects.get(name) === bytes || this.objects.get(name) === bytes);
+    for (const [name, bytes] of keeps === "last" ? kept : kept.toReversed()) this.objects.set(name, bytes);
+    this.#region = undefined;
+  }
+
   /** Returns a process's client, whose requests take effect even if it dies meanwhile. Without one, there are no faults or delays. */
   open(process?: SimProcess): Bucket {
-    const { objects } = this;
+    const objects = (): Map<string, Uint8Array> =>
+      process !== undefined && this.#region?.includes(process) === true ? this.#region.objects : this.objects;
     const send = <T>(operation: string, apply: () => T, bytes = 0): Promise<T> => {
       if (process === undefined) return Promise.resolve(apply());
       this.requests.push(operation);
       const { scheduler } = process.machine;
-      const stall = this.stall?.(operation);
+      const stall = this.stall?.(operation, process);
       return new Promise((resolve, reject) => {
         if (stall !== undefined && this.stallTimeoutMs !== undefined) {
           const error = new EngineError("UNAVAILABLE", `${operation} timed out`, { reason: "noEndpoint" });
@@ -78,8 +100,9 @@ export class SimBucket {
       });
     };
     const store = (name: string, bytes: Uint8Array): boolean => {
-      if (objects.has(name)) return false;
-      objects.set(name, bytes);
+      if (objects().has(name)) return false;
+      objects().set(name, bytes);
+      this.#region?.stored.push([name, bytes]);
       if (process === undefined) return true;
       const nowMs = this.usesHostClocks
         ? process.machine.wallNow()
@@ -91,19 +114,19 @@ export class SimBucket {
     return {
       url: "s3://simulated",
       create: (name, bytes) => send("create", () => store(name, bytes), bytes.length),
-      get: (name) => send("get", () => objects.get(name)),
-      has: (name) => send("has", () => objects.has(name)),
+      get: (name) => send("get", () => objects().get(name)),
+      has: (name) => send("has", () => objects().has(name)),
       list: async (prefix, visit) => {
         const listed = await send("list", () =>
           this.#random.shuffle(
-            [...objects].flatMap(([name, object]) =>
+            [...objects()].flatMap(([name, object]) =>
               name.startsWith(prefix) ? [{ name, bytes: object.length, storedAtMs: this.#storedAtMs.get(object) }] : [],
             ),
           ),
         );
         for (const object of listed) visit(object);
       },
-      delete: (name) => send("delete", () => void objects.delete(name)),
+      delete: (name) => send("delete", () => void objects().delete(name)),
       close: () => {},
       ...(this.usesHostClocks ? { clockId: () => `${process?.machine.name} ${process?.machine.wallOffsetMs}` } : {}),
     };

@@ -8,7 +8,8 @@
  *   pruning     deletes what the retention period no longer needs
  *
  * A deposed leader may keep uploading for a while. That is harmless: it uploads only committed entries,
- * under names that no other member uses, and a restore tolerates overlaps.
+ * under names that no other member uses, and a restore tolerates overlaps. The loser of a split brain uploads another history
+ * instead. It then rejoins or is replaced, so the timeline is checked for that after each change of the membership.
  */
 import { assert } from "../../core/assert.ts";
 import type { LogRecord } from "../../client/settings.ts";
@@ -28,6 +29,7 @@ import {
   BACKUP_CHECKS_PER_INCREMENT,
   BACKUP_DEFERRED_BYTES_MAX,
   BACKUP_FLUSH_LISTING_MS,
+  BACKUP_FORK_CHECKS_MAX,
   BACKUP_HEDGE_MS,
   BACKUP_INCREMENTS_KEPT,
   BACKUP_LOG_INTERVAL_MS,
@@ -41,7 +43,6 @@ import {
   addObject,
   fingerprintOf,
   hasSameData,
-  highestBy,
   Timeline,
   type Chain,
   type Upload,
@@ -85,6 +86,8 @@ class TermEnded extends Error {}
 
 export class UploadTerm {
   readonly term: number;
+  /** Set if it has stopped because the timeline has another history too. Its successor must choose the timeline anew. */
+  isForked = false;
   readonly #context: UploadContext;
   /** Hedges its requests during an urgent flush. */
   readonly #bucket: Bucket;
@@ -98,6 +101,7 @@ export class UploadTerm {
   #position: BackupPosition;
   #timeline: Timeline;
   #isListed = false;
+  #isForkCheckDue = false;
   /** The last entry that the increments have covered or skipped. Undefined until it is known where to continue. */
   #cursor: BackupCursor | undefined;
   /** The entries after the cursor that a restore does not need. */
@@ -147,6 +151,10 @@ export class UploadTerm {
   /** Called periodically with the node's current position. */
   onPosition(position: BackupPosition): void {
     if (!hasSameData(position, this.#position) && this.#pruning.error === undefined) this.#pruning.wakeup.notify();
+    if (position.configurationIndex !== this.#position.configurationIndex) {
+      this.#isForkCheckDue = true;
+      if (this.#checks.error === undefined) this.#checks.wakeup.notify();
+    }
     this.#position = position;
     if (this.#isRestorable(position))
       this.#progress = { ...this.#progress, restorableAtMs: Math.floor(this.#context.clock.wallNow()) };
@@ -285,6 +293,7 @@ export class UploadTerm {
 
   async #stepChecks(): Promise<number> {
     if (!this.#isListed) await this.#list();
+    if (this.#isForkCheckDue) await this.#checkForFork();
     const { clock } = this.#context;
     const checker = this.#checker;
     if (checker === undefined) return BACKUP_CHECK_INTERVAL_MS;
@@ -318,7 +327,7 @@ export class UploadTerm {
   /** Reads the timeline from the bucket, and decides where to continue unless a report has. */
   async #list(): Promise<void> {
     if (this.#cursor === undefined) await this.#resume(await this.#readNewestBranch());
-    else await this.#readTimeline();
+    else await Promise.all([this.#readTimeline(), this.#checkForFork()]);
     this.#isListed = true;
     this.#rebuildChain();
     this.#onChainChanged(this.#progress.lastSuccessAtMs ?? this.#chain?.at(-1)?.timeMs);
@@ -359,24 +368,46 @@ export class UploadTerm {
     }
   }
 
-  /** Continues a timeline if it is a prefix of this cluster's log, and otherwise starts the next one. */
-  async #resume(timeline: Timeline): Promise<void> {
+  /** Ends the term if a restore would no longer read this log's history alone. */
+  async #checkForFork(): Promise<void> {
+    const { configurationIndex } = this.#position;
+    const newest = await this.#readNewestBranch();
+    if (newest.branch === this.#timeline.branch && !(await this.#compare(newest)).isForked) {
+      this.#isForkCheckDue = configurationIndex !== this.#position.configurationIndex;
+      return;
+    }
+    this.isForked = true;
+    this.stop();
+    throw new TermEnded();
+  }
+
+  /** Compares the log with the timeline's last upload, and with its latest ones that cover the same entry as another. */
+  async #compare({ uploads }: Timeline): Promise<{ readonly position: BackupPosition; readonly isForked: boolean }> {
     const { source } = this.#context;
-    assert(this.#cursor === undefined, "the timeline is chosen before the first increment");
     // Without this, a deposed leader would mistake its successor's uploads for another history.
     await source.catchUp();
     const position = await this.#currentPosition();
-    const newest = highestBy(timeline.uploads, "last");
-    let isForked = newest !== undefined && newest.last > position.index;
-    if (newest !== undefined && !isForked) {
-      const clockMs = newest.last === position.index ? position.clockMs : await source.clockAt(newest.last);
-      isForked = clockMs !== undefined && fingerprintOf(clockMs) !== newest.fingerprint;
+    const overlapping = uploads
+      .toSorted((a, b) => b.last - a.last)
+      .filter(({ first, last }, at, sorted) => last >= (sorted[at - 1]?.first ?? 0) || first <= (sorted[at + 1]?.last ?? -1));
+    for (const { last, fingerprint } of overlapping.slice(0, BACKUP_FORK_CHECKS_MAX)) {
+      if (last > position.index) return { position, isForked: true };
+      const clockMs = last === position.index ? position.clockMs : await source.clockAt(last);
+      if (clockMs === undefined) break;
+      if (fingerprintOf(clockMs) !== fingerprint) return { position, isForked: true };
     }
+    return { position, isForked: false };
+  }
+
+  /** Continues a timeline if it is a prefix of this cluster's log, and otherwise starts the next one. */
+  async #resume(timeline: Timeline): Promise<void> {
+    assert(this.#cursor === undefined, "the timeline is chosen before the first increment");
+    const { position, isForked } = await this.#compare(timeline);
     this.#timeline = isForked ? this.#createTimeline(timeline.branch + 1) : timeline;
     if (isForked)
       this.#log(
         "warn",
-        "the backup has entries that this cluster's log lacks, as after a disk rollback; starting a new timeline",
+        "the backup has entries that this cluster's log lacks, as after a disk rollback or a split brain; starting a new timeline",
       );
     this.#rebuildChain();
     const tip = this.#chain?.at(-1);

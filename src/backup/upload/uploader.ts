@@ -37,7 +37,8 @@ export class Uploader {
   async flush(options: FlushOptions = {}): Promise<boolean> {
     // An old position would not cover the latest entries.
     if (!(await this.#poll())) return false;
-    return (await this.#term?.flush(options)) ?? false;
+    const term = this.#term;
+    return (await term?.flush(options)) === true || (term?.isForked === true && this.flush(options));
   }
 
   stop(): void {
@@ -59,9 +60,10 @@ export class Uploader {
     try {
       const { position, report, candidate } = await this.#context.source.poll();
       if (this.#isStopped) return false;
-      if (position?.term !== this.#term?.term) {
+      const isForked = this.#term?.isForked === true;
+      if (position?.term !== this.#term?.term || isForked) {
         this.#term?.stop();
-        this.#term = position && new UploadTerm(this.#context, position, report);
+        this.#term = position && new UploadTerm(this.#context, position, isForked ? undefined : report);
       }
       if (position !== undefined) this.#term!.onPosition(position);
       this.#standby.onReport(report, candidate);

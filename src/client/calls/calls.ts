@@ -68,6 +68,8 @@ interface OpenReadBatch extends Freshness {
 }
 
 export class Calls extends CallSender {
+  /** Whether the node has responded to nothing since a call timed out here, as when its thread waits for a hung disk. */
+  isNodeHung = false;
   readonly maxResultBytes: number = RESULT_BYTES_MAX;
   readonly #options: CallsOptions;
   readonly #valueFetcher: ValueFetcher;
@@ -268,6 +270,7 @@ export class Calls extends CallSender {
   /** Handles a response to a call. Returns false for any other message. */
   receive(message: FromNode): boolean {
     if (!("call" in message)) return false;
+    this.isNodeHung = false;
     const call = this.#calls.get(message.call);
     this.#calls.delete(message.call);
     if (message.kind === "failed") {
@@ -544,6 +547,7 @@ export class Calls extends CallSender {
       areAllWaiting &&= call.isWaiting;
       if (call.deadline > this.#responsiveMs) continue;
       this.#calls.delete(id);
+      this.isNodeHung = true;
       const { timeoutMs, isWrite } = call;
       call.fail(
         new EngineError(

@@ -5,11 +5,12 @@
  * excludes the leader is committed, the leader steps down.
  */
 import { ENTRY_HEADER_BYTES } from "./entry.ts";
-import type { Configuration } from "./configuration.ts";
+import type { Configuration, Win } from "./configuration.ts";
 import { encodeConfiguration, isJoint, leaveJoint } from "./membership.ts";
 import { quorumValue } from "./quorum.ts";
 import { appendAsLeader, becomeFollower } from "./roles.ts";
 import type { RaftState } from "./state.ts";
+import { winsOf } from "./tiebreak-state.ts";
 import { transferOnStepDown } from "./transfer.ts";
 
 /**
@@ -36,11 +37,25 @@ export function advanceCommit(state: RaftState): void {
 }
 
 /** Appends a configuration, which takes effect immediately, before it is committed (Raft 6). */
-export function appendConfiguration(state: RaftState, configuration: Configuration): void {
+export function appendConfiguration(state: RaftState, next: Configuration): void {
+  const configuration = withWins(state, next);
   const payload = encodeConfiguration(configuration);
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payload.byteLength);
   record.set(payload, ENTRY_HEADER_BYTES);
   appendAsLeader(state, record, "configuration", configuration);
+}
+
+/**
+ * Records the wins that the log relies on, so that every member can notice if a faulty store names another winner later.
+ * A loser that has acknowledged such a record has no history of its own, so its win is then dropped.
+ */
+function withWins({ id, configuration, configurations, tiebreaks, progress }: RaftState, next: Configuration): Configuration {
+  const isSettled = (win: Win): boolean =>
+    configuration.wins?.includes(win) === true &&
+    (win.loser === id || (progress.get(win.loser)?.matchIndex ?? 0) >= configurations.latestIndex);
+  const wins = winsOf(configuration, tiebreaks).filter((win) => !isSettled(win));
+  const { wins: _, ...rest } = next;
+  return wins.length === 0 ? rest : { ...rest, wins };
 }
 
 /**

@@ -5,11 +5,12 @@
 import { asciiJson, isListOf, parseAsciiJson, parsedFields } from "../ascii-json.ts";
 import { mapKeyToBytes } from "../bytes.ts";
 import { assert } from "../assert.ts";
-import type { Configuration, MemberId, MemberRecord } from "./configuration.ts";
-import { MEMBER_NAME_LENGTH_MAX, MEMBERS_MAX, CLIENT_ADDRESSES_MAX, MEMBER_TEXT_LENGTH_MAX } from "../limits.ts";
+import type { Configuration, MemberId, MemberRecord, Win } from "./configuration.ts";
+import { isCount } from "../count.ts";
+import { MEMBER_NAME_LENGTH_MAX, MEMBERS_MAX, CLIENT_ADDRESSES_MAX, MEMBER_TEXT_LENGTH_MAX, WINS_MAX } from "../limits.ts";
 
 const FEATURE_LEVEL_MAX = 256;
-const OPTIONAL_FIELDS = ["isSealed", "tiebreaker", "outgoingTiebreaker", "needsClusterLease"] as const;
+const OPTIONAL_FIELDS = ["isSealed", "tiebreaker", "outgoingTiebreaker", "wins", "needsClusterLease"] as const;
 
 /** Returns whether the value is a member ID: a string of 16 lowercase hex digits. */
 export function isMemberId(id: unknown): id is MemberId {
@@ -56,6 +57,7 @@ export function isWellFormed(configuration: Configuration): boolean {
   if (!isMark(configuration.isSealed) || !isMark(configuration.needsClusterLease)) return false;
   if (!isTiebreakerOf(incoming, configuration.tiebreaker) || !isTiebreakerOf(outgoing, configuration.outgoingTiebreaker))
     return false;
+  if (configuration.wins !== undefined && !isListOf(configuration.wins, WINS_MAX, isWin)) return false;
   for (const ids of [incoming, outgoing, learners, learnersNext]) {
     if (!ids.every(isMemberId) || !isAscending(ids)) return false;
   }
@@ -86,9 +88,18 @@ export function isMemberRecord(value: unknown): value is MemberRecord {
   );
 }
 
-/** The name becomes part of an object's name, so it must not be able to leave its directory. */
 function isTiebreakerOf(half: readonly MemberId[], name: unknown): boolean {
-  return name === undefined || (half.length === 2 && typeof name === "string" && /^[0-9a-f]{16}(-\d{1,16}){2}$/.test(name));
+  return name === undefined || (half.length === 2 && isTiebreaker(name));
+}
+
+/** The name becomes part of an object's name, so it must not be able to leave its directory. */
+export function isTiebreaker(name: unknown): name is string {
+  return typeof name === "string" && /^[0-9a-f]{16}(-\d{1,16}){2}$/.test(name);
+}
+
+function isWin(value: unknown): value is Win {
+  const { tiebreaker, winner, loser, revision } = parsedFields(value);
+  return isTiebreaker(tiebreaker) && isMemberId(winner) && isMemberId(loser) && isCount(revision);
 }
 
 /** A mark is either true or absent. */

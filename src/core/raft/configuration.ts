@@ -35,6 +35,15 @@ export interface MemberRecord {
   readonly isLeaving?: true;
 }
 
+/** A tiebreak without which some entries of this log would not be committed. */
+export interface Win {
+  readonly tiebreaker: string;
+  readonly winner: MemberId;
+  readonly loser: MemberId;
+  /** The state machine's revision when the winner went on alone. Only reports use it. */
+  readonly revision: number;
+}
+
 /** A cluster configuration. It is joint if `outgoing` is non-empty. */
 export interface Configuration {
   /** The voters (those of C_new in a joint configuration). Sorted, without duplicates. */
@@ -60,6 +69,8 @@ export interface Configuration {
   /** The tiebreakers of `incoming` and `outgoing` (tiebreak.ts). Only a half with exactly two voters can have one. */
   readonly tiebreaker?: string;
   readonly outgoingTiebreaker?: string;
+  /** The latest wins whose losers have not followed this log since. No quorum depends on them, so any version may drop them. */
+  readonly wins?: readonly Win[];
   /** Set if a leader serves only while it holds the cluster lease (cluster-lease.ts). */
   readonly needsClusterLease?: true;
 }

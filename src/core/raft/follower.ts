@@ -29,14 +29,14 @@ export function onAppendEntries(state: RaftState, message: AppendEntries): void 
  */
 function onAppendBelowCommit(state: RaftState, message: AppendEntries): void {
   const { commitIndex } = state;
-  const { prevLogIndex, entries, from } = message;
-  const committedCount = commitIndex - prevLogIndex;
-  const last = entries[committedCount - 1];
-  if (last === undefined || committedCount === entries.length) return acknowledgeAppend(state, from, commitIndex);
-  // A leader has every committed entry (Raft 5.4.3), so a sender with a different entry at this
-  // index cannot be the leader.
-  if (last.term !== state.log.termAt(commitIndex)) return;
-  maybeAppend(state, { ...message, prevLogIndex: commitIndex, prevLogTerm: last.term, entries: entries.slice(committedCount) });
+  const { prevLogIndex, prevLogTerm, entries, from } = message;
+  const committedCount = Math.min(commitIndex - prevLogIndex, entries.length);
+  const lastTerm = entries[committedCount - 1]?.term ?? prevLogTerm;
+  // A leader has every committed entry (Raft 5.4.3). A sender with a different one leads the other side of a split brain,
+  // and an acknowledgment would hide that.
+  if (lastTerm !== (state.log.termAt(prevLogIndex + committedCount) ?? lastTerm)) return;
+  if (committedCount === entries.length) return acknowledgeAppend(state, from, commitIndex);
+  maybeAppend(state, { ...message, prevLogIndex: commitIndex, prevLogTerm: lastTerm, entries: entries.slice(committedCount) });
 }
 
 function maybeAppend(state: RaftState, message: AppendEntries): void {
@@ -63,6 +63,7 @@ function maybeAppend(state: RaftState, message: AppendEntries): void {
  */
 export function onHeartbeat(state: RaftState, message: Heartbeat): void {
   trackCatchUp(state, message);
+  state.leaderCommitIndex = message.leaderCommitIndex;
   if (Number.isSafeInteger(message.commitIndex))
     state.announcedCommitIndex = Math.max(state.announcedCommitIndex, message.commitIndex);
   if (Number.isSafeInteger(message.commitIndex) && !state.installingSnapshot && state.log.lastTerm === state.term)

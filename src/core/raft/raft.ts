@@ -24,7 +24,7 @@ import {
 } from "./election.ts";
 import { extendClusterLease } from "./cluster-lease.ts";
 import { advanceCommit, appendConfiguration } from "./commit.ts";
-import type { Configuration, MemberId } from "./configuration.ts";
+import type { Configuration, MemberId, Win } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
 import { onAppendEntries, onHeartbeat } from "./follower.ts";
 import { leaseUntil, detectSuspension } from "./leader-lease.ts";
@@ -61,6 +61,7 @@ import { onLeaderDown, shortenElectionTimer, resetElectionTimer } from "./electi
 import { beginSnapshotInstall, isSnapshotNeeded, onInstallSnapshot, onSnapshotInstalled } from "./snapshot.ts";
 import { RaftState } from "./state.ts";
 import { canClaim, neededTiebreak, nextTiebreaker, onTiebreak, pruneTiebreaks, type Tiebreak } from "./tiebreak.ts";
+import { winsOf } from "./tiebreak-state.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
 
 export type { RaftLimits } from "../limits.ts";
@@ -116,6 +117,12 @@ export class Raft {
 
   get lastIndex(): number {
     return this.#state.log.lastIndex;
+  }
+
+  /** The highest index that this member has, or knows its leader to have committed. */
+  get knownIndex(): number {
+    const { role, log, leaderCommitIndex } = this.#state;
+    return role === "follower" && leaderCommitIndex > log.lastIndex ? leaderCommitIndex : log.lastIndex;
   }
 
   get lastTerm(): number {
@@ -452,9 +459,14 @@ export class Raft {
     return neededTiebreak(this.#state, isAlive);
   }
 
-  /** Reports the winner that the store has recorded. The store must never report another for that tiebreaker. */
-  onTiebreak(tiebreak: Tiebreak): void {
-    onTiebreak(this.#state, tiebreak);
+  /** Reports the winner that the store has recorded. Safety requires that it never records another for that tiebreaker. */
+  onTiebreak(tiebreak: Tiebreak, revision: number): void {
+    onTiebreak(this.#state, tiebreak, revision);
+  }
+
+  /** The tiebreaks that this member's log relies on. */
+  get wins(): readonly Win[] {
+    return winsOf(this.#state.configuration, this.#state.tiebreaks);
   }
 
   #configurationRejection(): string | undefined {

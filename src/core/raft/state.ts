@@ -46,6 +46,8 @@ export class RaftState {
   appliedIndex: number;
   /** The highest commit index in any heartbeat. It may be ahead of this member's log. */
   announcedCommitIndex = 0;
+  /** The leader's own commit index in its last heartbeat. No rule depends on it. */
+  leaderCommitIndex = 0;
   readonly configurations: ConfigurationHistory;
   readonly election: ElectionState;
   readonly leaseClock: LeaseClock;

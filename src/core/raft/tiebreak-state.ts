@@ -1,5 +1,6 @@
 /** What a member knows about tiebreakers. The rules that use it are in tiebreak.ts. */
-import type { Configuration, MemberId } from "./configuration.ts";
+import { WINS_MAX } from "../limits.ts";
+import type { Configuration, MemberId, Win } from "./configuration.ts";
 import type { Voters } from "./quorum.ts";
 
 export class TiebreakState {
@@ -7,6 +8,15 @@ export class TiebreakState {
   storeId: string | undefined;
   /** The winners by tiebreaker, as read from the store. */
   readonly winners: Map<string, MemberId> = new Map();
+  /** Those of them that reduce this member's quorum. */
+  wins: readonly Win[] = [];
+}
+
+/** Returns the wins that the log relies on, oldest first. */
+export function winsOf({ wins: recorded = [] }: Configuration, { wins }: TiebreakState): readonly Win[] {
+  return [...recorded, ...wins.filter((win) => recorded.every(({ tiebreaker }) => tiebreaker !== win.tiebreaker))].slice(
+    -WINS_MAX,
+  );
 }
 
 /** Returns the voters that count for member `self`: a pair whose tiebreaker has a winner is reduced to that winner. */

@@ -26,9 +26,9 @@ test("a pair's leader commits alone once it has won the tiebreak, and not before
     leader.raft.neededTiebreak((id) => id === A),
     { tiebreaker: TIEBREAKER, winner: A },
   );
-  leader.raft.onTiebreak({ tiebreaker: `${STORE}-1-2`, winner: A });
+  leader.raft.onTiebreak({ tiebreaker: `${STORE}-1-2`, winner: A }, 0);
   assert.ok(leader.raft.commitIndex < index, "the tiebreaker of another pair has no effect");
-  leader.raft.onTiebreak({ tiebreaker: TIEBREAKER, winner: A });
+  leader.raft.onTiebreak({ tiebreaker: TIEBREAKER, winner: A }, 0);
   assert.equal(leader.raft.commitIndex, index);
 });
 
@@ -36,7 +36,7 @@ test("the winner of a tiebreak is elected alone, and the loser commits nothing",
   const cluster = createPair();
   const [loser, winner] = [cluster.member("A"), cluster.member("B")];
   const { index } = loser.propose("x")!;
-  for (const { raft } of [loser, winner]) raft.onTiebreak({ tiebreaker: TIEBREAKER, winner: B });
+  for (const { raft } of [loser, winner]) raft.onTiebreak({ tiebreaker: TIEBREAKER, winner: B }, 0);
   for (let ms = 0; ms < 3 * TIMING.electionTimeoutMs; ms += TIMING.heartbeatMs) {
     cluster.advance(TIMING.heartbeatMs);
     cluster.settle(dropsAll);
@@ -62,4 +62,25 @@ test("a tiebreaker is not claimed while both voters are alive, nor in another st
     undefined,
   );
   assert.equal(raft.openTiebreaker, undefined);
+});
+
+test("of two winners that a faulty store has named, neither acknowledges the other's history", () => {
+  const cluster = createPair();
+  const [first, second] = [cluster.member("A"), cluster.member("B")];
+  const pass = (drops?: () => boolean): void => {
+    for (let ms = 0; ms < 3 * TIMING.electionTimeoutMs; ms += TIMING.heartbeatMs) {
+      cluster.advance(TIMING.heartbeatMs);
+      cluster.settle(drops);
+    }
+  };
+  const common = first.raft.commitIndex;
+  first.raft.onTiebreak({ tiebreaker: TIEBREAKER, winner: A }, 7);
+  second.raft.onTiebreak({ tiebreaker: TIEBREAKER, winner: B }, 7);
+  for (const value of "xyz") first.propose(value);
+  pass(dropsAll);
+  for (const value of "123456") second.propose(value);
+  pass();
+  assert.deepEqual(cluster.leaders(), [second]);
+  assert.ok(second.raft.progressOf(A)!.matchIndex <= common);
+  assert.deepEqual(second.raft.wins, [{ tiebreaker: TIEBREAKER, winner: B, loser: A, revision: 7 }]);
 });

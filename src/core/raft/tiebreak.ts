@@ -47,10 +47,13 @@ export function neededTiebreak(state: RaftState, isAlive: (id: MemberId) => bool
 }
 
 /** Records a winner that was read from the store, and uses the new quorum at once. */
-export function onTiebreak(state: RaftState, { tiebreaker, winner }: Tiebreak): void {
-  const { winners } = state.tiebreaks;
-  if (winners.has(tiebreaker) || pairsOf(state.configuration).every(([name]) => name !== tiebreaker)) return;
-  winners.set(tiebreaker, winner);
+export function onTiebreak(state: RaftState, { tiebreaker, winner }: Tiebreak, revision: number): void {
+  const { tiebreaks } = state;
+  const [, pair] = pairsOf(state.configuration).find(([name]) => name === tiebreaker) ?? [];
+  if (tiebreaks.winners.has(tiebreaker) || pair === undefined) return;
+  tiebreaks.winners.set(tiebreaker, winner);
+  const loser = pair.find((id) => id !== winner)!;
+  if (loser !== state.id) tiebreaks.wins = [...tiebreaks.wins, { tiebreaker, winner, loser, revision }];
   if (state.role === "leader") {
     confirmRounds(state);
     advanceCommit(state);
@@ -61,9 +64,10 @@ export function onTiebreak(state: RaftState, { tiebreaker, winner }: Tiebreak): 
 }
 
 /** Forgets the winners of pairs that have ended. */
-export function pruneTiebreaks({ tiebreaks: { winners }, configuration }: RaftState): void {
-  for (const name of winners.keys())
-    if (name !== configuration.tiebreaker && name !== configuration.outgoingTiebreaker) winners.delete(name);
+export function pruneTiebreaks({ tiebreaks, configuration }: RaftState): void {
+  for (const name of tiebreaks.winners.keys())
+    if (name !== configuration.tiebreaker && name !== configuration.outgoingTiebreaker) tiebreaks.winners.delete(name);
+  tiebreaks.wins = tiebreaks.wins.filter(({ tiebreaker }) => tiebreaks.winners.has(tiebreaker));
 }
 
 function pairsOf(configuration: Configuration): readonly (readonly [string | undefined, readonly MemberId[]])[] {

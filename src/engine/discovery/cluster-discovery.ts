@@ -6,6 +6,7 @@
  */
 import { throwIfCallAborted } from "../../client/calls/client-context.ts";
 import type { LogRecord } from "../../client/settings.ts";
+import { isCount } from "../../core/count.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { formatMemberEndpoints, parseMemberEndpoints } from "../../host/address.ts";
 import { nextBackoff } from "../../host/backoff.ts";
@@ -14,6 +15,7 @@ import type { Identity } from "../../node/context/node-context.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import { decodeLeaderResponse, encodeLeaderQuery } from "../../node/frames/join-frames.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
+import { copyError, isCopyError } from "../../node/membership/twins.ts";
 import { describeRecovery } from "../../protocol/status-warnings.ts";
 import { isHandshakeRejection } from "../../transport/socket-errors.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
@@ -28,7 +30,7 @@ import {
 } from "../limits.ts";
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
 import { LeaderWatch, type ClusterPhase } from "./leader-watch.ts";
-import type { Generation, GenerationClaim, Ledger } from "./ledger.ts";
+import type { Generation, GenerationClaim, Ledger, Run } from "./ledger.ts";
 import {
   isPrepared,
   preparedRevision,
@@ -38,6 +40,7 @@ import {
   type StartingState,
 } from "./replica-directory.ts";
 import { Replica, type ReplicaContext } from "./replica.ts";
+import { claimNextRun, isLastRun } from "./run-claim.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 
@@ -72,6 +75,8 @@ class ClusterDiscovery {
   #isProbed = false;
   #hasOpened = false;
   #hasJustClaimed = false;
+  /** The incarnation that an earlier process left in the directory, until this one has claimed its next run. */
+  #inherited: string | undefined;
   /** Whether `abandonCluster` was used to replace a lost ledger. The cluster itself may be intact. */
   #hasReplacedLedger = false;
   /** The cluster that this replica is waiting for, since when, and when to ask its members for their leader. */
@@ -91,6 +96,7 @@ class ClusterDiscovery {
     const { ledger, discovery } = this.#host;
     // A request that was left for an earlier process may no longer be what the operator wants.
     this.#directory.takeBootstrapRequest();
+    this.#inherited = this.#directory.readIdentity()?.incarnation;
     for (let delayMs = 0; ;) {
       // If the claim has succeeded, only this replica can seal that cluster.
       if (!this.#hasJustClaimed) throwIfCallAborted(this.#host.discovery.signal);
@@ -114,6 +120,7 @@ class ClusterDiscovery {
   }
 
   async #stepWithoutLedger(identity: Identity | undefined): Promise<Replica | void> {
+    if (identity?.superseded !== undefined) return this.#archive(identity);
     if (identity !== undefined && this.#isSpent(identity)) return this.#directory.discard(identity);
     if (identity?.clusterId || !this.#directory.hasBootstrapRequest()) return this.#open(undefined, identity);
     if (identity !== undefined) return this.#directory.discard(identity);
@@ -124,10 +131,23 @@ class ClusterDiscovery {
   async #step(ledger: Ledger, identity: Identity | undefined): Promise<Replica | void> {
     const newest = await remote(ledger.readNewest());
     const number = newest?.number ?? 0;
+    if (identity?.superseded !== undefined && newest !== undefined) return this.#setAside(ledger, newest, identity);
     const recorded = this.#readRecordedCluster(identity);
     if (recorded !== undefined && recorded !== newest?.clusterId && (await remote(ledger.find(recorded, number))) === undefined)
       return this.#handleMissingCluster(ledger, newest, identity, recorded);
-    const phase = await remote(this.#observe(ledger, newest));
+    const isResumed = identity !== undefined && identity.clusterId === newest?.clusterId && newest.sealedIndex === undefined;
+    const run = isResumed ? this.#directory.readRun(identity) : undefined;
+    const [phase, isLatest] = await remote(
+      Promise.all([
+        this.#observe(ledger, newest),
+        run === undefined || identity!.incarnation !== this.#inherited || isLastRun(ledger, run),
+        // Of two members that restart at new addresses, the second to publish its address sees that of the first.
+        isResumed && identity.phase === "active" && ledger.addAddress(identity.clusterId, this.#self.peerAddress),
+      ]),
+    );
+    // Another process may have run on this very directory meanwhile.
+    if (run !== undefined && run.nonce !== this.#directory.readRun(run).nonce) return;
+    if (!isLatest) return this.#supersede(identity!, "which has been restarted since");
     const isVacant = phase === "vacant";
     if (phase === "fenced" && (identity === undefined || identity.phase === "joining" || isPrepared(identity)))
       throw new Wait(
@@ -154,6 +174,28 @@ class ClusterDiscovery {
     if (older === undefined) return this.#adopt(ledger, newest, identity, phase);
     if (await remote(ledger.has(older, "seal"))) return this.#directory.discard(identity);
     return this.#archive(identity);
+  }
+
+  #supersede(identity: Identity, evidence: string): Promise<void> {
+    const { message } = copyError(identity, { ...this.#host.node, discovered: { clusterId: identity.clusterId } }, evidence);
+    return this.#directory.supersede(identity, message);
+  }
+
+  /** A superseded member may have the only data that is left, so it stays in place until its cluster is seen to go on without it. */
+  async #setAside(ledger: Ledger, newest: Generation, identity: Identity): Promise<void> {
+    const phase = await remote(this.#observe(ledger, newest, { asksAtOnce: true }));
+    const { clusterId, sealedIndex } = newest;
+    if (phase === "running" || phase === "vanished") {
+      if (this.#waiting!.watch.evidenceAt === Number.NEGATIVE_INFINITY) {
+        const advice = `. If its other replicas are gone for good, run \`d-engine recover\` on this directory, and start it once with abandonCluster: "${clusterId}"`;
+        throw new Wait(
+          `${identity.superseded}. Looking for the leader of cluster ${clusterId}${phase === "vanished" ? advice : ""}`,
+        );
+      }
+    } else if (clusterId === identity.clusterId && sealedIndex === undefined && identity.phase === "active")
+      await remote(this.#offerCopy(ledger));
+    await this.#directory.saveLedgerCluster(identity, clusterId);
+    await this.#archive(identity);
   }
 
   /** Returns the cluster that the ledger must have, unless an operator has since put another one in the directory. */
@@ -193,7 +235,7 @@ class ClusterDiscovery {
   }
 
   /** Looks for evidence of a leader, in the bucket and at the cluster's addresses. Fences the cluster if the options say so. */
-  async #observe(ledger: Ledger, newest: Generation | undefined): Promise<ClusterPhase> {
+  async #observe(ledger: Ledger, newest: Generation | undefined, { asksAtOnce = false } = {}): Promise<ClusterPhase> {
     if (newest === undefined || newest.sealedIndex !== undefined) return "vacant";
     const { clock, discovery, log } = this.#host;
     const { clusterId, nonce } = newest;
@@ -204,7 +246,7 @@ class ClusterDiscovery {
       this.#waiting = { nonce, watch, since: clock.now(), askAt: clock.now() + DISCOVERY_POLL_MS_MAX };
     }
     const waiting = this.#waiting;
-    if (clock.now() >= waiting.askAt) {
+    if (asksAtOnce || clock.now() >= waiting.askAt) {
       waiting.askAt = clock.now() + DISCOVERY_POLL_MS_MIN;
       for (const address of await this.#findAddresses(newest)) {
         this.#host.sendRequest(address, encodeLeaderQuery(clusterId)).then(
@@ -320,22 +362,27 @@ class ClusterDiscovery {
   async #open(generation: Generation | undefined, identity: Identity | undefined): Promise<Replica | void> {
     const { ledger, node, backup } = this.#host;
     if (generation !== undefined) await this.#directory.saveLedgerCluster(identity, generation.clusterId);
-    // Of two members that restart at new addresses, the second to publish its address sees that of the first.
-    if (generation !== undefined && identity?.phase === "active")
-      await remote(ledger!.addAddress(generation.clusterId, this.#self.peerAddress));
     const isClaimant = identity?.phase === "pending";
     const join = isClaimant && generation !== undefined ? [this.#self.peerAddress] : await this.#findAddresses(generation);
-    const engine = await this.#host.open({
-      ...node,
-      join,
-      discovered: { clusterId: generation?.clusterId },
-    });
+    const durableIndex = identity && this.#waiting?.watch.heartbeat?.durableIndexes?.[identity.memberId];
+    const last = identity && this.#directory.readRun(identity);
+    const discovered = { clusterId: generation?.clusterId, durableIndex: isCount(durableIndex) ? durableIndex : undefined };
+    let engine: EmbeddedEngine;
+    try {
+      engine = await this.#host.open({ ...node, join, discovered });
+    } catch (error) {
+      if (isCopyError(error) && identity !== undefined) return this.#directory.supersede(identity, error.message);
+      throw error;
+    }
     this.#hasOpened = true;
+    const isInherited = generation !== undefined && identity !== undefined && identity.incarnation === this.#inherited;
+    const run = isInherited ? this.#claimRun(ledger!, last!) : this.#readOwnRun(generation);
     const replica = new Replica(engine, {
       node,
       ledger,
       generation,
       recoversAutomatically: this.#host.discovery.recoversAutomatically,
+      run: run.catch(() => undefined),
       offerCopy: () =>
         this.#offerCopy(ledger!).catch((error: unknown) =>
           this.#host.log({
@@ -348,7 +395,8 @@ class ClusterDiscovery {
     });
     let leave = false;
     try {
-      if (await this.#waitUntilReady(replica, generation, join)) {
+      const [claimed] = await Promise.all([run, remote(replica.checkWins())]);
+      if (claimed !== undefined && (await this.#waitUntilReady(replica, generation, join))) {
         this.#directory.takeBootstrapRequest();
         if (isClaimant && identity.restored !== undefined) await replica.waitForFirstBase();
         replica.start();
@@ -357,10 +405,29 @@ class ClusterDiscovery {
       leave = replica.hasResigned;
     } catch (error) {
       await engine.close({ leave: EngineError.is(error, "ABORTED") });
-      throw error;
+      if (EngineError.is(error, "ABORTED") || this.#directory.readIdentity()?.superseded === undefined) throw error;
     }
     await engine.close({ leave });
-    if (leave) await this.#directory.discard(this.#directory.readIdentity()!);
+    const closed = this.#directory.readIdentity();
+    // This member's own leadership is no evidence that the cluster goes on without it.
+    if (closed?.superseded !== undefined) this.#waiting = undefined;
+    else if (leave) await this.#directory.discard(closed!);
+  }
+
+  /** A joining node does not know its cluster yet. */
+  async #readOwnRun(generation: Generation | undefined): Promise<Run> {
+    return this.#directory.readRun({
+      incarnation: this.#directory.readIdentity()!.incarnation,
+      clusterId: generation?.clusterId ?? "",
+    });
+  }
+
+  /** Returns undefined if the next step must look again. Only now is it known that no twin is running, which the claim would stop. */
+  async #claimRun(ledger: Ledger, last: Run): Promise<Run | undefined> {
+    if (this.#directory.readRun(last).nonce !== last.nonce) return undefined;
+    const run = await remote(claimNextRun(ledger, this.#directory, last, this.#host.random));
+    if (run !== undefined) this.#inherited = undefined;
+    return run;
   }
 
   async #findAddresses(generation: Generation | undefined): Promise<readonly string[]> {
@@ -379,7 +446,6 @@ class ClusterDiscovery {
     for (let delayMs = 0; ;) {
       delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
       await engine.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
-      await replica.waitForVote();
       throwIfCallAborted(this.#host.discovery.signal);
       const { state } = engine;
       if (state.kind === "failed") throw state.error;
@@ -474,7 +540,10 @@ class ClusterDiscovery {
 
   async #archive(identity: Identity): Promise<void> {
     const fields = { cluster: identity.clusterId, directory: await this.#directory.archive(identity) };
-    this.#host.log({ level: "warn", message: "kept the files of a member of an abandoned cluster", fields });
+    const { superseded: reason } = identity;
+    if (reason === undefined)
+      this.#host.log({ level: "warn", message: "kept the files of a member of an abandoned cluster", fields });
+    else this.#host.log({ level: "warn", message: "kept the files of a superseded member", fields: { ...fields, reason } });
   }
 
   #logWait(reason: string, key = reason): void {

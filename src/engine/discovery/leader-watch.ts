@@ -30,6 +30,8 @@ export interface LeaderWatchOptions {
 export class LeaderWatch {
   /** When a peer or a new heartbeat last showed a leader. */
   evidenceAt: number = Number.NEGATIVE_INFINITY;
+  /** The newest heartbeat at the last poll. */
+  heartbeat: HeartbeatRecord | undefined;
   readonly #options: LeaderWatchOptions;
   /** The newest heartbeat, or 0, and since when every look has found it. */
   #seen: { readonly number: number; since: number } | undefined;
@@ -88,6 +90,7 @@ export class LeaderWatch {
   async #readNewest(): Promise<HeartbeatRecord | undefined> {
     const { ledger, clusterId, clock } = this.#options;
     const newest = await ledger.readHeartbeat(clusterId, await ledger.listHeartbeats(clusterId));
+    this.heartbeat = newest;
     if (newest?.term === "fence")
       this.#fence = { seenAt: clock.now(), waitMs: newest.isLeased ? FENCE_LOCK_WAIT_MS : FENCE_SURVIVOR_WAIT_MS };
     return newest;

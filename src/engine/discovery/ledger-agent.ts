@@ -1,6 +1,9 @@
 /**
  * Does in the ledger what a running node needs (node/membership/ledger-link.ts): it claims a pair's tiebreaker, records
  * the leader's heartbeats, which also renew the cluster lease, and notices when the cluster has been fenced.
+ *
+ * It also keeps reading the claims that the node relies on: of its generation, its run and its tiebreaks. A bucket that checks
+ * conditions per region accepts two claims of one name, and keeps either of them later.
  */
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Clock, raceTimer } from "../../host/clock.ts";
@@ -19,14 +22,21 @@ import {
   LEDGER_RETRY_MS,
 } from "../limits.ts";
 import { LeaderWatch } from "./leader-watch.ts";
-import type { Generation, HeartbeatRecord, Ledger } from "./ledger.ts";
+import type { Generation, HeartbeatRecord, Ledger, Run } from "./ledger.ts";
+import { isSuperseded } from "./run-claim.ts";
+
+const BUCKET_ADVICE = "Use a bucket that checks conditional writes across all regions, and never delete or restore its objects";
 
 export interface LedgerAgentOptions {
   readonly ledger: Ledger;
   readonly generation: Generation;
   readonly recoversAutomatically: boolean;
+  /** Resolves once this run of the member is the one in the ledger. Until then it may be a copy, and writes nothing. */
+  readonly run: Promise<Run | undefined>;
   /** Called, possibly several times, when the cluster has been fenced or has a successor. */
   onEnded(): void;
+  /** Called when the node has been told to stop, because a claim names another replica. */
+  onLost(): void;
 }
 
 export class LedgerAgent {
@@ -44,7 +54,8 @@ export class LedgerAgent {
   #heartbeat: (HeartbeatRecord & { readonly startedAt: number }) | undefined;
   #watch: LeaderWatch | undefined;
   #lookAt = 0;
-  #claimAt = 0;
+  #run: Run | undefined;
+  #hasLost = false;
   #checkAt: number;
 
   /** Starts at once, because a restarted member may need the ledger to become ready. */
@@ -56,9 +67,35 @@ export class LedgerAgent {
     this.#checkAt = this.#clock.now() + DISCOVERY_CHECK_MS;
     internals.status.onUpdate = () => this.#wakeups.forEach((wakeup) => wakeup.notify());
     this.#reportState();
+    void options.run.then((run) => run && this.#start(run));
+  }
+
+  #start(run: Run): void {
+    this.#run = run;
     void this.#repeat("claim the tiebreaker", () => this.#claimTiebreaker());
     void this.#repeat("record a heartbeat", () => this.#recordHeartbeat());
     void this.#repeat("check the discovery bucket", () => this.#check());
+  }
+
+  /** Whether the node has been stopped because a claim names another replica. */
+  get hasLost(): boolean {
+    return this.#hasLost;
+  }
+
+  /** Stops the node if the bucket names another winner of a tiebreak that its log relies on. Rejects as the ledger does. */
+  async checkWins(): Promise<void> {
+    const { ledger } = this.#options;
+    const checks = (this.#status.ledgerRequests?.wins ?? []).map(async ({ tiebreaker, winner, revision }) => {
+      const recorded = await ledger.readTiebreaker(this.generation.clusterId, tiebreaker);
+      if (recorded === undefined || recorded === winner) return;
+      // An emptied bucket accepts a second claim too, but #readWinner() keeps anybody from using it.
+      if (!(await this.#verifyLedger()) || !tiebreaker.startsWith(ledger.idOf(this.generation))) return;
+      this.#onLost(
+        `${ledger.url} has replaced the winner of a tiebreak, ${winner}, with ${recorded}. ${BUCKET_ADVICE}`,
+        revision,
+      );
+    });
+    await Promise.all(checks);
   }
 
   /** Starts watching for the loss of the quorum. Until the replica is ready, discovery does that. */
@@ -66,9 +103,8 @@ export class LedgerAgent {
     void this.#repeat("look for a leader", () => this.#lookForLeader());
   }
 
-  /** Postpones claims of the tiebreaker. */
-  postponeClaims(delayMs: number): void {
-    this.#claimAt = this.#clock.now() + delayMs;
+  onClosing(): void {
+    this.#report({ kind: "closing" });
   }
 
   stop(): void {
@@ -121,8 +157,6 @@ export class LedgerAgent {
   #claimTiebreaker(): number | Promise<void> {
     const tiebreak = this.#status.ledgerRequests?.tiebreak;
     if (tiebreak === undefined) return Number.POSITIVE_INFINITY;
-    const delayMs = this.#claimAt - this.#clock.now();
-    if (delayMs > 0) return delayMs;
     return this.#options.ledger
       .claimTiebreaker(this.generation.clusterId, tiebreak)
       .then(() => this.#readWinner(tiebreak.tiebreaker));
@@ -163,13 +197,16 @@ export class LedgerAgent {
     // Without a lease at stake, a leader saves the listing by continuing from its own last number.
     const known = !renewsLease && this.#heartbeat?.term === term ? this.#heartbeat : undefined;
     this.#heartbeat = undefined;
-    const stored = known === undefined ? await ledger.listHeartbeats(clusterId) : [known.number, known.number - 1];
+    const [stored, durableIndexes] = await Promise.all([
+      known === undefined ? ledger.listHeartbeats(clusterId) : [known.number, known.number - 1],
+      this.#readDurableIndexes(),
+    ]);
     const newest = known ?? (await ledger.readHeartbeat(clusterId, stored));
     if (newest?.term === "fence") return this.#options.onEnded();
     if (newest !== undefined && newest.term > term) return;
     const heartbeat = { number: (newest?.number ?? 0) + 1, term, isLeased: isLeased ?? newest?.isLeased ?? false };
-    if (!(await ledger.addHeartbeat(clusterId, heartbeat))) return;
-    if (renewsLease) await this.#verifyLedger();
+    if (!(await ledger.addHeartbeat(clusterId, { ...heartbeat, durableIndexes }))) return;
+    if (renewsLease && !(await this.#verifyLedger())) return;
     // The node may drop the lease on this record's word. If this process was paused, it has reused a deleted number.
     if (renewsLease && !heartbeat.isLeased && (await ledger.listHeartbeats(clusterId))[0] !== heartbeat.number) return;
     this.#heartbeat = { ...heartbeat, startedAt };
@@ -179,26 +216,41 @@ export class LedgerAgent {
     for (const number of stored.slice(1, 4)) if (number > 0) ledger.removeHeartbeat(clusterId, number).catch(() => {});
   }
 
-  /** Also shows expired credentials before a failover needs them. */
-  #check(): number | Promise<void> {
-    const delayMs = this.#checkAt - this.#clock.now();
-    if (delayMs > 0) return delayMs;
-    this.#checkAt = this.#clock.now() + DISCOVERY_CHECK_MS;
-    const { role, ledgerRequests } = this.#status;
-    const tiebreaker = role === "leader" ? ledgerRequests?.openTiebreaker : undefined;
-    return this.#isCurrent().then((isCurrent) =>
-      isCurrent && tiebreaker !== undefined ? this.#readWinner(tiebreaker) : undefined,
+  /** They expose a copy of a voter's disk that was made before this heartbeat. */
+  #readDurableIndexes(): Promise<HeartbeatRecord["durableIndexes"]> {
+    return this.#internals.context.calls.inspect(LEDGER_RETRY_MS).reply.then(
+      ({ inspection }) => inspection.durableIndexes,
+      () => undefined,
     );
   }
 
-  /** Returns false if the cluster has a successor. Rejects like #verifyLedger(). */
+  /** Also shows expired credentials before a failover needs them. */
+  #check(): number | Promise<void> {
+    const startedAt = this.#clock.now();
+    if (startedAt < this.#checkAt) return this.#checkAt - startedAt;
+    return Promise.all([this.#isCurrent(), this.checkWins()]).then(() => {
+      this.#checkAt = Math.max(this.#checkAt, startedAt + DISCOVERY_CHECK_MS);
+    });
+  }
+
+  /** Returns false if the cluster or this run has a successor. Rejects like #verifyLedger(). */
   async #isCurrent(): Promise<boolean> {
-    const [hasSuccessor] = await Promise.all([
-      this.#options.ledger.has(this.generation.number + 1, "claim"),
+    const { ledger } = this.#options;
+    const [hasSuccessor, hasTwin, isRecorded] = await Promise.all([
+      ledger.has(this.generation.number + 1, "claim"),
+      isSuperseded(ledger, this.#run!),
       this.#verifyLedger(),
     ]);
-    if (hasSuccessor) this.#options.onEnded();
-    return !hasSuccessor;
+    if (hasTwin) this.#onLost("a copy of this member's data directory has been started, and has taken its place", undefined);
+    else if (hasSuccessor && isRecorded) this.#options.onEnded();
+    return isRecorded && !hasSuccessor && !hasTwin;
+  }
+
+  #onLost(reason: string, revision: number | undefined): void {
+    this.#report({ kind: "lost", reason, revision });
+    this.#hasLost = true;
+    this.stop();
+    this.#options.onLost();
   }
 
   #lookForLeader(): number | Promise<void> {
@@ -223,22 +275,27 @@ export class LedgerAgent {
     return this.#watch.poll().then((phase) => (phase === "fenced" || phase === "vacant" ? this.#options.onEnded() : undefined));
   }
 
-  /** Rejects unless the bucket has this cluster's claim. */
-  async #verifyLedger(): Promise<void> {
+  /** Returns false, and stops the node, if the generation names another cluster. Rejects if the bucket has no claim for it. */
+  async #verifyLedger(): Promise<boolean> {
     const { ledger } = this.#options;
-    const { number, nonce, clusterId } = this.generation;
+    const { number, nonce, clusterId, revision } = this.generation;
     const claim = await ledger.readClaim(number).catch((error: unknown) => {
       if (EngineError.is(error, "CORRUPT")) return undefined;
       throw error;
     });
-    if (claim?.nonce === nonce) return;
+    if (claim?.nonce === nonce) return true;
     const newest = await ledger.readNewest();
+    if (claim !== undefined && claim.clusterId !== clusterId && newest?.clusterId !== clusterId) {
+      this.#onLost(`${ledger.url} has replaced this cluster, ${clusterId}, with ${claim.clusterId}. ${BUCKET_ADVICE}`, revision);
+      return false;
+    }
     if (newest?.clusterId !== clusterId)
       throw new Error(
         `${ledger.url} has no record of cluster ${clusterId}; check that it is mounted, and that no lifecycle rule deletes its objects`,
       );
     this.generation = newest;
     this.#reportState();
+    return true;
   }
 
   #setProblem(action: string, problem: string | undefined): void {

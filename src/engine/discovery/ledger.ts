@@ -8,6 +8,7 @@ import { parsedFields } from "../../core/ascii-json.ts";
 import { crc32 } from "../../core/checksum.ts";
 import { isCount } from "../../core/count.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { Tiebreak } from "../../core/raft/tiebreak.ts";
@@ -37,6 +38,17 @@ export interface HeartbeatRecord {
   readonly term: number | "fence";
   /** Whether the cluster stops serving CLUSTER_LEASE_MS after its last heartbeat. */
   readonly isLeased: boolean;
+  /** By voter, a committed index that was on its disk. */
+  readonly durableIndexes?: Readonly<Record<MemberId, unknown>> | undefined;
+}
+
+/** One start of a member. The run that creates a member is number 0, and has no record. */
+export interface Run {
+  readonly clusterId: string;
+  readonly incarnation: string;
+  readonly number: number;
+  /** Random, and chosen by that start. */
+  readonly nonce: string;
 }
 
 /** A surviving member's announcement that it uploads its state to the backup, as a base. */
@@ -156,6 +168,17 @@ export class Ledger {
     return winner;
   }
 
+  /** Records a run, unless its number is taken. Returns whether the record is this run's. */
+  async claimRun(run: Run): Promise<boolean> {
+    const isCreated = await this.#bucket.create(runName(run), encodeJson({ version: FORMAT_VERSION, nonce: run.nonce }));
+    return isCreated || (await this.#read(runName(run)))["nonce"] === run.nonce;
+  }
+
+  /** Returns the nonce that is recorded for a run's number, or undefined if there is none. */
+  async readRun(run: Run): Promise<unknown> {
+    return (await this.#readIfPresent(runName(run)))?.["nonce"];
+  }
+
   /** Returns the numbers of the stored heartbeats, newest first. Only the newest one counts. */
   async listHeartbeats(clusterId: string): Promise<readonly number[]> {
     const names = await this.#list(heartbeatPrefix(clusterId), /^\d{12}$/);
@@ -165,11 +188,12 @@ export class Ledger {
   /** Reads the newest of the listed heartbeats. Returns undefined if there is none. */
   async readHeartbeat(clusterId: string, [number]: readonly number[]): Promise<HeartbeatRecord | undefined> {
     if (number === undefined) return undefined;
-    const { term, isLeased } = await this.#read(heartbeatName(clusterId, number));
+    const { term, isLeased, durableIndexes } = await this.#read(heartbeatName(clusterId, number));
     if (term !== "fence" && !isCount(term)) throw this.#corruptError(heartbeatName(clusterId, number));
     // A paused process may have written a fence to a number that had been used and deleted.
     const stored = term === "fence" ? await this.listHeartbeats(clusterId) : [number];
-    return stored[0] === number ? { number, term, isLeased: isLeased === true } : this.readHeartbeat(clusterId, stored);
+    if (stored[0] !== number) return this.readHeartbeat(clusterId, stored);
+    return { number, term, isLeased: isLeased === true, durableIndexes: parsedFields(durableIndexes) };
   }
 
   /** Returns false if the number is taken. */
@@ -266,6 +290,10 @@ function parseRecovery(value: unknown): Recovery | undefined {
 /** It sorts after the generations, so a recursive deletion removes the claim that vouches for it first. */
 function tiebreakerName(clusterId: string, tiebreaker: string): string {
   return `discovery/tiebreakers/${clusterId}/${tiebreaker}`;
+}
+
+function runName({ clusterId, incarnation, number }: Run): string {
+  return `discovery/runs/${clusterId}/${incarnation}_${number}`;
 }
 
 function heartbeatPrefix(clusterId: string): string {

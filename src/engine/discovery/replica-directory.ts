@@ -17,6 +17,7 @@ import { loadSmallFile, saveSmallFile, type SmallFile } from "../../storage/smal
 import { diskError } from "../../storage/storage-errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { BOOTSTRAP_REQUEST_FILE } from "./bootstrap-request.ts";
+import type { Run } from "./ledger.ts";
 
 /** A data directory, real or simulated. */
 export interface ReplicaDisk {
@@ -43,6 +44,9 @@ const DIGEST = "discovery";
 
 /** Not part of the identity, because it must outlive the members that are discarded. The magic number is "dled". */
 const LEDGER_FILE: SmallFile = { name: "ledger", magic: 0x64656c64, description: "a cluster ID", maxBytes: IDENTITY_BYTES_MAX };
+
+/** Not part of the identity, which belongs to the running node. The magic number is "drun". */
+const RUN_FILE: SmallFile = { name: "run", magic: 0x6e757264, description: "a run", maxBytes: IDENTITY_BYTES_MAX };
 
 /** Returns whether discovery created this cluster, and it has never run. */
 export function isPrepared({ phase, generation, restored }: Identity): boolean {
@@ -82,6 +86,28 @@ export class ReplicaDirectory {
     if (this.readLedgerCluster() === clusterId) return;
     const { fileSystem, path } = this.#disk;
     await this.#withLock(identity, () => saveSmallFile(fileSystem, path, LEDGER_FILE, encodeJson({ clusterId })));
+  }
+
+  /** Returns the member's last run on this directory. Throws like readIdentity(). */
+  readRun({ clusterId, incarnation }: Pick<Identity, "clusterId" | "incarnation">): Run {
+    const bytes = withDiskErrors(() => loadSmallFile(this.#disk.fileSystem, this.#disk.path, RUN_FILE));
+    const run = bytes && (decodeJson(bytes) as Run);
+    return run?.incarnation === incarnation && run.clusterId === clusterId
+      ? run
+      : { clusterId, incarnation, number: 0, nonce: "" };
+  }
+
+  /** Relies on the lock of this process's node. Throws NO_SPACE or DISK_FAILED. */
+  saveRun(run: Run): void {
+    withDiskErrors(() => saveSmallFile(this.#disk.fileSystem, this.#disk.path, RUN_FILE, encodeJson(run)));
+  }
+
+  /** Records why the member must never run again, because the evidence may be gone after a crash. */
+  supersede(identity: Identity, superseded: string): Promise<void> {
+    const { fileSystem, path } = this.#disk;
+    return this.#withLock(identity, () =>
+      saveIdentity(fileSystem, path, encodeIdentity({ ...this.readIdentity()!, superseded })),
+    );
   }
 
   /** Returns whether `d-engine bootstrap` has been run on this directory, and consumes its request. */
@@ -125,7 +151,7 @@ export class ReplicaDirectory {
   }
 
   /**
-   * Removes a member of an abandoned cluster, and returns where its files are. They are kept for good, because they may
+   * Removes a member of an abandoned cluster, or one that was superseded, and returns where its files are. They are kept for good, because they may
    * have writes that the backup lacks.
    */
   async archive(identity: Identity): Promise<string> {

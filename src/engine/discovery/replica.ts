@@ -19,12 +19,9 @@ import {
   DISCOVERY_FIRST_BASE_WAIT_MS,
   DISCOVERY_POLL_MS_MIN,
   DISCOVERY_PRUNE_INTERVAL_MS,
-  DISCOVERY_VOTE_POLL_MS,
-  DISCOVERY_VOTE_WAIT_TIMEOUTS,
-  LEAVING_TIEBREAK_DELAY_TIMEOUTS,
 } from "../limits.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
-import type { Generation, Ledger } from "./ledger.ts";
+import type { Generation, Ledger, Run } from "./ledger.ts";
 import { reportSealFailure } from "./seal-failure.ts";
 import { pruneSealedTimelines } from "./sealed-timelines.ts";
 
@@ -34,6 +31,8 @@ export interface ReplicaContext {
   readonly ledger: Ledger | undefined;
   readonly generation: Generation | undefined;
   readonly recoversAutomatically: boolean;
+  /** See LedgerAgentOptions. */
+  readonly run: Promise<Run | undefined>;
   /** Uploads what the closed node's disk has beyond the backup. Never rejects. */
   offerCopy(): Promise<void>;
   readonly backup: { readonly bucket: Bucket; readonly retentionMs: number } | undefined;
@@ -66,10 +65,18 @@ export class Replica implements Departure {
     this.#clock = this.#internals.context.clock;
     this.#wakeup = new Wakeup(this.#clock);
     EmbeddedEngine.setDeparture(engine, this);
-    const { ledger, generation, recoversAutomatically } = context;
+    const { ledger, generation, recoversAutomatically, run } = context;
     if (ledger === undefined || generation === undefined) return;
-    this.#agent = new LedgerAgent(this.#internals, { ledger, generation, recoversAutomatically, onEnded: () => this.#onEnded() });
-    EmbeddedEngine.addCloseHooks(engine, { onClosed: () => this.#onClosed() });
+    const agent = (this.#agent = new LedgerAgent(this.#internals, {
+      ledger,
+      generation,
+      recoversAutomatically,
+      run,
+      onEnded: () => this.#onEnded(),
+      // The other side may grant the same locks, so their holders must not wait for their leases to run out.
+      onLost: () => void this.#internals.scope.close({ graceMs: 0 }),
+    }));
+    EmbeddedEngine.addCloseHooks(engine, { onClosing: () => agent.onClosing(), onClosed: () => this.#onClosed() });
   }
 
   get status(): NodeStatus {
@@ -82,12 +89,13 @@ export class Replica implements Departure {
     return this.status.state.kind === "ready" && self?.role === "learner" && !self.promotable && !this.#context.node.staysLearner;
   }
 
-  /** Once a second replica is ready, its platform may kill the first, so it should be able to continue alone by then. */
-  async waitForVote(): Promise<void> {
+  /** If the node has lost a tiebreak while it was down, resolves only once it has failed. Rejects as the ledger does. */
+  async checkWins(): Promise<void> {
     if (this.#agent === undefined) return;
-    const deadline = this.#clock.now() + DISCOVERY_VOTE_WAIT_TIMEOUTS * this.#context.node.electionTimeoutMs;
-    while (this.status.state.kind === "ready" && this.status.awaitsVote === true && this.#clock.now() < deadline)
-      await this.#wakeup.wait(DISCOVERY_VOTE_POLL_MS);
+    // The status that lists them arrives no later than this response.
+    await this.#internals.context.calls.inspect(DISCOVERY_CHECK_MS).reply;
+    await this.#agent.checkWins();
+    if (this.#agent.hasLost) for await (const { kind } of this.engine.watchState()) if (kind === "failed") return;
   }
 
   /** Lets the first base precede the application's writes, which cannot be restored one by one otherwise. */
@@ -113,9 +121,7 @@ export class Replica implements Departure {
 
   async leave(timeoutMs: number): Promise<void> {
     this.#isLeaving = true;
-    // A replica may lose its network as it stops. As the winner, it would take the cluster with it.
-    this.#agent?.postponeClaims(LEAVING_TIEBREAK_DELAY_TIMEOUTS * this.#context.node.electionTimeoutMs);
-    if (this.engine.clusterId === "") return;
+    if (this.engine.clusterId === "" || this.#agent?.hasLost === true) return;
     const { closeTimeoutMs } = this.#internals.context.settings;
     const deadline = this.#clock.now() + timeoutMs;
     let reason = `not finished within closeTimeoutMs (${closeTimeoutMs} ms)`;
@@ -210,7 +216,7 @@ export class Replica implements Departure {
     await this.#warnOnFailure("publish this replica's address", ledger.addAddress(this.engine.clusterId, node.peer!.advertise));
     for (;;) {
       await this.#wakeup.wait(DISCOVERY_CHECK_MS);
-      if (this.#isStopped || this.#isLeaving) return;
+      if (this.#isStopped || this.#isLeaving || this.#agent!.hasLost) return;
       const { number } = this.#agent!.generation;
       await this.#warnOnFailure("check or update the discovery bucket", this.#check(ledger, number));
       // Deleting can take long, and must not delay the next check.

@@ -10,7 +10,7 @@ import type { Random } from "../../host/random.ts";
 import type { EncodedMemberReport } from "../../protocol/diagnostics-messages.ts";
 import type { DiskProgress } from "../../storage/thread/disk-protocol.ts";
 import type { Storage } from "../../storage/storage.ts";
-import type { Hello, Transport, TransportEvents } from "../../transport/transport.ts";
+import type { AddressProbe, Hello, ProbeOutcome, Transport, TransportEvents } from "../../transport/transport.ts";
 
 export interface Environment {
   readonly clock: Clock;
@@ -35,6 +35,8 @@ export interface Environment {
   describeProcess?(): Pick<EncodedMemberReport, "host" | "machineId" | "openFiles" | "maxOpenFiles">;
   /** Listens as configured in the node's options. Rejects with IN_USE if the port is taken. */
   createTransport(hello: () => Hello, events: TransportEvents): Promise<Transport>;
+  /** Needs no transport, and never rejects. Absent in environments where no data directory is ever copied. */
+  probeAddress?(probe: AddressProbe): Promise<readonly ProbeOutcome[]>;
   /** Called at the end of each iteration. */
   readonly onIteration?: (() => void) | undefined;
   /** Opens the custom state machine named in the node's options, if any. Rejects with INVALID_ARGUMENT. */

@@ -83,6 +83,8 @@ export interface Identity {
    * rejoin. Otherwise undefined.
    */
   readonly removedFrom?: readonly string[] | undefined;
+  /** Why this member must never run again: it is a copy, or the bucket names another in a claim that it relied on. */
+  readonly superseded?: string | undefined;
   /** This member has diverged from the majority, and serves nothing until it is repaired. */
   readonly isDiverged?: true | undefined;
   /**

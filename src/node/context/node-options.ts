@@ -11,6 +11,12 @@ export interface PeerListener {
   readonly tls: PeerSecurity | undefined;
 }
 
+interface DiscoveredCluster {
+  readonly clusterId: string | undefined;
+  /** An index that the ledger knows to be in this member's log. A shorter log is an outdated copy. */
+  readonly durableIndex?: number | undefined;
+}
+
 export interface NodeOptions {
   /** An absolute path, or undefined for an in-memory node. */
   readonly directory: string | undefined;
@@ -27,7 +33,7 @@ export interface NodeOptions {
   /** Addresses of members of the cluster to join. Empty for a node that bootstraps one. */
   readonly join: readonly string[];
   /** Set if discovery (engine/discovery) has chosen `join`, and the cluster if it has a ledger. */
-  readonly discovered?: { readonly clusterId: string | undefined } | undefined;
+  readonly discovered?: DiscoveredCluster | undefined;
   /** The availability zone (zone-balancer.ts). */
   readonly zone?: string | undefined;
   /** Whether a joining node remains a learner instead of becoming a voter. */

@@ -117,6 +117,24 @@ export function decodeLeaderResponse(bytes: Uint8Array): boolean {
   return decodeFields(bytes)["hasLeader"] === true;
 }
 
+/** Asks whether the node at an address runs on the data directory with this incarnation, or on a copy of it. */
+export function encodeTwinQuery(incarnation: string): Uint8Array {
+  return encodeJson({ kind: "twin", incarnation });
+}
+
+export function decodeTwinQuery(bytes: Uint8Array): string | undefined {
+  const { kind, incarnation } = decodeFields(bytes);
+  return kind === "twin" && isMemberId(incarnation) ? incarnation : undefined;
+}
+
+export function encodeTwinResponse(isTwin: boolean): Uint8Array {
+  return encodeJson({ isTwin });
+}
+
+export function decodeTwinResponse(bytes: Uint8Array): boolean {
+  return decodeFields(bytes)["isTwin"] === true;
+}
+
 export function encodeMembershipResponse(isRemoved: boolean): Uint8Array {
   return encodeJson({ isRemoved });
 }

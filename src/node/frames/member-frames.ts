@@ -5,7 +5,7 @@
  */
 import { decodeJsonFrame, encodeJsonFrame } from "./json-frame.ts";
 import { isCount } from "../../core/count.ts";
-import { isFeatureLevel, isMemberId, isMemberName } from "../../core/raft/configuration-codec.ts";
+import { isFeatureLevel, isMemberId, isMemberName, isTiebreaker } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { areDialable } from "../../host/address.ts";
@@ -18,6 +18,8 @@ export const FRAME_DATA_HASH = 44;
 export const FRAME_SNAPSHOT_REQUEST = 45;
 export const FRAME_WALL_CLOCK = 48;
 export const FRAME_ZONE = 50;
+export const FRAME_LINK_CHECK = 54;
+export const FRAME_RENEW_TIEBREAKER = 55;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
 
@@ -135,4 +137,27 @@ export function encodeZone(zone: string): readonly Uint8Array[] {
 export function decodeZone(frame: Uint8Array): string | undefined {
   const { zone } = decodeJsonFrame(frame);
   return isMemberName(zone) ? zone : undefined;
+}
+
+/** Asks the leader to replace a tiebreaker that the sender may have claimed. */
+export function encodeRenewTiebreaker(tiebreaker: string): readonly Uint8Array[] {
+  return encodeJsonFrame(FRAME_RENEW_TIEBREAKER, { tiebreaker });
+}
+
+export function decodeRenewTiebreaker(frame: Uint8Array): string | undefined {
+  const { tiebreaker } = decodeJsonFrame(frame);
+  return isTiebreaker(tiebreaker) ? tiebreaker : undefined;
+}
+
+/** A request for an echo; the echo; and a request that also reports that the receiver's frames do not arrive. */
+const LINK_CHECK_STEPS = ["request", "echo", "report"] as const;
+type LinkCheckStep = (typeof LINK_CHECK_STEPS)[number];
+
+export function encodeLinkCheck(step: LinkCheckStep): readonly Uint8Array[] {
+  return encodeJsonFrame(FRAME_LINK_CHECK, { step });
+}
+
+export function decodeLinkCheck(frame: Uint8Array): LinkCheckStep | undefined {
+  const { step } = decodeJsonFrame(frame);
+  return LINK_CHECK_STEPS.find((each) => each === step);
 }

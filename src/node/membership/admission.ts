@@ -4,7 +4,8 @@
  *
  * A rejection never stops a member that has a log. The log lists the member with its current data
  * directory, so nothing was lost. Also, any process may be listening at the address of a member
- * that is down, such as an old copy of its disk with an outdated view of the others.
+ * that is down, such as an old copy of its disk with an outdated view of the others. The exception
+ * is a peer that has just heard from this member's twin (twins.ts).
  */
 import { PEER_PROTOCOL } from "../frames/peer-frames.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -15,11 +16,13 @@ import type { Hello, PeerAddress } from "../../transport/transport.ts";
 import type { FeatureLevels } from "./feature-levels.ts";
 import { formatBootstrapList } from "./bootstrap-list.ts";
 import type { BootstrapLogger } from "./bootstrap-logger.ts";
+import { TwinGuard } from "./twins.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { PEER_REJECTION_VALID_MS, UNKNOWN_PEERS_MAX } from "../limits.ts";
 
 export class Admission implements PolledComponent {
+  readonly twins: TwinGuard;
   readonly #context: NodeContext;
   readonly #bootstrapLogger: BootstrapLogger;
   readonly #featureLevels: FeatureLevels;
@@ -35,6 +38,7 @@ export class Admission implements PolledComponent {
 
   /** `onDialed` is invoked when a member of a cluster dials this node before it has a cluster. */
   constructor(context: NodeContext, bootstrapLogger: BootstrapLogger, levels: FeatureLevels, onDialed: (name: string) => void) {
+    this.twins = new TwinGuard(context);
     this.#context = context;
     this.#onDialed = onDialed;
     this.#bootstrapLogger = bootstrapLogger;
@@ -78,7 +82,7 @@ export class Admission implements PolledComponent {
     if (recorded.incarnation !== hello.incarnation) {
       return `incarnation: the cluster has recorded a different data directory for ${hello.name}`;
     }
-    return this.#featureLevels.checkHello(hello) ?? this.#recordHello(hello);
+    return this.#featureLevels.checkHello(hello) ?? this.twins.checkHello(hello) ?? this.#recordHello(hello);
   }
 
   /** Builds the rejection message for a member of another cluster. */

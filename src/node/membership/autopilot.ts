@@ -7,7 +7,7 @@
  *   - If there is no such learner, gone voters are demoted when the rest then tolerate more failures:
  *     five voters become three, and three become a pair if that has a tiebreaker. A pair's winner goes on alone.
  *   - A pair's voter whose disk is full counts as gone, because no write could commit without it.
- *   - A healthy pair whose tiebreaker is taken or missing gets a new one.
+ *   - A healthy pair whose tiebreaker is missing, or may be taken, gets a new one.
  *   - A learner that is unreachable for `removeAfterMs` is removed, so a voter must be demoted
  *     first. One that was leaving (departures.ts) is removed as soon as it is unreachable. With
  *     discovery, dead learners also make way when the cluster is nearly full.
@@ -35,14 +35,18 @@ import type { PeerLiveness } from "./peer-liveness.ts";
 export class Autopilot implements PolledComponent {
   readonly #context: NodeContext;
   readonly #liveness: PeerLiveness;
-  readonly #ledger: Pick<LedgerLink, "canBreakTies" | "wasPeerStalled">;
+  readonly #ledger: Pick<LedgerLink, "canBreakTies" | "wasPeerStalled" | "needsRenewal">;
   #term = 0;
   #checkedAt = 0;
   #nextCheckAt = 0;
   /** Unresponsive members, and how long each has been unreachable from this leader. */
   #unreachableMs: ReadonlyMap<MemberId, number> = new Map();
 
-  constructor(context: NodeContext, liveness: PeerLiveness, ledger: Pick<LedgerLink, "canBreakTies" | "wasPeerStalled">) {
+  constructor(
+    context: NodeContext,
+    liveness: PeerLiveness,
+    ledger: Pick<LedgerLink, "canBreakTies" | "wasPeerStalled" | "needsRenewal">,
+  ) {
     this.#context = context;
     this.#liveness = liveness;
     this.#ledger = ledger;
@@ -58,7 +62,7 @@ export class Autopilot implements PolledComponent {
     // The next crash may come at any moment, so a replica that is known to be gone does not wait for the next check.
     else if (
       options.discovered === undefined ||
-      !(isCrowded(raft) || raft.configuration.incoming.some((id) => this.#isGone(raft, id)))
+      !(isCrowded(raft) || this.#ledger.needsRenewal(raft) || raft.configuration.incoming.some((id) => this.#isGone(raft, id)))
     )
       return;
     // Only one change at a time. The next check comes soon.
@@ -124,7 +128,7 @@ export class Autopilot implements PolledComponent {
   /** A taken tiebreaker would lock out its loser if the winner failed. */
   #renewTiebreaker(raft: Raft): boolean {
     const { incoming: voters, learners, members } = raft.configuration;
-    if (voters.length !== 2 || raft.openTiebreaker !== undefined || !this.#ledger.canBreakTies) return false;
+    if (!this.#ledger.needsRenewal(raft)) return false;
     const isHealthy = (id: MemberId): boolean =>
       id === raft.id || (this.#isReachable(raft, id) && raft.progressOf(id)!.matchIndex >= raft.commitIndex);
     return (

@@ -1,14 +1,17 @@
 /**
  * Connects Raft to discovery's ledger. The node sends no requests to a bucket: its status says what it needs, and the
  * replica (engine/discovery/ledger-agent.ts) reports the outcome.
+ *
+ * A claim can take effect long after its request has failed, and would then lock out the other voter. So a pair replaces
+ * any tiebreaker that one of them may have claimed, in this run or an earlier one, as soon as they are connected again.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { LedgerReport, LedgerRequests } from "../../protocol/ledger-messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { PeerLiveness } from "./peer-liveness.ts";
-import { hasTiebreaker, TiebreakDetector } from "./tiebreak-detector.ts";
+import { decodeRenewTiebreaker, encodeRenewTiebreaker } from "../frames/member-frames.ts";
+import { hasTiebreaker, type TiebreakDetector } from "./tiebreak-detector.ts";
 
 type Report<Kind extends LedgerReport["kind"]> = LedgerReport & { readonly kind: Kind };
 
@@ -21,12 +24,14 @@ export class LedgerLink implements PolledComponent {
   readonly #context: NodeContext;
   readonly #detector: TiebreakDetector;
   #heartbeat: Report<"heartbeat"> | undefined;
-  /** The term and configuration of the last check, and when the next is due at the latest. */
-  #checked = { term: 0, index: 0, dueAt: 0 };
+  /** The configuration's tiebreakers that may have been claimed. */
+  #suspect: readonly string[] = [];
+  /** The term, leader and configuration of the last check, and when the next is due at the latest. */
+  #checked = { term: 0, leader: "", index: 0, dueAt: 0 };
 
-  constructor(context: NodeContext, liveness: PeerLiveness) {
+  constructor(context: NodeContext, detector: TiebreakDetector) {
     this.#context = context;
-    this.#detector = new TiebreakDetector(context, liveness);
+    this.#detector = detector;
   }
 
   /** Whether a new pair of voters would survive the loss of either. */
@@ -38,10 +43,41 @@ export class LedgerLink implements PolledComponent {
     return this.#detector.wasPeerStalled;
   }
 
-  onReport(report: LedgerReport): void {
-    const { raft } = this.#context;
+  get hasLostPeer(): boolean {
+    return this.#detector.hasLostPeer;
+  }
+
+  /** Returns whether the pair has no tiebreaker that either voter is sure to win. */
+  needsRenewal(raft: Raft): boolean {
+    const { incoming, tiebreaker } = raft.configuration;
+    if (incoming.length !== 2 || this.state === undefined || this.#detector.hasLostPeer) return false;
+    return raft.openTiebreaker === undefined ? this.canBreakTies : this.#suspect.includes(tiebreaker!);
+  }
+
+  /** Returns whether this member's quorum depends on a tiebreaker that the other voter may have claimed, or this one. */
+  dependsOnSuspect({ configuration: { tiebreaker, outgoingTiebreaker } }: Raft): boolean {
+    return this.#suspect.some((name) => name === tiebreaker || name === outgoingTiebreaker);
+  }
+
+  onRaftStarted(raft: Raft): void {
+    this.#addSuspect(raft, raft.configuration.tiebreaker);
+  }
+
+  onRenewalRequest(frame: Uint8Array, raft: Raft): void {
+    this.#addSuspect(raft, decodeRenewTiebreaker(frame));
+  }
+
+  #addSuspect({ configuration: { tiebreaker, outgoingTiebreaker } }: Raft, added: string | undefined): void {
+    const isSuspect = (name: string | undefined): name is string =>
+      name !== undefined && (name === added || this.#suspect.includes(name));
+    this.#suspect = [tiebreaker, outgoingTiebreaker].filter(isSuspect);
+  }
+
+  onReport(report: Exclude<LedgerReport, { readonly kind: "lost" }>): void {
+    const { raft, state } = this.#context;
     if (report.kind === "state") this.state = report;
-    else if (report.kind === "tiebreak") raft?.onTiebreak(report);
+    else if (report.kind === "closing") this.#detector.isClosing = true;
+    else if (report.kind === "tiebreak") raft?.onTiebreak(report, state.revision);
     else {
       this.#heartbeat = report;
       raft?.extendClusterLease(report.startedAt, report.leaseMs);
@@ -67,18 +103,22 @@ export class LedgerLink implements PolledComponent {
   }
 
   poll(raft: Raft, now: number): void {
-    const { term, index, dueAt } = this.#checked;
-    if (now < dueAt && term === raft.term && index === raft.configurationIndex) return;
-    this.#checked = { term: raft.term, index: raft.configurationIndex, dueAt: now + this.#context.options.heartbeatMs };
+    const { term, leader = "", configurationIndex: index } = raft;
+    const last = this.#checked;
+    if (now < last.dueAt && term === last.term && leader === last.leader && index === last.index) return;
+    this.#checked = { term, leader, index, dueAt: now + this.#context.options.heartbeatMs };
     raft.setTiebreakStore(this.state!.ledgerId);
     this.#reconcileLease(raft);
     const requests: LedgerRequests = {
       tiebreak: this.#detector.check(raft, now),
-      openTiebreaker: raft.openTiebreaker,
+      wins: raft.wins,
       clusterLease: describeLease(raft),
       lacksClusterLease: raft.role === "leader" && raft.lacksClusterLease,
     };
     if (JSON.stringify(requests) !== JSON.stringify(this.requests)) this.requests = requests;
+    if (this.#detector.hasLostPeer) this.#addSuspect(raft, raft.configuration.tiebreaker);
+    else if (leader !== "" && leader !== raft.id && this.#suspect.includes(raft.configuration.tiebreaker!))
+      this.#context.send(leader, "urgent", encodeRenewTiebreaker(raft.configuration.tiebreaker!));
   }
 
   /** The leader's option decides. The lease is dropped only after the bucket has stopped promising it to successors. */

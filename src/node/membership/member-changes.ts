@@ -215,6 +215,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       if (hasMoved && raft.leader !== undefined) this.#context.send(raft.leader, "urgent", encodeChangeMember(decoded));
       return;
     }
+    if (request === INTERNAL_CALL && change.what === "update" && this.#isRunningElsewhere(change)) return;
     const reason = this.#propose(raft, change);
     if (reason === undefined) return;
     this.#context.send(from, "urgent", encodeChangeRejected({ bootId, request, reason }));
@@ -223,9 +224,16 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   /** Handles a move that a member reported without having a peer connection. It repeats the report. */
   onMoved(raft: Raft, id: MemberId, peerAddress: string): void {
     const change = { what: "update", id, peerAddress } as const;
+    if (this.#isRunningElsewhere(change)) return;
     if (raft.role === "leader") this.#propose(raft, change);
     else if (raft.leader !== undefined)
       this.#context.send(raft.leader, "urgent", encodeChangeMember({ bootId: 0, request: INTERNAL_CALL, change }));
+  }
+
+  /** A copy of a member's data directory must not take the address of the running original (twins.ts). */
+  #isRunningElsewhere({ id, peerAddress }: MemberChange & { readonly what: "update" }): boolean {
+    const isRunning = id === this.#context.identity.memberId || this.#liveness.isConnected(id);
+    return isRunning && this.#advertisedAddress(id) !== peerAddress;
   }
 
   #propose(raft: Raft, change: ClusterChange): string | undefined {

@@ -7,9 +7,10 @@ import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
+import { EngineError } from "../../errors.ts";
 import type { Transport, TransportEvents } from "../../transport/transport.ts";
 import type { Call } from "../../protocol/call-table.ts";
-import type { Redundancy } from "../../protocol/ledger-messages.ts";
+import type { LedgerReport, Redundancy } from "../../protocol/ledger-messages.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { FrameHandlers, NodeComponent } from "../context/node-component.ts";
 import { removedError, divergedError } from "../shutdown.ts";
@@ -18,10 +19,13 @@ import {
   FRAME_CHANGE_MEMBER,
   FRAME_CHANGE_REJECTED,
   FRAME_DATA_HASH,
+  FRAME_LINK_CHECK,
+  FRAME_RENEW_TIEBREAKER,
   FRAME_REPAIRED,
   FRAME_ZONE,
 } from "../frames/member-frames.ts";
 import { NEEDS_DISCOVERY } from "../../protocol/status-warnings.ts";
+import { TWIN_CLAIM_DELAY_MS } from "../limits.ts";
 import { Admission } from "./admission.ts";
 import { MemberAddresses } from "./client-addresses.ts";
 import type { Corruption } from "./corrupt-member.ts";
@@ -34,6 +38,10 @@ import { JoinRequests } from "./joining.ts";
 import { LaggingLearners } from "./lagging-learners.ts";
 import { PeerProblems } from "./peer-health.ts";
 import { LedgerLink } from "./ledger-link.ts";
+import { OneWayLinks } from "./one-way-links.ts";
+import { Readiness } from "./readiness.ts";
+import { TiebreakDetector } from "./tiebreak-detector.ts";
+import { copyError, TWIN_REJECTION } from "./twins.ts";
 import { PeerLiveness } from "./peer-liveness.ts";
 import { Probation } from "./probation.ts";
 import { describeRedundancy } from "./redundancy.ts";
@@ -71,6 +79,8 @@ export class Membership {
   readonly laggingLearners: LaggingLearners;
   readonly liveness: PeerLiveness;
   readonly ledger: LedgerLink;
+  readonly links: OneWayLinks;
+  readonly readiness: Readiness;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
   readonly #options: MembershipOptions;
@@ -81,6 +91,7 @@ export class Membership {
   readonly #joinRequests: JoinRequests;
   readonly #stray: StrayMember;
   readonly #probation: Probation;
+  readonly #detector: TiebreakDetector;
 
   constructor(context: NodeContext, options: MembershipOptions) {
     this.#context = context;
@@ -110,7 +121,10 @@ export class Membership {
       isReceiving: () => options.isReceivingSnapshot(),
     });
     const liveness = (this.liveness = new PeerLiveness((peer) => options.hasFullDisk(peer)));
-    const ledger = (this.ledger = new LedgerLink(context, liveness));
+    const links = (this.links = new OneWayLinks(context));
+    this.#detector = new TiebreakDetector(context, liveness, links);
+    const ledger = (this.ledger = new LedgerLink(context, this.#detector));
+    this.readiness = new Readiness(context, ledger, links);
     this.#probation = new Probation(context, liveness, ledger);
     this.#changes = new MemberChanges(context, {
       liveness,
@@ -130,6 +144,7 @@ export class Membership {
       this.timeoutRecord,
       this.formation,
       this.peerProblems,
+      links,
       ledger,
       this.#probation,
       // A dead voter is replaced before any other change, which would count on its vote.
@@ -148,6 +163,11 @@ export class Membership {
       [FRAME_CHANGE_MEMBER]: (from, bytes, raft) => this.#changes.onChangeMember(from, bytes, raft),
       [FRAME_CHANGE_REJECTED]: (_from, bytes) => this.#changes.onRejected(bytes),
       [FRAME_ZONE]: (from, bytes, raft) => zones.onZone(from, bytes, raft),
+      [FRAME_RENEW_TIEBREAKER]: (_from, bytes, raft) => ledger.onRenewalRequest(bytes, raft),
+      [FRAME_LINK_CHECK]: (from, bytes, _raft, now) => {
+        links.onLinkCheck(from, bytes, now);
+        ledger.recheck();
+      },
       [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
       [FRAME_DATA_HASH]: (from, bytes, raft) => this.#corruptionCheck.onDataHash(from, bytes, raft),
     };
@@ -173,28 +193,42 @@ export class Membership {
 
   /** Opens the peer listener. `events` receives the input of the node's loop. */
   openTransport(events: Pick<TransportEvents, "onFrame" | "onUp" | "onDown" | "onRedialFailed">): Promise<Transport> {
+    const { clock } = this.#context.environment;
+    const { twins } = this.#admission;
     return this.#context.environment.createTransport(() => this.#admission.hello(), {
       onFrame: events.onFrame,
       admit: (hello) => this.#admission.admit(hello),
       onUp: (peer, hello) => {
         this.peerProblems.onConnected(peer);
-        this.liveness.onConnected(peer, this.#context.environment.clock.now());
+        this.liveness.onConnected(peer, clock.now());
+        this.links.onHeard(peer, clock.now());
+        twins.onConnected(hello);
         events.onUp(peer, hello);
       },
       onDown: (peer, reason) => {
         this.liveness.onDisconnected(peer);
+        twins.onDisconnected(peer);
         events.onDown(peer, reason);
       },
-      onRedialFailed: (peer) => {
-        this.liveness.onRedialFailed(peer);
+      onRedialFailed: (peer, isRefused) => {
+        this.liveness.onRedialFailed(peer, isRefused);
         this.ledger.recheck();
-        events.onRedialFailed?.(peer);
+        events.onRedialFailed?.(peer, isRefused);
+      },
+      onPong: (peer) => {
+        this.links.onPong(peer, clock.now());
+        twins.onPong(peer, clock.now());
       },
       onProblem: (peer, problem) => this.peerProblems.onProblem(peer, problem),
-      onRejected: (peer, reason) => this.#admission.onRejected(peer, reason),
+      onRejected: (peer, reason) => {
+        if (!reason.startsWith(TWIN_REJECTION)) return this.#admission.onRejected(peer, reason);
+        const { options, defer } = this.#context;
+        defer(() => this.#supersede(copyError(this.#identity, options, reason.slice(TWIN_REJECTION.length))));
+      },
       onRejectedConnection: (caller) => this.peerProblems.onRejectedConnection(caller),
       onRequest: (request, isTrusted) =>
         this.formation.handleRequest(request) ??
+        twins.handleRequest(request) ??
         this.#stray.handleRequest(request, isTrusted) ??
         this.#joinRequests.handleRequest(request, isTrusted),
     });
@@ -206,9 +240,15 @@ export class Membership {
     if (!hasLog) this.formation.start();
   }
 
+  /** Called if the data directory's former address gave no answer (twins.ts). */
+  onPossibleTwin(): void {
+    this.#detector.twinUntil = this.#context.environment.clock.now() + TWIN_CLAIM_DELAY_MS;
+  }
+
   onRaftStarted(raft: Raft): void {
     assert(this.#identity.phase === "active", "only an active member runs Raft");
     this.#admission.limitLeaderLease();
+    this.ledger.onRaftStarted(raft);
     this.#warnIfDiscoveryNeeded(raft);
     if (this.#identity.isDiverged === true) this.#context.state.setTrusted?.(false, divergedError);
     announcePeerAddress(this.#context, raft.configuration, this.#changes, (identity) => this.#save(identity));
@@ -221,6 +261,7 @@ export class Membership {
     const { raft } = this.#context;
     if (raft === undefined) return;
     this.liveness.prune(raft);
+    this.links.prune(raft);
     this.#warnIfDiscoveryNeeded(raft);
   }
 
@@ -256,6 +297,30 @@ export class Membership {
     const removedFrom = others.flatMap(({ peerAddress }) => (peerAddress === "" ? [] : [peerAddress]));
     this.#save({ ...this.#identity, removedFrom });
     this.#context.fail(removedError());
+  }
+
+  onLedgerReport(report: LedgerReport): void {
+    // The node cannot stop in the middle of an iteration.
+    if (report.kind === "lost") this.#context.defer(() => this.#onClaimLost(report));
+    else this.ledger.onReport(report);
+  }
+
+  #onClaimLost({ reason, revision }: LedgerReport & { readonly kind: "lost" }): void {
+    const last = this.#context.state.revision;
+    const revisions = revision !== undefined && last > revision ? `revisions ${revision + 1} to ${last}` : "no revision";
+    const writes =
+      revision === undefined
+        ? `It alone may have its writes since the copy was made, up to revision ${last}`
+        : `It alone has ${revisions}, and any changes to jobs and sessions since revision ${revision}`;
+    const message = `${reason}. ${writes}. After a restart, this replica keeps its files and joins as a new member`;
+    const details = { resource: "claim", found: "another replica's", supported: "this replica's" };
+    this.#supersede(new EngineError("INCOMPATIBLE", message, details));
+  }
+
+  /** Stops the node for good. Discovery sets its files aside at the next start, when the evidence may be gone. */
+  #supersede(error: EngineError): void {
+    if (this.#context.options.discovered !== undefined) this.#save({ ...this.#identity, superseded: error.message });
+    this.#context.fail(error);
   }
 
   /** Persists whether auth is enabled. */

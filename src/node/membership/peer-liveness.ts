@@ -14,6 +14,7 @@ export class PeerLiveness {
   /** Since when each connected peer has been responsive. */
   readonly #upSince = new Map<MemberId, number>();
   readonly #down = new Set<MemberId>();
+  readonly #exited = new Set<MemberId>();
   /** When each peer last lost its vote for stalling commits, and how long it must wait for it. */
   readonly #stalls = new Map<MemberId, { readonly at: number; readonly backoffMs: number }>();
 
@@ -24,14 +25,16 @@ export class PeerLiveness {
   onConnected(peer: MemberId, now: number): void {
     this.#upSince.set(peer, now);
     this.#down.delete(peer);
+    this.#exited.delete(peer);
   }
 
   onDisconnected(peer: MemberId): void {
     this.#upSince.delete(peer);
   }
 
-  onRedialFailed(peer: MemberId): void {
+  onRedialFailed(peer: MemberId, isRefused: boolean): void {
     this.#down.add(peer);
+    if (isRefused) this.#exited.add(peer);
   }
 
   /** Records that a peer is connected but does not respond. */
@@ -57,6 +60,11 @@ export class PeerLiveness {
     return this.#down.has(peer);
   }
 
+  /** Returns whether the peer's machine has said that nothing listens at its address. A partition rarely looks like that. */
+  hasExited(peer: MemberId): boolean {
+    return this.#exited.has(peer);
+  }
+
   isConnected(peer: MemberId): boolean {
     return this.#upSince.has(peer);
   }
@@ -68,7 +76,7 @@ export class PeerLiveness {
 
   /** Forgets former members. */
   prune({ configuration: { members } }: Raft): void {
-    for (const peers of [this.#down, this.#stalls])
+    for (const peers of [this.#down, this.#exited, this.#stalls])
       for (const peer of peers.keys()) if (members.every(({ id }) => id !== peer)) peers.delete(peer);
   }
 }

@@ -1,12 +1,14 @@
 /**
  * Decides when a voter of a pair gives up on its peer and claims the tiebreaker (core/raft/tiebreak.ts). A wrong
- * suspicion is safe, but leaves writes on one disk until the peer votes again.
+ * suspicion is safe, but leaves writes on one disk until the peer votes again. A winner that stops
+ * before then takes the cluster with it, so a voter that is likely to stop lets its peer claim first.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Tiebreak } from "../../core/raft/tiebreak.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { TIEBREAK_LEADERLESS_TIMEOUTS, TIEBREAK_STALL_TIMEOUTS } from "../limits.ts";
+import { TIEBREAK_LEADERLESS_TIMEOUTS, TIEBREAK_STALL_TIMEOUTS, TIEBREAK_YIELD_TIMEOUTS } from "../limits.ts";
+import type { OneWayLinks } from "./one-way-links.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
 
 export function hasTiebreaker({ configuration }: Raft): boolean {
@@ -17,16 +19,29 @@ export function hasTiebreaker({ configuration }: Raft): boolean {
 export class TiebreakDetector {
   /** Whether the latest claim was against a peer that responded but persisted nothing, rather than a silent one. */
   wasPeerStalled = false;
+  /** Set once the replica has begun to close. */
+  isClosing = false;
+  /** Until when the pair may be running with this member's twin. */
+  twinUntil = 0;
   readonly #context: NodeContext;
+  readonly #links: OneWayLinks;
   readonly #liveness: PeerLiveness;
   /** When each peer counts as silent. */
   readonly #silentAt = new Map<MemberId, number>();
   /** The commit index at which this leader has been waiting for others, and since when. */
   #stall: { readonly index: number; readonly since: number } | undefined;
+  /** Since when this member has lacked a quorum that a claim would restore. */
+  #neededSince: number | undefined;
 
-  constructor(context: NodeContext, liveness: PeerLiveness) {
+  constructor(context: NodeContext, liveness: PeerLiveness, links: OneWayLinks) {
     this.#context = context;
     this.#liveness = liveness;
+    this.#links = links;
+  }
+
+  /** Whether the last check has found a need for a claim. The peer has then probably found one too. */
+  get hasLostPeer(): boolean {
+    return this.#neededSince !== undefined;
   }
 
   /** Called after Raft has processed a message from the peer. Without a leader, messages are rarer. */
@@ -35,8 +50,24 @@ export class TiebreakDetector {
     this.#silentAt.set(from, now + timeouts * this.#context.options.electionTimeoutMs);
   }
 
-  /** Returns the next claim that restores the quorum. */
+  /** Returns the next claim that restores the quorum, unless this member should wait. */
   check(raft: Raft, now: number): Tiebreak | undefined {
+    if (raft.hasCaughtUp) this.twinUntil = 0;
+    const claim = this.#findClaim(raft, now);
+    this.#neededSince = claim && (this.#neededSince ?? now);
+    if (claim === undefined || now < this.twinUntil) return undefined;
+    const { incoming, outgoing, tiebreaker } = raft.configuration;
+    const loser = (claim.tiebreaker === tiebreaker ? incoming : outgoing).find((id) => id !== claim.winner)!;
+    // As the winner, a closing replica would seal the cluster under a healthy one.
+    if (this.isClosing && !this.#liveness.hasExited(loser)) return undefined;
+    // If the peer accepts connections and this member does not, a platform is about to kill this one.
+    const yields = this.isClosing || this.#links.isMute(loser, now);
+    return yields && now < this.#neededSince! + TIEBREAK_YIELD_TIMEOUTS * this.#context.options.electionTimeoutMs
+      ? undefined
+      : claim;
+  }
+
+  #findClaim(raft: Raft, now: number): Tiebreak | undefined {
     const { members } = raft.configuration;
     for (const peer of this.#silentAt.keys())
       if (!hasTiebreaker(raft) || members.every(({ id }) => id !== peer)) this.#silentAt.delete(peer);
@@ -46,6 +77,7 @@ export class TiebreakDetector {
     const isAlive = (id: MemberId): boolean =>
       id === raft.id ||
       (!this.#liveness.isDown(id) &&
+        !this.#links.isDeaf(id, now) &&
         now < (this.#silentAt.get(id) ?? 0) &&
         !(isStalled && (raft.progressOf(id)?.matchIndex ?? 0) <= raft.commitIndex));
     // Followers do not hear from each other, so only the leader knows whether it has a quorum.

@@ -98,7 +98,8 @@ export class BackupFeed implements PolledComponent {
     const timeMs = kv.lastWriteAtMs ?? Math.max(0, Math.floor(environment.clock.wallNow()));
     const { featureLevel } = raft.configurationAt(index);
     const { sequence } = kv.unversioned;
-    return { clusterId: identity.clusterId, term: raft.term, index, clockMs, revision, sequence, timeMs, featureLevel };
+    const { term, configurationIndex } = raft;
+    return { clusterId: identity.clusterId, term, index, clockMs, revision, sequence, timeMs, featureLevel, configurationIndex };
   }
 
   #respond(call: CallId, position: BackupPosition | undefined): void {

@@ -107,6 +107,7 @@ test("installing a snapshot while the log advances never moves the state backwar
           return Promise.resolve(encodeBootstrapResponse({ ...response, clusterId: CLUSTER }));
         },
         flush: () => {},
+        ping: () => {},
         roundTripMs: () => 0,
         pendingBytes: () => 0,
         listening: undefined,

@@ -13,7 +13,14 @@
  * waits behind earlier entries as it would in a socket buffer.
  */
 import { EngineError } from "../../errors.ts";
-import type { Hello, Lane, PeerAddress, Transport, TransportEvents } from "../../transport/transport.ts";
+import {
+  PROVISIONAL_REJECTION,
+  type Hello,
+  type Lane,
+  type PeerAddress,
+  type Transport,
+  type TransportEvents,
+} from "../../transport/transport.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
@@ -296,6 +303,14 @@ export class SimEndpoint implements Transport {
 
   flush(): void {}
 
+  /** The pong returns on the same connection, so a cut in the other direction does not affect it. */
+  ping(to: string): void {
+    const { state, remote } = this.#connections.get(to) ?? {};
+    if (state !== "up" || remote === undefined || this.#network.linkFaults(this.machineName, remote.machineName).cut) return;
+    const onPong = (): void => void (this.#closed || this.#events.onPong?.(to));
+    remote.#process.deliver(() => void (remote.isOpen && this.#process.deliverAfter(this.roundTripMs(to), onPong)));
+  }
+
   /** The response arrives later, unless either side exits, the network is cut, or the connection breaks. */
   sendRequest(address: string, request: Uint8Array): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
@@ -444,7 +459,7 @@ export class SimEndpoint implements Transport {
       // A cut may also refuse connections, so followers sometimes suspect a leader that is running.
       if (remote !== undefined && connection.bootId !== 0)
         this.#process.deliverAfter(this.#minRoundTripMs(remote), () => {
-          if (!this.#closed) this.#events.onRedialFailed?.(connection.peer.id);
+          if (!this.#closed) this.#events.onRedialFailed?.(connection.peer.id, !remote.isOpen && this.#canReach(remote));
         });
       return;
     }
@@ -470,7 +485,9 @@ export class SimEndpoint implements Transport {
 
   #finishHandshake(connection: SimPeerConnection, remote: SimEndpoint, remoteHello: Hello, rejection: string | undefined): void {
     if (rejection !== undefined) {
-      this.#dialAfter(connection, connection.wasDialedByPeer ? SIM_REDIAL_MS_MIN : SIM_REDIAL_REJECTED_MS);
+      const isProvisional = rejection.startsWith(PROVISIONAL_REJECTION);
+      if (isProvisional) connection.attempts = Math.max(0, connection.attempts - 1);
+      this.#dialAfter(connection, connection.wasDialedByPeer || isProvisional ? SIM_REDIAL_MS_MIN : SIM_REDIAL_REJECTED_MS);
       this.#events.onRejected(connection.peer.id, rejection);
       return;
     }

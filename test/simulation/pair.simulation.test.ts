@@ -1,0 +1,76 @@
+/** A pair under single faults in the simulator, and the mutants that its checks must detect. */
+import { SCENARIOS } from "./pair-scenarios.ts";
+import { testMutants, testScenarios } from "./scenario-tests.ts";
+
+const LINK = "node/membership/ledger-link.ts";
+const DETECTOR = "node/membership/tiebreak-detector.ts";
+const READINESS = "node/membership/readiness.ts";
+const STOPS = /no progress/;
+const MISLEADS = /was ready throughout/;
+
+testScenarios(SCENARIOS);
+
+testMutants("test/simulation/pair-scenarios.ts", [
+  [
+    "a claim without an outcome is forgotten",
+    "a claim that takes effect late",
+    STOPS,
+    [LINK, "if (this.#detector.hasLostPeer) this.#addSuspect", "if (false) this.#addSuspect"],
+  ],
+  [
+    "a follower keeps its claim to itself",
+    "a late claim is harmless if only",
+    STOPS,
+    [LINK, "this.#addSuspect(raft, decodeRenewTiebreaker(frame));", ""],
+  ],
+  [
+    "a tiebreaker survives a restart",
+    "a late claim is harmless if its claimant",
+    STOPS,
+    ["node/membership/membership.ts", "this.ledger.onRaftStarted(raft);", ""],
+  ],
+  [
+    "a restarted pair is ready before it has renewed its tiebreaker",
+    "after a restart of both",
+    STOPS,
+    [READINESS, "this.#ledger.dependsOnSuspect(raft)", "false"],
+  ],
+  ["a loser is ready before it votes again", "after a partition", STOPS, [READINESS, "(awaitsVote(raft) ||", "("]],
+  [
+    "a closing replica claims against a silent peer",
+    "a replica that loses its network",
+    STOPS,
+    [DETECTOR, "!this.#liveness.hasExited(loser)", "false"],
+  ],
+  ["a closing replica never claims", "a closing replica seals", STOPS, [DETECTOR, "!this.#liveness.hasExited(loser)", "true"]],
+  [
+    "a replica that hears nothing claims first",
+    "a replica that accepts no connections",
+    STOPS,
+    [DETECTOR, "this.#links.isMute(loser, now)", "false"],
+  ],
+  [
+    "a replica ignores that it is not heard",
+    "a replica that accepts no connections",
+    STOPS,
+    [DETECTOR, "!this.#links.isDeaf(id, now) &&", ""],
+  ],
+  [
+    "a replica that hears nothing yields for ever",
+    "a replica that hears nothing",
+    STOPS,
+    [DETECTOR, "this.#neededSince! + TIEBREAK_YIELD_TIMEOUTS", "Infinity + TIEBREAK_YIELD_TIMEOUTS"],
+  ],
+  [
+    "hearing the leader is enough to be ready",
+    "a follower that hears its leader",
+    MISLEADS,
+    [READINESS, "this.#links.isDeaf(leader, now)", "false"],
+  ],
+  [
+    "a stalled replica is ready",
+    "a replica whose disk hangs",
+    MISLEADS,
+    [READINESS, "return isSlow || this.#wasSlow;", "return false;"],
+  ],
+]);

@@ -1,0 +1,109 @@
+/** Copied disks and regional buckets in the simulator, and the mutants that its checks must detect. */
+import { testMutants, testScenarios } from "./scenario-tests.ts";
+import { SCENARIOS } from "./split-brain-scenarios.ts";
+
+const AGENT = "engine/discovery/ledger-agent.ts";
+const RUNS = "engine/discovery/run-claim.ts";
+const TWINS = "node/membership/twins.ts";
+const SPLIT_BRAIN = /two clusters|two holders|issued twice|was lost|a twin is running/;
+
+testScenarios(SCENARIOS);
+
+testMutants("test/simulation/split-brain-scenarios.ts", [
+  [
+    "a copy does not look for its original",
+    "a copy of a running replica",
+    SPLIT_BRAIN,
+    [TWINS, "&& decodeTwinResponse(outcome)", "&& false"],
+  ],
+  [
+    "a copy ignores later runs",
+    "a copy of a stopped replica",
+    SPLIT_BRAIN,
+    [RUNS, "return isOwn && next === undefined;", "return true;"],
+    [RUNS, "(await ledger.claimRun(run)) ? run : undefined", "run"],
+  ],
+  [
+    "a run starts although its number is taken",
+    "of several copies",
+    SPLIT_BRAIN,
+    [RUNS, "(await ledger.claimRun(run)) ? run : undefined", "(await ledger.claimRun(run), run)"],
+  ],
+  [
+    "a copy ignores the heartbeat",
+    "a copy that is older",
+    /started although|was lost|issued twice/,
+    [TWINS, "log.lastIndex < durableIndex", "false"],
+  ],
+  [
+    "a copy is set aside although no leader is left",
+    "a copy that is older",
+    /did not match|only data that is left/,
+    ["engine/discovery/cluster-discovery.ts", "watch.evidenceAt === Number.NEGATIVE_INFINITY", "watch.evidenceAt === Number.NaN"],
+  ],
+  [
+    "a run does not look for its successor",
+    "a fresh copy that cannot reach the only",
+    SPLIT_BRAIN,
+    [RUNS, "return next !== undefined ||", "return"],
+  ],
+  ["a loser keeps its locks", "a fresh copy that cannot reach the only", /two holders/, [AGENT, "this.#options.onLost();", ""]],
+  [
+    "a possible twin claims the tiebreaker at once",
+    "a fresh copy that cannot reach its original",
+    SPLIT_BRAIN,
+    ["node/membership/tiebreak-detector.ts", " || now < this.twinUntil", ""],
+  ],
+  [
+    "peers admit any run",
+    "without a bucket",
+    SPLIT_BRAIN,
+    ["node/membership/admission.ts", "this.twins.checkHello(hello) ??", ""],
+  ],
+  [
+    "an unfinished claim of a run makes a copy",
+    "a restart that crashes",
+    /no progress/,
+    [RUNS, "nonce === undefined ? ledger.claimRun(run) :", "nonce === undefined ? false :"],
+  ],
+  [
+    "a cluster ignores that its generation names another",
+    "of two clusters",
+    SPLIT_BRAIN,
+    [AGENT, "claim !== undefined && claim.clusterId !== clusterId", "false"],
+  ],
+  [
+    "a winner does not read the tiebreaker again",
+    "of two winners",
+    SPLIT_BRAIN,
+    [AGENT, "recorded === undefined || recorded === winner", "true"],
+  ],
+  [
+    "a loser reports too few of its writes",
+    "of two winners",
+    /was lost/,
+    ["node/membership/membership.ts", "${revision + 1} to", "${revision + 10} to"],
+  ],
+  [
+    "the backup keeps both histories",
+    "of two winners",
+    /another copy of the cluster|was lost/,
+    [
+      "backup/upload/upload-term.ts",
+      "if (newest.branch === this.#timeline.branch && !(await this.#compare(newest)).isForked)",
+      "if (true)",
+    ],
+  ],
+  [
+    "only the winner knows of its win",
+    "a replica that has followed",
+    SPLIT_BRAIN,
+    ["core/raft/commit.ts", "wins.length === 0 ? rest", "true ? rest"],
+  ],
+  [
+    "a restarted replica serves before it has checked its wins",
+    "a replica that has followed",
+    SPLIT_BRAIN,
+    ["engine/discovery/cluster-discovery.ts", "remote(replica.checkWins())", "undefined"],
+  ],
+]);
