@@ -19,7 +19,7 @@ const VIOLATION = /pan:1: assertion violated (?!- invalid array index)/;
 
 interface Configuration {
   readonly name: string;
-  readonly model: "pair.pml" | "heartbeat.pml";
+  readonly model: "pair.pml" | "heartbeat.pml" | "failover.pml" | "runs.pml" | "regions.pml";
   /** Macros, separated by spaces. */
   readonly flags: string;
   /** The macros that remove a safeguard or an assumption, and what each does. */
@@ -112,6 +112,45 @@ const CONFIGURATIONS: readonly Configuration[] = [
       RENEW_WHILE_TURNING_OFF: "a leader renews its lease between recording and clearing the flag",
     },
     reachable: { REACH_SUCCESSOR: "a successor starts" },
+  },
+  {
+    name: "late claims, restarts and one-way partitions of a pair",
+    model: "failover.pml",
+    flags: "FAULTS=4",
+    mutants: {
+      CLAIM_IS_FORGOTTEN: "a claim without an outcome is forgotten",
+      FOLLOWER_KEEPS_QUIET: "a follower does not ask for a renewal",
+      RESTART_FORGETS: "a tiebreaker is trusted after a restart",
+      READY_BEFORE_RENEWAL: "a member is ready before the renewal",
+      DEAF_CLAIMS_AT_ONCE: "a member that accepts no connections claims at once",
+      NO_REPORT: "a member does not report that it hears nothing",
+      CLOSING_CLAIMS: "a closing member claims",
+    },
+    reachable: { REACH_RENEWAL: "the follower's claims alone cause two renewals" },
+  },
+  {
+    name: "twins",
+    model: "runs.pml",
+    flags: "DISKS=3 STARTS=4",
+    mutants: {
+      NO_NONCE: "a run is known by its number alone",
+      NO_SUCCESSOR_CHECK: "a run does not look for its successor",
+      NO_COMPLETION: "a start does not complete the claim of the run before it",
+      CLAIM_BEFORE_SAVE: "a run is claimed before it is on the disk",
+      WINNER_IGNORES_RUNS: "a winner does not check that it is the latest run",
+    },
+    reachable: { REACH_TAKEOVER: "a copy takes the place of a running original" },
+  },
+  {
+    name: "a bucket that converges late",
+    model: "regions.pml",
+    flags: "MEMBERS=3",
+    mutants: {
+      NO_RECHECK: "a winner does not read the tiebreaker again",
+      WIN_IS_NOT_LOGGED: "a win is kept only in the winner's memory",
+      ACKNOWLEDGES_ANY_LOG: "a member acknowledges a leader with another history",
+    },
+    reachable: { REACH_SPLIT: "a newcomer follows the second winner" },
   },
 ];
 
