@@ -14,15 +14,18 @@ export interface MemoryS3 {
   /** Added to every request. */
   delayMs: number;
   onStored: ((name: string) => void) | undefined;
+  /** Called with each complete request. It takes effect when the result resolves, even if its client has gone by then. */
+  onRequest: ((method: string, name: string, body: readonly Buffer[]) => Promise<void> | undefined) | undefined;
   close(): void;
 }
 
 /** With the `objects` of another server, it is a second endpoint of the same bucket. */
 export async function startMemoryS3(objects: MemoryS3["objects"] = new Map()): Promise<MemoryS3> {
   const sizeOf = (chunks: readonly Buffer[]): number => chunks.reduce((sum, { length }) => sum + length, 0);
+  const nameOf = ({ url }: IncomingMessage): string => new URL(url!, "http://localhost").pathname.slice("/bucket/".length);
   const respond = (request: IncomingMessage, response: ServerResponse, body: readonly Buffer[]): unknown => {
-    const { pathname, searchParams } = new URL(request.url!, "http://localhost");
-    const name = pathname.slice("/bucket/".length);
+    const { searchParams } = new URL(request.url!, "http://localhost");
+    const name = nameOf(request);
     if (searchParams.has("list-type")) {
       const listed = [...objects].filter(([key]) => key.startsWith(searchParams.get("prefix") ?? ""));
       const items = listed.map(([key, chunks]) => `<Contents><Key>${key}</Key><Size>${sizeOf(chunks)}</Size></Contents>`);
@@ -42,11 +45,11 @@ export async function startMemoryS3(objects: MemoryS3["objects"] = new Map()): P
     if (s3.fault === "unreachable") request.socket.destroy();
     if (s3.fault === "unreachable" || s3.fault === "slow") return;
     const body: Buffer[] = [];
+    const proceed = (): unknown =>
+      s3.delayMs === 0 ? respond(request, response, body) : setTimeout(respond, s3.delayMs, request, response, body);
     request
       .on("data", (chunk: Buffer) => body.push(chunk))
-      .on("end", () =>
-        s3.delayMs === 0 ? respond(request, response, body) : setTimeout(respond, s3.delayMs, request, response, body),
-      );
+      .on("end", () => void (s3.onRequest?.(request.method!, nameOf(request), body)?.then(proceed) ?? proceed()));
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
   const s3: MemoryS3 = {
@@ -55,6 +58,7 @@ export async function startMemoryS3(objects: MemoryS3["objects"] = new Map()): P
     fault: undefined,
     delayMs: 0,
     onStored: undefined,
+    onRequest: undefined,
     close: () => server.close().closeAllConnections(),
   };
   return s3;

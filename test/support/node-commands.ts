@@ -40,6 +40,7 @@ export interface PerformResult {
   readonly revision?: number;
   readonly deleted?: number;
   readonly swapped?: boolean;
+  readonly counter?: number;
   readonly count?: number;
   readonly values?: readonly ReadValue[];
   readonly result?: ReferenceTxnResult;

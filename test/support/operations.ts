@@ -33,8 +33,9 @@ export async function perform(
       const result = (await engine.txn(body.txn as Txn)) as TxnResult;
       return { revision: result.revision, result: toReferenceTxnResult(body.txn, result) };
     }
-    case "query":
     case "increment":
+      return { counter: await engine.increment(body.key, body.by) };
+    case "query":
     case "update":
     case "compact":
       // Only the simulator uses these operations.
