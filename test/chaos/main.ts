@@ -8,6 +8,7 @@ import type { Operation } from "../simulation/checkers/history.ts";
 import type { FaultRecord } from "./nemesis.ts";
 import { namespacesUnavailableReason } from "./namespace-network.ts";
 import type { NetworkKind } from "./network.ts";
+import { runPairRounds } from "./pair/rounds.ts";
 import { runChaos, RunFailure, type RunResult } from "./run.ts";
 
 const USAGE = [
@@ -21,6 +22,7 @@ const USAGE = [
   "  --seconds N    duration of fault injection per cluster (default 30)",
   "  --megabytes N  size of the data, and thus of each snapshot (default 16)",
   "  --proxy        use the proxy even if network namespaces are available",
+  "  --pair         test two replicas and a bucket instead; see --pair --help",
   "  --help         print this help",
   "",
   "Processes are killed and paused. Disks become slow, full or faulty, for the engine",
@@ -141,4 +143,4 @@ async function main(args: readonly string[]): Promise<number> {
 
 // On process exit, a run kills its members and removes its directory.
 for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => process.exit(128 + constants.signals[signal]));
-process.exitCode = await main(process.argv.slice(2));
+process.exitCode = await (process.argv.includes("--pair") ? runPairRounds : main)(process.argv.slice(2));

@@ -10,14 +10,14 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import type { ChaosNetwork, TrafficDirection, PeerNetworkFault, NetworkEndpoint } from "./network.ts";
 
-type Condition = PeerNetworkFault | { readonly kind: "open" };
+export type Condition = PeerNetworkFault | { readonly kind: "open" };
 
-const OPEN: Condition = { kind: "open" };
+export const OPEN: Condition = { kind: "open" };
 /** Maximum bytes buffered in the proxy before it applies backpressure to the sender. */
 const BUFFERED_BYTES_MAX = 1 << 20;
 
 /** One direction of one connection. */
-class Flow {
+export class Flow {
   readonly #from: Socket;
   readonly #to: Socket;
   readonly #condition: () => Condition;

@@ -114,7 +114,7 @@ export class SoakHistory {
   }
 }
 
-function* checkHolds(holds: readonly Hold[]): Generator<string> {
+export function* checkHolds(holds: readonly Hold[]): Generator<string> {
   const lastHolds = new Map<string, Hold>();
   for (const hold of holds.toSorted((a, b) => a.fromMs - b.fromMs)) {
     const last = lastHolds.get(hold.name);

@@ -1,0 +1,283 @@
+/** Injects each kind of fault, and checks what must happen while it lasts. round.ts checks what must happen afterward. */
+import { existsSync } from "node:fs";
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { CheckFailure } from "../../simulation/checkers/history.ts";
+import type { Deployment } from "./deployment.ts";
+import { LONG_FAULT_MS, REJOIN_MS_MAX, SERVICE_MS_MAX, SETTLE_MS, STAND_DOWN_MS_MAX } from "./limits.ts";
+import type { Replica } from "./replica.ts";
+import type { Blockage, Fault, FaultKind, Target } from "./schedule.ts";
+
+type FaultOf<Kind extends FaultKind> = Fault & { readonly kind: Kind };
+
+/** The faults of one step. */
+export class FaultInjector {
+  readonly #deployment: Deployment;
+  readonly #roles: Readonly<Record<Target, Replica>>;
+  /** While two faults overlap, the pair need not serve. */
+  readonly #isAlone: boolean;
+
+  constructor(deployment: Deployment, { isAlone }: { readonly isAlone: boolean }) {
+    this.#deployment = deployment;
+    this.#isAlone = isAlone;
+    const [first, second] = deployment.replicas as [Replica, Replica];
+    this.#roles =
+      second.boot?.health?.isLeader === true ? { leader: second, follower: first } : { leader: first, follower: second };
+  }
+
+  /** Resolves when the fault has ended. A replica may still be down, until the supervisor has started it. */
+  inject(fault: Fault): Promise<void> {
+    const deployment = this.#deployment;
+    switch (fault.kind) {
+      case "kill":
+        return deployment.during(0, () => this.#roles[fault.target].crash(fault.comeback, fault.downMs));
+      case "close":
+        return deployment.during(0, async () => {
+          await this.#close(this.#roles[fault.target]);
+          this.#roles[fault.target].start("newAddress");
+        });
+      case "pause":
+        return deployment.during(SETTLE_MS, async () => {
+          const { boot } = this.#roles[fault.target];
+          deployment.log(`${String(boot?.name)} is paused`);
+          boot?.process.signal("SIGSTOP");
+          await this.#last(fault.ms);
+          deployment.log(`${String(boot?.name)} resumes`);
+          boot?.process.signal("SIGCONT");
+        });
+      case "partition":
+        return this.#block(deployment.replicas, fault.blockage, () => this.#last(fault.ms));
+      case "oneWay":
+        return this.#oneWay(fault);
+      case "bucketOutage":
+        return this.#bucketOutage(fault);
+      case "lateClaim":
+        return this.#lateClaim(fault);
+      case "restartBoth":
+        return this.#restartBoth(fault);
+      case "closeInPartition":
+        return this.#closeInPartition(fault);
+      case "twin":
+        return deployment.during(0, () => this.#twin(fault));
+      case "twinOfSole":
+        return deployment.during(0, () => this.#twinOfSole(fault));
+      case "regionalStart":
+        return deployment.during(0, () => this.#regionalStart(fault));
+      case "regionalPartition":
+        return deployment.during(SETTLE_MS, () => this.#regionalPartition(fault));
+    }
+  }
+
+  #otherThan(target: Target): Replica {
+    return this.#roles[target === "leader" ? "follower" : "leader"];
+  }
+
+  /** A long fault must not stop the pair, and `survivor` is the one that must serve. */
+  async #last(ms: number, survivor?: Replica): Promise<void> {
+    await Promise.all([sleep(ms), this.#isAlone && ms >= LONG_FAULT_MS ? this.#deployment.expectService(survivor) : undefined]);
+  }
+
+  #setBlockage(replicas: readonly Replica[], blockage: Blockage | undefined): void {
+    this.#deployment.log(`connections to ${replicas.map(({ name }) => name).join(" and ")} are ${blockage ?? "open"}`);
+    for (const { proxy } of replicas) proxy.block(blockage);
+  }
+
+  #block(replicas: readonly Replica[], blockage: Blockage, meanwhile: () => Promise<void>): Promise<void> {
+    return this.#deployment.during(SETTLE_MS, async () => {
+      this.#setBlockage(replicas, blockage);
+      await meanwhile();
+      this.#setBlockage(replicas, undefined);
+    });
+  }
+
+  #close(replica: Replica): Promise<void> {
+    this.#deployment.facts.closes.push({ replica: replica.name, at: performance.now() });
+    return replica.shutDown({ leave: true });
+  }
+
+  #oneWay({ target, blockage, ms, isKilled }: FaultOf<"oneWay">): Promise<void> {
+    const deaf = this.#roles[target];
+    return this.#block([deaf], blockage, async () => {
+      await this.#last(ms, this.#otherThan(target));
+      if (this.#isAlone && ms >= LONG_FAULT_MS)
+        await this.#deployment.expect(`${deaf.name} is not ready`, SETTLE_MS, () => deaf.boot?.health?.ready !== true);
+      if (isKilled) await deaf.crash("emptyDisk", 0);
+    });
+  }
+
+  #bucketOutage({ target, mode, ms }: FaultOf<"bucketOutage">): Promise<void> {
+    const replicas = target === "both" ? this.#deployment.replicas : [this.#roles[target]];
+    const set = (fault: typeof mode | undefined): void => {
+      this.#deployment.log(`the bucket is ${fault ?? "back"} for ${replicas.map(({ name }) => name).join(" and ")}`);
+      for (const { bucket } of replicas) bucket.s3.fault = fault;
+    };
+    return this.#deployment.during(0, async () => {
+      set(mode);
+      await this.#last(ms);
+      set(undefined);
+    });
+  }
+
+  async #lateClaim({ target, lateMs, killAfterMs }: FaultOf<"lateClaim">): Promise<void> {
+    const deployment = this.#deployment;
+    const claimant = this.#roles[target];
+    const held: (() => void)[] = [];
+    // The other replica's claims are lost, so that the partition ends without a winner.
+    for (const replica of deployment.replicas)
+      replica.bucket.hold = (isClaim) =>
+        isClaim ? new Promise((land) => void (replica === claimant && held.push(land))) : undefined;
+    await this.#block(deployment.replicas, "held", () =>
+      deployment.expect(`${claimant.name} claims the tiebreaker`, SERVICE_MS_MAX, () => held.length > 0),
+    );
+    await deployment.during(0, async () => {
+      await deployment.expectService();
+      for (const { bucket } of deployment.replicas) bucket.hold = undefined;
+    });
+    await sleep(lateMs);
+    await deployment.expectRedundancy();
+    deployment.log(`${held.length} claims of ${claimant.name} land`);
+    for (const land of held) land();
+    await sleep(killAfterMs);
+    await this.inject({ kind: "kill", target, comeback: "emptyDisk", downMs: 0 });
+  }
+
+  async #restartBoth({ target, comeback, staggerMs }: FaultOf<"restartBoth">): Promise<void> {
+    const deployment = this.#deployment;
+    const stoppedAt = performance.now();
+    await deployment.during(0, async () => {
+      await Promise.all(deployment.replicas.map((replica) => replica.shutDown({ leave: false })));
+      for (const [i, replica] of deployment.replicas.entries()) replica.start(comeback, i * staggerMs);
+    });
+    await deployment.expectRedundancy();
+    // If the restart has spent a tiebreaker, the loss of its winner is the harder case.
+    const winner = deployment.bucket.ledger.tiebreakers.findLast(({ sentAt }) => sentAt > stoppedAt)?.winner;
+    const victim = deployment.replicas.find(({ boot }) => boot?.health?.memberId === winner) ?? this.#roles[target];
+    await deployment.during(0, () => victim.crash("emptyDisk", 0));
+  }
+
+  async #closeInPartition({ target, bucketDelayMs }: FaultOf<"closeInPartition">): Promise<void> {
+    const deployment = this.#deployment;
+    const [closing, healthy] = [this.#roles[target], this.#otherThan(target)];
+    const { boot } = healthy;
+    let closed: Promise<void> | undefined;
+    // A cut would look like the exit of the healthy replica's process, after which the closing one may claim.
+    await this.#block(deployment.replicas, "held", async () => {
+      const delay = sleep(bucketDelayMs);
+      healthy.bucket.hold = () => delay;
+      closed = this.#close(closing);
+      await delay;
+      healthy.bucket.hold = undefined;
+      await deployment.expectService(healthy);
+    });
+    await deployment.during(0, () => closed!);
+    if (healthy.boot !== boot)
+      throw new CheckFailure("closing", `${healthy.name} had to restart, because ${closing.name} closed`);
+    closing.start("emptyDisk");
+  }
+
+  async #twin({ target, original: situation, afterMs }: FaultOf<"twin">): Promise<void> {
+    const deployment = this.#deployment;
+    const original = this.#roles[target];
+    const twin = await deployment.add(original.region);
+    if (situation !== "unreachable") {
+      await this.#cloneAsNewMember(original, twin, { original: situation, afterMs });
+      await twin.shutDown({ leave: true });
+      return deployment.remove(twin);
+    }
+    const boot = original.boot!;
+    await original.copyDisk(twin.disk);
+    await sleep(afterMs);
+    deployment.log(`new connections to ${original.name} are held`);
+    original.proxy.holdsNewConnections = true;
+    twin.start("newAddress");
+    await deployment.expect(`the twin ${twin.name} is ready`, REJOIN_MS_MAX, () => twin.boot?.health?.ready === true);
+    // A twin that can tell that it is a copy may also join as a new member.
+    if (twin.boot?.health?.memberId === boot.health!.memberId) {
+      await deployment.expect(`the original ${boot.name} has failed`, STAND_DOWN_MS_MAX, () => !boot.health!.live);
+      return deployment.remove(original);
+    }
+    original.proxy.holdsNewConnections = false;
+    await twin.shutDown({ leave: true });
+    return deployment.remove(twin);
+  }
+
+  async #twinOfSole(fault: FaultOf<"twinOfSole">): Promise<void> {
+    const { leader: original, follower: twin } = this.#roles;
+    original.start("newAddress");
+    await this.#deployment.expect(
+      "the first replica serves",
+      REJOIN_MS_MAX,
+      () => this.#deployment.hasServed(0) && isReady(original),
+    );
+    await this.#cloneAsNewMember(original, twin, fault);
+  }
+
+  async #cloneAsNewMember(original: Replica, twin: Replica, fault: Omit<FaultOf<"twinOfSole">, "kind">): Promise<void> {
+    const { memberId } = original.boot!.health!;
+    if (fault.original === "restarted") await original.shutDown({ leave: false });
+    await original.copyDisk(twin.disk);
+    if (fault.original === "restarted") {
+      original.start("sameAddress");
+      await this.#deployment.expect(`${original.name} is ready again`, REJOIN_MS_MAX, () => isReady(original));
+    }
+    const { boot } = original;
+    await sleep(fault.afterMs);
+    twin.start("newAddress");
+    await this.#expectNewMember(twin, memberId);
+    if (original.boot !== boot) throw new CheckFailure("twin", `${original.name} had to restart, because its twin started`);
+  }
+
+  async #expectNewMember(replica: Replica, formerId: string): Promise<void> {
+    await this.#deployment.expect(`${replica.name} has joined`, REJOIN_MS_MAX, () => isReady(replica));
+    if (replica.boot!.health!.memberId === formerId)
+      throw new CheckFailure("identity", `${replica.name} runs as member ${formerId}`);
+    if (!existsSync(path.join(replica.disk, `abandoned-${formerId}`)))
+      throw new CheckFailure("identity", `${replica.name} has not kept its files in abandoned-${formerId}`);
+  }
+
+  async #regionalStart({ lagMs }: FaultOf<"regionalStart">): Promise<void> {
+    const { bucket, replicas } = this.#deployment;
+    bucket.split();
+    for (const replica of replicas) replica.start("newAddress");
+    await this.#deployment.expect("each region has a cluster", REJOIN_MS_MAX, () => replicas.every(isReady));
+    await sleep(lagMs);
+    await this.#converge(() => {});
+  }
+
+  async #regionalPartition({ blockage, lagMs, heals }: FaultOf<"regionalPartition">): Promise<void> {
+    const { bucket, replicas } = this.#deployment;
+    const healIf = (moment: typeof heals): void => (heals === moment ? this.#setBlockage(replicas, undefined) : undefined);
+    bucket.split();
+    this.#setBlockage(replicas, blockage);
+    await this.#deployment.expect("both replicas claim the tiebreaker", SERVICE_MS_MAX, () => bucket.losingClaim !== undefined);
+    await sleep(lagMs);
+    if (heals === "beforeConvergence") {
+      healIf(heals);
+      await sleep(lagMs);
+    }
+    await this.#converge(healIf);
+  }
+
+  /** The replica whose claim is overwritten must fail, say what it alone has, and join the winner after its restart. */
+  async #converge(onMoment: (moment: "atConvergence" | "afterStandDown") => void): Promise<void> {
+    const deployment = this.#deployment;
+    const claim = deployment.bucket.losingClaim!;
+    const loser = deployment.replicas.find(({ region }) => region === claim.region)!;
+    const boot = loser.bootAt(claim.at);
+    const { memberId } = boot.health!;
+    deployment.log(`the bucket converges, and ${boot.name} loses`);
+    deployment.bucket.converge();
+    deployment.facts.losers.push({ node: boot.name, claimedAt: claim.at, convergedAt: performance.now() });
+    onMoment("atConvergence");
+    await deployment.expect(`the loser ${boot.name} has failed`, STAND_DOWN_MS_MAX, () => boot.health!.state === "failed");
+    await deployment.expect(`${boot.name} logs the revisions that it alone has`, SETTLE_MS, () =>
+      boot.logLines.some((line) => /^error .*revision/i.test(line)),
+    );
+    onMoment("afterStandDown");
+    await this.#expectNewMember(loser, memberId);
+  }
+}
+
+function isReady({ boot }: Replica): boolean {
+  return boot?.health?.ready === true;
+}

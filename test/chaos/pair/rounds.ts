@@ -1,0 +1,146 @@
+/** `npm run chaos -- --pair`. Runs rounds in parallel, and prints a summary. */
+import { parseArgs } from "node:util";
+import { quantile } from "../soak/soak-checks.ts";
+import { EXCEPTIONS, type Exception } from "./oracle.ts";
+import { runRound, type RoundResult } from "./round.ts";
+import { describeStep, drawSchedule, FAULT_KINDS, faultsOf, type Step } from "./schedule.ts";
+
+const USAGE = `usage: npm run chaos -- --pair [OPTIONS]
+
+Runs two replicas with discovery and default settings, each behind proxies for
+its peer and its bucket. Injects up to three faults per round, and checks
+acknowledged writes, reads, fencing tokens, readiness and the return to service.
+
+  --rounds N    number of rounds (default 8), each about 20 seconds long
+  --parallel N  rounds at a time (default 4)
+  --seed S      first seed (default: random); the next round uses S + 1. The seed
+                determines the faults, their durations and their targets
+  --fault KIND  skip the seeds that lack this fault
+  --help        print this help
+
+Faults:
+  ${FAULT_KINDS.join("\n  ")}
+
+Exit status:
+  0    all guarantees held
+  2    invalid option
+  129  a guarantee was violated; that round's data and log are kept
+`;
+
+const print = (text: string): void => void process.stdout.write(`${text}\n`);
+const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`;
+const hasFault = (steps: readonly Step[], kind: string): boolean => faultsOf(steps).some((fault) => fault.kind === kind);
+
+/** Returns undefined for --help. Throws a TypeError or RangeError with a user-facing message. */
+function parseArguments(args: readonly string[]): { readonly seeds: readonly number[]; readonly parallel: number } | undefined {
+  const { values } = parseArgs({
+    args: [...args],
+    options: {
+      pair: { type: "boolean" },
+      rounds: { type: "string", default: "8" },
+      parallel: { type: "string", default: "4" },
+      seed: { type: "string", default: String(1 + Math.floor(Math.random() * 1e6)) },
+      fault: { type: "string" },
+      help: { type: "boolean", default: false },
+    },
+  });
+  if (values.help) return undefined;
+  const [rounds, parallel, first] = (["rounds", "parallel", "seed"] as const).map((name) => {
+    if (!/^[1-9]\d{0,8}$/.test(values[name])) throw new RangeError(`--${name} must be a positive integer, not "${values[name]}"`);
+    return Number(values[name]);
+  }) as [number, number, number];
+  const { fault } = values;
+  if (fault !== undefined && !FAULT_KINDS.some((kind) => kind === fault)) throw new RangeError(`there is no fault "${fault}"`);
+  const seeds: number[] = [];
+  for (let seed = first; seeds.length < rounds; seed++)
+    if (fault === undefined || hasFault(drawSchedule(seed), fault)) seeds.push(seed);
+  return { seeds, parallel };
+}
+
+export function formatRound({ seed, steps, violations, directory, exceptions, operations, durationMs }: RoundResult): string {
+  if (violations.length === 0) {
+    const faults = steps.map((step) =>
+      faultsOf([step])
+        .map(({ kind }) => kind)
+        .join(" + "),
+    );
+    const notes = exceptions.map((exception) => `; needed an operator: ${EXCEPTIONS[exception]}`);
+    return `seed ${seed}: ${faults.join(", ")}: ${operations} operations in ${seconds(durationMs)}${notes.join("")}`;
+  }
+  return [
+    `seed ${seed}: a guarantee was violated`,
+    ...steps.map((step, i) => `  step ${i + 1}: ${describeStep(step)}`),
+    ...violations.map((violation) => `  ${violation}`),
+    `  The disks, round.log and facts.json are in ${directory}`,
+    `  To repeat it: npm run chaos -- --pair --rounds 1 --seed ${seed}`,
+  ].join("\n");
+}
+
+/** A round counts in the row of each of its faults. */
+function formatSummary(results: readonly RoundResult[]): string {
+  const line = (label: string, cells: readonly (string | number)[]): string =>
+    label.padEnd(18) + cells.map((cell) => String(cell).padStart(12)).join("");
+  const sum = (rounds: readonly RoundResult[], count: (round: RoundResult) => number | boolean): number =>
+    rounds.reduce((total, round) => total + Number(count(round)), 0);
+  const row = (label: string, rounds: readonly RoundResult[]): string => {
+    const times = rounds.flatMap(({ serviceMs }) => serviceMs);
+    return line(label, [
+      rounds.length,
+      sum(rounds, ({ operations }) => operations),
+      sum(rounds, ({ holds }) => holds),
+      sum(rounds, ({ violations }) => violations.length > 0),
+      sum(rounds, ({ exceptions }) => exceptions.length > 0),
+      sum(rounds, ({ restarts }) => restarts),
+      ...[0.5, 1].map((fraction) => (times.length === 0 ? "-" : seconds(quantile(times, fraction)))),
+    ]);
+  };
+  return [
+    line("", ["", "", "", "", "needed an", "supervisor", "return to", "service"]),
+    line("fault", ["rounds", "operations", "lock holds", "violations", "operator", "restarts", "median", "max"]),
+    ...FAULT_KINDS.map((kind) =>
+      row(
+        kind,
+        results.filter(({ steps }) => hasFault(steps, kind)),
+      ),
+    ),
+    row("all", results),
+    "rounds that needed an operator:",
+    ...Object.entries(EXCEPTIONS).map(
+      ([exception, text]) =>
+        `${String(sum(results, ({ exceptions }) => exceptions.includes(exception as Exception))).padStart(5)}  ${text}`,
+    ),
+  ].join("\n");
+}
+
+/** Returns the exit status. */
+export async function runPairRounds(args: readonly string[]): Promise<number> {
+  let options: ReturnType<typeof parseArguments>;
+  try {
+    options = parseArguments(args);
+  } catch (error) {
+    process.stderr.write(`${(error as Error).message}\n\n${USAGE}`);
+    return 2;
+  }
+  if (options === undefined) {
+    process.stdout.write(USAGE);
+    return 0;
+  }
+  // Each round has an exit handler.
+  process.setMaxListeners(process.getMaxListeners() + options.parallel);
+  const seeds = options.seeds.values();
+  const results: RoundResult[] = [];
+  const work = async (): Promise<void> => {
+    for (const seed of seeds) {
+      const result = await runRound(seed);
+      results.push(result);
+      print(formatRound(result));
+    }
+  };
+  await Promise.all(Array.from({ length: options.parallel }, work));
+  const failed = results.filter(({ violations }) => violations.length > 0).map(({ seed }) => seed);
+  print(formatSummary(results));
+  print(
+    failed.length === 0 ? "verdict: all guarantees held" : `verdict: a guarantee was violated, with seeds ${failed.join(", ")}`,
+  );
+  return failed.length === 0 ? 0 : 129;
+}
