@@ -183,6 +183,22 @@ serving clusters, lack an acknowledged write, or need an operator without cause.
       runTests({ file: "orchestrator.simulation", environment: { D_ENGINE_SEEDS: `${seed}-${seed + count - 1}` } }, options),
   },
   {
+    name: "pair-chaos",
+    title: "A pair of real processes",
+    description: `Two replicas with default settings run behind proxies, with up to three faults per round: kills, pauses, partitions, one-way faults, bucket
+outages, late claims, restarts, cloned disks, and a bucket that converges late. Each round checks acknowledged writes, reads, fencing tokens, readiness and
+the return to service. It may need an operator only if its recorded facts match an exception of the guarantees. A seed reproduces the faults, but not the timing.`,
+    units: "rounds",
+    size: 200,
+    batchSize: 10,
+    command: ({ seed, count }) => `npm run chaos -- --pair --seed ${seed} --rounds ${count}`,
+    run: ({ seed, count }, options) =>
+      runTests(
+        { file: "pair/rounds.serial.simulation", environment: { D_ENGINE_SEEDS: `${seed}-${seed + count - 1}` } },
+        options,
+      ),
+  },
+  {
     name: "interleavings",
     title: "Thread interleavings",
     description: `The simulator has one thread. A model checker therefore runs the shipped code of a read from shared memory against a concurrent write,
