@@ -188,15 +188,17 @@ export class FaultInjector {
     await original.copyDisk(twin.disk);
     await sleep(afterMs);
     deployment.log(`new connections to ${original.name} are held`);
-    original.proxy.holdsNewConnections = true;
+    original.proxy.holdNewConnections(true);
     twin.start("newAddress");
-    await deployment.expect(`the twin ${twin.name} is ready`, REJOIN_MS_MAX, () => twin.boot?.health?.ready === true);
-    // A twin that can tell that it is a copy may also join as a new member.
-    if (twin.boot?.health?.memberId === boot.health!.memberId) {
+    // The twin is taken for a restart, or is found out. To join as a new member, it may have to reach the original.
+    await deployment.poll(LONG_FAULT_MS, () => isReady(twin));
+    deployment.log(`new connections to ${original.name} are open`);
+    original.proxy.holdNewConnections(false);
+    await deployment.expect(`the twin ${twin.name} is ready`, REJOIN_MS_MAX, () => isReady(twin));
+    if (twin.boot!.health!.memberId === boot.health!.memberId) {
       await deployment.expect(`the original ${boot.name} has failed`, STAND_DOWN_MS_MAX, () => !boot.health!.live);
       return deployment.remove(original);
     }
-    original.proxy.holdsNewConnections = false;
     await twin.shutDown({ leave: true });
     return deployment.remove(twin);
   }

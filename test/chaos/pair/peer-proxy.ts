@@ -4,13 +4,12 @@ import { Flow, OPEN, type Condition } from "../proxy-network.ts";
 import type { Blockage } from "./schedule.ts";
 
 export class PeerProxy {
-  /** Holds connections from now on, and spares the established ones. */
-  holdsNewConnections = false;
   readonly #server = createServer({ noDelay: true }, (inbound) => this.#forward(inbound));
   readonly #connections = new Set<{ readonly sockets: readonly Socket[]; readonly flows: readonly Flow[] }>();
   #condition: Condition = OPEN;
   #ports: { readonly advertised: number; readonly real: number } | undefined;
   #isUp = false;
+  #holdsNewConnections = false;
 
   constructor(onError: (error: Error) => void) {
     this.#server.on("error", onError);
@@ -34,6 +33,12 @@ export class PeerProxy {
     this.#update();
   }
 
+  /** Spares the connections that are established. */
+  holdNewConnections(isHeld: boolean): void {
+    this.#holdsNewConnections = isHeld;
+    this.#update();
+  }
+
   close(): void {
     this.#ports = undefined;
     this.block("cut");
@@ -51,8 +56,8 @@ export class PeerProxy {
 
   #forward(inbound: Socket): void {
     const outbound = connect({ host: "127.0.0.1", port: this.#ports!.real, noDelay: true });
-    const isNew = this.holdsNewConnections;
-    const condition = (): Condition => (isNew && this.holdsNewConnections ? { kind: "held" } : this.#condition);
+    const isNew = this.#holdsNewConnections;
+    const condition = (): Condition => (isNew && this.#holdsNewConnections ? { kind: "held" } : this.#condition);
     const sockets = [inbound, outbound];
     const connection = { sockets, flows: [new Flow(inbound, outbound, condition), new Flow(outbound, inbound, condition)] };
     this.#connections.add(connection);
