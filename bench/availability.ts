@@ -1,6 +1,6 @@
 /**
  * Measures replicas that use discovery when one of them is killed, with 30 ms added to each request to the bucket.
- * Everything else has its default. `--against DIRECTORY` adds the time that another build takes to move a vote.
+ * Everything else has its default. `--against DIRECTORY` compares failovers, restarts and moves of a vote with another build.
  */
 import { mkdtempSync } from "node:fs";
 import path from "node:path";
@@ -25,6 +25,7 @@ class Deployment {
   readonly #directory: string;
   readonly #s3: MemoryS3;
   readonly #home: string;
+  readonly #addresses = new Map<string, string>();
   #started = 0;
 
   private constructor(directory: string, s3: MemoryS3, home: string) {
@@ -42,9 +43,9 @@ class Deployment {
     return deployment;
   }
 
-  async add(): Promise<Member> {
-    const name = `n${++this.#started}`;
-    const listen = (await freeAddresses([name]))[name]!;
+  async add(name = `n${++this.#started}`, address?: string): Promise<Member> {
+    const listen = address ?? (await freeAddresses([name]))[name]!;
+    this.#addresses.set(name, listen);
     const options: EngineOptions = { dataDir: path.join(this.#directory, name), discovery: this.#s3.url, peer: { listen } };
     const program = new URL("member.js", this.#home);
     const member: Member = new NodeProcess(name, { program, env: S3_ENVIRONMENT, args: [JSON.stringify(options)] });
@@ -65,6 +66,15 @@ class Deployment {
     await victim.kill();
     await isOver(this.members[0]!);
     return performance.now() - killedAt;
+  }
+
+  /** Kills the newest member, and returns the time that its next process takes to be ready. */
+  async restart(isMoved: boolean): Promise<number> {
+    const victim = this.members.pop()!;
+    await victim.kill();
+    const startedAt = performance.now();
+    await this.add(victim.name, isMoved ? undefined : this.#addresses.get(victim.name));
+    return performance.now() - startedAt;
   }
 
   async close(): Promise<void> {
@@ -163,10 +173,46 @@ async function measureVoteMoves(
   }
 }
 
+/** Alternates between the two builds. */
+async function compareRestarts({ directoryPrefix, quick, print }: BenchContext, against: string | undefined): Promise<void> {
+  const homes = [import.meta.url, ...(against === undefined ? [] : [createCheckoutHome(against, directoryPrefix)])];
+  const compare = async (
+    title: string,
+    sides: readonly Deployment[],
+    sample: (side: Deployment) => Promise<number>,
+  ): Promise<void> => {
+    const times = sides.map((): number[] => []);
+    for (let left = quick ? 3 : 9; left > 0; left--)
+      for (const [at, side] of sides.entries()) times[at]!.push(await sample(side));
+    const [now, before] = times as [number[], number[] | undefined];
+    print(
+      `  ${title}: ${describe(now)}${before ? `; before ${describe(before)}; ${(median(now) / median(before)).toFixed(2)}x` : ""}`,
+    );
+  };
+  print("\nAfter kill -9");
+  for (const voters of [1, 2]) {
+    const sides = await Promise.all(homes.map((home) => Deployment.start(directoryPrefix, voters, home)));
+    for (const isMoved of [false, true])
+      await compare(`restart of one of ${voters} at ${isMoved ? "a new" : "its"} address`, sides, (side) =>
+        side.restart(isMoved),
+      );
+    for (const role of voters === 2 ? ROLES : []) {
+      await compare(`failover of a pair's ${role}`, sides, async (side) => {
+        await sleep(1_200 + 100 * Math.random());
+        const pauseMs = await side.kill(role, (survivor) => survivor.request({ kind: "firstWrite" }));
+        await untilVoter(await side.add());
+        return pauseMs;
+      });
+    }
+    await Promise.all(sides.map((side) => side.close()));
+  }
+}
+
 /** Returns the parts of the benchmark, keyed by name. */
 export function availability(context: BenchContext, against: string | undefined): Readonly<Record<string, () => Promise<void>>> {
   return {
     pair: () => measurePairFailover(context).then(() => measurePairThroughput(context)),
+    restart: () => compareRestarts(context, against),
     vote: () => measureVoteMoves(context, against),
   };
 }

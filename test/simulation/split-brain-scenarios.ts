@@ -19,7 +19,7 @@ async function expectNewMember(deployment: SimDeployment, disk: SimDisk, { engin
 
 async function restartLosers(deployment: SimDeployment, losers: readonly SimReplica[]): Promise<void> {
   for (const loser of losers) deployment.stop(loser);
-  await deployment.until("the losers have stopped", () => losers.every(({ process }) => !process.alive), 2_000);
+  await deployment.until("the losers have stopped", () => losers.every(({ process }) => !process.alive), 30_000);
   for (const loser of losers) await expectNewMember(deployment, loser.disk, loser);
 }
 

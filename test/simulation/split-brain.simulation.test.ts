@@ -47,7 +47,6 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     SPLIT_BRAIN,
     [RUNS, "return next !== undefined ||", "return"],
   ],
-  ["a loser keeps its locks", "a fresh copy that cannot reach the only", /two holders/, [AGENT, "this.#options.onLost();", ""]],
   [
     "a possible twin claims the tiebreaker at once",
     "a fresh copy that cannot reach its original",

@@ -35,8 +35,6 @@ export interface LedgerAgentOptions {
   readonly run: Promise<Run | undefined>;
   /** Called, possibly several times, when the cluster has been fenced or has a successor. */
   onEnded(): void;
-  /** Called when the node has been told to stop, because a claim names another replica. */
-  onLost(): void;
 }
 
 export class LedgerAgent {
@@ -250,7 +248,6 @@ export class LedgerAgent {
     this.#report({ kind: "lost", reason, revision });
     this.#hasLost = true;
     this.stop();
-    this.#options.onLost();
   }
 
   #lookForLeader(): number | Promise<void> {

@@ -73,8 +73,6 @@ export class Replica implements Departure {
       recoversAutomatically,
       run,
       onEnded: () => this.#onEnded(),
-      // The other side may grant the same locks, so their holders must not wait for their leases to run out.
-      onLost: () => void this.#internals.scope.close({ graceMs: 0 }),
     }));
     EmbeddedEngine.addCloseHooks(engine, { onClosing: () => agent.onClosing(), onClosed: () => this.#onClosed() });
   }
