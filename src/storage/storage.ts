@@ -130,7 +130,10 @@ export interface Storage extends LogStore {
    * INVALID_ARGUMENT if the log cannot be bootstrapped again.
    */
   bootstrap(meta: SnapshotMeta): Promise<void>;
-  /** Replaces the identity atomically. The new one is durable when the promise resolves. */
+  /**
+   * Replaces the identity atomically. The new one is durable when the promise resolves. If it rejects
+   * with NO_SPACE while the disk is `full`, restoreReserve() saves it once there is space.
+   */
   saveIdentity(bytes: Uint8Array): Promise<void>;
   /**
    * Moves the files of a directory that was opened as corrupt into its subdirectory `name`, and
@@ -152,8 +155,8 @@ export interface Storage extends LogStore {
   readonly syncMs: number;
   /**
    * Whether the disk is full. The log then uses its reserved space, of which `reserveBytes` remain,
-   * so the node should write only what it must. If a write does not fit there either, the storage
-   * fails.
+   * so the node should write only what it must. If a write does not fit there either,
+   * `reserveBytes` is 0, and it and all later writes wait until restoreReserve() finds space.
    */
   readonly full: boolean;
   readonly reserveBytes: number;

@@ -2,7 +2,7 @@
  * The on-disk format of the log: a sequence of groups of records, where a group is what one sync
  * makes durable. docs/formats.md describes every byte. This file performs no I/O.
  *
- * Groups are sector-aligned, so no sector of an acknowledged group is ever rewritten. One CRC
+ * Groups are sector-aligned, so no sector of an acknowledged group is ever changed. One CRC
  * covers a group's header, records and position in the log, so a group that was copied, moved or
  * left over from another segment is invalid.
  *

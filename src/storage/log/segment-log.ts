@@ -4,13 +4,15 @@
  * written only after the previous group's sync has succeeded, so only the last group can be torn by
  * a crash. wal-recovery.ts reads the log at startup.
  *
- * The log must not be used after a failed call. A failed sync is never retried, because it leaves
+ * Except as described below, the log must not be used after a failed call. A failed sync is never retried, because it leaves
  * the disk's contents unknown.
  *
  * A full disk is not immediately fatal, because the log always keeps a zero-filled spare segment.
  * On the first ENOSPC the log becomes `full`, and the group that did not fit is written to the
  * spare. More groups can follow while `reserveBytes` remain; the caller decides which writes are
- * important enough. If a group does not fit there either, the log fails.
+ * important enough. If a group does not fit there either, the call throws ENOSPC. Unless that came
+ * from a sync, the same call may be repeated, but no other may write in between: the part that did fit
+ * is a torn write, which only the same bytes may overwrite.
  *
  * restoreReserve() tries to reserve a new spare, and clears `full` when it succeeds.
  * releaseReserveAndRoll() releases a quarter of the reserved space, so that the record store can be
@@ -44,7 +46,7 @@ import {
   roundDownToSector,
 } from "./log-format.ts";
 import { LogState, type LogBase, type SegmentHead } from "./log-state.ts";
-import { createSegment, type NewSegment, type SegmentLogOptions } from "./segment-creation.ts";
+import { HEAD_TEMP_NAME, createSegment, type NewSegment, type SegmentLogOptions } from "./segment-creation.ts";
 import type { InlineGrant, InlineReport } from "./inline-appender.ts";
 import { checkFileExists, truncateSegment, markReplacedSegments, type Segment } from "./segment.ts";
 import { corruptFileError, isNoSpace } from "../storage-errors.ts";
@@ -103,6 +105,8 @@ export class SegmentLog {
   #full: boolean;
   /** Whether releaseReserveAndRoll() has freed space since the log became full. */
   #hasReleasedSpace = false;
+  /** Whether the disk was full at recovery. The reserve is then intact, so completing it does not show that there is space. */
+  #needsProbe: boolean;
   syncMs = 0;
   /** Number of groups synced, and their total sync time. */
   syncs = 0;
@@ -128,6 +132,7 @@ export class SegmentLog {
     this.#groupNumber = initial.groupNumber;
     this.#spareBytes = initial.spareBytes;
     this.#full = initial.full ?? false;
+    this.#needsProbe = this.#full;
     this.#zeroedTo = this.#activeSegment.fileBytes;
     this.#resizeSegments(0);
   }
@@ -374,11 +379,36 @@ export class SegmentLog {
     if (!this.#full) return false;
     this.#full = false;
     if (!this.#zeroFill(false)) {
-      if (!this.#full) this.#hasReleasedSpace = false;
+      this.#full ||= this.#needsProbe && !this.#probe();
+      if (!this.#full) this.#hasReleasedSpace = this.#needsProbe = false;
       return false;
     }
     this.#full = true;
     return true;
+  }
+
+  /** Returns whether the disk has space for a slice besides the reserve. */
+  #probe(): boolean {
+    const { fileSystem, directory } = this.#options;
+    const path = `${directory}/${HEAD_TEMP_NAME}`;
+    const bytes = Math.min(WAL_SLICE_BYTES, this.#segmentBytes);
+    let file: FileHandle | undefined;
+    try {
+      fileSystem.remove(path);
+      file = fileSystem.open(path, "create");
+      return writeZeros(file, 0, bytes) === bytes;
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+      return false;
+    } finally {
+      file?.close();
+      fileSystem.remove(path);
+    }
+  }
+
+  /** Records that a write ran out of space. */
+  markFull(): void {
+    this.#full = true;
   }
 
   /**

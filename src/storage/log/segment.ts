@@ -61,6 +61,18 @@ export function truncateSegment(fileSystem: FileSystem, segment: Segment): void 
   }
 }
 
+/**
+ * Overwrites a part of a file with itself, so that the next sync writes it to the disk even if a failed
+ * one has marked its pages clean. A power loss cannot damage it, because sectors are written atomically.
+ */
+export function rewriteRange(file: FileHandle, start: number, end: number): void {
+  const buffer = new Uint8Array(Math.min(end - start, SEGMENT_READ_BUFFER_BYTES));
+  for (let position = start; position < end; position += buffer.byteLength) {
+    const bytes = file.read(buffer.subarray(0, end - position), position);
+    file.write(buffer.subarray(0, bytes), position);
+  }
+}
+
 const SEGMENT_NAME = /^(\d{12})\.log$/;
 
 export function segmentPath(directory: string, number: number): string {

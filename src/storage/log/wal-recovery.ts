@@ -20,8 +20,9 @@
  *   2. A restarts, reads group 7 from the page cache, and acknowledges its entries.
  *   3. Power is lost. Group 7 never reached the disk, so the acknowledged entries are lost.
  *
- * If the segment is large, or a full disk has no space for the whole copy, only the last group is
- * copied. The earlier groups are durable, because the last one was written only after their syncs.
+ * If the segment is large, only the last group is copied. The earlier groups are durable, because
+ * the last one was written only after their syncs. On a full disk, the last group is rewritten in
+ * place, so that opening needs no space and uses up none of the reserve.
  */
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
@@ -42,6 +43,7 @@ import { SPARE_NAME, SPARE_NEXT_NAME, SegmentLog } from "./segment-log.ts";
 import {
   ReadWindow,
   SegmentReader,
+  rewriteRange,
   truncateSegment,
   describeBytes,
   describeGroup,
@@ -194,37 +196,41 @@ export function recoverLog(
   const old = segments[segments.length - 1]!;
   if (tornBytes > 0) request.onDiscarded?.({ kind: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
   let spareBytes = reusableSpareBytes(options);
-  const { segment, copied, ...remaining } = rewriteTail(options, {
+  const { copy, ...remaining } = rewriteTail(options, {
     old,
     groupNumber: last.groupNumber,
     lastGroup,
+    tornBytes,
     spareBytes,
     window,
   });
   spareBytes = remaining.spareBytes;
-  index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
-  if (copied.offset > old.headBytes) {
-    // The new head takes the last group's number, so the copy of that group gets the next one.
-    groupNumber++;
-    old.usedBytes = copied.offset;
-    truncateSegment(fileSystem, old);
-    // Record the copy's number. The new head alone would satisfy the old shutdown record, so the copy could be truncated
-    // unnoticed.
-    try {
-      saveShutdownRecord(fileSystem, directory, groupNumber);
-    } catch (error) {
-      if (!isNoSpace(error)) throw error;
+  if (copy !== undefined) {
+    const { segment, copied } = copy;
+    index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
+    if (copied.offset > old.headBytes) {
+      // The new head takes the last group's number, so the copy of that group gets the next one.
+      groupNumber++;
+      old.usedBytes = copied.offset;
+      truncateSegment(fileSystem, old);
+      // Record the copy's number. The new head alone would satisfy the old shutdown record, so the copy could be truncated
+      // unnoticed.
+      try {
+        saveShutdownRecord(fileSystem, directory, groupNumber);
+      } catch (error) {
+        if (!isNoSpace(error)) throw error;
+      }
+    } else {
+      segments.pop();
+      // Without a spare, recycle the old segment as one, so that a log on a full disk keeps its
+      // space.
+      if (spareBytes === 0 && old.fileBytes <= options.segmentBytes) {
+        fileSystem.rename(old.path, `${directory}/${SPARE_NAME}`);
+        spareBytes = roundDownToSector(old.fileBytes);
+      } else fileSystem.remove(old.path);
     }
-  } else {
-    segments.pop();
-    // Without a spare, recycle the old segment as one, so that a log on a full disk keeps its
-    // space.
-    if (spareBytes === 0 && old.fileBytes <= options.segmentBytes) {
-      fileSystem.rename(old.path, `${directory}/${SPARE_NAME}`);
-      spareBytes = roundDownToSector(old.fileBytes);
-    } else fileSystem.remove(old.path);
+    segments.push(segment);
   }
-  segments.push(segment);
   fileSystem.syncDirectory(directory);
 
   const log = new SegmentLog(options, { state, index, segments, groupNumber, spareBytes, full: remaining.full });
@@ -354,9 +360,8 @@ interface CopiedGroups {
 
 /**
  * Copies the last segment to a new one, or only its last group if it is large. If the disk has no
- * space for another segment, the copy goes to the spare, and is reduced to the last group if the
- * whole segment does not fit. If the spare is missing or too small even for that, all of the log's
- * reserved space is freed first.
+ * space for that, there is no `copy`, and the log continues in the old segment. If even overwriting
+ * needs space, as on a copy-on-write file system, all of the log's reserved space is freed for the copy.
  */
 function rewriteTail(
   options: SegmentLogOptions,
@@ -364,38 +369,65 @@ function rewriteTail(
     readonly old: Segment;
     readonly groupNumber: number;
     readonly lastGroup: CopiedGroups | undefined;
+    readonly tornBytes: number;
     readonly spareBytes: number;
     readonly window: ReadWindow;
   },
-): { readonly segment: Segment; readonly copied: CopiedGroups; readonly spareBytes: number; readonly full: boolean } {
+): {
+  readonly copy: { readonly segment: Segment; readonly copied: CopiedGroups } | undefined;
+  readonly spareBytes: number;
+  readonly full: boolean;
+} {
   const { fileSystem, directory } = options;
-  const { old, groupNumber, lastGroup, spareBytes, window } = scan;
-  const spare = `${directory}/${SPARE_NAME}`;
+  const { old, groupNumber, lastGroup, tornBytes, spareBytes, window } = scan;
   const { headBytes: offset, mayBeFirst } = old;
   const allGroups: CopiedGroups = { offset, head: { ...old.head, segment: old.number + 1 }, groupNumber, mayBeFirst };
   const minimal = lastGroup === undefined || lastGroup.offset === offset ? allGroups : lastGroup;
-  const create = (copied: CopiedGroups, from?: string): { segment: Segment; copied: CopiedGroups } => {
+  const create = (copied: CopiedGroups): { segment: Segment; copied: CopiedGroups } => {
     const fill = (file: FileHandle, destination: GroupPosition): number =>
       copyGroups(options, { old, copied, file, destination, window });
-    const segment = createSegment(options, { head: copied.head, groupNumber: copied.groupNumber, from, fill });
+    const segment = createSegment(options, { head: copied.head, groupNumber: copied.groupNumber, fill });
     segment.mayBeFirst = copied.mayBeFirst;
     return { segment, copied };
   };
   const preferred = old.usedBytes > WAL_RECOVERY_COPY_BYTES_MAX ? minimal : allGroups;
   try {
     if (preferred !== allGroups) syncSegment(options, old);
-    return { ...create(preferred), spareBytes, full: false };
+    return { copy: create(preferred), spareBytes, full: false };
   } catch (error) {
     if (!isNoSpace(error)) throw error;
   }
   try {
-    if (spareBytes > 0) return { ...create(old.usedBytes <= spareBytes ? preferred : minimal, spare), spareBytes: 0, full: true };
+    old.file = rewriteInPlace(options, { old, offset: minimal.offset, tornBytes });
+    return { copy: undefined, spareBytes, full: true };
   } catch (error) {
     if (!isNoSpace(error)) throw error;
   }
-  fileSystem.remove(spare);
+  fileSystem.remove(`${directory}/${SPARE_NAME}`);
   truncateSegment(fileSystem, old);
-  return { ...create(minimal), spareBytes: 0, full: true };
+  return { copy: create(minimal), spareBytes: 0, full: true };
+}
+
+/**
+ * Makes the groups from `offset` durable, and returns the file. The torn write is erased, because its
+ * sectors have this segment's stamps, and would make the next torn write look like corruption.
+ */
+function rewriteInPlace(
+  { fileSystem }: SegmentLogOptions,
+  { old, offset, tornBytes }: { readonly old: Segment; readonly offset: number; readonly tornBytes: number },
+): FileHandle {
+  const file = fileSystem.open(old.path, "write");
+  try {
+    rewriteRange(file, offset, old.usedBytes);
+    const zeros = new Uint8Array(Math.min(tornBytes, WAL_SLICE_BYTES));
+    for (let erased = 0; erased < tornBytes; erased += zeros.byteLength)
+      file.write(zeros.subarray(0, tornBytes - erased), old.usedBytes + erased);
+    file.dataSync();
+    return file;
+  } catch (error) {
+    file.close();
+    throw error;
+  }
 }
 
 /** Syncs a retained segment, which the previous run may have written with `unsafeNoFsync`. */

@@ -18,11 +18,11 @@
  *
  * Groups after the last known sync may come from the page cache without ever having reached the
  * disk, for example after a failed sync. They are therefore rewritten to a new segment, in which
- * the store continues.
+ * the store continues. On a full disk, they are rewritten in place.
  */
 import { GROUP_HEADER_BYTES, SECTOR_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
-import { ReadWindow, describeBytes, describeGroup, type SegmentReader } from "../log/segment.ts";
-import { corruptFileError } from "../storage-errors.ts";
+import { ReadWindow, describeBytes, describeGroup, rewriteRange, type SegmentReader } from "../log/segment.ts";
+import { corruptFileError, isNoSpace } from "../storage-errors.ts";
 import { PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex } from "./record-index.ts";
 import { SegmentStore } from "./segment-store.ts";
@@ -74,7 +74,7 @@ export function openSegmentStore(
       }
       opened.push(openStoreSegment(options, number, window));
     }
-    const activePath = createContinuationSegment(options, opened, window);
+    const activePath = prepareActiveSegment(options, opened, window);
     const totalBytes = opened.reduce((sum, { reader }) => sum + reader.fileBytes, 0);
     const scan = new SegmentScan();
     let scannedBytes = 0;
@@ -97,16 +97,41 @@ export function openSegmentStore(
   }
 }
 
-/**
- * Creates the segment in which the store continues, adds it to `opened`, and returns its path.
- * Groups of the last segment that may not be durable are copied into it.
- */
-function createContinuationSegment(options: SegmentStoreOptions, opened: OpenedStoreSegment[], window: ReadWindow): string {
+/** Makes the last of `opened` a durable segment in which the store can continue, and returns its path. */
+function prepareActiveSegment(options: SegmentStoreOptions, opened: OpenedStoreSegment[], window: ReadWindow): string {
   const last = opened[opened.length - 1]!;
   const { reader, headBytes } = last;
   // The last segment has only a head, which was synced before the rename, so it can be used as is.
   if (reader.fileBytes <= headBytes) return reader.path;
   const tail = readTail(last);
+  try {
+    createContinuationSegment(options, reader, tail);
+    opened.push(openStoreSegment(options, reader.number + 1, window));
+  } catch (error) {
+    if (!isNoSpace(error) || options.fileSystem.exists(storeSegmentPath(options.directory, reader.number + 1))) throw error;
+    rewriteInPlace(options, reader, tail);
+    opened[opened.length - 1] = openStoreSegment(options, reader.number, window);
+    reader.close();
+  }
+  const bytes = reader.fileBytes - tail.usedBytes;
+  if (bytes > 0) options.onDiscarded?.({ kind: "store", path: reader.path, offset: tail.usedBytes, bytes });
+  return opened[opened.length - 1]!.reader.path;
+}
+
+/** Makes the complete batches durable and drops the rest, without allocating space. */
+function rewriteInPlace({ fileSystem }: SegmentStoreOptions, { path, fileBytes }: SegmentReader, tail: Tail): void {
+  const file = fileSystem.open(path, "write");
+  try {
+    if (fileBytes > tail.usedBytes) file.truncate(tail.usedBytes);
+    rewriteRange(file, tail.durableBytes, tail.usedBytes);
+    file.dataSync();
+  } finally {
+    file.close();
+  }
+}
+
+/** Creates the next segment, with a copy of the groups that may not be durable. */
+function createContinuationSegment(options: SegmentStoreOptions, reader: SegmentReader, tail: Tail): void {
   const number = reader.number + 1;
   const segment = createStoreSegment(options, {
     slot: 0,
@@ -135,10 +160,6 @@ function createContinuationSegment(options: SegmentStoreOptions, opened: OpenedS
     },
   });
   segment.file?.close();
-  const bytes = reader.fileBytes - tail.usedBytes;
-  if (bytes > 0) options.onDiscarded?.({ kind: "store", path: reader.path, offset: tail.usedBytes, bytes });
-  opened.push(openStoreSegment(options, number, window));
-  return segment.path;
 }
 
 function readTail({ reader, headBytes, groupNumber }: OpenedStoreSegment): Tail {
@@ -210,7 +231,7 @@ class SegmentScan {
       file: undefined,
     };
     this.segments.push(segment);
-    // The last segment is valid in full: it was either just written or has only a head.
+    // The last segment is valid in full: it was just written or truncated, or has only a head.
     const validBytes = options.validBytes ?? fileBytes;
     const pending = new PendingBatch();
     let offset = headBytes;

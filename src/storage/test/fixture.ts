@@ -88,6 +88,8 @@ export class DirectPort implements DiskPort {
       if (this.crashed) return;
       try {
         if (this.#queue.runOne() && this.#background) this.#queue.runIdle();
+        // Requests that waited for space have used up their turns.
+        if (request.kind === "restoreReserve") while (this.#queue.runOne());
       } catch (error) {
         if (!(error instanceof SimulatedCrash)) throw error;
         this.crashed = true;

@@ -4,9 +4,11 @@
  */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import type { Entry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import { SimFileSystem, SimulatedCrash, type SimOperation } from "../../testing/simulated/sim-file-system.ts";
+import { loadIdentity } from "../identity-file.ts";
 import type { Storage } from "../storage.ts";
 import {
   DIRECTORY,
@@ -18,6 +20,7 @@ import {
   openSim,
   formatEntries,
   readAll,
+  readSnapshotBytes,
   seededRandom,
 } from "../test/fixture.ts";
 
@@ -36,12 +39,19 @@ async function logWithSpare(freeBytes?: number): Promise<{ fileSystem: SimFileSy
   return { fileSystem, storage, entries };
 }
 
-/** Appends up to `count` entries sequentially. Returns the first rejection, or undefined. */
+const WAITING = "waiting for space";
+
+/** The disk responds in microtasks, so a write that is still pending after them waits for space. */
+function unlessWaiting(write: Promise<void>): Promise<string | void> {
+  return Promise.race([write, setImmediate(WAITING)]);
+}
+
+/** Appends up to `count` entries sequentially. Returns the first rejection, WAITING, or undefined. */
 async function fill(storage: Storage, entries: Entry[], count: number, payloadBytes = 400): Promise<unknown> {
   for (let i = 0; i < count; i++) {
     const next = entry(entries.length + 1, 1, payloadBytes);
     try {
-      await storage.append({ vote: undefined, entries: [next] });
+      if ((await unlessWaiting(storage.append({ vote: undefined, entries: [next] }))) === WAITING) return WAITING;
     } catch (error) {
       return error;
     }
@@ -84,19 +94,68 @@ test("the first ENOSPC does not fail the storage: writes continue in the spare u
   assert.deepEqual(formatEntries(await readAll(reopened.storage)), formatEntries(entries));
 });
 
-test("an exhausted reserve fails the storage with NO_SPACE, and with more space it reopens with every acknowledged entry", async () => {
+test("writes that exceed the reserve wait, and complete in order once there is space", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
-  const error = await fill(storage, entries, 200);
-  assert.ok(EngineError.is(error, "NO_SPACE") && error.details.resource === "disk" && error.mayHaveApplied, String(error));
-  assert.equal((await storage.failed).code, "NO_SPACE");
-  await assert.rejects(storage.append({ vote: undefined, entries: [entry(entries.length + 1, 1)] }), { code: "NO_SPACE" });
-  await storage.close();
-  fileSystem.endProcess();
-  fileSystem.limit(undefined);
+  assert.equal(await fill(storage, entries, 200), WAITING);
+  entries.push(entry(entries.length + 1, 1, 400));
+  assert.deepEqual([storage.full, storage.reserveBytes], [true, 0]);
+  entries.push(entry(entries.length + 1, 1, 30_000));
+  const last = storage.append({ vote: undefined, entries: entries.slice(-1) });
+  for (let probes = 0; probes < 100 && (await unlessWaiting(last)) === WAITING; probes++) {
+    assert.ok(storage.full);
+    fileSystem.limit(1_024);
+    await storage.restoreReserve();
+  }
+  assert.equal(await unlessWaiting(last), undefined);
+  fileSystem.crash();
   const reopened = await openSim(fileSystem);
-  const recovered = await readAll(reopened.storage);
-  assert.deepEqual(formatEntries(recovered.slice(0, entries.length)), formatEntries(entries));
-  assert.ok(recovered.length <= entries.length + 1, "only the write that failed with mayHaveApplied may also be present");
+  assert.deepEqual(formatEntries(await readAll(reopened.storage)), formatEntries(entries));
+});
+
+test("a storage without any reserve opens however often it is stopped, and keeps its log and its store", async () => {
+  for (const payloadBytes of [400, 3_000, 7_000]) {
+    const { fileSystem, storage: first, entries } = await logWithSpare();
+    await commitTestSnapshot(first, { index: 1, bytes: new Uint8Array(50_000).fill(7) });
+    fileSystem.limit(0);
+    let storage = first;
+    for (let restart = 0; restart < 12; restart++) {
+      // Large writes leave torn ones behind, which smaller ones then overwrite.
+      assert.equal(await fill(storage, entries, 200, restart < 6 ? payloadBytes : 400), WAITING);
+      if (restart % 3 === 0) await storage.close();
+      if (restart % 3 === 1) fileSystem.crash();
+      else fileSystem.endProcess();
+      fileSystem.limit(0);
+      ({ storage } = await openSim(fileSystem));
+      assert.ok(storage.full);
+      assert.deepEqual(formatEntries(await readAll(storage)), formatEntries(entries.slice(storage.firstIndex - 1)));
+      assert.deepEqual(await readSnapshotBytes(storage), Buffer.alloc(50_000, 7));
+    }
+  }
+});
+
+test("opening on a full disk makes a group durable whose sync had failed", async () => {
+  const { fileSystem, storage, entries } = await logWithSpare();
+  fileSystem.fail({ operation: "dataSync", errno: "EIO" });
+  entries.push(entry(2, 1, 2_000));
+  await assert.rejects(storage.append({ vote: undefined, entries: entries.slice(1) }), { code: "DISK_FAILED" });
+  fileSystem.endProcess();
+  fileSystem.limit(0);
+  assert.equal((await openSim(fileSystem)).storage.lastIndex, 2);
+  fileSystem.crash();
+  assert.deepEqual(formatEntries(await readAll((await openSim(fileSystem)).storage)), formatEntries(entries));
+});
+
+test("an identity is saved in the log's reserve, or else once there is space", async () => {
+  const { fileSystem, storage, entries } = await logWithSpare(0);
+  const saved = (): number | undefined => loadIdentity(fileSystem, DIRECTORY)?.[0];
+  await storage.saveIdentity(Uint8Array.of(1));
+  assert.equal(await fill(storage, entries, 200), WAITING);
+  await assert.rejects(storage.saveIdentity(Uint8Array.of(2)), { code: "NO_SPACE" });
+  await storage.restoreReserve();
+  assert.equal(saved(), 1);
+  fileSystem.limit(undefined);
+  await storage.restoreReserve();
+  assert.equal(saved(), 2);
 });
 
 /**
@@ -171,7 +230,7 @@ async function crashAt(
   fileSystem.crashAfterOperations(crashPoint);
   // This never settles after the crash.
   void freeSpaceWithSnapshot(fileSystem, storage, entries).catch(() => {});
-  for (let i = 0; i < 100; i++) await new Promise((resolve) => setImmediate(resolve));
+  for (let i = 0; i < 100; i++) await setImmediate();
   const acknowledged = formatEntries(entries);
   fileSystem.crash();
   fileSystem.limit(undefined);
@@ -186,18 +245,22 @@ async function crashAt(
   await reopened.storage.append({ vote: undefined, entries: [entry(lastIndex + 1, 1)] });
 }
 
-test("a storage on a full disk can be reopened, because recovery writes to the spare", async () => {
+test("a storage on a full disk can be reopened without using its reserve, and is full until there is space", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   assert.equal(await fill(storage, entries, 3), undefined);
+  const { reserveBytes } = storage;
   await storage.close();
   fileSystem.endProcess();
   fileSystem.limit(0);
   const reopened = await openSim(fileSystem, { background: false });
-  assert.ok(reopened.storage.full || reopened.storage.reserveBytes > 0);
+  assert.equal(reopened.storage.reserveBytes, reserveBytes);
   assert.deepEqual(formatEntries(await readAll(reopened.storage)), formatEntries(entries));
-  // The old segment's space is now free, and the next spare fits in it.
   while (await reopened.storage.restoreReserve());
+  assert.ok(reopened.storage.full);
   assert.equal(await fill(reopened.storage, entries, 3), undefined);
+  fileSystem.limit(undefined);
+  while (await reopened.storage.restoreReserve());
+  assert.ok(!reopened.storage.full);
 });
 
 /**
@@ -318,7 +381,7 @@ async function workload(storage: Storage, acknowledged: Entry[]): Promise<void> 
   let failure = await fill(storage, acknowledged, 12, 700);
   if (failure !== undefined) return;
   try {
-    await commitTestSnapshot(storage, { index: 5, bytes: new Uint8Array(1_000) });
+    if ((await unlessWaiting(commitTestSnapshot(storage, { index: 5, bytes: new Uint8Array(1_000) }))) === WAITING) return;
     await storage.discard(5);
   } catch (error) {
     assert.ok(EngineError.is(error), String(error));

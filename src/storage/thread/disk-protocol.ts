@@ -35,13 +35,18 @@ export type LogRequest =
   /** Reports the node's inline appends and requests space for more (log/inline-appender.ts). */
   | ({ readonly id: number; readonly kind: "tail" } & InlineReport)
   | { readonly id: number; readonly kind: "bootstrap"; readonly meta: SnapshotMeta }
-  | {
-      readonly id: number;
-      readonly kind: "activateStore";
-      readonly meta: SnapshotMeta;
-      readonly store: string;
-      readonly resetLog: boolean;
-    };
+  | ActivateStoreRequest;
+
+interface ActivateStoreRequest {
+  readonly id: number;
+  readonly kind: "activateStore";
+  readonly meta: SnapshotMeta;
+  readonly store: string;
+  readonly resetLog: boolean;
+}
+
+/** The requests that are written to the log as one group. */
+export type LogWrites = readonly AppendRequest[] | readonly [ActivateStoreRequest];
 
 export type OtherRequest =
   | { readonly id: number; readonly kind: "read"; readonly from: number; readonly through: number; readonly maxBytes: number }

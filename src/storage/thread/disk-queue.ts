@@ -3,6 +3,9 @@
  * one group. Other requests follow one at a time, and an idle server performs slices of background
  * work. The order is the same in the disk thread and in the caller's thread.
  *
+ * A log write that a full disk has no space for blocks the log requests behind it, like a stalled
+ * sync. It is repeated whenever the node probes for space.
+ *
  * The queue needs no limit of its own, because callers wait for their responses and appends are
  * batched before they are sent.
  */
@@ -12,6 +15,7 @@ import {
   type DiskReply,
   type DiskRequest,
   type LogRequest,
+  type LogWrites,
   type OtherRequest,
 } from "./disk-protocol.ts";
 import type { DiskServer } from "./disk-server.ts";
@@ -22,6 +26,8 @@ export class DiskQueue {
   readonly #respond: (reply: DiskReply) => void;
   #logRequests: LogRequest[] = [];
   #otherRequests: OtherRequest[] = [];
+  /** The log write that waits for space. */
+  #blocked: LogWrites | undefined;
   #isWaiting = false;
   /** Whether background work has changed the file sizes since they were last reported. */
   #hasSizeChanged = false;
@@ -44,8 +50,9 @@ export class DiskQueue {
     else this.#otherRequests.push(request);
   }
 
+  /** Whether there is nothing to run. Requests that wait for space do not count. */
   get isEmpty(): boolean {
-    return this.#logRequests.length === 0 && this.#otherRequests.length === 0;
+    return (this.#logRequests.length === 0 || this.#blocked !== undefined) && this.#otherRequests.length === 0;
   }
 
   /**
@@ -59,6 +66,7 @@ export class DiskQueue {
     }
     const other = this.#isWaiting ? undefined : this.#otherRequests.shift();
     if (other === undefined) return false;
+    if (other.kind === "restoreReserve" && this.#blocked !== undefined) this.#write(this.#blocked);
     this.#deliver(this.#server.handle(other));
     return true;
   }
@@ -66,10 +74,21 @@ export class DiskQueue {
   /** Handles the queued appends or one other log request. Returns false if there was none. */
   runLogRequest(): boolean {
     const first = this.#logRequests[0];
-    if (first === undefined) return false;
-    if (first.kind === "append") this.#append();
-    else this.#deliver(this.#server.handle(this.#logRequests.shift()!));
+    if (first === undefined || this.#blocked !== undefined) return false;
+    if (first.kind === "append") {
+      this.#write(this.#takeAppends());
+      return true;
+    }
+    this.#logRequests.shift();
+    if (first.kind === "activateStore") this.#write([first]);
+    else this.#deliver(this.#server.handle(first));
     return true;
+  }
+
+  #write(requests: LogWrites): void {
+    const replies = this.#server.handleLogWrites(requests);
+    this.#blocked = replies === undefined ? requests : undefined;
+    for (const reply of replies ?? [{ id: 0, gauges: this.#server.gauges }]) this.#respond(reply);
   }
 
   #deliver(reply: DiskReply | Promise<DiskReply>): void {
@@ -108,7 +127,7 @@ export class DiskQueue {
     return hasMore;
   }
 
-  #append(): void {
+  #takeAppends(): AppendRequest[] {
     const merged: AppendRequest[] = [];
     let bytes = 0;
     for (const request of this.#logRequests) {
@@ -118,6 +137,6 @@ export class DiskQueue {
       merged.push(request);
     }
     this.#logRequests.splice(0, merged.length);
-    for (const reply of this.#server.handleAppends(merged)) this.#respond(reply);
+    return merged;
   }
 }

@@ -2,6 +2,9 @@
  * Handles a member's disk requests: performs the file I/O and returns the reply. It is unaware of
  * threads, queues and time. disk-queue.ts does the scheduling, and the simulator runs the same
  * code. After a fatal error, every request fails with that error.
+ *
+ * A log write for which even the reserve has no space is not an error. It has no reply, and blocks
+ * the log until the queue repeats it with success.
  */
 import { decodeEntry } from "../../core/raft/entry.ts";
 import { EngineError, invalidArgument, toWire, type WireError, asEngineError } from "../../errors.ts";
@@ -15,6 +18,7 @@ import type {
   DiskReply,
   DiskRequest,
   DiskValue,
+  LogWrites,
   RecoveredWire,
 } from "./disk-protocol.ts";
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
@@ -43,6 +47,9 @@ export interface DiskServerOptions {
   onProgress?(progress: DiskProgress): void;
 }
 
+/** A failure of one of these leaves at most a torn write. After any other, the disk's contents are unknown. */
+const ALLOCATING_OPERATIONS: ReadonlySet<string> = new Set(["create", "open", "write"]);
+
 export class DiskServer {
   readonly #fileSystem: FileSystem;
   readonly #directory: string;
@@ -54,6 +61,9 @@ export class DiskServer {
   #log: SegmentLog | undefined;
   #spareBytes = 0;
   #identityBytes = 0;
+  /** The newest identity, if the disk had no space for it. */
+  #unsavedIdentity: Uint8Array | undefined;
+  #isLogBlocked = false;
   #opened = false;
   /** The directory holds corrupt files, which must not be modified until they are archived. */
   #isCorrupt = false;
@@ -116,15 +126,25 @@ export class DiskServer {
     }
   }
 
-  /** Group commit: writes several appends as one group with one sync. They succeed or fail together. */
-  handleAppends(requests: readonly AppendRequest[]): DiskReply[] {
+  /**
+   * Writes a new base, or several appends as one group with one sync (group commit). They succeed or
+   * fail together. Returns undefined if there is no space. The same call must then be repeated before
+   * any other log request.
+   */
+  handleLogWrites(requests: LogWrites): DiskReply[] | undefined {
     if (this.failure !== undefined) return requests.map(({ id }) => ({ id, error: this.failure!, fatal: true }));
+    this.#isLogBlocked = false;
     try {
-      this.#requireLog().append(requests.map((request) => request.records));
+      if (requests[0]!.kind === "activateStore") void this.#execute(requests[0]);
+      else this.#requireLog().append((requests as readonly AppendRequest[]).map((request) => request.records));
       const gauges = this.gauges;
       return requests.map(({ id }) => ({ id, gauges }));
     } catch (error) {
-      return requests.map(({ id }) => this.#toErrorReply(id, error));
+      if (this.#log === undefined || !isNoSpace(error) || !ALLOCATING_OPERATIONS.has(error.operation))
+        return requests.map(({ id }) => this.#toErrorReply(id, error));
+      this.#log.markFull();
+      this.#isLogBlocked = true;
+      return undefined;
     }
   }
 
@@ -188,19 +208,44 @@ export class DiskServer {
         if (this.#requireLog().full) this.#stores.reclaim();
         return undefined;
       case "saveIdentity":
-        this.#besideLog(() => saveIdentity(this.#fileSystem, this.#directory, request.bytes));
-        this.#identityBytes = identityFileBytes(request.bytes);
+        this.#saveIdentity(request.bytes);
         return undefined;
       case "restoreReserve":
-        return this.#log?.restoreReserve() === true ? 1 : 0;
+        return this.#restoreReserve() ? 1 : 0;
       case "releaseReserveAndRoll":
-        this.#log?.releaseReserveAndRoll();
+        if (!this.#isLogBlocked) this.#log?.releaseReserveAndRoll();
         return undefined;
       case "openStore":
         return this.#openStore(request);
       default:
         return this.#besideLog(() => this.#stores.handle(request));
     }
+  }
+
+  /** On a full disk, takes the space from the log's reserve. If there is none left, throws ENOSPC and tries again later. */
+  #saveIdentity(bytes: Uint8Array): void {
+    this.#unsavedIdentity = bytes;
+    for (;;) {
+      try {
+        this.#besideLog(() => saveIdentity(this.#fileSystem, this.#directory, bytes));
+        break;
+      } catch (error) {
+        if (!isNoSpace(error) || this.#isLogBlocked || this.#log?.releaseReserve() !== true) throw error;
+      }
+    }
+    this.#unsavedIdentity = undefined;
+    this.#identityBytes = identityFileBytes(bytes);
+  }
+
+  /** Free space goes to the writes that wait for it, and only then to the reserve. */
+  #restoreReserve(): boolean {
+    try {
+      if (this.#unsavedIdentity !== undefined) this.#saveIdentity(this.#unsavedIdentity);
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+      return false;
+    }
+    return !this.#isLogBlocked && this.#log?.restoreReserve() === true;
   }
 
   /** Runs work that does not modify the log, so appends may continue while it waits for a file. */
@@ -311,7 +356,7 @@ export class DiskServer {
       syncMs: log?.syncMs ?? 0,
       times,
       full: this.full,
-      reserveBytes: log?.reserveBytes ?? 0,
+      reserveBytes: log === undefined || this.#isLogBlocked ? 0 : log.reserveBytes,
     };
   }
 
@@ -334,11 +379,12 @@ export class DiskServer {
 
   /**
    * Returns whether the error fails only the request rather than the storage. A failed sync is
-   * always fatal, except for a store that the log does not reference: nothing depends on it, and
-   * its writer abandons it.
+   * always fatal, except for a file on which nothing depends yet: a store that the log does not
+   * reference, or a new identity.
    */
   #isRecoverable(request: DiskRequest, { operation }: FileError): boolean {
     if (request.kind === "createStore") return true;
+    if (request.kind === "saveIdentity") return this.#log !== undefined;
     if (request.kind !== "writeStore" && request.kind !== "syncStore") return false;
     return request.store !== this.#log?.state.base.store || (request.kind === "writeStore" && operation !== "dataSync");
   }
