@@ -72,8 +72,8 @@ export abstract class NodeClient {
 
   /** A full member still serves reads and deletes, unless its disk cannot take the writes that the others accept. */
   #fallsBehind({ details }: EngineError<"NO_SPACE">): boolean {
-    const { memberId, role, members, spaceAlarms, hasCaughtUp } = this.#status.node;
-    if (hasCaughtUp !== true) return true;
+    const { memberId, role, members, spaceAlarms, hasCaughtUp, ready } = this.#status.node;
+    if (hasCaughtUp !== true || !ready) return true;
     if (details.resource !== "disk" || role === "leader") return false;
     const voters = members.members.filter((member) => member.role === "voter");
     const withSpace = voters.filter(({ id }) => id !== memberId && !spaceAlarms.includes(id));

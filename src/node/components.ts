@@ -125,7 +125,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const fullDisk = new FullDisk({ context, snapshots, write });
   const priorities = new LeaderPriorities(context);
   const timeMarks = new TimeMarks(context);
-  const status = new StatusReporter(context, { quota, membership, reads, now });
+  const status = new StatusReporter(context, { quota, membership, reads, snapshots, now });
   const diagnostics = new DiagnosticsCalls(context, {
     monitor,
     status: () => status.status,

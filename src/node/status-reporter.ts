@@ -4,7 +4,7 @@ import type { Shortage } from "../core/kv/commands/no-space.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Raft } from "../core/raft/raft.ts";
 import type { Role } from "../core/raft/ready.ts";
-import { toWire } from "../errors.ts";
+import { noSpaceError, toWire } from "../errors.ts";
 import type { LedgerRequests } from "../protocol/ledger-messages.ts";
 import type { MembersState, NodeState, NodeStatus } from "../protocol/messages.ts";
 import type { NodeContext, LifecyclePhase } from "./context/node-context.ts";
@@ -26,6 +26,7 @@ interface StatusInputs {
   readonly configurationIndex: number;
   readonly isCommitted: boolean;
   readonly shortage: Shortage | undefined;
+  readonly isHeldUpByDisk: boolean;
   readonly isDiverged: boolean;
   readonly spaceAlarms: readonly MemberId[];
   readonly corruptMembers: readonly MemberId[];
@@ -41,6 +42,7 @@ interface StatusSources {
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
   readonly reads: { readonly hasCaughtUp: boolean };
+  readonly snapshots: { readonly lacksSpace: boolean };
 }
 
 export class StatusReporter {
@@ -102,6 +104,7 @@ export class StatusReporter {
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
     const { peerProblems: peers } = membership;
     const shortage = quota.rejection?.of;
+    const isHeldUpByDisk = raft !== undefined && this.#isHeldUpByDisk(raft);
     const { spaceAlarms } = quota;
     const corruptMembers = membership.divergedMembers;
     const peerProblems = peers.messages;
@@ -126,6 +129,7 @@ export class StatusReporter {
       previous.configurationIndex === configurationIndex &&
       previous.isCommitted === isCommitted &&
       previous.shortage === shortage &&
+      previous.isHeldUpByDisk === isHeldUpByDisk &&
       previous.isDiverged === isDiverged &&
       previous.spaceAlarms === spaceAlarms &&
       previous.corruptMembers === corruptMembers &&
@@ -149,6 +153,7 @@ export class StatusReporter {
       configurationIndex,
       isCommitted,
       shortage,
+      isHeldUpByDisk,
       isDiverged,
       spaceAlarms,
       corruptMembers,
@@ -207,13 +212,21 @@ export class StatusReporter {
     this.#context.post({ kind: "status", status: this.#status });
   }
 
-  #state({ hasCommittedInTerm, hasCaughtUp }: StatusInputs): NodeState {
-    const { phase, failure, raft } = this.#context;
+  /** Returns whether this member's disk, rather than a missing quorum, keeps it from reaching the current term. */
+  #isHeldUpByDisk({ id, leader }: Raft): boolean {
+    const { full, reserveBytes } = this.#context.storage;
+    if (full && reserveBytes === 0) return true;
+    return (full || this.#sources.snapshots.lacksSpace) && leader !== undefined && leader !== id;
+  }
+
+  #state({ hasCommittedInTerm, hasCaughtUp, isHeldUpByDisk }: StatusInputs): NodeState {
+    const { phase, failure, raft, storage } = this.#context;
     if (phase === "closed") return { kind: "closed" };
     if (this.#removed) return { kind: "removed" };
     if (failure !== undefined) return { kind: "failed", error: toWire(failure) };
     if (raft === undefined || this.#isReplacing) return { kind: "starting", phase: "joining", progress: 0 };
     if (this.#context.identity.isDiverged === true) return { kind: "corrupt" };
+    if (isHeldUpByDisk) return { kind: "full", error: toWire(noSpaceError("disk", storage.diskBytes, storage.diskBytes)) };
     if (!hasCommittedInTerm) return { kind: "noQuorum" };
     const { quota } = this.#sources;
     // A full quota counts as ready, so it must not hide that the node is catching up. A full disk may be the reason for that.

@@ -397,6 +397,26 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await deployment.settle();
   },
 
+  "a member of a pair opens on a full disk at any address, and catches up once there is space": async (seed) => {
+    const deployment = await deploy(2, withBucket(seed));
+    await expectRoles(deployment, 2, 0);
+    let replica = deployment.running[seed % 2]!;
+    const { disk } = replica;
+    for (let restart = 0; restart < 6; restart++) {
+      deployment.crash(replica);
+      await deployment.scheduler.advance(3_000);
+      disk.fileSystem.limit(0);
+      replica = deployment.start({ disk, name: restart % 2 === 0 ? replica.name : undefined });
+      await deployment.until("it opens", () => replica.engine !== undefined || replica.openError !== undefined, 20_000);
+      assert.ifError(replica.openError);
+      await deployment.scheduler.advance(8_000);
+      assert.equal(replica.engine!.state.kind, "full");
+    }
+    disk.fileSystem.clearFaults();
+    await deployment.settle();
+    await expectRoles(deployment, 2, 0);
+  },
+
   "abandoning a cluster issues no fencing token twice, and stops that cluster": async (seed) => {
     for (const hasBackup of [true, false]) {
       const deployment = await deploy(1, withBucket(seed, hasBackup));

@@ -1,7 +1,7 @@
 /**
  * Tests a follower that needs a snapshot but has no space for it. The leader must retry
  * occasionally rather than on every heartbeat, and the follower must get the snapshot once it has
- * space.
+ * space. A follower must also open on a full disk, however far it lags.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -52,3 +52,61 @@ test("snapshot offers to a follower with a full disk back off, and it accepts on
   follower.disk.fileSystem.clearFaults();
   await waitUntil("the follower has caught up", () => follower.engine!.state.kind === "ready" && !needsSnapshot());
 });
+
+const LAGS = {
+  "large writes": { writes: 150, valueBytes: 4_000, minSnapshotLogBytes: 64 << 20 },
+  "deletes that exceed its reserve": { writes: 200, valueBytes: 0, minSnapshotLogBytes: 64 << 20 },
+  "a snapshot": { writes: 150, valueBytes: 4_000, minSnapshotLogBytes: 4 << 10 },
+};
+
+for (const [lag, { writes, valueBytes, minSnapshotLogBytes }] of Object.entries(LAGS)) {
+  test(`a follower that lags by ${lag} opens on a full disk any number of times, and catches up once there is space`, async () => {
+    for (const [seed, freeBytes] of [0, 0, 4 << 10, 100 << 10].entries()) {
+      const cluster = new ObservedCluster({
+        seed,
+        nodes: 3,
+        segmentBytes: 16 << 10,
+        engine: { electionTimeoutMs: 300, heartbeatMs: 30 },
+        node: { minSnapshotLogBytes },
+      });
+      const { scheduler, nodes } = cluster;
+      const waitUntil = async (description: string, condition: () => boolean): Promise<void> => {
+        for (const deadline = scheduler.now + 20_000; !condition(); await scheduler.advance(5))
+          assert.ok(scheduler.now < deadline, `seed ${seed}: ${description}: ${JSON.stringify(follower?.engine?.state)}`);
+      };
+      const leader = (): SimNode | undefined => nodes.find(({ engine }) => engine?.isLeader() === true);
+      let follower: SimNode | undefined;
+      for (const node of nodes) cluster.start(node);
+      await waitUntil("all members are ready", () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
+      await scheduler.advance(2_000);
+      // Stopping the leader puts the entries that it lacks in a later term.
+      const lagging = (follower = seed % 2 === 0 ? leader()! : nodes.find((node) => node !== leader())!);
+      cluster.kill(lagging);
+      await waitUntil("there is a leader", () => leader() !== undefined);
+      let isWritten = false;
+      const write = async ({ engine }: SimNode): Promise<void> => {
+        for (let i = 0; i < writes; i++)
+          await (valueBytes === 0 ? engine!.delete("k".repeat(1_000)) : engine!.put(`k${i}`, "x".repeat(valueBytes)));
+        await engine!.put("last", "1");
+        isWritten = true;
+      };
+      leader()!.process!.deliver(() => void write(leader()!));
+      await waitUntil("the writes are done", () => isWritten);
+      assert.equal(cluster.inspect(leader()!)!.raft!.firstIndex > 20, lag === "a snapshot");
+      for (let restart = 0; restart < 6; restart++) {
+        lagging.disk.fileSystem.limit(restart === 0 ? freeBytes : 0);
+        cluster.start(lagging);
+        await waitUntil(`restart ${restart}`, () => lagging.openError !== undefined || lagging.engine?.state.kind === "full");
+        assert.ifError(lagging.openError);
+        await scheduler.advance(1_500);
+        assert.equal(lagging.engine!.state.kind, "full");
+        if (restart === 5) break;
+        if (restart % 2 === 0) cluster.kill(lagging);
+        else cluster.crash(lagging);
+      }
+      lagging.disk.fileSystem.clearFaults();
+      await waitUntil("the follower is ready", () => lagging.engine!.state.kind === "ready");
+      assert.equal(cluster.inspect(lagging)!.machine!.revision, cluster.inspect(leader()!)!.machine!.revision);
+    }
+  });
+}

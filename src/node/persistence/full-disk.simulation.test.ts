@@ -127,27 +127,29 @@ for (const full of ["the leader", "a follower", "every member"] as const) {
   });
 }
 
-test("a node that exhausts its reserve fails with an error, and has lost nothing when reopened with space", async () => {
+test("a node that exhausts its reserve stays full across restarts, and continues once there is space", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 4 });
-  const engine = cluster.engine("n1");
+  let engine = cluster.engine("n1");
   await cluster.clock.advance(2_000);
   cluster.disk("n1", "full");
   await fillDisk(engine);
   let deletions = 0;
-  try {
+  const deleteForever = async (): Promise<void> => {
     for (; deletions < 2_000; deletions++) await engine.delete(`nothing${deletions}`);
-    assert.fail("the reserve was never exhausted");
-  } catch (error) {
-    assert.ok(EngineError.is(error, "UNAVAILABLE"), String(error));
-  }
+  };
+  await assert.rejects(deleteForever(), { code: "TIMEOUT", mayHaveApplied: true });
   assert.ok(deletions > 20, `${deletions} deletions fit`);
-  assert.ok(engine.state.kind === "failed" && engine.state.error.code === "NO_SPACE");
-  await assert.rejects(engine.put("x", "1"), { code: "UNAVAILABLE", mayHaveApplied: false });
+  for (let restart = 0; restart < 3; restart++) {
+    await cluster.crash("n1");
+    engine = await cluster.restart("n1");
+    await cluster.clock.advance(5_000);
+    assert.equal(engine.state.kind, "full");
+    assert.equal(engine.health().ready, false);
+  }
   cluster.disk("n1", "ok");
-  await cluster.crash("n1");
-  const restarted = await cluster.restart("n1");
-  assert.equal((await restarted.range({ prefix: "k" })).kvs.length, 10);
-  await restarted.put("x", "1");
+  await until(cluster, "the node is ready again", () => engine.state.kind === "ready");
+  assert.equal((await engine.range({ prefix: "k" })).kvs.length, 10);
+  await engine.put("x", "1");
   await cluster.close();
 });
 

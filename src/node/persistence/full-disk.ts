@@ -13,7 +13,8 @@
  * Everything is accepted while more than half of the reserve remains, because all members' disks
  * may have filled up at once, and the entries already in their logs must be written before the
  * deletions that follow them. The other half is for votes, configurations, deletions, compactions
- * and leases.
+ * and leases. A write that exceeds the reserve, such as a batch that was accepted before the disk
+ * filled up, waits in the storage until a probe finds space.
  */
 import { assert } from "../../core/assert.ts";
 import type { Message } from "../../core/raft/message.ts";

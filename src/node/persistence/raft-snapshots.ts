@@ -66,6 +66,8 @@ export class RaftSnapshots implements PolledComponent {
   #writer: StoreWriter | undefined;
   readonly #senders = new Map<MemberId, SnapshotSender>();
   #receiver: SnapshotReceiver<StateRestorer> | undefined;
+  /** The commit index when a snapshot last did not fit on the disk. */
+  #lackedSpaceAt: number | undefined;
   readonly #retention: LogRetention;
   #nextTransferId = 1;
   /** The latest time for polling the senders again. */
@@ -195,6 +197,11 @@ export class RaftSnapshots implements PolledComponent {
   /** Whether a snapshot is arriving from the leader. */
   get isReceiving(): boolean {
     return this.#receiver !== undefined;
+  }
+
+  /** Whether the last snapshot did not fit on the disk, and this node has not advanced since. */
+  get lacksSpace(): boolean {
+    return this.#lackedSpaceAt !== undefined && this.#lackedSpaceAt === this.#context.raft?.commitIndex;
   }
 
   stop(): void {
@@ -371,8 +378,9 @@ export class RaftSnapshots implements PolledComponent {
           log("installed snapshot");
         });
       },
-      onAborted: () => {
+      onAborted: (_reason, error) => {
         log("aborted snapshot transfer");
+        if (EngineError.is(error, "NO_SPACE")) this.#lackedSpaceAt = raft.commitIndex;
         this.#context.raft?.abortSnapshotInstall();
         if (this.#receiver === receiver) this.#receiver = undefined;
       },

@@ -179,7 +179,8 @@ export interface SnapshotReceiverOptions<Restorer extends StateRestorer> {
    */
   onComplete(): { readonly resetLog: boolean } | undefined;
   onInstalled(meta: SnapshotMeta, resetLog: boolean, restorer: Restorer): void;
-  onAborted(reason: string): void;
+  /** `error` is what a write failed with, if that is the reason. */
+  onAborted(reason: string, error: unknown): void;
 }
 
 /**
@@ -233,7 +234,7 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
       this.#queuedBytes += chunk.bytes.byteLength;
       assert(this.#receivedBytes + this.#queuedBytes === this.#expectedOffset, "each accepted byte is either queued or written");
     }
-    if (!this.#isDraining) this.#drain().catch((error: unknown) => this.abort(String(error)));
+    if (!this.#isDraining) this.#drain().catch((error: unknown) => this.abort(String(error), error));
   }
 
   async #drain(): Promise<void> {
@@ -269,13 +270,13 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
     this.#acknowledge("installed");
   }
 
-  abort(reason: string): void {
+  abort(reason: string, error?: unknown): void {
     if (this.#done) return;
     this.#done = true;
     this.installing = false;
     this.#acknowledge("rejected");
     this.#options.sink.abandon().catch(() => {}); // A leftover file is removed the next time storage is opened.
-    this.#options.onAborted(reason);
+    this.#options.onAborted(reason, error);
   }
 
   #acknowledge(outcome: SnapshotAckFrame["outcome"]): void {
