@@ -93,8 +93,6 @@ export const BACKUP_REPLAY_SLICE_BYTES: number = 256 << 10;
 export const BACKUP_REPLAY_SLICE_RECORDS = 4_096;
 /** Subtracted from the time between two timestamps of a bucket. It covers their rounding, and the skew among its servers. */
 export const BACKUP_TIMESTAMP_MARGIN_MS = 5_000;
-/** Limits how far a restore advances the log index, of which a lease ID holds 48 bits. */
-export const BACKUP_INDEX_BUMP_MAX: number = 2 ** 40;
 
 // S3
 

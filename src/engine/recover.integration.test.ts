@@ -50,8 +50,9 @@ describe("Engine.recover", () => {
       const from = newDirectory();
       const old = await createMember(from, { store });
       const before = readMemberIdentity(from)!;
+      const startedAt = Date.now();
       const result = await Engine.recover({ from });
-      assert.equal(result.revision, old.revision + RECOVERY_REVISION_BUMP);
+      assert.ok(result.revision >= startedAt * 1_000 && result.revision <= Date.now() * 1_000, "the revision is the time");
       assert.equal(result.keys, 21);
       assert.notEqual(result.clusterId, before.clusterId);
       assert.equal(readMemberIdentity(result.oldDataDir)!.clusterId, before.clusterId, "the old member is kept");

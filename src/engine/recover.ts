@@ -10,11 +10,12 @@ import { join } from "node:path";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import { tallyVotes } from "../core/raft/quorum.ts";
 import { asEngineError, invalidArgument } from "../errors.ts";
+import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Identity } from "../node/context/node-context.ts";
 import { readSurvivingMember, type SurvivingMember } from "../node/disaster-recovery.ts";
-import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
+import { chooseRevisionBump } from "../node/membership/start-revision.ts";
 import { lockDataDirectory } from "../storage/data-directory-lock.ts";
 import { replaceMember } from "../storage/member-replacement.ts";
 import { diskError } from "../storage/storage-errors.ts";
@@ -79,15 +80,17 @@ export async function recoverWithConfirmation(options: RecoverOptions, confirm: 
     if (inPlace) rmSync(stagingDir, { recursive: true, force: true });
     const directory = inPlace ? stagingDir : dataDir;
     const { name } = source.identity;
+    const { bumpRevision, warnings } = chooseRevisionBump(source.kv, createNodeClock().wallNow());
     const revision = await createMemberDirectory(directory, {
-      backup: source,
+      backup: { ...source, isReserved: true },
       name,
       bootstrap: undefined,
-      bumpRevision: RECOVERY_REVISION_BUMP,
+      bumpRevision,
       signal,
     });
     const { clusterId } = readMemberIdentity(directory)!;
-    return { revision, keys: source.keys, clusterId, oldDataDir: inPlace ? installStagedMember(from) : from };
+    const oldDataDir = inPlace ? installStagedMember(from) : from;
+    return { revision, keys: source.keys, clusterId, oldDataDir, ...(warnings.length === 0 ? {} : { warnings }) };
   });
 }
 

@@ -5,13 +5,13 @@ import { replayPlan } from "../backup/restore/replay.ts";
 import { planRestore } from "../backup/restore/restore-plan.ts";
 import { claimRevision } from "../backup/restore/revision-claim.ts";
 import { readTimelines } from "../backup/timeline.ts";
-import { BACKUP_INDEX_BUMP_MAX } from "../backup/limits.ts";
 import { checkFlag, checkNumber } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
 import { dateOf } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { parsePastTime } from "../host/time-text.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
+import { revisionAtTime } from "../node/membership/start-revision.ts";
 import type { BucketRestoreOptions, BucketRestoreResult, RestoreOptions } from "./restore-options.ts";
 import { checkRestore, createMemberDirectory } from "./restore.ts";
 
@@ -38,12 +38,11 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
     const digest = `${plan.timeline.id} ${kv.appliedIndex} ${kv.revision}`;
     const cluster = JSON.stringify([digest, Object.keys(bootstrap ?? { [name]: "" }).sort()]);
     const isDryRun = dryRun === true;
-    const revision =
-      margin === 0 ? kv.revision : await claimRevision(reader, objects, { cluster, member: name, margin, isDryRun });
+    const minRevision = options.bumpRevision === undefined ? revisionAtTime(reader.options.clock.wallNow()) : 0;
+    const request = { cluster, member: name, margin, minRevision, isDryRun };
+    const revision = margin === 0 ? kv.revision : await claimRevision(reader, objects, request);
     const bumpRevision = revision - kv.revision;
-    // Lease and session IDs derive from the log index, so it also skips the entries that were not restored.
-    const index = kv.appliedIndex + Math.min(bumpRevision, BACKUP_INDEX_BUMP_MAX);
-    const description = { revision: kv.revision, index, clockMs: kv.clockMs, featureLevel };
+    const description = { revision: kv.revision, index: kv.appliedIndex, clockMs: kv.clockMs, featureLevel };
     const backup = { kv, digest, description, isReserved: margin > 0 };
     const timeMs = kv.lastWriteAtMs;
     const source = {

@@ -21,10 +21,12 @@ export interface RestoreOptions {
   /** This member's name. Required with `bootstrap`, and otherwise defaults to the hostname. */
   readonly name?: string | undefined;
   /**
-   * Advances the revision by this amount and discards all history. Defaults to 1,000,000,000. It
-   * must exceed the number of writes since the backup, so that no fencing token is reissued and
-   * clients that saw later revisions in the old cluster get COMPACTED. With 0, the backup's history
-   * is kept and new revisions continue from it. For a snapshot that etcd wrote, the default is 0, as in etcdutl.
+   * Advances the revision by this amount and discards all history. It must exceed the number of writes
+   * since the backup, and any earlier restore's amount plus its writes, so that no fencing token is reissued.
+   * With 0, the backup's history is kept and new revisions continue from it.
+   *
+   * By default, the revision advances to the current time in microseconds, which is above those of all
+   * earlier clusters if the clocks are right. For a snapshot that etcd wrote, the default is 0, as in etcdutl.
    */
   readonly bumpRevision?: number | undefined;
   /** Accepts a snapshot whose trailing SHA-256 is missing or wrong, such as a copy of etcd's `member/snap/db`. */
@@ -33,15 +35,17 @@ export interface RestoreOptions {
 }
 
 export interface RestoreResult {
+  /** The new cluster's initial revision. If its members report different ones, it starts at the highest. */
   readonly revision: Revision;
   readonly keys: number;
-  /** Describes what could not be restored from an etcd snapshot. Absent if everything was. */
+  /** Describes what could not be restored from an etcd snapshot, or a clock that is behind the data. Absent if there is nothing to report. */
   readonly warnings?: readonly string[];
 }
 
 /**
  * Restores a continuous backup. The new cluster starts `bumpRevision` above every revision in the bucket and
- * above every earlier restore, which it records there. With 0, it keeps the history and writes nothing to the bucket.
+ * above every earlier restore, which it records there. The default is 1,000,000,000, or more to reach the
+ * current time in microseconds. With 0, it keeps the history and writes nothing to the bucket.
  *
  * @example
  * await Engine.restore({ from: { url: "s3://backups/app", encryptionKey }, dataDir: "./data", toTime: "10 minutes ago" });
@@ -90,4 +94,6 @@ export interface RecoverResult {
   readonly clusterId: ClusterId;
   /** The directory containing the old member's files. */
   readonly oldDataDir: string;
+  /** Present if this machine's clock is behind the data, so that a second recovery could issue the same fencing tokens. */
+  readonly warnings?: readonly string[];
 }

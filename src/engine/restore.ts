@@ -14,7 +14,7 @@ import { createNodeClock } from "../host/node-clock.ts";
 import { PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { writeRestoredMember, type InitialState } from "../node/membership/restored-member.ts";
-import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
+import { chooseRevisionBump } from "../node/membership/start-revision.ts";
 import { LOCK_FILE } from "../storage/data-directory-lock.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../core/limits.ts";
@@ -51,11 +51,17 @@ export async function restoreEngine(options: RestoreOptions): Promise<RestoreRes
   let spoolDirectory = directory;
   while (!existsSync(spoolDirectory) && dirname(spoolDirectory) !== spoolDirectory) spoolDirectory = dirname(spoolDirectory);
   const backup = await loadSnapshotAbortable(from, signal, { skipHashCheck, spoolDirectory });
-  const bumpRevision = (options.bumpRevision ?? (backup.isFromEtcd ? 0 : RECOVERY_REVISION_BUMP)) + backup.bumpedBy;
+  const byTime =
+    options.bumpRevision === undefined && !backup.isFromEtcd
+      ? chooseRevisionBump(backup.kv, clock.wallNow(), backup.bumpedBy)
+      : undefined;
+  const bumpRevision = byTime?.bumpRevision ?? (options.bumpRevision ?? 0) + backup.bumpedBy;
   if (!Number.isSafeInteger(backup.description.revision + bumpRevision))
     throw invalidArgument("bumpRevision", `is too large to add to revision ${backup.description.revision}`);
-  const revision = await createMemberDirectory(directory, { backup, name, bootstrap, bumpRevision, signal });
-  return { revision, keys: backup.keys, ...(backup.warnings.length === 0 ? {} : { warnings: backup.warnings }) };
+  const state = { ...backup, isReserved: byTime !== undefined };
+  const revision = await createMemberDirectory(directory, { backup: state, name, bootstrap, bumpRevision, signal });
+  const warnings = [...backup.warnings, ...(byTime?.warnings ?? [])];
+  return { revision, keys: backup.keys, ...(warnings.length === 0 ? {} : { warnings }) };
 }
 
 /** Creates a new data directory and returns its revision. Leaves nothing behind on failure. */

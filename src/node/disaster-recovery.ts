@@ -18,7 +18,7 @@ import { lastConfiguration, readClockMark } from "./membership/member-recovery.t
 import type { InitialState } from "./membership/restored-member.ts";
 import { createMachine, type NodeMachine } from "./persistence/node-machine.ts";
 import { loadStoredState } from "./persistence/stored-state.ts";
-import { RECOVERY_REVISION_BUMP, RECOVERY_SLICE_RECORDS, RECOVERY_READ_BYTES_MAX } from "./limits.ts";
+import { RECOVERY_SLICE_RECORDS, RECOVERY_READ_BYTES_MAX } from "./limits.ts";
 
 export interface SurvivingMember extends InitialState {
   readonly identity: Identity;
@@ -76,7 +76,7 @@ export async function readSurvivingMember(
     digest: `survivor ${clusterId}`,
     description: {
       revision: kv.revision,
-      index: log.lastIndex + RECOVERY_REVISION_BUMP,
+      index: log.lastIndex,
       clockMs: kv.clockMs,
       featureLevel: configuration.featureLevel,
     },

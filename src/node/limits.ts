@@ -223,10 +223,18 @@ export const LEASE_QUERY_ITERATION_MS_MAX = 2;
 // Disaster recovery
 
 /**
- * A recovered cluster resumes this far above the surviving member's revision and index, so that
- * fencing tokens and lease IDs are not reused unless the lost members were a billion writes ahead.
+ * The margin of a restore that does not rely on the clock alone: it starts this far above the revisions and the index
+ * that it knows of, so that fencing tokens and lease IDs are not reused unless a billion writes were lost.
  */
 export const RECOVERY_REVISION_BUMP = 1_000_000_000;
+/** Above the highest sustained rate of writes. Start revisions stay below SEQUENCE_BUMPED_MAX until the year 2248. */
+export const START_REVISIONS_PER_MS = 1_000;
+/** The start revision of September 2001. An earlier clock has not been set. */
+export const START_REVISION_MIN = 1e15;
+/** Allows for 15,000 log entries per second, and keeps the index within the 47 bits that a lease ID has for it. */
+export const START_REVISIONS_PER_INDEX = 64;
+/** Limits how far a restore without a start revision advances the log index. */
+export const RESTORE_INDEX_BUMP_MAX: number = 2 ** 40;
 /** Records applied per slice of replaying the log, about a millisecond of work. */
 export const RECOVERY_SLICE_RECORDS = 1_000;
 /** Bytes of log read at a time while replaying it. */

@@ -87,8 +87,8 @@ type StoredDescription = SnapshotDescription & { readonly version: number };
 
 const JOB_TYPES: readonly number[] = [TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB];
 const EMPTY = new Uint8Array(0);
-/** Far above any real log index, and far below the 48 bits that lease IDs have for it. */
-const INHERITED_INDEX_MAX = 2 ** 40;
+/** Above any real log index, even that of a restored cluster, and well within the 48 bits that lease IDs have for it. */
+const INHERITED_INDEX_MAX = 2 ** 46;
 
 /** Rejects with CORRUPT, which has the offset, or with INCOMPATIBLE if valid data exceeds a limit of d-engine. */
 export function loadSnapshotFile(file: RandomAccessFile, options: SnapshotFileOptions): Promise<LoadedSnapshotFile> {

@@ -66,11 +66,13 @@ test("a restore keeps leases and users, and a write whose lease has run out sinc
   await engine.close();
   await assert.rejects(restore("then", { toTime: "2200-01-01" }), { code: "INVALID_ARGUMENT", message: /in the future/ });
   assert.equal((await restore("then", { toRevision: revision })).keys, 2);
-  assert.equal((await restore("new")).keys, 1);
+  const { keys, revision: start } = await restore("new");
+  assert.equal(keys, 1);
   const restored = await open("new", "inline");
   assert.notEqual((await restored.get("leased"))?.lease, undefined);
   await assert.rejects(restored.auth.addUser({ name: "alice", password: "correct horse battery" }), { code: "ALREADY_EXISTS" });
-  assert.match(await restored.metrics(), /^d_engine_backup_restorable_revision 2000000\d+$/m);
+  const restorable = Number(/^d_engine_backup_restorable_revision (\d+)$/m.exec(await restored.metrics())?.[1]);
+  assert.ok(restorable >= start && restorable < start + 1_000, `${restorable} is near ${start}`);
 });
 
 test("backups continue on a new timeline after a restore or a disk rollback, and no two restores share a revision", async (context) => {
@@ -145,9 +147,9 @@ test("the CLI lists and verifies a backup, and restores it to a time", async (co
   assert.match((await run(["backup", "list", from.url])).stdout, /1 to 3/);
   assert.match((await run(["backup", "verify", from.url, ...key])).stdout, new RegExp(`${hash} at revision 3`));
   const restore = ["snapshot", "restore", from.url, "--data-dir", at("new"), "--to-time", time!.toISOString(), ...key];
-  assert.match((await run([...restore, "--dry-run"])).stdout, /would restore 1 keys at revision 1000000003/);
+  assert.match((await run([...restore, "--dry-run"])).stdout, /would restore 1 keys at revision \d{16} /);
   assert.equal(existsSync(at("new")), false);
-  assert.match((await run(restore)).stdout, /restored 1 keys at revision 1000000003/);
+  assert.match((await run(restore)).stdout, /restored 1 keys at revision \d{16} /);
 });
 
 test("the commands in the guide run", async (context) => {

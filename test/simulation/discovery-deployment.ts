@@ -247,6 +247,11 @@ export class SimDeployment {
     return losers;
   }
 
+  /** Allows the writes of a cluster to be lost although no replica names it in `abandonCluster`. */
+  markAbandoned(clusterId: string): void {
+    this.#abandoned.add(clusterId);
+  }
+
   /** Keeps checking a cluster for which `abandonCluster` only replaces a lost ledger. */
   forgetAbandonment(): void {
     this.#abandoned.clear();

@@ -438,6 +438,25 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     }
   },
 
+  "a cluster that is abandoned twice, from copies of its bucket, has successors with different tokens": async (seed) => {
+    for (const hasBackup of [true, false]) {
+      const deployment = await deploy(1, withBucket(seed, hasBackup));
+      const { objects } = deployment.bucket;
+      const copy = new Map(objects);
+      for (let round = 0; round < 2; round++) {
+        for (const replica of deployment.running) deployment.crash(replica);
+        await deployment.scheduler.advance(5_000);
+        objects.clear();
+        for (const [name, bytes] of copy) objects.set(name, bytes);
+        const successor = deployment.start({ abandonCluster: deployment.clusters[0] });
+        await deployment.until("the successor serves", () => successor.engine !== undefined);
+        await deployment.scheduler.advance(2_000);
+        deployment.markAbandoned(successor.engine!.clusterId);
+      }
+      assert.equal(deployment.clusters.length, 3);
+    }
+  },
+
   "abandoning a cluster that never uploaded keeps the data of its predecessor": async (seed) => {
     const deployment = await deploy(1, withBucket(seed));
     await deployment.scaleTo(0);

@@ -79,6 +79,12 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     ["engine/discovery/predecessor-reader.ts", "Math.max(reserved, generation.revision + margin) - state.kv.revision", "0"],
   ],
   [
+    "the successor of an abandoned cluster ignores the time",
+    "a cluster that is abandoned twice",
+    /issued twice/,
+    ["engine/discovery/predecessor-reader.ts", "revisionAtTime(clock.wallNow())", "0"],
+  ],
+  [
     "abandoning looks only at the newest cluster's timeline",
     "abandoning a cluster that never uploaded",
     /was lost/,

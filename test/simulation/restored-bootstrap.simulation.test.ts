@@ -13,6 +13,8 @@ import { ObservedCluster } from "./observed-cluster.ts";
 import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { generatePlan } from "./fault-plan.ts";
 import { simulate, type BackupWithModel } from "./bootstrap-simulation.ts";
+import { buildSimulator } from "./mutants/mutant-bundle.ts";
+import { simulate as simulateStart } from "./start-revision-simulation.ts";
 
 /** Takes a backup under faults, and returns it with its cluster's model. */
 async function takeBackup(seed: number, store: "segments" | "memory"): Promise<BackupWithModel> {
@@ -101,5 +103,32 @@ for (const store of ["segments", "memory"] as const) {
         );
       }
     }
+  });
+}
+
+async function runSeeds(run: typeof simulateStart): Promise<void> {
+  for (let seed = 1; seed <= 30; seed++) await run({ seed });
+}
+
+test("members that restored at different times agree on one state, despite power failures and lost disks", () =>
+  runSeeds(simulateStart));
+
+const START_MUTANTS = [
+  ["a raised state keeps its sequence", "core/kv/snapshots/bootstrap-state.ts", ", sequence: revision }", " }", /states differ/],
+  [
+    "a raised state is not loaded",
+    "node/membership/start-revision.ts",
+    'if (context.phase === "open")',
+    "if (false)",
+    /no progress/,
+  ],
+] as const;
+
+for (const [name, file, find, replace, failure] of START_MUTANTS) {
+  test(`the simulation of start revisions detects the mutant: ${name}`, async (context) => {
+    const edits = [{ file, find, replace }];
+    const mutant = await buildSimulator<typeof simulateStart>(edits, "test/simulation/start-revision-simulation.ts");
+    context.after(mutant.close);
+    await assert.rejects(runSeeds(mutant.simulate), failure);
   });
 }

@@ -1,14 +1,15 @@
 /**
  * Reserves the revision at which a restored cluster starts, above every timeline and every earlier restore in
- * the bucket, so that no two clusters issue the same fencing token. Its sequence is proportional to that revision
+ * the bucket, so that no two clusters issue the same fencing token. Its sequence derives from that revision
  * (bootstrap-state.ts), so the claim covers the tokens of jobs too.
  *
  * A restore writes a claim and then lists the claims. Of two concurrent restores, at least one sees the other
  * and moves on, even on a server that ignores conditional writes. The members of one new cluster restore
- * separately and must agree, so each member may join the newest claim for that cluster once.
+ * separately, so each member may join the newest claim for that cluster once.
  */
 import { createHash } from "node:crypto";
 import { assert } from "../../core/assert.ts";
+import { isStartRevision } from "../../core/kv/snapshots/bootstrap-state.ts";
 import { SEQUENCE_BUMP_PER_REVISION } from "../../core/limits.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { withJitter } from "../../host/backoff.ts";
@@ -24,6 +25,8 @@ export interface ClaimRequest {
   readonly member: string;
   /** The distance to keep from the highest revision, which covers the writes that were never uploaded. */
   readonly margin: number;
+  /** The lowest revision for a new claim. Deriving it from the time covers clusters that are not in the bucket. */
+  readonly minRevision: number;
   readonly isDryRun: boolean;
 }
 
@@ -40,10 +43,12 @@ export async function claimRevision(
     createHash("sha256").update(text).digest("hex").slice(0, 16),
   );
   const uploads = readTimelines(objects).flatMap((timeline) => timeline.uploads);
-  const uploaded = Math.max(
-    highestBy(uploads, "revision")?.revision ?? 0,
-    Math.ceil((highestBy(uploads, "sequence")?.sequence ?? 0) / SEQUENCE_BUMP_PER_REVISION),
-  );
+  const sequence = highestBy(uploads, "sequence")?.sequence ?? 0;
+  const highest = Math.max(highestBy(uploads, "revision")?.revision ?? 0, Math.ceil(sequence / SEQUENCE_BUMP_PER_REVISION));
+  // A start revision becomes the sequence as it is.
+  const uploaded = isStartRevision(Math.max(highest + request.margin, request.minRevision))
+    ? Math.max(highest, sequence)
+    : highest;
   let claims = readClaims(objects);
   const isContested = (revision: number, own?: string): boolean =>
     claims.some((claim) => {
@@ -52,7 +57,8 @@ export async function claimRevision(
     });
   for (let attempt = 0; attempt < BACKUP_CLAIM_ATTEMPTS_MAX; attempt++) {
     const claimed = claims.reduce((highest, claim) => Math.max(highest, claim.revision), 0);
-    const revision = claimed > uploaded && !isContested(claimed) ? claimed : Math.max(claimed, uploaded) + request.margin;
+    const next = Math.max(Math.max(claimed, uploaded) + request.margin, request.minRevision);
+    const revision = claimed > uploaded && !isContested(claimed) ? claimed : next;
     if (!Number.isSafeInteger(revision)) throw invalidArgument("bumpRevision", `is too large to add to revision ${uploaded}`);
     assert(revision >= uploaded && revision >= claimed, "a restore starts no lower than any revision in the bucket");
     if (request.isDryRun) return revision;

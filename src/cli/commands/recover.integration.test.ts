@@ -24,7 +24,7 @@ test("a new cluster is created only if the operator confirms at the terminal", a
   assert.equal(confirmed.code, EXIT.ok, confirmed.stderr);
   assert.match(
     confirmed.stdout,
-    /^created single-member cluster [0-9a-f]{16} with 1 keys at revision 1000000002 in .*\nthe old member's data is preserved in .*before-/,
+    /^created single-member cluster [0-9a-f]{16} with 1 keys at revision \d{16} in .*\nthe old member's data is preserved in .*before-/,
   );
   assert.ok(hasRecovered());
 });

@@ -23,7 +23,7 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
   .notes(
     "First inspect the disk of every surviving member, including learners: d-engine survivor inspect DIRECTORY...",
     "Then create the new cluster from the best one, start it, and add members with --join.",
-    "The new cluster has a different ID, so the lost members can never rejoin it. Its revision is bumped by 1000000000.",
+    "The new cluster has a different ID, so the lost members can never rejoin it. Its revision is the current time in microseconds.",
   )
   .requiredOption("--from-survivor <directory>", "Create the new cluster from this data directory, after confirmation")
   .option("--data-dir <directory>", "Data directory for the new member. Default: in place, with the old files kept in before-ID")
@@ -43,7 +43,8 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
       io.printStderr("aborted: nothing was changed");
       return EXIT.negative;
     }
-    const { clusterId, revision, keys, oldDataDir } = recovered;
+    const { clusterId, revision, keys, oldDataDir, warnings = [] } = recovered;
+    for (const warning of warnings) io.printStderr(warning);
     const summary = `created single-member cluster ${clusterId} with ${keys} keys at revision ${revision} in ${dataDir ?? from}`;
     await printResult(line, io, recovered, `${summary}\nthe old member's data is preserved in ${oldDataDir}\n`);
     return EXIT.ok;

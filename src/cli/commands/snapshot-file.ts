@@ -88,7 +88,7 @@ export const snapshotRestore: CliCommand = resultCommand("snapshot restore <file
   .option("--initial-cluster <name=url,...>", "All members of the new cluster, including this one. Default: this member only")
   .option(
     "--bump-revision <count>",
-    "Increase the revision by this amount and discard the history. Default: 1000000000, or 0 if etcd wrote FILE",
+    "Increase the revision by this amount and discard the history. Default: up to the time in microseconds, or 0 if etcd wrote FILE",
     parseInteger,
   )
   .addOptions(RESTORE_URL_OPTIONS)

@@ -115,7 +115,8 @@ async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog
   }
   if (readMemberIdentity(directory) === undefined)
     throw new ExitError(EXIT.rejected, `force-new-cluster requires member data, but ${directory} contains none`);
-  const recovered = await recoverEngine({ from: directory, signal });
+  const { warnings = [], ...recovered } = await recoverEngine({ from: directory, signal });
+  for (const warning of warnings) log.write("warn", warning);
   log.write("warn", "force-new-cluster created a new single-member cluster. Remove the setting", { ...recovered });
 }
 

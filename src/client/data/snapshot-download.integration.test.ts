@@ -167,10 +167,12 @@ test("by default a restored cluster reuses no revision that the old one issued a
   const lost = await old.put("a", "2");
   await old.close();
   const dataDir = newDirectory();
-  assert.equal((await Engine.restore({ from: chunked(bytes), dataDir })).revision, before.revision + 1_000_000_000);
+  const restored = await Engine.restore({ from: chunked(bytes), dataDir });
+  assert.ok(restored.revision > before.revision + 1_000_000_000);
   const engine = await Engine.open({ dataDir });
   const { revision } = await engine.put("a", "3");
   await engine.close();
+  assert.equal(revision, restored.revision + 1);
   assert.ok(revision > lost.revision);
 });
 

@@ -335,7 +335,8 @@ class ClusterDiscovery {
 
   /** Handles a cluster that was not created by discovery, such as one that an operator has restored or recovered. */
   #adopt(ledger: Ledger, newest: Generation | undefined, { clusterId, restored }: Identity, phase: ClusterPhase): Promise<void> {
-    const revision = (newest?.revision ?? 0) + (restored === undefined ? 0 : RECOVERY_REVISION_BUMP);
+    const bumped = (newest?.revision ?? 0) + (restored === undefined ? 0 : RECOVERY_REVISION_BUMP);
+    const revision = Math.max(bumped, restored?.startRevision ?? 0);
     if (clusterId !== "" && (newest === undefined || newest.clusterId === this.#host.discovery.abandonCluster)) {
       if (phase === "running" || phase === "vanished") throw new Wait(this.#describeWait(newest!));
       return this.#claim(ledger, (newest?.number ?? 0) + 1, { clusterId, revision });

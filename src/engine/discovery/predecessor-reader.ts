@@ -1,5 +1,4 @@
 /** Reads from the backup what the next generation starts with. Only a replica that may claim one loads this file. */
-import { BACKUP_INDEX_BUMP_MAX } from "../../backup/limits.ts";
 import type { Bucket, ListedObject } from "../../backup/buckets/bucket.ts";
 import { ObjectCodec } from "../../backup/object-codec.ts";
 import { measureAge } from "../../backup/restore/backup-age.ts";
@@ -13,6 +12,7 @@ import { EngineError } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { randomId } from "../../host/random.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
+import { revisionAtTime } from "../../node/membership/start-revision.ts";
 import { createMachine } from "../../node/persistence/node-machine.ts";
 import type { Recovery } from "../../protocol/ledger-messages.ts";
 import type { Generation, Ledger } from "./ledger.ts";
@@ -74,8 +74,10 @@ export class PredecessorReader {
         ? { kv: createMachine(random).kv, featureLevel: FEATURE_LEVEL }
         : await replayPlan(this.#reader!, copy.plan, {});
     const margin = RECOVERY_REVISION_BUMP;
-    const request = { cluster: `after ${generation.clusterId}`, member: randomId(random), margin, isDryRun: false };
-    const reserved = this.#reader === undefined ? 0 : await claimRevision(this.#reader, await this.#reader.list(), request);
+    const minRevision = revisionAtTime(clock.wallNow());
+    const request = { cluster: `after ${generation.clusterId}`, member: randomId(random), margin, minRevision, isDryRun: false };
+    const reserved =
+      this.#reader === undefined ? minRevision : await claimRevision(this.#reader, await this.#reader.list(), request);
     const recovery: Recovery = {
       lostCluster: generation.clusterId,
       source: copy?.source ?? "none",
@@ -136,7 +138,5 @@ function findLastWithBase(objects: readonly ListedObject[]): Timeline | undefine
 }
 
 function toStartingState({ kv, featureLevel }: ReplayedState, bumpRevision: number): StartingState {
-  // Lease and session IDs derive from the log index, so it also skips the entries that were lost.
-  const index = kv.appliedIndex + Math.min(bumpRevision, BACKUP_INDEX_BUMP_MAX);
-  return { kv, bumpRevision, description: { revision: kv.revision, index, clockMs: kv.clockMs, featureLevel } };
+  return { kv, bumpRevision, description: { revision: kv.revision, index: kv.appliedIndex, clockMs: kv.clockMs, featureLevel } };
 }

@@ -111,6 +111,11 @@ export interface RestoredBackup {
    * keeps them unique.
    */
   readonly index: number;
+  /**
+   * Set if the revision derives from the time (start-revision.ts). It is not part of the digest, and rises,
+   * together with `index`, until the members have agreed on it.
+   */
+  readonly startRevision?: number | undefined;
   /** The reading from which the lease clock resumes. */
   readonly clockMs: number;
   /** The backup's feature level, at which the cluster starts. */

@@ -2,6 +2,7 @@
  * The JSON request and responses that members exchange until their cluster is bootstrapped
  * (membership/bootstrap.ts). Decoders never throw and return undefined for malformed input.
  */
+import { isStartRevision } from "../../core/kv/snapshots/bootstrap-state.ts";
 import { isFeatureLevel, isMemberId } from "../../core/raft/configuration-codec.ts";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
@@ -18,6 +19,8 @@ export interface BootstrapRequest {
   readonly token?: string | undefined;
   /** Digest of the backup that it is restoring, if any. */
   readonly backup?: string | undefined;
+  /** The lowest revision at which its backup may start, if the members have to agree on one. */
+  readonly startRevision?: number | undefined;
   /** The highest feature level that it supports (core/feature-levels.ts). */
   readonly featureLevel: number;
   /** Human-readable description of the cluster that it is waiting for. */
@@ -30,7 +33,12 @@ export type BootstrapResponse =
   /** The responder is also waiting and has nothing to report. */
   | { readonly kind: "wait" }
   /** The bootstrapping member proposes this cluster. */
-  | { readonly kind: "propose"; readonly clusterId: string; readonly initialBase: SnapshotMeta }
+  | {
+      readonly kind: "propose";
+      readonly clusterId: string;
+      readonly initialBase: SnapshotMeta;
+      readonly startRevision?: number | undefined;
+    }
   /** The initial configuration that the requester holds is in effect. */
   | { readonly kind: "active"; readonly clusterId: string }
   /**
@@ -46,12 +54,22 @@ export function encodeBootstrapRequest(request: BootstrapRequest): Uint8Array {
 }
 
 export function decodeBootstrapRequest(bytes: Uint8Array): BootstrapRequest | undefined {
-  const { member, list, token, backup, featureLevel, waitsFor, holds } = decodeFields(bytes);
+  const { member, list, token, backup, startRevision, featureLevel, waitsFor, holds } = decodeFields(bytes);
   const record = decodeApplicantRecord(member);
   if (record === undefined || !isMemberId(list) || !isFeatureLevel(featureLevel) || !isText(waitsFor)) return undefined;
   if ((backup !== undefined && !isText(backup)) || (holds !== undefined && !isMemberId(holds))) return undefined;
   if (token !== undefined && !isMemberId(token)) return undefined;
-  return { member: record, list, ...(token === undefined ? {} : { token }), backup, featureLevel, waitsFor, holds };
+  const start = decodeStart(startRevision);
+  return (
+    start && { member: record, list, ...(token === undefined ? {} : { token }), backup, ...start, featureLevel, waitsFor, holds }
+  );
+}
+
+function decodeStart(startRevision: unknown): { readonly startRevision?: number } | undefined {
+  if (startRevision === undefined) return {};
+  return typeof startRevision === "number" && Number.isInteger(startRevision) && isStartRevision(startRevision)
+    ? { startRevision }
+    : undefined;
 }
 
 export function encodeBootstrapResponse(response: BootstrapResponse): Uint8Array {
@@ -59,12 +77,15 @@ export function encodeBootstrapResponse(response: BootstrapResponse): Uint8Array
 }
 
 export function decodeBootstrapResponse(bytes: Uint8Array): BootstrapResponse | undefined {
-  const { kind, clusterId, initialBase, reason, hasLeader } = decodeFields(bytes);
+  const { kind, clusterId, initialBase, startRevision, reason, hasLeader } = decodeFields(bytes);
   if (kind === "wait") return { kind };
   if (kind === "lost") return isText(reason) ? { kind, reason, hasLeader: hasLeader === true } : undefined;
   if (kind === "other") return isText(reason) ? { kind, reason } : undefined;
   if (!isMemberId(clusterId)) return undefined;
   if (kind === "active") return { kind, clusterId };
   const meta = parseSnapshotMeta(initialBase);
-  return kind === "propose" && meta !== undefined ? { kind, clusterId, initialBase: meta } : undefined;
+  const start = decodeStart(startRevision);
+  return kind === "propose" && meta !== undefined && start !== undefined
+    ? { kind, clusterId, initialBase: meta, ...start }
+    : undefined;
 }

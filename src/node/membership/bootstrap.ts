@@ -32,7 +32,8 @@
  *     but a member that holds X2 ignores that.
  *
  * A cluster restored from a backup bootstraps the same way. Its members have all restored the same
- * backup, which their requests identify.
+ * backup, which their requests identify. If they have start revisions, the coordinator proposes the
+ * highest, and each member raises its state to that before it becomes active (start-revision.ts).
  */
 import { assert } from "../../core/assert.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -52,6 +53,7 @@ import {
 import { sortedInitialMembers, formatBootstrapList, listDigest, tokenDigest } from "./bootstrap-list.ts";
 import { hasJoined } from "./identity.ts";
 import type { LostDisks } from "./lost-disks.ts";
+import { withStartRevision } from "./start-revision.ts";
 import { BOOTSTRAP_POLL_MS_MIN, BOOTSTRAP_POLL_MS_MAX, BOOTSTRAP_LEADER_PROOF_TIMEOUTS } from "../limits.ts";
 
 export interface ClusterBootstrapOptions {
@@ -127,7 +129,8 @@ export function isSameInitialBase(a: SnapshotMeta, b: SnapshotMeta): boolean {
 /** Describes the cluster that a member is waiting for. */
 function describeCluster({ bootstrap, state, restored }: Identity): string {
   const [digest = "", revisionBump] = restored?.digest.split(" ") ?? [];
-  const backup = `, restored from backup ${digest.slice(0, 16)}${revisionBump === "0" ? "" : ` with the revision bumped by ${revisionBump}`}`;
+  const bump = restored?.startRevision === undefined ? `by ${revisionBump}` : "to the time of the restore";
+  const backup = `, restored from backup ${digest.slice(0, 16)}${revisionBump === "0" ? "" : ` with the revision bumped ${bump}`}`;
   const content = state === "user" ? ", with a custom state machine" : restored === undefined ? "" : backup;
   return `a cluster bootstrapped with ${formatBootstrapList(bootstrap!)}${content}`;
 }
@@ -228,10 +231,10 @@ export class ClusterBootstrap {
     peer.lastRequest = request;
     if (this.#isBootstrapLeader) this.#proposeOrActivate();
     else if (hasChanged && peer.name === this.#bootstrapLeader) this.#pollNow(peer);
-    const { phase, clusterId, initialBase } = this.#identity;
+    const { phase, clusterId, initialBase, restored } = this.#identity;
     const isListed = initialBase?.configuration.members.some(({ incarnation }) => incarnation === member.incarnation) === true;
     if (!this.#isBootstrapLeader || this.#isSaving || phase !== "pending" || !isListed) return { kind: "wait" };
-    return { kind: "propose", clusterId, initialBase: initialBase! };
+    return { kind: "propose", clusterId, initialBase: initialBase!, startRevision: restored?.startRevision };
   }
 
   get #isBootstrapLeader(): boolean {
@@ -245,6 +248,7 @@ export class ClusterBootstrap {
       list: listDigest(bootstrap!, state),
       token: tokenDigest(this.#options.bootstrapToken),
       backup: restored?.digest,
+      startRevision: restored?.startRevision,
       featureLevel: FEATURE_LEVEL,
       waitsFor: describeCluster(this.#identity),
       holds: phase === "pending" ? clusterId : undefined,
@@ -318,22 +322,28 @@ export class ClusterBootstrap {
     assert(this.#isBootstrapLeader, "only the coordinator proposes a cluster");
     const requests = this.#peers.flatMap((peer) => peer.lastRequest ?? []);
     if (this.#isClosed || this.#isSaving || requests.length < this.#peers.length) return;
-    const { phase, clusterId, initialBase, restored } = this.#identity;
+    const identity = withStartRevision(
+      this.#identity,
+      requests.map(({ startRevision }) => startRevision),
+    );
+    const { phase, clusterId, initialBase, restored } = identity;
     const members = [this.#createRequest(), ...requests].map(({ member }) => member);
     const commonLevel = Math.min(FEATURE_LEVEL, ...requests.map(({ featureLevel }) => featureLevel));
     const nextBase = createInitialBase(members, restored, restored === undefined ? commonLevel : undefined);
-    if (phase === "pending" && isSameInitialBase(initialBase!, nextBase)) {
+    const isRaised = restored?.startRevision !== this.#identity.restored?.startRevision;
+    if (phase === "pending" && !isRaised && isSameInitialBase(initialBase!, nextBase)) {
       if (requests.every(({ holds }) => holds === clusterId)) this.#activate();
       return;
     }
-    this.#save({ ...this.#identity, phase: "pending", clusterId: randomId(this.#options.random), initialBase: nextBase }, () => {
+    this.#save({ ...identity, phase: "pending", clusterId: randomId(this.#options.random), initialBase: nextBase }, () => {
       for (const peer of this.#peers) this.#pollNow(peer);
       this.#proposeOrActivate();
     });
   }
 
-  #onProposal({ clusterId, initialBase }: BootstrapResponse & { readonly kind: "propose" }): void {
-    const { memberId, incarnation, restored } = this.#identity;
+  #onProposal({ clusterId, initialBase, startRevision }: BootstrapResponse & { readonly kind: "propose" }): void {
+    const identity = withStartRevision(this.#identity, [startRevision]);
+    const { memberId, incarnation, restored } = identity;
     if (this.#identity.clusterId === clusterId) return;
     // Ignore a level that this build does not support. The coordinator may have heard from this member before it restarted with
     // an older version.
@@ -343,7 +353,8 @@ export class ClusterBootstrap {
     // Cannot happen as long as members with different backups reject each other. If it did, their
     // data would diverge.
     if (initialBase.lastIncludedIndex !== (restored?.index ?? 1) || initialBase.clockMs !== (restored?.clockMs ?? 0)) return;
-    this.#save({ ...this.#identity, phase: "pending", clusterId, initialBase }, () => this.onDialed(this.#bootstrapLeader));
+    if (startRevision !== restored?.startRevision) return;
+    this.#save({ ...identity, phase: "pending", clusterId, initialBase }, () => this.onDialed(this.#bootstrapLeader));
   }
 
   #activate(): void {

@@ -16,6 +16,7 @@ import { Joiner } from "./joiner.ts";
 import type { PeerProblems } from "./peer-health.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { createInitialLog } from "./member-recovery.ts";
+import { raiseRestoredState } from "./start-revision.ts";
 
 export interface ClusterFormationOptions {
   readonly logger: BootstrapLogger;
@@ -106,7 +107,10 @@ export class ClusterFormation implements NodeComponent {
       save: async (identity) => {
         // Create the log first, because an active member without a log is treated as having lost
         // it.
-        if (identity.phase === "active") initialLog = await createInitialLog(this.#context.storage, identity);
+        if (identity.phase === "active") {
+          await raiseRestoredState(this.#context, identity);
+          initialLog = await createInitialLog(this.#context.storage, identity);
+        }
         await this.#context.storage.saveIdentity(encodeIdentity(identity));
         this.#options.onSaved(identity);
       },

@@ -45,9 +45,12 @@ export async function recoverMember(
     if (log === undefined) throw incompleteDirectoryError("log", "the member was active, but its log is missing");
     return { identity, log };
   }
-  // The identity says that the member was restored from a backup, but the log does not.
-  if (identity.restored !== undefined && log?.base.lastIncludedIndex !== identity.restored.index)
-    throw unfinishedRestoreError(identity.restored);
+  // The identity says that the member was restored from a backup, but the log does not. A start revision rises in the
+  // identity before it does in the log.
+  const { restored } = identity;
+  const hasRestoredLog =
+    restored?.startRevision === undefined ? log?.base.lastIncludedIndex === restored?.index : storage.store !== undefined;
+  if (restored !== undefined && !hasRestoredLog) throw unfinishedRestoreError(restored);
   // An inactive member has no entries and has not voted.
   const hasData = storage.store !== undefined && identity.restored === undefined;
   if (log !== undefined && (hasData || log.lastIndex !== log.base.lastIncludedIndex || log.vote.votedFor !== undefined))

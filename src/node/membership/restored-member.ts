@@ -9,7 +9,7 @@
  */
 import { SnapshotStreamWriter } from "../../storage/snapshot-stream.ts";
 import { readBootstrapSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
-import type { StateOrigin } from "../../core/kv/snapshots/bootstrap-state.ts";
+import { isStartRevision, type StateOrigin } from "../../core/kv/snapshots/bootstrap-state.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { invalidArgument } from "../../errors.ts";
@@ -19,7 +19,9 @@ import type { Storage } from "../../storage/storage.ts";
 import { isSingleNodeList } from "./bootstrap-list.ts";
 import { createInitialBase, withClusterLease } from "./bootstrap.ts";
 import { encodeIdentity, createIdentity } from "./identity.ts";
+import { indexBump } from "./start-revision.ts";
 import type { RestoredBackup } from "../context/node-context.ts";
+import { RECOVERY_REVISION_BUMP, RESTORE_INDEX_BUMP_MAX } from "../limits.ts";
 
 /** A new member's initial state, from a backup or a survivor (disaster-recovery.ts). */
 export interface InitialState extends StateOrigin {
@@ -44,19 +46,20 @@ export interface RestoredMemberOptions {
   pause(): Promise<void>;
 }
 
-/** Returns what all members restored from this backup have in common. */
-export function restoredBackup(
-  { digest, description, lostCluster }: Omit<InitialState, "kv">,
+/** Describes the backup in the identity. Lease and session IDs derive from the log index, so a reserved revision advances it too. */
+function restoredBackup(
+  { kv, digest, description, lostCluster, isReserved }: InitialState,
   bumpRevision: number,
 ): RestoredBackup {
-  const { index, clockMs, featureLevel } = description;
-  return {
-    digest: `${digest} ${bumpRevision}`,
-    index,
-    clockMs,
-    featureLevel,
-    ...(lostCluster === undefined ? {} : { lostCluster }),
-  };
+  const { revision, index, clockMs, featureLevel } = description;
+  const common = { clockMs, featureLevel, ...(lostCluster === undefined ? {} : { lostCluster }) };
+  const startRevision = revision + bumpRevision;
+  if (isReserved === true && isStartRevision(startRevision) && startRevision > kv.unversioned.sequence) {
+    const startIndex = index + RECOVERY_REVISION_BUMP + indexBump(revision, startRevision);
+    return { digest: `${digest} time`, index: startIndex, startRevision, ...common };
+  }
+  const skipped = isReserved === true ? Math.min(bumpRevision, RESTORE_INDEX_BUMP_MAX) : 0;
+  return { digest: `${digest} ${bumpRevision}`, index: index + skipped, ...common };
 }
 
 /** Resolves to the data's revision once the member is durable. */

@@ -34,8 +34,16 @@ function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
 export interface StateOrigin {
   /** Present if this is the final state of a sealed cluster: a lower bound of the time since. */
   readonly sealedMs?: number | undefined;
-  /** Whether the new revision has been reserved, above the revisions and sequences of all earlier clusters (revision-claim.ts). */
+  /** Whether the new revision is above the revisions and sequences of all earlier clusters, by a claim or by the clock. */
   readonly isReserved?: boolean | undefined;
+}
+
+/**
+ * Returns whether a reserved revision is in the range of those that derive from the time (start-revision.ts). It is too
+ * high for a proportional sequence, so the sequence starts at the revision itself.
+ */
+export function isStartRevision(revision: number): boolean {
+  return revision * SEQUENCE_BUMP_PER_REVISION > SEQUENCE_BUMPED_MAX && revision <= SEQUENCE_BUMPED_MAX;
 }
 
 /**
@@ -43,6 +51,8 @@ export interface StateOrigin {
  * point could start among the tokens of an earlier restore of a newer one.
  */
 function bumpSequence(sequence: number, revision: number, bumpRevision: number, isReserved: boolean): number {
+  if (isReserved && isStartRevision(revision + bumpRevision) && revision + bumpRevision > sequence)
+    return revision + bumpRevision;
   const proportional = (revision + bumpRevision) * SEQUENCE_BUMP_PER_REVISION;
   // A huge revision must not use up the sequence, which later restores have to advance too.
   if (proportional > SEQUENCE_BUMPED_MAX) return Math.max(sequence, Math.min(sequence + SEQUENCE_BUMP_MIN, SEQUENCE_BUMPED_MAX));
@@ -84,4 +94,9 @@ export function createBootstrapState(
   if (bumpRevision === 0) return state;
   const revision = source.revision + bumpRevision;
   return { ...state, revision, compactRevision: revision };
+}
+
+/** Returns the bootstrap state that a higher start revision would have led to. */
+export function raiseBootstrapState(state: SnapshotView, revision: number): SnapshotView {
+  return { ...state, revision, compactRevision: revision, unversioned: { ...state.unversioned, sequence: revision } };
 }

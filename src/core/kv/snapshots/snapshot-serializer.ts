@@ -4,7 +4,7 @@
  * compact revision is pinned so that the base and all later events stay readable.
  */
 import type { KvMachine } from "../machine/machine.ts";
-import { createBootstrapState, type StateOrigin } from "./bootstrap-state.ts";
+import { createBootstrapState, raiseBootstrapState, type StateOrigin } from "./bootstrap-state.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import { mapKeyToBytes, ByteWriter } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
@@ -281,6 +281,11 @@ export function readSnapshot(machine: Pick<KvMachine, "copy">): SnapshotSerializ
  */
 export function readBootstrapSnapshot(machine: KvMachine, bumpRevision: number, origin?: StateOrigin): SnapshotSerializer {
   return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision, origin), false);
+}
+
+/** Starts reading a bootstrap state, to which no entry has been applied, as of a higher start revision. */
+export function readRaisedSnapshot(machine: KvMachine, revision: number): SnapshotSerializer {
+  return new SnapshotSerializer(raiseBootstrapState(machine.copy(), revision), false);
 }
 
 /**
