@@ -17,12 +17,14 @@ export interface ListedObject {
 export interface Bucket {
   /** For messages. It contains no secret. */
   readonly url: string;
+  /** The server's HTTP URL for the bucket, which `url` does not show. Absent if there is none. */
+  readonly endpoint?: string;
   /**
    * Stores an object atomically and durably, unless one has this name. Returns whether it was stored. Some
-   * servers ignore the condition and return true, so a caller that depends on it must first check that a
-   * second create() of one name returns false.
+   * servers ignore the condition and return true, so a caller that depends on it must first probe the server.
+   * For that, a bucket that sends the object in a request calls `hold` when only the last byte is left, and waits for it.
    */
-  create(name: string, bytes: Uint8Array): Promise<boolean>;
+  create(name: string, bytes: Uint8Array, hold?: () => Promise<void>): Promise<boolean>;
   /** Returns undefined if there is no such object. */
   get(name: string): Promise<Uint8Array | undefined>;
   has(name: string): Promise<boolean>;

@@ -52,6 +52,8 @@ interface S3Request {
   readonly query?: Readonly<Record<string, string>>;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array;
+  /** Delays the last byte of the body. */
+  readonly hold?: (() => Promise<void>) | undefined;
 }
 
 interface S3Response {
@@ -71,6 +73,7 @@ const DENIAL_ADVICE: Readonly<Partial<Record<S3Request["method"], string>>> = {
 
 export class S3Bucket implements Bucket {
   readonly url: string;
+  readonly endpoint: string;
   readonly #address: S3Address;
   readonly #clock: Clock;
   readonly #loadCredentials: () => Promise<S3Credentials>;
@@ -88,6 +91,7 @@ export class S3Bucket implements Bucket {
 
   constructor(address: S3Address, loadCredentials: () => Promise<S3Credentials>, clock: Clock) {
     this.url = address.url;
+    this.endpoint = address.root;
     this.#address = address;
     this.#clock = clock;
     this.#loadCredentials = loadCredentials;
@@ -96,9 +100,9 @@ export class S3Bucket implements Bucket {
   }
 
   /** Omits the condition only for a server that has never accepted one, and says twice in a row that it does not implement it. */
-  async create(name: string, body: Uint8Array): Promise<boolean> {
+  async create(name: string, body: Uint8Array, hold?: () => Promise<void>): Promise<boolean> {
     const headers = { ...this.#address.encryptionHeaders, ...checksumHeader(body) };
-    const request: S3Request = { method: "PUT", name, body, headers };
+    const request: S3Request = { method: "PUT", name, body, headers, hold };
     const isKnownUnsupported = this.#clock.now() < this.#unconditionalUntil;
     for (let attempts = isKnownUnsupported ? 0 : 2; attempts > 0 || this.#hasAcceptedCondition; attempts--) {
       const response = await this.#send({ ...request, headers: { ...headers, "if-none-match": "*" } }, [412, 501]);
@@ -195,7 +199,7 @@ export class S3Bucket implements Bucket {
       ...(sessionToken === undefined ? {} : { sessionToken }),
     }).sign();
     const length = method === "PUT" ? { "content-length": body.byteLength } : {};
-    return this.#exchange(url, method, { ...Object.fromEntries(headers), ...length }, body);
+    return this.#exchange(url, { ...Object.fromEntries(headers), ...length }, request);
   }
 
   /**
@@ -225,7 +229,7 @@ export class S3Bucket implements Bucket {
   }
 
   /** Resolves only when the whole response has arrived. */
-  #exchange(url: URL, method: string, headers: OutgoingHttpHeaders, body: Uint8Array): Promise<S3Response> {
+  #exchange(url: URL, headers: OutgoingHttpHeaders, { method, body = NO_BODY, hold }: S3Request): Promise<S3Response> {
     if (this.#isClosed) return Promise.reject(new Error("the client is closed"));
     return new Promise((resolve, reject) => {
       const connecting = new AbortController();
@@ -252,6 +256,8 @@ export class S3Bucket implements Bucket {
         fail(new Error("the server switched protocols"));
       });
       request.on("response", (response) => {
+        // MinIO closes the connection after a 412 without saying so, and a probe would leave many such connections in the pool.
+        if (hold !== undefined && response.statusCode === 412) request.shouldKeepAlive = false;
         const chunks: Buffer[] = [];
         let bytes = 0;
         response.on("error", fail).on("data", (chunk: Buffer) => {
@@ -275,7 +281,14 @@ export class S3Bucket implements Bucket {
           writeFrom(end);
         });
       };
-      writeFrom(0);
+      if (hold === undefined) return writeFrom(0);
+      const finish = async (): Promise<void> => {
+        await hold();
+        if (!request.destroyed) request.end(body.subarray(-1));
+      };
+      request.write(body.subarray(0, -1), (error) => {
+        if (error === undefined || error === null) void finish();
+      });
     });
   }
 
