@@ -214,8 +214,18 @@ export const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
 export const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
 /** Default of `closeTimeoutMs` for a replica that may have to seal. Of 30 seconds until the kill, it leaves two to report a failure. */
 export const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
-/** Concurrent conditional writes in the probe of a bucket. */
-export const DISCOVERY_PROBE_WRITES = 3;
+/** Concurrent races in the probe of a bucket. Behind a proxy that buffers requests, each exposes a flaw only by chance. */
+export const DISCOVERY_PROBE_ROUNDS = 8;
+/** How long the probe keeps both writes of a race incomplete, so that the server has begun to handle both. */
+export const DISCOVERY_PROBE_HOLD_MS = 50;
+/** How often a running replica probes again, at 32 requests, in case the server has been replaced behind its name. */
+export const DISCOVERY_PROBE_INTERVAL_MS = 3_600_000;
+/** How soon it repeats a probe whose requests failed. Longer than a stalled request takes to fail, so that probes rarely overlap. */
+export const DISCOVERY_PROBE_RETRY_MS = 60_000;
+/** A replica marks its region in each period of this length, and a mark counts until the next has ended. */
+export const DISCOVERY_REGION_PERIOD_MS = 600_000;
+/** Far more regions than any platform has. */
+export const DISCOVERY_REGION_MARKS_MAX = 200;
 
 /** Locks, and run logs of tasks, that one scrape reads. Further ones are not counted. */
 export const METRICS_LOCKS_MAX = 10_000;

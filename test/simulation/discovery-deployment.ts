@@ -398,9 +398,9 @@ export class SimDeployment {
     };
     return {
       ...bucket,
-      create: (name, bytes) => {
+      create: (name, bytes, hold) => {
         if (this.ignoresConditions) this.bucket.objects.delete(name);
-        return counted(bucket.create(name, bytes).then((isCreated) => isCreated || this.ignoresConditions));
+        return counted(bucket.create(name, bytes, hold).then((isCreated) => isCreated || this.ignoresConditions));
       },
       get: (name) => counted(bucket.get(name)),
       list: (prefix, visit) => counted(bucket.list(prefix, visit)),

@@ -22,7 +22,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "the bucket is not probed",
     "a bucket that ignores conditions",
     /started although/,
-    [DISCOVERY, "#isProbed = false", "#isProbed = true"],
+    ["engine/discovery/store-probe.ts", "#roundsLeft = DISCOVERY_PROBE_ROUNDS", "#roundsLeft = 0"],
   ],
   [
     "a replica that finds nobody in DNS bootstraps",

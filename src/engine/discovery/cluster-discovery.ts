@@ -42,6 +42,7 @@ import {
 import { Replica, type ReplicaContext } from "./replica.ts";
 import { claimNextRun, isLastRun } from "./run-claim.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
+import { StoreVerifier } from "./store-verifier.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 
 export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "clock" | "random"> {
@@ -72,7 +73,7 @@ class ClusterDiscovery {
   readonly #directory: ReplicaDirectory;
   /** The record of this replica in a cluster that it prepares. */
   readonly #self: InitialMember;
-  #isProbed = false;
+  readonly #store: StoreVerifier | undefined;
   #hasOpened = false;
   #hasJustClaimed = false;
   /** The incarnation that an earlier process left in the directory, until this one has claimed its next run. */
@@ -88,6 +89,7 @@ class ClusterDiscovery {
   constructor(host: DiscoveryHost) {
     this.#host = host;
     this.#directory = new ReplicaDirectory(host.disk, host.random);
+    this.#store = host.ledger && new StoreVerifier({ ...host, bucket: host.ledger.bucket });
     const name = host.node.name || host.node.defaultName;
     this.#self = { name, peerAddress: host.node.peer!.advertise, needsClusterLease: host.discovery.recoversAutomatically };
   }
@@ -135,6 +137,7 @@ class ClusterDiscovery {
     const recorded = this.#readRecordedCluster(identity);
     if (recorded !== undefined && recorded !== newest?.clusterId && (await remote(ledger.find(recorded, number))) === undefined)
       return this.#handleMissingCluster(ledger, newest, identity, recorded);
+    this.#store!.meet(newest);
     const isResumed = identity !== undefined && identity.clusterId === newest?.clusterId && newest.sealedIndex === undefined;
     const run = isResumed ? this.#directory.readRun(identity) : undefined;
     const [phase, isLatest] = await remote(
@@ -349,11 +352,7 @@ class ClusterDiscovery {
   }
 
   async #claim(ledger: Ledger, number: number, claim: Omit<GenerationClaim, "address" | "nonce">): Promise<void> {
-    this.#isProbed ||= await remote(ledger.honorsConditions(this.#host.random));
-    if (!this.#isProbed) {
-      const message = `${ledger.url} ignores conditional writes (If-None-Match), so two replicas could both start a cluster; use a server that honors them`;
-      throw new EngineError("UNSUPPORTED", message, { feature: "conditional writes", server: ledger.url });
-    }
+    await remote(this.#store!.verifyForClaim());
     throwIfCallAborted(this.#host.discovery.signal);
     await remote(ledger.claim(number, { ...claim, address: this.#self.peerAddress, nonce: randomId(this.#host.random) }));
     this.#hasJustClaimed = true;
@@ -365,6 +364,7 @@ class ClusterDiscovery {
     if (generation !== undefined) await this.#directory.saveLedgerCluster(identity, generation.clusterId);
     const isClaimant = identity?.phase === "pending";
     const join = isClaimant && generation !== undefined ? [this.#self.peerAddress] : await this.#findAddresses(generation);
+    if (generation !== undefined) await remote(this.#store!.verify());
     const durableIndex = identity && this.#waiting?.watch.heartbeat?.durableIndexes?.[identity.memberId];
     const last = identity && this.#directory.readRun(identity);
     const discovered = { clusterId: generation?.clusterId, durableIndex: isCount(durableIndex) ? durableIndex : undefined };
@@ -381,6 +381,7 @@ class ClusterDiscovery {
     const replica = new Replica(engine, {
       node,
       ledger,
+      store: this.#store,
       generation,
       recoversAutomatically: this.#host.discovery.recoversAutomatically,
       run: run.catch(() => undefined),
@@ -554,10 +555,10 @@ class ClusterDiscovery {
   }
 }
 
-/** Whatever goes wrong with a bucket, a replica waits, unless its format belongs to another version. */
+/** Whatever goes wrong with a bucket, a replica waits, unless its format belongs to another version or it fails the probe. */
 function remote<T>(request: Promise<T>): Promise<T> {
   return request.catch((error: unknown) => {
-    throw EngineError.is(error, "INCOMPATIBLE") ? error : new Wait(messageOf(error));
+    throw EngineError.is(error, "INCOMPATIBLE") || EngineError.is(error, "UNSUPPORTED") ? error : new Wait(messageOf(error));
   });
 }
 

@@ -24,6 +24,7 @@ import {
 import { LeaderWatch } from "./leader-watch.ts";
 import type { Generation, HeartbeatRecord, Ledger, Run } from "./ledger.ts";
 import { isSuperseded } from "./run-claim.ts";
+import type { StoreVerifier } from "./store-verifier.ts";
 
 const BUCKET_ADVICE = "Use a bucket that checks conditional writes across all regions, and never delete or restore its objects";
 
@@ -51,6 +52,7 @@ export class LedgerAgent {
   /** This replica's last heartbeat. */
   #heartbeat: (HeartbeatRecord & { readonly startedAt: number }) | undefined;
   #watch: LeaderWatch | undefined;
+  #store: StoreVerifier | undefined;
   #lookAt = 0;
   #run: Run | undefined;
   #hasLost = false;
@@ -99,6 +101,12 @@ export class LedgerAgent {
   /** Starts watching for the loss of the quorum. Until the replica is ready, discovery does that. */
   watchLeader(): void {
     void this.#repeat("look for a leader", () => this.#lookForLeader());
+  }
+
+  /** Starts probing the store. If it fails, this replica no longer lets it break a tie or fence the cluster. */
+  watchStore(store: StoreVerifier): void {
+    this.#store = store;
+    void this.#repeat("verify the discovery bucket", () => store.poll());
   }
 
   onClosing(): void {
@@ -154,7 +162,7 @@ export class LedgerAgent {
 
   #claimTiebreaker(): number | Promise<void> {
     const tiebreak = this.#status.ledgerRequests?.tiebreak;
-    if (tiebreak === undefined) return Number.POSITIVE_INFINITY;
+    if (tiebreak === undefined || this.#store?.isFlawed === true) return Number.POSITIVE_INFINITY;
     return this.#options.ledger
       .claimTiebreaker(this.generation.clusterId, tiebreak)
       .then(() => this.#readWinner(tiebreak.tiebreaker));
@@ -167,6 +175,7 @@ export class LedgerAgent {
     if (winner === undefined || !(await this.#isCurrent()) || !tiebreaker.startsWith(ledger.idOf(this.generation))) return;
     // A mount may have returned just before that check.
     if ((await ledger.readTiebreaker(this.generation.clusterId, tiebreaker)) !== winner) return;
+    if (this.#store?.isFlawed === true) return;
     this.#report({ kind: "tiebreak", tiebreaker, winner });
     if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0)
       this.#internals.status.log("warn", "the bucket has broken the tie between two voters; only the winner can continue alone", {
@@ -263,7 +272,8 @@ export class LedgerAgent {
         ledger,
         clusterId: this.generation.clusterId,
         clock: this.#clock,
-        mayFence: (isLeased) => isLeased && recoversAutomatically && this.#status.leader === undefined,
+        mayFence: (isLeased) =>
+          isLeased && recoversAutomatically && this.#status.leader === undefined && this.#store?.isFlawed !== true,
         log: ({ level, message, fields }) => this.#internals.status.log(level, message, fields),
       });
     }

@@ -14,11 +14,10 @@ import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { Tiebreak } from "../../core/raft/tiebreak.ts";
 import { EngineError } from "../../errors.ts";
 import { areDialable, parseAddress } from "../../host/address.ts";
-import { randomId, type Random } from "../../host/random.ts";
 import { encodeJson } from "../../host/text.ts";
 import { decodeFields } from "../../node/frames/join-frames.ts";
 import type { Recovery } from "../../protocol/ledger-messages.ts";
-import { DISCOVERY_PROBE_WRITES, LEDGER_ENTRY_BYTES_MAX } from "../limits.ts";
+import { LEDGER_ENTRY_BYTES_MAX } from "../limits.ts";
 
 export interface GenerationClaim {
   readonly clusterId: string;
@@ -72,6 +71,8 @@ export interface Generation extends GenerationClaim {
   readonly number: number;
   /** The log index of the cluster's seal, once its backup includes that. */
   readonly sealedIndex: number | undefined;
+  /** When the bucket stored the claim, if it says. A copy in another bucket usually has a later time. */
+  readonly storedAtMs: number | undefined;
 }
 
 const GENERATIONS = "discovery/generations/";
@@ -89,16 +90,22 @@ export class Ledger {
     return this.#bucket.url;
   }
 
+  get bucket(): Bucket {
+    return this.#bucket;
+  }
+
   /** Returns undefined if no generation was ever claimed. */
   async readNewest(): Promise<Generation | undefined> {
     const newest = { claim: 0, seal: 0 };
-    await this.#bucket.list(GENERATIONS, ({ name }) => {
+    let claimStoredAtMs: number | undefined;
+    await this.#bucket.list(GENERATIONS, ({ name, storedAtMs }) => {
       const [, number, kind] = /^(\d{10})_(claim|seal)$/.exec(name.slice(GENERATIONS.length)) ?? [];
       if (kind === "claim" || kind === "seal") newest[kind] = Math.max(newest[kind], Number(number));
+      if (kind === "claim" && Number(number) === newest.claim) claimStoredAtMs = storedAtMs;
     });
     const number = Math.max(newest.claim, newest.seal);
     if (number === 0) return undefined;
-    const claim = await this.readClaim(number);
+    const claim = { ...(await this.readClaim(number)), storedAtMs: claimStoredAtMs };
     if (newest.seal < number) return { ...claim, number, sealedIndex: undefined };
     return { ...claim, number, sealedIndex: (await this.readSeal(number)).index };
   }
@@ -140,19 +147,6 @@ export class Ledger {
 
   async seal(number: number, seal: GenerationSeal): Promise<void> {
     await this.#bucket.create(nameOf(number, "seal"), encodeJson({ version: FORMAT_VERSION, ...seal }));
-  }
-
-  /** Returns whether at most one of several concurrent conditional writes succeeds. */
-  async honorsConditions(random: Random): Promise<boolean> {
-    const name = `discovery/probes/${randomId(random)}`;
-    const create = (): Promise<boolean> => this.#bucket.create(name, Uint8Array.of(0x0a));
-    const outcomes = await Promise.allSettled(Array.from({ length: DISCOVERY_PROBE_WRITES }, create));
-    // S3 may also reject the loser of a race with a conflict, and expects a retry.
-    const results = await Promise.all(
-      outcomes.map(async (outcome) => (outcome.status === "fulfilled" ? outcome.value : create())),
-    );
-    this.#bucket.delete(name).catch(() => {}); // A leftover is harmless.
-    return results.filter(Boolean).length <= 1;
   }
 
   /** Only readTiebreaker() shows who won. */

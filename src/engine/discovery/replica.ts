@@ -24,11 +24,13 @@ import { LedgerAgent } from "./ledger-agent.ts";
 import type { Generation, Ledger, Run } from "./ledger.ts";
 import { reportSealFailure } from "./seal-failure.ts";
 import { pruneSealedTimelines } from "./sealed-timelines.ts";
+import type { StoreVerifier } from "./store-verifier.ts";
 
 export interface ReplicaContext {
   readonly node: NodeOptions;
   /** Undefined with DNS and no backup. */
   readonly ledger: Ledger | undefined;
+  readonly store: StoreVerifier | undefined;
   readonly generation: Generation | undefined;
   readonly recoversAutomatically: boolean;
   /** See LedgerAgentOptions. */
@@ -105,6 +107,7 @@ export class Replica implements Departure {
   start(): void {
     this.#isStarted = true;
     this.#agent?.watchLeader();
+    this.#agent?.watchStore(this.#context.store!);
     void this.#run();
     void this.#closeOnRemoval();
   }

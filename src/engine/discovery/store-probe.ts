@@ -1,0 +1,98 @@
+/**
+ * Tests whether a bucket's conditional writes are atomic (docs/decisions/147-verify-each-store.md). In each round, two
+ * writers create one name. Both hold back their last byte, so a server that checks the condition when a request begins
+ * accepts both. They then finish together, which is the best chance to expose a server that checks later, but without a lock.
+ */
+import type { Bucket } from "../../backup/buckets/bucket.ts";
+import type { Clock } from "../../host/clock.ts";
+import { randomId, type Random } from "../../host/random.ts";
+import { DISCOVERY_PROBE_HOLD_MS, DISCOVERY_PROBE_ROUNDS } from "../limits.ts";
+
+export interface StoreProbeOptions {
+  readonly bucket: Bucket;
+  readonly clock: Clock;
+  readonly random: Random;
+}
+
+/** What each of the two writers stores. */
+const BODIES: readonly [Uint8Array, Uint8Array] = [Uint8Array.of(0x30, 0x0a), Uint8Array.of(0x31, 0x0a)];
+
+export class StoreProbe {
+  readonly #options: StoreProbeOptions;
+  #roundsLeft = DISCOVERY_PROBE_ROUNDS;
+  #flaw: string | undefined;
+  #running: Promise<string | undefined> | undefined;
+
+  constructor(options: StoreProbeOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Resolves to what is wrong with the store, as the predicate of a sentence, or to undefined. Rejects as the bucket does,
+   * and the next call repeats only the rounds that are missing.
+   */
+  run(): Promise<string | undefined> {
+    return (this.#running ??= this.#runRounds().catch((error: unknown) => {
+      this.#running = undefined;
+      throw error;
+    }));
+  }
+
+  async #runRounds(): Promise<string | undefined> {
+    const outcomes = await Promise.allSettled(Array.from({ length: this.#roundsLeft }, () => this.#runRound()));
+    if (this.#flaw === undefined) for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
+    return this.#flaw;
+  }
+
+  async #runRound(): Promise<void> {
+    const { bucket, random } = this.#options;
+    const name = `discovery/probes/${randomId(random)}`;
+    try {
+      const flaw = await this.#findFlaw(name);
+      this.#flaw ??= flaw;
+      this.#roundsLeft--;
+    } finally {
+      const deletion = bucket.delete(name).catch(() => {}); // A leftover is harmless.
+      // A rejected replica closes the bucket, and its platform restarts it again and again.
+      if (this.#flaw !== undefined) await deletion;
+    }
+  }
+
+  async #findFlaw(name: string): Promise<string | undefined> {
+    const { bucket } = this.#options;
+    let outcomes = await this.#race(name);
+    // An outage must not turn the race into two writes in turn.
+    if (outcomes.every((outcome) => outcome === undefined)) outcomes = await this.#race(name);
+    // S3 may reject the loser of a race with a conflict, and expects a retry.
+    for (const [writer, body] of BODIES.entries()) outcomes[writer] ??= await bucket.create(name, body);
+    if (outcomes.every(Boolean)) {
+      const overwrites = await bucket.create(name, BODIES[0]).catch(() => false); // It only refines the message.
+      return overwrites ? "ignores conditional writes" : "accepts both of two overlapping conditional writes";
+    }
+    const stored = await bucket.get(name);
+    if (stored === undefined) return "does not return an object after a conditional write";
+    const author = BODIES.findIndex((body) => body.length === stored.length && body.every((byte, at) => byte === stored[at]));
+    // Nobody wins if a response was lost, and the write then lost against its own retry.
+    const isWinner = author >= 0 && (outcomes[author] === true || !outcomes.includes(true));
+    return isWinner ? undefined : "stores the loser of two conditional writes";
+  }
+
+  /** Returns whether each writer created the object, or undefined if its request failed. */
+  async #race(name: string): Promise<(boolean | undefined)[]> {
+    const { bucket, clock } = this.#options;
+    const absent = new Set(BODIES);
+    let release: () => void;
+    const released = new Promise<void>((resolve) => (release = resolve));
+    const write = async (body: Uint8Array): Promise<boolean | undefined> => {
+      // The release must not wait for a response, because MinIO makes the second writer wait for the first.
+      const hold = (): Promise<void> => {
+        if (absent.delete(body) && absent.size === 0) clock.setTimer(DISCOVERY_PROBE_HOLD_MS, release);
+        return released;
+      };
+      const outcome = await bucket.create(name, body, hold).catch(() => undefined); // The retry reports the error.
+      release();
+      return outcome;
+    };
+    return await Promise.all(BODIES.map(write));
+  }
+}
