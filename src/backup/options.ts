@@ -38,7 +38,7 @@ export interface ResolvedBackup {
 
 const KNOWN_LOCATION: ReadonlySet<string> = new Set(["url", "encryptionKey", "credentials"]);
 const KNOWN_BACKUP: ReadonlySet<string> = new Set([...KNOWN_LOCATION, "intervalMs", "baseIntervalMs", "retentionMs"]);
-const S3_PARAMETERS: readonly string[] = ["endpoint", "region", "pathStyle", "serverSideEncryption", "kmsKeyId"];
+const S3_PARAMETERS: readonly string[] = ["endpoint", "region", "pathStyle", "consistent", "serverSideEncryption", "kmsKeyId"];
 const S3_ENCRYPTIONS: readonly string[] = ["AES256", "aws:kms", "aws:kms:dsse"];
 
 /** Throws INVALID_ARGUMENT. */
@@ -93,7 +93,8 @@ export function findBucketUrlProblem(text: string): string | undefined {
     if (!S3_PARAMETERS.includes(name)) return `unknown parameter ${name}; valid parameters are ${S3_PARAMETERS.join(", ")}`;
     if (name === "endpoint" && !isS3Endpoint(value)) return "the endpoint must be an http: or https: URL without credentials";
     if (name === "region" && !isS3Region(value)) return `invalid region ${describeValue(value)}`;
-    if (name === "pathStyle" && value !== "true" && value !== "false") return "pathStyle must be true or false";
+    if ((name === "pathStyle" || name === "consistent") && value !== "true" && value !== "false")
+      return `${name} must be true or false`;
     if (name === "serverSideEncryption" && !S3_ENCRYPTIONS.includes(value))
       return `serverSideEncryption must be one of ${S3_ENCRYPTIONS.join(", ")}, got ${describeValue(value)}`;
     if (name === "kmsKeyId" && !/^[!-~]+$/.test(value))

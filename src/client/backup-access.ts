@@ -15,7 +15,8 @@ export interface BackupLocation {
    * "s3://BUCKET/PREFIX" or "file:///DIRECTORY". An S3 URL accepts the parameters `endpoint`, `region` and
    * `pathStyle`, as in "s3://backups/app?endpoint=https://storage.example.com". The first two default to
    * AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL, and to AWS_REGION or AWS_DEFAULT_REGION. `serverSideEncryption`
-   * ("AES256", "aws:kms" or "aws:kms:dsse") and `kmsKeyId` set the encryption headers of each upload.
+   * ("AES256", "aws:kms" or "aws:kms:dsse") and `kmsKeyId` set the encryption headers of each upload. `consistent=true`
+   * states that a bucket at Tigris is single-region or multi-region, which turns off discovery's warning about regions.
    */
   readonly url: string;
   /**

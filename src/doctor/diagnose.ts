@@ -75,7 +75,12 @@ const BUCKET_FAILING = "the discovery bucket is failing";
 /** The findings that members report as status warnings (protocol/status-warnings.ts), by how those begin. */
 const WARNING_CHECKS = [
   ["redundancy", "no failure is tolerated", "Run at least two replicas with a discovery bucket, or three without one."],
-  ["discovery", BUCKET_FAILING, "Check that every replica can read and write the bucket with its credentials."],
+  [
+    "discovery",
+    BUCKET_FAILING,
+    "Check that every replica can read and write the bucket with its credentials, and that its server is supported.",
+  ],
+  ["discovery", "two clusters can form", "Until then, a partition or a simultaneous start can give a lock two holders."],
   [
     "recovery",
     "replaced the vanished cluster",

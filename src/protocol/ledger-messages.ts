@@ -33,6 +33,8 @@ export type LedgerReport =
       readonly problem: string | undefined;
       readonly recovery: Recovery | undefined;
     }
+  /** The regions of the replicas, if there are several and the bucket may not be consistent across them. Otherwise empty. */
+  | { readonly kind: "regions"; readonly regions: readonly string[] }
   | ({ readonly kind: "tiebreak" } & Tiebreak)
   | { readonly kind: "closing" }
   /** A claim that this member relies on names another. `revision` is the last that the two have in common, if it is known. */
@@ -58,6 +60,8 @@ export interface Redundancy {
   /** Learners that may not enlarge the quorum yet. */
   readonly probation: readonly { readonly name: string; readonly remainingMs: number }[];
   readonly ledgerProblem?: string | undefined;
+  /** As in the report of kind "regions". */
+  readonly unsafeRegions?: readonly string[] | undefined;
   readonly needsClusterLease: boolean;
   readonly recovery?: (Recovery & { readonly ageMs: number }) | undefined;
 }

@@ -47,8 +47,13 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
     yield `learner ${name} is on probation, and must stay up for another ${Math.ceil(remainingMs / 1_000)} s before it enlarges the quorum`;
   if (ledgerProblem !== undefined)
     yield `the discovery bucket is failing${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;
+  if (redundancy.unsafeRegions?.length) yield describeUnsafeRegions(redundancy.unsafeRegions);
   if (needsClusterLease && !isDiscovered) yield NEEDS_DISCOVERY;
   if (recovery !== undefined && recovery.ageMs < RECOVERY_WARNING_MS) yield describeRecovery(recovery);
+}
+
+export function describeUnsafeRegions(regions: readonly string[]): string {
+  return `two clusters can form: the replicas span the regions ${regions.join(", ")}, and Tigris's global (default) and dual-region buckets check conditional writes only within a region. Run all replicas in one region, or use a single-region or multi-region bucket and add consistent=true to its URL`;
 }
 
 /** Says what a recovery may have lost. */

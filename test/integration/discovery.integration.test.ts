@@ -9,13 +9,16 @@ import { pathToFileURL } from "node:url";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { FileBucket } from "../../src/backup/buckets/file-bucket.ts";
+import type { Diagnostics } from "../../src/client/diagnostics.ts";
+import { diagnose } from "../../src/doctor/diagnose.ts";
 import { Ledger } from "../../src/engine/discovery/ledger.ts";
 import { LEDGER_ENTRY_BYTES_MAX } from "../../src/engine/limits.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { eventually } from "../../src/transport/test/test-member.ts";
-import { startMemoryS3 } from "../support/memory-s3.ts";
+import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
+import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const joinKey = "k".repeat(32);
@@ -246,4 +249,29 @@ test("serve waits for the command that its log spells out, and leaves when it is
   first.child.kill("SIGTERM");
   assert.equal(await first.exited, 0);
   assert.equal((await run(["put", "k", "v", "--endpoints", endpoint!])).code, 0);
+});
+
+test("replicas in two regions on Tigris are reported by a process warning, the status and doctor", async (context) => {
+  const s3 = await startMemoryS3();
+  context.after(() => s3.close());
+  const [port] = await freePorts(1);
+  const options: EngineOptions = {
+    dataDir: temporaryDirectory(),
+    discovery: "s3://bucket?endpoint=http://t3.storage.dev",
+    peer: { listen: `127.0.0.1:${port}`, joinKey },
+  };
+  const script = `const { Engine } = await import("d-engine");
+    const engine = await Engine.open(${JSON.stringify(options)});
+    console.log(JSON.stringify(await engine.maintenance.diagnostics()));
+    await engine.close();`;
+  const HTTP_PROXY = new URL(s3.url).searchParams.get("endpoint")!;
+  const replica = new CliProcess(context, ["--input-type=module", "-e", script], {
+    command: [process.execPath],
+    cwd: ROOT,
+    environment: { ...S3_ENVIRONMENT, HTTP_PROXY, FLY_REGION: "syd", PRIMARY_REGION: "ams" },
+  });
+  assert.equal(await replica.exited, 0, replica.stderr);
+  assert.match(replica.stderr, /DEngineWarning: two clusters can form: the replicas span the regions ams, syd/);
+  const findings = diagnose(JSON.parse(replica.stdout) as Diagnostics);
+  assert.match(findings.find(({ check }) => check === "discovery")!.message, /ams, syd/);
 });

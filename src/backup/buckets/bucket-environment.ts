@@ -10,7 +10,7 @@ export type Variables = Readonly<Record<string, string | undefined>>;
 /** In a variable, so that a bundler does not require this optional package. */
 const PROVIDER_CHAIN_PACKAGE: string = ["@aws-sdk", "credential-provider-node"].join("/");
 
-function processVariables(): Variables {
+export function processVariables(): Variables {
   // oxlint-disable-next-line node/no-process-env -- the AWS variables are the standard way to configure S3
   return process.env;
 }

@@ -14,6 +14,7 @@ import type { EmbeddedEngine } from "../embedded-engine.ts";
 import type { ResolvedOptions } from "../options/resolve-options.ts";
 import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
 import { Ledger } from "./ledger.ts";
+import { watchRegions } from "./region-watch.ts";
 import { callLogger } from "../../client/settings.ts";
 
 export async function openReplica(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<EmbeddedEngine> {
@@ -29,7 +30,8 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
     retentionMs: options.backup!.policy.retentionMs,
   };
   const bucket = discovery.bucketUrl === undefined ? backup?.bucket : connect(discovery.bucketUrl);
-  const closeBuckets = (): void => [bucket, backup?.bucket].forEach((each) => each?.close());
+  const regions = bucket && watchRegions({ bucket, url: discovery.bucketUrl ?? location!.url, clock, log: settings.log });
+  const closeBuckets = (): void => [regions, bucket, backup?.bucket].forEach((each) => each?.close());
   // Only a replica that has to wait needs it.
   let requester: Promise<PeerRequester> | undefined;
   try {
@@ -57,6 +59,7 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
       log: (record) => callLogger(settings.log, record),
     });
     replica.onStopped = closeBuckets;
+    regions?.reportTo(replica.engine);
     return replica.engine;
   } catch (error) {
     closeBuckets();

@@ -21,6 +21,7 @@ export class LedgerLink implements PolledComponent {
   requests: LedgerRequests | undefined;
   /** The replica's last report on the ledger as a whole. */
   state: Report<"state"> | undefined;
+  unsafeRegions: readonly string[] | undefined;
   readonly #context: NodeContext;
   readonly #detector: TiebreakDetector;
   #heartbeat: Report<"heartbeat"> | undefined;
@@ -76,6 +77,7 @@ export class LedgerLink implements PolledComponent {
   onReport(report: Exclude<LedgerReport, { readonly kind: "lost" }>): void {
     const { raft, state } = this.#context;
     if (report.kind === "state") this.state = report;
+    else if (report.kind === "regions") this.unsafeRegions = report.regions;
     else if (report.kind === "closing") this.#detector.isClosing = true;
     else if (report.kind === "tiebreak") raft?.onTiebreak(report, state.revision);
     else {

@@ -27,6 +27,7 @@ export function describeRedundancy(
       .map(({ id, name }) => ({ name, remainingMs: Math.ceil(probation.remainingMs(id, clock.now())) }))
       .filter(({ remainingMs }) => remainingMs > 0),
     ledgerProblem: ledger.state?.problem,
+    unsafeRegions: ledger.unsafeRegions,
     needsClusterLease: needsClusterLease === true,
     recovery: recovery && { ...recovery, ageMs: Math.max(0, Math.floor(clock.wallNow()) - recovery.recoveredAtMs) },
   };
