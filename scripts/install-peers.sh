@@ -42,6 +42,7 @@ compose     micromamba
 rust        cargo   $peer_sources/rust
 s3          micromamba
 minio       micromamba
+flawed-s3   micromamba
 redis       micromamba
 libraries   micromamba
 tinyproxy   apt-get
@@ -82,6 +83,12 @@ install_s3() {
 install_minio() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge minio-server=2025.01.20
   provide "S3_MINIO=$PWD/conda/bin/minio"
+}
+
+# Servers that discovery must reject.
+install_flawed-s3() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge seaweedfs=4.09 garage=2.2
+  provide "S3_SEAWEEDFS_4_09=$PWD/conda/bin/weed" "S3_GARAGE=$PWD/conda/bin/garage"
 }
 
 install_redis() {

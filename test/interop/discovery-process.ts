@@ -31,9 +31,15 @@ async function repeat(work: (count: number) => Promise<unknown>): Promise<void> 
 }
 
 let hasListed = false;
+let isRedundant = false;
 await Promise.all([
+  repeat(async () => {
+    if (isRedundant) return;
+    isRedundant = /^d_engine_failures_tolerated [1-9]/m.test(await engine.metrics());
+    if (isRedundant) print("redundant");
+  }),
   repeat(async (count) => {
-    const key = `key/${hostname()}/${count}`;
+    const key = `key/${hostname()}-${process.pid}/${count}`;
     print(`put ${key} ${(await engine.put(key, "")).revision}`);
   }),
   repeat(() => engine.withLock("lock", ({ token }) => print(`token ${token}`))),

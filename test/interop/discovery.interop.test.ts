@@ -11,14 +11,14 @@ import { NamespaceRouter } from "../chaos/namespaces.ts";
 import { compiledPath } from "../support/paths.ts";
 import { S3_KEYS, seaweedArguments } from "../support/seaweedfs.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { expectServing, linesOf, stop, type ReplicaProcess } from "./discovery-replicas.ts";
 
 const { S3_SEAWEEDFS, DNSMASQ } = process.env;
 const skip =
   S3_SEAWEEDFS === undefined || DNSMASQ === undefined ? "requires SeaweedFS and dnsmasq" : await namespacesUnavailableReason();
 const DNS_NAME = "app.default.svc.cluster.local";
 
-interface Replica {
-  readonly program: CliProcess;
+interface Replica extends ReplicaProcess {
   readonly ip: string;
   readonly dataDir: string;
 }
@@ -83,33 +83,6 @@ async function createDeployment(context: TestContext, kind: "bucket" | "dns") {
     dns.child.kill("SIGHUP");
   };
   return { all, start, publish };
-}
-
-const linesOf = (replicas: readonly Replica[], kind: string): readonly string[] =>
-  replicas.flatMap(({ program }) => [...program.stdout.matchAll(new RegExp(`^${kind} (.*)\n`, "gm"))].map(([, line]) => line!));
-
-/** Resolves to the cluster's ID once each replica has found the `expected` writes, and has written and locked itself. */
-async function expectServing(replicas: readonly Replica[], expected: readonly string[]): Promise<string> {
-  for (const replica of replicas) {
-    for (const pattern of [/^ready .*\n/m, /^put /m, /^token /m]) await replica.program.waitForOutput(pattern);
-    const found = new Set(linesOf([replica], "found"));
-    assert.deepEqual(
-      expected.filter((write) => !found.has(write)),
-      [],
-      "acknowledged writes were lost",
-    );
-  }
-  const clusters = new Set(linesOf(replicas, "ready").map((line) => line.split(" ")[0]!));
-  assert.equal(clusters.size, 1);
-  return [...clusters][0]!;
-}
-
-async function stop(replicas: readonly Replica[]): Promise<void> {
-  for (const { program } of replicas) program.child.kill("SIGTERM");
-  for (const { program } of replicas) {
-    assert.equal(await program.exited, 0, program.stderr);
-    assert.doesNotMatch(program.stderr, /failed to leave|failed to seal|without a sealed backup/);
-  }
 }
 
 for (const kind of ["bucket", "dns"] as const) {
