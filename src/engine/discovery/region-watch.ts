@@ -1,6 +1,6 @@
 /**
  * Warns if replicas in several regions share a bucket that may check conditional writes only within a region, which no
- * probe can see (docs/decisions/147-verify-each-store.md). Each replica marks its region in the bucket, so this also finds
+ * probe can see (docs/decisions/148-verify-each-store.md). Each replica marks its region in the bucket, so this also finds
  * the replicas of a second cluster. The marks expire by the wall clock, which is good enough for a warning.
  */
 import { processVariables, type Variables } from "../../backup/buckets/bucket-environment.ts";

@@ -1,5 +1,5 @@
 /**
- * Tests whether a bucket's conditional writes are atomic (docs/decisions/147-verify-each-store.md). In each round, two
+ * Tests whether a bucket's conditional writes are atomic (docs/decisions/148-verify-each-store.md). In each round, two
  * writers create one name. Both hold back their last byte, so a server that checks the condition when a request begins
  * accepts both. They then finish together, which is the best chance to expose a server that checks later, but without a lock.
  */

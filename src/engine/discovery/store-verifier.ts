@@ -1,5 +1,5 @@
 /**
- * Decides when a replica probes its store (docs/decisions/147-verify-each-store.md). The data directory remembers the last
+ * Decides when a replica probes its store (docs/decisions/148-verify-each-store.md). The data directory remembers the last
  * store that passed, so that a restart waits for no probe.
  */
 import { EngineError } from "../../errors.ts";
