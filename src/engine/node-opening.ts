@@ -1,9 +1,9 @@
 /** Waits for an in-process node to open, and connects a client to it. */
 import { EngineError, fromWire } from "../errors.ts";
-import { emitProcessWarning } from "../host/node-process.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
 import { callLogger } from "../client/settings.ts";
+import { logUrgently } from "./urgent-log.ts";
 
 /** Receives a node's messages on behalf of a client. */
 export interface NodeListener {
@@ -31,9 +31,7 @@ export function openNodeClient<T extends NodeListener>(
           resolve(client);
         } else if (message.kind === "log") {
           const { level, message: text, fields } = message;
-          if (log === undefined && message.isUrgent === true)
-            emitProcessWarning(Object.assign(new Error(text), { name: "DEngineWarning" }));
-          callLogger(log, { level, message: text, fields });
+          (message.isUrgent === true ? logUrgently : callLogger)(log, { level, message: text, fields });
         } else if (message.kind === "openFailed") {
           failed = true;
           const error = fromWire(message.error);

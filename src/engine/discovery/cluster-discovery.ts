@@ -57,7 +57,7 @@ export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "clock" | 
   /** Sends a request to a peer, whether or not a node is running. */
   sendRequest(address: string, request: Uint8Array): Promise<Uint8Array>;
   /** Must not throw. */
-  log(record: LogRecord): void;
+  log(record: LogRecord, options?: { readonly isUrgent?: boolean }): void;
 }
 
 /** Ends a step that cannot go on yet. Any other error ends the discovery. */
@@ -545,7 +545,10 @@ class ClusterDiscovery {
     const { superseded: reason } = identity;
     if (reason === undefined)
       this.#host.log({ level: "warn", message: "kept the files of a member of an abandoned cluster", fields });
-    else this.#host.log({ level: "warn", message: "kept the files of a superseded member", fields: { ...fields, reason } });
+    else {
+      const message = `kept the files of a superseded member in ${fields.directory}: ${reason}`;
+      this.#host.log({ level: "warn", message, fields }, { isUrgent: true });
+    }
   }
 
   #logWait(reason: string, key = reason): void {

@@ -12,6 +12,7 @@ import type { PeerRequester } from "../../transport/peer-requester.ts";
 import { withJoinKeyCertificate } from "../certificates/runtime-certificate.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import type { ResolvedOptions } from "../options/resolve-options.ts";
+import { logUrgently } from "../urgent-log.ts";
 import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
 import { Ledger } from "./ledger.ts";
 import { watchRegions } from "./region-watch.ts";
@@ -56,7 +57,7 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
       },
       open,
       sendRequest: async (address, request) => (await (requester ??= openRequester(node, clock, random))).send(address, request),
-      log: (record) => callLogger(settings.log, record),
+      log: (record, { isUrgent = false } = {}) => (isUrgent ? logUrgently : callLogger)(settings.log, record),
     });
     replica.onStopped = closeBuckets;
     regions?.reportTo(replica.engine);

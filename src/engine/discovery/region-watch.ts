@@ -5,15 +5,15 @@
  */
 import { processVariables, type Variables } from "../../backup/buckets/bucket-environment.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
-import { callLogger, type ClientSettings } from "../../client/settings.ts";
+import type { ClientSettings } from "../../client/settings.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { Clock } from "../../host/clock.ts";
-import { emitProcessWarning } from "../../host/node-process.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { describeUnsafeRegions } from "../../protocol/status-warnings.ts";
 import type { Engine } from "../engine.ts";
 import { internalsOf } from "../engine-internals.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_REGION_MARKS_MAX, DISCOVERY_REGION_PERIOD_MS } from "../limits.ts";
+import { logUrgently } from "../urgent-log.ts";
 
 export interface RegionWatchOptions {
   readonly bucket: Bucket;
@@ -111,9 +111,7 @@ export class RegionWatch {
     if (this.#engine !== undefined) this.reportTo(this.#engine);
     if (regions.length === 0) return;
     const { log, bucket } = this.#options;
-    const message = describeUnsafeRegions(regions);
-    if (log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
-    else callLogger(log, { level: "warn", message, fields: { bucket: bucket.url } });
+    logUrgently(log, { level: "warn", message: describeUnsafeRegions(regions), fields: { bucket: bucket.url } });
   }
 }
 
