@@ -183,6 +183,12 @@ export const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
 export const LEADER_SILENCE_MS = 30_000;
 /** The cluster lease ends before a successor can have seen that silence, even if their clocks' rates differ by a tenth. */
 export const CLUSTER_LEASE_MS: number = 0.9 * LEADER_SILENCE_MS;
+/** A leader gives way after this many heartbeats of a rival. They span more than a rival with a false claim takes to stop. */
+export const RIVAL_HEARTBEATS_MAX = 4;
+/** Two claims of a generation that are further apart were no race. The bucket was emptied, and the older cluster may be the real one. */
+export const CLAIM_RACE_MS_MAX = 600_000;
+/** How often a starting replica asks its node whether a peer has admitted it. Far less than a request to the bucket takes. */
+export const ADMISSION_POLL_MS = 10;
 /** A heartbeat or a tiebreak that has failed, or has not finished, is attempted again after this long. */
 export const LEDGER_RETRY_MS = 1_000;
 /** A ledger entry takes a few hundred bytes. A larger one is not parsed, because that could exhaust the application's heap. */

@@ -2,8 +2,7 @@
 import { EngineError, fromWire } from "../errors.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
-import { callLogger } from "../client/settings.ts";
-import { logUrgently } from "./urgent-log.ts";
+import { logOrWarn } from "./urgent-log.ts";
 
 /** Receives a node's messages on behalf of a client. */
 export interface NodeListener {
@@ -31,7 +30,7 @@ export function openNodeClient<T extends NodeListener>(
           resolve(client);
         } else if (message.kind === "log") {
           const { level, message: text, fields } = message;
-          (message.isUrgent === true ? logUrgently : callLogger)(log, { level, message: text, fields });
+          logOrWarn(log, { level, message: text, fields }, message.isUrgent && text);
         } else if (message.kind === "openFailed") {
           failed = true;
           const error = fromWire(message.error);

@@ -2,7 +2,8 @@
 import { callLogger, type ClientSettings, type LogRecord } from "../client/settings.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
 
-export function logUrgently(log: ClientSettings["log"], record: LogRecord): void {
-  if (log === undefined) emitProcessWarning(Object.assign(new Error(record.message), { name: "DEngineWarning" }));
-  else callLogger(log, record);
+/** Without a logger, emits `warning` as a process warning, if there is one. */
+export function logOrWarn(log: ClientSettings["log"], record: LogRecord, warning: string | undefined): void {
+  if (log !== undefined) callLogger(log, record);
+  else if (warning !== undefined) emitProcessWarning(Object.assign(new Error(warning), { name: "DEngineWarning" }));
 }

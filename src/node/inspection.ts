@@ -49,6 +49,7 @@ export function inspect(
     featureLevels: membership.levels.state(),
     laggingLearners: membership.laggingLearners.names(),
     redundancy: membership.redundancy(),
+    ...(membership.awaitsAdmission && { awaitsAdmission: true }),
     durableIndexes: raft?.role === "leader" && options.discovered !== undefined ? listDurableIndexes(raft) : undefined,
     limits: state.kv === undefined ? [] : inspectLimits(state.kv, limitsFor),
     ...backup.inspect(),
@@ -61,7 +62,7 @@ export function inspect(
 
 function listDurableIndexes(raft: Raft): Readonly<Record<string, number>> {
   const persisted = (id: string): number => (id === raft.id ? raft.persistedIndex : (raft.progressOf(id)?.matchIndex ?? 0));
-  return Object.fromEntries(raft.configuration.incoming.map((id) => [id, Math.min(persisted(id), raft.commitIndex)]));
+  return Object.fromEntries(raft.configuration.members.map(({ id }) => [id, Math.min(persisted(id), raft.commitIndex)]));
 }
 
 function inspectLimits(kv: KvMachine, scope: Call<"inspect">["limitsFor"]): readonly LimitInspection[] {

@@ -296,6 +296,7 @@ export class Node {
       recovered,
       timing: { electionTimeoutMs, heartbeatMs, batchDelayMs: Math.min(REPLICATION_BATCH_DELAY_MS, heartbeatMs / 2) },
       previousTimeoutMs,
+      committedIndex: options.unsafeNoFsync ? undefined : options.discovered?.configurationIndex,
       limits: { maxEntriesInMemoryBytes: maxLogMemoryBytes, maxUncommittedBytes: maxLogMemoryBytes },
       random: () => random.uint32(),
       now: clock.now(),

@@ -8,6 +8,8 @@ export interface LedgerRequests {
   readonly tiebreak: Tiebreak | undefined;
   /** The tiebreaks that this member's log relies on. The bucket must go on naming their winners. */
   readonly wins: readonly Win[];
+  /** The index of the latest configuration, once it is committed. The leader records it at once. */
+  readonly configurationIndex: number | undefined;
   /** Whether this leader and all later ones need the cluster lease. "unsettled" until that is committed in this term. */
   readonly clusterLease: "needed" | "unneeded" | "unsettled";
   /** Whether this leader cannot serve until its next heartbeat is recorded. */
@@ -38,7 +40,13 @@ export type LedgerReport =
   | ({ readonly kind: "tiebreak" } & Tiebreak)
   | { readonly kind: "closing" }
   /** A claim that this member relies on names another. `revision` is the last that the two have in common, if it is known. */
-  | { readonly kind: "lost"; readonly reason: string; readonly revision: number | undefined }
+  | {
+      readonly kind: "lost";
+      readonly reason: string;
+      readonly revision: number | undefined;
+      /** Whether the member must keep its place, because the other claim may be the mistake. */
+      readonly needsOperator?: boolean;
+    }
   | {
       readonly kind: "heartbeat";
       readonly term: number;

@@ -401,7 +401,9 @@ export interface NodeInspection {
   readonly laggingLearners: readonly string[];
   /** Not reported by etcd, nor by a node that has not joined its cluster. */
   readonly redundancy?: Redundancy | undefined;
-  /** By voter, a committed index that is on its disk. Reported only by a leader with discovery. */
+  /** Set while a peer may yet reject this run as a copy (node/membership/twins.ts). */
+  readonly awaitsAdmission?: true;
+  /** By member, a committed index that is on its disk. Reported only by a leader with discovery. */
   readonly durableIndexes?: Readonly<Record<string, number>> | undefined;
   readonly backup?: EncodedBackupStatus;
   /** Set if this member has the backup settings, but no member has ever reported an upload. */

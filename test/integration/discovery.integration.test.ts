@@ -115,6 +115,7 @@ test("a copy of a running member is rejected, or with discovery joins as a new o
   assert.equal(await twin.tryLock("lock"), undefined);
 
   copy(`data-1/abandoned-${original.memberId}`, "data-2");
+  assert.match((await run(["survivor", "inspect", path.join(root, "data-2")])).stdout, /cannot start as its member again/);
   await Engine.recover({ from: path.join(root, "data-2") });
   const kept = await open(2, withoutDiscovery);
   assert.equal((await kept.get("k"))?.modRevision, revision);

@@ -65,6 +65,8 @@ export interface SimReplica {
   /** When the last of its acknowledged writes was issued. */
   wroteAt: number;
   /** Since when it has reported that it is ready, or Infinity. */
+  /** The process warnings that it would emit without a logger. */
+  readonly warnings: string[];
   readySince: number;
   /** The replica loses power when it has sent this many more requests to the bucket, each of which still takes effect. */
   requestsLeft: number;
@@ -154,6 +156,7 @@ export class SimDeployment {
       disk: disk ?? new SimDisk({ scheduler, random: random.split("disk"), segmentBytes: 64 << 10 }),
       abort: new AbortController(),
       logs: [],
+      warnings: [],
       engine: undefined,
       openError: undefined,
       raft: () => undefined,
@@ -307,7 +310,8 @@ export class SimDeployment {
     const { name, process, disk } = replica;
     const { hasBackup } = this.#options;
     const clock = process.applicationClock;
-    const log = ({ message, fields }: LogRecord): void => {
+    const log = ({ message, fields }: LogRecord, warning?: string): void => {
+      if (warning !== undefined) replica.warnings.push(warning);
       replica.logs.push(`${message} ${Object.values(fields).join(" ")}`);
       this.scheduler.note(`${name} ${replica.logs.at(-1)}`);
     };

@@ -13,8 +13,8 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     /two clusters|issued twice|was lost/,
     [
       DISCOVERY,
-      "identity.clusterId === newest?.clusterId",
-      "newest !== undefined && (isPrepared(identity) || identity.clusterId === newest.clusterId)",
+      "if (identity.clusterId === newest?.clusterId)",
+      "if (newest !== undefined && (isPrepared(identity) || identity.clusterId === newest.clusterId))",
     ],
     [DISCOVERY, "discovered = { clusterId: generation?.clusterId,", "discovered = { clusterId: undefined,"],
   ],

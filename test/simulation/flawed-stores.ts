@@ -8,6 +8,7 @@ export interface SimServer {
   flaw: StoreFlaw | undefined;
   /** Applies to clients that connect later. */
   endpoint: string;
+  stallsProbes?: boolean;
 }
 
 /** Puts a server that can be changed at any time between the bucket and its future clients. */
@@ -20,7 +21,8 @@ export function interposeServer(store: SimBucket): SimServer {
       ...bucket,
       endpoint: server.endpoint,
       create: async (name, bytes, hold) => {
-        const { flaw } = server;
+        const { flaw, stallsProbes } = server;
+        if (stallsProbes === true && hold !== undefined) await new Promise(() => {});
         // Only a request that is held is slow enough for another to overtake its check.
         const wasAbsent = flaw === "checks early" && hold !== undefined && !(await bucket.has(name));
         await hold?.();

@@ -41,7 +41,8 @@ testMutants("test/simulation/orchestrator.ts", [
   [
     "a copy does not look for its original",
     "cloned volume",
-    SPLIT_BRAIN,
+    // The later checks may keep it safe, but only by stopping the original.
+    new RegExp(`${SPLIT_BRAIN.source}|no progress`),
     [`${MEMBERSHIP}/twins.ts`, "&& decodeTwinResponse(outcome)", "&& false"],
   ],
   [

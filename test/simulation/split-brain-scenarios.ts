@@ -85,7 +85,8 @@ const TWINS: Scenarios = {
       const running = deployment.running;
       for (const replica of running) deployment.crash(replica);
       const copy = deployment.start({ disk });
-      await expectWaiting(deployment, [copy], /is a copy of member .* whose log has reached entry .* `d-engine recover`/);
+      await expectWaiting(deployment, [copy], /is a copy of member .* whose log has reached entry .* abandonCluster/);
+      assert.match(copy.warnings.join(), /waiting for a cluster: .* abandonCluster/);
       assert.equal(identityOf(copy)!.memberId, original.engine!.memberId, "the only data that is left was set aside");
       for (const replica of running) deployment.start({ disk: replica.disk, name: replica.name });
       await deployment.settle();
@@ -123,11 +124,86 @@ const TWINS: Scenarios = {
         deployment.start({ disk });
         await deployment.scheduler.advance(25_000);
         await expectWrite(deployment, peer, 1_000);
-        assert.ok(!original.engine!.health().live, "a twin is running");
+        // If the peer has not rejected the copy, that has taken the original's place.
+        assert.equal(original.engine!.health().live, reachesPeer, "a twin is running");
         deployment.network.heal();
-        await restartLosers(deployment, [original]);
+        await (reachesPeer ? deployment.settle() : restartLosers(deployment, [original]));
       }
     }
+  },
+
+  "an old copy of a member that has left never leads": async (seed) => {
+    for (const count of [1, 2]) {
+      const deployment = await deployVoters(count, withBucket(seed));
+      const original = count === 1 ? deployment.leader : followerOf(deployment);
+      // The next regular heartbeat is later than the start of the copy.
+      const disk = await copyFresh(deployment, original);
+      await startReady(deployment);
+      deployment.stop(original);
+      await deployment.until("the original has left", () => !original.process.alive);
+      await deployment.scheduler.advance(500);
+      hideFromNext(deployment, deployment.running);
+      const copy = deployment.start({ disk });
+      await deployment.scheduler.advance(20_000);
+      assert.equal(copy.engine, undefined, "a twin is running");
+      deployment.network.heal();
+      await deployment.settle();
+    }
+  },
+
+  "a new leader remembers how much a member has that is down": async (seed) => {
+    const deployment = await deployVoters(3, withBucket(seed));
+    const [leader, original] = [deployment.leader, followerOf(deployment)];
+    const disk = deployment.copyDisk(original);
+    await deployment.scheduler.advance(11_000);
+    for (const replica of [original, leader]) deployment.crash(replica);
+    await startReady(deployment, { disk: leader.disk, name: leader.name });
+    await deployment.scheduler.advance(1_000);
+    await expectNewMember(deployment, disk, original);
+  },
+
+  "a copy that the peers reject does not stop its original": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed));
+    const originals = deployment.running;
+    await copyFresh(deployment, originals[0]!);
+    for (const [original, disk] of originals.map((each) => [each, deployment.copyDisk(each)] as const)) {
+      hideFromNext(deployment, [original]);
+      deployment.start({ disk });
+    }
+    await deployment.scheduler.advance(20_000);
+    deployment.network.heal();
+    for (const original of originals) await expectWrite(deployment, original, 5_000);
+    await deployment.settle();
+  },
+
+  "a replica that has replaced its damaged files notices its copy": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed));
+    const damaged = followerOf(deployment);
+    deployment.crash(damaged);
+    const { fileSystem } = damaged.disk;
+    for (const path of fileSystem.paths()) if (/\d{12}\.log$/.test(path)) fileSystem.garble(path, 20);
+    const original = await startReady(deployment, { disk: damaged.disk, name: damaged.name });
+    await deployment.scheduler.advance(15_000);
+    const disk = await copyFresh(deployment, original);
+    hideFromNext(deployment, deployment.running);
+    deployment.start({ disk });
+    await deployment.scheduler.advance(15_000);
+    assert.ok(!original.engine!.health().live, "a twin is running");
+  },
+
+  "of two leaders that no other check has noticed, one stops within a minute": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    const [original] = deployment.running;
+    const disk = await copyFresh(deployment, original!);
+    // It cannot record its run.
+    disk.fileSystem.limit(0);
+    deployment.allowSplit();
+    hideFromNext(deployment, [original!]);
+    await startReady(deployment, { disk });
+    disk.fileSystem.limit(undefined);
+    await deployment.scheduler.advance(45_000);
+    assert.equal((await deployment.endSplit()).length, 1, "two clusters");
+    await deployment.scheduler.advance(2_000);
   },
 
   "without a bucket, the peers reject a copy that cannot reach its original": async (seed) => {
@@ -232,6 +308,33 @@ const REGIONS: Scenarios = {
       await restartLosers(deployment, losers);
       await deployment.settle();
     }
+  },
+
+  "a cluster whose emptied bucket was claimed again stops, and gives up nothing without an operator": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed, false));
+    const [original] = deployment.running;
+    deployment.isIdle = true;
+    await deployment.scheduler.advance(601_000);
+    deployment.allowSplit();
+    deployment.bucket.objects.clear();
+    await startReady(deployment, {});
+    await deployment.until("the old cluster has stopped", () => !original!.engine!.health().live, 15_000);
+    deployment.crash(original!);
+    await expectWaiting(deployment, [deployment.start({ disk: original!.disk })], /has no record of it/);
+  },
+
+  "a replica with another copy of the bucket does not take over": async (seed) => {
+    const deployment = await deployVoters(2, withBucket(seed, false));
+    const moved = followerOf(deployment);
+    deployment.crash(moved);
+    const [leader] = deployment.running;
+    deployment.bucket.diverge((process) => process !== leader!.process);
+    const replica = await startReady(deployment, { disk: moved.disk, name: moved.name });
+    await deployment.scheduler.advance(45_000);
+    assert.match(replica.logs.join("\n"), /heartbeats do not appear/);
+    split(deployment);
+    await deployment.scheduler.advance(10_000);
+    await expectWrite(deployment, leader!, 1_000);
   },
 
   "a win is forgotten once its loser votes again": async (seed) => {

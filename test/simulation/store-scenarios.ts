@@ -95,8 +95,8 @@ export const SCENARIOS: Scenarios = {
   },
 
   "a restart on a verified store waits for no probe": async (seed) => {
-    const { deployment, pair } = await deployPair(seed);
-    deployment.bucket.maxObjectBytes = 1; // Addresses fit, and probes do not.
+    const { deployment, server, pair } = await deployPair(seed);
+    server.stallsProbes = true;
     restart(deployment, pair);
     await deployment.settle();
   },

@@ -84,6 +84,9 @@ function formatReport(survivors: readonly RecoveryCandidate[], { best, missing, 
     warning === undefined ? [] : [`${directory} is not recommended: ${warning}.\n`],
   );
   const verdict = `${warnings.join("")}${survivors.length === 1 ? "" : `${best.directory} is the best to recover from.\n`}`;
+  const { superseded } = best.identity;
+  if (superseded !== undefined)
+    return `${tableText}${verdict}${best.directory} cannot start as its member again: ${superseded}.\n`;
   if (hasQuorum)
     return `${tableText}${verdict}These members form a quorum: start them and the cluster resumes. No recovery is needed.\n`;
   const names = missing.map(({ name }) => name).join(", ");

@@ -137,6 +137,7 @@ export function onRequestVoteReply(state: RaftState, message: RequestVoteReply):
  */
 function mayCampaign(state: RaftState): boolean {
   if (state.role === "leader" || state.installingSnapshot || state.term >= TERM_MAX) return false;
+  if (state.log.lastIndex < state.minCampaignIndex) return false;
   if (isVoter(state.configuration, state.id)) return true;
   const { previous, latestIndex } = state.configurations;
   return latestIndex > state.commitIndex && previous !== undefined && isVoter(previous, state.id);

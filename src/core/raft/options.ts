@@ -31,6 +31,11 @@ export interface RaftOptions {
   readonly timing: RaftTiming;
   /** The election timeout before the restart, if it was longer. Promises not to vote that were based on it are honored. */
   readonly previousTimeoutMs?: number | undefined;
+  /**
+   * An index that is known to be committed. Leader completeness lets no member win without it, so one that lacks it does not
+   * campaign. That matters only for an outdated copy of a log, whose former voters might still elect it.
+   */
+  readonly committedIndex?: number | undefined;
   readonly limits?: Partial<RaftLimits>;
   /** Returns random integers x with 0 <= x < 2^32. */
   readonly random: () => number;

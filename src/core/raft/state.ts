@@ -29,6 +29,8 @@ export interface Transfer {
 
 export class RaftState {
   readonly id: MemberId;
+  /** `committedIndex` in RaftOptions. */
+  readonly minCampaignIndex: number;
   readonly timing: Required<RaftTiming>;
   readonly limits: RaftLimits;
   readonly random: () => number;
@@ -111,6 +113,7 @@ export class RaftState {
   constructor(options: RaftOptions) {
     const { id, recovered, now } = options;
     this.id = id;
+    this.minCampaignIndex = options.committedIndex ?? 0;
     this.timing = resolveTiming(options.timing);
     this.limits = resolveRaftLimits(options.limits);
     this.random = options.random;

@@ -6,7 +6,6 @@
  */
 import { throwIfCallAborted } from "../../client/calls/client-context.ts";
 import type { LogRecord } from "../../client/settings.ts";
-import { isCount } from "../../core/count.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { formatMemberEndpoints, parseMemberEndpoints } from "../../host/address.ts";
 import { nextBackoff } from "../../host/backoff.ts";
@@ -20,6 +19,8 @@ import { describeRecovery } from "../../protocol/status-warnings.ts";
 import { isHandshakeRejection } from "../../transport/socket-errors.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import {
+  ADMISSION_POLL_MS,
+  DISCOVERY_CHECK_MS,
   DISCOVERY_LOG_INTERVAL_MS,
   DISCOVERY_PATIENCE_MS,
   DISCOVERY_POLL_MS_MAX,
@@ -30,7 +31,7 @@ import {
 } from "../limits.ts";
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
 import { LeaderWatch, type ClusterPhase } from "./leader-watch.ts";
-import type { Generation, GenerationClaim, Ledger, Run } from "./ledger.ts";
+import type { Generation, GenerationClaim, Ledger, MemberRun } from "./ledger.ts";
 import {
   isPrepared,
   preparedRevision,
@@ -43,6 +44,8 @@ import { Replica, type ReplicaContext } from "./replica.ts";
 import { claimNextRun, isLastRun } from "./run-claim.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 import { StoreVerifier } from "./store-verifier.ts";
+import { Wakeup } from "../../host/wakeup.ts";
+import { internalsOf } from "../engine-internals.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 
 export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "clock" | "random"> {
@@ -57,7 +60,8 @@ export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "clock" | 
   /** Sends a request to a peer, whether or not a node is running. */
   sendRequest(address: string, request: Uint8Array): Promise<Uint8Array>;
   /** Must not throw. */
-  log(record: LogRecord, options?: { readonly isUrgent?: boolean }): void;
+  /** An application without a logger gets `warning` as a process warning. */
+  log(record: LogRecord, warning?: string): void;
 }
 
 /** Ends a step that cannot go on yet. Any other error ends the discovery. */
@@ -74,6 +78,7 @@ class ClusterDiscovery {
   /** The record of this replica in a cluster that it prepares. */
   readonly #self: InitialMember;
   readonly #store: StoreVerifier | undefined;
+  readonly #startedAt: number;
   #hasOpened = false;
   #hasJustClaimed = false;
   /** The incarnation that an earlier process left in the directory, until this one has claimed its next run. */
@@ -88,6 +93,7 @@ class ClusterDiscovery {
 
   constructor(host: DiscoveryHost) {
     this.#host = host;
+    this.#startedAt = host.clock.now();
     this.#directory = new ReplicaDirectory(host.disk, host.random);
     this.#store = host.ledger && new StoreVerifier({ ...host, bucket: host.ledger.bucket });
     const name = host.node.name || host.node.defaultName;
@@ -190,7 +196,9 @@ class ClusterDiscovery {
     const { clusterId, sealedIndex } = newest;
     if (phase === "running" || phase === "vanished") {
       if (this.#waiting!.watch.evidenceAt === Number.NEGATIVE_INFINITY) {
-        const advice = `. If its other replicas are gone for good, run \`d-engine recover\` on this directory, and start it once with abandonCluster: "${clusterId}"`;
+        // The backup has more than an outdated copy.
+        const recover = this.#host.backup === undefined ? "run `d-engine recover --from-survivor` on this directory, and " : "";
+        const advice = `. If its other replicas are gone for good, ${recover}start this one once with abandonCluster: "${clusterId}"`;
         throw new Wait(
           `${identity.superseded}. Looking for the leader of cluster ${clusterId}${phase === "vanished" ? advice : ""}`,
         );
@@ -365,9 +373,10 @@ class ClusterDiscovery {
     const isClaimant = identity?.phase === "pending";
     const join = isClaimant && generation !== undefined ? [this.#self.peerAddress] : await this.#findAddresses(generation);
     if (generation !== undefined) await remote(this.#store!.verify());
-    const durableIndex = identity && this.#waiting?.watch.heartbeat?.durableIndexes?.[identity.memberId];
+    const { durableIndexes, configurationIndex } = (identity && this.#waiting?.watch.heartbeat) ?? {};
     const last = identity && this.#directory.readRun(identity);
-    const discovered = { clusterId: generation?.clusterId, durableIndex: isCount(durableIndex) ? durableIndex : undefined };
+    const durableIndex = identity && durableIndexes?.[identity.memberId];
+    const discovered = { clusterId: generation?.clusterId, durableIndex, configurationIndex };
     let engine: EmbeddedEngine;
     try {
       engine = await this.#host.open({ ...node, join, discovered });
@@ -377,7 +386,7 @@ class ClusterDiscovery {
     }
     this.#hasOpened = true;
     const isInherited = generation !== undefined && identity !== undefined && identity.incarnation === this.#inherited;
-    const run = isInherited ? this.#claimRun(ledger!, last!) : this.#readOwnRun(generation);
+    const run = isInherited ? this.#claimRun(ledger!, last!, engine) : this.#readOwnRun(generation);
     const replica = new Replica(engine, {
       node,
       ledger,
@@ -385,6 +394,7 @@ class ClusterDiscovery {
       generation,
       recoversAutomatically: this.#host.discovery.recoversAutomatically,
       run: run.catch(() => undefined),
+      author: randomId(this.#host.random),
       offerCopy: () =>
         this.#offerCopy(ledger!).catch((error: unknown) =>
           this.#host.log({
@@ -401,7 +411,7 @@ class ClusterDiscovery {
       if (claimed !== undefined && (await this.#waitUntilReady(replica, generation, join))) {
         this.#directory.takeBootstrapRequest();
         if (isClaimant && identity.restored !== undefined) await replica.waitForFirstBase();
-        replica.start();
+        replica.start(await this.#readOwnRun(generation));
         return replica;
       }
       leave = replica.hasResigned;
@@ -417,15 +427,19 @@ class ClusterDiscovery {
   }
 
   /** A joining node does not know its cluster yet. */
-  async #readOwnRun(generation: Generation | undefined): Promise<Run> {
+  async #readOwnRun(generation: Generation | undefined): Promise<MemberRun> {
     return this.#directory.readRun({
       incarnation: this.#directory.readIdentity()!.incarnation,
       clusterId: generation?.clusterId ?? "",
     });
   }
 
-  /** Returns undefined if the next step must look again. Only now is it known that no twin is running, which the claim would stop. */
-  async #claimRun(ledger: Ledger, last: Run): Promise<Run | undefined> {
+  /** Returns undefined if the next step must look again. The claim stops a twin, so it waits until the node and its peers have found none. */
+  async #claimRun(ledger: Ledger, last: MemberRun, engine: EmbeddedEngine): Promise<MemberRun | undefined> {
+    const { calls, clock } = internalsOf(engine)!.context;
+    while ((await calls.inspect(DISCOVERY_CHECK_MS).reply).inspection.awaitsAdmission === true)
+      await new Wakeup(clock).wait(ADMISSION_POLL_MS);
+    if (engine.state.kind === "failed") throw engine.state.error;
     if (this.#directory.readRun(last).nonce !== last.nonce) return undefined;
     const run = await remote(claimNextRun(ledger, this.#directory, last, this.#host.random));
     if (run !== undefined) this.#inherited = undefined;
@@ -546,15 +560,16 @@ class ClusterDiscovery {
     if (reason === undefined)
       this.#host.log({ level: "warn", message: "kept the files of a member of an abandoned cluster", fields });
     else {
-      const message = `kept the files of a superseded member in ${fields.directory}: ${reason}`;
-      this.#host.log({ level: "warn", message, fields }, { isUrgent: true });
+      const message = "kept the files of a superseded member";
+      this.#host.log({ level: "warn", message, fields: { ...fields, reason } }, `${message} in ${fields.directory}: ${reason}`);
     }
   }
 
   #logWait(reason: string, key = reason): void {
     if (!this.#isLogDue(key)) return;
     this.#logged = { reason: key, at: this.#host.clock.now() };
-    this.#host.log({ level: "warn", message: "waiting for a cluster", fields: { reason } });
+    const warning = this.#logged.at >= this.#startedAt + LEADER_SILENCE_MS ? `waiting for a cluster: ${reason}` : undefined;
+    this.#host.log({ level: "warn", message: "waiting for a cluster", fields: { reason } }, warning);
   }
 }
 

@@ -13,27 +13,34 @@ import type { LedgerReport } from "../../protocol/ledger-messages.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import type { EngineInternals } from "../engine-internals.ts";
 import {
+  CLAIM_RACE_MS_MAX,
   CLUSTER_LEASE_MS,
   DISCOVERY_CHECK_MS,
   DISCOVERY_POLL_MS_MAX,
   DISCOVERY_POLL_MS_MIN,
   HEARTBEAT_RECORD_INTERVAL_MS,
+  LEADER_SILENCE_MS,
   LEDGER_ATTEMPTS_MAX,
   LEDGER_RETRY_MS,
+  RIVAL_HEARTBEATS_MAX,
 } from "../limits.ts";
 import { LeaderWatch } from "./leader-watch.ts";
-import type { Generation, HeartbeatRecord, Ledger, Run } from "./ledger.ts";
+import type { Generation, HeartbeatRecord, Ledger, MemberRun } from "./ledger.ts";
 import { isSuperseded } from "./run-claim.ts";
 import type { StoreVerifier } from "./store-verifier.ts";
 
 const BUCKET_ADVICE = "Use a bucket that checks conditional writes across all regions, and never delete or restore its objects";
+
+const SHARE = "confirm that the replicas share the discovery bucket";
 
 export interface LedgerAgentOptions {
   readonly ledger: Ledger;
   readonly generation: Generation;
   readonly recoversAutomatically: boolean;
   /** Resolves once this run of the member is the one in the ledger. Until then it may be a copy, and writes nothing. */
-  readonly run: Promise<Run | undefined>;
+  readonly run: Promise<MemberRun | undefined>;
+  /** As in HeartbeatRecord. */
+  readonly author: string;
   /** Called, possibly several times, when the cluster has been fenced or has a successor. */
   onEnded(): void;
 }
@@ -54,7 +61,11 @@ export class LedgerAgent {
   #watch: LeaderWatch | undefined;
   #store: StoreVerifier | undefined;
   #lookAt = 0;
-  #run: Run | undefined;
+  /** The heartbeats of a leader that outranks this one: the last, how many there were, and when it was first and last seen. */
+  #rival: { readonly term: number; number: number; count: number; seenAt: number; lookedAt: number } | undefined;
+  /** The newest heartbeat and how often this follower has found it, until it has seen its leader add one. */
+  #unconfirmed: { number: number; looks: number } | undefined = { number: 0, looks: 0 };
+  #run: MemberRun | undefined;
   #hasLost = false;
   #checkAt: number;
 
@@ -70,7 +81,7 @@ export class LedgerAgent {
     void options.run.then((run) => run && this.#start(run));
   }
 
-  #start(run: Run): void {
+  #start(run: MemberRun): void {
     this.#run = run;
     void this.#repeat("claim the tiebreaker", () => this.#claimTiebreaker());
     void this.#repeat("record a heartbeat", () => this.#recordHeartbeat());
@@ -96,6 +107,11 @@ export class LedgerAgent {
       );
     });
     await Promise.all(checks);
+  }
+
+  /** Replaces the run, because a node whose files were damaged has joined as a new member. */
+  watchRun(run: MemberRun): void {
+    this.#run = run;
   }
 
   /** Starts watching for the loss of the quorum. Until the replica is ready, discovery does that. */
@@ -162,7 +178,7 @@ export class LedgerAgent {
 
   #claimTiebreaker(): number | Promise<void> {
     const tiebreak = this.#status.ledgerRequests?.tiebreak;
-    if (tiebreak === undefined || this.#store?.isFlawed === true) return Number.POSITIVE_INFINITY;
+    if (tiebreak === undefined || this.#store?.isFlawed === true || this.#problems.has(SHARE)) return Number.POSITIVE_INFINITY;
     return this.#options.ledger
       .claimTiebreaker(this.generation.clusterId, tiebreak)
       .then(() => this.#readWinner(tiebreak.tiebreaker));
@@ -186,21 +202,30 @@ export class LedgerAgent {
   #recordHeartbeat(): number | Promise<void> {
     const { role, term, ledgerRequests } = this.#status;
     if (role !== "leader" || ledgerRequests === undefined) return Number.POSITIVE_INFINITY;
-    const { clusterLease, lacksClusterLease } = ledgerRequests;
+    const { clusterLease, lacksClusterLease, configurationIndex } = ledgerRequests;
     // Undefined leaves the ledger's word as it is.
     const isLeased = clusterLease === "unsettled" ? undefined : clusterLease === "needed" && this.#options.recoversAutomatically;
     const last = this.#heartbeat;
-    const isRecorded = last?.term === term && !lacksClusterLease && (isLeased ?? last.isLeased) === last.isLeased;
-    const delayMs = isRecorded ? last.startedAt + HEARTBEAT_RECORD_INTERVAL_MS - this.#clock.now() : 0;
+    const isRecorded =
+      last?.term === term &&
+      !lacksClusterLease &&
+      (isLeased ?? last.isLeased) === last.isLeased &&
+      (configurationIndex ?? last.configurationIndex) === last.configurationIndex;
+    if (this.#rival?.term !== term) this.#rival = undefined;
+    const dueAt = isRecorded
+      ? last.startedAt + HEARTBEAT_RECORD_INTERVAL_MS
+      : (this.#rival?.lookedAt ?? -Infinity) + DISCOVERY_POLL_MS_MAX;
+    const delayMs = dueAt - this.#clock.now();
     if (delayMs > 0) return delayMs;
     return this.#addHeartbeat(term, isLeased, clusterLease !== "unneeded" || this.#options.recoversAutomatically);
   }
 
   async #addHeartbeat(term: number, isLeased: boolean | undefined, renewsLease: boolean): Promise<void> {
-    const { ledger, recoversAutomatically: wantsLease } = this.#options;
+    const { ledger, author, recoversAutomatically: wantsLease } = this.#options;
     const { clusterId } = this.generation;
     // A successor starts counting only when it sees this heartbeat, which is later than now.
     const startedAt = this.#clock.now();
+    const configurationIndex = this.#status.ledgerRequests?.configurationIndex;
     // Without a lease at stake, a leader saves the listing by continuing from its own last number.
     const known = !renewsLease && this.#heartbeat?.term === term ? this.#heartbeat : undefined;
     this.#heartbeat = undefined;
@@ -210,9 +235,22 @@ export class LedgerAgent {
     ]);
     const newest = known ?? (await ledger.readHeartbeat(clusterId, stored));
     if (newest?.term === "fence") return this.#options.onEnded();
-    if (newest !== undefined && newest.term > term) return;
-    const heartbeat = { number: (newest?.number ?? 0) + 1, term, isLeased: isLeased ?? newest?.isLeased ?? false };
-    if (!(await ledger.addHeartbeat(clusterId, { ...heartbeat, durableIndexes }))) return;
+    const isOutranked = newest !== undefined && (newest.term === term ? (newest.author ?? "") > author : newest.term > term);
+    if (isOutranked && !(await this.#hasOutlasted(newest, term))) return;
+    this.#rival = undefined;
+    // A new leader does not know yet what is committed, nor what a member has that is down.
+    const earlier = isOutranked ? undefined : newest;
+    const heartbeat = {
+      number: (newest?.number ?? 0) + 1,
+      term,
+      isLeased: isLeased ?? newest?.isLeased ?? false,
+      author,
+      configurationIndex: configurationIndex ?? earlier?.configurationIndex,
+      durableIndexes: Object.fromEntries(
+        durableIndexes.map(([id, index]) => [id, index || (earlier?.durableIndexes?.[id] ?? 0)]),
+      ),
+    };
+    if (!(await ledger.addHeartbeat(clusterId, heartbeat))) return;
     if (renewsLease && !(await this.#verifyLedger())) return;
     // The node may drop the lease on this record's word. If this process was paused, it has reused a deleted number.
     if (renewsLease && !heartbeat.isLeased && (await ledger.listHeartbeats(clusterId))[0] !== heartbeat.number) return;
@@ -223,19 +261,64 @@ export class LedgerAgent {
     for (const number of stored.slice(1, 4)) if (number > 0) ledger.removeHeartbeat(clusterId, number).catch(() => {});
   }
 
-  /** They expose a copy of a voter's disk that was made before this heartbeat. */
-  #readDurableIndexes(): Promise<HeartbeatRecord["durableIndexes"]> {
+  /** They expose a copy of a member's disk that was made before this heartbeat. */
+  #readDurableIndexes(): Promise<readonly (readonly [string, number])[]> {
     return this.#internals.context.calls.inspect(LEDGER_RETRY_MS).reply.then(
-      ({ inspection }) => inspection.durableIndexes,
-      () => undefined,
+      ({ inspection }) => Object.entries(inspection.durableIndexes ?? {}),
+      () => [],
     );
+  }
+
+  /**
+   * A leader that finds a later one's heartbeat has normally been deposed. If it still has a quorum, the cluster has split, however
+   * that came about. It then stops if the rival goes on, and returns true if the rival has fallen silent.
+   */
+  async #hasOutlasted({ number }: HeartbeatRecord, term: number): Promise<boolean> {
+    const now = this.#clock.now();
+    const rival = (this.#rival ??= { term, number, count: 1, seenAt: now, lookedAt: now });
+    if (number > rival.number) Object.assign(rival, { number, count: rival.count + 1, seenAt: now });
+    rival.lookedAt = now;
+    const isRunning = rival.count >= RIVAL_HEARTBEATS_MAX && now < rival.seenAt + LEADER_SILENCE_MS;
+    if (!isRunning && now < rival.seenAt + LEADER_SILENCE_MS) return false;
+    const { calls } = this.#internals.context;
+    // This read needs a quorum, and the status arrives no later than the second response.
+    const hasQuorum = await calls
+      .members(LEDGER_RETRY_MS)
+      .reply.then(() => calls.inspect(LEDGER_RETRY_MS).reply)
+      .then(
+        () => true,
+        () => false,
+      );
+    if (!hasQuorum || this.#status.role !== "leader" || this.#status.term !== term) return false;
+    if (isRunning) this.#onLost("this cluster has a second leader, probably on a copy of a data directory", undefined);
+    return !isRunning;
+  }
+
+  /** A replica that uses a copy of the bucket would have a tiebreaker of its own, so both of a pair could win. */
+  async #checkSharing(): Promise<void> {
+    const { ledger } = this.#options;
+    const seen = this.#unconfirmed;
+    if (seen === undefined) return;
+    const isFollower = this.#status.leader !== undefined && this.#status.role !== "leader";
+    const [number = 0] = await ledger.listHeartbeats(this.generation.clusterId);
+    if (seen.looks > 0 && number !== seen.number) {
+      this.#unconfirmed = undefined;
+      return this.#setProblem(SHARE, undefined);
+    }
+    seen.number = number;
+    seen.looks = isFollower ? seen.looks + 1 : 1;
+    if ((seen.looks - 1) * DISCOVERY_CHECK_MS >= LEADER_SILENCE_MS)
+      this.#setProblem(
+        SHARE,
+        `the leader's heartbeats do not appear in ${ledger.url}, so this replica cannot take over. Give all replicas the same bucket`,
+      );
   }
 
   /** Also shows expired credentials before a failover needs them. */
   #check(): number | Promise<void> {
     const startedAt = this.#clock.now();
     if (startedAt < this.#checkAt) return this.#checkAt - startedAt;
-    return Promise.all([this.#isCurrent(), this.checkWins()]).then(() => {
+    return Promise.all([this.#isCurrent(), this.checkWins(), this.#checkSharing()]).then(() => {
       this.#checkAt = Math.max(this.#checkAt, startedAt + DISCOVERY_CHECK_MS);
     });
   }
@@ -253,8 +336,8 @@ export class LedgerAgent {
     return isRecorded && !hasSuccessor && !hasTwin;
   }
 
-  #onLost(reason: string, revision: number | undefined): void {
-    this.#report({ kind: "lost", reason, revision });
+  #onLost(reason: string, revision: number | undefined, { needsOperator = false } = {}): void {
+    this.#report({ kind: "lost", reason, revision, needsOperator });
     this.#hasLost = true;
     this.stop();
   }
@@ -285,7 +368,7 @@ export class LedgerAgent {
   /** Returns false, and stops the node, if the generation names another cluster. Rejects if the bucket has no claim for it. */
   async #verifyLedger(): Promise<boolean> {
     const { ledger } = this.#options;
-    const { number, nonce, clusterId, revision } = this.generation;
+    const { number, nonce, clusterId, revision, storedAtMs } = this.generation;
     const claim = await ledger.readClaim(number).catch((error: unknown) => {
       if (EngineError.is(error, "CORRUPT")) return undefined;
       throw error;
@@ -293,7 +376,10 @@ export class LedgerAgent {
     if (claim?.nonce === nonce) return true;
     const newest = await ledger.readNewest();
     if (claim !== undefined && claim.clusterId !== clusterId && newest?.clusterId !== clusterId) {
-      this.#onLost(`${ledger.url} has replaced this cluster, ${clusterId}, with ${claim.clusterId}. ${BUCKET_ADVICE}`, revision);
+      const needsOperator = Math.abs((newest?.storedAtMs ?? 0) - (storedAtMs ?? 0)) > CLAIM_RACE_MS_MAX;
+      this.#onLost(`${ledger.url} has replaced this cluster, ${clusterId}, with ${claim.clusterId}. ${BUCKET_ADVICE}`, revision, {
+        needsOperator,
+      });
       return false;
     }
     if (newest?.clusterId !== clusterId)

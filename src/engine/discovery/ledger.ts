@@ -37,12 +37,16 @@ export interface HeartbeatRecord {
   readonly term: number | "fence";
   /** Whether the cluster stops serving CLUSTER_LEASE_MS after its last heartbeat. */
   readonly isLeased: boolean;
-  /** By voter, a committed index that was on its disk. */
-  readonly durableIndexes?: Readonly<Record<MemberId, unknown>> | undefined;
+  /** Random for each opening of a node. It tells two leaders of one term apart. */
+  readonly author?: string | undefined;
+  /** The index of a committed configuration. */
+  readonly configurationIndex?: number | undefined;
+  /** By member, a committed index that was on its disk. */
+  readonly durableIndexes?: Readonly<Record<MemberId, number>> | undefined;
 }
 
 /** One start of a member. The run that creates a member is number 0, and has no record. */
-export interface Run {
+export interface MemberRun {
   readonly clusterId: string;
   readonly incarnation: string;
   readonly number: number;
@@ -163,13 +167,13 @@ export class Ledger {
   }
 
   /** Records a run, unless its number is taken. Returns whether the record is this run's. */
-  async claimRun(run: Run): Promise<boolean> {
+  async claimRun(run: MemberRun): Promise<boolean> {
     const isCreated = await this.#bucket.create(runName(run), encodeJson({ version: FORMAT_VERSION, nonce: run.nonce }));
     return isCreated || (await this.#read(runName(run)))["nonce"] === run.nonce;
   }
 
   /** Returns the nonce that is recorded for a run's number, or undefined if there is none. */
-  async readRun(run: Run): Promise<unknown> {
+  async readRun(run: MemberRun): Promise<unknown> {
     return (await this.#readIfPresent(runName(run)))?.["nonce"];
   }
 
@@ -182,12 +186,20 @@ export class Ledger {
   /** Reads the newest of the listed heartbeats. Returns undefined if there is none. */
   async readHeartbeat(clusterId: string, [number]: readonly number[]): Promise<HeartbeatRecord | undefined> {
     if (number === undefined) return undefined;
-    const { term, isLeased, durableIndexes } = await this.#read(heartbeatName(clusterId, number));
+    const { term, isLeased, author, configurationIndex, durableIndexes } = await this.#read(heartbeatName(clusterId, number));
     if (term !== "fence" && !isCount(term)) throw this.#corruptError(heartbeatName(clusterId, number));
     // A paused process may have written a fence to a number that had been used and deleted.
     const stored = term === "fence" ? await this.listHeartbeats(clusterId) : [number];
     if (stored[0] !== number) return this.readHeartbeat(clusterId, stored);
-    return { number, term, isLeased: isLeased === true, durableIndexes: parsedFields(durableIndexes) };
+    const indexes = Object.entries(parsedFields(durableIndexes)).filter((entry): entry is [string, number] => isCount(entry[1]));
+    return {
+      number,
+      term,
+      isLeased: isLeased === true,
+      author: typeof author === "string" ? author : undefined,
+      configurationIndex: isCount(configurationIndex) ? configurationIndex : undefined,
+      durableIndexes: Object.fromEntries(indexes),
+    };
   }
 
   /** Returns false if the number is taken. */
@@ -286,7 +298,7 @@ function tiebreakerName(clusterId: string, tiebreaker: string): string {
   return `discovery/tiebreakers/${clusterId}/${tiebreaker}`;
 }
 
-function runName({ clusterId, incarnation, number }: Run): string {
+function runName({ clusterId, incarnation, number }: MemberRun): string {
   return `discovery/runs/${clusterId}/${incarnation}_${number}`;
 }
 

@@ -12,11 +12,10 @@ import type { PeerRequester } from "../../transport/peer-requester.ts";
 import { withJoinKeyCertificate } from "../certificates/runtime-certificate.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import type { ResolvedOptions } from "../options/resolve-options.ts";
-import { logUrgently } from "../urgent-log.ts";
+import { logOrWarn } from "../urgent-log.ts";
 import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
 import { Ledger } from "./ledger.ts";
 import { watchRegions } from "./region-watch.ts";
-import { callLogger } from "../../client/settings.ts";
 
 export async function openReplica(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<EmbeddedEngine> {
   const { node, settings } = options;
@@ -57,7 +56,7 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
       },
       open,
       sendRequest: async (address, request) => (await (requester ??= openRequester(node, clock, random))).send(address, request),
-      log: (record, { isUrgent = false } = {}) => (isUrgent ? logUrgently : callLogger)(settings.log, record),
+      log: (record, warning) => logOrWarn(settings.log, record, warning),
     });
     replica.onStopped = closeBuckets;
     regions?.reportTo(replica.engine);

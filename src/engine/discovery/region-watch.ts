@@ -13,7 +13,7 @@ import { describeUnsafeRegions } from "../../protocol/status-warnings.ts";
 import type { Engine } from "../engine.ts";
 import { internalsOf } from "../engine-internals.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_REGION_MARKS_MAX, DISCOVERY_REGION_PERIOD_MS } from "../limits.ts";
-import { logUrgently } from "../urgent-log.ts";
+import { logOrWarn } from "../urgent-log.ts";
 
 export interface RegionWatchOptions {
   readonly bucket: Bucket;
@@ -111,7 +111,8 @@ export class RegionWatch {
     if (this.#engine !== undefined) this.reportTo(this.#engine);
     if (regions.length === 0) return;
     const { log, bucket } = this.#options;
-    logUrgently(log, { level: "warn", message: describeUnsafeRegions(regions), fields: { bucket: bucket.url } });
+    const message = describeUnsafeRegions(regions);
+    logOrWarn(log, { level: "warn", message, fields: { bucket: bucket.url } }, message);
   }
 }
 

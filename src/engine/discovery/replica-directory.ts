@@ -17,7 +17,7 @@ import { loadSmallFile, saveSmallFile, type SmallFile } from "../../storage/smal
 import { diskError } from "../../storage/storage-errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { BOOTSTRAP_REQUEST_FILE } from "./bootstrap-request.ts";
-import type { Run } from "./ledger.ts";
+import type { MemberRun } from "./ledger.ts";
 
 /** A data directory, real or simulated. */
 export interface ReplicaDisk {
@@ -89,16 +89,16 @@ export class ReplicaDirectory {
   }
 
   /** Returns the member's last run on this directory. Throws like readIdentity(). */
-  readRun({ clusterId, incarnation }: Pick<Identity, "clusterId" | "incarnation">): Run {
+  readRun({ clusterId, incarnation }: Pick<Identity, "clusterId" | "incarnation">): MemberRun {
     const bytes = withDiskErrors(() => loadSmallFile(this.#disk.fileSystem, this.#disk.path, RUN_FILE));
-    const run = bytes && (decodeJson(bytes) as Run);
+    const run = bytes && (decodeJson(bytes) as MemberRun);
     return run?.incarnation === incarnation && run.clusterId === clusterId
       ? run
       : { clusterId, incarnation, number: 0, nonce: "" };
   }
 
   /** Relies on the lock of this process's node. Throws NO_SPACE or DISK_FAILED. */
-  saveRun(run: Run): void {
+  saveRun(run: MemberRun): void {
     withDiskErrors(() => saveSmallFile(this.#disk.fileSystem, this.#disk.path, RUN_FILE, encodeJson(run)));
   }
 

@@ -21,7 +21,7 @@ import {
   DISCOVERY_PRUNE_INTERVAL_MS,
 } from "../limits.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
-import type { Generation, Ledger, Run } from "./ledger.ts";
+import type { Generation, Ledger, MemberRun } from "./ledger.ts";
 import { reportSealFailure } from "./seal-failure.ts";
 import { pruneSealedTimelines } from "./sealed-timelines.ts";
 import type { StoreVerifier } from "./store-verifier.ts";
@@ -34,7 +34,8 @@ export interface ReplicaContext {
   readonly generation: Generation | undefined;
   readonly recoversAutomatically: boolean;
   /** See LedgerAgentOptions. */
-  readonly run: Promise<Run | undefined>;
+  readonly run: Promise<MemberRun | undefined>;
+  readonly author: string;
   /** Uploads what the closed node's disk has beyond the backup. Never rejects. */
   offerCopy(): Promise<void>;
   readonly backup: { readonly bucket: Bucket; readonly retentionMs: number } | undefined;
@@ -67,13 +68,14 @@ export class Replica implements Departure {
     this.#clock = this.#internals.context.clock;
     this.#wakeup = new Wakeup(this.#clock);
     EmbeddedEngine.setDeparture(engine, this);
-    const { ledger, generation, recoversAutomatically, run } = context;
+    const { ledger, generation, recoversAutomatically, run, author } = context;
     if (ledger === undefined || generation === undefined) return;
     const agent = (this.#agent = new LedgerAgent(this.#internals, {
       ledger,
       generation,
       recoversAutomatically,
       run,
+      author,
       onEnded: () => this.#onEnded(),
     }));
     EmbeddedEngine.addCloseHooks(engine, { onClosing: () => agent.onClosing(), onClosed: () => this.#onClosed() });
@@ -103,9 +105,10 @@ export class Replica implements Departure {
     await raceTimer(this.#clock, DISCOVERY_FIRST_BASE_WAIT_MS, EmbeddedEngine.flushBackup(this.engine, { isUrgent: false }));
   }
 
-  /** Starts the background work of a ready replica. */
-  start(): void {
+  /** Starts the background work of a ready replica, whose run this is. */
+  start(run: MemberRun): void {
     this.#isStarted = true;
+    this.#agent?.watchRun(run);
     this.#agent?.watchLeader();
     this.#agent?.watchStore(this.#context.store!);
     void this.#run();

@@ -4,11 +4,11 @@
  */
 import { EngineError } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
-import type { Ledger, Run } from "./ledger.ts";
+import type { Ledger, MemberRun } from "./ledger.ts";
 import type { ReplicaDirectory } from "./replica-directory.ts";
 
 /** Returns whether another start has taken this run's number, or the next. Rejects as the ledger does. */
-export async function isSuperseded(ledger: Ledger, run: Run): Promise<boolean> {
+export async function isSuperseded(ledger: Ledger, run: MemberRun): Promise<boolean> {
   const [own, next] = await Promise.all([
     run.number === 0 ? undefined : ledger.readRun(run),
     ledger.readRun({ ...run, number: run.number + 1 }),
@@ -20,7 +20,7 @@ export async function isSuperseded(ledger: Ledger, run: Run): Promise<boolean> {
  * Returns whether the run on a disk is still its member's last. That run may have crashed before its claim, so the claim is
  * completed first. Otherwise the series would have a gap, and an earlier run would not see that it has a successor.
  */
-export async function isLastRun(ledger: Ledger, run: Run): Promise<boolean> {
+export async function isLastRun(ledger: Ledger, run: MemberRun): Promise<boolean> {
   const [isOwn, next] = await Promise.all([
     run.number === 0 || ledger.readRun(run).then((nonce) => (nonce === undefined ? ledger.claimRun(run) : nonce === run.nonce)),
     ledger.readRun({ ...run, number: run.number + 1 }),
@@ -32,9 +32,9 @@ export async function isLastRun(ledger: Ledger, run: Run): Promise<boolean> {
 export async function claimNextRun(
   ledger: Ledger,
   directory: ReplicaDirectory,
-  last: Run,
+  last: MemberRun,
   random: Random,
-): Promise<Run | undefined> {
+): Promise<MemberRun | undefined> {
   const run = { ...last, number: last.number + 1, nonce: randomId(random) };
   try {
     directory.saveRun(run);

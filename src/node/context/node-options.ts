@@ -15,6 +15,8 @@ interface DiscoveredCluster {
   readonly clusterId: string | undefined;
   /** An index that the ledger knows to be in this member's log. A shorter log is an outdated copy. */
   readonly durableIndex?: number | undefined;
+  /** The index of a configuration that the ledger knows to be committed. */
+  readonly configurationIndex?: number | undefined;
 }
 
 export interface NodeOptions {

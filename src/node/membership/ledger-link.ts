@@ -114,6 +114,7 @@ export class LedgerLink implements PolledComponent {
     const requests: LedgerRequests = {
       tiebreak: this.#detector.check(raft, now),
       wins: raft.wins,
+      configurationIndex: index <= raft.commitIndex ? index : undefined,
       clusterLease: describeLease(raft),
       lacksClusterLease: raft.role === "leader" && raft.lacksClusterLease,
     };

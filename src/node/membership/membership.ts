@@ -92,6 +92,7 @@ export class Membership {
   readonly #stray: StrayMember;
   readonly #probation: Probation;
   readonly #detector: TiebreakDetector;
+  #admissionUntil = 0;
 
   constructor(context: NodeContext, options: MembershipOptions) {
     this.#context = context;
@@ -203,6 +204,7 @@ export class Membership {
         this.liveness.onConnected(peer, clock.now());
         this.links.onHeard(peer, clock.now());
         twins.onConnected(hello);
+        this.#admissionUntil = 0;
         events.onUp(peer, hello);
       },
       onDown: (peer, reason) => {
@@ -242,7 +244,15 @@ export class Membership {
 
   /** Called if the data directory's former address gave no answer (twins.ts). */
   onPossibleTwin(): void {
-    this.#detector.twinUntil = this.#context.environment.clock.now() + TWIN_CLAIM_DELAY_MS;
+    const { environment, options } = this.#context;
+    this.#detector.twinUntil = environment.clock.now() + TWIN_CLAIM_DELAY_MS;
+    this.#admissionUntil = environment.clock.now() + options.electionTimeoutMs;
+  }
+
+  /** Whether this may be a copy, and its peers have not had the time to say so. */
+  get awaitsAdmission(): boolean {
+    const { environment, raft } = this.#context;
+    return environment.clock.now() < this.#admissionUntil && raft !== undefined && raft.configuration.members.length > 1;
   }
 
   onRaftStarted(raft: Raft): void {
@@ -305,16 +315,21 @@ export class Membership {
     else this.ledger.onReport(report);
   }
 
-  #onClaimLost({ reason, revision }: LedgerReport & { readonly kind: "lost" }): void {
+  #onClaimLost({ reason, revision, needsOperator }: LedgerReport & { readonly kind: "lost" }): void {
+    // A node that has just restarted may not have applied all of its log.
     const last = this.#context.state.revision;
-    const revisions = revision !== undefined && last > revision ? `revisions ${revision + 1} to ${last}` : "no revision";
     const writes =
       revision === undefined
-        ? `It alone may have its writes since the copy was made, up to revision ${last}`
-        : `It alone has ${revisions}, and any changes to jobs and sessions since revision ${revision}`;
-    const message = `${reason}. ${writes}. After a restart, this replica keeps its files and joins as a new member`;
+        ? `It alone may have its writes since the two parted, such as revision ${last}`
+        : last > revision
+          ? `It alone has revisions ${revision + 1} to ${last}, and whatever else it has written since revision ${revision}`
+          : `It alone has whatever it has written since revision ${revision}`;
     const details = { resource: "claim", found: "another replica's", supported: "this replica's" };
-    this.#supersede(new EngineError("INCOMPATIBLE", message, details));
+    const message = `${reason}. ${writes}`;
+    const next =
+      needsOperator === true ? "Restart it to see the choices" : "After a restart, it keeps its files and joins as a new member";
+    if (needsOperator !== true) this.#save({ ...this.#identity, superseded: message });
+    this.#context.fail(new EngineError("INCOMPATIBLE", `${message}. ${next}`, details));
   }
 
   /** Stops the node for good. Discovery sets its files aside at the next start, when the evidence may be gone. */

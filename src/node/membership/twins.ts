@@ -46,19 +46,19 @@ export async function checkForTwin(
 ): Promise<boolean> {
   const { peer, discovered, unsafeNoFsync, heartbeatMs, electionTimeoutMs } = options;
   if (log === undefined || peer === undefined || environment.probeAddress === undefined) return false;
-  const { incoming = [], members = [] } = lastConfiguration(log) ?? {};
+  const { incoming = [], outgoing = [], members = [] } = lastConfiguration(log) ?? {};
   const recorded = members.find(({ id }) => id === identity.memberId)?.peerAddress;
   const { address: own, isLocal } = toAdvertised(peer, environment);
   // Listening there will show that no other process does.
   const isBound =
     own === peer.listen || (isLocal && ["0.0.0.0", "[::]"].some((host) => own.replace(/^[^,]*:/, `${host}:`) === peer.listen));
   const addresses = [...new Set([identity.advertised?.address, recorded])].filter((each) => each && !(isBound && each === own));
-  const isAlone = incoming.every((id) => id === identity.memberId);
+  const isSoleVoter = [...incoming, ...outgoing].every((id) => id === identity.memberId) && incoming.length > 0;
   const probe = async (address: string): Promise<boolean> => {
     const outcomes = await environment.probeAddress!({
       address,
       request: encodeTwinQuery(identity.incarnation),
-      connectMs: heartbeatMs * TWIN_CONNECT_HEARTBEATS[isAlone ? "alone" : "withVoters"],
+      connectMs: heartbeatMs * TWIN_CONNECT_HEARTBEATS[isSoleVoter ? "alone" : "withVoters"],
       responseMs: electionTimeoutMs * TWIN_RESPONSE_TIMEOUTS,
     });
     if (outcomes.some((outcome) => typeof outcome !== "string" && decodeTwinResponse(outcome)))
@@ -66,7 +66,8 @@ export async function checkForTwin(
     return address !== own && outcomes.includes("unknown");
   };
   const results = await Promise.all(addresses.map((address) => probe(address!)));
-  const durableIndex = discovered?.durableIndex ?? 0;
+  // A sole voter has committed the configuration that followed, if there is one.
+  const durableIndex = Math.max(discovered?.durableIndex ?? 0, (isSoleVoter && discovered?.configurationIndex) || 0);
   if (log.lastIndex < durableIndex && !unsafeNoFsync)
     throw copyError(identity, options, `whose log has reached entry ${durableIndex}, whereas this one ends at ${log.lastIndex}`);
   return results.includes(true);
