@@ -71,7 +71,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
   [
     "a learner vouches for a dead leader",
     "a leaderless survivor",
-    /no progress/,
+    /no progress|was ready throughout a call that failed/,
     ["core/raft/election.ts", 'state.role === "follower" && !mayCampaign(state)', "false"],
   ],
   [

@@ -83,7 +83,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     SPLIT_BRAIN,
     ["engine/discovery/replica.ts", "this.#agent?.watchRun(run);", ""],
   ],
-  ["a leader ignores its rival", "of two leaders", SPLIT_BRAIN, [AGENT, "rival.count >= RIVAL_HEARTBEATS_MAX", "false"]],
+  ["a leader ignores its rival", "of two leaders", SPLIT_BRAIN, [AGENT, "rival.count < RIVAL_HEARTBEATS_MAX", "true"]],
   [
     "an old cluster joins whichever has replaced it",
     "a cluster whose emptied bucket",

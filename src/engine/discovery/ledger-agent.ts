@@ -61,10 +61,10 @@ export class LedgerAgent {
   #watch: LeaderWatch | undefined;
   #store: StoreVerifier | undefined;
   #lookAt = 0;
-  /** The heartbeats of a leader that outranks this one: the last, how many there were, and when it was first and last seen. */
+  /** The heartbeats of a leader that outranks this one: the last, how many there were, when that appeared, and the last look. */
   #rival: { readonly term: number; number: number; count: number; seenAt: number; lookedAt: number } | undefined;
   /** The newest heartbeat and how often this follower has found it, until it has seen its leader add one. */
-  #unconfirmed: { number: number; looks: number } | undefined = { number: 0, looks: 0 };
+  #unconfirmed: { number: number; looks: number; lookAt: number } | undefined = { number: 0, looks: 0, lookAt: 0 };
   #run: MemberRun | undefined;
   #hasLost = false;
   #checkAt: number;
@@ -276,10 +276,12 @@ export class LedgerAgent {
   async #hasOutlasted({ number }: HeartbeatRecord, term: number): Promise<boolean> {
     const now = this.#clock.now();
     const rival = (this.#rival ??= { term, number, count: 1, seenAt: now, lookedAt: now });
-    if (number > rival.number) Object.assign(rival, { number, count: rival.count + 1, seenAt: now });
+    // Membership changes add heartbeats in between.
+    if (number > rival.number && now >= rival.seenAt + HEARTBEAT_RECORD_INTERVAL_MS - DISCOVERY_POLL_MS_MAX)
+      Object.assign(rival, { number, count: rival.count + 1, seenAt: now });
     rival.lookedAt = now;
-    const isRunning = rival.count >= RIVAL_HEARTBEATS_MAX && now < rival.seenAt + LEADER_SILENCE_MS;
-    if (!isRunning && now < rival.seenAt + LEADER_SILENCE_MS) return false;
+    const isRunning = now < rival.seenAt + LEADER_SILENCE_MS;
+    if (isRunning && rival.count < RIVAL_HEARTBEATS_MAX) return false;
     const { calls } = this.#internals.context;
     // This read needs a quorum, and the status arrives no later than the second response.
     const hasQuorum = await calls
@@ -298,7 +300,9 @@ export class LedgerAgent {
   async #checkSharing(): Promise<void> {
     const { ledger } = this.#options;
     const seen = this.#unconfirmed;
-    if (seen === undefined) return;
+    // A check that fails is repeated sooner.
+    if (seen === undefined || this.#clock.now() < seen.lookAt) return;
+    seen.lookAt = this.#clock.now() + DISCOVERY_CHECK_MS - LEDGER_RETRY_MS;
     const isFollower = this.#status.leader !== undefined && this.#status.role !== "leader";
     const [number = 0] = await ledger.listHeartbeats(this.generation.clusterId);
     if (seen.looks > 0 && number !== seen.number) {
