@@ -16,6 +16,7 @@ import type { Environment } from "./context/environment.ts";
 import { openInlineNode } from "./threads/inline-port.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import { createInlineEnvironment } from "./real-environment.ts";
+import { until } from "../host/test/until.ts";
 import { FailingFileSystem, type FileOperation } from "./test/failing-file-system.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
@@ -134,6 +135,11 @@ for (const [operation, errno] of faults) {
       }
       if (failed) {
         assert.ok(engine.state.kind === "failed" || engine.state.kind === "full", engine.state.kind);
+        // A full node serves reads and deletes, until one of its writes has waited too long for space.
+        if (engine.state.kind === "full") {
+          engine.delete("absent").catch(() => {});
+          await until(() => !engine.health().ready);
+        }
         assert.equal(engine.health().ready, false);
         if (engine.state.kind === "failed") {
           await assert.rejects(engine.put("after", "x"), { code: "UNAVAILABLE", mayHaveApplied: false });
