@@ -112,6 +112,8 @@ export interface ProcessOptions {
 /** The parent's handle on one node's process. */
 export class NodeProcess<Command> {
   readonly name: string;
+  /** The status or signal with which the process last exited, and its stderr. */
+  exitReason = "";
   readonly #options: ProcessOptions & { readonly args: readonly string[] };
   readonly #pending = new Map<number, { readonly resolve: (result: unknown) => void; readonly reject: (error: Error) => void }>();
   #child: ChildProcess | undefined;
@@ -168,7 +170,8 @@ export class NodeProcess<Command> {
       });
       child.on("close", (code, signal) => {
         if (this.#child === child) this.#child = undefined;
-        const reason = goneError(`${this.name} exited (${code ?? signal}) ${stderr}`);
+        this.exitReason = `${this.name} exited (${code ?? signal}) ${stderr}`;
+        const reason = goneError(this.exitReason);
         for (const pending of this.#pending.values()) pending.reject(reason);
         this.#pending.clear();
         reject(reason);

@@ -164,7 +164,7 @@ export class Replica {
       this.#context.facts.samples.push({ node: boot.name, at, ready: health.ready && !boot.isEnding });
     }
     if (boot.isEnding) return;
-    if (!boot.process.isRunning) throw new Error(`${boot.name} has crashed`);
+    if (!boot.process.isRunning) throw new Error(`${boot.name} has crashed: ${boot.process.exitReason}`);
     if (health?.live !== false) return;
     this.restarts++;
     await this.shutDown({ leave: true });
