@@ -1,4 +1,4 @@
-/** What a round records, and the pure functions that judge it. All times are the test process's performance.now(). */
+/** What a round records, and the pure functions that check it. All times are the test process's performance.now(). */
 import { CheckFailure, DataModel, isWrite, type DataChange, type Operation } from "../../simulation/checkers/history.ts";
 import { checkLinearizability } from "../../simulation/checkers/linearizability.ts";
 import type { Hold } from "../soak/replica-load.ts";
