@@ -90,6 +90,8 @@ export class ClientCore {
         return this.watches.onMessage(message);
       case "lost":
         return this.heldLeases.onLost(message.call);
+      case "restored":
+        return this.watches.onRestored();
       case "log":
         return this.status.log(message.level, message.message, message.fields);
       case "closed":

@@ -28,7 +28,13 @@ export class Lifecycle {
   constructor(options: LifecycleOptions) {
     this.#options = options;
     const { name, memberId, clusterId: cluster, durable, listening } = options.status.node;
-    options.status.log("info", "opened", { name, memberId, cluster, durable, ...(listening === undefined ? {} : { listening }) });
+    options.status.logStatus("info", "opened", {
+      name,
+      memberId,
+      cluster,
+      durable,
+      ...(listening === undefined ? {} : { listening }),
+    });
   }
 
   get isClosing(): boolean {
@@ -54,7 +60,7 @@ export class Lifecycle {
     const error = new EngineError("INTERNAL", `node thread exited unexpectedly: ${reason ?? "unknown reason"}`, {
       invariant: "node thread exits only when closed",
     });
-    status.log("error", "node thread exited unexpectedly", { reason: reason ?? "" });
+    status.logStatus("error", "node thread exited unexpectedly", { reason: reason ?? "" });
     status.fail(error);
     context.calls.close(
       (mayHaveApplied) => new EngineError("UNAVAILABLE", error.message, { reason: "failed" }, { mayHaveApplied, cause: error }),
@@ -109,6 +115,6 @@ export class Lifecycle {
     await raceTimer(clock, Math.max(0, deadline - clock.now()), terminated);
     const finished = this.#options.finishClosing?.(Math.max(0, deadline - clock.now()));
     if (finished !== undefined) await finished;
-    status.log("info", "closed", {});
+    status.logStatus("info", "closed", {});
   }
 }

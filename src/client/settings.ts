@@ -30,4 +30,6 @@ export interface ClientSettings {
   /** Minimum TTL of a kept-alive lease. */
   readonly minKeepAliveTtlMs: number;
   readonly log: ((record: LogRecord) => void) | undefined;
+  /** False if another client logs the changes of the same node. */
+  readonly logsStatus?: boolean | undefined;
 }

@@ -1,5 +1,6 @@
 /** Derives findings from `maintenance.diagnostics()`. Pure, and free of Node.js's modules. */
 import type { Diagnostics, MemberDiagnostics, MemberReport } from "../client/diagnostics.ts";
+import { UNSAFE_SETTING } from "../protocol/status-warnings.ts";
 import * as limits from "./limits.ts";
 
 export interface Finding {
@@ -81,6 +82,7 @@ const WARNING_CHECKS = [
     "Check that every replica can read and write the bucket with its credentials, and that its server is supported.",
   ],
   ["discovery", "two clusters can form", "Until then, a partition or a simultaneous start can give a lock two holders."],
+  ["discovery", UNSAFE_SETTING, "Change that before the next deployment."],
   [
     "recovery",
     "replaced the vanished cluster",
@@ -91,8 +93,9 @@ const WARNING_CHECKS = [
 function* checkWarnings(reporters: readonly Reporter[]): Findings {
   const warnings = reporters.flatMap(({ report }) => report.warnings);
   for (const [check, prefix, advice] of WARNING_CHECKS) {
-    const message = warnings.find((warning) => warning.startsWith(prefix));
-    if (message === undefined) continue;
+    const found = [...new Set(warnings.filter((warning) => warning.startsWith(prefix)))];
+    if (found.length === 0) continue;
+    const message = prefix === UNSAFE_SETTING ? found.join("; ") : found[0]!;
     const specific = check === "redundancy" ? adviseOnRedundancy(warnings) : undefined;
     yield { check, severity: "warning", message, advice: specific ?? advice };
   }

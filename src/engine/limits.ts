@@ -238,3 +238,5 @@ export const METRICS_LOCKS_MAX = 10_000;
 export const METRICS_TASKS_MAX = 1_000;
 /** Tasks that have series of their own, which bounds the cardinality of the `name` label. */
 export const METRICS_NAMED_TASKS_MAX = 100;
+/** A replica needs a few round trips to its peer and to the bucket to leave or seal. A shorter grace period gets a warning. */
+export const DISCOVERY_GRACE_MS_MIN = 3_000;

@@ -7,6 +7,7 @@ import { checkLineDestination } from "../host/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
 import { openNodeThread } from "../node/threads/thread-port.ts";
+import type { MemberOpening } from "./discovery/rejoining-port.ts";
 import type { Engine } from "./engine.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "./embedded-engine.ts";
 import type { EngineOptions } from "./options/engine-options.ts";
@@ -32,8 +33,9 @@ export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
 export async function openResolvedEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
   const startBackup =
     resolved.backup && (await (await import("../backup/upload/start-backup.ts")).prepareBackup(resolved.backup, resolved));
-  const open = async (node: ResolvedOptions["node"]): Promise<EmbeddedEngine> => {
-    const engine = await openEmbeddedEngine(await openNode({ ...resolved, node }), createNodeClock(), resolved.settings);
+  const open = async (node: ResolvedOptions["node"], member?: MemberOpening): Promise<EmbeddedEngine> => {
+    const port = await openNode({ ...resolved, node });
+    const engine = await openEmbeddedEngine(member?.share(port) ?? port, createNodeClock(), (member ?? resolved).settings);
     if (startBackup !== undefined) EmbeddedEngine.startBackup(engine, startBackup);
     return engine;
   };

@@ -38,7 +38,8 @@ export function detectHostingPlatform(env: Environment): HostingPlatform | undef
   }
   // Knative sets the same variables on Kubernetes, whose pods reach each other.
   if (env["KUBERNETES_SERVICE_HOST"] && !env["CONTAINER_APP_REPLICA_NAME"])
-    return { name: "Kubernetes", graceMs: 30_000, network: "peer" };
+    // The pods of a ReplicaSet or StatefulSet differ only in the last part of their names.
+    return { name: "Kubernetes", graceMs: 30_000, network: "peer", release: /^(.+)-/.exec(env["HOSTNAME"] ?? "")?.[1] };
   if (env["K_SERVICE"]) return { name: "Cloud Run", graceMs: 10_000, network: "none", release: env["K_REVISION"] };
   if (env["ECS_CONTAINER_METADATA_URI_V4"]) return { name: "Amazon ECS", graceMs: 30_000, network: "peer" };
   if (env["CONTAINER_APP_REPLICA_NAME"])

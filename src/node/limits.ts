@@ -275,6 +275,16 @@ export const TIEBREAK_STALL_TIMEOUTS = 5;
 export const TIEBREAK_YIELD_TIMEOUTS = 3;
 /** A replica delays its readiness by at most this many election timeouts until its pair is complete. That takes a few round trips. */
 export const PAIR_READY_WAIT_TIMEOUTS = 2;
+/** Likewise, until its release has a vote. Several replicas join at once then, and their changes are made one at a time. */
+export const RELEASE_READY_WAIT_TIMEOUTS = 5;
+/**
+ * If the platform names no releases, a newcomer counts as a new one for this many election timeouts, plus the time by which it is
+ * younger than the oldest replica. The maximum covers a minute of overlap and half a minute of grace.
+ */
+export const RELEASE_OVERLAP_TIMEOUTS_MIN = 20;
+export const RELEASE_OVERLAP_TIMEOUTS_MAX = 120;
+/** Replicas that have started within this fraction of that difference belong to the newcomer's release. */
+export const RELEASE_START_SPREAD = 0.1;
 /** A member is not ready if an entry takes this many election timeouts to be applied. A call times out after five, by default. */
 export const READY_STALL_TIMEOUTS = 4;
 /** A run that may have a twin, and has never had a leader, claims no tiebreaker for this long. By then the twin has read of it and stopped. */

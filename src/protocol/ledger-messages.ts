@@ -70,6 +70,8 @@ export interface Redundancy {
   readonly ledgerProblem?: string | undefined;
   /** As in the report of kind "regions". */
   readonly unsafeRegions?: readonly string[] | undefined;
+  /** As in NodeOptions. */
+  readonly unsafeSettings?: readonly string[] | undefined;
   readonly needsClusterLease: boolean;
   readonly recovery?: (Recovery & { readonly ageMs: number }) | undefined;
 }

@@ -571,6 +571,8 @@ export type FromNode =
     }
   /** The connection of another process has closed. Sent on its own, and only to the thread that opened the node. */
   | { readonly kind: "processDetached" }
+  /** Sent by a port that has moved on to a cluster whose history does not continue the one that the client has seen. */
+  | { readonly kind: "restored" }
   | { readonly kind: "closed" };
 
 /** Shared-memory slots, written by the node and read by callers' threads (SharedTableReader.shared). */

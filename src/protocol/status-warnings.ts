@@ -27,6 +27,8 @@ export function collectWarnings(
   return warnings;
 }
 
+export const UNSAFE_SETTING = "a routine stop can lose the cluster";
+
 export const NEEDS_DISCOVERY =
   'this member cannot serve as the leader, because its cluster uses ifQuorumLost: "recover". Restart it with the cluster\'s `discovery` option';
 
@@ -48,6 +50,7 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
   if (ledgerProblem !== undefined)
     yield `the discovery bucket is failing${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;
   if (redundancy.unsafeRegions?.length) yield describeUnsafeRegions(redundancy.unsafeRegions);
+  yield* redundancy.unsafeSettings ?? [];
   if (needsClusterLease && !isDiscovered) yield NEEDS_DISCOVERY;
   if (recovery !== undefined && recovery.ageMs < RECOVERY_WARNING_MS) yield describeRecovery(recovery);
 }

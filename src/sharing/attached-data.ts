@@ -22,10 +22,12 @@ export class AttachedData {
   /** The last of this engine's nodes that the lineage file listed. */
   #listedNodeId: string | undefined;
   readonly #isGuest: boolean;
+  readonly #followsRecovery: boolean;
 
-  /** A guest creates no file, because it may be another user. */
-  constructor(dataDir: string, connection: ProcessConnection, isGuest: boolean) {
-    this.#isGuest = isGuest;
+  /** A guest is no successor. It creates no file, because it may be another user. */
+  constructor(dataDir: string, connection: ProcessConnection, successor: { readonly followsRecovery: boolean } | undefined) {
+    this.#isGuest = successor === undefined;
+    this.#followsRecovery = successor?.followsRecovery === true;
     this.#dataDir = dataDir;
     this.#connection = connection;
     this.#listNode();
@@ -88,7 +90,7 @@ export class AttachedData {
   }
 
   #checkCluster(clusterId: string): void {
-    if (clusterId !== "" && this.#clusterId !== "" && clusterId !== this.#clusterId)
+    if (!this.#followsRecovery && clusterId !== "" && this.#clusterId !== "" && clusterId !== this.#clusterId)
       throw this.#error(`cluster ${clusterId}`, `cluster ${this.#clusterId}`);
   }
 

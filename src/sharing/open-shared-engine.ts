@@ -104,7 +104,14 @@ async function openOrAttach(
     // Root can reach the socket of another user, but could never take over.
     if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
       const { attachToOwner } = await import("./attach.ts");
-      const successor = { name, options: described, takeOver, preload: () => preloadNodeThread(resolved.workerUrl) };
+      const followsRecovery = resolved.discovery?.recoversAutomatically === true;
+      const successor = {
+        name,
+        options: described,
+        takeOver,
+        followsRecovery,
+        preload: () => preloadNodeThread(resolved.workerUrl),
+      };
       const engine = await attachToOwner({
         directory,
         settings: resolved.settings,

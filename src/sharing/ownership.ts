@@ -120,6 +120,18 @@ export async function openOwner(
   let reaper: LeaseReaper | undefined;
   /** Opening may start and stop other nodes before the one that stays. */
   let current: NodePort | undefined;
+  let isRejoining = false;
+  const release = (): void => {
+    reaper?.close();
+    election.release();
+  };
+  const onRejoining = (joined: Promise<void>): void => {
+    isRejoining = true;
+    joined.then(() => {
+      isRejoining = false;
+      current!.acceptProcesses!();
+    }, release);
+  };
   const openPort: ResolvedOptions["openPort"] = (open) => {
     succession = new Succession();
     const port = (current = open({ directory, description, succession: succession.memory, isProvisional }, standby));
@@ -129,16 +141,13 @@ export async function openOwner(
         port.onMessages((messages) => (messages[0]?.kind === "processDetached" ? reaper?.wake() : receive(messages))),
       onExit: (listener) =>
         port.onExit((reason) => {
-          if (port === current && reaper !== undefined) {
-            reaper.close();
-            election.release();
-          }
+          if (port === current && reaper !== undefined && !isRejoining) release();
           listener(reason);
         }),
     };
   };
   try {
-    const sharing = { ...settings.sharing, runsNode: () => true, handOver: () => succession.resign() };
+    const sharing = { ...settings.sharing, runsNode: () => true, handOver: () => succession.resign(), onRejoining };
     const engine = await openResolvedEngine({
       ...resolved,
       node: { ...node, waitForDirMs },

@@ -29,6 +29,8 @@ export interface Successor {
   takeOver(signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined>;
   /** Loads the node's threads ahead of a takeover. */
   preload(): StandbyThread;
+  /** Whether `ifQuorumLost` is "recover", so that a node may belong to the successor of its predecessor's cluster. */
+  readonly followsRecovery: boolean;
 }
 
 export interface ProcessPortOptions {
@@ -75,13 +77,17 @@ export class ProcessPort implements NodePort {
     const clock = withUnrefTimers(options.clock);
     this.#options = options;
     this.#connection = connection;
-    this.#data = new AttachedData(dirname(directory), connection, options.successor === undefined);
+    this.#data = new AttachedData(dirname(directory), connection, options.successor);
     options.controller.signal.addEventListener("abort", () => this.#data.close());
     this.#adopt(connection);
     this.#router = createLocalRouter({ clock, random: createNodeRandom() }, () => this.#connect(), {
       onResponse: (response) => this.#onResponse(response),
       onUnreachable: () => {},
-      onConnection: () => {},
+      onConnection: (_connection, isRestored) => {
+        if (!isRestored) return;
+        this.#receive([{ kind: "restored" }]);
+        this.#leaseRenewer.loseAll();
+      },
     });
     this.#leaseRenewer = new LeaseRenewer({
       clock,

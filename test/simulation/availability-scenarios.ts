@@ -551,7 +551,7 @@ const RECOVERY: Scenarios = {
     assert.match(await call(deployment, last!, () => last!.engine!.metrics()), /^d_engine_recovery_timestamp_seconds 17/m);
   },
 
-  "a survivor's copy is recovered, even if it loses its disk when it restarts": async (seed) => {
+  "a survivor's copy is recovered, even if the survivor then loses its disk": async (seed) => {
     for (const isRunning of [true, false]) {
       const deployment = await deployVoters(3, withRecovery(seed));
       const survivor = deployment.leader;
@@ -562,14 +562,14 @@ const RECOVERY: Scenarios = {
       await deployment.scheduler.advance(100);
       deployment.bucket.maxObjectBytes = Number.POSITIVE_INFINITY;
       const written = Math.max(...deployment.acknowledged.values());
+      const archive = `${DISK_DIRECTORY}/abandoned-${survivor.engine!.memberId}/identity`;
       deployment.start();
-      if (!isRunning) deployment.start({ disk: survivor.disk });
-      await deployment.until("the survivor has stopped", () => !survivor.process.alive);
+      const holder = isRunning ? survivor : deployment.start({ disk: survivor.disk });
+      await deployment.until("the survivor has kept its files", () => survivor.disk.fileSystem.exists(archive));
+      deployment.crash(holder);
       await deployment.settle();
       const { recovery } = deployment.claims.at(-1)!;
       assert.ok(recovery?.source === "replica" && recovery.revision >= written, "a more recent copy was ignored");
-      if (isRunning) await startReady(deployment, { disk: survivor.disk });
-      assert.ok(survivor.disk.fileSystem.exists(`${DISK_DIRECTORY}/abandoned-${survivor.engine!.memberId}/identity`));
     }
   },
 
@@ -586,9 +586,57 @@ const RECOVERY: Scenarios = {
       await deployment.scheduler.advance(5_000);
       deployment.network.heal();
       deployment.bucket.cutOff.clear();
-      await deployment.until("the old cluster has closed", () => old.every(({ process }) => !process.alive));
+      await deployment.until("the old replicas have rejoined", () =>
+        old.every(({ engine }) => engine!.clusterId === next.engine!.clusterId),
+      );
       await deployment.settle();
     }
+  },
+
+  "survivors rejoin by themselves, lose their locks, and reset their watches": async (seed) => {
+    const deployment = await deployVoters(5, { ...withRecovery(seed), maxRequestGapMs: 600 });
+    const shuffled = deployment.random.shuffle(deployment.running);
+    const [survivor, other] = shuffled as [SimReplica, SimReplica];
+    const engine = survivor.engine!;
+    const lock = await call(deployment, survivor, () => engine.lock("locks/held", { ttlMs: 600_000 }));
+    const seen: string[] = [];
+    const watch = async (): Promise<void> => {
+      for await (const batch of engine.watch("watched", { ifCompacted: "reset" }))
+        seen.push(batch.kind === "reset" ? batch.reason : batch.kind);
+    };
+    survivor.process.deliver(() => void watch().catch((error: unknown) => seen.push(String(error))));
+    for (const replica of shuffled.slice(2)) deployment.crash(replica);
+    const lost = engine.clusterId;
+    await deployment.until("the survivor has rejoined", () => engine.clusterId !== lost || !engine.health().live, 90_000);
+    assert.ok(engine.health().live, "the survivor has closed");
+    assert.ok(lock.signal.aborted, "a lock has outlived its cluster");
+    await deployment.settle();
+    await call(deployment, other, () => other.engine!.put("watched", ""));
+    await deployment.scheduler.advance(1_000);
+    assert.deepEqual(
+      seen.filter((kind) => kind !== "progress"),
+      ["restored", "events"],
+      "the watch has missed the recovery",
+    );
+    // The rejoined replicas also leave and seal as usual.
+    await deployment.scaleTo(0);
+    await deployment.scaleTo(1);
+    assert.deepEqual(
+      deployment.claims.map(({ recovery }) => recovery !== undefined),
+      [false, true, false],
+    );
+  },
+
+  "a survivor can be stopped at any point of its rejoining": async (seed) => {
+    const deployment = await deployVoters(3, { ...withRecovery(seed), maxRequestGapMs: 600 });
+    const [survivor, ...others] = deployment.random.shuffle(deployment.running) as [SimReplica, ...SimReplica[]];
+    for (const replica of others) deployment.crash(replica);
+    await deployment.until("it begins to rejoin", () => survivor.logs.some((line) => line.includes("will rejoin")));
+    await deployment.scheduler.advance(deployment.random.shuffle([0, 50, 5_000, 30_000])[0]!);
+    deployment.stop(survivor);
+    await deployment.until("it has stopped", () => !survivor.process.alive, 5_000);
+    assert.equal(survivor.closeError, undefined);
+    await deployment.scaleTo(2);
   },
 
   "a bucket outage stops a cluster that recovers automatically, and loses nothing": async (seed) => {

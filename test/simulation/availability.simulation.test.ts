@@ -6,6 +6,7 @@ const AGENT = "engine/discovery/ledger-agent.ts";
 const WATCH = "engine/discovery/leader-watch.ts";
 const AUTOPILOT = "node/membership/autopilot.ts";
 const PROBATION = "node/membership/probation.ts";
+const REJOIN = "engine/discovery/rejoining-port.ts";
 const SPLIT_BRAIN = /issued twice|was lost/;
 
 testScenarios(SCENARIOS);
@@ -39,7 +40,11 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "zones are balanced with a full disk",
     "a learner in another zone",
     /was promoted/,
-    ["node/membership/zone-balancer.ts", "isPromotable(raft, id, this.#liveness, now)", "true"],
+    [
+      "node/membership/failure-domains.ts",
+      "learners.includes(id) && isPromotable(raft, id, this.#dependencies.liveness, now)",
+      "learners.includes(id)",
+    ],
   ],
   ["newcomers vote at once", "newcomers of a bad version", /no progress/, [PROBATION, "newcomers === 0 ||", "true ||"]],
   ["a second replica waits for its probation", "either of two replicas", /no progress/, [PROBATION, " || isPair", ""]],
@@ -140,6 +145,14 @@ testMutants("test/simulation/availability-scenarios.ts", [
     /started although/,
     [WATCH, "this.#lookedAt - LEADER_WATCH_GAP_MS_MAX", "this.#lookedAt - Infinity"],
   ],
+  ["a survivor closes", "survivors rejoin", /has closed/, ["engine/discovery/replica.ts", "rejoin?.();", ""]],
+  [
+    "a survivor keeps its leases",
+    "survivors rejoin",
+    /outlived/,
+    [REJOIN, 'this.#receive([{ kind: "lost", call }]);', "continue;"],
+  ],
+  ["a survivor's watches are not reset", "survivors rejoin", /missed the recovery/, [REJOIN, ', { kind: "restored" }', ""]],
   [
     "the successor ignores the survivors' copies",
     "a survivor's copy",

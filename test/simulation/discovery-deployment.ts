@@ -11,6 +11,8 @@ import type { Raft } from "../../src/core/raft/raft.ts";
 import { BOOTSTRAP_REQUEST_FILE } from "../../src/engine/discovery/bootstrap-request.ts";
 import { discoverCluster } from "../../src/engine/discovery/cluster-discovery.ts";
 import { Ledger, type GenerationClaim } from "../../src/engine/discovery/ledger.ts";
+import { type MemberOpening, openRejoiningEngine } from "../../src/engine/discovery/rejoining-port.ts";
+import type { Replica } from "../../src/engine/discovery/replica.ts";
 // Discovery imports these lazily, which must not take real time.
 import "../../src/engine/discovery/predecessor-reader.ts";
 import "../../src/engine/discovery/surviving-copy.ts";
@@ -80,6 +82,8 @@ export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "if
   /** The `name` option, if it differs from the machine's name. */
   readonly memberName?: string | undefined;
   readonly zone?: string | undefined;
+  /** As a hosting platform would name it. */
+  readonly release?: string | undefined;
 }
 
 const DNS_NAME = "replicas.test";
@@ -306,7 +310,11 @@ export class SimDeployment {
     disk.endProcess();
   }
 
-  async #open(replica: SimReplica, random: SimRandom, { zone, memberName, ...options }: ReplicaStart): Promise<EmbeddedEngine> {
+  async #open(
+    replica: SimReplica,
+    random: SimRandom,
+    { zone, release, memberName, ...options }: ReplicaStart,
+  ): Promise<EmbeddedEngine> {
     const { name, process, disk } = replica;
     const { hasBackup } = this.#options;
     const clock = process.applicationClock;
@@ -365,33 +373,36 @@ export class SimDeployment {
       },
     };
     const requester = this.network.open({ process, address: `${name}:0`, hello: () => assert.fail(), events: NO_EVENTS });
-    const { engine } = await discoverCluster({
-      sendRequest: (address, request) => sendVia(requester.sendRequest!.bind(requester), address, request),
-      discovery: discovery!,
-      node: { ...node, defaultName: name },
-      clock,
-      random,
-      log,
-      ledger: this.#options.discovery === "bucket" || hasBackup ? new Ledger(bucket) : undefined,
-      backup: hasBackup ? { bucket, encryptionKey: undefined, retentionMs: RETENTION_MS } : undefined,
-      disk: {
-        path: DISK_DIRECTORY,
-        fileSystem: disk.fileSystem,
-        lock: () => Promise.resolve({ release: () => {} }),
-        openStorage: () => openStorage({ port: disk.open(process) }),
-      },
-      open: async (nodeOptions) => {
-        ({ join } = nodeOptions);
-        const port = delayPort(await openInlineNode(environment, nodeOptions), process, random);
-        const opened = await openEmbeddedEngine(port, clock, settings, random);
-        const policy = { intervalMs: 2_000, baseIntervalMs: 60_000, retentionMs: RETENTION_MS };
-        const codec = new ObjectCodec(undefined);
-        if (hasBackup)
-          EmbeddedEngine.startBackup(opened, ({ calls }) => new Uploader({ calls, bucket, codec, policy, clock, random, log }));
-        return opened;
-      },
-    });
-    return engine;
+    const discover = (member: MemberOpening): Promise<Replica> =>
+      discoverCluster({
+        sendRequest: (address, request) => sendVia(requester.sendRequest!.bind(requester), address, request),
+        discovery: { ...discovery!, signal: member.signal },
+        node: { ...node, defaultName: name, release },
+        clock,
+        random,
+        log,
+        ledger: this.#options.discovery === "bucket" || hasBackup ? new Ledger(bucket) : undefined,
+        backup: hasBackup ? { bucket, encryptionKey: undefined, retentionMs: RETENTION_MS } : undefined,
+        disk: {
+          path: DISK_DIRECTORY,
+          fileSystem: disk.fileSystem,
+          lock: () => Promise.resolve({ release: () => {} }),
+          openStorage: () => openStorage({ port: disk.open(process) }),
+        },
+        open: async (nodeOptions) => {
+          ({ join } = nodeOptions);
+          const port = delayPort(await openInlineNode(environment, nodeOptions), process, random);
+          const opened = await openEmbeddedEngine(member.share(port), clock, member.settings, random);
+          const policy = { intervalMs: 2_000, baseIntervalMs: 60_000, retentionMs: RETENTION_MS };
+          const codec = new ObjectCodec(undefined);
+          if (hasBackup)
+            EmbeddedEngine.startBackup(opened, ({ calls }) => new Uploader({ calls, bucket, codec, policy, clock, random, log }));
+          return opened;
+        },
+      });
+    const { signal, recoversAutomatically } = discovery!;
+    if (recoversAutomatically) return await openRejoiningEngine({ settings, signal, clock, random, discover });
+    return (await discover({ settings, signal, share: (port) => port })).engine;
   }
 
   #connect(replica: SimReplica): Bucket {
@@ -414,11 +425,16 @@ export class SimDeployment {
   /** Writes, reads and locks until the engine has closed, including while it is closing. */
   async #work(replica: SimReplica, engine: EmbeddedEngine, random: SimRandom): Promise<void> {
     const { process } = replica;
-    const { clusterId } = engine;
-    if (!this.clusters.includes(clusterId)) this.clusters.push(clusterId);
+    // A recovery moves the engine to another cluster.
+    const readCluster = (): string => {
+      if (!this.clusters.includes(engine.clusterId) && engine.health().live) this.clusters.push(engine.clusterId);
+      return engine.clusterId;
+    };
+    readCluster();
     this.onOpened?.(replica, engine);
     const prefix = `k/${this.replicas.indexOf(replica)}/`;
     const serve = async (request: () => Promise<unknown>): Promise<void> => {
+      const clusterId = readCluster();
       const isSuperseded = this.clusters.at(-1) !== clusterId && !this.#abandoned.has(clusterId) && this.#split === undefined;
       const issuedAt = this.scheduler.now;
       try {
@@ -446,7 +462,7 @@ export class SimDeployment {
     for (let count = 0; engine.state.kind !== "closed"; count++) {
       const key = `${prefix}${count}`;
       const put = async (): Promise<void> => {
-        const issuedAt = this.scheduler.now;
+        const [issuedAt, clusterId] = [this.scheduler.now, engine.clusterId];
         const { revision } = await engine.put(key, "");
         this.#issue(revision);
         replica.wroteAt = Math.max(replica.wroteAt, issuedAt);

@@ -136,6 +136,6 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "zones are ignored",
     "voters spread over zones",
     /not spread/,
-    ["node/membership/zone-balancer.ts", "votersWith(demoted) - votersWith(promoted) < 2", "true"],
+    ["node/membership/failure-domains.ts", "votersWith(demoted) - votersWith(promoted) < 2", "true"],
   ],
 ]);

@@ -66,12 +66,12 @@ export class StatusTracker {
     if ((!isClosing || state.kind === "closed") && previous.state.kind !== state.kind) {
       this.state.set(toEngineState(status));
       const message = `state ${state.kind}`;
-      if (state.kind === "failed") this.log("error", message, { code: state.error.code, reason: state.error.message });
-      else if (state.kind === "corrupt") this.log("error", message, {});
-      else if (state.kind === "full") this.log("warn", message, { reason: state.error.message });
-      else if (state.kind !== "removed") this.log(hasLostLeader ? "warn" : "info", message, {});
-      else if (this.isLeaving) this.log("info", "left the cluster", {});
-      else this.log("warn", message, {});
+      if (state.kind === "failed") this.logStatus("error", message, { code: state.error.code, reason: state.error.message });
+      else if (state.kind === "corrupt") this.logStatus("error", message, {});
+      else if (state.kind === "full") this.logStatus("warn", message, { reason: state.error.message });
+      else if (state.kind !== "removed") this.logStatus(hasLostLeader ? "warn" : "info", message, {});
+      else if (this.isLeaving) this.logStatus("info", "left the cluster", {});
+      else this.logStatus("warn", message, {});
       if (state.kind === "failed") failure = fromWire(state.error);
       this.#electionTimer?.cancel();
       if (state.kind === "noQuorum" && this.#hadLeader && !hasLostLeader) this.#checkElection();
@@ -81,11 +81,11 @@ export class StatusTracker {
       const fields = { term: status.term, leader: status.leader ?? "", self: status.leader === status.memberId };
       // A stopped node knows no leader, but the cluster may well have one.
       const hasStopped = state.kind === "closed" || state.kind === "failed";
-      if (!hasStopped) this.log("info", status.leader === undefined ? "no leader" : "leader", fields);
+      if (!hasStopped) this.logStatus("info", status.leader === undefined ? "no leader" : "leader", fields);
     }
     if (previous.members.index > 0 && previous.members.featureLevel < status.members.featureLevel)
-      this.log("info", "raised cluster feature level", { featureLevel: status.members.featureLevel });
-    if (previous.members.index !== status.members.index) {
+      this.logStatus("info", "raised cluster feature level", { featureLevel: status.members.featureLevel });
+    if (previous.members.index !== status.members.index || previous.clusterId !== status.clusterId) {
       this.members.set(toMembers(status.members));
       this.#isMembershipLogDue ||= previous.members.index > 0 && formatRoles(status.members) !== formatRoles(previous.members);
       const leader = toLeaderInfo(status);
@@ -95,7 +95,7 @@ export class StatusTracker {
     // A member that catches up replays past memberships, which would read as current events.
     if (this.#isMembershipLogDue && status.hasCaughtUp === true) {
       this.#isMembershipLogDue = false;
-      this.log("info", "membership changed", { members: formatRoles(status.members) });
+      this.logStatus("info", "membership changed", { members: formatRoles(status.members) });
     }
     this.onUpdate?.();
     return failure;
@@ -104,9 +104,14 @@ export class StatusTracker {
   #checkElection(): void {
     this.#electionTimer = this.#context.clock.setTimer(TRANSFER_ELECTION_WARNING_MS, () => {
       const { state, leader, term } = this.#status;
-      if (state.kind === "noQuorum" && leader === undefined) this.log("warn", "no new leader was elected", { term });
+      if (state.kind === "noQuorum" && leader === undefined) this.logStatus("warn", "no new leader was elected", { term });
     });
     this.#electionTimer.unref?.();
+  }
+
+  /** Logs a change of the node, unless another client of it does. */
+  logStatus(...record: Parameters<StatusTracker["log"]>): void {
+    if (this.#context.settings.logsStatus !== false) this.log(...record);
   }
 
   /** Calls the log callback, with names in place of member IDs. Ignores any error from it. */

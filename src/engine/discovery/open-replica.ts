@@ -1,8 +1,9 @@
 /** Implements Engine.open with `discovery`, on the real clock, disk and buckets. */
-import { createCredentialsLoader, resolveBucketAddress } from "../../backup/buckets/bucket-environment.ts";
+import { createCredentialsLoader, processVariables, resolveBucketAddress } from "../../backup/buckets/bucket-environment.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { openBucket } from "../../backup/buckets/open-bucket.ts";
 import type { Clock } from "../../host/clock.ts";
+import { detectHostingPlatform } from "../../host/hosting-platform.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
@@ -16,8 +17,38 @@ import { logOrWarn } from "../urgent-log.ts";
 import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
 import { Ledger } from "./ledger.ts";
 import { watchRegions } from "./region-watch.ts";
+import { type MemberOpening, openRejoiningEngine } from "./rejoining-port.ts";
+import type { Replica } from "./replica.ts";
+import { findUnsafeSettings, isOnVolume } from "./unsafe-settings.ts";
 
-export async function openReplica(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<EmbeddedEngine> {
+type OpenMember = (node: ResolvedOptions["node"], opening?: MemberOpening) => Promise<EmbeddedEngine>;
+
+export async function openReplica(resolved: ResolvedOptions, open: OpenMember): Promise<EmbeddedEngine> {
+  const options = { ...resolved, node: withHostingPlatform(resolved) };
+  const { settings, discovery } = options;
+  if (!discovery!.recoversAutomatically) return (await discover(options, open)).engine;
+  return await openRejoiningEngine({
+    settings,
+    signal: discovery!.signal,
+    clock: createNodeClock(),
+    random: createNodeRandom(),
+    discover: (opening) =>
+      discover({ ...options, discovery: { ...discovery!, signal: opening.signal } }, (node) => open(node, opening)),
+  });
+}
+
+function withHostingPlatform({ node, backup, settings }: ResolvedOptions): ResolvedOptions["node"] {
+  const platform = detectHostingPlatform(processVariables());
+  if (platform === undefined) return node;
+  const unsafeSettings = findUnsafeSettings(platform, {
+    hasBackup: backup !== undefined,
+    hasVolume: isOnVolume(node.directory!),
+  });
+  for (const message of unsafeSettings) logOrWarn(settings.log, { level: "warn", message, fields: {} }, message);
+  return { ...node, release: platform.release || undefined, unsafeSettings };
+}
+
+async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<Replica> {
   const { node, settings } = options;
   const { unsafeNoFsync, waitForDirMs } = node;
   const [discovery, directory, location] = [options.discovery!, node.directory!, options.backup?.location];
@@ -60,7 +91,7 @@ export async function openReplica(options: ResolvedOptions, open: DiscoveryHost[
     });
     replica.onStopped = closeBuckets;
     regions?.reportTo(replica.engine);
-    return replica.engine;
+    return replica;
   } catch (error) {
     closeBuckets();
     throw error;

@@ -45,6 +45,8 @@ export class Replica implements Departure {
   readonly engine: EmbeddedEngine;
   /** Called when the engine has ended. */
   onStopped: (() => void) | undefined;
+  /** If set, called just before the engine closes because the cluster has ended, so that its successor can be joined. */
+  onSucceeded: (() => void) | undefined;
   readonly #context: ReplicaContext;
   readonly #internals: EngineInternals;
   readonly #clock: Clock;
@@ -70,15 +72,15 @@ export class Replica implements Departure {
     EmbeddedEngine.setDeparture(engine, this);
     const { ledger, generation, recoversAutomatically, run, author } = context;
     if (ledger === undefined || generation === undefined) return;
-    const agent = (this.#agent = new LedgerAgent(this.#internals, {
+    this.#agent = new LedgerAgent(this.#internals, {
       ledger,
       generation,
       recoversAutomatically,
       run,
       author,
       onEnded: () => this.#onEnded(),
-    }));
-    EmbeddedEngine.addCloseHooks(engine, { onClosing: () => agent.onClosing(), onClosed: () => this.#onClosed() });
+    });
+    EmbeddedEngine.addCloseHooks(engine, { onClosing: () => this.onClosing(), onClosed: () => this.#onClosed() });
   }
 
   get status(): NodeStatus {
@@ -113,6 +115,10 @@ export class Replica implements Departure {
     this.#agent?.watchStore(this.#context.store!);
     void this.#run();
     void this.#closeOnRemoval();
+  }
+
+  onClosing(): void {
+    this.#agent?.onClosing();
   }
 
   stop(): void {
@@ -190,13 +196,13 @@ export class Replica implements Departure {
 
   async #closeOnRemoval(): Promise<void> {
     for await (const { kind } of this.engine.watchState())
-      if (kind === "removed") return this.#close("this replica was removed from its cluster");
+      if (kind === "removed") return this.#close("this replica was removed from its cluster", undefined);
   }
 
   #onEnded(): void {
     if (this.#hasEnded || this.#isStopped) return;
     this.#hasEnded = true;
-    this.#close("its cluster had no leader for too long, and is being replaced");
+    this.#close("its cluster had no leader for too long, and is being replaced", this.onSucceeded);
   }
 
   /** The disk may vanish with this process. Until the replica is ready, discovery makes the offer. */
@@ -206,10 +212,14 @@ export class Replica implements Departure {
     this.onStopped?.();
   }
 
-  /** The application cannot be moved to another member, so it must see a failure that a restart fixes. */
-  #close(reason: string): void {
+  /** Without `rejoin`, the application must see a failure that a restart fixes. */
+  #close(reason: string, rejoin: (() => void) | undefined): void {
     if (this.#isLeaving || this.#isStopped) return;
-    this.#internals.status.log("error", `closing, because ${reason}; restart it to rejoin`, {});
+    this.#isLeaving = true;
+    const message =
+      rejoin === undefined ? `closing, because ${reason}; restart it to rejoin` : `this replica will rejoin, because ${reason}`;
+    this.#internals.status.log("error", message, {});
+    rejoin?.();
     this.engine.close({ leave: false }).catch(() => {}); // Only an earlier close() can fail, and its caller gets the error.
   }
 
@@ -248,7 +258,8 @@ export class Replica implements Departure {
   }
 
   async #check(ledger: Ledger, number: number): Promise<void> {
-    if (this.status.leader === undefined && (await ledger.has(number, "seal"))) return this.#close("its cluster was sealed");
+    if (this.status.leader === undefined && (await ledger.has(number, "seal")))
+      return this.#close("its cluster was sealed", this.onSucceeded);
     const { clusterId, members } = this.status;
     const version = `${this.#agent!.generation.nonce} ${members.index}`;
     if (!this.engine.isLeader() || version === this.#published) return;

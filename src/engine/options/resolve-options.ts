@@ -77,6 +77,8 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   readonly sharing?: {
     readonly recipes?: Pick<RecipeHost, "declarations" | "newLeaseId">;
     runsNode?(): boolean;
+    /** Called when a recovery replaces the node. `joined` resolves once the next one is ready, and rejects if there is none. */
+    onRejoining?(joined: Promise<void>): void;
     /** Called when the engine closes. Returns whether another engine goes on running the member. */
     handOver?(options: { readonly leave?: boolean | undefined } | undefined): boolean;
   };

@@ -36,8 +36,11 @@ export interface NodeOptions {
   readonly join: readonly string[];
   /** Set if discovery (engine/discovery) has chosen `join`, and the cluster if it has a ledger. */
   readonly discovered?: DiscoveredCluster | undefined;
-  /** The availability zone (zone-balancer.ts). */
+  /** The availability zone and the release, as the hosting platform names it (failure-domains.ts). */
   readonly zone?: string | undefined;
+  readonly release?: string | undefined;
+  /** The platform's settings under which a routine stop loses the cluster. */
+  readonly unsafeSettings?: readonly string[] | undefined;
   /** Whether a joining node remains a learner instead of becoming a voter. */
   readonly staysLearner: boolean;
   /** Whether this node may replace a member of the same name that has lost its disk. */

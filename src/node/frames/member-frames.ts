@@ -17,7 +17,7 @@ export const FRAME_REPAIRED = 43;
 export const FRAME_DATA_HASH = 44;
 export const FRAME_SNAPSHOT_REQUEST = 45;
 export const FRAME_WALL_CLOCK = 48;
-export const FRAME_ZONE = 50;
+export const FRAME_PLACEMENT = 50;
 export const FRAME_LINK_CHECK = 54;
 export const FRAME_RENEW_TIEBREAKER = 55;
 
@@ -129,14 +129,27 @@ export function decodeWallClock(frame: Uint8Array): WallClockFrame | undefined {
   return isCount(term) && isWallMs(wallMs) ? { term, wallMs } : undefined;
 }
 
-/** Reports the sender's availability zone to the leader. */
-export function encodeZone(zone: string): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_ZONE, { zone });
+/** The sender's failure domains. Version 1.0.0-rc.1 reports only a zone. */
+export interface PlacementFrame {
+  readonly zone: string | undefined;
+  readonly release: string | undefined;
+  readonly uptimeMs: number | undefined;
+  /** Whether the sender has started without a cluster. */
+  readonly isNew: boolean;
 }
 
-export function decodeZone(frame: Uint8Array): string | undefined {
-  const { zone } = decodeJsonFrame(frame);
-  return isMemberName(zone) ? zone : undefined;
+export function encodePlacement(placement: PlacementFrame): readonly Uint8Array[] {
+  return encodeJsonFrame(FRAME_PLACEMENT, placement);
+}
+
+export function decodePlacement(frame: Uint8Array): PlacementFrame {
+  const { zone, release, uptimeMs, isNew } = decodeJsonFrame(frame);
+  return {
+    zone: isMemberName(zone) ? zone : undefined,
+    release: typeof release === "string" ? release : undefined,
+    uptimeMs: isCount(uptimeMs) ? uptimeMs : undefined,
+    isNew: isNew === true,
+  };
 }
 
 /** Asks the leader to replace a tiebreaker that the sender may have claimed. */

@@ -72,6 +72,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   readonly #departures: Departures;
   readonly #liveness: PeerLiveness;
   readonly #probation: Probation;
+  readonly #needsPair: (raft: Raft, now: number) => boolean;
   readonly #pending = new Map<CallId, PendingChange>();
   readonly #repair: (raft: Raft) => boolean;
   readonly #advertisedAddress: (id: MemberId) => string | undefined;
@@ -87,6 +88,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       readonly liveness: PeerLiveness;
       readonly ledger: LedgerLink;
       readonly probation: Probation;
+      readonly needsPair: (raft: Raft, now: number) => boolean;
       readonly repair: (raft: Raft) => boolean;
       readonly advertisedAddress: (id: MemberId) => string | undefined;
     },
@@ -96,6 +98,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     this.#departures = new Departures(context, this.#livenessCheck, dependencies.ledger);
     this.#liveness = dependencies.liveness;
     this.#probation = dependencies.probation;
+    this.#needsPair = dependencies.needsPair;
     this.#levels = dependencies.levels;
     this.#repair = dependencies.repair;
     this.#advertisedAddress = dependencies.advertisedAddress;
@@ -160,7 +163,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       }
     }
     const promoted = candidates.length === 0 ? [] : this.#probation.select(raft, candidates, now);
-    if (promoted.length === 0) return;
+    if (promoted.length === 0 || (incoming.length + promoted.length > 2 && this.#needsPair(raft, now))) return;
     raft.proposeConfiguration({
       voters: [...incoming, ...promoted],
       learners: learners.filter((id) => !promoted.includes(id)),

@@ -20,9 +20,9 @@ import {
   FRAME_CHANGE_REJECTED,
   FRAME_DATA_HASH,
   FRAME_LINK_CHECK,
+  FRAME_PLACEMENT,
   FRAME_RENEW_TIEBREAKER,
   FRAME_REPAIRED,
-  FRAME_ZONE,
 } from "../frames/member-frames.ts";
 import { NEEDS_DISCOVERY } from "../../protocol/status-warnings.ts";
 import { TWIN_CLAIM_DELAY_MS } from "../limits.ts";
@@ -51,7 +51,7 @@ import { announcePeerAddress } from "./peer-address-announcement.ts";
 import { Autopilot } from "./autopilot.ts";
 import { StrayMember } from "./stray-member.ts";
 import { TimeoutRecord } from "./timeout-record.ts";
-import { ZoneBalancer } from "./zone-balancer.ts";
+import { FailureDomains } from "./failure-domains.ts";
 
 export interface MembershipOptions {
   readonly identity: Identity;
@@ -91,6 +91,7 @@ export class Membership {
   readonly #joinRequests: JoinRequests;
   readonly #stray: StrayMember;
   readonly #probation: Probation;
+  readonly #domains: FailureDomains;
   readonly #detector: TiebreakDetector;
   #admissionUntil = 0;
 
@@ -125,12 +126,15 @@ export class Membership {
     const links = (this.links = new OneWayLinks(context));
     this.#detector = new TiebreakDetector(context, liveness, links);
     const ledger = (this.ledger = new LedgerLink(context, this.#detector));
-    this.readiness = new Readiness(context, ledger, links);
     this.#probation = new Probation(context, liveness, ledger);
+    const isNew = options.identity.phase !== "active";
+    const domains = (this.#domains = new FailureDomains(context, { liveness, ledger, probation: this.#probation, isNew }));
+    this.readiness = new Readiness(context, { ledger, links, domains });
     this.#changes = new MemberChanges(context, {
       liveness,
       ledger,
       probation: this.#probation,
+      needsPair: (raft, now) => domains.needsPair(raft, now),
       levels: this.levels,
       repair: (raft) => this.#corruptionCheck.repair(raft),
       advertisedAddress: (id) => this.#admission.advertisedAddress(id),
@@ -139,7 +143,6 @@ export class Membership {
     this.laggingLearners = new LaggingLearners(context);
     this.addresses = new MemberAddresses(context);
     this.timeoutRecord = new TimeoutRecord(context, (identity) => this.#persist(identity));
-    const zones = new ZoneBalancer(context, liveness, this.#probation);
     this.#stray = new StrayMember(context, (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress));
     this.parts = [
       this.timeoutRecord,
@@ -152,7 +155,7 @@ export class Membership {
       new Autopilot(context, liveness, ledger),
       this.#changes,
       this.#joinRequests,
-      zones,
+      domains,
       this.#stray,
       this.laggingLearners,
       this.levels,
@@ -163,7 +166,7 @@ export class Membership {
       [FRAME_ANNOUNCE]: (from, bytes, raft) => this.addresses.onAnnounce(from, bytes, raft),
       [FRAME_CHANGE_MEMBER]: (from, bytes, raft) => this.#changes.onChangeMember(from, bytes, raft),
       [FRAME_CHANGE_REJECTED]: (_from, bytes) => this.#changes.onRejected(bytes),
-      [FRAME_ZONE]: (from, bytes, raft) => zones.onZone(from, bytes, raft),
+      [FRAME_PLACEMENT]: (from, bytes, _raft, now) => domains.onPlacement(from, bytes, now),
       [FRAME_RENEW_TIEBREAKER]: (_from, bytes, raft) => ledger.onRenewalRequest(bytes, raft),
       [FRAME_LINK_CHECK]: (from, bytes, _raft, now) => {
         links.onLinkCheck(from, bytes, now);
@@ -203,12 +206,14 @@ export class Membership {
         this.peerProblems.onConnected(peer);
         this.liveness.onConnected(peer, clock.now());
         this.links.onHeard(peer, clock.now());
+        this.#domains.onConnectionChanged(peer);
         twins.onConnected(hello);
         this.#admissionUntil = 0;
         events.onUp(peer, hello);
       },
       onDown: (peer, reason) => {
         this.liveness.onDisconnected(peer);
+        this.#domains.onConnectionChanged(peer);
         twins.onDisconnected(peer);
         events.onDown(peer, reason);
       },

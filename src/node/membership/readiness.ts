@@ -1,7 +1,8 @@
 /** Decides when a member that has a leader and has caught up is nevertheless not ready. */
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { PAIR_READY_WAIT_TIMEOUTS, READY_STALL_TIMEOUTS } from "../limits.ts";
+import { PAIR_READY_WAIT_TIMEOUTS, READY_STALL_TIMEOUTS, RELEASE_READY_WAIT_TIMEOUTS } from "../limits.ts";
+import type { FailureDomains } from "./failure-domains.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { OneWayLinks } from "./one-way-links.ts";
 
@@ -10,6 +11,7 @@ export class Readiness {
   readonly #context: NodeContext;
   readonly #ledger: LedgerLink;
   readonly #links: OneWayLinks;
+  readonly #domains: FailureDomains;
   /** When this member caught up, or -Infinity once it is ready. Undefined while it has not caught up. */
   #waitingSince: number | undefined;
   /** The entry that is being timed, since when, and whether the previous one took too long. */
@@ -17,10 +19,14 @@ export class Readiness {
   #timedSince = 0;
   #wasSlow = false;
 
-  constructor(context: NodeContext, ledger: LedgerLink, links: OneWayLinks) {
+  constructor(
+    context: NodeContext,
+    { ledger, links, domains }: { readonly ledger: LedgerLink; readonly links: OneWayLinks; readonly domains: FailureDomains },
+  ) {
     this.#context = context;
     this.#ledger = ledger;
     this.#links = links;
+    this.#domains = domains;
   }
 
   /** Returns whether this member's calls cannot reach its leader, or it is about to replace that leader. */
@@ -45,8 +51,8 @@ export class Readiness {
   }
 
   /**
-   * Once both replicas of a pair are ready, a platform may kill either, so each must be able to continue alone by then. If the
-   * leader withholds a vote, the replica serves without one. Call this in every iteration.
+   * Once both replicas of a pair are ready, a platform may kill either, so each must be able to continue alone by then. So must
+   * a new release. If the leader withholds a vote, the replica serves without one. Call this in every iteration.
    */
   awaitsPair(raft: Raft, hasCaughtUp: boolean, now: number): boolean {
     const { discovered, electionTimeoutMs } = this.#context.options;
@@ -54,6 +60,8 @@ export class Readiness {
     if (discovered?.clusterId === undefined || this.#waitingSince === undefined) return false;
     const isDue = now >= this.#waitingSince + PAIR_READY_WAIT_TIMEOUTS * electionTimeoutMs;
     if (!isDue && (awaitsVote(raft) || (raft.voters.incoming.length > 1 && this.#ledger.dependsOnSuspect(raft)))) return true;
+    if (now < this.#waitingSince + RELEASE_READY_WAIT_TIMEOUTS * electionTimeoutMs && this.#domains.dependsOnOtherRelease(raft))
+      return true;
     this.#waitingSince = Number.NEGATIVE_INFINITY;
     return false;
   }

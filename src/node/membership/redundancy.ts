@@ -28,6 +28,7 @@ export function describeRedundancy(
       .filter(({ remainingMs }) => remainingMs > 0),
     ledgerProblem: ledger.state?.problem,
     unsafeRegions: ledger.unsafeRegions,
+    unsafeSettings: options.unsafeSettings,
     needsClusterLease: needsClusterLease === true,
     recovery: recovery && { ...recovery, ageMs: Math.max(0, Math.floor(clock.wallNow()) - recovery.recoveredAtMs) },
   };

@@ -38,6 +38,7 @@ export const NESTED_HEADER_ENCODER: HeaderEncoder = {
 export class ResponseHeaderEncoder implements HeaderEncoder {
   /** Fields 1 and 2, encoded. Empty until the node has joined its cluster. */
   #ids: Uint8Array = EMPTY;
+  #clusterId = "";
   readonly #member: { readonly clusterId: string; readonly memberId: string };
   readonly #term: () => number;
 
@@ -49,12 +50,12 @@ export class ResponseHeaderEncoder implements HeaderEncoder {
 
   #encodeIds(): void {
     const { clusterId, memberId } = this.#member;
-    if (clusterId === "") return;
+    this.#clusterId = clusterId;
     this.#ids = encodeProto("etcdserverpb.ResponseHeader", { cluster_id: clusterId, member_id: memberId });
   }
 
   size(revision: number): number {
-    if (this.#ids.length === 0) this.#encodeIds();
+    if (this.#clusterId !== this.#member.clusterId) this.#encodeIds();
     return 2 + this.#bodyBytes(revision, this.#term());
   }
 

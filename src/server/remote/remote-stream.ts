@@ -194,14 +194,22 @@ export class RemoteStream implements WatchTransport {
 
   async #follow(changes: AsyncIterable<unknown>): Promise<void> {
     for await (const _ of changes) {
-      if (TERMINAL_STATES.has(this.#engine.status.state.value.kind)) throw notServing();
+      if (this.#hasEnded) throw notServing();
       this.#sendStatusIfChanged();
     }
   }
 
+  /** A client notices that a cluster was recovered only when it connects. */
+  get #hasEnded(): boolean {
+    const { state, node } = this.#engine.status;
+    return (
+      [state.value, node.state].some(({ kind }) => TERMINAL_STATES.has(kind)) || node.clusterId !== this.#sentStatus!.clusterId
+    );
+  }
+
   #sendStatusIfChanged(): void {
     const { node } = this.#engine.status;
-    if (this.#sentStatus === undefined || this.#sentStatus === node || TERMINAL_STATES.has(node.state.kind)) return;
+    if (this.#sentStatus === undefined || this.#sentStatus === node || this.#hasEnded) return;
     this.#sentStatus = node;
     this.send({ kind: "status", status: publicStatus(node) });
   }

@@ -20,14 +20,18 @@ if (port !== null) {
   const log: ServerThreadLog = (...line) => report({ kind: "log", line });
   run(workerData as ServerWorkerData, log).then(
     ({ engine, stack }) => {
-      port.on("message", (command: ServerWorkerCommand) => {
-        if (command.kind === "renew") return setCertificates(stack, command.tls, log);
-        const closePort = (): void => closeParentPort(port);
-        stack
-          .close(command.graceMs)
+      const closePort = (): void => closeParentPort(port);
+      let closing: Promise<void> | undefined;
+      const close = (graceMs: number): Promise<void> =>
+        (closing ??= stack
+          .close(graceMs)
           .then(() => engine.close())
-          .then(closePort, closePort);
-      });
+          .then(closePort, closePort));
+      port.on("message", (command: ServerWorkerCommand) =>
+        command.kind === "renew" ? setCertificates(stack, command.tls, log) : void close(command.graceMs),
+      );
+      // If a recovery has replaced the node, the pool starts another thread on the next one.
+      void waitUntilClosed(engine).then(() => close(0));
       report({ kind: "listening" });
     },
     (error: unknown) => {
@@ -53,6 +57,10 @@ async function run(
     throw error;
   }
   return { engine, stack };
+}
+
+async function waitUntilClosed(engine: Engine): Promise<void> {
+  for await (const { kind } of engine.watchState()) if (kind === "closed") return;
 }
 
 function setCertificates(stack: ServerStack, tls: ListenerTls, log: ServerThreadLog): void {

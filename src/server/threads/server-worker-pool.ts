@@ -8,6 +8,7 @@ import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { Worker } from "node:worker_threads";
 import { createEngineHandle, getHandleTransferList, type EngineHandle } from "../../engine/attached-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
 import { EngineError, fromWire, type WireError } from "../../errors.ts";
 import type { ListenAddress } from "../listen-addresses.ts";
 import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
@@ -128,7 +129,9 @@ export class ServerWorkerPool {
   }
 
   #restart(threadIndex: number, reason: string): void {
-    this.#options.log("error", "server thread exited; restarting", { reason });
+    const { engine, log } = this.#options;
+    if (internalsOf(engine)!.context.isClosed) return;
+    if (engine.health().ready) log("error", "server thread exited; restarting", { reason });
     const timer = setTimeout(() => {
       this.#restartTimers.delete(timer);
       try {

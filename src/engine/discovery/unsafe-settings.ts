@@ -1,0 +1,30 @@
+/** Finds the settings of a hosting platform under which a routine stop loses the cluster. */
+import { existsSync, statSync } from "node:fs";
+import { dirname } from "node:path";
+import type { HostingPlatform } from "../../host/hosting-platform.ts";
+import { UNSAFE_SETTING } from "../../protocol/status-warnings.ts";
+import { DISCOVERY_GRACE_MS_MIN } from "../limits.ts";
+
+/** Returns a warning for each. A volume outlives the replica, so its next start continues the cluster. */
+export function findUnsafeSettings(
+  { name, graceMs }: HostingPlatform,
+  { hasBackup, hasVolume }: { readonly hasBackup: boolean; readonly hasVolume: boolean },
+): readonly string[] {
+  const warnings: string[] = [];
+  // Only Railway has so short a grace period.
+  if (!hasVolume && graceMs < DISCOVERY_GRACE_MS_MIN)
+    warnings.push(
+      `${name} kills a replica ${graceMs / 1_000} s after SIGTERM, before it can hand over its vote or seal the backup. Set the service variable RAILWAY_DEPLOYMENT_DRAINING_SECONDS to 30`,
+    );
+  if (!hasVolume && !hasBackup)
+    warnings.push(
+      `${name} discards this replica's disk, so the data ends with the last replica. Set \`backup\` (D_ENGINE_BACKUP_URL), or put \`dataDir\` on a volume`,
+    );
+  return warnings.map((warning) => `${UNSAFE_SETTING}: ${warning}`);
+}
+
+/** Returns whether the directory is, or will be created, on another file system than the container's root. */
+export function isOnVolume(directory: string): boolean {
+  if (!existsSync(directory) && dirname(directory) !== directory) return isOnVolume(dirname(directory));
+  return statSync(directory).dev !== statSync("/").dev;
+}

@@ -1,0 +1,43 @@
+/** Recognizes that a deployment is in progress (docs/decisions/149-treat-a-release-as-a-failure-domain.md). */
+import type { MemberId } from "../../core/raft/configuration.ts";
+import { RELEASE_OVERLAP_TIMEOUTS_MAX, RELEASE_OVERLAP_TIMEOUTS_MIN, RELEASE_START_SPREAD } from "../limits.ts";
+
+export interface ReleaseMember {
+  readonly id: MemberId;
+  /** As the hosting platform names it. */
+  readonly release: string | undefined;
+  readonly startedAt: number;
+  /** Whether its start may be that of a new release, rather than a restart or the replacement of a lost voter. */
+  readonly isNewcomer: boolean;
+}
+
+export interface Overlap {
+  readonly older: readonly MemberId[];
+  readonly newer: readonly MemberId[];
+}
+
+/** Returns the members of the oldest and of the newest release, or undefined if there is only one. */
+export function findOverlap(members: readonly ReleaseMember[], now: number, electionTimeoutMs: number): Overlap | undefined {
+  const byAge = members.toSorted((a, b) => a.startedAt - b.startedAt);
+  const select = (predicate: (member: ReleaseMember) => boolean): MemberId[] => byAge.filter(predicate).map(({ id }) => id);
+  const releases = [...new Set(byAge.map(({ release }) => release))];
+  if (releases.length > 1)
+    return {
+      older: select(({ release }) => release === releases[0]),
+      newer: select(({ release }) => release === releases.at(-1)),
+    };
+  const newest = byAge.findLast(({ isNewcomer }) => isNewcomer);
+  if (releases[0] !== undefined || newest === undefined) return undefined;
+  // The longer the others have run without the newcomer, the less likely it is that they were all started together.
+  const gapMs = newest.startedAt - byAge[0]!.startedAt;
+  const overlapMs = Math.min(
+    RELEASE_OVERLAP_TIMEOUTS_MIN * electionTimeoutMs + gapMs,
+    RELEASE_OVERLAP_TIMEOUTS_MAX * electionTimeoutMs,
+  );
+  if (gapMs === 0 || now >= newest.startedAt + overlapMs) return undefined;
+  const since = newest.startedAt - Math.min(RELEASE_START_SPREAD * gapMs, overlapMs);
+  return {
+    older: select(({ startedAt }) => startedAt < since),
+    newer: select(({ startedAt, isNewcomer }) => startedAt >= since && isNewcomer),
+  };
+}

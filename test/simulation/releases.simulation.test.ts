@@ -1,0 +1,28 @@
+/** Releases as failure domains in the simulator, and the mutants that its checks must detect. */
+import { SCENARIOS } from "./release-scenarios.ts";
+import { testMutants, testScenarios } from "./scenario-tests.ts";
+
+const DOMAINS = "node/membership/failure-domains.ts";
+const RELEASES = "node/membership/releases.ts";
+
+testScenarios(SCENARIOS);
+
+testMutants("test/simulation/release-scenarios.ts", [
+  ["names are ignored", "a named release", /no progress/, [RELEASES, "releases.length > 1", "false"]],
+  [
+    "a release is ready before it votes",
+    "a named release",
+    /no progress/,
+    ["node/membership/readiness.ts", "this.#domains.dependsOnOtherRelease(raft)", "false"],
+  ],
+  ["starting times are ignored", "a release that has no name", /no progress/, [RELEASES, "gapMs === 0", "true"]],
+  ["an overlap never ends", "scaling up", /3 voters/, [RELEASES, " || now >= newest.startedAt + overlapMs", ""]],
+  ["starting times count within a named release", "scaling up", /3 voters/, [RELEASES, "releases[0] !== undefined || ", ""]],
+  ["the pair ignores zones", "the pair of two releases", /no progress/, [DOMAINS, "? 0 : 2", "? 0 : 0"]],
+  [
+    "learners are promoted during an overlap",
+    "overlapping releases keep",
+    /keep changing/,
+    ["node/membership/member-changes.ts", "this.#needsPair(raft, now)", "false"],
+  ],
+]);
