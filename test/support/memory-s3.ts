@@ -20,7 +20,7 @@ export interface MemoryS3 {
 }
 
 /** With the `objects` of another server, it is a second endpoint of the same bucket. */
-export async function startMemoryS3(objects: MemoryS3["objects"] = new Map()): Promise<MemoryS3> {
+export async function startMemoryS3(objects: MemoryS3["objects"] = new Map(), host = "127.0.0.1"): Promise<MemoryS3> {
   const sizeOf = (chunks: readonly Buffer[]): number => chunks.reduce((sum, { length }) => sum + length, 0);
   const nameOf = ({ url }: IncomingMessage): string => new URL(url!, "http://localhost").pathname.slice("/bucket/".length);
   const respond = (request: IncomingMessage, response: ServerResponse, body: readonly Buffer[]): unknown => {
@@ -50,10 +50,10 @@ export async function startMemoryS3(objects: MemoryS3["objects"] = new Map()): P
     request
       .on("data", (chunk: Buffer) => body.push(chunk))
       .on("end", () => void (s3.onRequest?.(request.method!, nameOf(request), body)?.then(proceed) ?? proceed()));
-  }).listen(0, "127.0.0.1");
+  }).listen(0, host);
   await once(server, "listening");
   const s3: MemoryS3 = {
-    url: `s3://bucket?endpoint=http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    url: `s3://bucket?endpoint=http://${host}:${(server.address() as AddressInfo).port}`,
     objects,
     fault: undefined,
     delayMs: 0,

@@ -1,0 +1,162 @@
+/** Deploys the example repeatedly on one imitated platform, under load. Arguments: the platform, the count and a directory. */
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { pathToFileURL } from "node:url";
+import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
+import { ROOT } from "../support/paths.ts";
+import { Container, GATEWAY, startRouter } from "./hosts.ts";
+import { Load, send } from "./load.ts";
+import { PLATFORMS } from "./platforms.ts";
+
+export interface Outcome {
+  readonly requests: number;
+  readonly sessions: number;
+  readonly jobs: number;
+  readonly failures: readonly string[];
+  readonly slowestMs: number;
+  /** The exit status of each container, or null if it was killed. */
+  readonly statuses: readonly (number | null)[];
+  /** The records at the levels "warn" and "error", and any other unexpected output. */
+  readonly complaints: readonly string[];
+  readonly reports: number;
+  readonly elapsedMs: number;
+}
+
+/** The first deployment waits as long as the platform does. The others wait this long at most. */
+const OVERLAP_MS_MAX = 2_000;
+const READY_MS_MAX = 30_000;
+const BUCKET_LATENCY_MS = 30;
+
+const [name = "", count = "", directory = ""] = process.argv.slice(2);
+const platform = PLATFORMS[name]!;
+const load = new Load();
+const containers: Container[] = [];
+const statuses: (number | null)[] = [];
+const startedAt = performance.now();
+
+/** Copies the example as a team would, and links its dependencies. */
+function install(): string {
+  const app = path.join(directory, "app");
+  cpSync(path.join(ROOT, "examples/two-replicas"), app, { recursive: true });
+  mkdirSync(path.join(app, "node_modules"));
+  const { dependencies } = JSON.parse(readFileSync(path.join(app, "package.json"), "utf8")) as { dependencies: object };
+  for (const each of Object.keys(dependencies))
+    symlinkSync(each === "d-engine" ? ROOT : path.join(ROOT, "node_modules", each), path.join(app, "node_modules", each));
+  return app;
+}
+
+await startRouter();
+const cwd = install();
+const s3 = await startMemoryS3(undefined, GATEWAY);
+s3.delayMs = BUCKET_LATENCY_MS;
+const volume = path.join(directory, "bucket");
+mkdirSync(volume);
+const bucket = platform.bucket === "volume" ? pathToFileURL(volume).href : s3.url;
+const secret = (): string => randomBytes(32).toString("hex");
+const shared = {
+  ...S3_ENVIRONMENT,
+  PATH: process.env["PATH"]!,
+  NODE_ENV: "production",
+  SESSION_SECRET: secret(),
+  D_ENGINE_JOIN_KEY: secret(),
+  D_ENGINE_DISCOVERY: bucket,
+  D_ENGINE_BACKUP_URL: bucket,
+  D_ENGINE_BACKUP_ENCRYPTION_KEY: secret(),
+};
+
+async function start(release: string, { number = containers.length + 1, isWorker = false } = {}): Promise<Container> {
+  const container = new Container(number);
+  containers.push(container);
+  const dataDir = path.join(directory, container.name);
+  rmSync(dataDir, { recursive: true, force: true });
+  const variables = platform.variables({ name: container.name, release, ipv6: container.ipv6 }, isWorker);
+  const env = { ...shared, D_ENGINE_DATA_DIR: dataDir, ...variables };
+  await container.start({ network: isWorker ? "dial-only" : platform.network, file: isWorker ? platform.worker! : "server.js", cwd, env });
+  const isReady = async (): Promise<boolean> =>
+    isWorker
+      ? container.lines.some((line) => line.includes("state ready"))
+      : (await send(container, platform.readinessPath).catch(() => undefined))?.status === 200;
+  for (const deadline = performance.now() + READY_MS_MAX; !(await isReady()); await sleep(50))
+    assert.ok(container.isRunning && performance.now() < deadline, `${container.name} has not become ready`);
+  return container;
+}
+
+function startAll(release: string): Promise<readonly Container[]> {
+  return Promise.all(Array.from({ length: platform.replicas }, () => start(release)));
+}
+
+/** A platform that allows draining takes a replica out of its load balancer a moment before the signal. Compose does not. */
+async function stop(stopped: readonly Container[], { vanishes = false } = {}): Promise<void> {
+  load.targets = load.targets.filter((target) => !stopped.includes(target));
+  if (platform.graceMs > 0 && platform.order !== "recreate") await sleep(250);
+  statuses.push(...(await Promise.all(stopped.map((container) => container.stop({ ...platform, vanishes })))));
+}
+
+async function deploy(round: number): Promise<void> {
+  const [release, old] = [`r${round}`, load.targets];
+  const overlapMs = round === 1 ? platform.overlapMs : Math.min(platform.overlapMs, OVERLAP_MS_MAX);
+  if (platform.order === "recreate") {
+    await stop(old);
+    load.targets = await startAll(release);
+  } else if (platform.order === "overlapping") {
+    load.targets = await startAll(release);
+    if (overlapMs > 0) await sleep(overlapMs);
+    await stop(old, { vanishes: platform.graceMs === 0 && round % 2 === 0 });
+  } else {
+    for (const replaced of old) {
+      if (platform.order === "in place") await stop([replaced]);
+      const added = await start(release, platform.order === "in place" ? { number: replaced.number } : {});
+      load.targets = [...load.targets, added];
+      await sleep(overlapMs);
+      if (platform.order === "rolling") await stop([replaced]);
+    }
+  }
+}
+
+let worker: Container | undefined;
+
+async function deployWorker(round: number): Promise<void> {
+  if (platform.worker === undefined) return;
+  const old = worker;
+  worker = await start(`r${round}`, { isWorker: true });
+  if (old !== undefined) await stop([old]);
+}
+
+try {
+  [load.targets] = await Promise.all([startAll("r0"), deployWorker(0)]);
+  load.start();
+  for (let round = 1; round <= Number(count); round++) {
+    await load.checkBroadcast();
+    await Promise.all([deploy(round), deployWorker(round)]);
+    await load.checkOrders();
+  }
+  await load.stop();
+  // Where the last replica gets the time to seal, everything also outlasts a stop of the whole service.
+  if (platform.graceMs > 0) {
+    await stop([...load.targets, ...(worker === undefined ? [] : [worker])]);
+    load.targets = await startAll("last");
+  }
+  await load.checkBroadcast();
+  await load.checkOrders();
+  await load.checkSessions();
+  const lines = containers.flatMap((container) => container.lines.map((line) => `${container.name} ${line}`));
+  const outcome: Outcome = {
+    requests: load.latenciesMs.length + load.failures.length,
+    sessions: load.users.length,
+    jobs: load.orders.length,
+    failures: load.failures,
+    slowestMs: Math.round(Math.max(...load.latenciesMs)),
+    statuses,
+    complaints: lines.filter((line) => !/"level":"(?:info|debug)"|listening on port|orders were shipped/.test(line)),
+    reports: lines.filter((line) => line.includes("orders were shipped")).length,
+    elapsedMs: performance.now() - startedAt,
+  };
+  process.stdout.write(JSON.stringify(outcome), () => process.exit(0));
+} catch (error) {
+  const logs = containers.slice(-6).flatMap((container) => container.lines.slice(-25).map((line) => `${container.name} ${line}`));
+  console.error([...logs, ...load.failures.slice(0, 10)].join("\n"), error);
+  process.exit(1);
+}

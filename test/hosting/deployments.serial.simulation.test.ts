@@ -1,0 +1,32 @@
+/** Ten deployments of examples/two-replicas in a row, under an imitation of each hosting platform and 100 requests per second. */
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+import { namespacesUnavailableReason } from "../chaos/namespace-network.ts";
+import { LinuxNamespace } from "../chaos/namespaces.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+import type { Outcome } from "./deployments-process.ts";
+import { PLATFORMS } from "./platforms.ts";
+
+const DEPLOYMENTS = 10;
+const skip = (await namespacesUnavailableReason()) ?? false;
+
+for (const [name, { graceMs, order }] of Object.entries(PLATFORMS)) {
+  test(`${name}: ten deployments need no operator, and lose no session or job`, { skip }, async (context) => {
+    const router = await LinuxNamespace.open();
+    context.after(() => router.close());
+    const file = fileURLToPath(new URL("deployments-process.js", import.meta.url));
+    const [program, ...args] = [...router.launcher, process.execPath, file, name, String(DEPLOYMENTS), temporaryDirectory()];
+    const outcome = JSON.parse((await promisify(execFile)(program, args, { maxBuffer: 16 << 20 })).stdout) as Outcome;
+    const { requests, sessions, jobs, failures, slowestMs, statuses, complaints, reports, elapsedMs } = outcome;
+    context.diagnostic(JSON.stringify({ counts: { requests, sessions, jobs, "failed requests": failures.length }, slowestMs }));
+    assert.ok(sessions > DEPLOYMENTS && jobs > DEPLOYMENTS);
+    assert.ok(reports > 0 || elapsedMs < 130_000, "the schedule has never run");
+    if (graceMs === 0) return assert.match(complaints.join("\n"), /Set the service variable RAILWAY_DEPLOYMENT_DRAINING_SECONDS/);
+    assert.deepEqual(new Set(statuses), new Set([0]));
+    if (order !== "recreate") assert.deepEqual(failures, []);
+    assert.deepEqual(complaints, [], "a routine deployment has logged a problem");
+  });
+}
