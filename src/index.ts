@@ -2,9 +2,8 @@
 import type { Engine as EngineInterface } from "./engine/engine.ts";
 import { createFactory } from "./engine/factory.ts";
 import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
-import { openSharedEngine } from "./sharing/open-shared-engine.ts";
+import { openApplicationEngine } from "./sharing/open-shared-engine.ts";
 import type { OpenOptions } from "./engine/options/open-options.ts";
-import { withEnvironment } from "./engine/settings/with-environment.ts";
 import type {
   BucketRestoreOptions,
   BucketRestoreResult,
@@ -50,7 +49,7 @@ export const Engine: {
    */
   recover(options: RecoverOptions): Promise<RecoverResult>;
 } = /* @__PURE__ */ createFactory("Engine", {
-  open: (options) => withEnvironment(options, openSharedEngine),
+  open: openApplicationEngine,
   restore: restoreLazily,
   recover: recoverLazily,
 });
@@ -87,7 +86,7 @@ export type {
   Permission,
   UsageLimits,
 } from "./client/auth.ts";
-export type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext } from "./client/background-work.ts";
+export type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext, ShutdownHandler } from "./client/background-work.ts";
 export type { StoredError } from "./client/stored-error.ts";
 export type { EngineCloseOptions } from "./engine/engine.ts";
 export type { EngineState, LeaderInfo } from "./client/cluster.ts";

@@ -1,6 +1,7 @@
 /** Readiness of any kind of client, for the health checks of frameworks. */
 import { messageOf } from "../errors.ts";
 import type { Client } from "../client/client.ts";
+import { workControlOf } from "../client/work-control.ts";
 import type { Engine } from "../engine/engine.ts";
 import { HEALTH_CHECK_TIMEOUT_MS } from "./limits.ts";
 
@@ -20,6 +21,7 @@ export async function checkClientHealth(client: Client): Promise<ClientHealth> {
       const { ready, reasons } = (client as Engine).health();
       return { ready, reasons };
     }
+    if (workControlOf(client).signals?.isStopping === true) return { ready: false, reasons: ["shutting down"] };
     await client.members({ timeoutMs: HEALTH_CHECK_TIMEOUT_MS });
     return { ready: true, reasons: [] };
   } catch (error) {

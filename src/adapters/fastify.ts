@@ -2,7 +2,7 @@
 import type { FastifyInstance, FastifyPluginAsync } from "fastify";
 import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
-import { checkWorkSettings, type WorkSettings } from "./work-settings.ts";
+import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work-settings.ts";
 import { workControlOf } from "../client/work-control.ts";
 import { Cancellation } from "../host/cancellation.ts";
 import { createNodeClock } from "../host/node-clock.ts";
@@ -25,13 +25,13 @@ export interface DEnginePluginOptions extends WorkSettings {
 }
 
 async function register(app: FastifyInstance, options: DEnginePluginOptions): Promise<void> {
-  const { open, healthPath, graceMs } = options;
+  const { open, healthPath } = options;
   checkWorkSettings(options);
   if (typeof open !== "function") throw invalidArgument("open", "must be a function, such as () => Engine.open(options)");
   // The close hook is added before opening completes, so that the client is closed even if it opens after Fastify's
   // `pluginTimeout`.
   const opening = Promise.resolve(open());
-  app.addHook("onClose", async () => (await opening.catch(() => {}))?.close({ graceMs }));
+  app.addHook("onClose", async () => closeWithFramework(await opening.catch(() => {}), options));
   const client = await opening;
   superviseWork(app, client, options);
   app.decorate("engine", client);
@@ -46,6 +46,7 @@ async function register(app: FastifyInstance, options: DEnginePluginOptions): Pr
 function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = true, graceMs }: WorkSettings): void {
   const control = workControlOf(client);
   const release = control.holdWork();
+  control.signals?.addCleanup(() => app.close());
   app.addHook("onReady", (done) => {
     // This settles after the last onReady hook. Whoever started the application gets its error.
     if (backgroundWork) app.ready().then(release, () => {});
@@ -63,7 +64,7 @@ function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = 
 /**
  * Opens a client as `app.engine`. It is closed after the requests in flight have finished, and after
  * the `onClose` hooks of plugins that are registered later. Its background work starts once the application is ready,
- * and is closed before any of those hooks runs.
+ * and is closed before any of those hooks runs. If the client has `handleSignals`, a signal closes the application.
  *
  * @example
  * await app.register(dEnginePlugin, { open: () => Engine.open({ dataDir: "./data" }), healthPath: "/readyz" });

@@ -10,7 +10,7 @@ import { checkOptions } from "../client/validation.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { FailureLog } from "../recipes/supervision/failure-log.ts";
 import { workControlOf } from "../client/work-control.ts";
-import { checkWorkSettings, type WorkSettings } from "./work-settings.ts";
+import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work-settings.ts";
 import { checkClientHealth } from "./client-health.ts";
 
 export interface DEngineModuleOptions extends WorkSettings {
@@ -187,10 +187,14 @@ export class DEngineModule {
     if (typeof options?.open !== "function")
       throw invalidArgument("open", "must be a function, such as () => Engine.open(options)");
     checkWorkSettings(options);
-    const { open, inject = [], imports = [], queues = {}, graceMs } = options;
+    const { open, inject = [], imports = [], queues = {} } = options;
     const openClient = async (...injected: never[]): Promise<Opened> => {
       const client = await open(...injected);
-      return { client, releaseWork: workControlOf(client).holdWork(), onApplicationShutdown: () => client.close({ graceMs }) };
+      return {
+        client,
+        releaseWork: workControlOf(client).holdWork(),
+        onApplicationShutdown: () => closeWithFramework(client, options),
+      };
     };
     const exported: FactoryProvider[] = [
       { provide: OPENED, inject, useFactory: openClient as FactoryProvider["useFactory"] },

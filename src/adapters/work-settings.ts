@@ -1,11 +1,13 @@
 /** The options for background work that all framework adapters accept. */
+import type { Client } from "../client/client.ts";
+import { workControlOf } from "../client/work-control.ts";
 import { checkFlag } from "../client/validation.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
 
 export interface WorkSettings {
   /** If false, this replica can add jobs, but runs no worker, singleton, schedule or distributed item. Defaults to true. */
   readonly backgroundWork?: boolean | undefined;
-  /** How long running functions have to finish when the application closes. Defaults to 5,000. */
+  /** How long running functions have to finish when the application closes. See `CloseOptions`. After a signal, it can only shorten that time. */
   readonly graceMs?: number | undefined;
 }
 
@@ -13,4 +15,9 @@ export interface WorkSettings {
 export function checkWorkSettings({ backgroundWork, graceMs }: WorkSettings): void {
   checkFlag(backgroundWork, "backgroundWork");
   checkCloseOptions({ graceMs });
+}
+
+/** After a signal, the framework's shutdown is part of the client's own, and so must not wait for it. */
+export async function closeWithFramework(client: Client | void, { graceMs }: WorkSettings): Promise<void> {
+  if (client !== undefined && workControlOf(client).signals?.isStopping !== true) await client.close({ graceMs });
 }

@@ -14,6 +14,8 @@ export interface ProcessIo {
   readonly isTerminal: { readonly stdin: boolean; readonly stdout: boolean; readonly stderr: boolean };
   /** Aborted on the first SIGINT or SIGTERM. A second one terminates the process. */
   readonly signal: AbortSignal;
+  /** From now on, only SIGINT counts as a second signal. */
+  ignoreRepeatedSigterm?(): void;
   /** Registers a SIGHUP handler, after which SIGHUP no longer terminates the process. */
   onHangup(callback: () => void): void;
   /** Redirects to `callback` what Node.js would write to stderr: warnings and uncaught errors. */

@@ -185,11 +185,6 @@ export const CLI_LEASE_TTL_SECONDS_DEFAULT = 10;
 
 /** Time that a command gets to clean up after a broken pipe, for example to release a lock. */
 export const BROKEN_PIPE_GRACE_MS = 2_000;
-/**
- * A terminal signals the whole process group, and npm then forwards the signal again. Under npm, a
- * second signal within this window is treated as a duplicate.
- */
-export const DUPLICATE_SIGNAL_WINDOW_MS = 300;
 
 // Metrics listeners
 

@@ -5,13 +5,15 @@ import { isatty } from "node:tty";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
 import { escapeControlChars } from "./output.ts";
-import { BROKEN_PIPE_GRACE_MS, DUPLICATE_SIGNAL_WINDOW_MS } from "./limits.ts";
+import { BROKEN_PIPE_GRACE_MS } from "./limits.ts";
+import { DUPLICATE_SIGNAL_WINDOW_MS } from "../host/limits.ts";
 
 function createProcessIo(): ProcessIo {
   const controller = new AbortController();
   // Every in-flight call listens to the signal, and some commands make many concurrent calls.
   setMaxListeners(0, controller.signal);
   let firstSignalAt: number | undefined;
+  let ignoresSigterm = false;
   const isUnderNpm = process.env["npm_lifecycle_event"] !== undefined;
   const onSignal = (signal: NodeJS.Signals): void => {
     const now = performance.now();
@@ -20,6 +22,7 @@ function createProcessIo(): ProcessIo {
       controller.abort(signal);
       return;
     }
+    if (ignoresSigterm && signal === "SIGTERM") return;
     if (isUnderNpm && now - firstSignalAt < DUPLICATE_SIGNAL_WINDOW_MS) return;
     // A second signal exits immediately, with the shell's conventional status for that signal.
     process.exit(signal === "SIGINT" ? 130 : 143);
@@ -49,6 +52,7 @@ function createProcessIo(): ProcessIo {
     },
     isTerminal: { stdin: isatty(0), stdout: isTTY, stderr: process.stderr.isTTY },
     signal: controller.signal,
+    ignoreRepeatedSigterm: () => void (ignoresSigterm = true),
     onHangup: (callback) => {
       process.on("SIGHUP", callback);
     },

@@ -2,11 +2,17 @@
 
 /** The options of close(), for a client and for everything that runs your functions. */
 export interface CloseOptions {
-  /** How long running functions have to finish, from 0 to Infinity. Defaults to 5,000. */
+  /**
+   * How long running functions have to finish, from 0 to Infinity. Defaults to 5,000. If a client's `closeTimeoutMs` is set,
+   * also by the platform, its close() allows them just under half of that, by default and at most.
+   */
   readonly graceMs?: number | undefined;
   /** Ends the grace period early. close() still resolves. */
   readonly signal?: AbortSignal | undefined;
 }
+
+/** The application's own cleanup. `signal` aborts when the grace period ends, at most a second before the client closes. */
+export type ShutdownHandler = (context: { readonly signal: AbortSignal }) => unknown;
 
 /** Where an error in background work occurred. */
 export interface ErrorContext {

@@ -62,24 +62,21 @@ export class Lifecycle {
     closeStreams(new EngineError("CLOSED", error.message, {}, { cause: error }));
   }
 
-  /**
-   * Settles within closeTimeoutMs, whatever the node does. `elapsedMs` is the part of that timeout that has already been used.
-   */
-  close(elapsedMs = 0): Promise<void> {
-    this.#closing ??= this.#close(elapsedMs);
+  /** Settles within the timeout, whatever the node does. */
+  close(timeoutMs: number = this.#options.context.settings.closeTimeoutMs): Promise<void> {
+    this.#closing ??= this.#close(timeoutMs);
     return this.#closing;
   }
 
-  async #close(elapsedMs: number): Promise<void> {
+  async #close(closeTimeoutMs: number): Promise<void> {
     const { port, context, status, closeStreams } = this.#options;
-    const { calls, clock, settings } = context;
+    const { calls, clock } = context;
     context.isClosed = true;
     // This tick's calls must be sent before the close message.
     calls.flush();
     calls.rejectNewCalls(new EngineError("CLOSED", "engine is closed", {}));
     this.#options.onClosing();
     port.ref();
-    const closeTimeoutMs = Math.max(settings.closeTimeoutMs / 2, settings.closeTimeoutMs - elapsedMs);
     const deadline = clock.now() + closeTimeoutMs;
     const waitMs = closeTimeoutMs - Math.min(NODE_TERMINATE_MS_MAX, closeTimeoutMs / 4);
     if (!this.#hasExited) {

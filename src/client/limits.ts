@@ -172,12 +172,16 @@ export const CLIENT_LEASE_ID_ATTEMPTS_MAX = 4;
 
 /** Default deadline of a call, long enough for a leader election and a retry. */
 export const CALL_TIMEOUT_MS_DEFAULT = 5_000;
-/** Default of `graceMs`. It leaves time to close the node within the ten seconds that `docker stop` allows. */
+/** Default of `graceMs` if no deadline is known. It leaves time to close the node within the ten seconds that `docker stop` allows. */
 export const GRACE_MS_DEFAULT = 5_000;
 /** How long close() waits after the grace period, for functions to react to their signals and for their work to be released. */
 export const ABORT_WAIT_MS = 1_000;
-/** Default of `closeTimeoutMs`. It is well within the 30 seconds that Kubernetes allows a pod for stopping. */
+/** Default of `closeTimeoutMs` on an unknown platform. It is what `docker stop` and Compose allow. */
 export const CLOSE_TIMEOUT_MS_DEFAULT = 10_000;
+/** Upper limit of `closeTimeoutMs`, so that closing always ends. */
+export const CLOSE_TIMEOUT_MS_MAX = 3_600_000;
+/** Portion of a platform's grace period, at most a tenth, that is left for the signal to arrive and for reporting a failure. */
+export const KILL_MARGIN_MS_MAX = 2_000;
 /**
  * Default limit on the calls in flight per client. Beyond it, calls reject with OVERLOADED instead
  * of using more memory.

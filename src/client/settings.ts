@@ -17,6 +17,8 @@ export interface ClientSettings {
   readonly allowConsistencyOverride: boolean;
   readonly timeoutMs: number;
   readonly closeTimeoutMs: number;
+  /** Whether the application or its platform has set `closeTimeoutMs`, which then also limits the grace period. */
+  readonly isDeadlineKnown?: boolean;
   readonly maxPendingCalls: number;
   readonly maxRequestBytes: number;
   readonly maxTxnOps: number;

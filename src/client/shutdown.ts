@@ -29,9 +29,9 @@ export class Shutdown {
   readonly ended: Cancellation = new Cancellation();
   readonly #clock: Clock;
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, abortWaitMs: number = ABORT_WAIT_MS) {
     this.#clock = clock;
-    this.aborting.onCancel(() => this.ended.onCancel(this.ended.cancelAfter(clock, ABORT_WAIT_MS, () => this.aborting.reason!)));
+    this.aborting.onCancel(() => this.ended.onCancel(this.ended.cancelAfter(clock, abortWaitMs, () => this.aborting.reason!)));
   }
 
   /** Of several calls, the earliest deadline applies. Only the first call has a default. */

@@ -1,13 +1,23 @@
 /** Lets a framework adapter confine a client's background work to the time in which the application is fully started. */
-import type { CloseOptions } from "./background-work.ts";
+import type { CloseOptions, ShutdownHandler } from "./background-work.ts";
 import type { Primitives } from "./client.ts";
 import { invalidArgument } from "../errors.ts";
+
+export interface SignalHandling {
+  /** Whether a signal has arrived. The client then closes by itself, once the cleanup has finished. */
+  readonly isStopping: boolean;
+  addCleanup(cleanup: ShutdownHandler): void;
+  /** Called when the client has closed. */
+  onClosed(): void;
+}
 
 export interface WorkControl {
   /** Keeps work that is declared from now on "waiting" until the returned function is called. */
   holdWork(): () => void;
   /** Closes the client's background work, and holds any that is declared later. Everything else stays usable. */
   closeWork(options: CloseOptions): Promise<void>;
+  /** Set if the client was opened with `handleSignals`. */
+  readonly signals: SignalHandling | undefined;
 }
 
 /** A registered symbol, because an adapter can come from another copy of the package than its client. */

@@ -38,7 +38,9 @@ import { ClientCore } from "../client/client-core.ts";
 import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import { watchCertificates } from "./certificates/certificate-watcher.ts";
 import { defineMethods } from "../client/define-methods.ts";
-import { AUDIT_FLUSH_MS_MAX } from "./limits.ts";
+import { AUDIT_FLUSH_MS_MAX, NODE_STOP_MS_MAX } from "./limits.ts";
+import type { ShutdownHandler } from "../client/background-work.ts";
+import { CloseDeadline } from "../client/close-deadline.ts";
 import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
 import { LockTimes } from "../recipes/lock-times.ts";
 import { lazyCoordinationMetrics } from "./metrics/lazy-metrics.ts";
@@ -171,6 +173,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       queueStats: new Map(),
       lockTimes: new LockTimes(),
       clusterId: () => this.clusterId,
+      deadline: new CloseDeadline(clock, settings),
       ...settings.sharing?.recipes,
     };
     this.#scope = addRecipes(this, host, { internalCalls: new LocalInternalCalls(context, tracing) });
@@ -235,6 +238,16 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     return parts.join("");
   }
 
+  override health(): ReturnType<Engine["health"]> {
+    const health = super.health();
+    if (!health.live || this.#scope.deadline!.startedAt === undefined) return health;
+    return { live: true, ready: false, reasons: ["shutting down", ...health.reasons] };
+  }
+
+  onShutdown(cleanup: ShutdownHandler): void {
+    this.#scope.onShutdown(cleanup);
+  }
+
   async close(options?: EngineCloseOptions): Promise<void> {
     options = checkCloseOptions(options, ENGINE_CLOSE_OPTIONS);
     checkFlag(options.leave, "leave");
@@ -244,39 +257,35 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   }
 
   async #close(recipesClosed: Promise<void>, options: EngineCloseOptions): Promise<void> {
-    const calledAt = this.#core.context.clock.now();
     for (const hooks of this.#closeHooks) hooks.onClosing?.();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await recipesClosed;
     const errors: unknown[] = [];
     const onError = (error: unknown): void => void errors.push(error);
+    const timeoutMs = this.#scope.deadline!.remainingMs();
     // If another process goes on running the member, the backup and the membership are its concern.
     await (
-      this.#sharing?.handOver?.(options) === true ? this.#core.lifecycle.close() : this.#closeMember(options, calledAt)
+      this.#sharing?.handOver?.(options) === true ? this.#core.lifecycle.close(timeoutMs) : this.#closeMember(options, timeoutMs)
     ).catch(onError);
     for (const hooks of this.#closeHooks) await Promise.resolve(hooks.onClosed()).catch(onError);
+    this.#scope.signals?.onClosed();
     if (errors.length > 0) throw errors[0];
   }
 
-  async #closeMember({ leave = this.#departure !== undefined }: EngineCloseOptions, calledAt: number): Promise<void> {
+  async #closeMember({ leave = this.#departure !== undefined }: EngineCloseOptions, timeoutMs: number): Promise<void> {
     const { clock, settings } = this.#core.context;
-    let flushMs = settings.closeTimeoutMs / 2;
-    let elapsedMs = 0;
+    const deadline = clock.now() + timeoutMs;
+    const remainingMs = (): number => Math.max(0, deadline - clock.now());
+    const stopMs = Math.min(NODE_STOP_MS_MAX, settings.closeTimeoutMs / 10);
     this.#core.status.isLeaving = leave;
     try {
-      if (leave && this.#departure !== undefined) {
-        // The time until the process is killed also ran while background work was closing.
-        const deadline = Math.max(calledAt + settings.closeTimeoutMs, clock.now() + settings.closeTimeoutMs / 2);
-        await this.#departure.leave(deadline - clock.now());
-        flushMs = Math.min(flushMs, Math.max(0, deadline - clock.now()));
-      }
-      const startedAt = clock.now();
+      if (leave && this.#departure !== undefined) await this.#departure.leave(timeoutMs - stopMs);
       // Sealing has flushed, or has given up.
-      if (this.#backup !== undefined && this.#core.status.node.isSealed !== true) await this.#flushBackup(this.#backup, flushMs);
-      elapsedMs = clock.now() - startedAt;
-      if (leave && this.#departure === undefined && !this.#core.lifecycle.isClosing) await this.#leave();
+      if (this.#backup !== undefined && this.#core.status.node.isSealed !== true)
+        await this.#flushBackup(this.#backup, remainingMs() / 2);
+      if (leave && this.#departure === undefined && !this.#core.lifecycle.isClosing) await this.#leave(remainingMs() / 2);
     } finally {
-      await this.#core.lifecycle.close(elapsedMs);
+      await this.#core.lifecycle.close(remainingMs());
     }
   }
 
@@ -287,10 +296,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     backup.stop();
   }
 
-  async #leave(): Promise<void> {
-    const options = { timeoutMs: this.#core.context.settings.closeTimeoutMs / 2 };
+  async #leave(timeoutMs: number): Promise<void> {
     try {
-      await this.cluster.remove(this.memberId, options);
+      await this.cluster.remove(this.memberId, { timeoutMs });
     } catch (error) {
       // The member often learns of its removal before the call returns.
       if (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "removed") return;

@@ -1,7 +1,7 @@
 /** The public interface of the embedded engine: a running node that is also a client of its cluster. */
 import type { CallOptions, ClusterId } from "../client/kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { CloseOptions } from "../client/background-work.ts";
+import type { CloseOptions, ShutdownHandler } from "../client/background-work.ts";
 import type { Client } from "../client/client.ts";
 import type { LeaderInfo, EngineState } from "../client/cluster.ts";
 
@@ -12,7 +12,7 @@ export interface EngineCloseOptions extends CloseOptions {
 
 /**
  * A running node that is also a client of its cluster. Like a server, it keeps the process alive
- * unless unref() is called. It installs no signal handlers.
+ * unless unref() is called. It installs signal handlers only with `handleSignals`.
  *
  * It has all methods of `Client`, such as `Client.put`, `Client.withLock` and `Client.schedule`.
  */
@@ -47,7 +47,8 @@ export interface Engine extends Client {
   /**
    * Returns liveness and readiness, for the application's /livez and /readyz endpoints. `live` is false if the node
    * has failed or is closed. `ready` means that a call would succeed: the node and its leader hear each other, and it applies
-   * writes without a stall. `reasons` explains why it is not ready, and lists unreachable members.
+   * writes without a stall. It is false from the start of a shutdown, while calls still work. `reasons` explains why it is not
+   * ready, and lists unreachable members.
    *
    * A full store is listed too, but leaves the node ready, because reads and deletes still work. Only a follower whose
    * disk is full while the cluster accepts writes is not ready.
@@ -65,12 +66,22 @@ export interface Engine extends Client {
    */
   as(user: string): Client;
   /**
-   * Shuts down gracefully. Idempotent. Rejects only with INVALID_ARGUMENT, or if sealing fails.
+   * Registers a function that runs when a signal stops the process, but not on close(). All such functions run at once, while
+   * running jobs finish and the engine still serves. Their errors are printed, and do not prevent closing. Throws
+   * INVALID_ARGUMENT unless the engine was opened with `handleSignals`.
    *
-   * First it closes background work and locks, as `Client.close` describes. Then, within `closeTimeoutMs` plus the time to
-   * stop two threads, it transfers leadership, ends watches, and rejects pending calls with CLOSED, so await or handle those.
+   * @example
+   * const server = app.listen(8080);
+   * engine.onShutdown(() => new Promise((done) => server.close(done)));
+   */
+  onShutdown(cleanup: ShutdownHandler): void;
+  /**
+   * Shuts down gracefully, within `closeTimeoutMs`. Idempotent. Rejects only with INVALID_ARGUMENT, or if sealing fails.
    *
-   * With `leave`, the member first leaves the cluster permanently, which may take an additional `closeTimeoutMs`. If
+   * First it closes background work and locks, as `Client.close` describes. Then it transfers leadership,
+   * ends watches, and rejects pending calls with CLOSED, so await or handle those.
+   *
+   * With `leave`, the member first leaves the cluster permanently. If
    * the others would lose quorum, it stays a member and logs why. It can rejoin with the same directory only with
    * `ifWiped: "replace"`. Of several processes that share the directory, only the last to close leaves.
    *

@@ -102,8 +102,8 @@ export const ELECTION_TIMEOUT_MS_MAX = 600_000;
 export const HEARTBEAT_MS_DEFAULT = 100;
 /** Longest heartbeat interval. A larger value is probably in the wrong unit. */
 export const HEARTBEAT_MS_MAX = 60_000;
-/** Upper limit of `waitForDirMs` and `closeTimeoutMs`, so that opening and closing always end. */
-export const OPEN_CLOSE_WAIT_MS_MAX = 3_600_000;
+/** Upper limit of `waitForDirMs`, so that opening always ends. */
+export const WAIT_FOR_DIR_MS_MAX = 3_600_000;
 /** Smallest `limits.maxRequestBytes`. Ordinary requests would not fit in less. */
 export const REQUEST_BYTES_LIMIT_MIN = 1_024;
 /** Largest `limits.maxPendingCalls`. Each pending call holds memory. */
@@ -218,7 +218,9 @@ export const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
 export const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
 /** How long a successor waits for its first base before it serves. A larger base takes longer, but has been started by then. */
 export const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
-/** Default of `closeTimeoutMs` for a replica that may have to seal. Of 30 seconds until the kill, it leaves two to report a failure. */
+/** Portion of `closeTimeoutMs`, at most a tenth, that leaving or sealing must leave for stopping the node. */
+export const NODE_STOP_MS_MAX = 1_000;
+/** Default of `closeTimeoutMs` on an unknown platform, for a replica that may have to seal. Giving up sooner would save nothing. */
 export const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
 /** Concurrent races in the probe of a bucket. Behind a proxy that buffers requests, each exposes a flaw only by chance. */
 export const DISCOVERY_PROBE_ROUNDS = 8;

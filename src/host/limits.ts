@@ -151,3 +151,14 @@ export const SCHEDULE_INTERVAL_MS_MAX: number = 3_660 * 86_400_000;
 export const CRON_CACHE_ENTRIES_MAX = 64;
 /** Number of time zone formatters that a process caches. It exceeds the number of IANA zones. */
 export const TIME_ZONE_CACHE_ENTRIES_MAX = 1_024;
+
+// Stop signals
+
+/** npm forwards the SIGINT that the terminal has already delivered, so a second signal within this window is a duplicate. */
+export const DUPLICATE_SIGNAL_WINDOW_MS = 300;
+/** The grace period under `node --watch`, where a developer waits for the restart. */
+export const WATCH_GRACE_MS = 100;
+/** How long a terminal stays silent after Ctrl+C. An idle engine closes sooner. */
+export const STOP_HINT_DELAY_MS = 1_000;
+/** How long the exit waits for a slow reader of the process's output. */
+export const EXIT_FLUSH_MS_MAX = 100;

@@ -1,7 +1,8 @@
 /** A scope provides the recipes with their client and clock, and closes the resources that they create. */
 import type { ReadBackupAt } from "../client/backup-access.ts";
-import { EngineError } from "../errors.ts";
+import { EngineError, invalidArgument } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
+import { emitProcessWarning } from "../host/node-process.ts";
 import type { Random } from "../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../host/limits.ts";
 import type { Primitives } from "../client/client.ts";
@@ -11,12 +12,13 @@ import { LeasePool } from "./lease-pool.ts";
 import { CLIENT_RESOURCES_MAX } from "./limits.ts";
 import type { InternalCalls } from "../client/internal-calls.ts";
 import type { LockTimes } from "./lock-times.ts";
-import type { CloseOptions } from "../client/background-work.ts";
+import type { CloseOptions, ShutdownHandler } from "../client/background-work.ts";
+import type { CloseDeadline } from "../client/close-deadline.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { closedError } from "./recipe-errors.ts";
 import { declare, type Declarations, type Declared } from "./declarations.ts";
 import { Shutdown } from "../client/shutdown.ts";
-import { workControlOf, type WorkControl } from "../client/work-control.ts";
+import { workControlOf, type SignalHandling, type WorkControl } from "../client/work-control.ts";
 import type { Tracing } from "../host/tracing.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
@@ -56,6 +58,7 @@ export interface RecipeHost {
   readonly newLeaseId?: () => LeaseId | undefined;
   /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
   readonly declarations?: Declarations | undefined;
+  readonly deadline?: CloseDeadline;
   /** Keeps the process alive until the promise settles, even after unref(). */
   keepAliveFor?(pending: Promise<unknown>): void;
 }
@@ -92,6 +95,7 @@ export class Scope implements WorkControl {
   readonly namespace: string;
   /** The number of callers of Engine.open that share the client. Only the last one closes it or its work. */
   references = 1;
+  signals: SignalHandling | undefined;
   readonly #user: string | undefined;
   readonly #parent: Scope | undefined;
   readonly #resources = new Set<ScopedResource>();
@@ -99,6 +103,7 @@ export class Scope implements WorkControl {
   /** The background work of this scope and of those below it, each with the function that withdraws its declaration. */
   readonly #work = new Map<ScopedResource, () => void>();
   #heldUntil: Promise<void> | undefined;
+  #drained: Promise<unknown> | undefined;
   #shutdown: Shutdown | undefined;
   #isClosed = false;
 
@@ -186,8 +191,43 @@ export class Scope implements WorkControl {
     };
   }
 
+  /** Undefined for a namespace or a user's client, which close without the client that owns them. */
+  get deadline(): CloseDeadline | undefined {
+    return this.#parent === undefined ? this.host.deadline : undefined;
+  }
+
+  /** Throws INVALID_ARGUMENT. */
+  onShutdown(cleanup: ShutdownHandler): void {
+    if (typeof cleanup !== "function") throw invalidArgument("cleanup", "must be a function");
+    if (this.signals === undefined)
+      throw invalidArgument("handleSignals", "must be true, or onShutdown() would never run anything");
+    this.signals.addCleanup(cleanup);
+  }
+
+  /** The next close() is the last, and waits for `drained` as it does for background work. */
+  prepareExit(drained: Promise<unknown>): void {
+    this.references = 1;
+    this.#drained = drained;
+    this.#resources.add({ close: async () => void (await drained) });
+  }
+
+  /** A framework's shutdown begins here, so this counts toward the deadline. */
   async closeWork(options: CloseOptions): Promise<void> {
-    if (this.references > 1) return;
+    if (this.references <= 1) await this.#closeWork(this.#limitGrace(options));
+  }
+
+  #limitGrace(options: CloseOptions): CloseOptions {
+    const { deadline } = this;
+    if (deadline === undefined) return options;
+    if (deadline.startedAt === undefined && this.#work.size > 0 && deadline.isExceededBy(options.graceMs)) {
+      const message = `graceMs is limited to ${deadline.graceMs} to close in time; raise closeTimeoutMs if the platform allows more`;
+      if (this.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
+      else this.host.log({ level: "warn", message, fields: {} });
+    }
+    return deadline.limitGrace(options);
+  }
+
+  async #closeWork(options: CloseOptions): Promise<void> {
     this.holdWork();
     await Promise.all([...this.#work.keys()].map((work) => work.close(options)));
   }
@@ -198,13 +238,13 @@ export class Scope implements WorkControl {
    */
   close(options: CloseOptions): Promise<void> {
     const isFirst = this.#shutdown === undefined;
-    const shutdown = (this.#shutdown ??= new Shutdown(this.host.clock));
-    shutdown.begin(options, () => closedError("client"));
+    const shutdown = (this.#shutdown ??= new Shutdown(this.host.clock, this.host.deadline?.abortWaitMs));
+    shutdown.begin(this.#limitGrace(options), () => closedError("client"));
     if (isFirst) {
       const inherited = { graceMs: Number.POSITIVE_INFINITY, signal: shutdown.aborting.signal };
       const closeResources = (): void => this.#closeResources(shutdown, inherited);
-      if (this.#work.size === 0) closeResources();
-      else void this.closeWork(inherited).then(closeResources);
+      if (this.#work.size === 0 && this.#drained === undefined) closeResources();
+      else void Promise.all([this.#closeWork(inherited), this.#drained]).then(closeResources);
       shutdown.aborting.onCancel(closeResources);
     }
     return shutdown.ended.wait();

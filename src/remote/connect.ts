@@ -1,3 +1,5 @@
+import { platformCloseTimeoutMs } from "../client/close-deadline.ts";
+import { SignalHandler } from "../recipes/signal-handler.ts";
 import type { ConnectOptions, RemoteClient } from "./options.ts";
 
 /**
@@ -9,6 +11,13 @@ import type { ConnectOptions, RemoteClient } from "./options.ts";
  * (not counting DNS lookups) or `waitForServerMs`, whichever is longer.
  */
 export async function connect(options: ConnectOptions | string): Promise<RemoteClient> {
+  if (typeof options !== "object" || options?.handleSignals !== true) return await openClient(options);
+  // oxlint-disable-next-line node/no-process-env, no-restricted-globals -- the application has opted in
+  const { closeTimeoutMs = platformCloseTimeoutMs(process.env) } = options;
+  return await new SignalHandler().open(options.signal, (signal) => openClient({ ...options, closeTimeoutMs, signal }));
+}
+
+async function openClient(options: ConnectOptions | string): Promise<RemoteClient> {
   // Imported lazily, so that applications that only embed an engine do not load HTTP/2 and gRPC.
   const { connectOverNetwork } = await import("./network-client.ts");
   return await connectOverNetwork(options);

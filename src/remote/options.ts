@@ -9,10 +9,11 @@ import {
   checkTimeout,
   describeValue,
 } from "../client/validation.ts";
+import type { ShutdownHandler } from "../client/background-work.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
 import type { LogRecord } from "../client/settings.ts";
-import { CALL_TIMEOUT_MS_DEFAULT } from "../client/limits.ts";
+import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX } from "../client/limits.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
@@ -20,6 +21,8 @@ import { REMOTE_CONNECT_TIMEOUT_MS_DEFAULT, REMOTE_PING_TIMEOUT_MS_DEFAULT, CONN
 
 /** The client that connect() returns. */
 export interface RemoteClient extends Client {
+  /** Like `Engine.onShutdown`. */
+  onShutdown(cleanup: ShutdownHandler): void;
   /** Undoes unref(). */
   ref(): this;
   /**
@@ -85,6 +88,10 @@ export interface ConnectOptions {
   readonly waitForServerMs?: number | undefined;
   /** Aborts connect(), which then rejects with ABORTED. It has no effect on a client that has connected. */
   readonly signal?: AbortSignal | undefined;
+  /** Closes the client and exits the process on SIGINT or SIGTERM, like this option of Engine.open. Default: false. */
+  readonly handleSignals?: boolean | undefined;
+  /** The deadline of close(), as for Engine.open. Default: 10,000, or with `handleSignals` what the platform allows. */
+  readonly closeTimeoutMs?: number | undefined;
   /** Timeout for calls that do not specify one. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
   /** An idle connection is replaced if nothing is received for this long, despite pings. Default: 5,000. */
@@ -111,6 +118,7 @@ export interface ConnectSettings {
   readonly waitForServerMs: number;
   readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number;
+  readonly closeTimeoutMs: number | undefined;
   readonly pingTimeoutMs: number;
   readonly thread: "worker" | "inline";
   /** Whether the caller passed `log`. */
@@ -131,6 +139,8 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "thread",
   "log",
   "signal",
+  "handleSignals",
+  "closeTimeoutMs",
 ]);
 const KNOWN_TLS: ReadonlySet<string> = new Set(["ca", "cert", "key", "serverName", "rejectUnauthorized"]);
 const KNOWN_AUTH: ReadonlySet<string> = new Set(["username", "password", "token"]);
@@ -150,6 +160,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
     waitForServerMs = 0,
     discoverMembers = true,
     signal,
+    closeTimeoutMs,
   } = options;
   if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > CONNECT_ENDPOINTS_MAX)
     throw invalidArgument(
@@ -164,6 +175,8 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
   checkNumber(pingTimeoutMs, "pingTimeoutMs", TIMEOUT_RANGE);
   checkNumber(waitForServerMs, "waitForServerMs", { min: 0, max: Number.POSITIVE_INFINITY, integer: false });
   checkSignal(signal);
+  checkFlag(options.handleSignals, "handleSignals");
+  checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: CLOSE_TIMEOUT_MS_MAX, integer: false });
   checkTimeout(timeoutMs);
   if (log !== undefined && typeof log !== "function")
     throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
@@ -177,6 +190,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
     connectTimeoutMs,
     waitForServerMs,
     signal,
+    closeTimeoutMs,
     timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER),
     pingTimeoutMs,
     thread,

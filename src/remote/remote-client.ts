@@ -15,6 +15,7 @@ import {
 } from "../client/limits.ts";
 import type { Primitives } from "../client/client.ts";
 import type { CloseOptions } from "../client/background-work.ts";
+import { CloseDeadline } from "../client/close-deadline.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
@@ -188,15 +189,18 @@ class RemotePort implements NodePort, RouterListener {
       tracing,
       propagate,
     );
+    const deadline = new CloseDeadline(clock, context.settings);
     let closing: Promise<void> | undefined;
     const close = async (options?: CloseOptions): Promise<void> => {
       options = checkCloseOptions(options);
       this.#isClosing = true;
       this.#updateKeepAlive();
       const recipesClosed = scope.close(options);
-      await (closing ??= scope.isEmpty ? lifecycle.close() : recipesClosed.then(() => lifecycle.close()));
+      const closeCore = (): Promise<void> => lifecycle.close(deadline.remainingMs());
+      await (closing ??= scope.isEmpty ? closeCore() : recipesClosed.then(closeCore));
+      scope.signals?.onClosed();
     };
-    const client: Primitives & Pick<RemoteClient, "ref" | "unref"> = {
+    const client: Primitives & Pick<RemoteClient, "onShutdown" | "ref" | "unref"> = {
       ...operations,
       watch: (target, ...rest) => {
         const watch = operations.watch(target, ...rest);
@@ -207,6 +211,7 @@ class RemotePort implements NodePort, RouterListener {
         if (options?.keepAlive !== false) this.#leaseRenewer.ensureThread();
         return await operations.lease(options);
       },
+      onShutdown: (cleanup) => scope.onShutdown(cleanup),
       ref: () => (this.ref(), client as RemoteClient),
       unref: () => (this.unref(), client as RemoteClient),
       close,
@@ -230,6 +235,7 @@ class RemotePort implements NodePort, RouterListener {
       isRemote: true,
       cheapestConsistency: "eventual",
       clusterId: () => this.#router.clusterId,
+      deadline,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),
     };
     const scope = addRecipes(client, host, { internalCalls: new LocalInternalCalls(context, tracing, propagate) });
@@ -306,7 +312,10 @@ function getMaxBatchBytes({ maxMessageBytes }: MemberLimits): number {
   return Math.min(CALL_BATCH_BYTES_MAX, Math.floor(maxMessageBytes / 8));
 }
 
-function clientSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limits: MemberLimits): ClientSettings {
+function clientSettingsOf(
+  { consistency, timeoutMs, closeTimeoutMs, log }: ConnectSettings,
+  limits: MemberLimits,
+): ClientSettings {
   return {
     ...limits,
     maxRequestBytes: Math.min(limits.maxRequestBytes, limits.maxMessageBytes - getMaxBatchBytes(limits) - REQUEST_OVERHEAD_BYTES),
@@ -314,7 +323,8 @@ function clientSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limi
     timeoutMs,
     log,
     allowConsistencyOverride: true,
-    closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,
+    closeTimeoutMs: closeTimeoutMs ?? CLOSE_TIMEOUT_MS_DEFAULT,
+    isDeadlineKnown: closeTimeoutMs !== undefined,
     maxPendingCalls: PENDING_CALLS_DEFAULT,
     maxWatches: REMOTE_WATCHES_MAX,
     watchCreditBytes: WATCH_WINDOW_BYTES,

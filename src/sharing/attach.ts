@@ -2,6 +2,7 @@
 import { CALL_BATCH_BYTES_MAX } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "../engine/embedded-engine.ts";
+import type { EngineCloseOptions } from "../engine/engine.ts";
 import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
 import type { EngineSettings } from "../engine/options/resolve-options.ts";
 import { createNodeClock } from "../host/node-clock.ts";
@@ -63,6 +64,10 @@ export async function attachToOwner({
   // The port calls this only after the engine has opened.
   const log = ({ level, message, fields }: LogRecord): void => internals.status.log(level, message, fields);
   const port = new ProcessPort({ directory, clock, connection, controller, successor, log });
+  const handOver = (options: EngineCloseOptions | undefined): boolean => {
+    port.closing = { options, startedAt: internals.scope.deadline!.start() };
+    return true;
+  };
   const engine = await openEmbeddedEngine(port, clock, {
     ...settings,
     ...owner.limits,
@@ -70,14 +75,13 @@ export async function attachToOwner({
     peerAdmission: undefined,
     // The engine that runs the node already reports its state.
     log: settings.log && ((record) => (port.isHost && record.level === "info" ? undefined : settings.log!(record))),
-    sharing: { ...settings.sharing, runsNode: () => port.isHost, handOver: (options) => ((port.closeOptions = options), true) },
+    sharing: { ...settings.sharing, runsNode: () => port.isHost, handOver },
   });
   const internals: EngineInternals = internalsOf(engine)!;
   // Several batches must fit in the session's window at once.
   internals.context.calls.limitBatches({ calls: CLIENT_SESSION.window / 4, bytes: CALL_BATCH_BYTES_MAX });
   log({ level: "info", message: "attached to the node", fields: { pid: owner.pid } });
   if (warning !== undefined) log(warning);
-  // Leaving the cluster has a time limit of its own.
   EmbeddedEngine.addCloseHooks(engine, { onClosed: () => port.closeHost() });
   return engine;
 }

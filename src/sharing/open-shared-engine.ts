@@ -3,12 +3,15 @@ import { existsSync, realpathSync } from "node:fs";
 import { join } from "node:path";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import type { LogRecord } from "../client/settings.ts";
+import { checkFlag } from "../client/validation.ts";
 import { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { checkEngineOptions, openResolvedEngine } from "../engine/open-engine.ts";
 import type { EngineOptions } from "../engine/options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
+import type { OpenOptions } from "../engine/options/open-options.ts";
+import { withEnvironment } from "../engine/settings/with-environment.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
@@ -16,12 +19,26 @@ import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/node-standby-thread.ts";
 import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
+import { SignalHandler } from "../recipes/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { ENGINES_PER_PROCESS_MAX, OWNER_DENIALS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
 import { acquireLocalEngines, type LocalEngine, type LocalEngines } from "./local-engines.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
 import { isOwnDirectory, openOwner, removeIfEmpty, tryBecomeOwner } from "./ownership.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
+
+/** Adds the environment and the signals of the process to openSharedEngine(). */
+export async function openApplicationEngine(input?: OpenOptions): Promise<Engine> {
+  checkFlag(input?.handleSignals, "handleSignals");
+  const handler = input?.handleSignals === true ? new SignalHandler() : undefined;
+  const open = (options: OpenOptions | undefined): Promise<Engine> =>
+    withEnvironment(options, ({ handleSignals: _, ...completed }: EngineOptions & OpenOptions) => {
+      const resolved = checkEngineOptions(completed);
+      if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
+      return openSharedEngine(completed, resolved);
+    });
+  return await (handler?.open(input!.signal, (signal) => open({ ...input, signal })) ?? open(input));
+}
 
 /**
  * Resolves once the node has recovered the data directory and is participating in its cluster. It
@@ -30,8 +47,7 @@ import { ProcessLeaseIds } from "./process-leases.ts";
  * INVALID_ARGUMENT, IN_USE (directory or port), CORRUPT, INCOMPATIBLE, OVERLOADED, NO_SPACE or
  * DISK_FAILED.
  */
-export async function openSharedEngine(options: EngineOptions): Promise<Engine> {
-  const resolved = checkEngineOptions(options);
+async function openSharedEngine(options: EngineOptions, resolved: ResolvedOptions): Promise<Engine> {
   // oxlint-disable-next-line node/no-process-env -- Next.js announces its build step only here
   if (options.buildStep ?? process.env["NEXT_PHASE"] === "phase-production-build") return await openForBuildStep(options);
   const { directory: dataDir, unsafeNoFsync } = resolved.node;

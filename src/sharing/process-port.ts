@@ -6,6 +6,7 @@
 import { dirname } from "node:path";
 import { assert, InvariantError } from "../core/assert.ts";
 import type { LogRecord } from "../client/settings.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
 import type { EngineCloseOptions, Engine } from "../engine/engine.ts";
 import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/clock.ts";
@@ -50,7 +51,7 @@ function isPermanent(error: unknown): boolean {
 
 export class ProcessPort implements NodePort {
   /** Passed on to the node's engine, if that is in this process when this one closes. */
-  closeOptions: EngineCloseOptions | undefined;
+  closing: { readonly options: EngineCloseOptions | undefined; readonly startedAt: number } | undefined;
   readonly #options: ProcessPortOptions;
   readonly #data: AttachedData;
   readonly #router: Router;
@@ -275,8 +276,10 @@ export class ProcessPort implements NodePort {
     await this.closeHost().catch(() => {}); // The engine's close hook reports a failed seal.
   }
 
-  /** Closes the node if it runs in this process. Idempotent. Rejects like Engine.close. */
+  /** Closes the node if it runs in this process, within the same deadline. Idempotent. Rejects like Engine.close. */
   async closeHost(): Promise<void> {
-    await this.#host?.close(this.closeOptions);
+    if (this.#host === undefined) return;
+    internalsOf(this.#host)!.scope.deadline!.start(this.closing?.startedAt);
+    await this.#host.close(this.closing?.options);
   }
 }

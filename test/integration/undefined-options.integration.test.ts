@@ -195,7 +195,7 @@ const engineOptions: Undefined<EngineOptions> = {
 test("an engine and its calls ignore undefined options", async () => {
   const directory = temporaryDirectory();
   const dataDir = path.join(directory, "data");
-  const openOptions: Undefined<OpenOptions> = { ...engineOptions, dataDir: undefined, env: undefined };
+  const openOptions: Undefined<OpenOptions> = { ...engineOptions, dataDir: undefined, env: undefined, handleSignals: undefined };
   const first = await Engine.open({ ...openOptions, dataDir });
   await first.put("a", "1", put);
   const restore: Undefined<RestoreOptions> = {

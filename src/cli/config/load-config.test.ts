@@ -316,6 +316,7 @@ const EFFECTS: Readonly<
   "slow-request-threshold": [["--slow-request-threshold", "2s"], ({ engine }) => engine.slowRequestMs, 2_000],
   "finish-upgrade-after": [["--finish-upgrade-after", "1h"], ({ engine }) => engine.finishUpgradeAfterMs, 3_600_000],
   priority: [["--listen-peer-urls", "http://127.0.0.1:2", "--priority", "7"], ({ engine }) => engine.peer?.priority, 7],
+  "close-timeout": [["--close-timeout", "58s"], ({ engine }) => engine.closeTimeoutMs, 58_000],
   "leave-on-stop": [["--leave-on-stop"], ({ leavesOnStop }) => leavesOnStop, true],
   "force-new-cluster": [["--force-new-cluster"], ({ forcesNewCluster }) => forcesNewCluster, true],
   "heartbeat-interval": [["--heartbeat-interval", "50"], ({ engine }) => engine.heartbeatMs, 50],

@@ -5,6 +5,7 @@
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { flushCompileCache } from "../../host/node-compile-cache.ts";
+import { platformCloseTimeoutMs } from "../../client/close-deadline.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { checkDirectoryInUse } from "../../engine/directory-in-use.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
@@ -39,6 +40,8 @@ export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCo
   // Register this first: log rotation can send SIGHUP at any time, and an unhandled SIGHUP would
   // kill the server.
   io.onHangup(() => log.reopen());
+  // Some platforms repeat SIGTERM, and a replica that exits at once may take its cluster with it.
+  if (settings.engine.discovery !== undefined) io.ignoreRepeatedSigterm?.();
   if (log.format === "json") io.onNodeMessage((level, text) => log.write(level, text));
   for (const { level, text } of notices) log.write(level, text);
   try {
@@ -127,6 +130,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): P
   const syncMs = isPersistent ? measureFsyncMs(dataDir) : undefined;
   const engine = await openEngine({
     ...settings.engine,
+    closeTimeoutMs: settings.engine.closeTimeoutMs ?? platformCloseTimeoutMs(io.environment),
     signal: io.signal,
     log: ({ level, message, fields }: LogRecord) => {
       const translated = { ...fields };
@@ -159,13 +163,13 @@ async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): P
     leave = settings.leavesOnStop;
     log.write(
       "info",
-      "shutting down: draining in-flight requests, then transferring leadership; send a second signal to exit immediately",
+      "shutting down: draining in-flight requests, then transferring leadership; press Ctrl+C again to exit immediately",
     );
   } finally {
     clearInterval(renewalTimer);
     closing.abort();
     try {
-      await Promise.all([server?.close(), metrics?.close()]);
+      await Promise.all([server?.close(internalsOf(engine)!.scope.deadline!.limitGrace({})), metrics?.close()]);
     } finally {
       await engine.close({ leave });
     }

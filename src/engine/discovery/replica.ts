@@ -128,7 +128,7 @@ export class Replica implements Departure {
     if (this.engine.clusterId === "" || this.#agent?.hasLost === true) return;
     const { closeTimeoutMs } = this.#internals.context.settings;
     const deadline = this.#clock.now() + timeoutMs;
-    let reason = `not finished within closeTimeoutMs (${closeTimeoutMs} ms)`;
+    let reason = `not finished within closeTimeoutMs (${closeTimeoutMs} ms, set with D_ENGINE_CLOSE_TIMEOUT)`;
     const attempt = async (): Promise<boolean> => {
       while (!this.#isStopped) {
         try {

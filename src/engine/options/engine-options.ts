@@ -214,9 +214,11 @@ export interface EngineOptions {
   /** Timeout for calls that do not set their own. Defaults to 5,000. */
   readonly timeoutMs?: number | undefined;
   /**
-   * The time limit for closing the node, after the grace period of close(), and also for leaving or sealing the cluster.
-   * From 0 to 3,600,000. Defaults to 10,000, or to 28,000 with `discovery` and `backup`. In that case, set it to two seconds
-   * less than your platform allows between SIGTERM and the kill.
+   * The deadline of close(), from 0 to 3,600,000. Running functions and `onShutdown` get the first half at most, so that the
+   * rest is left for handing over the vote or sealing. Set it to a little less than the time between the stop signal and the kill.
+   *
+   * Defaults to that time on a platform that Engine.open recognizes, such as 4,500 on Fly.io and 28,000 on Kubernetes.
+   * Elsewhere it is 10,000, or 28,000 with `discovery` and `backup`, and a `graceMs` above 5,000 extends it.
    */
   readonly closeTimeoutMs?: number | undefined;
   /**

@@ -14,6 +14,12 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   /** If neither this nor a variable sets a peer option, the node forms a single-member cluster. */
   readonly peer?: PeerOptions | undefined;
   /**
+   * On SIGINT or SIGTERM, runs the functions of `Engine.onShutdown`, closes the engine within `closeTimeoutMs`, and exits the
+   * process, with status 1 if closing failed. If Engine.open is still pending, it never settles. Further signals are ignored,
+   * except that a second Ctrl+C aborts running functions. Set it on every engine and client of the process. Defaults to false.
+   */
+  readonly handleSignals?: boolean | undefined;
+  /**
    * The variables to read, or false for none. Defaults to `process.env`, or to false if `dataDir` is
    * "memory:". The variables describe one member, so pass false for any other engine in the process.
    *

@@ -38,7 +38,7 @@ import {
   ELECTION_TIMEOUT_MS_MAX,
   HEARTBEAT_MS_DEFAULT,
   HEARTBEAT_MS_MAX,
-  OPEN_CLOSE_WAIT_MS_MAX,
+  WAIT_FOR_DIR_MS_MAX,
   SEALING_CLOSE_TIMEOUT_MS_DEFAULT,
   REQUEST_BYTES_LIMIT_MIN,
   PENDING_CALLS_CEILING,
@@ -58,6 +58,7 @@ import type { ClientSettings } from "../../client/settings.ts";
 import {
   WATCH_WINDOW_BYTES,
   CLOSE_TIMEOUT_MS_DEFAULT,
+  CLOSE_TIMEOUT_MS_MAX,
   PENDING_CALLS_DEFAULT,
   SCAN_PAGE_BYTES,
   CALL_TIMEOUT_MS_DEFAULT,
@@ -180,7 +181,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
   checkFlag(options.unsafeNoFsync, "unsafeNoFsync");
   checkFlag(options.exclusive, "exclusive");
   checkFlag(options.buildStep, "buildStep");
-  checkNumber(options.waitForDirMs, "waitForDirMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
+  checkNumber(options.waitForDirMs, "waitForDirMs", { min: 0, max: WAIT_FOR_DIR_MS_MAX, integer: false });
   checkFlag(options.allowConsistencyOverride, "allowConsistencyOverride");
   checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
   checkNumber(heartbeatMs, "heartbeatMs", { min: 1, max: HEARTBEAT_MS_MAX, integer: false });
@@ -195,7 +196,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       `must be at least three times heartbeatMs (${heartbeatMs}); otherwise a single late heartbeat triggers an election`,
     );
   checkTimeout(timeoutMs);
-  checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
+  checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: CLOSE_TIMEOUT_MS_MAX, integer: false });
   if (options.slowRequestMs !== Number.POSITIVE_INFINITY)
     checkNumber(options.slowRequestMs, "slowRequestMs", { min: 1, integer: false });
   if (finishUpgradeAfterMs !== Number.POSITIVE_INFINITY)
@@ -270,6 +271,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       scanPageBytes: SCAN_PAGE_BYTES,
       timeoutMs: timeoutMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : timeoutMs,
       closeTimeoutMs,
+      isDeadlineKnown: options.closeTimeoutMs !== undefined,
       maxPendingCalls,
       maxRequestBytes,
       maxTxnOps,

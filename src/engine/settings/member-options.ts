@@ -27,6 +27,7 @@ export function parseMemberOptions(
     finishUpgradeAfterMs: settings.durationOrNever("finish-upgrade-after"),
     slowRequestMs: settings.number("slow-request-threshold") || undefined,
     waitForDirMs: settings.number("wait-for-dir", { max: HOUR_MS }) || undefined,
+    closeTimeoutMs: settings.number("close-timeout", { max: HOUR_MS }) || undefined,
     unsafeNoFsync: settings.flag("unsafe-no-fsync") || undefined,
     audit: parseAuditOptions(settings),
     backup: parseBackupOptions(settings),

@@ -269,6 +269,11 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     defaultValue: "0s",
   },
   {
+    name: "close-timeout",
+    kind: "duration",
+    help: "Deadline for stopping, a little less than the time until the kill. Default: by platform, or else 10s, or 28s to seal",
+  },
+  {
     name: "unsafe-no-fsync",
     kind: "flag",
     help: "Acknowledge writes before they are synced to disk. Acknowledged writes are lost on power failure",

@@ -1,4 +1,5 @@
 /** Completes the options of Engine.open from the environment. */
+import { platformCloseTimeoutMs } from "../../client/close-deadline.ts";
 import { describeValue } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
@@ -21,8 +22,9 @@ export async function withEnvironment<T>(
   const variables = Object.entries(env).filter(
     ([name, value]) => name.startsWith("D_ENGINE_") && value !== undefined && value !== "",
   );
-  const openWithDefaults = ({ dataDir = DATA_DIR_DEFAULT, ...rest }: OpenOptions): Promise<T> =>
-    open({ ...rest, dataDir } as EngineOptions);
+  const platformMs = platformCloseTimeoutMs(env || {});
+  const openWithDefaults = ({ dataDir = DATA_DIR_DEFAULT, closeTimeoutMs = platformMs, ...rest }: OpenOptions): Promise<T> =>
+    open({ ...rest, dataDir, closeTimeoutMs } as EngineOptions);
   if (variables.length === 0) return openWithDefaults(options);
   // The caller may change its objects while the module loads.
   const copy = copyOptions(options, OPTION_DEPTH_MAX);

@@ -42,7 +42,7 @@ export abstract class Supervisor implements BackgroundWork {
     this.scope = scope;
     this.kind = kind;
     this.name = name;
-    this.shutdown = new Shutdown(scope.host.clock);
+    this.shutdown = new Shutdown(scope.host.clock, scope.host.deadline?.abortWaitMs);
     this.#onError = onError;
     this.#signal = signal;
   }
@@ -187,6 +187,7 @@ export abstract class Supervisor implements BackgroundWork {
   #reportUnsettledCalls(): void {
     if (this.#unsettledCalls === 0) return;
     const message = "a function is still running after the grace period of close(); it must stop when its signal aborts";
-    this.report(new EngineError("TIMEOUT", message, { timeoutMs: ABORT_WAIT_MS, waitedFor: "function" }));
+    const timeoutMs = this.scope.host.deadline?.abortWaitMs ?? ABORT_WAIT_MS;
+    this.report(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "function" }));
   }
 }

@@ -1,0 +1,70 @@
+/**
+ * Divides `closeTimeoutMs` between the application and the engine (docs/decisions/150-close-within-one-deadline.md):
+ *
+ *   | grace period | aborted functions settle | hand over the vote, or seal | stop the node |
+ *   0                                         half                                 closeTimeoutMs
+ */
+import type { Clock } from "../host/clock.ts";
+import { detectHostingPlatform } from "../host/hosting-platform.ts";
+import type { CloseOptions } from "./background-work.ts";
+import { ABORT_WAIT_MS, CLOSE_TIMEOUT_MS_MAX, GRACE_MS_DEFAULT, KILL_MARGIN_MS_MAX } from "./limits.ts";
+import type { ClientSettings } from "./settings.ts";
+
+/** Returns undefined for an unknown platform, and for one that kills at once, where no deadline would help. */
+export function platformCloseTimeoutMs(env: Readonly<Record<string, string | undefined>>): number | undefined {
+  const graceMs = detectHostingPlatform(env)?.graceMs ?? 0;
+  return graceMs > 0 ? Math.min(CLOSE_TIMEOUT_MS_MAX, graceMs - Math.min(KILL_MARGIN_MS_MAX, graceMs / 10)) : undefined;
+}
+
+export class CloseDeadline {
+  /** How long aborted functions have to settle. */
+  readonly abortWaitMs: number;
+  /** The default grace period, which is also the longest if the deadline is known. */
+  readonly graceMs: number;
+  readonly #clock: Clock;
+  readonly #timeoutMs: number;
+  readonly #isKnown: boolean;
+  #startedAt: number | undefined;
+  #graceEndsAt: number | undefined;
+
+  constructor(clock: Clock, { closeTimeoutMs, isDeadlineKnown = false }: ClientSettings) {
+    this.#clock = clock;
+    this.#timeoutMs = closeTimeoutMs;
+    this.#isKnown = isDeadlineKnown;
+    this.abortWaitMs = isDeadlineKnown ? Math.min(ABORT_WAIT_MS, closeTimeoutMs / 8) : ABORT_WAIT_MS;
+    this.graceMs = isDeadlineKnown ? closeTimeoutMs / 2 - this.abortWaitMs : GRACE_MS_DEFAULT;
+  }
+
+  /** Undefined until closing has begun. */
+  get startedAt(): number | undefined {
+    return this.#startedAt;
+  }
+
+  /** Only the first call has any effect. */
+  start(at: number = this.#clock.now()): number {
+    return (this.#startedAt ??= at);
+  }
+
+  /** Returns whether limitGrace() shortens this grace period. */
+  isExceededBy(graceMs = 0): boolean {
+    return this.#isKnown && graceMs > this.graceMs;
+  }
+
+  /** Starts the time, and returns the options with what remains of the grace period. */
+  limitGrace({ graceMs, signal }: CloseOptions): CloseOptions & { readonly graceMs: number } {
+    const now = this.#clock.now();
+    const defaultEnd = this.start(now) + this.graceMs;
+    let endsAt = graceMs === undefined ? (this.#graceEndsAt ?? defaultEnd) : now + graceMs;
+    if (this.#isKnown) endsAt = Math.min(endsAt, defaultEnd);
+    this.#graceEndsAt ??= endsAt;
+    return { graceMs: Math.max(0, endsAt - now), signal };
+  }
+
+  /**
+   * Returns the time that is left once the application's part is over. If that has overrun, as by blocking the thread, the
+   * engine still gets its share: the process is evidently alive, and giving up would save nothing.
+   */
+  remainingMs(): number {
+    return this.#timeoutMs - Math.min(this.#clock.now() - this.start(), this.graceMs + this.abortWaitMs);
+  }
+}

@@ -1,0 +1,100 @@
+/** Stops the process on a signal, after everything that has asked for that has closed. */
+import { isatty } from "node:tty";
+import { isMainThread } from "node:worker_threads";
+import { EngineError, messageOf } from "../errors.ts";
+import { raceTimer } from "./clock.ts";
+import { DUPLICATE_SIGNAL_WINDOW_MS, EXIT_FLUSH_MS_MAX, STOP_HINT_DELAY_MS, WATCH_GRACE_MS } from "./limits.ts";
+import { createNodeClock } from "./node-clock.ts";
+
+/** Other copies and versions of the package in the process share these, so the shape may only grow. */
+export interface Stoppable {
+  /** Runs the application's cleanup. `hurry` ends the grace period early. Never rejects. */
+  drain(hurry: AbortSignal): Promise<void>;
+  /** `drained` resolves when every drain() has, because a request may use several clients. */
+  close(drained: Promise<unknown>, hurry: AbortSignal): Promise<void>;
+}
+
+interface StopSignals {
+  readonly isStopping: boolean;
+  add(stoppable: Stoppable): void;
+  delete(stoppable: Stoppable): void;
+}
+
+const REGISTRY = Symbol.for("d-engine.stopSignals");
+
+/** Returns the process's only instance, so that it exits once. It listens for signals only while it is not empty. */
+export function getStopSignals(): StopSignals {
+  if (!isMainThread) printStopProblem("handleSignals has no effect in a worker thread; call close() when the process stops");
+  return ((globalThis as { [REGISTRY]?: StopSignals })[REGISTRY] ??= new ProcessStopSignals());
+}
+
+/** A process warning is printed on a later tick, by when the process may have exited. */
+export function printStopProblem(message: string): void {
+  process.stderr.write(`d-engine: ${message}\n`);
+}
+
+class ProcessStopSignals implements StopSignals {
+  readonly #stoppables = new Set<Stoppable>();
+  readonly #hurry = new AbortController();
+  #signaledAt: number | undefined;
+
+  get isStopping(): boolean {
+    return this.#signaledAt !== undefined;
+  }
+
+  add(stoppable: Stoppable): void {
+    if (this.#stoppables.size === 0) this.#listen("on");
+    this.#stoppables.add(stoppable);
+  }
+
+  delete(stoppable: Stoppable): void {
+    if (!this.isStopping && this.#stoppables.delete(stoppable) && this.#stoppables.size === 0) this.#listen("off");
+  }
+
+  #listen(method: "on" | "off"): void {
+    const emitter: NodeJS.EventEmitter = process;
+    // Windows reports Ctrl+Break and a closed console with these two.
+    for (const signal of ["SIGINT", "SIGTERM", ...(process.platform === "win32" ? ["SIGBREAK", "SIGHUP"] : [])])
+      emitter[method](signal, this.#onSignal);
+    // oxlint-disable-next-line node/no-process-env -- pm2 exports its settings. A listener would keep any other child process alive.
+    if (process.env["shutdown_with_message"] === "true") emitter[method]("message", this.#onMessage);
+  }
+
+  readonly #onMessage = (message: unknown): void => {
+    if (message === "shutdown") this.#onSignal();
+  };
+
+  readonly #onSignal = (signal?: string): void => {
+    const isInteractive = signal === "SIGINT" && isatty(0);
+    if (this.#signaledAt === undefined) {
+      this.#signaledAt = performance.now();
+      void this.#stop(isInteractive);
+    } else if (isInteractive && performance.now() - this.#signaledAt > DUPLICATE_SIGNAL_WINDOW_MS) this.#hurry.abort();
+  };
+
+  async #stop(isInteractive: boolean): Promise<void> {
+    const fail = (message: string): void => {
+      process.exitCode = 1;
+      printStopProblem(message);
+    };
+    // Ctrl+C also ends the reader of a pipe.
+    for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
+    // Calls fail once the cluster is sealed. One that the application does not catch must not end the upload.
+    process.on("uncaughtException", (error: unknown) => {
+      if (EngineError.is(error, "CLOSED") || EngineError.is(error, "UNAVAILABLE")) return;
+      fail(`uncaught exception during shutdown: ${(error instanceof Error && error.stack) || messageOf(error)}`);
+    });
+    // oxlint-disable-next-line node/no-process-env -- `node --watch` announces itself only here
+    if (process.env["WATCH_REPORT_DEPENDENCIES"] !== undefined) setTimeout(() => this.#hurry.abort(), WATCH_GRACE_MS);
+    else if (isInteractive)
+      setTimeout(() => printStopProblem("closing; press Ctrl+C again to abort running work"), STOP_HINT_DELAY_MS);
+    const { signal } = this.#hurry;
+    const stoppables = [...this.#stoppables];
+    const drained = Promise.all(stoppables.map((each) => each.drain(signal)));
+    const closed = stoppables.map((each) => each.close(drained, signal).catch((error: unknown) => fail(messageOf(error))));
+    await Promise.all([drained, ...closed]);
+    const flushed = [process.stdout, process.stderr].map((stream) => new Promise((resolve) => stream.write("", resolve)));
+    await raceTimer(createNodeClock(), EXIT_FLUSH_MS_MAX, Promise.all(flushed));
+    process.exit();
+  }
+}
