@@ -311,7 +311,7 @@ export const INTERNAL_CHANGE_RETRY_MS = 5_000;
 export const AUTO_PROMOTE_VOTERS_MAX = 5;
 /** A leaving leader keeps the leadership until no other voter has asked to leave for this many heartbeats. They ask in each. */
 export const LEAVE_TRANSFER_HEARTBEATS = 3;
-/** The last voter waits this many election timeouts for learners to catch up or leave, and then seals, which leaves time for the upload. */
+/** The last voter waits this many election timeouts for learners to catch up or leave, but at most a third of the time that it has to seal. */
 export const SEAL_DELAY_ELECTION_TIMEOUTS = 3;
 
 // Leadership

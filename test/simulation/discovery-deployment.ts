@@ -72,7 +72,7 @@ export interface SimReplica {
   requestsLeft: number;
 }
 
-export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "ifQuorumLost" | "role"> {
+export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "closeTimeoutMs" | "ifQuorumLost" | "role"> {
   /** A disk that no running replica has. Default: a new one. */
   readonly disk?: SimDisk | undefined;
   /** Default: a new name, and with it a new address. */

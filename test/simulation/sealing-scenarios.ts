@@ -305,6 +305,31 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     }
   },
 
+  "five seconds are enough to seal, despite a job that ignores its signal and a learner that stays": async (seed) => {
+    for (const [voters, learners] of [
+      [1, 0],
+      [1, 1],
+      [2, 0],
+      [3, 0],
+    ] as const) {
+      const deployment = createDeployment(seed);
+      const stopping = Array.from({ length: voters }, () => deployment.start({ closeTimeoutMs: 4_500 }));
+      await deployment.settle();
+      if (learners > 0) deployment.start({ role: "learner" });
+      await deployment.scheduler.advance(15_000);
+      for (const replica of stopping) {
+        await call(deployment, replica, async (engine) => {
+          await engine.queue(replica.name).add(null);
+          await new Promise<void>((started) => engine.queue(replica.name).work(() => new Promise(() => started())));
+        });
+      }
+      for (const replica of stopping) deployment.stop(replica);
+      await deployment.until("the replicas have stopped", () => stopping.every(({ process }) => !process.alive), 4_600);
+      const isSealed = [...deployment.bucket.objects.keys()].some((name) => name.endsWith("_seal"));
+      assert.ok(isSealed, `the seal failed with ${voters} voters and ${learners} learners`);
+    }
+  },
+
   "close() rejects within the grace period if the seal fails, and the disk finishes it later": async (seed) => {
     const deployment = await deploy(seed);
     const [last] = deployment.running;

@@ -85,6 +85,22 @@ const MUTANTS = [
     "DEFAULT = 10_000",
   ],
   [
+    "jobs use up the deadline",
+    "five seconds",
+    /no progress/,
+    "client/close-deadline.ts",
+    "closeTimeoutMs / 2 - this.abortWaitMs",
+    "closeTimeoutMs",
+  ],
+  [
+    "a learner uses up the deadline",
+    "five seconds",
+    /seal failed/,
+    "node/membership/departures.ts",
+    "(deadline - now) / 3",
+    "Infinity",
+  ],
+  [
     "a failed seal is only logged",
     "close() rejects",
     /hid the failure/,

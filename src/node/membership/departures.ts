@@ -26,9 +26,9 @@ export class Departures {
     this.#livenessCheck = livenessCheck;
   }
 
-  /** Requires a settled configuration. Returns the reason if the member cannot leave, or undefined. */
-  propose(raft: Raft, { id, seals }: { readonly id: MemberId; readonly seals: boolean }): string | undefined {
-    if (id === raft.id) return this.#stepDown(raft, seals);
+  /** Requires a settled configuration. Returns the reason if the member cannot leave, or undefined. `deadline` is the request's. */
+  propose(raft: Raft, { id, seals }: { readonly id: MemberId; readonly seals: boolean }, deadline: number): string | undefined {
+    if (id === raft.id) return this.#stepDown(raft, seals, deadline);
     if (raft.configuration.incoming.includes(id)) this.#postponeTransfer();
     const remaining = raft.configuration.incoming.filter((voter) => voter !== id);
     const reachable = remaining.filter((voter) => isMemberActive(raft, voter));
@@ -40,7 +40,7 @@ export class Departures {
     return undefined;
   }
 
-  #stepDown(raft: Raft, seals: boolean): string | undefined {
+  #stepDown(raft: Raft, seals: boolean, deadline: number): string | undefined {
     const { environment, options } = this.#context;
     const now = environment.clock.now();
     if (this.#ownTerm !== undefined && this.#ownTerm !== raft.term) this.#postponeTransfer();
@@ -56,7 +56,7 @@ export class Departures {
       this.#setVoters(raft, [raft.id, successor], undefined);
       return undefined;
     }
-    this.#sealAt ??= now + SEAL_DELAY_ELECTION_TIMEOUTS * options.electionTimeoutMs;
+    this.#sealAt ??= now + Math.min(SEAL_DELAY_ELECTION_TIMEOUTS * options.electionTimeoutMs, (deadline - now) / 3);
     // A learner that is leaving too needs this member to learn that it may stop.
     if (now < this.#sealAt && raft.configuration.learners.some((id) => isMemberActive(raft, id))) return undefined;
     if (!seals && alive.length > 0) return undefined;

@@ -180,7 +180,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       for (const { id } of recipients) send(id, "urgent", frame);
       return;
     }
-    const rejection = this.#propose(raft, pending.change);
+    const rejection = this.#propose(raft, pending.change, pending.deadline);
     if (rejection === undefined) pending.wasSent = true;
     else this.#reject(call, rejection);
   }
@@ -236,10 +236,10 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     return isRunning && this.#advertisedAddress(id) !== peerAddress;
   }
 
-  #propose(raft: Raft, change: ClusterChange): string | undefined {
+  #propose(raft: Raft, change: ClusterChange, deadline = Number.POSITIVE_INFINITY): string | undefined {
     if (!raft.ready || !isConfigurationSettled(raft) || isFulfilled(raft.configuration, change)) return undefined;
     if (change.what === "update") return this.#proposeAddress(raft, change);
-    if (change.what === "leave") return this.#departures.propose(raft, change);
+    if (change.what === "leave") return this.#departures.propose(raft, change, deadline);
     return change.what === "finishUpgrade"
       ? this.#levels.propose(raft, change.featureLevel)
       : proposeChange(raft, change, this.#livenessCheck);
