@@ -15,6 +15,8 @@ import { scopeOf } from "./scope.ts";
 export class SignalHandler implements Stoppable, SignalHandling {
   /** How long a signal waits for a client that is still opening. */
   openingTimeoutMs: number = CLOSE_TIMEOUT_MS_DEFAULT;
+  /** This thread's engines on the same data directory. One that stayed open would inherit the node, and exit without leaving. */
+  siblings: Iterable<{ readonly engine: Client }> = [];
   readonly #signals = getStopSignals();
   readonly #clock = createNodeClock();
   readonly #abortOpening = new AbortController();
@@ -84,8 +86,12 @@ export class SignalHandler implements Stoppable, SignalHandling {
 
   async close(drained: Promise<unknown>, hurry: AbortSignal): Promise<void> {
     if (this.#client !== undefined) {
-      scopeOf(this.#client).prepareExit(drained);
-      return await this.#client.close({ signal: hurry });
+      const clients = new Set([this.#client, ...[...this.siblings].map(({ engine }) => engine)]);
+      // An engine of an older version lacks the method.
+      for (const client of clients) scopeOf(client).prepareExit?.(drained);
+      const results = await Promise.allSettled([...clients].map((client) => client.close({ signal: hurry })));
+      for (const result of results) if (result.status === "rejected") throw result.reason;
+      return;
     }
     // A replica that is starting may already be needed, so an aborted Engine.open leaves or seals before it rejects.
     const closed = this.#opening!

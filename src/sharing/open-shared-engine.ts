@@ -35,7 +35,7 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
     withEnvironment(options, ({ handleSignals: _, ...completed }: EngineOptions & OpenOptions) => {
       const resolved = checkEngineOptions(completed);
       if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
-      return openSharedEngine(completed, resolved);
+      return openSharedEngine(completed, resolved, handler);
     });
   return await (handler?.open(input!.signal, (signal) => open({ ...input, signal })) ?? open(input));
 }
@@ -47,7 +47,7 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
  * INVALID_ARGUMENT, IN_USE (directory or port), CORRUPT, INCOMPATIBLE, OVERLOADED, NO_SPACE or
  * DISK_FAILED.
  */
-async function openSharedEngine(options: EngineOptions, resolved: ResolvedOptions): Promise<Engine> {
+async function openSharedEngine(options: EngineOptions, resolved: ResolvedOptions, handler?: SignalHandler): Promise<Engine> {
   // oxlint-disable-next-line node/no-process-env -- Next.js announces its build step only here
   if (options.buildStep ?? process.env["NEXT_PHASE"] === "phase-production-build") return await openForBuildStep(options);
   const { directory: dataDir, unsafeNoFsync } = resolved.node;
@@ -62,6 +62,7 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
     return await openUnshared(resolved, error);
   }
   const { local, release } = acquireLocalEngines(realPath);
+  if (handler !== undefined) handler.siblings = local.engines;
   const directory = join(realPath, PROCESSES_DIRECTORY);
   let leaseIds: ProcessLeaseIds | undefined;
   const onClosed = (): void => {

@@ -1,4 +1,4 @@
-/** The server has no setting that shortens the time for sealing, so this waits for all of it. */
+/** The server's exit when it cannot seal, on a platform that repeats its signal and allows five seconds. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
@@ -12,10 +12,15 @@ test("serve exits with a failure and says what to do if it cannot seal the backu
   const [port] = await freePorts(1);
   const listen = [`--listen-peer-urls=http://127.0.0.1:${port}`, "--listen-client-urls=http://127.0.0.1:0"];
   const args = ["serve", `--data-dir=${temporaryDirectory()}`, `--discovery=${s3.url}`, `--backup-url=${s3.url}`, ...listen];
-  const server = new CliProcess(context, args, { environment: S3_ENVIRONMENT });
+  const server = new CliProcess(context, args, { environment: { ...S3_ENVIRONMENT, FLY_MACHINE_ID: "1" } });
   await server.waitForOutput(/ready to serve/);
   s3.fault = "full";
   server.child.kill("SIGTERM");
+  await server.waitForOutput(/shutting down/);
+  server.child.kill("SIGTERM");
   assert.equal(await server.exited, 4);
-  assert.match(server.stderr.trimEnd().split("\n").at(-1)!, /failed to seal the backup; keep this data directory.*StorageFull/);
+  assert.match(
+    server.stderr.trimEnd().split("\n").at(-1)!,
+    /failed to seal the backup; keep this data directory.*4500 ms.*StorageFull/,
+  );
 });

@@ -493,7 +493,15 @@ test("connect() ignores undefined options", async () => {
     consistency: undefined,
     thread: undefined,
   };
-  const options: Undefined<ConnectOptions> = { ...times, ...choices, tls: undefined, auth: undefined, log: undefined };
+  const options: Undefined<ConnectOptions> = {
+    ...times,
+    ...choices,
+    handleSignals: undefined,
+    closeTimeoutMs: undefined,
+    tls: undefined,
+    auth: undefined,
+    log: undefined,
+  };
   const tls: Undefined<ConnectTlsOptions> = {
     ca: undefined,
     cert: undefined,

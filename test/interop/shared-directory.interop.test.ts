@@ -143,18 +143,16 @@ const PM2_APPLICATION = `
 import { appendFileSync } from "node:fs";
 import { Engine } from "d-engine";
 const report = (line) => appendFileSync(process.env.REPORT, line + "\\n");
-const engine = await Engine.open({ dataDir: process.env.DATA, timeoutMs: 60_000 });
+const engine = await Engine.open({ dataDir: process.env.DATA, timeoutMs: 60_000, handleSignals: true });
 const { version } = await engine.maintenance.status();
 let [isStopping, count] = [false, 0];
 const callers = Array.from({ length: 10 }, async () => {
   while (!isStopping) await engine.increment("count").then(() => count++, (error) => report("failed " + error));
 });
-process.once("SIGINT", async () => {
+engine.onShutdown(async () => {
   isStopping = true;
   await Promise.all(callers);
-  await engine.close();
   report("acknowledged " + count + " by " + version);
-  process.exit();
 });
 await engine.put("started", "");
 process.send("ready");

@@ -1,0 +1,58 @@
+/** `handleSignals` and onShutdown(). stop-signals.simulation.test.ts has the tests that seal, or wait for a deadline. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Engine } from "d-engine";
+import { NO_SIGNALS } from "../support/platform.ts";
+import { startApplication, writeApplication } from "./stop-signals.ts";
+
+test("signal handlers exist only while a client with handleSignals is open", async () => {
+  const before = process.listenerCount("SIGTERM");
+  const added = (): number => process.listenerCount("SIGTERM") - before;
+  await using plain = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  assert.throws(() => plain.onShutdown(() => {}), { code: "INVALID_ARGUMENT", message: /handleSignals/ });
+  await assert.rejects(Engine.open({ handleSignals: "yes" as never }), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(Engine.open({ dataDir: "memory:", handleSignals: true, timeoutMs: -1 }), { code: "INVALID_ARGUMENT" });
+  assert.equal(added(), 0);
+  const opening = [1, 2].map(() => Engine.open({ dataDir: "memory:", thread: "inline", handleSignals: true }));
+  assert.equal(added(), 1);
+  for (const engine of await Promise.all(opening)) await engine.close();
+  assert.equal(added(), 0);
+});
+
+test("cleanup can use every client of the process, which exits once all have closed", { skip: NO_SIGNALS }, async (context) => {
+  const cwd = writeApplication(`
+    import { serve } from "d-engine/server";
+    const open = (name, handleSignals) =>
+      Engine.open({ dataDir: "memory:", thread: "inline", handleSignals, log: ({ message }) => console.log(name, message) });
+    const [first, second, remote] = [await open("first", true), await open("second", true), await open("remote", false)];
+    const { addresses } = await serve(remote, { listen: "127.0.0.1:0" });
+    const client = await connect({ endpoints: addresses, handleSignals: true, connectTimeoutMs: 60_000 });
+    await first.waitReady();
+    client.onShutdown(() => Promise.reject(new Error("on purpose")));
+    first.onShutdown(async () => {
+      console.log("draining", first.health().ready);
+      await once(process.stdin, "data");
+      for (const each of [first, second, client]) await each.withLock("lock", () => console.log("locked"));
+    });`);
+  const program = startApplication(context, cwd);
+  await program.waitForOutput(/started/);
+  program.child.kill("SIGINT");
+  await program.waitForOutput(/draining false/);
+  for (const signal of ["SIGINT", "SIGTERM"] as const) program.child.kill(signal);
+  program.child.stdin!.write("\n");
+  assert.equal(await program.exited, 0, program.stderr);
+  assert.match(program.stdout, /(?:locked\n){3}[^]*(?:(?:first|second) closed\n[^]*){2}/);
+  assert.match(program.stderr, /an onShutdown function failed: Error: on purpose/);
+});
+
+test("after a signal, a pending Engine.open closes its engine and never settles", { skip: NO_SIGNALS }, async (context) => {
+  const cwd = writeApplication(`
+    const log = ({ message }) => console.log(message);
+    const opening = Engine.open({ dataDir: "data", handleSignals: true, log });
+    process.kill(process.pid, "SIGTERM");
+    await opening;`);
+  const program = startApplication(context, cwd);
+  assert.equal(await program.exited, 0, program.stderr);
+  assert.match(program.stdout, /^closed$/m);
+  assert.doesNotMatch(program.stdout, /started/);
+});

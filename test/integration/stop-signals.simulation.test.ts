@@ -1,0 +1,192 @@
+/** Stops real processes with `handleSignals` as platforms, terminals and development tools do. */
+import assert from "node:assert/strict";
+import { appendFileSync } from "node:fs";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { transformSync } from "esbuild";
+import { CliProcess } from "../../src/cli/test/processes.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
+import { until } from "../../src/host/test/until.ts";
+import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
+import { readText } from "../support/paths.ts";
+import { NO_SIGNALS } from "../support/platform.ts";
+import { startApplication, writeApplication } from "./stop-signals.ts";
+
+const OPTIONS = { skip: NO_SIGNALS, timeout: 120_000 };
+const OPEN = "const engine = await Engine.open({ handleSignals: true });";
+const FLY_GRACE_MS = 5_000;
+
+/** Replicas on Fly.io with a bucket that is 30 ms away. */
+async function createDeployment(context: TestContext) {
+  const s3 = await startMemoryS3();
+  context.after(() => s3.close());
+  s3.delayMs = 30;
+  const start = async (cwd: string, variables: Readonly<Record<string, string>> = {}): Promise<CliProcess> => {
+    const [port] = await freePorts(1);
+    const member = {
+      D_ENGINE_DISCOVERY: s3.url,
+      D_ENGINE_BACKUP_URL: s3.url,
+      D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${port}`,
+    };
+    return startApplication(context, cwd, { environment: { ...S3_ENVIRONMENT, FLY_MACHINE_ID: "1", ...member, ...variables } });
+  };
+  const startReady = async (...parameters: Parameters<typeof start>): Promise<CliProcess> => {
+    const program = await start(...parameters);
+    await program.waitForOutput(/started/);
+    return program;
+  };
+  return { s3, start, startReady, isSealed: () => [...s3.objects.keys()].some((name) => name.endsWith("_seal")) };
+}
+
+/** Repeats the signal until the process exits, and kills it when the grace period ends. */
+async function stop({ child, exited }: CliProcess, signal: NodeJS.Signals = "SIGINT"): Promise<number | string> {
+  child.kill(signal);
+  const timers = [setInterval(() => child.kill(signal), 400), setTimeout(() => child.kill("SIGKILL"), FLY_GRACE_MS)];
+  return await exited.finally(() => timers.forEach((timer) => clearTimeout(timer)));
+}
+
+test(
+  "on Fly.io, the last replica seals despite a job and a cleanup that never end, and the job runs again",
+  OPTIONS,
+  async (context) => {
+    const { startReady, isSealed } = await createDeployment(context);
+    const last = await startReady(
+      writeApplication(`${OPEN}
+      await runEndlessJob(engine, { ttlMs: 3_000 });
+      await new Promise((held) => void engine.withLock("lock", () => new Promise(() => held())));
+      engine.onShutdown(({ signal }) => new Promise(() => signal.addEventListener("abort", () => console.log("aborted"))));
+      // Nothing catches the error with which this ends.
+      void (async () => { for (;;) await engine.increment("count"); })();`),
+    );
+    assert.deepEqual([await stop(last), isSealed()], [0, true], last.stderr);
+    assert.match(last.stdout, /aborted/);
+    assert.match(last.stderr, /an onShutdown function has not finished in time/);
+    const next = await startReady(writeApplication(`${OPEN} engine.queue("q").work((job) => console.log("running", job.data));`));
+    await next.waitForOutput(/running endless/);
+  },
+);
+
+test("two busy replicas that are stopped together seal in time", OPTIONS, async (context) => {
+  const { startReady, isSealed } = await createDeployment(context);
+  const code = `${OPEN} await runEndlessJob(engine);`;
+  const replicas = [await startReady(writeApplication(code)), await startReady(writeApplication(code), { D_ENGINE_NAME: "b" })];
+  assert.deepEqual([await Promise.all(replicas.map((replica) => stop(replica, "SIGTERM"))), isSealed()], [[0, 0], true]);
+});
+
+test("busy processes that share a directory seal in time, also with engines that lack the option", OPTIONS, async (context) => {
+  const { startReady, isSealed } = await createDeployment(context);
+  const cwd = writeApplication(`${OPEN} await Engine.open(); await runEndlessJob(engine);`);
+  const same = { D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${(await freePorts(1))[0]}` };
+  const processes = [await startReady(cwd, same), await startReady(cwd, same)];
+  const statuses = await Promise.all(processes.map((each) => stop(each)));
+  assert.deepEqual([statuses, isSealed()], [[0, 0], true], processes.map(({ stderr }) => stderr).join(""));
+});
+
+test("a failed seal is reported before the kill, with status 1", OPTIONS, async (context) => {
+  const { s3, startReady } = await createDeployment(context);
+  const last = await startReady(writeApplication(`${OPEN} await runEndlessJob(engine);`));
+  s3.fault = "slow";
+  assert.equal(await stop(last), 1);
+  assert.match(last.stderr, /d-engine: failed to seal the backup.*D_ENGINE_CLOSE_TIMEOUT/);
+});
+
+test("a replica that is signaled just as it claims a new cluster seals it", OPTIONS, async (context) => {
+  const { s3, start, isSealed } = await createDeployment(context);
+  const starting = await start(writeApplication(OPEN));
+  await new Promise<void>((resolve) => (s3.onStored = (name) => name.includes("generations/") && resolve()));
+  assert.deepEqual([await stop(starting), isSealed(), starting.stdout], [0, true, ""], starting.stderr);
+});
+
+test("a replica that waits for its bucket exits on a signal", OPTIONS, async (context) => {
+  const { s3, start } = await createDeployment(context);
+  s3.fault = "unreachable";
+  const starting = await start(
+    writeApplication(`const opening = Engine.open({ handleSignals: true }); console.log("opening"); await opening;`),
+  );
+  await starting.waitForOutput(/opening/);
+  await sleep(500);
+  assert.equal(await stop(starting), 0, starting.stderr);
+});
+
+for (const guide of ["discovery", "express", "fastify", "nestjs", "socket-io"]) {
+  test(`the first example of the guide to ${guide} seals on repeated signals`, OPTIONS, async (context) => {
+    const { s3, startReady, isSealed } = await createDeployment(context);
+    const [, example = ""] = /^```ts\n([^]*?)^```$/m.exec(readText(`docs/guides/${guide}.md`))!;
+    const { code } = transformSync(example, { loader: "ts", tsconfigRaw: { compilerOptions: { experimentalDecorators: true } } });
+    const variables = guide === "discovery" ? { BUCKET_URL: s3.url, JOIN_KEY: "0f".repeat(32) } : {};
+    const program = await startReady(writeApplication(code, "const port = 0;"), variables);
+    assert.deepEqual([await stop(program, "SIGTERM"), isSealed()], [0, true], program.stderr);
+    assert.doesNotMatch(program.stderr, /^d-engine: /m);
+  });
+}
+
+test("a signal closes a Fastify application, whose requests and hooks can still use the engine", OPTIONS, async (context) => {
+  const cwd = writeApplication(`
+    import { dEnginePlugin } from "d-engine/fastify";
+    import { fastify } from "fastify";
+    const app = fastify();
+    await app.register(dEnginePlugin, { open: () => Engine.open({ handleSignals: true }) });
+    app.addHook("onClose", async () => console.log("hook", await app.engine.increment("count")));
+    app.get("/", async () => {
+      process.kill(process.pid, "SIGTERM");
+      await sleep(300);
+      return app.engine.increment("count");
+    });
+    console.log(await app.listen({ host: "127.0.0.1", port: 0 }));`);
+  const program = startApplication(context, cwd);
+  const [url] = await program.waitForOutput(/http\S+/);
+  assert.equal(await (await fetch(url, { headers: { connection: "close" } })).text(), "1");
+  assert.deepEqual([await program.exited, program.stderr], [0, ""]);
+  assert.match(program.stdout, /hook 2/);
+});
+
+test("under node --watch, a save does not wait for a job", OPTIONS, async (context) => {
+  const cwd = writeApplication(`
+    const engine = await Engine.open({ dataDir: "memory:", handleSignals: true });
+    await runEndlessJob(engine);
+    process.on("exit", () => console.log("exits as", engine.state.kind));`);
+  const program = startApplication(context, cwd, { command: [process.execPath, "--watch"], isGroupLeader: true });
+  await program.waitForOutput(/started/);
+  appendFileSync(path.join(cwd, "main.js"), "\n");
+  await program.waitForOutput(/exits as closed/, 3_000);
+});
+
+test(
+  "a second Ctrl+C ends the wait for a job, and the replica still seals",
+  { ...OPTIONS, skip: process.platform !== "linux" && "needs script(1) of util-linux" },
+  async (context) => {
+    const { s3, isSealed } = await createDeployment(context);
+    const options = { discovery: s3.url, backup: { url: s3.url }, peer: { listen: `127.0.0.1:${(await freePorts(1))[0]}` } };
+    const cwd = writeApplication(`
+    await runEndlessJob(await Engine.open({ ...${JSON.stringify(options)}, handleSignals: true, closeTimeoutMs: 3_600_000 }));`);
+    const terminal = new CliProcess(context, [`exec "${process.execPath}" main.js`], {
+      command: ["script", "/dev/null", "-qec"],
+      cwd,
+      environment: S3_ENVIRONMENT,
+      isGroupLeader: true,
+    });
+    for (const prompt of [/started/, /press Ctrl\+C again/]) {
+      await terminal.waitForOutput(prompt);
+      terminal.child.stdin!.write("\u0003");
+    }
+    await until(isSealed, 20_000);
+    assert.equal(await terminal.exited, 0, terminal.stdout);
+  },
+);
+
+test("pm2's shutdown message counts as a signal", OPTIONS, async (context) => {
+  const cwd = writeApplication(`
+    import { fork } from "node:child_process";
+    if (process.send === undefined) {
+      const child = fork("main.js", { env: { shutdown_with_message: "true" } });
+      child.on("message", () => child.send("shutdown"));
+    } else {
+      ${OPEN}
+      engine.onShutdown(() => console.log("cleaned up"));
+      process.send("ready");
+    }`);
+  const program = startApplication(context, cwd);
+  await program.waitForOutput(/cleaned up/);
+  assert.equal(await program.exited, 0);
+});
