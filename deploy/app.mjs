@@ -1,5 +1,4 @@
 // A minimal application that embeds the engine. D_ENGINE_* variables configure it; without any, it runs alone.
-import { once } from "node:events";
 import { createServer } from "node:http";
 import { Engine } from "d-engine";
 
@@ -21,20 +20,8 @@ const server = createServer((request, response) => {
   );
 }).listen(Number(process.env.PORT ?? 8080), process.env.HOST);
 
-// The engine installs no signal handlers, and a container's first process ignores SIGTERM without one.
-const stopping = new AbortController();
-const stopped = once(stopping.signal, "abort");
-for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stopping.abort());
-
-try {
-  // With discovery, this waits for the cluster, and the log says why.
-  const log = (record) => record.level === "debug" || console.log(JSON.stringify(record));
-  engine = await Engine.open({ log, signal: stopping.signal });
-  engine.schedule("tasks/report", "* * * * *", () => console.log(`${engine.name} runs this minute's report`));
-  await stopped;
-} catch (error) {
-  if (error.code !== "ABORTED") throw error;
-} finally {
-  await new Promise((resolve) => server.close(resolve));
-  await engine?.close();
-}
+// With discovery, this waits for the cluster, and the log says why.
+const log = (record) => record.level === "debug" || console.log(JSON.stringify(record));
+engine = await Engine.open({ log, handleSignals: true });
+engine.onShutdown(() => new Promise((resolve) => server.close(resolve)));
+engine.schedule("tasks/report", "* * * * *", () => console.log(`${engine.name} runs this minute's report`));

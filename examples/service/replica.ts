@@ -4,10 +4,8 @@ import { Engine } from "d-engine";
 import { createApp } from "./app.ts";
 
 const { NAME = "", DATA_DIR = "", MEMBERS = "", SECRET = "" } = process.env;
-const stopped = Promise.race([
-  once(process, "SIGTERM"),
-  once(process, "disconnect"),
-]);
+// Stops with the stand-in for the platform, even if that is killed.
+process.once("disconnect", () => process.emit("SIGTERM"));
 
 const bootstrap = JSON.parse(MEMBERS) as Record<string, string>;
 const engine = await Engine.open({
@@ -15,13 +13,10 @@ const engine = await Engine.open({
   dataDir: DATA_DIR,
   bootstrap,
   peer: { listen: bootstrap[NAME]! },
+  handleSignals: true, // Hands this replica's work to the others.
 });
 
 const server = createApp(engine, NAME, SECRET).listen(0, "127.0.0.1");
+engine.onShutdown(() => server.close().closeAllConnections());
 await once(server, "listening");
 if (process.connected) process.send?.(server.address());
-
-await stopped;
-server.close().closeAllConnections();
-await engine.close(); // Hands this replica's work to the others.
-if (process.connected) process.disconnect();

@@ -1,6 +1,6 @@
 /** Tests that the documentation's code compiles, its links resolve, and every error code has a heading. */
 import assert from "node:assert/strict";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
@@ -68,6 +68,27 @@ test("only the guide to testing shows assertions or a test cluster, which belong
 test("no example has `using` at the top level, where it would close its resource as soon as the module has loaded", () => {
   assert.deepEqual(
     findExampleLines((line) => /^(?:await )?using /.test(line)),
+    [],
+  );
+});
+
+test("no page or example handles a stop signal by hand, which misses a repeated signal or one during Engine.open", () => {
+  const byHand =
+    /\b(?:on|once|addListener)\((?:process, )?(?:["'`]SIG|signal\b)|\[["']SIG(?:INT|TERM)|^app\.enableShutdownHooks/m;
+  for (const line of ['process.once("SIGTERM", stop)', 'once(process, "SIGINT")', 'for (const name of ["SIGINT"])'])
+    assert.match(line, byHand);
+  const programs = ["examples", "deploy"]
+    .flatMap((top) =>
+      readdirSync(path.join(ROOT, top), { recursive: true, encoding: "utf8" }).map(
+        (name) => `${top}/${name.replaceAll(path.sep, "/")}`,
+      ),
+    )
+    // The demo's main process decides how each of its nodes stops.
+    .filter((file) => /\.m?[jt]s$/.test(file) && !/node_modules|^examples\/demo\//.test(file))
+    .filter((file) => /Engine\.open\(|await connect\(/.test(readText(file)));
+  assert.ok(programs.includes("deploy/app.mjs"));
+  assert.deepEqual(
+    [...USER_PAGES, ...programs].filter((file) => byHand.test(readText(file))),
     [],
   );
 });
