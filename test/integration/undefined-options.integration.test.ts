@@ -195,7 +195,7 @@ const engineOptions: Undefined<EngineOptions> = {
 test("an engine and its calls ignore undefined options", async () => {
   const directory = temporaryDirectory();
   const dataDir = path.join(directory, "data");
-  const openOptions: Undefined<OpenOptions> = { ...engineOptions, dataDir: undefined, env: undefined };
+  const openOptions: Undefined<OpenOptions> = { ...engineOptions, dataDir: undefined, env: undefined, handleSignals: undefined };
   const first = await Engine.open({ ...openOptions, dataDir });
   await first.put("a", "1", put);
   const restore: Undefined<RestoreOptions> = {
@@ -493,7 +493,15 @@ test("connect() ignores undefined options", async () => {
     consistency: undefined,
     thread: undefined,
   };
-  const options: Undefined<ConnectOptions> = { ...times, ...choices, tls: undefined, auth: undefined, log: undefined };
+  const options: Undefined<ConnectOptions> = {
+    ...times,
+    ...choices,
+    handleSignals: undefined,
+    closeTimeoutMs: undefined,
+    tls: undefined,
+    auth: undefined,
+    log: undefined,
+  };
   const tls: Undefined<ConnectTlsOptions> = {
     ca: undefined,
     cert: undefined,
