@@ -168,6 +168,8 @@ export const VARIABLE_TYPOS_MAX = 2;
 
 /** The default peer port, which is also etcd's. */
 export const DISCOVERY_PEER_PORT = 2380;
+/** How many of its machine's addresses a replica advertises per IP family. The list must fit in the name of a file. */
+export const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;
 /** Default for peer.replaceAfterMs, in election timeouts. Replicas that crash rarely return, and moving a vote is cheap. */
 export const DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT = 5;
 /** Likewise, so that dead replicas do not use up MEMBERS_MAX. A replica that is removed while it runs must be restarted. */

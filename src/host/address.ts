@@ -81,6 +81,18 @@ export function endpointsOverlap(a: string, b: string): boolean {
   return b.split(",").some((endpoint) => endpoints.has(endpoint));
 }
 
+/** Returns whether one list has all endpoints of the other. Machines may share a part of their addresses, such as an alias. */
+export function isSameListener(a: string, b: string): boolean {
+  const [first, second] = [a.split(","), b.split(",")];
+  return a !== "" && (first.every((each) => second.includes(each)) || second.every((each) => first.includes(each)));
+}
+
+/** Removes the endpoints that `own` has too, because they lead back to this member. Keeps them if there are no others. */
+export function withoutSharedEndpoints(address: string, own: string): string {
+  const others = address.split(",").filter((endpoint) => !own.split(",").includes(endpoint));
+  return others.length === 0 ? address : others.join(",");
+}
+
 /** Returns whether the host is a wildcard for all local addresses. */
 export function isWildcard(host: string): boolean {
   return host === "0.0.0.0" || host === "::";

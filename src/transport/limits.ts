@@ -96,6 +96,10 @@ export const PEER_TCP_KEEP_ALIVE_MS = 15_000;
 export const TRANSPORT_CLOSE_MS_MAX = 900;
 /** Maximum number of a dialing peer's advertised addresses that are tried. */
 export const PEER_ADVERTISED_ENDPOINTS_MAX = 16;
+/** The head start of a dial over the scouts to a peer's other addresses. Short, because a scout that loses costs only a SYN. */
+export const SCOUT_DELAY_MS = 25;
+/** Maximum number of scouts per dial. With it, they cover all the addresses that a replica advertises by default. */
+export const SCOUTS_MAX = 3;
 
 // Name resolution
 

@@ -11,6 +11,7 @@
  * ends after a backoff, or when the peer dials this member (onInboundDial). For snapshots, it ends in
  * "idle".
  */
+import type { Socket } from "node:net";
 import { isIP } from "../host/node-builtins.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Clock, Timer } from "../host/clock.ts";
@@ -20,9 +21,10 @@ import { nextBackoff, withJitter } from "../host/backoff.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import type { FrameLane } from "./frame.ts";
 import { commonProtocol, decodeControl, type ConnectionPurpose } from "./control-frames.ts";
-import { type TransportLimits, DIAL_BACK_TIMEOUT_MS } from "./limits.ts";
+import { type TransportLimits, DIAL_BACK_TIMEOUT_MS, PEER_ADVERTISED_ENDPOINTS_MAX } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
-import { explainClosed } from "./socket-errors.ts";
+import { sendScouts } from "./scouts.ts";
+import { explainClosed, isHandshakeRejection } from "./socket-errors.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import { PROVISIONAL_REJECTION, type Hello, type Lane, type TransportEvents } from "./transport.ts";
@@ -57,7 +59,7 @@ export interface InboundDial {
 export class OutboundConnection {
   readonly #context: PeerContext;
   readonly #peer: MemberId;
-  /** The peer's addresses, which are tried in sequence. */
+  /** The peer's addresses, which are tried in sequence, unless a scout finds that a later one responds sooner. */
   readonly #endpoints: readonly MemberEndpoint[];
   readonly #purpose: ConnectionPurpose;
   /** Undefined for a snapshot connection, which reports only rejections. */
@@ -71,6 +73,10 @@ export class OutboundConnection {
   #attempts = 0;
   /** The target of the last dial. */
   #target: DialTarget | undefined;
+  #socket: Socket | undefined;
+  #cancelScouts: (() => void) | undefined;
+  /** The targets at which another process has responded since the peer was last heard from. No scout goes there. */
+  #deadEnds: readonly DialTarget[] = [];
   /** The target of the last established connection. */
   #connectedTarget: DialTarget | undefined;
   /**
@@ -145,6 +151,16 @@ export class OutboundConnection {
     return this.#connection?.queue.pendingBytes(lane) ?? 0;
   }
 
+  /** Makes the next dial go where `other` is connected. Frames that are queued for a dial would be lost if it went astray. */
+  follow(other: OutboundConnection): void {
+    if (this.#state !== "idle" || !other.isUp) return;
+    const { called, own, guessed } = this.#targets();
+    this.#attempts = Math.max(
+      0,
+      [...called, ...own, ...guessed].findIndex((target) => isSameTarget(target, other.#target)),
+    );
+  }
+
   /** Starts dialing. Idempotent. */
   start(): void {
     if (this.#state !== "idle") return;
@@ -162,6 +178,7 @@ export class OutboundConnection {
   onInboundDial(bootId: number): void {
     if (this.#state === "up" && bootId !== this.#bootId) this.#connection?.close("the peer restarted");
     this.#wasDialedByPeer = true;
+    this.#deadEnds = [];
     this.#dialNow();
   }
 
@@ -175,6 +192,7 @@ export class OutboundConnection {
       this.#mayFallBack = false;
       this.#connection?.close("the peer moved to another address");
     }
+    if (this.#state === "dialing") this.#sendScouts();
     if (this.#state !== "waiting") return;
     if (called.length > 0 || isSourceKnown) this.#attempts = 0;
     this.#timer?.cancel();
@@ -281,6 +299,27 @@ export class OutboundConnection {
     });
     this.#connection = connection;
     this.#timer = clock.setTimer(timeoutMs, () => connection.close(`handshake timed out after ${timeoutMs} ms`));
+    this.#socket = socket;
+    this.#sendScouts();
+  }
+
+  /** Returns the peer's other addresses that may still lead to it. */
+  #alternatives(): readonly DialTarget[] {
+    const { called, own } = this.#targets();
+    const excluded = [this.#target, ...this.#deadEnds];
+    return [...called, ...own].filter((target) => !excluded.some((other) => isSameTarget(target, other)));
+  }
+
+  #sendScouts(): void {
+    this.#cancelScouts?.();
+    this.#cancelScouts = sendScouts(this.#context.clock, this.#socket!, this.#alternatives(), (found) => {
+      const { called, own } = this.#targets();
+      const position = [...called, ...own].findIndex((target) => isSameTarget(target, found));
+      if (position < 0 || this.#state !== "dialing") return;
+      this.close("another address responded sooner");
+      this.#attempts = position;
+      this.#dial();
+    });
   }
 
   #onFrame(connection: PeerConnection, lane: FrameLane, body: Uint8Array): void {
@@ -337,6 +376,7 @@ export class OutboundConnection {
     this.#isGuessedTarget = false;
     this.#state = "up";
     this.#connectedTarget = this.#target;
+    this.#deadEnds = [];
     // The next dial tries this target again. Many hints are dead, and each may take a handshake timeout.
     this.#attempts -= 1;
     const handshakeMs = this.#context.clock.now() - this.#helloSentAt;
@@ -387,8 +427,12 @@ export class OutboundConnection {
     const problem = this.#isGuessedTarget ? this.#resolveProblem : reason;
     if (problem !== undefined) this.#events?.onProblem?.(this.#peer, problem);
     this.#backoffMs = nextBackoff(this.#backoffMs, limits.backoffMinMs, limits.backoffMaxMs);
+    const isNewDeadEnd = isFromOtherProcess(reason) && !this.#deadEnds.some((other) => isSameTarget(other, this.#target));
+    if (isNewDeadEnd && this.#target !== undefined)
+      this.#deadEnds = [this.#target, ...this.#deadEnds].slice(0, PEER_ADVERTISED_ENDPOINTS_MAX);
+    const mayBeElsewhere = this.#isGuessedTarget || (isNewDeadEnd && this.#alternatives().length > 0);
     const backoffMs =
-      this.#isGuessedTarget || this.#isRejectionProvisional || (this.#rejection !== undefined && this.#wasDialedByPeer)
+      mayBeElsewhere || this.#isRejectionProvisional || (this.#rejection !== undefined && this.#wasDialedByPeer)
         ? limits.backoffMinMs
         : this.#rejection !== undefined
           ? limits.backoffRejectedMs
@@ -405,6 +449,11 @@ export function toDialTargets(resolver: PeerResolver, endpoints: readonly Member
   return endpoints.flatMap((endpoint): readonly DialTarget[] =>
     "path" in endpoint ? [endpoint] : resolver.addresses(endpoint.host).map((ip) => ({ ip, ...endpoint })),
   );
+}
+
+/** Returns whether a dial may have failed because something other than the peer listens at the target. */
+function isFromOtherProcess(reason: string): boolean {
+  return isHandshakeRejection(reason) || /: (?:found member|a process with the same member ID|cluster:) /.test(reason);
 }
 
 function isSameTarget(target: DialTarget, other: DialTarget | undefined): boolean {

@@ -10,7 +10,8 @@ import { decodeControl, encodeControlRequest } from "./control-frames.ts";
 import { toDialTargets, type PeerContext } from "./outbound-connection.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import { explainClosed } from "./socket-errors.ts";
-import { PEER_RESPONSE_BYTES_MAX } from "./limits.ts";
+import { PEER_RESPONSE_BYTES_MAX, SCOUTS_MAX } from "./limits.ts";
+import { sendScouts } from "./scouts.ts";
 
 export type RequestContext = Pick<PeerContext, "clock" | "random" | "limits" | "resolver" | "tls">;
 
@@ -22,13 +23,29 @@ export function sendPeerRequest(
 ): Promise<Uint8Array> {
   const { random, resolver } = context;
   const targets = toDialTargets(resolver, endpoints);
-  // Pick one address at random, because the requester retries.
-  const target = targets[random.uint32() % Math.max(1, targets.length)];
   const hosts = endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
-  if (target === undefined) {
-    return Promise.reject(unavailable(`${hosts.join(", ")} has not been resolved yet`));
-  }
-  return sendToTarget(context, { target, hosts }, request);
+  if (targets.length === 0) return Promise.reject(unavailable(`${hosts.join(", ")} has not been resolved yet`));
+  // Start at a random address, because the requester retries.
+  const first = random.uint32() % targets.length;
+  const send = (target: DialTarget, others: readonly DialTarget[]): Promise<Uint8Array> =>
+    new Promise((resolve, reject) => {
+      let isReplaced = false;
+      const replaceWith = (next: DialTarget): void => {
+        if (!isReplaced) resolve(send(next, others.toSpliced(others.indexOf(next), 1)));
+        isReplaced = true;
+      };
+      const onDial = (socket: Socket): void => {
+        sendScouts(context.clock, socket, others, (found) => {
+          replaceWith(found);
+          socket.destroy();
+        });
+        socket.once("error", ({ syscall }: NodeJS.ErrnoException) => {
+          if (syscall === "connect" && others.length > 0) replaceWith(others[0]!);
+        });
+      };
+      sendToTarget(context, { target, hosts, onDial }, request).then(resolve, reject);
+    });
+  return send(targets[first]!, [...targets.slice(first + 1), ...targets.slice(0, first)].slice(0, SCOUTS_MAX));
 }
 
 interface Destination {

@@ -10,7 +10,13 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import { invalidArgument } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
-import { formatMemberEndpoints, parseMemberEndpoints, type Address, type MemberEndpoint } from "../host/address.ts";
+import {
+  formatMemberEndpoints,
+  parseMemberEndpoints,
+  withoutSharedEndpoints,
+  type Address,
+  type MemberEndpoint,
+} from "../host/address.ts";
 import { assert } from "../core/assert.ts";
 import {
   TRANSPORT_LIMITS,
@@ -129,9 +135,7 @@ class TcpPeerTransport implements TcpTransport {
     };
     if (options.listen !== undefined) {
       this.#listener = new Listener(this.#context, tls, ({ memberId, bootId, peerAddress }, ip) => {
-        const endpoints = (parseMemberEndpoints(peerAddress) ?? []).filter(
-          (endpoint) => "path" in endpoint || endpoint.port !== 0,
-        );
+        const endpoints = this.#toEndpoints(peerAddress);
         this.#inboundDials.set(memberId, { ip, endpoints: endpoints.slice(0, PEER_ADVERTISED_ENDPOINTS_MAX) });
         this.#peers.get(memberId)?.consensus?.onInboundDial(bootId);
       });
@@ -198,6 +202,7 @@ class TcpPeerTransport implements TcpTransport {
   send(to: MemberId, lane: Lane, frame: readonly Uint8Array[], onWritten?: () => void): boolean {
     const peer = this.#peers.get(to);
     const connection = lane === "snapshot" ? peer?.snapshot : peer?.consensus;
+    if (lane === "snapshot") peer?.snapshot?.follow(peer.consensus!);
     let bytes = 0;
     for (const part of frame) bytes += part.byteLength;
     assert(bytes > 0, "a frame must contain at least its type");
@@ -210,7 +215,7 @@ class TcpPeerTransport implements TcpTransport {
   }
 
   sendRequest(address: string, request: Uint8Array): Promise<Uint8Array> {
-    const endpoints = parseMemberEndpoints(address) ?? [];
+    const endpoints = this.#toEndpoints(address);
     // The names stay in the resolver until the transport closes. Only a joining node makes these
     // requests, and it retries.
     for (const endpoint of endpoints) {
@@ -282,8 +287,14 @@ class TcpPeerTransport implements TcpTransport {
     });
   }
 
+  /** Returns the endpoints at which another member can be dialed. */
+  #toEndpoints(address: string): readonly MemberEndpoint[] {
+    const endpoints = parseMemberEndpoints(withoutSharedEndpoints(address, this.#options.hello().peerAddress)) ?? [];
+    return endpoints.filter((endpoint) => "path" in endpoint || endpoint.port !== 0);
+  }
+
   #addPeer(id: MemberId, address: string): void {
-    const endpoints = (parseMemberEndpoints(address) ?? []).filter((endpoint) => "path" in endpoint || endpoint.port !== 0);
+    const endpoints = this.#toEndpoints(address);
     if (endpoints.length === 0) {
       // There is no address to dial, for example because the member does not listen. It may still
       // dial this one.

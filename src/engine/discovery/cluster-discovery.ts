@@ -7,7 +7,7 @@
 import { throwIfCallAborted } from "../../client/calls/client-context.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import { formatMemberEndpoints, parseMemberEndpoints } from "../../host/address.ts";
+import { formatMemberEndpoints, parseMemberEndpoints, withoutSharedEndpoints } from "../../host/address.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { randomId } from "../../host/random.ts";
 import type { Identity } from "../../node/context/node-context.ts";
@@ -260,7 +260,7 @@ class ClusterDiscovery {
     if (asksAtOnce || clock.now() >= waiting.askAt) {
       waiting.askAt = clock.now() + DISCOVERY_POLL_MS_MIN;
       for (const address of await this.#findAddresses(newest)) {
-        this.#host.sendRequest(address, encodeLeaderQuery(clusterId)).then(
+        this.#host.sendRequest(withoutSharedEndpoints(address, this.#self.peerAddress), encodeLeaderQuery(clusterId)).then(
           (response) => decodeLeaderResponse(response) && waiting.watch.onLeader(),
           () => {}, // Discovered addresses are often stale.
         );

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { chooseMachineAddress } from "./discovery-options.ts";
+import { detectHostingPlatform } from "../../host/hosting-platform.ts";
+import { chooseMachineAddresses } from "./discovery-options.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { resolveOptions } from "./resolve-options.ts";
 
@@ -20,9 +21,18 @@ test("the advertised address is not that of a metadata service or a container br
   const having = (...addresses: readonly string[]) =>
     addresses.map((address) => ({ address, internal: address === "127.0.0.1" }));
   const lo = having("127.0.0.1");
-  assert.equal(chooseMachineAddress({ lo, eth0: having("169.254.172.2"), eth1: having("fd00::2", "10.0.0.2") }), "10.0.0.2");
-  assert.equal(chooseMachineAddress({ lo, docker0: having("172.17.0.1"), ens5: having("fe80::1", "fd00::2") }), "fd00::2");
-  assert.equal(chooseMachineAddress({ lo }), "127.0.0.1");
+  const eth1 = having("fd00::2", "10.0.0.2", "10.0.0.3", "10.0.0.4");
+  assert.deepEqual(chooseMachineAddresses({ lo, eth0: having("169.254.172.2"), eth1 }), ["10.0.0.2", "10.0.0.3", "fd00::2"]);
+  assert.deepEqual(chooseMachineAddresses({ lo, docker0: having("172.17.0.1"), ens5: having("fe80::1", "fd00::2") }), [
+    "fd00::2",
+  ]);
+  assert.deepEqual(chooseMachineAddresses({ lo, docker0: having("172.17.0.1") }), ["172.17.0.1"]);
+  assert.deepEqual(chooseMachineAddresses({ lo }), ["127.0.0.1"]);
+});
+
+test("a replica advertises only the address that its platform names", () => {
+  const fly = detectHostingPlatform({ FLY_MACHINE_ID: "1", FLY_PRIVATE_IP: "fdaa::2" });
+  assert.equal(resolveOptions(replica, fly).node.peer?.advertise, "[fdaa::2]:2380");
 });
 
 test("invalid discovery options are rejected by name, without showing a password", () => {

@@ -5,8 +5,9 @@ import { checkSignal, describeValue } from "../../client/validation.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
-import { formatAddress, isWildcard, parseAddress } from "../../host/address.ts";
-import { DISCOVERY_PEER_PORT, DISCOVERY_REMOVE_AFTER_MS_DEFAULT } from "../limits.ts";
+import { formatMemberEndpoints, isWildcard, parseAddress } from "../../host/address.ts";
+import type { HostingPlatform } from "../../host/hosting-platform.ts";
+import { DISCOVERY_FAMILY_ADDRESSES_MAX, DISCOVERY_PEER_PORT, DISCOVERY_REMOVE_AFTER_MS_DEFAULT } from "../limits.ts";
 
 export interface ResolvedDiscovery {
   /** Exactly one of the two is set. `dnsAddress` is "name:port". */
@@ -43,6 +44,7 @@ interface ReplicaOptions {
 /** Throws INVALID_ARGUMENT. Without `discovery`, the options are returned as they are. */
 export function resolveDiscovery<T extends ReplicaOptions>(
   options: T,
+  platform: HostingPlatform | undefined,
 ): { readonly options: T; readonly discovery: ResolvedDiscovery | undefined } {
   const { discovery: url, abandonCluster, ifQuorumLost = "wait", signal, peer = {} } = options;
   checkSignal(signal);
@@ -56,7 +58,7 @@ export function resolveDiscovery<T extends ReplicaOptions>(
   if (url === undefined) return { options, discovery: undefined };
   checkCombination(options);
   const listen = peer.listen ?? `0.0.0.0:${DISCOVERY_PEER_PORT}`;
-  const advertise = peer.advertise ?? withMachineAddress(listen);
+  const advertise = peer.advertise ?? withMachineAddresses(listen, platform);
   const address = parseAddress(String(advertise).split(",")[0]!);
   if (address === undefined || address.port === 0)
     throw invalidArgument(
@@ -100,26 +102,27 @@ function parseDiscoveryUrl(url: string, port: number): Pick<ResolvedDiscovery, "
   return { bucketUrl: undefined, dnsAddress };
 }
 
-function withMachineAddress(listen: string): string {
+function withMachineAddresses(listen: string, platform: HostingPlatform | undefined): string {
   const address = typeof listen === "string" ? parseAddress(listen) : undefined;
   if (address === undefined || !isWildcard(address.host)) return listen;
-  return formatAddress({ host: chooseMachineAddress(networkInterfaces()), port: address.port });
+  const hosts = platform?.address ? [platform.address] : chooseMachineAddresses(networkInterfaces());
+  return formatMemberEndpoints(hosts.map((host) => ({ host, port: address.port })));
 }
 
 /**
- * Returns the address at which other machines most likely reach this one. It skips link-local addresses, such as
- * that of a metadata service, and prefers IPv4 and interfaces that are not bridges to local containers.
+ * Returns the addresses at which other machines may reach this one, IPv4 first. Only the peers can tell which of them work. It skips
+ * link-local addresses, such as that of a metadata service, and bridges to local containers unless there is nothing else.
  */
-export function chooseMachineAddress(
+export function chooseMachineAddresses(
   interfaces: Readonly<Record<string, readonly Pick<NetworkInterfaceInfo, "address" | "internal">[] | undefined>>,
-): string {
-  const ranked = Object.entries(interfaces).flatMap(([name, entries = []]) =>
-    entries
-      .filter(({ address, internal }) => !internal && !/^(?:169\.254\.|fe[89ab].:)/i.test(address))
-      .map(({ address }) => ({
-        address,
-        rank: (/^(?:docker|br-|virbr|cni|podman)/.test(name) ? 2 : 0) + (address.includes(":") ? 1 : 0),
-      })),
-  );
-  return ranked.sort((a, b) => a.rank - b.rank)[0]?.address ?? "127.0.0.1";
+): readonly string[] {
+  const find = (isBridge: boolean): readonly string[] => {
+    const addresses = Object.entries(interfaces)
+      .flatMap(([name, entries = []]) => (/^(?:docker|br-|virbr|cni|podman)/.test(name) === isBridge ? entries : []))
+      .flatMap(({ address, internal }) => (internal || /^(?:169\.254\.|fe[89ab].:)/i.test(address) ? [] : [address]));
+    return [false, true].flatMap((isIPv6) =>
+      [...new Set(addresses)].filter((address) => address.includes(":") === isIPv6).slice(0, DISCOVERY_FAMILY_ADDRESSES_MAX),
+    );
+  };
+  return [find(false), find(true)].find((addresses) => addresses.length > 0) ?? ["127.0.0.1"];
 }

@@ -16,7 +16,7 @@ export interface PeerOptions {
   readonly listen?: string | undefined;
   /**
    * The address that peers use to reach this node. Defaults to `listen`, and is required if that is
-   * a wildcard address. With `discovery`, a wildcard is replaced by this machine's IP address.
+   * a wildcard address. With `discovery`, a wildcard is replaced by this machine's IP addresses.
    */
   readonly advertise?: string | undefined;
   /**

@@ -14,6 +14,7 @@ import {
 } from "../../core/limits.ts";
 import { resolveBackup, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
+import { detectHostingPlatform, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { usableMemory, usableDataMemory } from "../../host/node-memory.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
@@ -153,10 +154,14 @@ export interface ResolvedOptions {
  * Throws INVALID_ARGUMENT. The result is plain data, so mutating the caller's objects later has no
  * effect.
  */
-export function resolveOptions(input: EngineOptions): ResolvedOptions {
+// oxlint-disable-next-line node/no-process-env, no-restricted-globals -- a platform announces itself only here
+export function resolveOptions(
+  input: EngineOptions,
+  platform: HostingPlatform | undefined = detectHostingPlatform(process.env),
+): ResolvedOptions {
   if (typeof input !== "object" || input === null) throw invalidArgument("options", "must be an object with at least dataDir");
   checkOptions(input, KNOWN_OPTIONS, "options");
-  const { options, discovery } = resolveDiscovery({ ...input });
+  const { options, discovery } = resolveDiscovery({ ...input }, platform);
   checkOptions(options.limits, KNOWN_LIMITS, "limits");
   const { name, consistency = "linearizable", thread = "worker", log } = options;
   const limits = { ...options.limits };

@@ -25,7 +25,7 @@ import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { endpointsOverlap } from "../../host/address.ts";
+import { endpointsOverlap, isSameListener } from "../../host/address.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import type { PolledComponent } from "../context/node-component.ts";
@@ -86,7 +86,7 @@ export class JoinRequests implements PolledComponent {
     if (!isDiscovered || raft?.role !== "leader") return request;
     const isTaken = raft.configuration.members.some(
       ({ id, name, peerAddress }) =>
-        name === record.name && this.#isAlive(raft, id) && !endpointsOverlap(peerAddress, record.peerAddress),
+        name === record.name && this.#isAlive(raft, id) && !isSameListener(peerAddress, record.peerAddress),
     );
     return isTaken ? { ...request, record: { ...record, name: uniqueName(record.name, record.id) }, lost: [] } : request;
   }
@@ -203,7 +203,7 @@ export class JoinRequests implements PolledComponent {
  */
 function validateApplicant(
   raft: Raft,
-  { record, replaces, featureLevel }: JoinRequest,
+  { record, replaces, featureLevel, isDiscovered }: JoinRequest,
   isAlive: (id: MemberId) => boolean,
 ): string | undefined {
   const { configuration } = raft;
@@ -211,7 +211,7 @@ function validateApplicant(
   if (featureLevel < requiredLevel) return describeLevelMismatch(requiredLevel, featureLevel);
   const unstarted = findUnstartedMember(configuration, record);
   const usesSameAddress = (member: MemberRecord): boolean =>
-    endpointsOverlap(member.peerAddress, record.peerAddress) && isAlive(member.id);
+    (isDiscovered ? isSameListener : endpointsOverlap)(member.peerAddress, record.peerAddress) && isAlive(member.id);
   const conflicting = members.find(
     (member) => member !== unstarted && (member.name === record.name ? !replaces : usesSameAddress(member)),
   );

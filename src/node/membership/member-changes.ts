@@ -24,7 +24,7 @@ import type { Configuration, MemberId, MemberRecord } from "../../core/raft/conf
 import { isJoint, type ClusterChange, type ConfigurationChange, type MemberChange } from "../../core/raft/membership.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError, toWire } from "../../errors.ts";
-import { endpointsOverlap } from "../../host/address.ts";
+import { endpointsOverlap, isSameListener } from "../../host/address.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
@@ -252,9 +252,11 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): string | undefined {
     const { members } = raft.configuration;
     if (members.every((member) => member.id !== id)) return `member ${id} not found`;
-    const isAtRecordedAddress = (member: MemberRecord): boolean =>
-      endpointsOverlap(this.#advertisedAddress(member.id) || member.peerAddress, member.peerAddress);
-    const conflict = findAddressConflict(members.filter(isAtRecordedAddress), peerAddress, id);
+    const isSame = this.#context.options.discovered === undefined ? endpointsOverlap : isSameListener;
+    const isRival = (member: MemberRecord): boolean =>
+      isSame(member.peerAddress, peerAddress) &&
+      isSame(this.#advertisedAddress(member.id) || member.peerAddress, member.peerAddress);
+    const conflict = findAddressConflict(members.filter(isRival), peerAddress, id);
     if (conflict !== undefined) return conflict;
     // The quorum is unchanged, so no liveness check is needed. If the leader cannot propose yet, the
     // request is resent.
