@@ -51,6 +51,7 @@ const SECTIONS = [
     label: "Operations",
     directory: "operations",
     items: [
+      "guides/deploy",
       "production",
       "operations/capacity",
       "operations/tls",

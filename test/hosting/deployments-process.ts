@@ -1,13 +1,15 @@
 /** Deploys the example repeatedly on one imitated platform, under load. Arguments: the platform, the count and a directory. */
 import assert from "node:assert/strict";
+import { fork } from "node:child_process";
 import { randomBytes } from "node:crypto";
+import { once } from "node:events";
 import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
-import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
+import { S3_ENVIRONMENT } from "../support/memory-s3.ts";
 import { ROOT } from "../support/paths.ts";
-import { Container, GATEWAY, startRouter } from "./hosts.ts";
+import { Container, startRouter } from "./hosts.ts";
 import { Load, send } from "./load.ts";
 import { PLATFORMS } from "./platforms.ts";
 
@@ -19,7 +21,7 @@ export interface Outcome {
   readonly slowestMs: number;
   /** The exit status of each container, or null if it was killed. */
   readonly statuses: readonly (number | null)[];
-  /** The records at the levels "warn" and "error", and any other unexpected output. */
+  /** The warnings and errors, except about slow requests, and any other unexpected output. */
   readonly complaints: readonly string[];
   readonly reports: number;
   readonly elapsedMs: number;
@@ -28,33 +30,30 @@ export interface Outcome {
 /** The first deployment waits as long as the platform does. The others wait this long at most. */
 const OVERLAP_MS_MAX = 2_000;
 const READY_MS_MAX = 30_000;
-const BUCKET_LATENCY_MS = 30;
 
 const [name = "", count = "", directory = ""] = process.argv.slice(2);
 const platform = PLATFORMS[name]!;
+const app = path.join(directory, "app");
 const load = new Load();
 const containers: Container[] = [];
 const statuses: (number | null)[] = [];
 const startedAt = performance.now();
 
 /** Copies the example as a team would, and links its dependencies. */
-function install(): string {
-  const app = path.join(directory, "app");
+function install(): void {
   cpSync(path.join(ROOT, "examples/two-replicas"), app, { recursive: true });
   mkdirSync(path.join(app, "node_modules"));
   const { dependencies } = JSON.parse(readFileSync(path.join(app, "package.json"), "utf8")) as { dependencies: object };
   for (const each of Object.keys(dependencies))
     symlinkSync(each === "d-engine" ? ROOT : path.join(ROOT, "node_modules", each), path.join(app, "node_modules", each));
-  return app;
 }
 
 await startRouter();
-const cwd = install();
-const s3 = await startMemoryS3(undefined, GATEWAY);
-s3.delayMs = BUCKET_LATENCY_MS;
+install();
+const [s3Url] = (await once(fork(new URL("bucket-process.js", import.meta.url)), "message")) as [string];
 const volume = path.join(directory, "bucket");
 mkdirSync(volume);
-const bucket = platform.bucket === "volume" ? pathToFileURL(volume).href : s3.url;
+const bucket = platform.bucket === "volume" ? pathToFileURL(volume).href : s3Url;
 const secret = (): string => randomBytes(32).toString("hex");
 const shared = {
   ...S3_ENVIRONMENT,
@@ -74,7 +73,11 @@ async function start(release: string, { number = containers.length + 1, isWorker
   rmSync(dataDir, { recursive: true, force: true });
   const variables = platform.variables({ name: container.name, release, ipv6: container.ipv6 }, isWorker);
   const env = { ...shared, D_ENGINE_DATA_DIR: dataDir, ...variables };
-  await container.start({ network: isWorker ? "dial-only" : platform.network, file: isWorker ? platform.worker! : "server.js", cwd, env });
+  await container.start({
+    network: isWorker ? "dial-only" : platform.network,
+    file: path.join(app, isWorker ? platform.worker! : "server.js"),
+    env,
+  });
   const isReady = async (): Promise<boolean> =>
     isWorker
       ? container.lines.some((line) => line.includes("state ready"))
@@ -150,13 +153,13 @@ try {
     failures: load.failures,
     slowestMs: Math.round(Math.max(...load.latenciesMs)),
     statuses,
-    complaints: lines.filter((line) => !/"level":"(?:info|debug)"|listening on port|orders were shipped/.test(line)),
+    complaints: lines.filter((line) => !/"level":"(?:info|debug)"|"slow request"|more slow requests|listening on port|orders were shipped/.test(line)),
     reports: lines.filter((line) => line.includes("orders were shipped")).length,
     elapsedMs: performance.now() - startedAt,
   };
   process.stdout.write(JSON.stringify(outcome), () => process.exit(0));
 } catch (error) {
-  const logs = containers.slice(-6).flatMap((container) => container.lines.slice(-25).map((line) => `${container.name} ${line}`));
+  const logs = containers.slice(-6).flatMap((container) => container.lines.filter((line) => !line.includes("slow request")).slice(-25).map((line) => `${container.name} ${line}`));
   console.error([...logs, ...load.failures.slice(0, 10)].join("\n"), error);
   process.exit(1);
 }

@@ -54,10 +54,9 @@ export class Container {
   async start(options: {
     readonly network: Platform["network"] | "dial-only";
     readonly file: string;
-    readonly cwd: string;
     readonly env: Readonly<Record<string, string>>;
   }): Promise<void> {
-    const { network, file, cwd, env } = options;
+    const { network, file, env } = options;
     const { number, name, ipv4, ipv6 } = this;
     const namespace = (this.#namespace = await LinuxNamespace.open());
     const [gateway4, gateway6] = [`10.0.${number}.1`, `fd00:0:0:${number}::1`];
@@ -79,7 +78,7 @@ export class Container {
       "until ip link show eth0 | grep -q 'state UP'; do sleep 0.05; done",
     ]);
     const [program, ...args] = [...namespace.launcher, "unshare", "--uts", "sh", "-c", `hostname ${name} && exec "$0" "$1"`];
-    const child = (this.#child = spawn(program, [...args, process.execPath, file], { cwd, env }));
+    const child = (this.#child = spawn(program, [...args, process.execPath, file], { env }));
     this.#exited = once(child, "close");
     for (const input of [child.stdout, child.stderr]) createInterface({ input }).on("line", (line) => this.lines.push(line));
   }
@@ -89,7 +88,11 @@ export class Container {
   }
 
   /** Resolves with its exit status, or null if it had to be killed. With `vanishes`, its connections are not even reset. */
-  async stop({ signal, graceMs, vanishes }: Pick<Platform, "signal" | "graceMs"> & { readonly vanishes: boolean }): Promise<number | null> {
+  async stop({
+    signal,
+    graceMs,
+    vanishes,
+  }: Pick<Platform, "signal" | "graceMs"> & { readonly vanishes: boolean }): Promise<number | null> {
     const child = this.#child!;
     if (vanishes) await route(`ip link set ${this.name} down`);
     child.kill(signal);

@@ -90,7 +90,9 @@ export class Load {
     for (const deadline = performance.now() + REQUEST_TIMEOUT_MS; this.targets.length === 0; await sleep(100))
       assert.ok(performance.now() < deadline, `${path}: no replica is ready`);
     const target = this.targets[number % this.targets.length]!;
-    const reply = await send(target, path, user, body).catch((error: unknown) => assert.fail(`${target.name} ${path}: ${String(error)}`));
+    const reply = await send(target, path, user, body).catch((error: unknown) =>
+      assert.fail(`${target.name} ${path}: ${String(error)}`),
+    );
     assert.ok(reply.status < 300, `${target.name} ${path}: ${reply.status} ${reply.body.slice(0, 300)}`);
     return reply;
   }

@@ -44,7 +44,14 @@ const { spec: kubernetes }: Settings = parseAllDocuments(readText("deploy/kubern
 assert.equal(fly.deploy.strategy, "rolling");
 assert.deepEqual(kubernetes.strategy.rollingUpdate, { maxSurge: 1, maxUnavailable: 0 });
 
-const BASE = { network: "ipv4", signal: "SIGTERM", graceMs: 30_000, overlapMs: 0, replicas: 2, readinessPath: "/readyz" } as const;
+const BASE = {
+  network: "ipv4",
+  signal: "SIGTERM",
+  graceMs: 30_000,
+  overlapMs: 0,
+  replicas: 2,
+  readinessPath: "/readyz",
+} as const;
 
 const flyVariables = ({ name, release, ipv6 }: Instance): Record<string, string> => ({
   FLY_MACHINE_ID: name,

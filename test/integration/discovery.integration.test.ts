@@ -12,6 +12,7 @@ import { FileBucket } from "../../src/backup/buckets/file-bucket.ts";
 import type { Diagnostics } from "../../src/client/diagnostics.ts";
 import { diagnose } from "../../src/doctor/diagnose.ts";
 import { Ledger } from "../../src/engine/discovery/ledger.ts";
+import { isOnVolume } from "../../src/engine/discovery/unsafe-settings.ts";
 import { LEDGER_ENTRY_BYTES_MAX } from "../../src/engine/limits.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
@@ -275,4 +276,15 @@ test("replicas in two regions on Tigris are reported by a process warning, the s
   assert.match(replica.stderr, /DEngineWarning: two clusters can form: the replicas span the regions ams, syd/);
   const findings = diagnose(JSON.parse(replica.stdout) as Diagnostics);
   assert.match(findings.find(({ check }) => check === "discovery")!.message, /ams, syd/);
+});
+
+test("a replica warns at startup and in the diagnostics if its platform's settings will lose the cluster", async (context) => {
+  const { root, logs, open } = await createDeployment(context);
+  if (isOnVolume(root)) return context.skip("the temporary directory is on a file system of its own");
+  process.env["RAILWAY_REPLICA_ID"] = "1";
+  const engine = await open(0).finally(() => delete process.env["RAILWAY_REPLICA_ID"]);
+  const advice = /Railway kills a replica 0 s after SIGTERM.* RAILWAY_DEPLOYMENT_DRAINING_SECONDS/;
+  assert.match(logs.join("\n"), advice);
+  const findings = diagnose(await engine.maintenance.diagnostics());
+  assert.match(JSON.stringify(findings), advice);
 });

@@ -9,6 +9,7 @@ import type { Random } from "../../host/random.ts";
 import { CALL_IDS_PER_THREAD } from "../../protocol/call-ids.ts";
 import { getResponseId } from "../../protocol/call-table.ts";
 import type { CallId, FromNode, NodePort, NodeState, NodeStatus, Opened, ToNode } from "../../protocol/messages.ts";
+import { scopeOf } from "../../recipes/scope.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "../embedded-engine.ts";
 import type { EngineCloseOptions } from "../engine.ts";
 import type { EngineSettings } from "../options/resolve-options.ts";
@@ -46,7 +47,8 @@ export async function openRejoiningEngine(options: RejoiningOptions): Promise<Em
     },
     random,
   );
-  EmbeddedEngine.addCloseHooks(engine, { onClosing: () => port.onClosing(), onClosed: () => port.closeMember() });
+  const onClosing = (): void => port.onClosing(scopeOf(engine).deadline!.start());
+  EmbeddedEngine.addCloseHooks(engine, { onClosing, onClosed: () => port.closeMember() });
   return engine;
 }
 
@@ -130,7 +132,9 @@ class RejoiningPort implements NodePort {
     return this.closeMember().catch(() => {}); // The engine's close hook reports a failed seal.
   }
 
-  onClosing(): void {
+  /** The member closes within the same deadline. */
+  onClosing(startedAt: number): void {
+    scopeOf(this.#replica!.engine).deadline!.start(startedAt);
     this.#replica!.onClosing();
   }
 
