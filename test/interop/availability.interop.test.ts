@@ -151,12 +151,12 @@ describe("unattended operation", { skip, concurrency: true }, () => {
     await Promise.all(others.map(kill));
     const next = await startReady(flags);
     context.diagnostic(`recovered after ${Math.round(performance.now() - killedAt)} ms`);
-    assert.notEqual(await survivor.program.exited, 0);
     const successor = await connectTo([next]);
     assert.equal((await successor.get("last"))?.modRevision, revision);
     assert.ok((await successor.put("next", "")).revision > revision + 1e9);
     assert.match(await statusOf(next), /replaced the vanished cluster .* from a replica's copy/);
-    await startReady(flags, survivor.dataDir);
+    // The survivor has rejoined without a restart.
+    assert.equal((await client.get("next", { timeoutMs: 30_000 }))?.text(), "");
     assert.ok(
       readdirSync(survivor.dataDir).some(
         (name) => name.startsWith("abandoned-") && existsSync(path.join(survivor.dataDir, name, "identity")),

@@ -165,8 +165,8 @@ export interface EngineOptions {
   /**
    * With `discovery` and `backup`, what happens when the cluster has had no leader for 30 seconds, as after the loss of
    * its only replica. "wait", the default, never loses an acknowledged write, and may need an operator. "recover" starts a
-   * new cluster from the most recent copy on a replica or in the backup, and loses later writes. The cluster then
-   * stops serving when it cannot reach the bucket for 17 to 27 seconds. The leader's setting applies.
+   * new cluster from the most recent copy on a replica or in the backup, and loses later writes. Survivors rejoin it, and
+   * lose their leases. With this setting, the cluster stops serving when it cannot reach the bucket for 17 to 27 seconds. The leader's setting applies.
    */
   readonly ifQuorumLost?: "wait" | "recover" | undefined;
   /** With `discovery`, aborts the wait for a cluster, so that Engine.open rejects with ABORTED. It has no effect afterward. */
