@@ -139,7 +139,7 @@ const QUORUM: Scenarios = {
   },
 
   "a learner in another zone takes no vote while its disk is full": async (seed) => {
-    const deployment = await deploy(0, { ...withBucket(seed, false), maxRequestGapMs: 300 });
+    const deployment = await deploy(0, { ...withBucket(seed, false), maxRequestGapMs: 300, release: "only" });
     for (let count = 0; count < 3; count++) deployment.start({ zone: "a" });
     await expectRoles(deployment, 3, 0);
     const { leader } = deployment;
@@ -444,7 +444,7 @@ const PAIRS: Scenarios = {
   },
 
   "a partition during a membership change leaves one side serving": async (seed) => {
-    const deployment = await deployVoters(2, withBucket(seed, false));
+    const deployment = await deployVoters(2, { ...withBucket(seed, false), release: "only" });
     const [leader, follower] = [deployment.leader, followerOf(deployment)];
     const added = await startReady(deployment);
     // The follower acknowledges the joint configuration, and never learns that the others have left it.
@@ -607,9 +607,11 @@ const RECOVERY: Scenarios = {
     survivor.process.deliver(() => void watch().catch((error: unknown) => seen.push(String(error))));
     for (const replica of shuffled.slice(2)) deployment.crash(replica);
     const lost = engine.clusterId;
-    await deployment.until("the survivor has rejoined", () => engine.clusterId !== lost || !engine.health().live, 90_000);
+    await deployment.until("the cluster has ended", () => survivor.logs.some((line) => line.includes("is being replaced")));
+    await deployment.scheduler.advance(1_000);
     assert.ok(engine.health().live, "the survivor has closed");
     assert.ok(lock.signal.aborted, "a lock has outlived its cluster");
+    await deployment.until("the survivor has rejoined", () => engine.clusterId !== lost, 60_000);
     await deployment.settle();
     await call(deployment, other, () => other.engine!.put("watched", ""));
     await deployment.scheduler.advance(1_000);

@@ -49,6 +49,8 @@ export interface DeploymentOptions {
   readonly maxRequestGapMs?: number;
   /** How much the rate of a machine's clock may be off. Default: 0. */
   readonly clockDrift?: number;
+  /** The default of `ReplicaStart.release`. With it, a newcomer is not taken for a new release. */
+  readonly release?: string;
 }
 
 export interface SimReplica {
@@ -377,7 +379,7 @@ export class SimDeployment {
       discoverCluster({
         sendRequest: (address, request) => sendVia(requester.sendRequest!.bind(requester), address, request),
         discovery: { ...discovery!, signal: member.signal },
-        node: { ...node, defaultName: name, release },
+        node: { ...node, defaultName: name, release: release ?? this.#options.release },
         clock,
         random,
         log,
