@@ -40,6 +40,11 @@ export class CloseDeadline {
     return this.#startedAt;
   }
 
+  /** Whether running functions have used up a grace period that the deadline limits. */
+  get isTight(): boolean {
+    return this.#isKnown && this.#clock.now() - this.start() >= this.graceMs;
+  }
+
   /** Only the first call has any effect. */
   start(at: number = this.#clock.now()): number {
     return (this.#startedAt ??= at);

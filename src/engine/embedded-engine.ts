@@ -38,7 +38,7 @@ import { ClientCore } from "../client/client-core.ts";
 import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import { watchCertificates } from "./certificates/certificate-watcher.ts";
 import { defineMethods } from "../client/define-methods.ts";
-import { AUDIT_FLUSH_MS_MAX, NODE_STOP_MS_MAX } from "./limits.ts";
+import { AUDIT_FLUSH_MS_MAX, NODE_STOP_MS_MAX, SUCCESSOR_POLL_MS } from "./limits.ts";
 import type { ShutdownHandler } from "../client/background-work.ts";
 import { CloseDeadline } from "../client/close-deadline.ts";
 import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
@@ -262,7 +262,14 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     if (!this.#scope.isEmpty) await recipesClosed;
     const errors: unknown[] = [];
     const onError = (error: unknown): void => void errors.push(error);
-    const timeoutMs = this.#scope.deadline!.remainingMs();
+    const { clock } = this.#core.context;
+    const deadline = this.#scope.deadline!;
+    const endsAt = clock.now() + deadline.remainingMs();
+    // Processes that were signaled together get here together. Closing last spares a takeover, for which the time may be too short.
+    const waitUntil = clock.now() + (this.#departure !== undefined && deadline.isTight ? deadline.abortWaitMs : 0);
+    while (clock.now() < waitUntil && this.#sharing?.hasSuccessor?.() === true)
+      await new Promise<void>((resolve) => clock.setTimer(SUCCESSOR_POLL_MS, resolve));
+    const timeoutMs = Math.max(0, endsAt - clock.now());
     // If another process goes on running the member, the backup and the membership are its concern.
     await (
       this.#sharing?.handOver?.(options) === true ? this.#core.lifecycle.close(timeoutMs) : this.#closeMember(options, timeoutMs)
@@ -279,7 +286,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const stopMs = Math.min(NODE_STOP_MS_MAX, settings.closeTimeoutMs / 10);
     this.#core.status.isLeaving = leave;
     try {
-      if (leave && this.#departure !== undefined) await this.#departure.leave(timeoutMs - stopMs);
+      if (leave && this.#departure !== undefined) await this.#departure.leave(Math.max(0, timeoutMs - stopMs));
       // Sealing has flushed, or has given up.
       if (this.#backup !== undefined && this.#core.status.node.isSealed !== true)
         await this.#flushBackup(this.#backup, remainingMs() / 2);

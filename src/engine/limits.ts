@@ -220,6 +220,8 @@ export const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
 export const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
 /** Portion of `closeTimeoutMs`, at most a tenth, that leaving or sealing must leave for stopping the node. */
 export const NODE_STOP_MS_MAX = 1_000;
+/** How often an owner that is short of time checks whether the attached processes have closed too. */
+export const SUCCESSOR_POLL_MS = 10;
 /** Default of `closeTimeoutMs` on an unknown platform, for a replica that may have to seal. Giving up sooner would save nothing. */
 export const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
 /** Concurrent races in the probe of a bucket. Behind a proxy that buffers requests, each exposes a flaw only by chance. */

@@ -63,7 +63,8 @@ export async function attachToOwner({
   }
   // The port calls this only after the engine has opened.
   const log = ({ level, message, fields }: LogRecord): void => internals.status.log(level, message, fields);
-  const port = new ProcessPort({ directory, clock, connection, controller, successor, log });
+  const seals = successor?.options["discovery"] !== undefined && successor.options["backup.url"] !== undefined;
+  const port = new ProcessPort({ seals, directory, clock, connection, controller, successor, log });
   const handOver = (options: EngineCloseOptions | undefined): boolean => {
     port.closing = { options, startedAt: internals.scope.deadline!.start() };
     return true;

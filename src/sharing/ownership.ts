@@ -138,7 +138,12 @@ export async function openOwner(
     };
   };
   try {
-    const sharing = { ...settings.sharing, runsNode: () => true, handOver: () => succession.resign() };
+    const sharing = {
+      ...settings.sharing,
+      runsNode: () => true,
+      hasSuccessor: () => succession.hasSuccessor,
+      handOver: () => succession.resign(),
+    };
     const engine = await openResolvedEngine({
       ...resolved,
       node: { ...node, waitForDirMs },

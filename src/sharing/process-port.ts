@@ -33,6 +33,8 @@ export interface Successor {
 }
 
 export interface ProcessPortOptions {
+  /** Whether the last replica seals the backup. */
+  readonly seals: boolean;
   readonly directory: string;
   readonly clock: Clock;
   /** The first connection, which ends when `controller` aborts. */
@@ -69,6 +71,8 @@ export class ProcessPort implements NodePort {
   /** Why the node has stopped permanently. Like the owner's engine, this one then stays failed. */
   #failure: EngineError | undefined;
   #keepAliveTimer: Timer | undefined;
+  /** Whether an owner has left it to this process to close the node, and no other has taken that on since. */
+  #isLeftInCharge = false;
   #onIdle: (() => void) | undefined;
 
   constructor(options: ProcessPortOptions) {
@@ -257,7 +261,11 @@ export class ProcessPort implements NodePort {
     if (this.#failure === undefined) await new Promise<void>((resolve) => this.#router.drain(REMOTE_CLOSE_DRAIN_MS, resolve));
     try {
       // An owner that closed at the same time has left it to this process to close the node for good (succession.ts).
-      for (this.#connection.close(); !(await this.#connection.ended) && this.#mustSucceed();) (await this.#connect()).close();
+      for (this.#connection.close(); !(await this.#connection.ended) && this.#mustSucceed();) {
+        this.#isLeftInCharge = true;
+        (await this.#connect()).close();
+      }
+      this.#isLeftInCharge = false;
     } catch {
       // The failure of the takeover has been logged.
     }
@@ -278,7 +286,12 @@ export class ProcessPort implements NodePort {
 
   /** Closes the node if it runs in this process, within the same deadline. Idempotent. Rejects like Engine.close. */
   async closeHost(): Promise<void> {
-    if (this.#host === undefined) return;
+    if (this.#host === undefined) {
+      if (!this.#isLeftInCharge || !this.#options.seals || this.closing?.options?.leave === false) return;
+      const message =
+        "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; keep this data directory and start a replica with it";
+      throw new EngineError("UNAVAILABLE", message, { reason: "unsealed" }, { mayHaveApplied: true });
+    }
     internalsOf(this.#host)!.scope.deadline!.start(this.closing?.startedAt);
     await this.#host.close(this.closing?.options);
   }

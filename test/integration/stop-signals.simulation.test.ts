@@ -83,6 +83,16 @@ test("busy processes that share a directory seal in time, also with engines that
   assert.deepEqual([statuses, isSealed()], [[0, 0], true], processes.map(({ stderr }) => stderr).join(""));
 });
 
+test("a process that is left to seal, but cannot take over the node in time, exits with status 1", OPTIONS, async (context) => {
+  const { s3, startReady } = await createDeployment(context);
+  const cwd = writeApplication(OPEN);
+  const same = { D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${(await freePorts(1))[0]}` };
+  const [owner, attached] = [await startReady(cwd, same), await startReady(cwd, same)];
+  s3.fault = "slow";
+  assert.deepEqual([await stop(owner), await stop(attached)], [0, 1]);
+  assert.match(attached.stderr, /d-engine: failed to take over the node.*keep this data directory/);
+});
+
 test("a failed seal is reported before the kill, with status 1", OPTIONS, async (context) => {
   const { s3, startReady } = await createDeployment(context);
   const last = await startReady(writeApplication(`${OPEN} await runEndlessJob(engine);`));

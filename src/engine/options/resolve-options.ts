@@ -78,6 +78,7 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   readonly sharing?: {
     readonly recipes?: Pick<RecipeHost, "declarations" | "newLeaseId">;
     runsNode?(): boolean;
+    hasSuccessor?(): boolean;
     /** Called when the engine closes. Returns whether another engine goes on running the member. */
     handOver?(options: { readonly leave?: boolean | undefined } | undefined): boolean;
   };

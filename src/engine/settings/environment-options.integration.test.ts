@@ -58,6 +58,7 @@ test("Engine.open and serve derive the same options from every variable", async 
     D_ENGINE_AUDIT_MAX_BUFFER_BYTES: "1048576",
     D_ENGINE_AUDIT_MAX_REJECTIONS_PER_SECOND: "9",
     D_ENGINE_WAIT_FOR_DIR: "15s",
+    D_ENGINE_CLOSE_TIMEOUT: "58s",
     D_ENGINE_UNSAFE_NO_FSYNC: "1",
   };
   const tls = {

@@ -29,6 +29,10 @@ export class Succession {
     return this.#change(-1);
   }
 
+  get hasSuccessor(): boolean {
+    return (Atomics.load(this.#word, 0) & ~RESIGNED) > 0;
+  }
+
   /** Returns whether there is a successor. */
   resign(): boolean {
     return (Atomics.or(this.#word, 0, RESIGNED) & ~RESIGNED) > 0;
