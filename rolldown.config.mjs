@@ -55,12 +55,14 @@ export const ENTRY_POINTS = {
 const CHUNKS = {
   "client-core": [
     "client/client-core",
+    "client/close-deadline",
     "client/operations",
     "client/traced-operations",
     "client/data/local-internal-calls",
     "core/key-spans",
     "recipes/recipe-names",
     "recipes/recipes",
+    "recipes/signal-handler",
     "protocol/call-permissions",
     ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime", "tracing"].map(
       (name) => `host/node-${name}`,

@@ -95,6 +95,7 @@ class ProcessStopSignals implements StopSignals {
     await Promise.all([drained, ...closed]);
     const flushed = [process.stdout, process.stderr].map((stream) => new Promise((resolve) => stream.write("", resolve)));
     await raceTimer(createNodeClock(), EXIT_FLUSH_MS_MAX, Promise.all(flushed));
+    // oxlint-disable-next-line no-restricted-properties -- the application has opted in
     process.exit();
   }
 }

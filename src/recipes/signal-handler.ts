@@ -99,7 +99,8 @@ export class SignalHandler implements Stoppable, SignalHandling {
       .catch((error: unknown) => {
         if (!EngineError.is(error, "ABORTED")) throw error;
       });
-    if ((await raceTimer(this.#clock, this.openingTimeoutMs, Promise.all([closed]))) === undefined)
+    const hasClosed = closed.then(() => true);
+    if ((await raceTimer(this.#clock, this.openingTimeoutMs, hasClosed)) === undefined)
       throw new Error(`still opening after closeTimeoutMs (${this.openingTimeoutMs} ms); exiting without closing`);
   }
 }

@@ -32,7 +32,8 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
   checkFlag(input?.handleSignals, "handleSignals");
   const handler = input?.handleSignals === true ? new SignalHandler() : undefined;
   const open = (options: OpenOptions | undefined): Promise<Engine> =>
-    withEnvironment(options, ({ handleSignals: _, ...completed }: EngineOptions & OpenOptions) => {
+    withEnvironment(options, (merged: EngineOptions & OpenOptions) => {
+      const { handleSignals: _, ...completed } = merged;
       const resolved = checkEngineOptions(completed);
       if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
       return openSharedEngine(completed, resolved, handler);
