@@ -147,7 +147,13 @@ export async function openOwner(
     };
   };
   try {
-    const sharing = { ...settings.sharing, runsNode: () => true, handOver: () => succession.resign(), onRejoining };
+    const sharing = {
+      ...settings.sharing,
+      runsNode: () => true,
+      hasSuccessor: () => succession.hasSuccessor,
+      handOver: () => succession.resign(),
+      onRejoining,
+    };
     const engine = await openResolvedEngine({
       ...resolved,
       node: { ...node, waitForDirMs },

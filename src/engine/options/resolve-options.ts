@@ -81,6 +81,7 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
     runsNode?(): boolean;
     /** Called when a recovery replaces the node. `joined` resolves once the next one is ready, and rejects if there is none. */
     onRejoining?(joined: Promise<void>): void;
+    hasSuccessor?(): boolean;
     /** Called when the engine closes. Returns whether another engine goes on running the member. */
     handOver?(options: { readonly leave?: boolean | undefined } | undefined): boolean;
   };
