@@ -15,6 +15,8 @@ export interface ProcessIdentity {
   readonly startTime: string;
 }
 
+export type ProcessState = "exited" | "running" | "unknown";
+
 let own: ProcessIdentity | undefined;
 
 export function ownProcessIdentity(): ProcessIdentity {
@@ -30,7 +32,7 @@ export function ownProcessIdentity(): ProcessIdentity {
 }
 
 /** "exited" is certain. A process is "unknown" if it belongs to another container, boot or host. */
-export function checkProcess({ scope, pid, startTime }: ProcessIdentity): "exited" | "running" | "unknown" {
+export function checkProcess({ scope, pid, startTime }: ProcessIdentity): ProcessState {
   const self = ownProcessIdentity();
   if (scope === "" || scope !== self.scope || !Number.isInteger(pid) || pid <= 0) return "unknown";
   try {

@@ -152,6 +152,10 @@ export async function openOwner(
       status.log(level, message, fields),
     );
     reaper.wake();
+    // Its backoff would otherwise add up to a second to the wait for a quorum.
+    void (async () => {
+      for await (const { kind } of engine.watchState()) if (kind === "ready") reaper.wake();
+    })();
     return engine;
   } catch (error) {
     election.release();

@@ -17,7 +17,8 @@ import { EngineError, messageOf } from "../errors.ts";
 import { nextBackoff } from "../host/backoff.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import { LogRateLimiter } from "../host/log-rate-limiter.ts";
-import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/node-process-identity.ts";
+import { checkLivenessSocket, openLivenessSocket, type LivenessSocket } from "../host/node-liveness-socket.ts";
+import { checkProcess, ownProcessIdentity, type ProcessIdentity, type ProcessState } from "../host/node-process-identity.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
 import { randomSecret, type Random } from "../host/random.ts";
 import { EXIT_CHECK_MS_MAX, EXIT_CHECK_MS_MIN, LEASE_IDS_PER_SECRET, REVOCATIONS_IN_FLIGHT_MAX } from "./limits.ts";
@@ -27,12 +28,24 @@ const RECORD_NAME = /^leases-([\da-f]{32})\.json$/;
 
 const recordPath = (directory: string, secret: string): string => `${directory}/leases-${secret}.json`;
 
+/** Every user can see the name of a socket, so it must not reveal the secret. No lease ID encrypts this block. */
+function socketName(secret: string): string {
+  const { high, low } = new SpeckCipher(secret).encrypt(1, 0);
+  return `alive-${wordsToHex(high, low)}.sock`;
+}
+
+interface StoredRecord extends ProcessIdentity {
+  /** The identity of the process's liveness socket, if it has one. */
+  readonly socket?: string | undefined;
+}
+
 /** One per engine. */
 export class ProcessLeaseIds {
   readonly #directory: string;
   readonly #random: Random;
   readonly #log: (record: LogRecord) => void;
   readonly #secrets: string[] = [];
+  readonly #sockets: LivenessSocket[] = [];
   #cipher: SpeckCipher;
   #count = 0;
 
@@ -58,6 +71,7 @@ export class ProcessLeaseIds {
 
   close(): void {
     for (const secret of this.#secrets) removeRecord(this.#directory, secret);
+    for (const socket of this.#sockets.splice(0)) socket.close();
   }
 
   #addSecret(): SpeckCipher {
@@ -72,8 +86,11 @@ export class ProcessLeaseIds {
       this.#log({ level: "warn", message: "if this process dies, its locks and tasks keep their TTL", fields: { reason } });
     const identity = ownProcessIdentity();
     if (identity.scope === "") return warn(`/proc cannot be read${RUNTIME === "Deno" ? " without --allow-all" : ""}`);
+    const socket = openLivenessSocket(this.#directory, socketName(secret));
+    if (socket !== undefined) this.#sockets.push(socket);
+    const record: StoredRecord = { ...identity, socket: socket?.identity };
     try {
-      writeFileSync(recordPath(this.#directory, secret), JSON.stringify(identity), { flag: "wx", mode: 0o600 });
+      writeFileSync(recordPath(this.#directory, secret), JSON.stringify(record), { flag: "wx", mode: 0o600 });
     } catch (error) {
       warn(messageOf(error));
     }
@@ -83,7 +100,8 @@ export class ProcessLeaseIds {
 interface LeaseRecord {
   readonly secret: string;
   readonly pid: number;
-  readonly state: ReturnType<typeof checkProcess>;
+  readonly state: ProcessState;
+  readonly isOwn: boolean;
 }
 
 /** Runs in the process that owns the node, and is idle while no other process has a record. */
@@ -143,7 +161,7 @@ export class LeaseReaper {
 
   /** Resolves with whether other processes remain to be watched. */
   async #sweep(): Promise<boolean> {
-    const records = this.#readRecords();
+    const records = await Promise.all(this.#listSecrets().map((secret) => this.#readRecord(secret)));
     // Nothing will ever confirm the exit of an unknown process, so each new owner drops such records once they have no leases.
     const due = records.filter(({ state }) => state === "exited" || (state === "unknown" && this.#isFirstSweep));
     // A call that waits for a quorum would keep the process alive in spite of unref().
@@ -165,7 +183,7 @@ export class LeaseReaper {
         });
     }
     this.#isFirstSweep = false;
-    return records.some(({ pid, state }) => state === "running" && pid !== ownProcessIdentity().pid);
+    return records.some(({ state, isOwn }) => state === "running" && !isOwn);
   }
 
   async #revoke(id: LeaseId): Promise<void> {
@@ -176,19 +194,27 @@ export class LeaseReaper {
     }
   }
 
-  #readRecords(): LeaseRecord[] {
-    return readdirSync(this.#directory).flatMap((name): LeaseRecord[] => {
-      const secret = RECORD_NAME.exec(name)?.[1];
-      if (secret === undefined) return [];
-      try {
-        const identity = JSON.parse(readFileSync(recordPath(this.#directory, secret), "utf8")) as ProcessIdentity;
-        return [{ secret, pid: identity.pid, state: checkProcess(identity) }];
-      } catch (error) {
-        // A power failure can leave the file empty. One that cannot be read now is checked again.
-        if ((error as NodeJS.ErrnoException).syscall !== undefined) return [{ secret, pid: 0, state: "running" }];
-        return [{ secret, pid: 0, state: "unknown" }];
-      }
-    });
+  #listSecrets(): string[] {
+    return readdirSync(this.#directory).flatMap((name) => RECORD_NAME.exec(name)?.[1] ?? []);
+  }
+
+  async #readRecord(secret: string): Promise<LeaseRecord> {
+    try {
+      const record = JSON.parse(readFileSync(recordPath(this.#directory, secret), "utf8")) as StoredRecord;
+      const { scope, pid, socket } = record;
+      let state = checkProcess(record);
+      if (state === "unknown" && socket !== undefined)
+        state = await checkLivenessSocket(this.#directory, socketName(secret), socket);
+      return { secret, pid, state, isOwn: scope === ownProcessIdentity().scope && pid === ownProcessIdentity().pid };
+    } catch (error) {
+      // A power failure can leave the file empty. One that cannot be read now is checked again.
+      return {
+        secret,
+        pid: 0,
+        state: (error as NodeJS.ErrnoException).syscall === undefined ? "unknown" : "running",
+        isOwn: false,
+      };
+    }
   }
 }
 
@@ -202,6 +228,7 @@ function generatedWith(secret: string, leases: readonly LeaseId[]): LeaseId[] {
 
 function removeRecord(directory: string, secret: string): void {
   try {
+    rmSync(`${directory}/${socketName(secret)}`, { force: true });
     rmSync(recordPath(directory, secret), { force: true });
   } catch {
     // A later owner removes it.
