@@ -60,7 +60,8 @@ export async function withClient<T>(
   };
   let client: Client | undefined;
   try {
-    client = await connect({ ...settings, signal, log });
+    // The commands that the CLI runs under a lock can outlive it.
+    client = await connect({ ...settings, signal, log, releaseOnExit: false });
     const namespace = line.text("namespace");
     return await use({
       client: namespace === undefined ? client : client.namespace(namespace),

@@ -12,6 +12,7 @@ import { postOrFail } from "./calls/post-messages.ts";
 import { StatusTracker } from "./cluster/status-tracker.ts";
 import { LocalReads } from "./data/reads.ts";
 import { HeldLeases } from "./leases/held-leases.ts";
+import { RecipeLeases } from "./leases/recipe-leases.ts";
 import { Lifecycle, type LifecycleOptions } from "./lifecycle.ts";
 import type { ClientSettings } from "./settings.ts";
 import { LocalWatches } from "./watches/watches.ts";
@@ -56,7 +57,8 @@ export class ClientCore {
       warn: (message, fields) => status.log("warn", message, fields),
     });
     this.reads.isWatchInFlight = () => this.watches.isRegistering;
-    this.heldLeases = new HeldLeases(context);
+    const isNeededByPeers = (): boolean => port.isHost !== false && status.node.members.members.length > 1;
+    this.heldLeases = new HeldLeases(context, new RecipeLeases(context, port, isNeededByPeers));
     this.lifecycle = new Lifecycle({
       ...options,
       context,

@@ -6,6 +6,9 @@ import type { LimiterCalls } from "./limiter-calls.ts";
 import type { QueueCalls } from "./queue-calls.ts";
 import type { WebSessionCalls } from "./web-session-calls.ts";
 
+/** An internal option of lease(): the lease ends with its process. The application's own leases may be meant to outlive it. */
+export const IS_RECIPE_LEASE: unique symbol = Symbol.for("d-engine.isRecipeLease");
+
 export interface ListingReadOptions extends CallOptions {
   /** "eventual" accepts any local state. Defaults to a linearizable read. */
   readonly consistency?: "eventual" | undefined;

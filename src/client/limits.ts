@@ -272,3 +272,20 @@ export const HISTORY_OPEN_ATTEMPTS_MAX = 12;
 
 /** Interval at which a caller polls for a change while its member has no capacity for another long poll. */
 export const LOOKUP_POLL_INTERVAL_MS = 1_000;
+
+// Takeover
+
+/** Default TTL of a recipe's lease, and thus the longest time for which a killed holder delays the next one. */
+export const RECIPE_TTL_MS_DEFAULT = 10_000;
+/**
+ * The shortest TTL that outlasts a failover, in election timeouts. A holder has 0.57 of its TTL left when a renewal is due,
+ * and replacing a hung leader takes up to two timeouts.
+ */
+export const SAFE_TTL_ELECTION_TIMEOUTS = 4;
+/** Maximum delay of an exit while its leases are revoked. That takes one write, so only an outage uses it up. */
+export const EXIT_WAIT_MS_MAX = 500;
+/**
+ * How long an exiting member then stays in its cluster. Its successors need a few more writes, such as the claim of a job,
+ * which would otherwise wait for an election or for a pair's tiebreaker.
+ */
+export const EXIT_LINGER_MS = 200;

@@ -5,7 +5,7 @@ import type { Op, Txn, TxnResult } from "./transaction.ts";
 
 /** Options for holding a lock, leadership or task. */
 export interface HoldOptions {
-  /** Maximum time that the next waiter is delayed if the holder dies. Defaults to 10,000. */
+  /** Maximum time that the next waiter is delayed if the holder is killed. Defaults to the client's `ttlMs`, or 10,000. */
   readonly ttlMs?: number | undefined;
   /** The value of the holder's key, which identifies it in TIMEOUT errors. Defaults to "HOST/PID". */
   readonly owner?: string | undefined;

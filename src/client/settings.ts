@@ -1,5 +1,8 @@
 /** The validated settings that embedded and remote clients have in common. */
+import { invalidArgument } from "../errors.ts";
+import { emitProcessWarning } from "../host/node-process.ts";
 import type { Consistency } from "../protocol/public-types.ts";
+import { SAFE_TTL_ELECTION_TIMEOUTS } from "./limits.ts";
 
 export interface LogRecord {
   readonly level: "debug" | "info" | "warn" | "error";
@@ -10,6 +13,16 @@ export interface LogRecord {
 /** Calls the application's logger, which must not stop the engine by throwing or rejecting. */
 export function callLogger(log: ClientSettings["log"], record: LogRecord): void {
   (async () => log?.(record))().catch(() => {});
+}
+
+/** Such a TTL works until the first failover, so it is reported even without a logger. */
+export function warnIfTtlIsShort(ttlMs: number, electionTimeoutMs: number, log: ClientSettings["log"]): void {
+  const safeMs = SAFE_TTL_ELECTION_TIMEOUTS * electionTimeoutMs;
+  if (ttlMs >= safeMs) return;
+  const reason = `${ttlMs} may not outlast a failover, in which healthy holders would lose their locks and jobs; use at least ${safeMs}`;
+  const warning = invalidArgument("ttlMs", reason);
+  if (log === undefined) emitProcessWarning(warning);
+  else callLogger(log, { level: "warn", message: warning.message, fields: {} });
 }
 
 export interface ClientSettings {
@@ -29,5 +42,6 @@ export interface ClientSettings {
   readonly scanPageBytes: number;
   /** Minimum TTL of a kept-alive lease. */
   readonly minKeepAliveTtlMs: number;
+  readonly releaseOnExit: boolean;
   readonly log: ((record: LogRecord) => void) | undefined;
 }

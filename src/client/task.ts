@@ -101,7 +101,7 @@ export interface Schedule extends BackgroundWork {
 
 /** `signal` and `timeoutMs` apply only to the initial put. */
 export interface RegisterOptions extends CallOptions, Pick<HoldOptions, "maxAppLagMs">, Pick<BackgroundOptions, "onError"> {
-  /** Maximum time that the key outlives the process. Defaults to 10,000. */
+  /** Maximum time that the key outlives the process. Defaults to the client's `ttlMs`, or 10,000. */
   readonly ttlMs?: number | undefined;
 }
 

@@ -159,6 +159,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       clock,
       random,
       timeoutMs: settings.timeoutMs,
+      ttlMs: settings.ttlMs,
       log: settings.log && (({ level, message, fields }) => status.log(level, message, fields)),
       usesAuth: () => status.node.isAuthEnabled === true,
       keepsAlive: (lease) => heldLeases.has(lease),

@@ -1,4 +1,5 @@
 /** Starts a node, on its own thread or inline, and returns an engine backed by it. */
+import { warnIfTtlIsShort } from "../client/settings.ts";
 import { EngineError, asEngineError, invalidArgument, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
@@ -20,6 +21,9 @@ export async function openEngine(options: EngineOptions): Promise<Engine> {
 /** Throws INVALID_ARGUMENT. */
 export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
   const resolved = resolveOptions(options);
+  // A node without peers never fails over.
+  if (options.ttlMs !== undefined && resolved.node.peer !== undefined)
+    warnIfTtlIsShort(options.ttlMs, resolved.node.electionTimeoutMs, options.log);
   try {
     if (resolved.settings.audit !== undefined) checkLineDestination(resolved.settings.audit.to);
   } catch (cause) {

@@ -49,6 +49,7 @@ const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readon
   // A user's client never sends the following calls.
   query: requiresAdmin,
   keepAlive: requiresAdmin,
+  revokeAtExit: requiresAdmin,
   subscribeAuth: requiresAdmin,
   watchCredit: requiresAdmin,
   watchProgress: requiresAdmin,

@@ -51,6 +51,7 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   leases: UNARY,
   lease: UNARY,
   keepAlive: { expectsResponse: false, isLongLived: () => true },
+  revokeAtExit: ONE_WAY,
   subscribeAuth: { expectsResponse: true, isLongLived: () => true },
   authInfo: UNARY,
   revisions: UNARY,

@@ -222,6 +222,13 @@ export type ToNode =
       /** The identity under which renewals are authorized. Defaults to the application. */
       readonly caller?: Caller | undefined;
     }
+  /** Revokes these leases for a thread that is exiting, and then sets `isDone`, which is shared. Never leaves its process. */
+  | {
+      readonly kind: "revokeAtExit";
+      readonly leases: readonly { readonly id: string; readonly caller: Caller | undefined; readonly isGranted: boolean }[];
+      readonly timeoutMs: number;
+      readonly isDone: Int32Array;
+    }
   /** Subscribes to the auth store: a full copy, then every change until the call is canceled. */
   | { readonly kind: "subscribeAuth"; readonly call: CallId }
   /** A linearizable read of whether auth is enabled, and of a list of users or roles without passwords. */
@@ -608,6 +615,10 @@ export interface NodePort {
   acceptProcesses?(): void;
   /** Returns the latest revision seen. Present only on ports without shared memory. */
   revision?(): number;
+  /** Whether another thread carries out "revokeAtExit" while the caller's is blocked. */
+  readonly canRevokeAtExit?: boolean;
+  /** Whether the node runs in this process. Default: true. */
+  readonly isHost?: boolean;
 }
 
 /** The message that a node sends once it is open. */

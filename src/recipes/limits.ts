@@ -85,11 +85,6 @@ export const SEMAPHORE_PERMITS_MAX = 10_000;
 /** Number of keys fetched per read of a lock's queue. A client whose waiters are further back does not watch the whole queue. */
 export const LOCK_QUEUE_PAGE_KEYS = 16;
 /**
- * Default TTL of a lock or presence key, and thus the longest time for which a crashed holder
- * delays the next one.
- */
-export const LOCK_TTL_MS_DEFAULT = 10_000;
-/**
  * By default, a waiter waits for the lock's TTL plus this margin, so that it outlasts the lease of
  * a crashed holder.
  */

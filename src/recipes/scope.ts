@@ -25,6 +25,8 @@ export interface RecipeHost {
   readonly random: Random;
   /** The client's default call timeout. */
   readonly timeoutMs: number;
+  /** The default TTL of a recipe's lease. */
+  readonly ttlMs: number;
   /** Undefined if the client has no `log` option. Never throws. */
   readonly log: ((record: LogRecord) => void) | undefined;
   /** The limits of the member. */
@@ -52,7 +54,7 @@ export interface RecipeHost {
   keepsAlive(lease: LeaseId): boolean;
   /** Shows that the application's thread is not hung, even though it has not returned to the event loop. */
   heartbeat(): void;
-  /** Returns the ID for a recipe's lease, if the lease should end with this process. */
+  /** Returns the ID for a recipe's lease, if another process can then recognize it once this one has died. */
   readonly newLeaseId?: () => LeaseId | undefined;
   /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
   readonly declarations?: Declarations | undefined;

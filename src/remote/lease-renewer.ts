@@ -7,12 +7,13 @@ import type { LogRecord } from "../client/settings.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { CallId, ToNode } from "../protocol/messages.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
+import { revokeAtExit } from "../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager, type KeepAliveCall } from "../protocol/leases/lease-keep-alive.ts";
 import { REMOTE_KEEP_ALIVE_POLL_MS } from "./limits.ts";
 
 /** A thread that renews leases over its own connection. */
 export interface RenewalThread {
-  /** Accepts "keepAlive" and "cancel" messages. */
+  /** Accepts "keepAlive", "cancel" and "revokeAtExit" messages. */
   post(messages: readonly ToNode[]): void;
   /** Terminates the thread. No events are emitted afterwards. */
   stop(): void;
@@ -29,7 +30,7 @@ export interface LeaseRenewerOptions {
   readonly startThread?: ((events: RenewalThreadEvents) => RenewalThread) | undefined;
   /** Stops the thread after this long without leases. By default it runs until close(). */
   readonly threadIdleMs?: number;
-  write(write: InternalWrite): void;
+  readonly write: (write: InternalWrite) => void;
   onLost(call: CallId): void;
   log(record: LogRecord): void;
 }
@@ -69,7 +70,7 @@ export class LeaseRenewer implements RenewalThreadEvents {
     this.#thread?.post([...this.#leases.values()]);
   }
 
-  /** Consumes the messages that start or stop renewals, and returns the rest. */
+  /** Consumes the messages that start or stop renewals, or revoke leases at exit, and returns the rest. */
   intercept(messages: readonly ToNode[]): readonly ToNode[] {
     const intercepted: ToNode[] = [];
     const others: ToNode[] = [];
@@ -81,6 +82,10 @@ export class LeaseRenewer implements RenewalThreadEvents {
   }
 
   #tryIntercept(message: ToNode): boolean {
+    if (message.kind === "revokeAtExit") {
+      if (this.#thread === undefined) revokeAtExit(message, this.#options.write);
+      return true;
+    }
     if (message.kind !== "keepAlive") return message.kind === "cancel" && this.#release(message.call);
     this.#leases.set(message.call, message);
     if (!this.#isDelegated) this.#keepAlive.add(message);

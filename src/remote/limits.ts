@@ -197,3 +197,5 @@ export const STREAM_RESET_WINDOW_BYTES: number = 64 << 10;
  * sent before it on the stream.
  */
 export const STREAM_RESET_DOMINANCE_FACTOR = 16;
+/** The election timeout that connect() assumes when it checks its `ttlMs`. It is the default of both d-engine and etcd. */
+export const REMOTE_ELECTION_TIMEOUT_MS = 1_000;

@@ -3,6 +3,7 @@ import { TOKEN_LENGTH_MAX } from "../wire/limits.ts";
 import {
   checkChoice,
   checkFlag,
+  checkLeaseTiming,
   checkNumber,
   checkOptions,
   checkSignal,
@@ -11,12 +12,17 @@ import {
 } from "../client/validation.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
-import type { LogRecord } from "../client/settings.ts";
-import { CALL_TIMEOUT_MS_DEFAULT } from "../client/limits.ts";
+import { warnIfTtlIsShort, type LogRecord } from "../client/settings.ts";
+import { CALL_TIMEOUT_MS_DEFAULT, RECIPE_TTL_MS_DEFAULT } from "../client/limits.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
-import { REMOTE_CONNECT_TIMEOUT_MS_DEFAULT, REMOTE_PING_TIMEOUT_MS_DEFAULT, CONNECT_ENDPOINTS_MAX } from "./limits.ts";
+import {
+  REMOTE_CONNECT_TIMEOUT_MS_DEFAULT,
+  REMOTE_ELECTION_TIMEOUT_MS,
+  REMOTE_PING_TIMEOUT_MS_DEFAULT,
+  CONNECT_ENDPOINTS_MAX,
+} from "./limits.ts";
 
 /** The client that connect() returns. */
 export interface RemoteClient extends Client {
@@ -87,6 +93,17 @@ export interface ConnectOptions {
   readonly signal?: AbortSignal | undefined;
   /** Timeout for calls that do not specify one. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
+  /**
+   * The default `ttlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest wait for
+   * the work of a process that was killed. It does not apply to keys. Default: 10,000. Less than 4,000 causes a warning,
+   * because healthy holders can then lose their work in a failover.
+   */
+  readonly ttlMs?: number | undefined;
+  /**
+   * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first, and the exit
+   * takes up to half a second longer. Pass false if child processes or requests in flight need the TTL to end. Default: true.
+   */
+  readonly releaseOnExit?: boolean | undefined;
   /** An idle connection is replaced if nothing is received for this long, despite pings. Default: 5,000. */
   readonly pingTimeoutMs?: number | undefined;
   /**
@@ -111,6 +128,8 @@ export interface ConnectSettings {
   readonly waitForServerMs: number;
   readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number;
+  readonly ttlMs: number;
+  readonly releaseOnExit: boolean;
   readonly pingTimeoutMs: number;
   readonly thread: "worker" | "inline";
   /** Whether the caller passed `log`. */
@@ -128,6 +147,8 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "protocol",
   "consistency",
   ...TIMEOUT_OPTIONS,
+  "ttlMs",
+  "releaseOnExit",
   "thread",
   "log",
   "signal",
@@ -147,6 +168,8 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
     connectTimeoutMs = REMOTE_CONNECT_TIMEOUT_MS_DEFAULT,
     timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
     pingTimeoutMs = REMOTE_PING_TIMEOUT_MS_DEFAULT,
+    ttlMs = RECIPE_TTL_MS_DEFAULT,
+    releaseOnExit = true,
     waitForServerMs = 0,
     discoverMembers = true,
     signal,
@@ -165,8 +188,11 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
   checkNumber(waitForServerMs, "waitForServerMs", { min: 0, max: Number.POSITIVE_INFINITY, integer: false });
   checkSignal(signal);
   checkTimeout(timeoutMs);
+  checkLeaseTiming({ ttlMs, maxAppLagMs: undefined }, 1);
+  checkFlag(releaseOnExit, "releaseOnExit");
   if (log !== undefined && typeof log !== "function")
     throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
+  warnIfTtlIsShort(ttlMs, REMOTE_ELECTION_TIMEOUT_MS, log);
   return {
     endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),
     discoverMembers,
@@ -178,6 +204,8 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
     waitForServerMs,
     signal,
     timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER),
+    ttlMs,
+    releaseOnExit,
     pingTimeoutMs,
     thread,
     hasLog: log !== undefined,

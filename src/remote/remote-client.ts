@@ -63,6 +63,8 @@ export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): P
 
 /** Stands in for the node behind the client's core. */
 class RemotePort implements NodePort, RouterListener {
+  readonly canRevokeAtExit: boolean;
+  readonly isHost = false;
   readonly #settings: ConnectSettings;
   readonly #host: RemoteHost;
   readonly #settle: (client: RemoteClient | PromiseLike<never>) => void;
@@ -88,6 +90,7 @@ class RemotePort implements NodePort, RouterListener {
     this.#settings = settings;
     this.#host = host;
     this.#settle = settle;
+    this.canRevokeAtExit = startThread !== undefined;
     this.#router = new Router({ ...settings, ...host, addresses }, this);
     this.#leaseRenewer = new LeaseRenewer({
       clock,
@@ -217,6 +220,7 @@ class RemotePort implements NodePort, RouterListener {
       clock,
       random,
       timeoutMs: this.#settings.timeoutMs,
+      ttlMs: this.#settings.ttlMs,
       log: this.#settings.hasLog ? this.#settings.log : undefined,
       declarations: this.#host.declarations,
       usesAuth: () => this.#settings.auth !== undefined || this.#settings.tls.cert !== undefined,
@@ -306,12 +310,13 @@ function getMaxBatchBytes({ maxMessageBytes }: MemberLimits): number {
   return Math.min(CALL_BATCH_BYTES_MAX, Math.floor(maxMessageBytes / 8));
 }
 
-function clientSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limits: MemberLimits): ClientSettings {
+function clientSettingsOf({ consistency, timeoutMs, releaseOnExit, log }: ConnectSettings, limits: MemberLimits): ClientSettings {
   return {
     ...limits,
     maxRequestBytes: Math.min(limits.maxRequestBytes, limits.maxMessageBytes - getMaxBatchBytes(limits) - REQUEST_OVERHEAD_BYTES),
     consistency,
     timeoutMs,
+    releaseOnExit,
     log,
     allowConsistencyOverride: true,
     closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,

@@ -8,7 +8,7 @@ export type NodeOptionValues = Readonly<Record<string, string>>;
 
 /** These affect only the caller's own engine. `name` is compared with the member's, which is stored with the data. */
 const PER_PROCESS =
-  /^(?:dataDir|name|waitForDirMs|exclusive|buildStep|thread|workerUrl|log|signal|consistency|allowConsistencyOverride|timeoutMs|closeTimeoutMs|limits\.maxPendingCalls)$/;
+  /^(?:dataDir|name|waitForDirMs|exclusive|buildStep|thread|workerUrl|log|signal|consistency|allowConsistencyOverride|ttlMs|releaseOnExit|timeoutMs|closeTimeoutMs|limits\.maxPendingCalls)$/;
 /** A takeover must not change who the member is, whom it trusts, or where its data and records go. */
 const IDENTITY_OR_SECURITY =
   /^(?:peer\.(?:listen|advertise|tls|joinKey|insecure)|bootstrapToken|discovery|role|store|unsafeNoFsync|audit|backup\.(?:url|encryptionKey))$/;

@@ -12,7 +12,8 @@ import { isOwnDirectory, tryBecomeOwner } from "./ownership.ts";
  * but its node does not respond in time, and like attachToOwner().
  */
 export async function openGuestEngine(dataDir: string, timeoutMs: number): Promise<Engine | undefined> {
-  const { node, settings } = resolveOptions({ dataDir });
+  // The commands that the CLI runs under a lock can outlive it.
+  const { node, settings } = resolveOptions({ dataDir, releaseOnExit: false });
   if (node.directory === undefined) return undefined;
   const directory = join(node.directory, PROCESSES_DIRECTORY);
   let isDenied = false;

@@ -60,7 +60,7 @@ export async function openSharedEngine(options: EngineOptions): Promise<Engine> 
     // A symbolic link may point elsewhere by the time of a takeover.
     const node = { ...resolved.node, directory: realPath };
     const engine = await openOrAttach(directory, { ...options, dataDir }, { ...resolved, node, settings }, described);
-    leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), (record) => log(engine, record));
+    if (settings.releaseOnExit) leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), (record) => log(engine, record));
     const entry: LocalEngine = { engine, options: described, retain: () => EmbeddedEngine.retain(engine) };
     local.engines.add(entry);
     EmbeddedEngine.addCloseHooks(engine, { onClosing: () => void local.engines.delete(entry), onClosed });

@@ -51,6 +51,7 @@ function isPermanent(error: unknown): boolean {
 export class ProcessPort implements NodePort {
   /** Passed on to the node's engine, if that is in this process when this one closes. */
   closeOptions: EngineCloseOptions | undefined;
+  readonly canRevokeAtExit: boolean = hasThreadFile(leaseThreadFile());
   readonly #options: ProcessPortOptions;
   readonly #data: AttachedData;
   readonly #router: Router;
@@ -88,7 +89,7 @@ export class ProcessPort implements NodePort {
       log,
       write: (write) => this.#router.write(write),
       onLost: (call) => this.#receive([{ kind: "lost", call }]),
-      startThread: hasThreadFile(leaseThreadFile()) ? (events) => startLeaseWorker({ directory }, log, events) : undefined,
+      startThread: this.canRevokeAtExit ? (events) => startLeaseWorker({ directory }, log, events) : undefined,
       threadIdleMs: LEASE_THREAD_IDLE_MS,
     });
     this.ref();

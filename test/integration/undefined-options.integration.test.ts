@@ -182,6 +182,8 @@ const engineOptions: Undefined<EngineOptions> = {
   backup: undefined,
   exclusive: undefined,
   buildStep: undefined,
+  ttlMs: undefined,
+  releaseOnExit: undefined,
   discovery: undefined,
   abandonCluster: undefined,
   ifQuorumLost: undefined,
@@ -492,6 +494,8 @@ test("connect() ignores undefined options", async () => {
     protocol: undefined,
     consistency: undefined,
     thread: undefined,
+    ttlMs: undefined,
+    releaseOnExit: undefined,
   };
   const options: Undefined<ConnectOptions> = { ...times, ...choices, tls: undefined, auth: undefined, log: undefined };
   const tls: Undefined<ConnectTlsOptions> = {

@@ -68,7 +68,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     name: "a presence keeps its lost lease",
     violates: "presence",
     file: "recipes/tasks/presence.ts",
-    find: "this.#lease = await this.scope.client.lease({ ...this.#leaseOptions, id: this.scope.host.newLeaseId?.(), signal });",
+    find: "this.#lease = await this.scope.client.lease(toRecipeLease(this.scope.host, { ...this.#leaseOptions, signal }));",
     replace: "",
   },
 ];

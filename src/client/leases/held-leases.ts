@@ -8,8 +8,8 @@ import { AppHeartbeat } from "../../protocol/leases/application-heartbeat.ts";
 import type { ClockReading } from "../../protocol/leases/lease-deadline.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
-import type { Lease } from "../lease.ts";
 import { LocalLease, type LocalLeaseDependencies } from "./local-lease.ts";
+import type { RecipeLeases } from "./recipe-leases.ts";
 import { APP_PULSE_INTERVAL_MS_MAX } from "../limits.ts";
 
 interface GrantedLease extends Omit<LocalLeaseDependencies, "clock" | "stopKeepAlive"> {
@@ -22,6 +22,7 @@ interface GrantedLease extends Omit<LocalLeaseDependencies, "clock" | "stopKeepA
 
 /** One per engine. */
 export class HeldLeases {
+  readonly ofRecipes: RecipeLeases;
   readonly #context: ClientContext;
   readonly #heartbeat = new AppHeartbeat();
   readonly #keptAlive = new Map<number, LocalLease>();
@@ -29,7 +30,8 @@ export class HeldLeases {
   #heartbeatTimer: Timer | undefined;
   #heartbeatIntervalMs = APP_PULSE_INTERVAL_MS_MAX;
 
-  constructor(context: ClientContext) {
+  constructor(context: ClientContext, ofRecipes: RecipeLeases) {
+    this.ofRecipes = ofRecipes;
     this.#context = context;
   }
 
@@ -47,7 +49,7 @@ export class HeldLeases {
     this.#context.calls.flush();
   }
 
-  hold(lease: GrantedLease): Lease {
+  hold(lease: GrantedLease): LocalLease {
     const { id, ttlMs, slot, sentAt, keepAlive, maxAppLagMs, caller } = lease;
     const { calls, clock } = this.#context;
     const keepAliveId = keepAlive && !this.#context.isClosed ? calls.newId() : undefined;
@@ -98,6 +100,7 @@ export class HeldLeases {
 
   /** Called when the engine closes, after which its leases are no longer kept alive and calls fail. */
   close(): void {
+    this.ofRecipes.close();
     this.#stopHeartbeat();
     const leases = [...this.#keptAlive.values()];
     this.#keptAlive.clear();

@@ -12,6 +12,8 @@ import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
+import { IS_RECIPE_LEASE } from "../internal-calls.ts";
+import type { RecipeLease } from "./recipe-leases.ts";
 import { KEEP_ALIVE_LEASES_MAX, APP_LAG_MS_DEFAULT, CLIENT_LEASE_ID_ATTEMPTS_MAX } from "../limits.ts";
 
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
@@ -31,9 +33,10 @@ export class LocalLeases implements Leases {
     this.#random = random;
   }
 
-  async lease(options: Partial<LeaseOptions> = {}): Promise<Lease> {
+  async lease(options: Partial<LeaseOptions> & { readonly [IS_RECIPE_LEASE]?: true } = {}): Promise<Lease> {
     checkOptions(options, KNOWN_LEASE, "options");
     const { ttlMs, keepAlive = true, maxAppLagMs = APP_LAG_MS_DEFAULT, signal } = options;
+    const isRecipe = options[IS_RECIPE_LEASE] === true;
     const requestedId = options.id === undefined ? undefined : toLeaseId(options.id);
     const { clock, settings } = this.#context;
     checkFlag(keepAlive, "keepAlive");
@@ -46,6 +49,9 @@ export class LocalLeases implements Leases {
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
     const deadline = clock.now() + timeoutMs;
     const slot = new LeaseDeadline();
+    // A recipe always chooses the ID.
+    const entry: RecipeLease | undefined = isRecipe ? { id: requestedId!, caller: this.#caller, slot } : undefined;
+    const onEnded = entry === undefined ? () => {} : this.#heldLeases.ofRecipes.add(entry);
     try {
       // Pass the full timeout rather than the remaining time, because writes share a batch only if their timeouts are equal.
       const granted = await this.#grant(requestedId, ttlMs, timeoutMs, signal);
@@ -69,13 +75,16 @@ export class LocalLeases implements Leases {
         caller: this.#caller,
         renew: (callOptions) => this.renew(id, callOptions),
         revoke: (callOptions) => this.revoke(id, callOptions),
+        onEnded,
       });
+      if (entry !== undefined) entry.handle = lease;
       // The node must learn of the lease before the caller can block this thread. The await lets
       // leases granted together share one message.
       await Promise.resolve();
       if (keepAlive) this.#heldLeases.flush();
       return lease;
     } catch (error) {
+      onEnded();
       throw withOverallTimeout(error, timeoutMs);
     }
   }

@@ -6,6 +6,8 @@ import type { CallOptions, LeaseId } from "../kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../limits.ts";
 import type { Lease } from "../lease.ts";
 
+const REVOKED_REASON = "revoked by its holder";
+
 export interface LocalLeaseDependencies {
   readonly id: LeaseId;
   readonly ttlMs: number;
@@ -16,6 +18,8 @@ export interface LocalLeaseDependencies {
   revoke(options: CallOptions): Promise<void>;
   /** Stops the keep-alives. */
   stopKeepAlive(): void;
+  /** Called once the lease is lost and no revocation is in flight. Idempotent. */
+  onEnded(): void;
 }
 
 export class LocalLease implements Lease {
@@ -67,6 +71,7 @@ export class LocalLease implements Lease {
   /** Marks the lease as lost regardless of the deadline. Only the first call has any effect. */
   #markLost(reason = "not renewed in time"): void {
     if (this.#isLost) return;
+    if (reason !== REVOKED_REASON) this.#deps.onEnded();
     this.#timer?.cancel();
     this.#deps.slot.markLost();
     this.#lostReason = reason;
@@ -96,11 +101,13 @@ export class LocalLease implements Lease {
   async revoke(options: CallOptions = {}): Promise<void> {
     // Stop the keep-alives first, because others may take over as soon as the revocation is sent.
     this.#deps.stopKeepAlive();
-    this.#markLost("revoked by its holder");
+    this.#markLost(REVOKED_REASON);
     try {
       await this.#deps.revoke(options);
     } catch (error) {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
+    } finally {
+      this.#deps.onEnded();
     }
   }
 
@@ -132,6 +139,11 @@ export class LocalLease implements Lease {
   onLost(): void {
     this.#deps.stopKeepAlive();
     this.#markLost("expired or revoked");
+  }
+
+  onProcessExit(): void {
+    this.#deps.stopKeepAlive();
+    this.#markLost("its process is exiting");
   }
 
   onEngineClosed(): void {

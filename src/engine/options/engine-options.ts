@@ -214,6 +214,17 @@ export interface EngineOptions {
   /** Timeout for calls that do not set their own. Defaults to 5,000. */
   readonly timeoutMs?: number | undefined;
   /**
+   * The default `ttlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest wait for
+   * the work of a process that was killed. It does not apply to keys. Default: 10,000. Less than four election timeouts, or
+   * 4,000, causes a warning, because healthy holders can then lose their work in a failover.
+   */
+  readonly ttlMs?: number | undefined;
+  /**
+   * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first, and the exit
+   * takes up to half a second longer. Pass false if child processes or requests in flight need the TTL to end. Default: true.
+   */
+  readonly releaseOnExit?: boolean | undefined;
+  /**
    * The time limit for closing the node, after the grace period of close(), and also for leaving or sealing the cluster.
    * From 0 to 3,600,000. Defaults to 10,000, or to 28,000 with `discovery` and `backup`. In that case, set it to two seconds
    * less than your platform allows between SIGTERM and the kill.

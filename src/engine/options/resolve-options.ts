@@ -23,7 +23,15 @@ import { resolveAudit } from "../audit/audit-options.ts";
 import type { ThreadAuditSettings } from "../audit/audit-writer.ts";
 import { toPeerTlsConfig, readPeerCertificate, type PeerCertificateConfig } from "../certificates/peer-certificate.ts";
 import type { PeerAdmission } from "../certificates/peer-port-warning.ts";
-import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
+import {
+  checkChoice,
+  checkFlag,
+  checkLeaseTiming,
+  checkNumber,
+  checkOptions,
+  checkTimeout,
+  describeValue,
+} from "../../client/validation.ts";
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
 import { resolveDiscovery, type ResolvedDiscovery } from "./discovery-options.ts";
 import type { NodePort } from "../../protocol/messages.ts";
@@ -59,6 +67,7 @@ import {
   WATCH_WINDOW_BYTES,
   CLOSE_TIMEOUT_MS_DEFAULT,
   PENDING_CALLS_DEFAULT,
+  RECIPE_TTL_MS_DEFAULT,
   SCAN_PAGE_BYTES,
   CALL_TIMEOUT_MS_DEFAULT,
 } from "../../client/limits.ts";
@@ -68,6 +77,8 @@ import type { EngineOptions, HistoryOptions, PeerOptions } from "./engine-option
 
 /** The settings for the caller's thread. */
 export interface EngineSettings extends ClientSettings, CertificateSettings {
+  /** The default TTL of a recipe's lease. */
+  readonly ttlMs: number;
   /** Whether peer connections use TLS. */
   readonly hasPeerTls: boolean;
   readonly audit?: ThreadAuditSettings | undefined;
@@ -106,6 +117,8 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "heartbeatMs",
   "consistency",
   "allowConsistencyOverride",
+  "ttlMs",
+  "releaseOnExit",
   "timeoutMs",
   "closeTimeoutMs",
   "finishUpgradeAfterMs",
@@ -195,6 +208,10 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       `must be at least three times heartbeatMs (${heartbeatMs}); otherwise a single late heartbeat triggers an election`,
     );
   checkTimeout(timeoutMs);
+  const minKeepAliveTtlMs = Math.ceil(3 * heartbeatMs);
+  const { ttlMs = RECIPE_TTL_MS_DEFAULT, releaseOnExit = true } = options;
+  if (options.ttlMs !== undefined) checkLeaseTiming({ ttlMs, maxAppLagMs: undefined }, minKeepAliveTtlMs);
+  checkFlag(releaseOnExit, "releaseOnExit");
   checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
   if (options.slowRequestMs !== Number.POSITIVE_INFINITY)
     checkNumber(options.slowRequestMs, "slowRequestMs", { min: 1, integer: false });
@@ -274,7 +291,9 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       maxRequestBytes,
       maxTxnOps,
       maxResponseBytes: memory.maxResponseBytes,
-      minKeepAliveTtlMs: Math.ceil(3 * heartbeatMs),
+      minKeepAliveTtlMs,
+      ttlMs,
+      releaseOnExit,
       log,
       peerCertificate,
       hasPeerTls: peer?.tls !== undefined && peerCertificate?.optional !== true,

@@ -71,6 +71,8 @@ export type RaftNodeOptions = Omit<
   | "audit"
   | "backup"
   | "exclusive"
+  | "ttlMs"
+  | "releaseOnExit"
   | "buildStep"
   | "discovery"
   | "abandonCluster"

@@ -33,6 +33,7 @@ import { PinnedHistoryLimiter } from "./pinned-history.ts";
 import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
 import { planSchedules, schedulesDueAt } from "./schedule-planner.ts";
 import { AutoCompactor } from "./auto-compaction.ts";
+import { revokeAtExit } from "../../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
 import { LeaseQueries } from "./lease-queries.ts";
 import { Lookups } from "./lookups/lookups.ts";
@@ -194,6 +195,7 @@ export class KvState implements ReplicatedState {
         if (this.#createDivergedError === undefined) this.#keepAlives.add(call);
         else this.#host.post({ kind: "lost", call: call.call });
       },
+      revokeAtExit: (call) => revokeAtExit(call, (write) => this.#host.write(write)),
       watch: (call, now) => this.#watch(call, now),
       watchCredit: ({ watches, bytes }) => this.#watches.credit(watches, bytes),
       watchProgress: ({ watch }) => this.#watches.requestProgress(watch),

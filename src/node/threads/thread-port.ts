@@ -52,6 +52,7 @@ export function openNodeThread(
     onExit: (callback) => {
       onExit = callback;
     },
+    canRevokeAtExit: true,
     ref: () => worker.ref(),
     unref: () => worker.unref(),
     terminate: async () => {

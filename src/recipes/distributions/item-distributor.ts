@@ -9,6 +9,7 @@ import { RESTART_DELAY_MS } from "../limits.ts";
 import { checkCallback, toLockRequest } from "../locks/lock-request.ts";
 import { toWaitOptions } from "../locks/locks.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../supervision/supervisor.ts";
+import { toRecipeLease } from "../recipe-lease.ts";
 import type { Scope } from "../scope.ts";
 import { usageSourcesOf, type UsageSample } from "../usage.ts";
 import { applyList, ItemSet, toItems } from "./item-set.ts";
@@ -41,7 +42,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
     super(scope, "distribution", name, options);
     this.#itemSet = new ItemSet(scope, name);
     this.prefix = this.#itemSet.prefix;
-    const { ttlMs, maxAppLagMs, value } = toLockRequest(name, options);
+    const { ttlMs, maxAppLagMs, value } = toLockRequest(name, options, scope.host);
     checkLeaseTiming({ ttlMs, maxAppLagMs }, scope.host.minKeepAliveTtlMs);
     const { rebalanceDelayMs = ttlMs, restartDelayMs = RESTART_DELAY_MS } = options;
     checkNumber(rebalanceDelayMs, "rebalanceDelayMs", { min: 0, integer: false });
@@ -116,7 +117,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
     const { stopping } = this.shutdown;
     usageSourcesOf(host).add(this.#sampleUsage);
     await this.#applyList();
-    const lease = await client.lease({ ...this.#leaseOptions, id: host.newLeaseId?.(), signal: stopping.signal });
+    const lease = await client.lease(toRecipeLease(host, { ...this.#leaseOptions, signal: stopping.signal }));
     const session = (this.#session = new ReplicaSession(this, lease, this.#settings));
     const undo = session.ended.cancelWith(stopping);
     try {

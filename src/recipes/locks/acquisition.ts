@@ -4,12 +4,12 @@
  */
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
-import { randomLeaseId } from "../../host/random.ts";
 import { decodeText } from "../../host/text.ts";
 import type { KeyValue, Revision } from "../../client/kv.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { isLeaseMissing, isOutage } from "../recipe-errors.ts";
 import { OUTAGE_RETRY_DELAY_MS, LOCK_HOLDER_LOOKUP_TIMEOUT_MS, LOCK_OWNER_BYTES_MAX } from "../limits.ts";
+import { newRecipeLeaseId } from "../recipe-lease.ts";
 import type { Scope } from "../scope.ts";
 import type { Candidate } from "./candidate.ts";
 import { readHolder } from "./lock-keys.ts";
@@ -135,7 +135,7 @@ export class Acquisition {
     const { client, host, leasePool } = this.#scope;
     const grantor = this.#waitOptions.isPooled === true ? leasePool.client : client;
     this.#candidate = undefined;
-    this.#leaseId = host.newLeaseId?.() ?? randomLeaseId(host.random);
+    this.#leaseId = newRecipeLeaseId(host);
     return (this.#enqueuing = enqueue(this.#scope, this.#request, grantor, this.#leaseId, this.#callTimeoutMs));
   }
 

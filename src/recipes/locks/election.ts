@@ -36,7 +36,7 @@ export class NamedElection implements Election {
 
   async campaign(options: CampaignOptions = {}, extra?: unknown): Promise<Leadership> {
     checkOptions(optionsOrCallback(options, extra), KNOWN_CAMPAIGN, "options");
-    const request = toLockRequest(this.#name, options);
+    const request = toLockRequest(this.#name, options, this.#scope.host);
     // Copy the value, because it is written again if the candidate requeues.
     const value = options.value === undefined ? request.value : new Uint8Array(toBytes(options.value, "value"));
     const waitOptions = toWaitOptions(options, Number.POSITIVE_INFINITY);

@@ -4,7 +4,8 @@ import { processName } from "../../host/node-process.ts";
 import { checkChoice, checkNumber, describeValue } from "../../client/validation.ts";
 import type { Value } from "../../client/kv.ts";
 import type { HoldOptions, LockOptions } from "../../client/lock.ts";
-import { LOCK_NAMES_MAX, LOCK_TTL_MS_DEFAULT } from "../limits.ts";
+import { LOCK_NAMES_MAX } from "../limits.ts";
+import type { RecipeHost } from "../scope.ts";
 import { formatSharedValue } from "./lock-values.ts";
 import type { LockKind } from "../../client/inspection.ts";
 
@@ -30,8 +31,8 @@ export interface LockRequest {
 }
 
 /** Throws INVALID_ARGUMENT. Lease limits vary by kind of client, so the client checks those. */
-export function toLockRequest(name: string, options: HoldOptions): LockRequest {
-  const { ttlMs = LOCK_TTL_MS_DEFAULT, owner = processName(), maxAppLagMs, maxHoldMs = Number.POSITIVE_INFINITY } = options;
+export function toLockRequest(name: string, options: HoldOptions, host: RecipeHost): LockRequest {
+  const { ttlMs = host.ttlMs, owner = processName(), maxAppLagMs, maxHoldMs = Number.POSITIVE_INFINITY } = options;
   requireNonEmptyString(name, "name");
   requireNonEmptyString(owner, "owner");
   if (owner.startsWith("\0")) throw invalidArgument("owner", "must not start with a NUL character, which marks a lock's mode");
@@ -53,19 +54,19 @@ export function toLockRequest(name: string, options: HoldOptions): LockRequest {
 }
 
 /** Like toLockRequest(), but also accepts several names and a mode. */
-export function toGeneralLockRequest(name: string | readonly string[], options: LockOptions): LockRequest {
-  const request = Array.isArray(name) ? toMultiLockRequest(name, options) : toLockRequest(name as string, options);
+export function toGeneralLockRequest(name: string | readonly string[], options: LockOptions, host: RecipeHost): LockRequest {
+  const request = Array.isArray(name) ? toMultiLockRequest(name, options, host) : toLockRequest(name as string, options, host);
   if (options.mode === undefined) return request;
   checkChoice(options.mode, "mode", ["exclusive", "shared"]);
   return options.mode === "shared" ? { ...request, isShared: true, value: formatSharedValue(request.value as string) } : request;
 }
 
-function toMultiLockRequest(list: readonly string[], options: HoldOptions): LockRequest {
+function toMultiLockRequest(list: readonly string[], options: HoldOptions, host: RecipeHost): LockRequest {
   if (list.length === 0 || list.length > LOCK_NAMES_MAX)
     throw invalidArgument("name", `must list 1 to ${LOCK_NAMES_MAX} names, got ${list.length}`);
   for (const name of list) requireNonEmptyString(name, "name");
   const names = [...new Set(list)];
-  return { ...toLockRequest(names.join(", "), options), names };
+  return { ...toLockRequest(names.join(", "), options, host), names };
 }
 
 export function describeRequest({ resource, name }: LockRequest): string {

@@ -3,7 +3,7 @@ import { checkOptions, checkSignal, checkTimeout } from "../../client/validation
 import type { CallOptions } from "../../client/kv.ts";
 import type { Lock, LockOptions } from "../../client/lock.ts";
 import { closedError } from "../recipe-errors.ts";
-import type { Scope, ScopedResource } from "../scope.ts";
+import type { RecipeHost, Scope, ScopedResource } from "../scope.ts";
 import { usageSourcesOf, type UsageSample } from "../usage.ts";
 import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
@@ -18,7 +18,7 @@ const LOCK_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, "mode"]);
 type Names = string | readonly string[];
 
 /** Validates a call's arguments. It runs inside the async functions, so that they reject instead of throwing. */
-type Parse<Target> = (target: Target, options: LockOptions) => LockRequest;
+type Parse<Target> = (target: Target, options: LockOptions, host: RecipeHost) => LockRequest;
 
 export async function acquireLock<Target>(
   scope: Scope,
@@ -26,7 +26,7 @@ export async function acquireLock<Target>(
   target: Target,
   options: LockOptions = {},
 ): Promise<Lock> {
-  const request = parse(target, options);
+  const request = parse(target, options, scope.host);
   return new HeldLock((await acquire(scope, request, toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS)))!);
 }
 
@@ -36,7 +36,7 @@ export async function tryLock<Target>(
   target: Target,
   options: LockOptions = {},
 ): Promise<Lock | undefined> {
-  const holder = await acquire(scope, parse(target, options), {
+  const holder = await acquire(scope, parse(target, options, scope.host), {
     ...toWaitOptions(options, scope.host.timeoutMs),
     isTry: true,
   });
@@ -50,7 +50,7 @@ export async function withLock<Target, T>(
   options: LockOptions,
   work: (lock: Lock) => T,
 ): Promise<Awaited<T>> {
-  const request = parse(target, options);
+  const request = parse(target, options, scope.host);
   checkCallback(work, "fn");
   const { timeoutMs, signal } = toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS);
   const resource = new LockResource(scope, request, { timeoutMs, signal, isPooled: true });
@@ -69,9 +69,9 @@ export async function withLock<Target, T>(
   }
 }
 
-export function parseLockOptions(name: Names, options: LockOptions): LockRequest {
+export function parseLockOptions(name: Names, options: LockOptions, host: RecipeHost): LockRequest {
   checkOptions(options, LOCK_OPTIONS, "options");
-  return toGeneralLockRequest(name, options);
+  return toGeneralLockRequest(name, options, host);
 }
 
 /** Throws INVALID_ARGUMENT. */

@@ -5,6 +5,7 @@ import type { Placement } from "../../client/internal-calls.ts";
 import type { LeaseId } from "../../client/kv.ts";
 import { ObservedLease } from "../lease-pool.ts";
 import { isLeaseMissing } from "../recipe-errors.ts";
+import { toRecipeLease } from "../recipe-lease.ts";
 import type { Scope } from "../scope.ts";
 import { Candidate } from "./candidate.ts";
 import { formatCandidateKey } from "./lock-keys.ts";
@@ -35,7 +36,8 @@ export async function enqueue(
   const { ttlMs, maxAppLagMs } = request;
   const key = formatCandidateKey(request.names[0]!, id);
   const putKey = (): Promise<Placement> => putKeys(scope, request, key, id, timeoutMs);
-  const [granted, put] = await Promise.allSettled([grantor.lease({ id, ttlMs, maxAppLagMs, timeoutMs }), putKey()]);
+  const granting = grantor.lease(toRecipeLease(scope.host, { id, ttlMs, maxAppLagMs, timeoutMs }));
+  const [granted, put] = await Promise.allSettled([granting, putKey()]);
   if (granted.status === "rejected") {
     // If only the response was lost, an orphaned key would block the lock for ttlMs.
     if (EngineError.is(granted.reason) && granted.reason.mayHaveApplied) grantor.leases.revoke(id).catch(() => {});

@@ -4,7 +4,7 @@ import { checkNumber, checkOptions, optionsOrCallback } from "../../client/valid
 import type { Lock, PermitOptions, Semaphore, SemaphoreOptions } from "../../client/lock.ts";
 import { withOptions, type CallbackLast } from "../callback-last.ts";
 import { SEMAPHORE_PERMITS_MAX } from "../limits.ts";
-import type { Scope } from "../scope.ts";
+import type { RecipeHost, Scope } from "../scope.ts";
 import { requireNonEmptyString, toLockRequest, type LockRequest } from "./lock-request.ts";
 import { formatPermitValue } from "./lock-values.ts";
 import { ACQUIRE_OPTIONS, acquireLock, tryLock, withLock } from "./locks.ts";
@@ -48,9 +48,9 @@ export class NamedSemaphore implements Semaphore {
   }
 }
 
-function toPermitRequest({ name, permits }: Target, options: PermitOptions): LockRequest {
+function toPermitRequest({ name, permits }: Target, options: PermitOptions, host: RecipeHost): LockRequest {
   checkOptions(options, ACQUIRE_OPTIONS, "options");
-  const request = toLockRequest(name, options);
+  const request = toLockRequest(name, options, host);
   const value = formatPermitValue(request.value as string, permits);
   return { ...request, resource: "permit", kind: "semaphore", names: [SEMAPHORES_PREFIX + name], permits, value };
 }

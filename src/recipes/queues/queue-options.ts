@@ -20,7 +20,7 @@ import type {
   Retention,
   WorkOptions,
 } from "../../client/queue.ts";
-import { DEBOUNCE_WAIT_FACTOR_DEFAULT, LOCK_TTL_MS_DEFAULT, QUEUE_CONCURRENCY_MAX, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
+import { DEBOUNCE_WAIT_FACTOR_DEFAULT, QUEUE_CONCURRENCY_MAX, QUEUE_NAME_LENGTH_MAX } from "../limits.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
 
 export const QUEUES_PREFIX = "__d-engine/queues/";
@@ -223,7 +223,7 @@ export function checkWorkOptions(options: WorkOptions, host: RecipeHost): void {
   if (misplaced !== undefined)
     throw invalidArgument(misplaced, "applies to all workers, so pass it to queue(name, options) instead of work()");
   checkOptions(options, new Set(["id", "concurrency", "ttlMs", "maxAppLagMs", "onError", "signal"]), "options");
-  const { id, ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = options;
+  const { id, ttlMs = host.ttlMs, maxAppLagMs } = options;
   checkConcurrency(options.concurrency);
   checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
   if (id !== undefined) checkName(id, "id");

@@ -2,8 +2,9 @@
 import type { QueueHandler, QueueWorker, WorkerStats, WorkOptions } from "../../client/queue.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { ABORT_WAIT_MS } from "../../client/limits.ts";
-import { LOCK_TTL_MS_DEFAULT, QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
+import { QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
 import { checkCallback } from "../locks/lock-request.ts";
+import { toRecipeLease } from "../recipe-lease.ts";
 import { Supervisor } from "../supervision/supervisor.ts";
 import { checkConcurrency, checkWorkOptions, type QueueContext } from "./queue-options.ts";
 import { WorkerSession, type SessionHost } from "./worker-session.ts";
@@ -69,12 +70,12 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
   protected async runSession(): Promise<never> {
     const { queue } = this;
     const { scope } = queue;
-    const { ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs } = this.#options;
+    const { ttlMs = scope.host.ttlMs, maxAppLagMs } = this.#options;
     const { stopping, aborting } = this.shutdown;
     const { signal } = stopping;
     // Fails if the server cannot run queues or the user may not read this one.
     await queue.calls.counts(queue, { signal });
-    const lease = await scope.client.lease({ id: scope.host.newLeaseId?.(), ttlMs, maxAppLagMs, signal });
+    const lease = await scope.client.lease(toRecipeLease(scope.host, { ttlMs, maxAppLagMs, signal }));
     const session = (this.#session = new WorkerSession(this, lease));
     const undoStop = session.stopping.cancelWith(stopping);
     const undoAbort = aborting.onCancel(() => session.abortAttempts(aborting.reason!));

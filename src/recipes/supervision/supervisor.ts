@@ -7,6 +7,7 @@ import { onAbort, type Cancellation } from "../../host/cancellation.ts";
 import { checkSignal } from "../../client/validation.ts";
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
+import { isInExitHandler } from "../../host/node-exit.ts";
 import { isDevelopment } from "../../host/node-process.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { ABORT_WAIT_MS } from "../../client/limits.ts";
@@ -140,6 +141,8 @@ export abstract class Supervisor implements BackgroundWork {
 
   /** Never throws. */
   report(error: unknown, subject?: Pick<ErrorContext, "jobId" | "item">): void {
+    // The exit is what lost the work, and a report would be printed ahead of its cause.
+    if (isInExitHandler()) return;
     const context = { kind: this.kind, name: this.name, ...subject };
     const { clock, log } = this.scope.host;
     const write = (thrown: unknown): void => (this.#failureLog ??= new FailureLog(clock, log)).write(thrown, context);

@@ -42,7 +42,7 @@ export class ExclusiveTask extends Supervisor {
     super(scope, strategy.kind, name, options);
     const { rebalance = strategy.rebalancesByDefault } = options;
     checkFlag(rebalance, "rebalance");
-    this.#request = { ...toLockRequest(name, options), kind: strategy.kind };
+    this.#request = { ...toLockRequest(name, options, scope.host), kind: strategy.kind };
     checkLeaseTiming(this.#request, scope.host.minKeepAliveTtlMs);
     this.#strategy = strategy;
     this.#mustJoinBalancer = rebalance;

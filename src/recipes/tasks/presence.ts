@@ -14,7 +14,7 @@ import type { Lease, LeaseOptions } from "../../client/lease.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { isLeaseMissing } from "../recipe-errors.ts";
-import { LOCK_TTL_MS_DEFAULT } from "../limits.ts";
+import { toRecipeLease } from "../recipe-lease.ts";
 import { toWaitOptions } from "../locks/locks.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import { Supervisor } from "../supervision/supervisor.ts";
@@ -27,12 +27,12 @@ const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "
 export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
   checkOptions(options, KNOWN_REGISTER, "options");
   const { client, host } = scope;
-  const { ttlMs = LOCK_TTL_MS_DEFAULT, maxAppLagMs, onError } = options;
+  const { ttlMs = host.ttlMs, maxAppLagMs, onError } = options;
   if (onError !== undefined) checkCallback(onError, "onError");
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
   const deadline = host.clock.now() + timeoutMs;
-  const lease = await client.lease({ id: host.newLeaseId?.(), ttlMs, maxAppLagMs, timeoutMs, signal });
+  const lease = await client.lease(toRecipeLease(host, { ttlMs, maxAppLagMs, timeoutMs, signal }));
   try {
     const remainingMs = Math.max(1, Math.ceil(deadline - host.clock.now()));
     const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
@@ -119,7 +119,7 @@ class PresenceKey extends Supervisor implements Presence {
     if (this.#lease.remainingMs() === 0) {
       this.#ownsKey = false;
       await this.#lease.close();
-      this.#lease = await this.scope.client.lease({ ...this.#leaseOptions, id: this.scope.host.newLeaseId?.(), signal });
+      this.#lease = await this.scope.client.lease(toRecipeLease(this.scope.host, { ...this.#leaseOptions, signal }));
     }
     const { isOurs, revision } = await this.#put({ signal });
     this.#ownsKey = isOurs;

@@ -1,0 +1,80 @@
+/**
+ * Gives up the leases of a client's recipes when its process exits (decision 151).
+ *
+ *   1. Every lease is marked as lost, including those whose grant is in flight. A later exit listener may throw, and the
+ *      program then goes on.
+ *   2. Their signals abort, and with them those of the locks, tasks and jobs.
+ *   3. Only then is the thread that renews the leases told to revoke them. This thread blocks until it has.
+ */
+import type { Caller } from "../../core/kv/auth/caller.ts";
+import type { Undo } from "../../host/cancellation.ts";
+import { addExitHandler } from "../../host/node-exit.ts";
+import type { LeaseDeadline } from "../../protocol/leases/lease-deadline.ts";
+import type { NodePort } from "../../protocol/messages.ts";
+import type { ClientContext } from "../calls/client-context.ts";
+import type { LeaseId } from "../kv.ts";
+import { EXIT_LINGER_MS, EXIT_WAIT_MS_MAX } from "../limits.ts";
+import type { LocalLease } from "./local-lease.ts";
+
+export interface RecipeLease {
+  readonly id: LeaseId;
+  readonly caller: Caller | undefined;
+  readonly slot: LeaseDeadline;
+  /** Undefined while the grant is in flight. */
+  handle?: LocalLease;
+}
+
+/** One per client core. */
+export class RecipeLeases {
+  readonly #context: ClientContext;
+  readonly #port: NodePort;
+  readonly #isNeededByPeers: () => boolean;
+  readonly #leases = new Set<RecipeLease>();
+  #removeExitHandler: Undo | undefined;
+
+  constructor(context: ClientContext, port: NodePort, isNeededByPeers: () => boolean) {
+    this.#context = context;
+    this.#port = port;
+    this.#isNeededByPeers = isNeededByPeers;
+  }
+
+  /** Call it before the grant is sent, and undo it once the lease has ended. */
+  add(lease: RecipeLease): Undo {
+    const { settings, isClosed } = this.#context;
+    if (settings.releaseOnExit && this.#port.canRevokeAtExit === true && !isClosed)
+      this.#removeExitHandler ??= addExitHandler(() => this.#onExit());
+    this.#leases.add(lease);
+    return () => void this.#leases.delete(lease);
+  }
+
+  close(): void {
+    this.#removeExitHandler?.();
+  }
+
+  /** Returns the futex word that reports the end of the revocations, if there are any. */
+  giveUp(): Int32Array | undefined {
+    const { calls, isClosed } = this.#context;
+    const leases = [...this.#leases];
+    if (leases.length === 0 || isClosed) return undefined;
+    for (const { slot } of leases) slot.markLost();
+    for (const { handle } of leases) handle?.onProcessExit();
+    const isDone = new Int32Array(new SharedArrayBuffer(4));
+    const revoked = leases.map(({ id, caller, handle }) => ({ id, caller, isGranted: handle !== undefined }));
+    calls.send({ kind: "revokeAtExit", leases: revoked, timeoutMs: EXIT_WAIT_MS_MAX, isDone });
+    calls.flush();
+    return isDone;
+  }
+
+  #onExit(): (() => void) | undefined {
+    const { clock } = this.#context;
+    const isDone = this.giveUp();
+    if (isDone === undefined) return undefined;
+    const deadline = clock.now() + EXIT_WAIT_MS_MAX;
+    const lingerMs = this.#isNeededByPeers() ? EXIT_LINGER_MS : 0;
+    return () => {
+      Atomics.wait(isDone, 0, 0, deadline - clock.now());
+      // Nothing notifies the word again, so this sleeps.
+      Atomics.wait(isDone, 0, 1, Math.min(lingerMs, deadline - clock.now()));
+    };
+  }
+}

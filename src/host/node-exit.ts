@@ -1,0 +1,47 @@
+/**
+ * Runs work when the process, or this worker thread, exits: on process.exit(), an uncaught exception, an unhandled
+ * rejection or an empty event loop. No promise or timer runs by then, but other threads do, so this one can block on them.
+ */
+import { bestEffort } from "./best-effort.ts";
+import type { Undo } from "./cancellation.ts";
+
+/** Starts the work, and may return a function that blocks until it is done. All handlers start before any blocks. */
+export type ExitHandler = () => (() => void) | undefined;
+
+/** All copies of this module share one listener, because Node.js warns about the eleventh. */
+const REGISTRY = Symbol.for("d-engine.exitHandlers");
+
+interface Registry {
+  readonly handlers: Set<ExitHandler>;
+  readonly listener: () => void;
+  isRunning: boolean;
+}
+
+function findRegistry(): Registry {
+  return ((globalThis as { [REGISTRY]?: Registry })[REGISTRY] ??= {
+    handlers: new Set(),
+    listener: runHandlers,
+    isRunning: false,
+  });
+}
+
+/** An exception would change the exit status, and skip the application's own listeners. */
+function runHandlers(): void {
+  const registry = findRegistry();
+  registry.isRunning = true;
+  for (const wait of [...registry.handlers].map((handler) => bestEffort(handler))) if (wait !== undefined) bestEffort(wait);
+  registry.isRunning = false;
+}
+
+export function addExitHandler(handler: ExitHandler): Undo {
+  const { handlers, listener } = findRegistry();
+  if (handlers.size === 0) process.on("exit", listener);
+  handlers.add(handler);
+  return () => {
+    if (handlers.delete(handler) && handlers.size === 0) process.off("exit", listener);
+  };
+}
+
+export function isInExitHandler(): boolean {
+  return findRegistry().isRunning;
+}
