@@ -143,7 +143,7 @@ test("an attached engine is not ready while its owner is paused, and its calls f
 const IN_PID_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 test(
-  "a process in another PID namespace can attach, and its locks keep their TTL",
+  "a process in another PID namespace can attach, and is not mistaken for a dead one",
   {
     ...TIMEOUT,
     skip:

@@ -135,6 +135,14 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
     await engine.close();
   },
 
+  async exit() {
+    // With `exclusive`, nothing but the previous run's exit can have released the lock.
+    const engine = await Engine.open({ ...PATIENT, dataDir: addresses[0]!, exclusive: true });
+    const { signal } = await engine.lock("lock", { timeoutMs: 10_000, ttlMs: 3_600_000 });
+    signal.addEventListener("abort", () => process.stdout.write("aborted\n"));
+    process.exit(7);
+  },
+
   async cluster() {
     // The members are in the middle of a key rotation.
     await survivesFailover({ joinKey: [OLD_KEY, NEW_KEY] }, { joinKey: [NEW_KEY, OLD_KEY] }, { joinKey: [NEW_KEY, OLD_KEY] });

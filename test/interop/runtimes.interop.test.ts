@@ -89,6 +89,13 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
     },
   );
 
+  test(`on ${runtime}, process.exit() aborts the signal of a lock, and releases it`, options, async (context) => {
+    for (let run = 0; run < 2; run++) {
+      const application = start(context, command, "application.mjs", "exit", `exited-${runtime}`);
+      assert.deepEqual([await application.exited, application.stdout, application.stderr], [7, "aborted\n", ""]);
+    }
+  });
+
   test(`on ${runtime}, the CLI serves, and keeps a write when it is killed`, options, async (context) => {
     const { address } = await freeAddresses(["address"]);
     const cli = (args: string): CliProcess => start(context, command, CLI, ...args.split(" "));
