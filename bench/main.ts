@@ -37,6 +37,7 @@ import {
 import type { LoadResult } from "./load.ts";
 import { measureDashboard } from "./dashboard.ts";
 import { measureInspection } from "./inspection.ts";
+import { measureTakeover } from "./takeover.ts";
 import { measureTombstones } from "./tombstones.ts";
 import { measureLocks } from "./locks.ts";
 import { measureChannels } from "./channels.ts";
@@ -545,6 +546,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   rolling: () => measureRollingRestart(context),
   join: () => measureJoin(context),
   snapshot: () => measureSnapshotTransfer(context),
+  takeover: () => measureTakeover(context),
   failover: () => compareFailover(context),
   thin: () => compareThinLinks(context),
   distant: () => compareDistantMember(context),

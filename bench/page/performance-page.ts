@@ -194,6 +194,26 @@ A killed process refuses connections, so its peers need no timeout. One that han
 to detect, as with etcd.`;
 }
 
+function renderTakeover(figures: Figures): string {
+  const rows = [
+    ["an exit or uncaught exception", "an exit of a pair's leader", "exit"],
+    ["a restart in a new container, from `open`", "one of a pair has opened", "restart"],
+    ["`kill -9`", "kill -9 of a pair's leader, default", "kill"],
+    ["`kill -9`, with `ttlMs: 4_000`", "kill -9 of a pair's leader, TTL"],
+  ].map(([label, ours, theirs]) => {
+    const seconds = (name: string, side: string): string => withUnit(figures.median(`takeover after ${name}`, side) / 1_000, "s");
+    const peers = ["redlock", "BullMQ"].map((side) =>
+      theirs === undefined ? "" : seconds(`the ${theirs} of a Redis client`, side),
+    );
+    return [label!, ...["lock", "singleton", "job"].map((side) => seconds(ours!, side)), ...peers];
+  });
+  return `## Takeover
+
+This is how long the work of a pair's crashed leader waits for its next holder. redlock has our TTL of ten seconds, and BullMQ its defaults.
+
+${table(["after", "lock", "singleton", "job", "redlock", "BullMQ"], rows)}`;
+}
+
 function renderEtcd(figures: Figures): string {
   const serving: readonly Workload[] = [
     ["puts, three members, 1,000 in flight", "puts per second, three members, 10 by 100", "/s"],
@@ -238,8 +258,10 @@ Passwords are hashed at low priority. During those logins, another client's p99 
 export function renderPage(recording: Recording): Page {
   const { version, commit, date, machine, peers } = recording;
   const figures = new Figures(recording);
-  const sections = [renderLocks, renderQueues, renderWebWorkloads, renderKeys, renderFailover, renderEtcd].map((render) =>
-    render(figures),
+  // A recording that is older than this part lacks it.
+  const takeover = "bench --only takeover" in recording.parts ? [renderTakeover] : [];
+  const sections = [renderLocks, renderQueues, renderWebWorkloads, renderKeys, renderFailover, ...takeover, renderEtcd].map(
+    (render) => render(figures),
   );
   const markdown = `# Performance
 

@@ -27,6 +27,7 @@ export const PARTS: readonly string[] = [
     "disaster",
     "pair",
     "failover",
+    "takeover",
     "logins",
   ].map((names) => `bench --only ${names}`),
   "bench --quick --only thin,distant,fetch",
