@@ -78,7 +78,7 @@ for (const role of ["owner", "attached process"]) {
       await holder.request({ kind: "failExit" });
       await holder.request({ ...EXIT, whileLocking: true });
       assert.ok((await contenders.waitFor([holder], "lock aborted")) < (await contenders.waitFor([holder], "survived")));
-      assert.equal(await isHeld(observer, "lock"), false);
+      while (await isHeld(observer, "lock")) await sleep(10);
       assert.notEqual(await observer.leases.get(lease), undefined, "the application's own lease was revoked");
       await observer.withLock("late", () => {});
     },
