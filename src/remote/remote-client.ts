@@ -64,6 +64,8 @@ export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): P
 
 /** Stands in for the node behind the client's core. */
 class RemotePort implements NodePort, RouterListener {
+  readonly canRevokeAtExit: boolean;
+  readonly isHost = false;
   readonly #settings: ConnectSettings;
   readonly #host: RemoteHost;
   readonly #settle: (client: RemoteClient | PromiseLike<never>) => void;
@@ -89,6 +91,7 @@ class RemotePort implements NodePort, RouterListener {
     this.#settings = settings;
     this.#host = host;
     this.#settle = settle;
+    this.canRevokeAtExit = startThread !== undefined;
     this.#router = new Router({ ...settings, ...host, addresses }, this);
     this.#leaseRenewer = new LeaseRenewer({
       clock,
@@ -222,6 +225,7 @@ class RemotePort implements NodePort, RouterListener {
       clock,
       random,
       timeoutMs: this.#settings.timeoutMs,
+      ttlMs: this.#settings.ttlMs,
       log: this.#settings.hasLog ? this.#settings.log : undefined,
       declarations: this.#host.declarations,
       usesAuth: () => this.#settings.auth !== undefined || this.#settings.tls.cert !== undefined,
@@ -313,7 +317,7 @@ function getMaxBatchBytes({ maxMessageBytes }: MemberLimits): number {
 }
 
 function clientSettingsOf(
-  { consistency, timeoutMs, closeTimeoutMs, log }: ConnectSettings,
+  { consistency, timeoutMs, closeTimeoutMs, releaseOnExit, log }: ConnectSettings,
   limits: MemberLimits,
 ): ClientSettings {
   return {
@@ -321,6 +325,7 @@ function clientSettingsOf(
     maxRequestBytes: Math.min(limits.maxRequestBytes, limits.maxMessageBytes - getMaxBatchBytes(limits) - REQUEST_OVERHEAD_BYTES),
     consistency,
     timeoutMs,
+    releaseOnExit,
     log,
     allowConsistencyOverride: true,
     closeTimeoutMs: closeTimeoutMs ?? CLOSE_TIMEOUT_MS_DEFAULT,

@@ -56,6 +56,7 @@ function isPermanent(error: unknown): boolean {
 export class ProcessPort implements NodePort {
   /** Passed on to the node's engine, if that is in this process when this one closes. */
   closing: { readonly options: EngineCloseOptions | undefined; readonly startedAt: number } | undefined;
+  readonly canRevokeAtExit: boolean = hasThreadFile(leaseThreadFile());
   readonly #options: ProcessPortOptions;
   readonly #data: AttachedData;
   readonly #router: Router;
@@ -99,7 +100,7 @@ export class ProcessPort implements NodePort {
       log,
       write: (write) => this.#router.write(write),
       onLost: (call) => this.#receive([{ kind: "lost", call }]),
-      startThread: hasThreadFile(leaseThreadFile()) ? (events) => startLeaseWorker({ directory }, log, events) : undefined,
+      startThread: this.canRevokeAtExit ? (events) => startLeaseWorker({ directory }, log, events) : undefined,
       threadIdleMs: LEASE_THREAD_IDLE_MS,
     });
     this.ref();

@@ -94,6 +94,10 @@ class RejoiningPort implements NodePort {
     replica.onSucceeded = () => (this.#rejoining = this.#rejoin(replica));
   }
 
+  get canRevokeAtExit(): boolean {
+    return this.#node!.port.canRevokeAtExit === true;
+  }
+
   onMessages(receive: (messages: readonly FromNode[]) => void): void {
     this.#receive = receive;
     const { status, shared, growth } = this.#node!;

@@ -214,6 +214,17 @@ export interface EngineOptions {
   /** Timeout for calls that do not set their own. Defaults to 5,000. */
   readonly timeoutMs?: number | undefined;
   /**
+   * The default `ttlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest wait for
+   * the work of a process that was killed. It does not apply to keys. Default: 10,000. Less than four election timeouts, or
+   * 4,000, causes a warning, because healthy holders can then lose their work in a failover.
+   */
+  readonly ttlMs?: number | undefined;
+  /**
+   * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first, and the exit
+   * takes up to half a second longer. Pass false if child processes or requests in flight need the TTL to end. Default: true.
+   */
+  readonly releaseOnExit?: boolean | undefined;
+  /**
    * The deadline of close(), from 0 to 3,600,000. Running functions and `onShutdown` get the first half at most, so that the
    * rest is left for handing over the vote or sealing. Set it to a little less than the time between the stop signal and the kill.
    *
