@@ -64,7 +64,8 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
     const removal = hasQuorum
       ? ` If it is gone for good, run \`d-engine member remove ${name || id}\`, unless discovery removes it for you.`
       : "";
-    const advice = `Check that it is running and that ${peerAddress} is reachable from the other members.${removal}`;
+    const route = peerAddress === "" ? "it can reach" : `${peerAddress} is reachable from`;
+    const advice = `Check that it is running and that ${route} the other members.${removal}`;
     const severity = severityOf(!hasQuorum && role !== "learner");
     yield { check: "member", severity, member: name || id, message: `could not be examined: ${error}`, advice };
   }

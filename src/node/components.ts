@@ -3,6 +3,7 @@ import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { EngineError } from "../errors.ts";
 import { CallRouter } from "./call-router.ts";
 import { ChannelHub } from "./channels/channel-hub.ts";
+import { FRAME_RELAY } from "./frames/member-frames.ts";
 import { FRAME_CHANNELS } from "./frames/channel-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
@@ -198,6 +199,12 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_DIAGNOSTICS_RESPONSE]: (from, bytes, _raft, at) => diagnostics.onResponse(from, bytes, at),
     [FRAME_FULL_DISK]: (from, bytes, _raft, at) => spaceAlarms.onFullDisk(from, bytes, at),
     [FRAME_CHANNELS]: (from, bytes, _raft, at) => channels.onFrame(from, bytes, at),
+    [FRAME_RELAY]: (from, bytes, raft, at) => {
+      const { member, payload } = membership.relay.onFrame(from, bytes) ?? {};
+      if (member === undefined || payload === undefined) return;
+      if (payload.length === 0) channels.onConnected(member);
+      else frameHandlers[payload[0]!]?.(member, payload, raft, at);
+    },
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);

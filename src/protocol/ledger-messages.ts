@@ -39,6 +39,8 @@ export type LedgerReport =
   | { readonly kind: "regions"; readonly regions: readonly string[] }
   | ({ readonly kind: "tiebreak" } & Tiebreak)
   | { readonly kind: "closing" }
+  /** The published addresses, for a member that only dials and has no leader. */
+  | { readonly kind: "addresses"; readonly addresses: readonly string[] }
   /** A claim that this member relies on names another. `revision` is the last that the two have in common, if it is known. */
   | {
       readonly kind: "lost";

@@ -74,6 +74,8 @@ export const PEER_RESPONSE_BYTES_MAX: number = 1 << 20;
  * lapse between attempts.
  */
 export const REJECTED_PEER_BACKOFF_MS = 5_000;
+/** Maximum backoff of a member that only dials. No peer can cut it short by dialing back, not even a new leader. */
+export const DIAL_ONLY_BACKOFF_MS_MAX = 250;
 
 // Peer connections
 
@@ -132,7 +134,7 @@ export const LISTEN_RESOLVE_TIMEOUT_MS = 5000;
 export const SEND_COPY_BYTES_MAX = 2048;
 /** Size of the buffers in which small parts are coalesced. */
 export const SEND_CHUNK_BYTES_MAX: number = 16 << 10;
-/** Limit on the bytes queued in the control lane. It fits a ping or a pong. */
+/** Limit on the bytes queued in the control lane. It fits a ping and a pong. */
 export const CONTROL_LANE_BYTES_MAX = 1024;
 /** Overhead charged per queued frame, so that a very large number of small frames also reaches the lane's limit. */
 export const QUEUED_FRAME_OVERHEAD_BYTES = 64;

@@ -30,10 +30,15 @@ import {
   type TlsConfig,
 } from "./peer-tls.ts";
 import { describeSocketError } from "./socket-errors.ts";
+import type { ReturnPath } from "./return-path.ts";
 import type { Hello } from "./transport.ts";
 
-/** Called when a member's handshake is accepted. `ip` is its source address, if it has one. */
-type OnAccepted = (hello: Hello, ip: string | undefined) => void;
+interface ListenerOwner {
+  /** Called when a member's handshake is accepted. `ip` is its source address, if it has one. */
+  onAccepted(hello: Hello, ip: string | undefined): void;
+  /** Returns undefined unless the member is a peer without an address. */
+  returnPath(member: MemberId): ReturnPath | undefined;
+}
 
 /** A connection that is still handshaking. */
 interface PendingHandshake {
@@ -48,6 +53,7 @@ interface PendingHandshake {
 interface InboundConnection {
   readonly connection: PeerConnection;
   readonly member: MemberId;
+  readonly hello: Hello;
   readonly purpose: ConnectionPurpose;
 }
 
@@ -70,7 +76,7 @@ function chooseEviction(handshakes: ReadonlySet<PendingHandshake>): PendingHands
 /** Accepts connections on any number of addresses. */
 export class Listener {
   readonly #context: PeerContext;
-  readonly #onAccepted: OnAccepted;
+  readonly #owner: ListenerOwner;
   readonly #servers: Server[] = [];
   /** Does not listen. Accepted connections are handed to it for the TLS handshake. */
   readonly #tlsServer: TlsServer | undefined;
@@ -81,9 +87,9 @@ export class Listener {
   readonly #accepted = new Set<InboundConnection>();
   #closed = false;
 
-  constructor(context: PeerContext, tls: PeerSecurity | undefined, onAccepted: OnAccepted) {
+  constructor(context: PeerContext, tls: PeerSecurity | undefined, owner: ListenerOwner) {
     this.#context = context;
-    this.#onAccepted = onAccepted;
+    this.#owner = owner;
     this.#tls = tls;
     if (tls !== undefined) {
       const options = { ...listenerOptions(tls), handshakeTimeout: context.limits.handshakeTimeoutMs };
@@ -143,6 +149,14 @@ export class Listener {
 
   closeMember(member: MemberId, reason: string): void {
     for (const accepted of this.#accepted) if (accepted.member === member) accepted.connection.close(reason);
+  }
+
+  /** Hands the member's connection to its return path, if it has both. Either may come first. */
+  offerReturnPath(member: MemberId): void {
+    const path = this.#owner.returnPath(member);
+    if (path === undefined || path.isUp) return;
+    const accepted = [...this.#accepted].find((each) => each.member === member && each.purpose === "consensus");
+    if (accepted?.hello.peerAddress === "") path.onAccepted(accepted.connection, accepted.hello);
   }
 
   checkLiveness(): void {
@@ -206,11 +220,14 @@ export class Listener {
           // The acceptance callback may have closed the connection, and `accepted` was not set yet
           // when onClosed ran.
           if (accepted !== undefined && connection.isClosed) this.#accepted.delete(accepted);
+          if (accepted !== undefined) this.offerReturnPath(accepted.member);
         } else this.#onFrame(accepted, lane, body);
       },
-      onClosed: () => {
+      onClosed: (reason) => {
         this.#untrack(handshake);
-        if (accepted !== undefined) this.#accepted.delete(accepted);
+        if (accepted === undefined) return;
+        this.#accepted.delete(accepted);
+        this.#owner.returnPath(accepted.member)?.onClosed(connection, reason);
       },
     });
     handshake.connection = connection;
@@ -243,7 +260,7 @@ export class Listener {
     }
     this.#untrack(handshake);
     const { purpose, hello } = control;
-    const accepted: InboundConnection = { connection, member: hello.memberId, purpose };
+    const accepted: InboundConnection = { connection, member: hello.memberId, hello, purpose };
     // A peer redials only after abandoning its previous connection.
     for (const older of this.#accepted) {
       if (older.member === accepted.member && older.purpose === purpose) older.connection.close("replaced by a newer connection");
@@ -252,7 +269,7 @@ export class Listener {
     connection.setMeter(this.#context.meter(hello.memberId));
     connection.sendHello(this.#context.hello(), purpose);
     connection.open();
-    this.#onAccepted(hello, handshake.socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, ""));
+    this.#owner.onAccepted(hello, handshake.socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, ""));
     return accepted;
   }
 
@@ -293,6 +310,7 @@ export class Listener {
         this.#context.events.onRejected(member, control.reason);
         return;
       case "pong":
+        return this.#owner.returnPath(member)?.onPong();
       case "unknown":
         return;
       case "hello":

@@ -3,7 +3,7 @@
  * dialed at startup, and the snapshot connection on demand.
  *
  * Only the dialing side sends messages, so each direction between two members fails and recovers
- * independently, and simultaneous dials are harmless.
+ * independently, and simultaneous dials are harmless. A member that does not listen also receives here (return-path.ts).
  *
  *   idle -> dialing -> up -> waiting -> dialing -> ...
  *
@@ -35,6 +35,7 @@ export interface PeerContext {
   readonly random: Random;
   readonly limits: TransportLimits;
   readonly resolver: PeerResolver;
+  readonly isListening: boolean;
   hello(): Hello;
   readonly events: TransportEvents;
   /** Returns undefined if the member is not a peer. */
@@ -323,7 +324,10 @@ export class OutboundConnection {
   }
 
   #onFrame(connection: PeerConnection, lane: FrameLane, body: Uint8Array): void {
+    const isReturnPath = !this.#context.isListening && this.#state === "up";
+    if (isReturnPath && lane !== "control") return this.#context.events.onFrame(this.#peer, lane, body);
     const control = lane === "control" ? decodeControl(body) : undefined;
+    if (isReturnPath && control?.kind === "ping") return connection.sendPong();
     switch (control?.kind) {
       case "rejection":
         this.#rejection = `rejected by the peer: ${control.reason}`;

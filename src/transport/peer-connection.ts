@@ -31,6 +31,7 @@ export class PeerConnection {
   readonly #limits: TransportLimits;
   readonly #events: PeerConnectionEvents;
   readonly #reader: PeerFrameReader;
+  readonly #queuedControls = new Set<Uint8Array>();
   #meter: TrafficMeter | undefined;
   #closed = false;
   #isFinished = false;
@@ -141,9 +142,9 @@ export class PeerConnection {
   }
 
   #queueControl(body: Uint8Array): void {
-    // Queue at most one control frame, so that a peer that pings without reading cannot exhaust
-    // memory.
-    if (this.queue.pendingBytes("control") === 0) this.queue.offer("control", [body], undefined);
+    // Queue at most one ping and one pong, so that a peer that pings without reading cannot exhaust memory.
+    if (this.#queuedControls.has(body)) return;
+    if (this.queue.offer("control", [body], () => this.#queuedControls.delete(body))) this.#queuedControls.add(body);
   }
 
   readonly #onData = (chunk: Uint8Array): void => {

@@ -62,6 +62,10 @@ function explainJoinKeyRejection(reason: string): string {
     : `the peer either has certificates instead of a join key, or runs on Bun or Deno; ${RUNTIME_MISMATCH}`;
 }
 
+export function isJoinKeyMismatch(problem: string): boolean {
+  return problem.includes(JOIN_KEY_MISMATCH);
+}
+
 /** Returns whether a result of explainClosed() means that the peer is running, but that one side does not accept the other. */
 export function isHandshakeRejection(problem: string): boolean {
   return TLS_REJECTION.test(problem) || problem.includes("ERR_SSL_") || problem.includes(CERTIFICATE_REJECTED);

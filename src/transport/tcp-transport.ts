@@ -1,6 +1,6 @@
 /**
  * The peer transport over TCP or mutual TLS. Each member dials every other member, sends on its
- * outbound connections, and receives on its inbound ones.
+ * outbound connections, and receives on its inbound ones. A member that only dials does both on its outbound ones.
  *
  * Peer names are resolved ahead of time (peer-resolver.ts), and nothing here uses libuv's thread
  * pool. Frame bodies are interpreted by the node.
@@ -24,12 +24,14 @@ import {
   LISTEN_RESOLVE_TIMEOUT_MS,
   TRANSPORT_CLOSE_MS_MAX,
   PEER_ADVERTISED_ENDPOINTS_MAX,
+  DIAL_ONLY_BACKOFF_MS_MAX,
 } from "./limits.ts";
 import { Listener } from "./listener.ts";
 import { OutboundConnection, type PeerContext, type InboundDial } from "./outbound-connection.ts";
 import { PeerResolver } from "./peer-resolver.ts";
 import { createDialTls, type DialTls, type PeerSecurity, type TlsConfig } from "./peer-tls.ts";
 import { sendPeerRequest } from "./peer-request.ts";
+import { ReturnPath } from "./return-path.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane, PeerAddress, PeerTraffic, Transport, TransportEvents } from "./transport.ts";
 
@@ -38,7 +40,7 @@ export interface TcpTransportOptions {
    * Where to listen: "host:port", "unix:PATH", or a comma-separated list of them. Port 0 picks a
    * free port. If absent, the member only dials.
    */
-  readonly listen?: string;
+  readonly listen?: string | undefined;
   /**
    * If absent, peer connections are not encrypted. The caller decides whether that is allowed
    * beyond loopback (address.ts).
@@ -90,8 +92,13 @@ interface PeerConnections {
   readonly address: string;
   /** The host names being resolved for this peer. */
   readonly hosts: readonly string[];
-  readonly consensus: OutboundConnection | undefined;
-  readonly snapshot: OutboundConnection | undefined;
+  /** Exactly one of the two is set. */
+  readonly dialed?: { readonly consensus: OutboundConnection; readonly snapshot: OutboundConnection };
+  readonly returnPath?: ReturnPath;
+}
+
+function pathOf(peer: PeerConnections | undefined, lane: Lane = "urgent"): OutboundConnection | ReturnPath | undefined {
+  return peer?.returnPath ?? peer?.dialed?.[lane === "snapshot" ? "snapshot" : "consensus"];
 }
 
 class TcpPeerTransport implements TcpTransport {
@@ -117,7 +124,9 @@ class TcpPeerTransport implements TcpTransport {
 
   constructor(options: TcpTransportOptions, resolver: PeerResolver) {
     this.#options = options;
-    this.#limits = { ...TRANSPORT_LIMITS, ...options.limits };
+    const isListening = options.listen !== undefined;
+    const backoff = isListening ? {} : { backoffMaxMs: DIAL_ONLY_BACKOFF_MS_MAX, backoffRejectedMs: DIAL_ONLY_BACKOFF_MS_MAX };
+    this.#limits = { ...TRANSPORT_LIMITS, ...backoff, ...options.limits };
     this.#resolver = resolver;
     const { tls } = options;
     if (tls !== undefined) this.#tls = createDialTls(tls);
@@ -126,6 +135,7 @@ class TcpPeerTransport implements TcpTransport {
       random: options.random,
       limits: this.#limits,
       resolver,
+      isListening,
       hello: options.hello,
       events: options.events,
       meter: (member) => this.#meters.get(member),
@@ -134,15 +144,20 @@ class TcpPeerTransport implements TcpTransport {
       lastInboundDial: (member) => this.#inboundDials.get(member),
     };
     if (options.listen !== undefined) {
-      this.#listener = new Listener(this.#context, tls, ({ memberId, bootId, peerAddress }, ip) => {
-        const endpoints = this.#toEndpoints(peerAddress);
-        this.#inboundDials.set(memberId, { ip, endpoints: endpoints.slice(0, PEER_ADVERTISED_ENDPOINTS_MAX) });
-        this.#peers.get(memberId)?.consensus?.onInboundDial(bootId);
+      this.#listener = new Listener(this.#context, tls, {
+        onAccepted: ({ memberId, bootId, peerAddress }, ip) => {
+          this.#inboundDials.set(memberId, {
+            ip,
+            endpoints: this.#toEndpoints(peerAddress).slice(0, PEER_ADVERTISED_ENDPOINTS_MAX),
+          });
+          this.#peers.get(memberId)?.dialed?.consensus.onInboundDial(bootId);
+        },
+        returnPath: (member) => this.#peers.get(member)?.returnPath,
       });
     }
     for (const endpoint of this.#context.hints) if ("host" in endpoint) resolver.retain(endpoint.host);
     resolver.onChange((host) => {
-      for (const peer of this.#peers.values()) peer.consensus?.onResolved(host);
+      for (const peer of this.#peers.values()) peer.dialed?.consensus.onResolved(host);
     });
   }
 
@@ -186,10 +201,10 @@ class TcpPeerTransport implements TcpTransport {
       const reason = addresses.has(id) ? "the peer's address changed" : "no longer a peer";
       // If only the address has changed, the peer's inbound connections stay open.
       if (!addresses.has(id)) this.#listener?.closeMember(id, reason);
-      const wasUp = peer.consensus?.isUp === true;
-      peer.consensus?.close(reason);
+      const wasUp = pathOf(peer)!.isUp;
+      pathOf(peer)!.close(reason);
       if (wasUp && !this.#closed) this.#options.events.onDown(id, reason);
-      peer.snapshot?.close(reason);
+      peer.dialed?.snapshot.close(reason);
       for (const host of peer.hosts) this.#resolver.release(host);
       // onDown may have reentered setPeers() with a newer list.
       if (this.#generation !== generation) return;
@@ -201,8 +216,8 @@ class TcpPeerTransport implements TcpTransport {
 
   send(to: MemberId, lane: Lane, frame: readonly Uint8Array[], onWritten?: () => void): boolean {
     const peer = this.#peers.get(to);
-    const connection = lane === "snapshot" ? peer?.snapshot : peer?.consensus;
-    if (lane === "snapshot") peer?.snapshot?.follow(peer.consensus!);
+    const connection = pathOf(peer, lane);
+    if (lane === "snapshot") peer?.dialed?.snapshot.follow(peer.dialed.consensus);
     let bytes = 0;
     for (const part of frame) bytes += part.byteLength;
     assert(bytes > 0, "a frame must contain at least its type");
@@ -227,7 +242,7 @@ class TcpPeerTransport implements TcpTransport {
   }
 
   flush(): void {
-    for (const { consensus } of this.#peers.values()) consensus?.flush();
+    for (const peer of this.#peers.values()) pathOf(peer)!.flush();
   }
 
   unresolvedNames(): readonly string[] {
@@ -236,22 +251,21 @@ class TcpPeerTransport implements TcpTransport {
 
   traffic(): readonly PeerTraffic[] {
     return [...this.#meters].map(([member, { sentBytes, receivedBytes, sendFailures, roundTrips }]) => {
-      const isUp = this.#peers.get(member)?.consensus?.isUp === true;
+      const isUp = pathOf(this.#peers.get(member))?.isUp === true;
       return { member, isUp, sentBytes, receivedBytes, sendFailures, roundTrips };
     });
   }
 
   ping(to: MemberId): void {
-    this.#peers.get(to)?.consensus?.ping();
+    pathOf(this.#peers.get(to))?.ping();
   }
 
   roundTripMs(to: MemberId): number {
-    return this.#peers.get(to)?.consensus?.roundTripMs ?? 0;
+    return pathOf(this.#peers.get(to))?.roundTripMs ?? 0;
   }
 
   pendingBytes(to: MemberId, lane: Lane): number {
-    const peer = this.#peers.get(to);
-    return (lane === "snapshot" ? peer?.snapshot : peer?.consensus)?.pendingBytes(lane) ?? 0;
+    return pathOf(this.#peers.get(to), lane)?.pendingBytes(lane) ?? 0;
   }
 
   setTls(tls: TlsConfig): void {
@@ -271,8 +285,8 @@ class TcpPeerTransport implements TcpTransport {
     const peers = [...this.#peers.values()];
     this.#peers.clear();
     for (const peer of peers) {
-      peer.consensus?.close("the transport is closing");
-      peer.snapshot?.close("the transport is closing");
+      pathOf(peer)!.close("the transport is closing");
+      peer.dialed?.snapshot.close("the transport is closing");
     }
     this.#resolver.close();
     const closed = this.#listener?.close();
@@ -296,16 +310,15 @@ class TcpPeerTransport implements TcpTransport {
   #addPeer(id: MemberId, address: string): void {
     const endpoints = this.#toEndpoints(address);
     if (endpoints.length === 0) {
-      // There is no address to dial, for example because the member does not listen. It may still
-      // dial this one.
-      this.#peers.set(id, { address, hosts: [], consensus: undefined, snapshot: undefined });
+      this.#peers.set(id, { address, hosts: [], returnPath: new ReturnPath(this.#context, id) });
+      this.#listener?.offerReturnPath(id);
       return;
     }
     const target = { id, endpoints };
     const consensus = new OutboundConnection(this.#context, target, "consensus");
     const snapshot = new OutboundConnection(this.#context, target, "snapshot");
     const hosts = endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
-    this.#peers.set(id, { address, hosts, consensus, snapshot });
+    this.#peers.set(id, { address, hosts, dialed: { consensus, snapshot } });
     for (const host of hosts) this.#resolver.retain(host);
     consensus.start();
   }
@@ -340,8 +353,9 @@ class TcpPeerTransport implements TcpTransport {
     this.#pingTimer = this.#options.clock.setTimer(this.#limits.pingIntervalMs, () => {
       this.#armPingTimer();
       for (const peer of this.#peers.values()) {
-        peer.consensus?.checkLiveness();
-        peer.snapshot?.checkLiveness();
+        peer.dialed?.consensus.checkLiveness();
+        peer.dialed?.snapshot.checkLiveness();
+        peer.returnPath?.ping();
       }
       this.#listener?.checkLiveness();
     });

@@ -31,7 +31,7 @@ export const PROVISIONAL_REJECTION = "retry: ";
 /** A member to stay connected to. */
 export interface PeerAddress {
   readonly id: MemberId;
-  /** The address, as "host:port". */
+  /** The address, as "host:port". Empty if the member only dials, and is reached on its own connection. */
   readonly address: string;
 }
 

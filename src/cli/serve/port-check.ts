@@ -22,7 +22,7 @@ export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs:
   const listeners: readonly (readonly [setting: string, places: readonly string[]])[] = [
     ["listen-client-urls", typeof serve.listen === "object" ? serve.listen : []],
     ["listen-metrics-urls", metrics],
-    ["listen-peer-urls", engine.peer?.listen?.split(",") ?? []],
+    ["listen-peer-urls", engine.peer?.listen ? engine.peer.listen.split(",") : []],
   ];
   const claimed = new Map<string, readonly [setting: string, endpoint: ListenAddress]>();
   for (const [setting, texts] of listeners) {

@@ -30,7 +30,7 @@ const SINGLE_THREAD_NOTICE = "running a single server thread: more require Linux
 export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo): void {
   const { engine, settings, dataDir, syncMs, server, metrics } = info;
   const clients = resolveClientUrls(settings, server);
-  const members = settings.engine.peer?.listen;
+  const members = settings.engine.peer?.listen || undefined;
   const dashboard = describeDashboard(settings, clients);
   const { serverThreads } = server;
   const hasFewerThreads = (settings.serve.serverThreads ?? 1) > 1 && serverThreads === 1;

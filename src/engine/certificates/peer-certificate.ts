@@ -85,8 +85,8 @@ export interface PeerCertificateConfig extends Omit<PeerTlsOptions, "cert" | "ke
   readonly client: { readonly source: CertificateSource; readonly current: Certificate } | undefined;
 }
 
-/** `host` is the host at which peers reach this member. Throws INVALID_ARGUMENT. */
-export function readPeerCertificate(tls: PeerTlsOptions, host: string): PeerCertificateConfig {
+/** `host` is the host at which peers reach this member, if they do. Throws INVALID_ARGUMENT. */
+export function readPeerCertificate(tls: PeerTlsOptions, host: string | undefined): PeerCertificateConfig {
   checkOptions(tls, KNOWN_OPTIONS, "peer.tls");
   const {
     cert,

@@ -25,7 +25,7 @@ import {
   RIVAL_HEARTBEATS_MAX,
 } from "../limits.ts";
 import { LeaderWatch } from "./leader-watch.ts";
-import type { Generation, HeartbeatRecord, Ledger, MemberRun } from "./ledger.ts";
+import { withoutSocketPaths, type Generation, type HeartbeatRecord, type Ledger, type MemberRun } from "./ledger.ts";
 import { isSuperseded } from "./run-claim.ts";
 import type { StoreVerifier } from "./store-verifier.ts";
 
@@ -353,6 +353,7 @@ export class LedgerAgent {
       return Number.POSITIVE_INFINITY;
     }
     const now = this.#clock.now();
+    const isDialOnly = this.#status.peerAddress === "";
     if (this.#watch === undefined) {
       this.#lookAt = now + DISCOVERY_POLL_MS_MAX;
       this.#watch = new LeaderWatch({
@@ -360,12 +361,17 @@ export class LedgerAgent {
         clusterId: this.generation.clusterId,
         clock: this.#clock,
         mayFence: (isLeased) =>
-          isLeased && recoversAutomatically && this.#status.leader === undefined && this.#store?.isFlawed !== true,
+          isLeased && recoversAutomatically && !isDialOnly && this.#status.leader === undefined && this.#store?.isFlawed !== true,
         log: ({ level, message, fields }) => this.#internals.status.log(level, message, fields),
       });
     }
     if (now < this.#lookAt) return this.#lookAt - now;
     this.#lookAt = now + DISCOVERY_POLL_MS_MAX;
+    if (isDialOnly)
+      ledger.readAddresses(this.generation.clusterId).then(
+        (addresses) => this.#report({ kind: "addresses", addresses: addresses.flatMap(withoutSocketPaths) }),
+        () => {}, // The poll reports a failing bucket.
+      );
     return this.#watch.poll().then((phase) => (phase === "fenced" || phase === "vacant" ? this.#options.onEnded() : undefined));
   }
 

@@ -13,7 +13,7 @@ import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { Tiebreak } from "../../core/raft/tiebreak.ts";
 import { EngineError } from "../../errors.ts";
-import { areDialable, parseAddress } from "../../host/address.ts";
+import { areDialable, formatMemberEndpoints, parseAddress, parseMemberEndpoints } from "../../host/address.ts";
 import { encodeJson } from "../../host/text.ts";
 import { decodeFields } from "../../node/frames/join-frames.ts";
 import type { Recovery } from "../../protocol/ledger-messages.ts";
@@ -236,12 +236,13 @@ export class Ledger {
     return addresses.sort();
   }
 
+  /** A replica that only dials has none. */
   async addAddress(clusterId: string, address: string): Promise<void> {
-    await this.#bucket.create(addressName(clusterId, address), Uint8Array.of(0x0a));
+    if (address !== "") await this.#bucket.create(addressName(clusterId, address), Uint8Array.of(0x0a));
   }
 
-  removeAddress(clusterId: string, address: string): Promise<void> {
-    return this.#bucket.delete(addressName(clusterId, address));
+  async removeAddress(clusterId: string, address: string): Promise<void> {
+    if (address !== "") await this.#bucket.delete(addressName(clusterId, address));
   }
 
   /** Matches the names, without the prefix, against `pattern`, and ignores the others. */
@@ -317,4 +318,10 @@ function addressPrefix(clusterId: string): string {
 /** The escaping leaves a name that is valid in every bucket and file system. */
 function addressName(clusterId: string, address: string): string {
   return addressPrefix(clusterId) + address.replace(/[^a-z0-9.-]/gi, (char) => `_${char.charCodeAt(0).toString(16)}`);
+}
+
+/** A Unix socket is dialed without TLS, so whoever can write to the bucket must not choose one. Returns nothing if no endpoint is left. */
+export function withoutSocketPaths(address: string): readonly string[] {
+  const endpoints = parseMemberEndpoints(address)!.filter((endpoint) => !("path" in endpoint));
+  return endpoints.length === 0 ? [] : [formatMemberEndpoints(endpoints)];
 }

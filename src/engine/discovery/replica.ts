@@ -10,7 +10,7 @@ import { Wakeup } from "../../host/wakeup.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Clock, raceTimer } from "../../host/clock.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
-import type { NodeOptions } from "../../node/context/node-options.ts";
+import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine-internals.ts";
@@ -179,7 +179,7 @@ export class Replica implements Departure {
       await calls.changeMember({ what: "leave", id, seals: backup !== undefined }, timeoutMs).reply;
     // The status may arrive after the response.
     await calls.inspect(timeoutMs).reply;
-    if (this.status.isSealed === true) await this.finishSeal();
+    if (this.status.isSealed === true && !isDialOnly(node)) await this.finishSeal();
     // Nobody needs this member anymore. If the cleanup fails, the leader does it later.
     const cleanup = Promise.allSettled([
       ledger?.removeAddress(clusterId, node.peer!.advertise),

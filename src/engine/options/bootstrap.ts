@@ -72,7 +72,7 @@ export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, loca
 /** Peers dial the address in the list, so a member that listened elsewhere would wait for them forever. */
 function checkLocalAddress(name: string, address: string, peer: PeerListener): void {
   const { isAdvertised } = peer;
-  const configured = parseMemberEndpoints(isAdvertised ? peer.advertise : peer.listen) ?? [];
+  const configured = parseMemberEndpoints(isAdvertised ? peer.advertise : peer.listen!) ?? [];
   const matchesConfigured = (listed: MemberEndpoint): boolean =>
     configured.some((endpoint) => (isAdvertised ? isSameAddress(listed, endpoint) : mayBeSameAddress(listed, endpoint)));
   if (parseMemberEndpoints(address)?.every(matchesConfigured) === true) return;

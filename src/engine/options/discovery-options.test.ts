@@ -35,6 +35,13 @@ test("a replica advertises only the address that its platform names", () => {
   assert.equal(resolveOptions(replica, fly).node.peer?.advertise, "[fdaa::2]:2380");
 });
 
+test("a worker on Render only dials, unless it is told to listen", () => {
+  const render = detectHostingPlatform({ RENDER_SERVICE_TYPE: "worker" });
+  const { peer, staysLearner } = resolveOptions(replica, render).node;
+  assert.deepEqual([peer?.listen, peer?.advertise, staysLearner], [undefined, "", true]);
+  assert.equal(resolveOptions({ ...replica, peer: { listen: "127.0.0.1:7000" } }, render).node.staysLearner, false);
+});
+
 test("invalid discovery options are rejected by name, without showing a password", () => {
   for (const [options, message] of [
     [{ discovery: "https://user:secret@example.com" }, /^(?!.*secret).*discovery.*dns:NAME/],
@@ -46,6 +53,10 @@ test("invalid discovery options are rejected by name, without showing a password
     [{ peer: undefined }, /requires tls, a joinKey/],
     [{ peer: { listen: "127.0.0.1:0" } }, /fixed port/],
     [{ peer: { ...replica.peer, zone: "" } }, /peer\.zone/],
+    [{ peer: { listen: false } }, /dialing requires tls, a joinKey/],
+    [{ peer: { ...replica.peer, listen: false, advertise: "a:1" } }, /peer\.advertise/],
+    [{ peer: { ...replica.peer, listen: false }, role: "voter" }, /is a learner/],
+    [{ peer: { ...replica.peer, listen: false }, discovery: undefined }, /requires `discovery` or `join`/],
     [{ abandonCluster: "yes" }, /abandonCluster/],
     [{ ifQuorumLost: true }, /ifQuorumLost.*"wait" or "recover"/],
     [{ ifQuorumLost: "recover" }, /ifQuorumLost.*requires `discovery` and `backup`/],

@@ -18,6 +18,7 @@ export interface ResolvedDiscovery {
   /** Whether `ifQuorumLost` is "recover". */
   readonly recoversAutomatically: boolean;
   readonly signal: AbortSignal | undefined;
+  readonly platform: HostingPlatform | undefined;
 }
 
 /** The options of Engine.open that matter here. */
@@ -34,7 +35,7 @@ interface ReplicaOptions {
   readonly store?: unknown;
   readonly peer?:
     | {
-        readonly listen?: string | undefined;
+        readonly listen?: string | false | undefined;
         readonly advertise?: string | undefined;
         readonly removeAfterMs?: number | undefined;
       }
@@ -57,9 +58,11 @@ export function resolveDiscovery<T extends ReplicaOptions>(
     throw invalidArgument("ifQuorumLost", '"recover" requires `discovery` and `backup`, because it restores from the bucket');
   if (url === undefined) return { options, discovery: undefined };
   checkCombination(options);
-  const listen = peer.listen ?? `0.0.0.0:${DISCOVERY_PEER_PORT}`;
-  const advertise = peer.advertise ?? withMachineAddresses(listen, platform);
-  const address = parseAddress(String(advertise).split(",")[0]!);
+  const onlyDials = platform?.network === "dial-only" && peer.advertise === undefined;
+  const listen = peer.listen ?? (onlyDials ? false : `0.0.0.0:${DISCOVERY_PEER_PORT}`);
+  const advertise = listen === false ? peer.advertise : (peer.advertise ?? withMachineAddresses(listen, platform));
+  const address =
+    listen === false ? { host: "learner", port: DISCOVERY_PEER_PORT } : parseAddress(String(advertise).split(",")[0]!);
   if (address === undefined || address.port === 0)
     throw invalidArgument(
       peer.advertise === undefined ? "peer.listen" : "peer.advertise",
@@ -71,7 +74,7 @@ export function resolveDiscovery<T extends ReplicaOptions>(
   const { removeAfterMs = DISCOVERY_REMOVE_AFTER_MS_DEFAULT } = peer;
   return {
     options: { ...options, ifWiped: "replace", peer: { ...peer, listen, advertise, removeAfterMs } },
-    discovery: { ...parseDiscoveryUrl(url, address.port), defaultName, abandonCluster, recoversAutomatically, signal },
+    discovery: { ...parseDiscoveryUrl(url, address.port), defaultName, abandonCluster, recoversAutomatically, signal, platform },
   };
 }
 

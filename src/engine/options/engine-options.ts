@@ -12,8 +12,11 @@ export interface PeerOptions {
    * The address to listen on for peer connections, such as "0.0.0.0:2380", or "unix:PATH" for an
    * unencrypted Unix socket. Like `advertise` and `bootstrap`, it accepts a comma-separated list,
    * which peers try in order. Required, except with `discovery`, where it defaults to "0.0.0.0:2380".
+   *
+   * False means that peers cannot connect to this node. It then works as a learner over its own connections, and
+   * requires `discovery` or `join`. With `discovery`, that is the default in Render's workers and cron jobs.
    */
-  readonly listen?: string | undefined;
+  readonly listen?: string | false | undefined;
   /**
    * The address that peers use to reach this node. Defaults to `listen`, and is required if that is
    * a wildcard address. With `discovery`, a wildcard is replaced by this machine's IP addresses.
@@ -237,7 +240,7 @@ export interface EngineOptions {
   readonly history?: HistoryOptions | "forever" | undefined;
   /** The storage quota and other resource limits. See docs/operations/capacity.md. */
   readonly limits?: LimitOptions | undefined;
-  /** Receives log records. Without it, only unhandled errors of background work are printed. Errors that it throws are ignored. */
+  /** Receives log records. Without it, errors and long waits for a cluster are process warnings. Errors that it throws are ignored. */
   readonly log?: ((record: LogRecord) => void) | undefined;
   /**
    * Enables the audit log: one JSON line for every change that a client or user makes through this

@@ -216,6 +216,12 @@ export function resolveOptions(
   const { listener: peer, certificate: peerCertificate } = resolvePeer(options.peer);
   const join = options.join === undefined ? [] : checkJoin(options.join, { peer, bootstrap });
   checkChoice(options.role, "role", ["voter", "learner"]);
+  const onlyDials = peer?.advertise === "";
+  if (onlyDials && ((discovery ?? options.join) === undefined || options.role === "voter"))
+    throw invalidArgument(
+      "peer.listen",
+      'a node that does not listen is a learner: it requires `discovery` or `join`, and cannot have the role "voter"',
+    );
   checkChoice(options.ifWiped, "ifWiped", ["fail", "replace"]);
   if (bootstrap !== undefined) checkBootstrap(bootstrap, { name, peer });
   const { bootstrapToken } = options;
@@ -230,7 +236,7 @@ export function resolveOptions(
       bootstrap,
       bootstrapToken,
       join,
-      staysLearner: options.role === "learner",
+      staysLearner: options.role === "learner" || onlyDials,
       replacesLostDisk: options.ifWiped === "replace",
       replaceAfterMs: resolveUnreachableMs(
         options.peer,
@@ -407,9 +413,14 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   checkFlag(peer.insecure, "peer.insecure");
   checkNumber(peer.priority, "peer.priority", { min: 0, max: LEADER_PRIORITY_MAX });
   if (peer.zone !== undefined) checkMemberName(peer.zone, "peer.zone");
+  if (peer.listen === false) return resolveDialOnlyPeer(peer);
+  if (peer.listen === undefined)
+    throw invalidArgument(
+      "peer.listen",
+      'must be "host:port", because `discovery` is not set. If it should be, check the variable that holds its URL',
+    );
   const listen = typeof peer.listen === "string" ? parseMemberEndpoints(peer.listen) : undefined;
-  if (peer.listen === undefined || listen === undefined)
-    throw invalidArgument("peer.listen", `must be "host:port", got ${describeValue(peer.listen)}`);
+  if (listen === undefined) throw invalidArgument("peer.listen", `must be "host:port", got ${describeValue(peer.listen)}`);
   const advertise = peer.advertise ?? peer.listen;
   const advertised = typeof advertise === "string" ? parseMemberEndpoints(advertise) : undefined;
   if (advertised === undefined)
@@ -454,6 +465,21 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
     },
     certificate,
   };
+}
+
+function resolveDialOnlyPeer(peer: PeerOptions): ResolvedPeer {
+  if (peer.advertise !== undefined) throw invalidArgument("peer.advertise", "cannot be combined with peer.listen: false");
+  const joinKeys = checkJoinKeys(peer);
+  const isVerified =
+    joinKeys !== undefined || (peer.tls !== undefined && peer.tls.rejectUnauthorized !== false && peer.tls.optional !== true);
+  if (!isVerified && peer.insecure !== true)
+    throw invalidArgument(
+      "peer.tls",
+      "whoever responds at a peer's address can rewrite the log: dialing requires tls, a joinKey, or insecure: true",
+    );
+  const certificate = peer.tls && readPeerCertificate(peer.tls, undefined);
+  const tls = certificate === undefined ? joinKeys : toPeerTlsConfig(certificate);
+  return { listener: { listen: undefined, advertise: "", isAdvertised: true, tls }, certificate };
 }
 
 /** Throws INVALID_ARGUMENT, without ever revealing the key. */

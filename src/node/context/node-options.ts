@@ -4,7 +4,8 @@ import type { ModuleRef } from "../../storage/records/record-store.ts";
 import type { PeerSecurity } from "../../transport/peer-tls.ts";
 
 export interface PeerListener {
-  readonly listen: string;
+  /** If the member only dials, these are undefined and empty. */
+  readonly listen: string | undefined;
   readonly advertise: string;
   /** False if no advertised address was configured, in which case it is the listen address. */
   readonly isAdvertised: boolean;
@@ -112,6 +113,11 @@ export interface NodeOptions {
   readonly stateMachine: StateMachineModule | undefined;
   /** Search domains for peer hostnames that contain no dot. */
   readonly searchDomains: readonly string[];
+}
+
+/** Returns whether the member accepts no connections, and is therefore always a learner (decision 153). */
+export function isDialOnly({ peer }: NodeOptions): boolean {
+  return peer?.advertise === "";
 }
 
 /** A module and the options to pass to its default export. */

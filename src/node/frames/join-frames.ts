@@ -9,6 +9,7 @@ import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { isCount } from "../../core/count.ts";
 import { areDialable, parseMemberEndpoints } from "../../host/address.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
+import type { PeerAddress } from "../../transport/transport.ts";
 import { parseSnapshotMeta, PEER_PROTOCOL } from "./peer-frames.ts";
 import { JOIN_TEXT_LENGTH_MAX } from "../limits.ts";
 import { parsedFields, isListOf } from "../../core/ascii-json.ts";
@@ -68,7 +69,7 @@ export function encodeJoinRequest(request: JoinRequest): Uint8Array {
 
 export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
   const { record, state, replaces, lost, featureLevel, isDiscovered, clusterId } = decodeFields(bytes);
-  const member = decodeApplicantRecord(record);
+  const member = decodeApplicantRecord(record, { mayOnlyDial: true });
   if (
     member === undefined ||
     !isFeatureLevel(featureLevel) ||
@@ -95,7 +96,9 @@ export function encodeMembershipQuery(query: MembershipQuery): Uint8Array {
 export function decodeMembershipQuery(bytes: Uint8Array): MembershipQuery | undefined {
   const { kind, clusterId, memberId, joinedIndex, peerAddress } = decodeFields(bytes);
   if (kind !== "membership" || !isMemberId(clusterId) || !isMemberId(memberId) || !isCount(joinedIndex)) return undefined;
-  return isText(peerAddress) && areDialable(peerAddress) ? { clusterId, memberId, joinedIndex, peerAddress } : undefined;
+  return peerAddress === "" || (isText(peerAddress) && areDialable(peerAddress))
+    ? { clusterId, memberId, joinedIndex, peerAddress }
+    : undefined;
 }
 
 /** Asks whether a cluster has a leader, on behalf of a replica that would otherwise replace it. */
@@ -135,19 +138,26 @@ export function decodeTwinResponse(bytes: Uint8Array): boolean {
   return decodeFields(bytes)["isTwin"] === true;
 }
 
-export function encodeMembershipResponse(isRemoved: boolean): Uint8Array {
-  return encodeJson({ isRemoved });
+/** Only a member that cannot be dialed is given the leader. */
+export function encodeMembershipResponse(isRemoved: boolean, leader?: PeerAddress): Uint8Array {
+  return encodeJson({ isRemoved, leader });
 }
 
-/** Returns whether the response says that the member was removed. */
-export function decodeMembershipResponse(bytes: Uint8Array): boolean {
-  return decodeFields(bytes)["isRemoved"] === true;
+export function decodeMembershipResponse(bytes: Uint8Array): { readonly isRemoved: boolean; readonly leader?: PeerAddress } {
+  const { isRemoved, leader } = decodeFields(bytes);
+  const { id, address } = parsedFields(leader);
+  return { isRemoved: isRemoved === true, ...(isMemberId(id) && areDialable(address) ? { leader: { id, address } } : {}) };
 }
 
 /** Decodes the record that a non-member sends about itself, which has no client addresses. */
-export function decodeApplicantRecord(record: unknown): MemberRecord | undefined {
+export function decodeApplicantRecord(
+  record: unknown,
+  { mayOnlyDial }: { readonly mayOnlyDial?: true } = {},
+): MemberRecord | undefined {
   const { id, name, peerAddress, incarnation, promotable } = parsedFields(record);
-  if (!isMemberName(name) || !isText(peerAddress) || parseMemberEndpoints(peerAddress) === undefined) return undefined;
+  if (!isMemberName(name) || typeof peerAddress !== "string") return undefined;
+  const isDialOnly = mayOnlyDial === true && peerAddress === "" && promotable === false;
+  if (!isDialOnly && (!isText(peerAddress) || parseMemberEndpoints(peerAddress) === undefined)) return undefined;
   if (!isMemberId(id) || !isMemberId(incarnation) || typeof promotable !== "boolean") return undefined;
   const member: MemberRecord = { id, name, peerAddress, clientAddresses: [], incarnation, promotable };
   return isMemberRecord(member) ? member : undefined;

@@ -3,6 +3,8 @@
  * members' data, and for comparing their clocks. They are rare, so the payload is JSON. Decoders never
  * throw and return undefined for malformed input.
  */
+import { decodeText, encodeText } from "../../host/text.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
 import { decodeJsonFrame, encodeJsonFrame } from "./json-frame.ts";
 import { isCount } from "../../core/count.ts";
 import { isFeatureLevel, isMemberId, isMemberName, isTiebreaker } from "../../core/raft/configuration-codec.ts";
@@ -20,6 +22,8 @@ export const FRAME_WALL_CLOCK = 48;
 export const FRAME_ZONE = 50;
 export const FRAME_LINK_CHECK = 54;
 export const FRAME_RENEW_TIEBREAKER = 55;
+export const FRAME_RELAY = 56;
+const RELAY_HEADER_BYTES = 19;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
 
@@ -160,4 +164,26 @@ export function encodeLinkCheck(step: LinkCheckStep): readonly Uint8Array[] {
 export function decodeLinkCheck(frame: Uint8Array): LinkCheckStep | undefined {
   const { step } = decodeJsonFrame(frame);
   return LINK_CHECK_STEPS.find((each) => each === step);
+}
+
+/** `member` is the recipient on the way to the relay, and the sender once the frame is forwarded. */
+export interface RelayFrame {
+  readonly isForwarded: boolean;
+  readonly lane: "urgent" | "bulk";
+  readonly member: MemberId;
+  readonly payload: Uint8Array;
+}
+
+export function encodeRelay(
+  { isForwarded, lane, member }: Omit<RelayFrame, "payload">,
+  payload: readonly Uint8Array[],
+): readonly Uint8Array[] {
+  return [Uint8Array.of(FRAME_RELAY, Number(isForwarded), Number(lane === "bulk"), ...encodeText(member)), ...payload];
+}
+
+export function decodeRelay(frame: Uint8Array): RelayFrame | undefined {
+  const member = decodeText(frame.subarray(3, RELAY_HEADER_BYTES));
+  const payload = frame.subarray(RELAY_HEADER_BYTES);
+  if (!isMemberId(member) || payload[0] === FRAME_RELAY) return undefined;
+  return { isForwarded: frame[1] === 1, lane: frame[2] === 1 ? "bulk" : "urgent", member, payload };
 }

@@ -18,6 +18,7 @@ import { formatBootstrapList } from "./bootstrap-list.ts";
 import type { BootstrapLogger } from "./bootstrap-logger.ts";
 import { TwinGuard } from "./twins.ts";
 import type { NodeContext } from "../context/node-context.ts";
+import { isDialOnly } from "../context/node-options.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { PEER_REJECTION_VALID_MS, UNKNOWN_PEERS_MAX } from "../limits.ts";
 
@@ -34,6 +35,9 @@ export class Admission implements PolledComponent {
   readonly #unknownPeers = new Map<MemberId, string>();
   /** The leader when the peers were last chosen, if there were unknown peers at the time. */
   #leader: MemberId | undefined;
+  /** For a member that only dials: its last peers, and the leader that another member has named. */
+  #lastPeers: readonly PeerAddress[] = [];
+  #foundLeader: PeerAddress | undefined;
   readonly #onDialed: (name: string) => void;
 
   /** `onDialed` is invoked when a member of a cluster dials this node before it has a cluster. */
@@ -188,7 +192,7 @@ export class Admission implements PolledComponent {
   }
 
   isIdle(raft: Raft): boolean {
-    return this.#unknownPeers.size === 0 || raft.leader === this.#leader;
+    return (this.#unknownPeers.size === 0 && !isDialOnly(this.#context.options)) || raft.leader === this.#leader;
   }
 
   /**
@@ -200,8 +204,22 @@ export class Admission implements PolledComponent {
     this.setPeers();
   }
 
+  onLeaderFound(leader: PeerAddress): void {
+    this.#foundLeader = leader;
+    this.setPeers();
+  }
+
+  /** No leader can dial a member that only dials, so it keeps its leader while it replays configurations that lack it. */
+  #withLeader(peers: readonly PeerAddress[]): readonly PeerAddress[] {
+    const leaderId = this.#context.raft?.leader;
+    if (leaderId !== undefined) this.#foundLeader = undefined;
+    const leader = this.#foundLeader ?? this.#lastPeers.find(({ id }) => id === leaderId);
+    this.#lastPeers = [...peers.filter(({ id, address }) => id !== leader?.id && address !== ""), ...(leader ? [leader] : [])];
+    return this.#lastPeers;
+  }
+
   setPeers(): void {
-    const peers = this.#peers();
+    const peers = isDialOnly(this.#context.options) ? this.#withLeader(this.#peers()) : this.#peers();
     // The feature level may have risen since a peer was admitted. Drop its connections so that it
     // goes through admission again.
     const compatible = peers.filter(
@@ -217,7 +235,7 @@ export class Admission implements PolledComponent {
     // A newly added member has no process yet.
     const members = raft.configuration.members.filter(({ incarnation }) => incarnation !== "");
     return [...members.map(({ id, peerAddress }) => ({ id, address: peerAddress })), ...this.#listUnknownPeers(raft)].filter(
-      ({ id, address }) => id !== identity.memberId && address !== "",
+      ({ id }) => id !== identity.memberId,
     );
   }
 }

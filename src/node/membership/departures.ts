@@ -57,8 +57,9 @@ export class Departures {
       return undefined;
     }
     this.#sealAt ??= now + SEAL_DELAY_ELECTION_TIMEOUTS * options.electionTimeoutMs;
-    // A learner that is leaving too needs this member to learn that it may stop.
-    if (now < this.#sealAt && raft.configuration.learners.some((id) => isMemberActive(raft, id))) return undefined;
+    // A learner that is leaving too needs this member to learn that it may stop, unless it only dials, and never had a vote to lose.
+    const learners = raft.configuration.members.filter(({ id, peerAddress }) => id !== raft.id && peerAddress !== "");
+    if (now < this.#sealAt && learners.some(({ id }) => isMemberActive(raft, id))) return undefined;
     if (!seals && alive.length > 0) return undefined;
     if (!seals) return `${raft.id} is the only voter`;
     raft.proposeSeal();

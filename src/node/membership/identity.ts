@@ -3,6 +3,7 @@
  * twice and a directory is never used under another name.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
+import { isDialOnly, type NodeOptions } from "../context/node-options.ts";
 import type { Identity } from "../context/node-context.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
@@ -111,4 +112,16 @@ export function checkIdentity(
 export function uniqueName(name: string, id: MemberId): string {
   const suffix = `-${id.slice(0, 6)}`;
   return name.slice(0, MEMBER_NAME_LENGTH_MAX - suffix.length) + suffix;
+}
+
+/** Throws INCOMPATIBLE if a node that only dials is given the directory of a member that may have a vote. */
+export function checkDialOnly(identity: Identity | undefined, options: NodeOptions): void {
+  if (!isDialOnly(options) || identity === undefined || identity.phase === "joining" || identity.advertised?.address === "")
+    return;
+  const message = `the data directory belongs to member ${identity.name}, which listens for peers, but this node only dials: use an empty directory, or set peer.listen`;
+  throw new EngineError("INCOMPATIBLE", message, {
+    resource: "member",
+    found: "one that listens",
+    supported: "one that only dials",
+  });
 }

@@ -5,6 +5,7 @@
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { Timer } from "../../host/clock.ts";
+import { JOIN_REJECTION } from "../../protocol/peer-problems.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeJoinResponse, encodeJoinRequest, type JoinRequest, type JoinResponse } from "../frames/join-frames.ts";
 import { JOIN_REJECTED_RETRY_MS, JOIN_RETRY_MS } from "../limits.ts";
@@ -97,7 +98,7 @@ export class Joiner {
     const { heartbeatMs } = options;
     const { address } = contact;
     const now = environment.clock.now();
-    this.#peerProblems.onJoinAttempt(address, response === undefined ? problem : undefined);
+    this.#peerProblems.onJoinAttempt(address, response === undefined ? problem : describeObstacle(response));
     if (response !== undefined) this.#respondedAt = now;
     switch (response?.kind) {
       case "joined":
@@ -148,4 +149,10 @@ export class Joiner {
     log("warn", "this node has not joined its cluster yet", { name: identity.name, contacted: address, reason });
     wake();
   }
+}
+
+/** A follower cannot admit the node, so reaching only followers is as bad as reaching nobody. */
+function describeObstacle(response: JoinResponse): string | undefined {
+  if (response.kind === "rejected") return JOIN_REJECTION + response.reason;
+  return response.kind === "redirect" ? `it redirects to the leader at ${response.address}` : undefined;
 }

@@ -85,8 +85,10 @@ export class JoinRequests implements PolledComponent {
     const { record, isDiscovered } = request;
     if (!isDiscovered || raft?.role !== "leader") return request;
     const isTaken = raft.configuration.members.some(
-      ({ id, name, peerAddress }) =>
-        name === record.name && this.#isAlive(raft, id) && !isSameListener(peerAddress, record.peerAddress),
+      (member) =>
+        member.name === record.name &&
+        (!canReplace(record, member) ||
+          (this.#isAlive(raft, member.id) && !isSameListener(member.peerAddress, record.peerAddress))),
     );
     return isTaken ? { ...request, record: { ...record, name: uniqueName(record.name, record.id) }, lost: [] } : request;
   }
@@ -215,11 +217,19 @@ function validateApplicant(
   const conflicting = members.find(
     (member) => member !== unstarted && (member.name === record.name ? !replaces : usesSameAddress(member)),
   );
+  const namesake = members.find((member) => member.name === record.name && !isDiscovered && !canReplace(record, member));
+  if (namesake !== undefined)
+    return `member ${namesake.name} already exists, and only one of the two listens; choose another name`;
   if (conflicting !== undefined) {
     const advice = conflicting.name === record.name ? '; if its disk is lost, set ifWiped: "replace"' : "";
     return `member ${conflicting.name} already exists at ${conflicting.peerAddress || "no address"}${advice}`;
   }
   return unstarted === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;
+}
+
+/** A replacement inherits its namesake's role, which must not give a vote to a member that only dials, or deny one to another. */
+function canReplace(applicant: MemberRecord, member: MemberRecord): boolean {
+  return (applicant.peerAddress === "") === (member.peerAddress === "");
 }
 
 /** Returns the incarnations of the members that share a node's name. */

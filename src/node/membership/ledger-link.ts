@@ -74,7 +74,7 @@ export class LedgerLink implements PolledComponent {
     this.#suspect = [tiebreaker, outgoingTiebreaker].filter(isSuspect);
   }
 
-  onReport(report: Exclude<LedgerReport, { readonly kind: "lost" }>): void {
+  onReport(report: Exclude<LedgerReport, { readonly kind: "lost" | "addresses" }>): void {
     const { raft, state } = this.#context;
     if (report.kind === "state") this.state = report;
     else if (report.kind === "regions") this.unsafeRegions = report.regions;

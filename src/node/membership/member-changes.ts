@@ -146,8 +146,8 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     const { learners, incoming, members } = raft.configuration;
     if (learners.length === 0 || !raft.ready || !isConfigurationSettled(raft)) return;
     const candidates: MemberId[] = [];
-    for (const { id: by, name, promotable, isAdded } of members) {
-      if (!learners.includes(by) || !isPromotable(raft, by, this.#liveness, now)) continue;
+    for (const { id: by, name, peerAddress, promotable, isAdded } of members) {
+      if (!learners.includes(by) || peerAddress === "" || !isPromotable(raft, by, this.#liveness, now)) continue;
       const replaced = members.find((member) => member.name === name && member.id !== by);
       if (replaced === undefined) {
         if (promotable && isAdded === true) return void proposeChange(raft, { what: "promote", id: by }, this.#livenessCheck);
@@ -252,6 +252,8 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): string | undefined {
     const { members } = raft.configuration;
     if (members.every((member) => member.id !== id)) return `member ${id} not found`;
+    const isDialOnly = members.some((member) => member.id === id && member.peerAddress === "") && id !== raft.id;
+    if (isDialOnly && this.#advertisedAddress(id) !== peerAddress) return `member ${id} does not listen at ${peerAddress}`;
     const isSame = this.#context.options.discovered === undefined ? endpointsOverlap : isSameListener;
     const isRival = (member: MemberRecord): boolean =>
       isSame(member.peerAddress, peerAddress) &&
@@ -360,6 +362,8 @@ function proposeChange(
   const nextConfiguration = applyChange(configuration, change);
   if (nextConfiguration.voters.length === 0) return `${id} is the only voter`;
   const promoted = what === "promote" ? id : what === "replace" ? change.by : undefined;
+  if (configuration.members.some((member) => member.id === promoted && member.peerAddress === ""))
+    return `learner ${promoted} does not listen for peers, so it cannot vote`;
   if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return `learner ${promoted} has not caught up`;
   const reachable = nextConfiguration.voters.filter((voter) => isMemberActive(raft, voter)).length;
   if (2 * reachable <= nextConfiguration.voters.length)

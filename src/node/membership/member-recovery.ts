@@ -14,7 +14,7 @@ import type { Random } from "../../host/random.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { isSingleNodeList } from "./bootstrap-list.ts";
 import { createInitialBase, isSameInitialBase } from "./bootstrap.ts";
-import { checkIdentity, decodeIdentity, encodeIdentity, createIdentity } from "./identity.ts";
+import { checkDialOnly, checkIdentity, decodeIdentity, encodeIdentity, createIdentity } from "./identity.ts";
 import { joiningIdentity } from "./joining.ts";
 import type { Identity, RestoredBackup } from "../context/node-context.ts";
 import type { Environment } from "../context/environment.ts";
@@ -33,6 +33,7 @@ export async function recoverMember(
     bytes === undefined
       ? await initializeIdentity(storage, options, environment.random)
       : withCorrectedList(decodeIdentity(bytes), options);
+  checkDialOnly(stored, options);
   // A member that is not active yet adopts the configured address, which the other members learn when they admit it.
   // One that discovery has prepared is admitted already, and announces a move like any member.
   const keepsStoredAddress = stored.phase === "active" || stored.generation !== undefined || options.peer === undefined;

@@ -40,6 +40,7 @@ import { PeerProblems } from "./peer-health.ts";
 import { LedgerLink } from "./ledger-link.ts";
 import { OneWayLinks } from "./one-way-links.ts";
 import { Readiness } from "./readiness.ts";
+import { Relay } from "./relay.ts";
 import { TiebreakDetector } from "./tiebreak-detector.ts";
 import { copyError, TWIN_REJECTION } from "./twins.ts";
 import { PeerLiveness } from "./peer-liveness.ts";
@@ -81,6 +82,7 @@ export class Membership {
   readonly ledger: LedgerLink;
   readonly links: OneWayLinks;
   readonly readiness: Readiness;
+  readonly relay: Relay;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
   readonly #options: MembershipOptions;
@@ -140,8 +142,13 @@ export class Membership {
     this.addresses = new MemberAddresses(context);
     this.timeoutRecord = new TimeoutRecord(context, (identity) => this.#persist(identity));
     const zones = new ZoneBalancer(context, liveness, this.#probation);
-    this.#stray = new StrayMember(context, (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress));
+    this.#stray = new StrayMember(context, {
+      onMoved: (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress),
+      onLeaderFound: (leader) => this.#admission.onLeaderFound(leader),
+    });
+    this.relay = new Relay(context);
     this.parts = [
+      this.relay,
       this.timeoutRecord,
       this.formation,
       this.peerProblems,
@@ -312,6 +319,7 @@ export class Membership {
   onLedgerReport(report: LedgerReport): void {
     // The node cannot stop in the middle of an iteration.
     if (report.kind === "lost") this.#context.defer(() => this.#onClaimLost(report));
+    else if (report.kind === "addresses") this.#stray.published = report.addresses;
     else this.ledger.onReport(report);
   }
 

@@ -14,7 +14,7 @@ export function announcePeerAddress(
 ): void {
   const { identity, options, environment, log } = context;
   const { peer } = options;
-  if (peer === undefined) return;
+  if (peer === undefined || peer.advertise === "") return;
   warnIfMoved(context, peer);
   const { advertise: peerAddress } = peer;
   // A single-node cluster that had no peer listener has no address.

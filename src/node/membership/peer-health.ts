@@ -44,7 +44,7 @@ export class PeerProblems {
     this.refresh();
   }
 
-  /** Records why a join request got no response, or that it got one. The joiner logs that itself. */
+  /** Records why a join request led nowhere, or that it did not fail. The joiner logs that itself. */
   onJoinAttempt(address: string, problem: string | undefined): void {
     if (problem === undefined) this.#problems.delete(address);
     else this.#problems.set(address, problem);

@@ -1,15 +1,17 @@
 /**
  * Reconnects a member that has no leader to a cluster whose members it may no longer know, because they
  * were all replaced while it was down. It asks the discovered addresses. If it was removed, it stops.
- * Otherwise the leader records its current address and dials it.
+ * Otherwise the leader records its current address and dials it. A member that only dials is told where the leader is.
  *
  * One response proves a removal: a committed configuration that is at least as new as the member's last
  * admission lacks it only if it was removed.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
+import type { PeerAddress } from "../../transport/transport.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
+import { isDialOnly } from "../context/node-options.ts";
 import {
   decodeLeaderQuery,
   decodeMembershipQuery,
@@ -20,17 +22,24 @@ import {
 } from "../frames/join-frames.ts";
 import { JOIN_RETRY_MS } from "../limits.ts";
 
+interface StrayMemberEvents {
+  onMoved(raft: Raft, id: MemberId, peerAddress: string): void;
+  onLeaderFound(leader: PeerAddress): void;
+}
+
 /** One per node. */
 export class StrayMember implements PolledComponent {
   /** Whether another member has confirmed this one's removal. */
   isRemoved = false;
+  /** Addresses that discovery has read since the node started. */
+  published: readonly string[] = [];
   readonly #context: NodeContext;
-  readonly #onMoved: (raft: Raft, id: MemberId, peerAddress: string) => void;
+  readonly #events: StrayMemberEvents;
   #dueAt = 0;
 
-  constructor(context: NodeContext, onMoved: (raft: Raft, id: MemberId, peerAddress: string) => void) {
+  constructor(context: NodeContext, events: StrayMemberEvents) {
     this.#context = context;
-    this.#onMoved = onMoved;
+    this.#events = events;
   }
 
   /** Returns undefined for any other kind of request. */
@@ -47,12 +56,18 @@ export class StrayMember implements PolledComponent {
     if (raft === undefined || !isTrusted || clusterId !== identity.clusterId || raft.commitIndex < knownFrom)
       return encodeMembershipResponse(false);
     const record = raft.configurationAt(raft.commitIndex).members.find(({ id }) => id === memberId);
-    if (record !== undefined && record.peerAddress !== peerAddress) defer(() => this.#onMoved(raft, memberId, peerAddress));
+    if (peerAddress === "") {
+      const leader = raft.configuration.members.find(({ id }) => id === raft.leader);
+      return encodeMembershipResponse(record === undefined, leader && { id: leader.id, address: leader.peerAddress });
+    }
+    if (record !== undefined && record.peerAddress !== peerAddress)
+      defer(() => this.#events.onMoved(raft, memberId, peerAddress));
     return encodeMembershipResponse(record === undefined);
   }
 
   isIdle(raft: Raft): boolean {
-    return this.#context.options.discovered === undefined || raft.leader !== undefined;
+    const { options } = this.#context;
+    return (options.discovered === undefined && !isDialOnly(options)) || raft.leader !== undefined;
   }
 
   deadline(): number {
@@ -67,9 +82,15 @@ export class StrayMember implements PolledComponent {
     // A node that was removed before it learned of its admission is admitted again, but may have recorded the first time.
     const joinedIndex = Math.max(identity.joinedIndex ?? 0, raft.previousConfigurationIndex);
     const query = encodeMembershipQuery({ clusterId, memberId, joinedIndex, peerAddress: options.peer!.advertise });
-    for (const address of options.join) {
+    const known = isDialOnly(options) ? raft.configuration.members.map(({ peerAddress }) => peerAddress) : [];
+    const onResponse = (bytes: Uint8Array): void => {
+      const { isRemoved, leader } = decodeMembershipResponse(bytes);
+      this.isRemoved ||= isRemoved;
+      if (leader !== undefined && raft.leader === undefined) this.#events.onLeaderFound(leader);
+    };
+    for (const address of new Set([...options.join, ...this.published, ...known.filter((each) => each !== "")])) {
       transport?.sendRequest?.(address, query).then(
-        (bytes) => defer(() => (this.isRemoved ||= decodeMembershipResponse(bytes))),
+        (bytes) => defer(() => onResponse(bytes)),
         () => {}, // Discovered addresses are often stale.
       );
     }

@@ -112,13 +112,15 @@ export class TwinGuard {
   checkHello({ memberId, bootId, peerAddress }: Hello): string | undefined {
     const { environment, options, transport } = this.#context;
     const run = this.#runs.get(memberId);
-    if (run === undefined || run.hello.bootId === bootId || run.hello.peerAddress === peerAddress) return undefined;
+    if (run === undefined || run.hello.bootId === bootId || (run.hello.peerAddress === peerAddress && peerAddress !== ""))
+      return undefined;
     const now = environment.clock.now();
     if (run.challenge?.bootId !== bootId) run.challenge = { bootId, since: now, pongAt: now, pingAt: undefined };
     const { since, pongAt } = run.challenge;
     const pingAt = (run.challenge.pingAt ??= now);
     // The first pong may have been on its way since before the earlier run ended.
-    if (pongAt >= since + options.heartbeatMs) return `${TWIN_REJECTION}which is running at ${run.hello.peerAddress}`;
+    if (pongAt >= since + options.heartbeatMs)
+      return `${TWIN_REJECTION}which is running at ${run.hello.peerAddress || "another machine"}`;
     if (now >= pingAt + TWIN_CONNECT_HEARTBEATS.alone * options.heartbeatMs + transport!.roundTripMs(memberId)) return undefined;
     transport!.ping(memberId);
     return `${PROVISIONAL_REJECTION}checking whether ${run.hello.name} is still running at ${run.hello.peerAddress}`;

@@ -2,7 +2,7 @@
  * Simulated peer connections. As in the real transport, a member sends to a peer over a connection
  * that it dialed itself, so each direction starts and fails independently. A member that is backing
  * off redials immediately when the other side dials it. A peer that is not at its own address is
- * sought at the one that it last dialed from, and at the hints.
+ * sought at the one that it last dialed from, and at the hints. One without an address is connected while its own connection is up.
  *
  * Bytes are copied on send and later compared with the sender's buffer, to detect premature buffer
  * reuse.
@@ -21,6 +21,7 @@ import {
   type Transport,
   type TransportEvents,
 } from "../../transport/transport.ts";
+import { DIAL_ONLY_BACKOFF_MS_MAX } from "../../transport/limits.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
@@ -266,7 +267,9 @@ export class SimEndpoint implements Transport {
     this.#connections = connections;
     for (const connection of dropped) {
       this.#disconnect(connection, "no longer a peer");
-      this.#network.endpointAt(connection.peer.address)?.resetTo(this.machineName);
+      (connection.peer.address === "" ? connection.remote : this.#network.endpointAt(connection.peer.address))?.resetTo(
+        this.machineName,
+      );
     }
   }
 
@@ -417,18 +420,39 @@ export class SimEndpoint implements Transport {
   }
 
   #dialAfter(connection: SimPeerConnection, delayMs: number): void {
+    this.#closeOtherDirection(connection);
     const generation = ++connection.generation;
     connection.state = "waiting";
     connection.remote = undefined;
-    this.#scheduler.after(delayMs + this.#delay(), () => {
+    if (connection.peer.address === "") return;
+    const waitMs = this.#hello().peerAddress === "" ? Math.min(delayMs, DIAL_ONLY_BACKOFF_MS_MAX) : delayMs;
+    this.#scheduler.after(waitMs + this.#delay(), () => {
       if (connection.generation === generation && this.isOpen) this.#dial(connection);
     });
+  }
+
+  /** Both directions between a member that only dials and its peer are one connection. */
+  #closeOtherDirection({ state, peer, remote }: SimPeerConnection): void {
+    if (state !== "up" || !this.isOpen || (peer.address !== "" && this.#hello().peerAddress !== "")) return;
+    const other = remote!.#connections.get(this.#hello().memberId);
+    if (other?.remote === this) remote!.#dropAfter(other, this.#delay(), "connection closed");
+  }
+
+  /** A member that only dials has connected. */
+  #openReturnPath(remote: SimEndpoint, hello: Hello): void {
+    const connection = this.#connections.get(hello.memberId);
+    if (!this.isOpen || remote.#connections.get(this.#hello().memberId)?.remote !== this) return;
+    // The real transport keeps the connection until the member is a peer.
+    if (connection?.peer.address !== "") return remote.resetTo(this.machineName);
+    if (connection.state === "up") this.#events.onDown(hello.memberId, "replaced by a newer connection");
+    connection.generation++;
+    this.#establish(connection, remote, hello);
   }
 
   /** The peer has dialed and was admitted. */
   #onAccepted({ memberId, bootId, peerAddress }: Hello): void {
     const connection = this.#connections.get(memberId);
-    if (connection === undefined) return;
+    if (connection === undefined || connection.peer.address === "") return;
     connection.movedTo = peerAddress === "" || peerAddress === connection.peer.address ? undefined : peerAddress;
     connection.attempts = 0;
     const isStale = connection.state === "up" && connection.bootId !== bootId;
@@ -501,6 +525,12 @@ export class SimEndpoint implements Transport {
       remote.#process.deliver(() => remote.#events.onRejected(from, localRejection));
       return;
     }
+    this.#establish(connection, remote, remoteHello);
+    const hello = this.#hello();
+    if (hello.peerAddress === "") remote.#process.deliver(() => remote.#openReturnPath(this, hello));
+  }
+
+  #establish(connection: SimPeerConnection, remote: SimEndpoint, remoteHello: Hello): void {
     connection.state = "up";
     connection.attempts = Math.max(0, connection.attempts - 1);
     connection.remote = remote;
@@ -551,6 +581,7 @@ export class SimEndpoint implements Transport {
   }
 
   #disconnect(connection: SimPeerConnection, reason: string): void {
+    this.#closeOtherDirection(connection);
     const wasUp = connection.state === "up";
     connection.generation++;
     connection.state = "down";
