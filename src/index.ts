@@ -4,6 +4,7 @@ import { createFactory } from "./engine/factory.ts";
 import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
 import { openSharedEngine } from "./sharing/open-shared-engine.ts";
 import type { OpenOptions } from "./engine/options/open-options.ts";
+import { warnIfAlone } from "./engine/settings/lone-member.ts";
 import { withEnvironment } from "./engine/settings/with-environment.ts";
 import type {
   BucketRestoreOptions,
@@ -24,7 +25,8 @@ export const Engine: {
    * Rejects with INVALID_ARGUMENT, also for options that conflict with the running process's; IN_USE, for the port
    * or a directory that cannot be shared; OVERLOADED, if too many processes are attached; INCOMPATIBLE, if the
    * directory belongs to another member or cluster or has a newer format; CORRUPT, NO_SPACE, DISK_FAILED or
-   * INTERNAL. A failed call leaves nothing running or locked.
+   * INTERNAL. With `discovery`, also rejects with UNAUTHENTICATED, PERMISSION_DENIED or NOT_FOUND for a wrong join key,
+   * wrong credentials or a missing bucket. A failed call leaves nothing running or locked.
    */
   open(options?: OpenOptions): Promise<EngineInterface>;
   /** Creates a data directory from a continuous backup. See docs/guides/backups.md. */
@@ -50,7 +52,12 @@ export const Engine: {
    */
   recover(options: RecoverOptions): Promise<RecoverResult>;
 } = /* @__PURE__ */ createFactory("Engine", {
-  open: (options) => withEnvironment(options, openSharedEngine),
+  open: (options) =>
+    withEnvironment(options, async (completed, platform) => {
+      const engine = await openSharedEngine(completed);
+      warnIfAlone(engine, completed, platform);
+      return engine;
+    }),
   restore: restoreLazily,
   recover: recoverLazily,
 });

@@ -45,3 +45,8 @@ export function detectHostingPlatform(env: Environment): HostingPlatform | undef
     return { name: "Azure Container Apps", graceMs: 30_000, network: "peer", release: env["CONTAINER_APP_REVISION"] };
   return undefined;
 }
+
+/** The advice for a platform whose `network` is "none". */
+export function describeMissingNetwork({ name }: HostingPlatform): string {
+  return `Replicas on ${name} cannot reach each other, so run \`d-engine serve\` elsewhere, and use connect() instead of Engine.open()`;
+}

@@ -19,3 +19,9 @@ export function isDevelopment(): boolean {
 export function emitProcessWarning(warning: Error): void {
   process.emitWarning(warning);
 }
+
+/** Returns whether a framework's build step is evaluating the application, unless the option says otherwise. */
+export function isBuildStep({ buildStep }: { readonly buildStep?: boolean | undefined }): boolean {
+  // oxlint-disable-next-line node/no-process-env -- Next.js announces its build step only here
+  return buildStep ?? process.env["NEXT_PHASE"] === "phase-production-build";
+}

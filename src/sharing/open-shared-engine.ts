@@ -12,6 +12,7 @@ import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-
 import { EngineError, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { isBuildStep } from "../host/node-process.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/node-standby-thread.ts";
 import { preloadNodeThread } from "../node/threads/thread-port.ts";
@@ -26,14 +27,14 @@ import { ProcessLeaseIds } from "./process-leases.ts";
 /**
  * Resolves once the node has recovered the data directory and is participating in its cluster. It
  * does not wait for a quorum, so three nodes can be opened sequentially. With `discovery`, it
- * waits until the replica is ready, and may also reject with ABORTED or UNSUPPORTED. Rejects with
+ * waits until the replica is ready, and may also reject with ABORTED or UNSUPPORTED, and with UNAUTHENTICATED,
+ * PERMISSION_DENIED or NOT_FOUND for a wrong join key, wrong credentials or a missing bucket. Rejects with
  * INVALID_ARGUMENT, IN_USE (directory or port), CORRUPT, INCOMPATIBLE, OVERLOADED, NO_SPACE or
  * DISK_FAILED.
  */
 export async function openSharedEngine(options: EngineOptions): Promise<Engine> {
   const resolved = checkEngineOptions(options);
-  // oxlint-disable-next-line node/no-process-env -- Next.js announces its build step only here
-  if (options.buildStep ?? process.env["NEXT_PHASE"] === "phase-production-build") return await openForBuildStep(options);
+  if (isBuildStep(options)) return await openForBuildStep(options);
   const { directory: dataDir, unsafeNoFsync } = resolved.node;
   if (dataDir === undefined || options.exclusive === true || resolved.thread === "inline")
     return await openResolvedEngine(resolved);

@@ -1,6 +1,7 @@
 /** Completes the options of Engine.open from the environment. */
 import { describeValue } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
+import { detectHostingPlatform, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import { DATA_DIR_DEFAULT, OPTION_DEPTH_MAX } from "../limits.ts";
 import type { EngineOptions } from "../options/engine-options.ts";
@@ -9,7 +10,7 @@ import type { OpenOptions } from "../options/open-options.ts";
 /** Calls `open` with the completed options, which it must validate. Rejects with INVALID_ARGUMENT. */
 export async function withEnvironment<T>(
   input: OpenOptions | undefined = {},
-  open: (options: EngineOptions) => Promise<T>,
+  open: (options: EngineOptions, platform: HostingPlatform | undefined) => Promise<T>,
 ): Promise<T> {
   if (typeof input !== "object" || input === null || Array.isArray(input) || input instanceof URL)
     throw invalidArgument("options", `must be an object, such as { dataDir: "./data" }, got ${describeValue(input)}`);
@@ -22,7 +23,7 @@ export async function withEnvironment<T>(
     ([name, value]) => name.startsWith("D_ENGINE_") && value !== undefined && value !== "",
   );
   const openWithDefaults = ({ dataDir = DATA_DIR_DEFAULT, ...rest }: OpenOptions): Promise<T> =>
-    open({ ...rest, dataDir } as EngineOptions);
+    open({ ...rest, dataDir } as EngineOptions, env === false ? undefined : detectHostingPlatform(env));
   if (variables.length === 0) return openWithDefaults(options);
   // The caller may change its objects while the module loads.
   const copy = copyOptions(options, OPTION_DEPTH_MAX);
