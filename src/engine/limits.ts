@@ -177,8 +177,16 @@ export const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
 /** Delays between a waiting replica's looks at the ledger, and between attempts to leave or seal. */
 export const DISCOVERY_POLL_MS_MIN = 250;
 export const DISCOVERY_POLL_MS_MAX = 2_000;
-/** After this long, a replica that has not found its cluster logs what it knows. */
-export const DISCOVERY_PATIENCE_MS = 10_000;
+/** After this long, a starting replica warns of what keeps it waiting. The next look at the ledger comes within the promised ten seconds. */
+export const DISCOVERY_PATIENCE_MS = 7_000;
+/** How long a cause must have lasted by then. A slow start passes through the same states, but only briefly. */
+export const DISCOVERY_CAUSE_MS_MIN = 1_500;
+/** How often a starting replica examines its node's status, which costs no I/O. */
+export const DISCOVERY_DIAGNOSIS_INTERVAL_MS = 250;
+/** Maximum number of causes that it remembers, so as not to repeat them. */
+export const DISCOVERY_CAUSES_MAX = 32;
+/** Maximum number of distinct errors that an engine without a logger emits as process warnings. */
+export const UNLOGGED_ERRORS_MAX = 32;
 /** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
 export const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
 /** A cluster has vanished once a replica has seen no evidence of a leader for this long. It spans two missed heartbeats. */

@@ -11,6 +11,8 @@ import type { Engine } from "./engine.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "./embedded-engine.ts";
 import type { EngineOptions } from "./options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "./options/resolve-options.ts";
+import { internalsOf } from "./engine-internals.ts";
+import { warnOfErrors } from "./urgent-log.ts";
 
 /** Like Engine.open with `exclusive`. */
 export async function openEngine(options: EngineOptions): Promise<Engine> {
@@ -37,8 +39,11 @@ export async function openResolvedEngine(resolved: ResolvedOptions): Promise<Emb
     if (startBackup !== undefined) EmbeddedEngine.startBackup(engine, startBackup);
     return engine;
   };
-  if (resolved.discovery === undefined) return open(resolved.node);
-  return (await import("./discovery/open-replica.ts")).openReplica(resolved, open);
+  const engine = await (resolved.discovery === undefined
+    ? open(resolved.node)
+    : (await import("./discovery/open-replica.ts")).openReplica(resolved, open));
+  warnOfErrors(internalsOf(engine)!.status);
+  return engine;
 }
 
 /**

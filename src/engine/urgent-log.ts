@@ -1,9 +1,22 @@
 /** Reports what an operator must see, also in an application that has no `log`. */
 import { callLogger, type ClientSettings, type LogRecord } from "../client/settings.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
+import type { StatusTracker } from "../client/cluster/status-tracker.ts";
+import { UNLOGGED_ERRORS_MAX } from "./limits.ts";
 
 /** Without a logger, emits `warning` as a process warning, if there is one. */
 export function logOrWarn(log: ClientSettings["log"], record: LogRecord, warning: string | undefined): void {
   if (log !== undefined) callLogger(log, record);
   else if (warning !== undefined) emitProcessWarning(Object.assign(new Error(warning), { name: "DEngineWarning" }));
+}
+
+/** Without a logger, emits each kind of error once as a process warning, such as that the node has failed or was superseded. */
+export function warnOfErrors(status: StatusTracker): void {
+  const emitted = new Set<string>();
+  status.onUnloggedError = (message, fields) => {
+    if (emitted.has(message)) return;
+    if (emitted.add(message).size > UNLOGGED_ERRORS_MAX) emitted.clear();
+    const reason = fields["reason"] === undefined ? "" : `: ${fields["reason"]}`;
+    logOrWarn(undefined, { level: "error", message, fields }, `member ${status.node.name}: ${message}${reason}`);
+  };
 }

@@ -170,14 +170,39 @@ test("a used disk waits at a bucket that lacks its cluster, unless that cluster 
   assert.ok(existsSync(path.join(root, "data-0", `abandoned-${sealed.memberId}`)));
 });
 
-test("a replica with the wrong join key reports that a peer is running", async (context) => {
-  const { ports, logs, open } = await createDeployment(context);
+test("a replica with the wrong join key is rejected", async (context) => {
+  const { ports, open } = await createDeployment(context);
   await open(0);
-  const abort = new AbortController();
-  const opening = open(1, { peer: { listen: `127.0.0.1:${ports[1]}`, joinKey: "w".repeat(32) }, signal: abort.signal });
-  await eventually(() => logs.some((line) => /^waiting for a cluster a peer is running.*same join key/.test(line)));
-  abort.abort();
-  await assert.rejects(opening, { code: "ABORTED" });
+  const opening = open(1, { peer: { listen: `127.0.0.1:${ports[1]}`, joinKey: "w".repeat(32) } });
+  await assert.rejects(opening, { code: "UNAUTHENTICATED", message: /do not accept peer\.joinKey.*same join key/ });
+});
+
+test("replicas that only dial wait for a cluster, reach each other, and survive the replacement of its voter", async (context) => {
+  const { logs, open } = await createDeployment(context);
+  const peer = { listen: false, joinKey } as const;
+  const opening = Promise.all([open(0, { peer }), open(1, { peer })]);
+  await until(() => logs.some((line) => line.includes("a replica that only dials does not start one")));
+  const old = await open(2);
+  const [a, b] = await opening;
+  const exchange = async (): Promise<void> => {
+    await using subscription = b.channel("news").subscribe();
+    await subscription.ready();
+    await a.channel("news").publish("hello");
+    for await (const { kind } of subscription) if (kind === "message") return;
+  };
+  await exchange();
+  await assert.rejects(old.cluster.promote(a.memberId), /does not listen for peers/);
+
+  const next = await open(3);
+  await old.close();
+  await a.withLock("locks/a", () => a.put("k", "1"));
+  assert.equal((await b.get("k"))?.text(), "1");
+  await exchange();
+  await a.close();
+  await next.close();
+  assert.ok(logs.some((line) => line.startsWith("sealed the backup")));
+  await b.close();
+  await assert.rejects(open(3, { peer }), { code: "INCOMPATIBLE", message: /listens for peers, but this node only dials/ });
 });
 
 test("a replica does not dial a Unix socket that the bucket names", { skip: process.platform === "win32" }, async (context) => {

@@ -47,6 +47,8 @@ export interface DeploymentOptions {
   readonly maxRequestGapMs?: number;
   /** How much the rate of a machine's clock may be off. Default: 0. */
   readonly clockDrift?: number;
+  /** Makes the log short, so that newcomers need a snapshot. */
+  readonly truncatesLog?: boolean;
 }
 
 export interface SimReplica {
@@ -61,12 +63,13 @@ export interface SimReplica {
   raft: () => Raft | undefined;
   machine: () => KvMachine | undefined;
   closeError?: Error;
+  abortError?: Error;
   isStopping: boolean;
   /** When the last of its acknowledged writes was issued. */
   wroteAt: number;
-  /** Since when it has reported that it is ready, or Infinity. */
   /** The process warnings that it would emit without a logger. */
   readonly warnings: string[];
+  /** Since when it has reported that it is ready, or Infinity. */
   readySince: number;
   /** The replica loses power when it has sent this many more requests to the bucket, each of which still takes effect. */
   requestsLeft: number;
@@ -80,6 +83,8 @@ export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "if
   /** The `name` option, if it differs from the machine's name. */
   readonly memberName?: string | undefined;
   readonly zone?: string | undefined;
+  /** Sets `peer.listen` to false. */
+  readonly onlyDials?: boolean | undefined;
 }
 
 const DNS_NAME = "replicas.test";
@@ -112,6 +117,8 @@ export class SimDeployment {
   requestProblem: string | undefined;
   /** Drops requests to join, and delivers all others. */
   dropsJoinRequests = false;
+  /** Replicas whose peer port is behind a firewall. Their own connections work. */
+  readonly firewalled: Set<string> = new Set();
   /** Suspends the load. */
   isIdle = false;
   /** Starts another load on each replica. */
@@ -178,7 +185,8 @@ export class SimDeployment {
     };
     const onError = (error: Error): void => {
       if (error instanceof SimulatedCrash) this.crash(replica);
-      else if (!EngineError.is(error, "ABORTED")) replica.openError = error;
+      else if (EngineError.is(error, "ABORTED")) replica.abortError = error;
+      else replica.openError = error;
     };
     scheduler.after(random.between(0, 30), () =>
       replica.process.deliver(
@@ -306,7 +314,11 @@ export class SimDeployment {
     disk.endProcess();
   }
 
-  async #open(replica: SimReplica, random: SimRandom, { zone, memberName, ...options }: ReplicaStart): Promise<EmbeddedEngine> {
+  async #open(
+    replica: SimReplica,
+    random: SimRandom,
+    { zone, memberName, onlyDials, ...options }: ReplicaStart,
+  ): Promise<EmbeddedEngine> {
     const { name, process, disk } = replica;
     const { hasBackup } = this.#options;
     const clock = process.applicationClock;
@@ -322,7 +334,7 @@ export class SimDeployment {
       dataDir: `/simulated/${name}`,
       discovery: this.#options.discovery === "dns" ? `dns:${DNS_NAME}` : "s3://simulated",
       backup: hasBackup ? { url: "s3://simulated" } : undefined,
-      peer: { listen: `${name}:${PORT}`, insecure: true, zone },
+      peer: { listen: onlyDials !== true && `${name}:${PORT}`, insecure: true, zone },
       signal: replica.abort.signal,
       log,
     });
@@ -358,7 +370,13 @@ export class SimDeployment {
         return [(await raceTimer(process.clock, isListening ? responseMs : connectMs, response).catch(() => {})) ?? "unknown"];
       },
       createTransport: (hello, events) => {
-        const transport = this.network.open({ process, address: `${name}:${PORT}`, hello, events, hints });
+        const transport = this.network.open({
+          process,
+          address: `${name}:${onlyDials === true || this.firewalled.has(name) ? 1 : PORT}`,
+          hello,
+          events,
+          hints,
+        });
         const send = transport.sendRequest!.bind(transport);
         transport.sendRequest = (address, request) => sendVia(send, address, request);
         return Promise.resolve(transport);
@@ -368,7 +386,7 @@ export class SimDeployment {
     const { engine } = await discoverCluster({
       sendRequest: (address, request) => sendVia(requester.sendRequest!.bind(requester), address, request),
       discovery: discovery!,
-      node: { ...node, defaultName: name },
+      node: { ...node, defaultName: name, ...(this.#options.truncatesLog === true ? { minSnapshotLogBytes: 4_096 } : {}) },
       clock,
       random,
       log,

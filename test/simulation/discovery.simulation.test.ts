@@ -52,7 +52,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a cluster that rejects the handshake is reported as vanished",
     "a replica whose handshake is rejected",
     /harmful advice/,
-    [DISCOVERY, "now < this.#rejectedAt + DISCOVERY_LOG_INTERVAL_MS", "false"],
+    ["engine/discovery/wait-reporter.ts", "now < this.#rejection.at + DISCOVERY_LOG_INTERVAL_MS", "false"],
   ],
   [
     "the bucket is sealed without waiting for the upload",

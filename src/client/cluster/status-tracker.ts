@@ -21,6 +21,8 @@ export class StatusTracker {
   readonly members: LatestValue<Members>;
   /** Called after each update from the node. */
   onUpdate: (() => void) | undefined;
+  /** Receives the errors that would be logged if there were a logger. */
+  onUnloggedError: ((message: string, fields: LogRecord["fields"]) => void) | undefined;
   /** Set once close() has asked the cluster to remove this member. */
   isLeaving = false;
   readonly #context: ClientContext;
@@ -112,7 +114,7 @@ export class StatusTracker {
   /** Calls the log callback, with names in place of member IDs. Ignores any error from it. */
   log(level: LogRecord["level"], message: string, fields: LogRecord["fields"]): void {
     const { log } = this.#context.settings;
-    if (log === undefined) return;
+    if (log === undefined) return level === "error" ? this.onUnloggedError?.(message, fields) : undefined;
     const { members } = this.#status.members;
     const record = { level, message: withMemberNames(message, members), fields: withMemberNamesInFields(fields, members) };
     // Run in the async context that opened the engine, not that of the call whose response just arrived.

@@ -5,33 +5,30 @@
  * simulator runs it as it is.
  */
 import { throwIfCallAborted } from "../../client/calls/client-context.ts";
-import type { LogRecord } from "../../client/settings.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import { formatMemberEndpoints, parseMemberEndpoints, withoutSharedEndpoints } from "../../host/address.ts";
+import { withoutSharedEndpoints } from "../../host/address.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { randomId } from "../../host/random.ts";
 import type { Identity } from "../../node/context/node-context.ts";
-import type { NodeOptions } from "../../node/context/node-options.ts";
+import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
 import { decodeLeaderResponse, encodeLeaderQuery } from "../../node/frames/join-frames.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
+import { checkDialOnly } from "../../node/membership/identity.ts";
 import { copyError, isCopyError } from "../../node/membership/twins.ts";
 import { describeRecovery } from "../../protocol/status-warnings.ts";
-import { isHandshakeRejection } from "../../transport/socket-errors.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import {
   ADMISSION_POLL_MS,
   DISCOVERY_CHECK_MS,
   DISCOVERY_LOG_INTERVAL_MS,
-  DISCOVERY_PATIENCE_MS,
   DISCOVERY_POLL_MS_MAX,
   DISCOVERY_POLL_MS_MIN,
   DISCOVERY_REPAIR_INTERVAL_MS,
   FENCE_COPY_WAIT_MS,
   LEADER_SILENCE_MS,
 } from "../limits.ts";
-import type { ResolvedDiscovery } from "../options/discovery-options.ts";
 import { LeaderWatch, type ClusterPhase } from "./leader-watch.ts";
-import type { Generation, GenerationClaim, Ledger, MemberRun } from "./ledger.ts";
+import { withoutSocketPaths, type Generation, type GenerationClaim, type Ledger, type MemberRun } from "./ledger.ts";
 import {
   isPrepared,
   preparedRevision,
@@ -44,14 +41,19 @@ import { Replica, type ReplicaContext } from "./replica.ts";
 import { claimNextRun, isLastRun } from "./run-claim.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 import { StoreVerifier } from "./store-verifier.ts";
+import {
+  describeLearnerWait,
+  isBucketMisconfigured,
+  WaitReporter,
+  type WaitingNode,
+  type WaitReporterHost,
+} from "./wait-reporter.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { internalsOf } from "../engine-internals.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 
-export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "clock" | "random"> {
+export interface DiscoveryHost extends WaitReporterHost, Pick<PredecessorReaderOptions, "random"> {
   readonly backup: (PredecessorReaderOptions["backup"] & ReplicaContext["backup"]) | undefined;
-  readonly discovery: ResolvedDiscovery;
-  readonly node: NodeOptions;
   /** Undefined with DNS and no backup. */
   readonly ledger: Ledger | undefined;
   readonly disk: ReplicaDisk;
@@ -59,17 +61,36 @@ export interface DiscoveryHost extends Pick<PredecessorReaderOptions, "clock" | 
   open(node: NodeOptions): Promise<EmbeddedEngine>;
   /** Sends a request to a peer, whether or not a node is running. */
   sendRequest(address: string, request: Uint8Array): Promise<Uint8Array>;
-  /** Must not throw. */
-  /** An application without a logger gets `warning` as a process warning. */
-  log(record: LogRecord, warning?: string): void;
 }
 
 /** Ends a step that cannot go on yet. Any other error ends the discovery. */
-class Wait extends Error {}
+class Wait extends Error {
+  readonly reason: string = this.message;
+  key: string = this.message;
+}
 
-/** Resolves once the replica is ready. Rejects like Engine.open, and with ABORTED or UNSUPPORTED. */
+/** The errors of a failing bucket name various objects, but are one cause. */
+function toWait(error: unknown): Wait {
+  return error instanceof Wait
+    ? error
+    : Object.assign(new Wait(messageOf(error)), EngineError.is(error) ? { key: error.code } : {});
+}
+
+/** Resolves once the replica is ready. Rejects like Engine.open, and with ABORTED, UNSUPPORTED or the error of a misconfigured bucket. */
 export async function discoverCluster(host: DiscoveryHost): Promise<Replica> {
-  return await new ClusterDiscovery(host).run();
+  const discovery = new ClusterDiscovery(host);
+  return await discovery.run().catch((error: unknown) => {
+    throw discovery.explain(error);
+  });
+}
+
+interface AwaitedCluster {
+  readonly nonce: string;
+  readonly watch: LeaderWatch;
+  /** When to ask its members for their leader, and when one last had one. */
+  askAt: number;
+  reachedAt: number;
+  vanished?: { readonly advice: string; readonly until: number } | undefined;
 }
 
 class ClusterDiscovery {
@@ -78,26 +99,29 @@ class ClusterDiscovery {
   /** The record of this replica in a cluster that it prepares. */
   readonly #self: InitialMember;
   readonly #store: StoreVerifier | undefined;
-  readonly #startedAt: number;
+  readonly #waits: WaitReporter;
   #hasOpened = false;
   #hasJustClaimed = false;
+  /** Whether this process has sent a claim or run a node. */
+  #mayHaveCluster = false;
   /** The incarnation that an earlier process left in the directory, until this one has claimed its next run. */
   #inherited: string | undefined;
   /** Whether `abandonCluster` was used to replace a lost ledger. The cluster itself may be intact. */
   #hasReplacedLedger = false;
-  /** The cluster that this replica is waiting for, since when, and when to ask its members for their leader. */
-  #waiting: { readonly nonce: string; readonly watch: LeaderWatch; readonly since: number; askAt: number } | undefined;
-  #rejectedAt = Number.NEGATIVE_INFINITY;
+  #waiting: AwaitedCluster | undefined;
   #repairedAt = Number.NEGATIVE_INFINITY;
-  #logged = { reason: "", at: 0 };
 
   constructor(host: DiscoveryHost) {
     this.#host = host;
-    this.#startedAt = host.clock.now();
+    this.#waits = new WaitReporter(host, this.#bootstrapAdvice);
     this.#directory = new ReplicaDirectory(host.disk, host.random);
     this.#store = host.ledger && new StoreVerifier({ ...host, bucket: host.ledger.bucket });
     const name = host.node.name || host.node.defaultName;
     this.#self = { name, peerAddress: host.node.peer!.advertise, needsClusterLease: host.discovery.recoversAutomatically };
+  }
+
+  explain(error: unknown): unknown {
+    return this.#waits.explain(error);
   }
 
   async run(): Promise<Replica> {
@@ -110,6 +134,7 @@ class ClusterDiscovery {
       if (!this.#hasJustClaimed) throwIfCallAborted(this.#host.discovery.signal);
       this.#hasJustClaimed = false;
       const identity = this.#directory.readIdentity();
+      checkDialOnly(identity, this.#host.node);
       try {
         const replica = await (ledger === undefined ? this.#stepWithoutLedger(identity) : this.#step(ledger, identity));
         if (replica !== undefined) return replica;
@@ -117,7 +142,7 @@ class ClusterDiscovery {
       } catch (error) {
         if (!(error instanceof Wait)) throw error;
         throwIfCallAborted(this.#host.discovery.signal);
-        this.#logWait(error.message);
+        this.#waits.report(error);
         delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
         const cancellation = new Cancellation();
         const undo = cancellation.cancelOnAbort(discovery.signal);
@@ -130,14 +155,18 @@ class ClusterDiscovery {
   async #stepWithoutLedger(identity: Identity | undefined): Promise<Replica | void> {
     if (identity?.superseded !== undefined) return this.#archive(identity);
     if (identity !== undefined && this.#isSpent(identity)) return this.#directory.discard(identity);
-    if (identity?.clusterId || !this.#directory.hasBootstrapRequest()) return this.#open(undefined, identity);
+    if (identity?.clusterId || !this.#hasBootstrapRequest()) return this.#open(undefined, identity);
     if (identity !== undefined) return this.#directory.discard(identity);
     this.#directory.takeBootstrapRequest();
     return this.#directory.prepare(this.#self, 1, undefined);
   }
 
+  #hasBootstrapRequest(): boolean {
+    return !isDialOnly(this.#host.node) && this.#directory.hasBootstrapRequest();
+  }
+
   async #step(ledger: Ledger, identity: Identity | undefined): Promise<Replica | void> {
-    const newest = await remote(ledger.readNewest());
+    const newest = await this.#access(this.#readNewest(ledger));
     const number = newest?.number ?? 0;
     if (identity?.superseded !== undefined && newest !== undefined) return this.#setAside(ledger, newest, identity);
     const recorded = this.#readRecordedCluster(identity);
@@ -252,16 +281,21 @@ class ClusterDiscovery {
     const { clusterId, nonce } = newest;
     if (this.#waiting?.nonce !== nonce) {
       const isAbandoned = clusterId === discovery.abandonCluster && !this.#hasReplacedLedger;
-      const mayFence = (isLeased: boolean): boolean => isAbandoned || (isLeased && discovery.recoversAutomatically);
+      const mayFence = (isLeased: boolean): boolean =>
+        !isDialOnly(this.#host.node) && (isAbandoned || (isLeased && discovery.recoversAutomatically));
       const watch = new LeaderWatch({ ledger, clusterId, clock, mayFence, log });
-      this.#waiting = { nonce, watch, since: clock.now(), askAt: clock.now() + DISCOVERY_POLL_MS_MAX };
+      this.#waiting = { nonce, watch, reachedAt: Number.NEGATIVE_INFINITY, askAt: clock.now() + DISCOVERY_POLL_MS_MAX };
     }
     const waiting = this.#waiting;
     if (asksAtOnce || clock.now() >= waiting.askAt) {
       waiting.askAt = clock.now() + DISCOVERY_POLL_MS_MIN;
       for (const address of await this.#findAddresses(newest)) {
         this.#host.sendRequest(withoutSharedEndpoints(address, this.#self.peerAddress), encodeLeaderQuery(clusterId)).then(
-          (response) => decodeLeaderResponse(response) && waiting.watch.onLeader(),
+          (response) => {
+            if (!decodeLeaderResponse(response)) return;
+            waiting.watch.onLeader();
+            waiting.reachedAt = clock.now();
+          },
           () => {}, // Discovered addresses are often stale.
         );
       }
@@ -280,10 +314,10 @@ class ClusterDiscovery {
   /** Prepares the empty directory for the generation after `newest`, whose sealed state may have been read already. */
   async #prepare(ledger: Ledger, newest: Generation | undefined, known?: StartingState): Promise<void> {
     const { node, discovery, backup } = this.#host;
-    if (node.staysLearner) throw new Wait("no cluster is running, and a learner does not start one");
+    if (node.staysLearner) throw new Wait(describeLearnerWait(node));
     if (newest === undefined) {
       // The cluster that wrote a backup may be running without discovery, or its ledger may have been deleted.
-      const clusterId = backup && (await remote((await this.#loadPredecessor(ledger)).findBackedUpCluster()));
+      const clusterId = backup && (await this.#access((await this.#loadPredecessor(ledger)).findBackedUpCluster()));
       if (clusterId !== undefined) return this.#claim(ledger, 1, { clusterId, revision: 0 });
       if (discovery.dnsAddress !== undefined && !this.#directory.takeBootstrapRequest()) throw new Wait(this.#bootstrapAdvice);
       return this.#directory.prepare(this.#self, 1, undefined);
@@ -349,7 +383,10 @@ class ClusterDiscovery {
     const bumped = (newest?.revision ?? 0) + (restored === undefined ? 0 : RECOVERY_REVISION_BUMP);
     const revision = Math.max(bumped, restored?.startRevision ?? 0);
     if (clusterId !== "" && (newest === undefined || newest.clusterId === this.#host.discovery.abandonCluster)) {
-      if (phase === "running" || phase === "vanished") throw new Wait(this.#describeWait(newest!));
+      if (phase === "running" || phase === "vanished")
+        throw new Wait(
+          `cluster ${newest!.clusterId} may be replaced only once it has had no leader for ${LEADER_SILENCE_MS / 1_000} seconds`,
+        );
       return this.#claim(ledger, (newest?.number ?? 0) + 1, { clusterId, revision });
     }
     const message =
@@ -360,8 +397,10 @@ class ClusterDiscovery {
   }
 
   async #claim(ledger: Ledger, number: number, claim: Omit<GenerationClaim, "address" | "nonce">): Promise<void> {
-    await remote(this.#store!.verifyForClaim());
+    if (isDialOnly(this.#host.node)) throw new Wait(describeLearnerWait(this.#host.node));
+    await this.#access(this.#store!.verifyForClaim());
     throwIfCallAborted(this.#host.discovery.signal);
+    this.#mayHaveCluster = true;
     await remote(ledger.claim(number, { ...claim, address: this.#self.peerAddress, nonce: randomId(this.#host.random) }));
     this.#hasJustClaimed = true;
   }
@@ -372,7 +411,7 @@ class ClusterDiscovery {
     if (generation !== undefined) await this.#directory.saveLedgerCluster(identity, generation.clusterId);
     const isClaimant = identity?.phase === "pending";
     const join = isClaimant && generation !== undefined ? [this.#self.peerAddress] : await this.#findAddresses(generation);
-    if (generation !== undefined) await remote(this.#store!.verify());
+    if (generation !== undefined) await this.#access(this.#store!.verify());
     const { durableIndexes, configurationIndex } = (identity && this.#waiting?.watch.heartbeat) ?? {};
     const last = identity && this.#directory.readRun(identity);
     const durableIndex = identity && durableIndexes?.[identity.memberId];
@@ -384,7 +423,7 @@ class ClusterDiscovery {
       if (isCopyError(error) && identity !== undefined) return this.#directory.supersede(identity, error.message);
       throw error;
     }
-    this.#hasOpened = true;
+    this.#hasOpened = this.#mayHaveCluster = true;
     const isInherited = generation !== undefined && identity !== undefined && identity.incarnation === this.#inherited;
     const run = isInherited ? this.#claimRun(ledger!, last!, engine) : this.#readOwnRun(generation);
     const replica = new Replica(engine, {
@@ -406,9 +445,12 @@ class ClusterDiscovery {
       backup,
     });
     let leave = false;
+    const stopWatching = this.#waits.watchNode(() => this.#inspect(replica, generation, join));
     try {
-      const [claimed] = await Promise.all([run, remote(replica.checkWins())]);
-      if (claimed !== undefined && (await this.#waitUntilReady(replica, generation, join))) {
+      const isReady = await Promise.all([run, remote(replica.checkWins())])
+        .then(([claimed]) => claimed !== undefined && this.#waitUntilReady(replica, generation, join))
+        .finally(stopWatching);
+      if (isReady) {
         this.#directory.takeBootstrapRequest();
         if (isClaimant && identity.restored !== undefined) await replica.waitForFirstBase();
         replica.start(await this.#readOwnRun(generation));
@@ -468,13 +510,24 @@ class ClusterDiscovery {
       if (state.kind === "removed" || state.kind === "closed") return false;
       if (replica.status.isSealed === true) return this.#finishSeal(replica, generation?.sealedIndex !== undefined);
       if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
+      this.#waits.checkJoinKey(this.#inspect(replica, generation, join));
       if (engine.leader() !== undefined) this.#waiting?.watch.onLeader();
       else if (await this.#hasChanged(replica, generation, join)) return false;
     }
   }
 
+  #inspect({ status }: Replica, generation: Generation | undefined, join: readonly string[]): WaitingNode {
+    const { watch, reachedAt = Number.NEGATIVE_INFINITY, vanished } = this.#waiting ?? {};
+    const leaderAt = watch?.evidenceAt ?? Number.NEGATIVE_INFINITY;
+    return {
+      status,
+      join,
+      cluster: generation && { clusterId: generation.clusterId, leaderAt, reachedAt, advice: vanished?.advice },
+    };
+  }
+
   async #finishSeal(replica: Replica, needsBase: boolean): Promise<false> {
-    this.#logWait("this member sealed its cluster, and must finish uploading the backup");
+    if (isDialOnly(this.#host.node)) throw new Wait(describeLearnerWait(this.#host.node));
     const { signal } = this.#host.discovery;
     // Closing the engine ends an upload that is waiting for the bucket.
     const abort = (): void => void replica.engine.close({ leave: false });
@@ -483,59 +536,49 @@ class ClusterDiscovery {
     return false;
   }
 
-  /** Returns whether a node without a leader should make way for another step, and otherwise logs why it waits. */
+  /** Returns whether a node without a leader should make way for another step. */
   async #hasChanged(replica: Replica, generation: Generation | undefined, join: readonly string[]): Promise<boolean> {
     const { engine } = replica;
-    const { ledger } = this.#host;
-    if (generation === undefined) {
-      if (engine.clusterId !== "") this.#logWait(`cluster ${engine.clusterId} has no quorum, or has not been found yet`);
-      else if (this.#directory.hasBootstrapRequest()) return true;
-      else if (!this.#reportRejection(replica)) this.#logWait(this.#bootstrapAdvice);
-      return false;
-    }
+    const { ledger, clock } = this.#host;
+    if (generation === undefined) return engine.clusterId === "" && this.#hasBootstrapRequest();
     try {
-      const newest = await ledger!.readNewest();
+      const newest = await this.#readNewest(ledger!);
       if (newest?.number !== generation.number || newest.sealedIndex !== undefined) return true;
       if (engine.leader() !== undefined) return false;
       const phase = await this.#observe(ledger!, newest);
       if (phase === "fenced" || phase === "vacant") return true;
       if ((await this.#findAddresses(newest)).some((address) => !join.includes(address))) return true;
-      if (this.#reportRejection(replica)) return false;
-      if (phase === "vanished") {
-        if (this.#isLogDue(newest.clusterId)) await this.#logVanished(ledger!, newest);
-      } else if (this.#host.clock.now() >= this.#waiting!.since + DISCOVERY_PATIENCE_MS)
-        this.#logWait(this.#describeWait(newest));
+      const waiting = this.#waiting!;
+      if (phase !== "vanished") waiting.vanished = undefined;
+      else if (clock.now() >= (waiting.vanished?.until ?? 0))
+        waiting.vanished = {
+          advice: await this.#describeVanished(ledger!, newest),
+          until: clock.now() + DISCOVERY_LOG_INTERVAL_MS,
+        };
     } catch (error) {
-      this.#logWait(messageOf(error));
+      if (EngineError.is(error, "ABORTED")) throw error;
+      this.#waits.report(toWait(error));
     }
     return false;
   }
 
-  /** Returns whether a peer has recently rejected a handshake. It is running, so advice to start another cluster would do harm. */
-  #reportRejection({ status }: Replica): boolean {
-    const now = this.#host.clock.now();
-    const rejection = status.peerProblems.find(isHandshakeRejection);
-    if (rejection !== undefined) {
-      this.#rejectedAt = now;
-      this.#logWait(`a peer is running, but the TLS handshake with it fails: ${rejection}`, "handshake");
-    }
-    // A DNS name may lead to a running peer at one attempt, and to a stale address at the next.
-    return now < this.#rejectedAt + DISCOVERY_LOG_INTERVAL_MS;
+  #readNewest(ledger: Ledger): Promise<Generation | undefined> {
+    // If the claim has succeeded, only this replica can seal that cluster.
+    return this.#waits.watchRead(ledger.url, ledger.readNewest(), this.#mayHaveCluster ? undefined : this.#host.discovery.signal);
   }
 
-  #describeWait({ clusterId }: Generation): string {
-    if (this.#host.clock.now() >= this.#waiting!.watch.evidenceAt + LEADER_SILENCE_MS / 2)
-      return `cluster ${clusterId} has no reachable leader; watching it for ${LEADER_SILENCE_MS / 1_000} seconds`;
-    return `cluster ${clusterId} is running with a quorum, so nothing may replace it. Check that this replica and its members can reach each other's peer addresses`;
+  /** Like remote(), but rejects what only other settings can fix, unless the cluster may depend on this process by now. */
+  #access<T>(request: Promise<T>): Promise<T> {
+    return request.catch((error: unknown) => {
+      if (EngineError.is(error, "ABORTED") || (!this.#mayHaveCluster && isBucketMisconfigured(error))) throw error;
+      return remote(request);
+    });
   }
 
-  async #logVanished(ledger: Ledger, generation: Generation): Promise<void> {
+  async #describeVanished(ledger: Ledger, generation: Generation): Promise<string> {
     const { clusterId } = generation;
     const loss = await (await this.#loadPredecessor(ledger)).describeLoss(generation);
-    this.#logWait(
-      `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. If its replicas are gone for good, start one with abandonCluster: "${clusterId}". That loses ${loss}`,
-      clusterId,
-    );
+    return `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. If its replicas are gone for good, start one with abandonCluster: "${clusterId}". That loses ${loss}`;
   }
 
   get #bootstrapAdvice(): string {
@@ -550,10 +593,6 @@ class ClusterDiscovery {
     return new module.PredecessorReader({ ledger, backup, clock, random, signal: discovery.signal });
   }
 
-  #isLogDue(key: string): boolean {
-    return key !== this.#logged.reason || this.#host.clock.now() >= this.#logged.at + DISCOVERY_LOG_INTERVAL_MS;
-  }
-
   async #archive(identity: Identity): Promise<void> {
     const fields = { cluster: identity.clusterId, directory: await this.#directory.archive(identity) };
     const { superseded: reason } = identity;
@@ -564,24 +603,11 @@ class ClusterDiscovery {
       this.#host.log({ level: "warn", message, fields: { ...fields, reason } }, `${message} in ${fields.directory}: ${reason}`);
     }
   }
-
-  #logWait(reason: string, key = reason): void {
-    if (!this.#isLogDue(key)) return;
-    this.#logged = { reason: key, at: this.#host.clock.now() };
-    const warning = this.#logged.at >= this.#startedAt + LEADER_SILENCE_MS ? `waiting for a cluster: ${reason}` : undefined;
-    this.#host.log({ level: "warn", message: "waiting for a cluster", fields: { reason } }, warning);
-  }
 }
 
 /** Whatever goes wrong with a bucket, a replica waits, unless its format belongs to another version or it fails the probe. */
 function remote<T>(request: Promise<T>): Promise<T> {
   return request.catch((error: unknown) => {
-    throw EngineError.is(error, "INCOMPATIBLE") || EngineError.is(error, "UNSUPPORTED") ? error : new Wait(messageOf(error));
+    throw EngineError.is(error, "INCOMPATIBLE") || EngineError.is(error, "UNSUPPORTED") ? error : toWait(error);
   });
-}
-
-/** A Unix socket is dialed without TLS, so whoever can write to the bucket must not choose one. Returns nothing if no endpoint is left. */
-function withoutSocketPaths(address: string): readonly string[] {
-  const endpoints = parseMemberEndpoints(address)!.filter((endpoint) => !("path" in endpoint));
-  return endpoints.length === 0 ? [] : [formatMemberEndpoints(endpoints)];
 }
