@@ -4,7 +4,6 @@ import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { EngineOptions } from "d-engine";
-import { TRANSPORT_LIMITS } from "../../src/transport/limits.ts";
 import { namespacesUnavailableReason } from "../chaos/namespace-network.ts";
 import { NamespaceRouter } from "../chaos/namespaces.ts";
 import type { LoadResult, NodeProcessCommand, TestNode } from "../support/node-commands.ts";
@@ -15,7 +14,7 @@ import { temporaryDirectory } from "../support/temporary-directory.ts";
 const skip = (await namespacesUnavailableReason()) ?? false;
 
 test(
-  "replicas meet over IPv6 without waiting for an IPv4 address that hangs, or that they all have",
+  "replicas meet over IPv6 beside an IPv4 address that hangs, and one that they all have",
   { skip, timeout: 120_000 },
   async (context) => {
     const directory = temporaryDirectory();
@@ -56,11 +55,6 @@ test(
       startMs.push(Math.round(performance.now() - startedAt));
     }
     context.diagnostic(`started in ${startMs.join(", ")} ms`);
-    // The first replica dials nobody, so it shows how fast this machine is.
-    assert.ok(
-      Math.max(...startMs) < 1.5 * startMs[0]! + 0.8 * TRANSPORT_LIMITS.handshakeTimeoutMs,
-      `a dial timed out: ${startMs.join()}`,
-    );
     for (const node of nodes) {
       const { errors } = await node.request<LoadResult>({
         kind: "load",
@@ -70,3 +64,23 @@ test(
     }
   },
 );
+
+test("neither a dial nor a request waits for an address that hangs", { skip, timeout: 120_000 }, async (context) => {
+  const router = await NamespaceRouter.open();
+  context.after(() => router.close());
+  const { namespace } = await router.addMachine();
+  await router.namespace.run(["ip route add blackhole 192.0.2.1"]);
+  // No dial times out, so without scouts this never ends.
+  const program = `
+    import { TestMember } from "${compiledUrl("src/transport/test/test-member.ts").href}";
+    const dialer = await new TestMember(1).open({ limits: { handshakeTimeoutMs: 600000 } });
+    const peer = await new TestMember(2).open();
+    const address = "192.0.2.1:2380," + peer.address.address;
+    dialer.transport.setPeers([{ id: peer.id, address }]);
+    await dialer.waitForReport("up " + peer.id);
+    dialer.send(peer, "snapshot", "chunk");
+    await peer.waitUntil(() => peer.received.length === 1);
+    await Promise.allSettled(Array.from({ length: 12 }, () => dialer.transport.sendRequest(address, Uint8Array.of(0))));
+    process.exit();`;
+  await namespace.run([`timeout 60 '${process.execPath}' --input-type=module -e '${program}'`]);
+});

@@ -154,9 +154,9 @@ export interface ResolvedOptions {
  * Throws INVALID_ARGUMENT. The result is plain data, so mutating the caller's objects later has no
  * effect.
  */
-// oxlint-disable-next-line node/no-process-env, no-restricted-globals -- a platform announces itself only here
 export function resolveOptions(
   input: EngineOptions,
+  // oxlint-disable-next-line node/no-process-env -- a platform announces itself only here
   platform: HostingPlatform | undefined = detectHostingPlatform(process.env),
 ): ResolvedOptions {
   if (typeof input !== "object" || input === null) throw invalidArgument("options", "must be an object with at least dataDir");
