@@ -23,7 +23,8 @@ export const Engine: {
    * Rejects with INVALID_ARGUMENT, also for options that conflict with the running process's; IN_USE, for the port
    * or a directory that cannot be shared; OVERLOADED, if too many processes are attached; INCOMPATIBLE, if the
    * directory belongs to another member or cluster or has a newer format; CORRUPT, NO_SPACE, DISK_FAILED or
-   * INTERNAL. A failed call leaves nothing running or locked.
+   * INTERNAL. With `discovery`, also rejects with UNAUTHENTICATED, PERMISSION_DENIED or NOT_FOUND for a wrong join key,
+   * wrong credentials or a missing bucket. A failed call leaves nothing running or locked.
    */
   open(options?: OpenOptions): Promise<EngineInterface>;
   /** Creates a data directory from a continuous backup. See docs/guides/backups.md. */

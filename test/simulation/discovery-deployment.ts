@@ -51,6 +51,8 @@ export interface DeploymentOptions {
   readonly clockDrift?: number;
   /** The default of `ReplicaStart.release`. With it, a newcomer is not taken for a new release. */
   readonly release?: string;
+  /** Makes the log short, so that newcomers need a snapshot. */
+  readonly truncatesLog?: boolean;
 }
 
 export interface SimReplica {
@@ -65,12 +67,13 @@ export interface SimReplica {
   raft: () => Raft | undefined;
   machine: () => KvMachine | undefined;
   closeError?: Error;
+  abortError?: Error;
   isStopping: boolean;
   /** When the last of its acknowledged writes was issued. */
   wroteAt: number;
-  /** Since when it has reported that it is ready, or Infinity. */
   /** The process warnings that it would emit without a logger. */
   readonly warnings: string[];
+  /** Since when it has reported that it is ready, or Infinity. */
   readySince: number;
   /** The replica loses power when it has sent this many more requests to the bucket, each of which still takes effect. */
   requestsLeft: number;
@@ -86,6 +89,8 @@ export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "cl
   readonly zone?: string | undefined;
   /** As a hosting platform would name it. */
   readonly release?: string | undefined;
+  /** Sets `peer.listen` to false. */
+  readonly onlyDials?: boolean | undefined;
 }
 
 const DNS_NAME = "replicas.test";
@@ -118,6 +123,8 @@ export class SimDeployment {
   requestProblem: string | undefined;
   /** Drops requests to join, and delivers all others. */
   dropsJoinRequests = false;
+  /** Replicas whose peer port is behind a firewall. Their own connections work. */
+  readonly firewalled: Set<string> = new Set();
   /** Suspends the load. */
   isIdle = false;
   /** Starts another load on each replica. */
@@ -184,7 +191,8 @@ export class SimDeployment {
     };
     const onError = (error: Error): void => {
       if (error instanceof SimulatedCrash) this.crash(replica);
-      else if (!EngineError.is(error, "ABORTED")) replica.openError = error;
+      else if (EngineError.is(error, "ABORTED")) replica.abortError = error;
+      else replica.openError = error;
     };
     scheduler.after(random.between(0, 30), () =>
       replica.process.deliver(
@@ -315,7 +323,7 @@ export class SimDeployment {
   async #open(
     replica: SimReplica,
     random: SimRandom,
-    { zone, release, memberName, ...options }: ReplicaStart,
+    { zone, release, memberName, onlyDials, ...options }: ReplicaStart,
   ): Promise<EmbeddedEngine> {
     const { name, process, disk } = replica;
     const { hasBackup } = this.#options;
@@ -332,7 +340,7 @@ export class SimDeployment {
       dataDir: `/simulated/${name}`,
       discovery: this.#options.discovery === "dns" ? `dns:${DNS_NAME}` : "s3://simulated",
       backup: hasBackup ? { url: "s3://simulated" } : undefined,
-      peer: { listen: `${name}:${PORT}`, insecure: true, zone },
+      peer: { listen: onlyDials !== true && `${name}:${PORT}`, insecure: true, zone },
       signal: replica.abort.signal,
       log,
     });
@@ -368,7 +376,13 @@ export class SimDeployment {
         return [(await raceTimer(process.clock, isListening ? responseMs : connectMs, response).catch(() => {})) ?? "unknown"];
       },
       createTransport: (hello, events) => {
-        const transport = this.network.open({ process, address: `${name}:${PORT}`, hello, events, hints });
+        const transport = this.network.open({
+          process,
+          address: `${name}:${onlyDials === true || this.firewalled.has(name) ? 1 : PORT}`,
+          hello,
+          events,
+          hints,
+        });
         const send = transport.sendRequest!.bind(transport);
         transport.sendRequest = (address, request) => sendVia(send, address, request);
         return Promise.resolve(transport);
@@ -379,7 +393,7 @@ export class SimDeployment {
       discoverCluster({
         sendRequest: (address, request) => sendVia(requester.sendRequest!.bind(requester), address, request),
         discovery: { ...discovery!, signal: member.signal },
-        node: { ...node, defaultName: name, release: release ?? this.#options.release },
+        node: { ...node, defaultName: name, release: release ?? this.#options.release, ...(this.#options.truncatesLog === true ? { minSnapshotLogBytes: 4_096 } : {}) },
         clock,
         random,
         log,

@@ -2,6 +2,7 @@
 import { platformCloseTimeoutMs } from "../../client/close-deadline.ts";
 import { describeValue } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
+import { detectHostingPlatform, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import { DATA_DIR_DEFAULT, OPTION_DEPTH_MAX } from "../limits.ts";
 import type { EngineOptions } from "../options/engine-options.ts";
@@ -10,7 +11,7 @@ import type { OpenOptions } from "../options/open-options.ts";
 /** Calls `open` with the completed options, which it must validate. Rejects with INVALID_ARGUMENT. */
 export async function withEnvironment<T>(
   input: OpenOptions | undefined = {},
-  open: (options: EngineOptions) => Promise<T>,
+  open: (options: EngineOptions, platform: HostingPlatform | undefined) => Promise<T>,
 ): Promise<T> {
   if (typeof input !== "object" || input === null || Array.isArray(input) || input instanceof URL)
     throw invalidArgument("options", `must be an object, such as { dataDir: "./data" }, got ${describeValue(input)}`);
@@ -24,7 +25,7 @@ export async function withEnvironment<T>(
   );
   const platformMs = platformCloseTimeoutMs(env || {});
   const openWithDefaults = ({ dataDir = DATA_DIR_DEFAULT, closeTimeoutMs = platformMs, ...rest }: OpenOptions): Promise<T> =>
-    open({ ...rest, dataDir, closeTimeoutMs } as EngineOptions);
+    open({ ...rest, dataDir, closeTimeoutMs } as EngineOptions, env === false ? undefined : detectHostingPlatform(env));
   if (variables.length === 0) return openWithDefaults(options);
   // The caller may change its objects while the module loads.
   const copy = copyOptions(options, OPTION_DEPTH_MAX);
