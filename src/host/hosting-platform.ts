@@ -1,4 +1,4 @@
-/** Recognizes the hosting platform by its environment variables (docs/platforms.md). The facts are those of each vendor's documentation. */
+/** Recognizes the hosting platform by its environment variables (docs/guides/deploy.md). The facts are those of each vendor's documentation. */
 
 export interface HostingPlatform {
   readonly name: string;

@@ -34,7 +34,7 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
   checkFlag(input?.handleSignals, "handleSignals");
   const handler = input?.handleSignals === true ? new SignalHandler() : undefined;
   const open = (options: OpenOptions | undefined): Promise<Engine> =>
-    withEnvironment(options, (merged: EngineOptions & OpenOptions) => {
+    withEnvironment(options, async (merged: EngineOptions & OpenOptions, platform) => {
       const { handleSignals: _, ...completed } = merged;
       const resolved = checkEngineOptions(completed);
       if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;

@@ -1,9 +1,8 @@
 /** Implements Engine.open with `discovery`, on the real clock, disk and buckets. */
-import { createCredentialsLoader, processVariables, resolveBucketAddress } from "../../backup/buckets/bucket-environment.ts";
+import { createCredentialsLoader, resolveBucketAddress } from "../../backup/buckets/bucket-environment.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { openBucket } from "../../backup/buckets/open-bucket.ts";
 import type { Clock } from "../../host/clock.ts";
-import { detectHostingPlatform } from "../../host/hosting-platform.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
@@ -37,9 +36,10 @@ export async function openReplica(resolved: ResolvedOptions, open: OpenMember): 
   });
 }
 
-function withHostingPlatform({ node, backup, settings }: ResolvedOptions): ResolvedOptions["node"] {
-  const platform = detectHostingPlatform(processVariables());
-  if (platform === undefined) return node;
+function withHostingPlatform({ node, backup, discovery, settings }: ResolvedOptions): ResolvedOptions["node"] {
+  const { platform } = discovery!;
+  // The cluster never depends on a learner.
+  if (platform === undefined || node.staysLearner) return node;
   const unsafeSettings = findUnsafeSettings(platform, {
     hasBackup: backup !== undefined,
     hasVolume: isOnVolume(node.directory!),

@@ -13,6 +13,7 @@ import { scopeOf } from "../../recipes/scope.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "../embedded-engine.ts";
 import type { EngineCloseOptions } from "../engine.ts";
 import type { EngineSettings } from "../options/resolve-options.ts";
+import { logOrWarn } from "../urgent-log.ts";
 import type { Replica } from "./replica.ts";
 
 export interface MemberOpening {
@@ -233,8 +234,10 @@ class RejoiningPort implements NodePort {
       await joined;
     } catch (error) {
       this.#failure = asEngineError(error);
-      if (!this.#closing.signal.aborted) report({ kind: "failed", error: toWire(this.#failure) });
-      return;
+      if (this.#closing.signal.aborted) return;
+      const [message, reason] = ["failed to rejoin; restart this replica", this.#failure.message];
+      logOrWarn(this.#options.settings.log, { level: "error", message, fields: { reason } }, `${message}: ${reason}`);
+      return report({ kind: "failed", error: toWire(this.#failure) });
     }
     this.#rejoining = undefined;
     const { port, shared, growth, status: current } = this.#node!;
