@@ -624,7 +624,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
   },
 
   "voters spread over zones, so that the cluster survives the loss of one": async (seed) => {
-    const deployment = new SimDeployment(withBucket(seed));
+    const deployment = new SimDeployment({ ...withBucket(seed), release: "only" });
     const crowded = Array.from({ length: 5 }, () => deployment.start({ zone: "a" }));
     await deployment.settle();
     await expectRoles(deployment, 5, 0);
