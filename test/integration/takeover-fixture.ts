@@ -10,7 +10,8 @@ import { temporaryDirectory } from "../support/temporary-directory.ts";
 export const TIMEOUT = { timeout: 120_000 };
 export const ALL_WORK: readonly Work[] = ["lock", "singleton", "job", "schedule", "item", "leadership"];
 export const ttlMs = 300_000;
-const ABORT_MS = 50;
+/** Long enough for a premature successor to start while the abort listeners run, even on a busy machine. */
+const ABORT_MS = 300;
 
 export function setUp(context: TestContext): {
   readonly contenders: Contenders;
