@@ -52,7 +52,11 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a cluster that rejects the handshake is reported as vanished",
     "a replica whose handshake is rejected",
     /harmful advice/,
-    ["engine/discovery/wait-reporter.ts", "now < this.#rejection.at + DISCOVERY_LOG_INTERVAL_MS", "false"],
+    [
+      "engine/discovery/wait-reporter.ts",
+      "if (now < this.#rejection.at",
+      "if (cluster?.advice === undefined && now < this.#rejection.at",
+    ],
   ],
   [
     "the bucket is sealed without waiting for the upload",

@@ -107,13 +107,14 @@ const DIAL_ONLY: Scenarios = {
 
   "a replica that only dials catches up without losing its leader": async (seed) => {
     const deployment = await deploy(1, { ...lightLoad(seed), hasBackup: false });
+    await replace(deployment, deployment.running);
     // Large entries make the log arrive in several parts, the first of which lack the current leader.
     for (let i = 0; i < 6; i++)
       await call(deployment, deployment.leader, () => deployment.leader.engine!.put("large", new Uint8Array(600_000)));
     await replace(deployment, deployment.running);
     deployment.network.setFaults({ ...HEALTHY_LINK, bytesPerMs: 5_000 });
     const dialer = await startReady(deployment, DIALER);
-    assert.equal(dialer.logs.filter((line) => line.startsWith("established")).length, 1, "it has lost its leader");
+    assert.doesNotMatch(dialer.logs.join(), /no leader/, "it has lost its leader");
   },
 
   "a replica that only dials finds a cluster whose members were replaced while it was cut off": async (seed) => {
@@ -211,9 +212,14 @@ const WAITS: Scenarios = {
 
   "a slow start prints no warning": async (seed) => {
     const deployment = await deploy(1, lightLoad(seed));
-    deployment.bucket.maxLatencyMs = 700;
+    deployment.bucket.maxLatencyMs = 750;
+    deployment.network.setFaults({ ...HEALTHY_LINK, delayMinMs: 250, delayMaxMs: 300 });
     const replica = deployment.start();
-    await deployment.settle();
+    await deployment.scheduler.advance(100);
+    replica.process.pause();
+    await deployment.scheduler.advance(WARNING_MS_MAX);
+    replica.process.resume();
+    await deployment.until("it is ready", () => replica.engine !== undefined);
     assert.deepEqual(replica.warnings, [], "a routine deployment warned");
     assert.doesNotMatch(replica.logs.join(), /waiting for a cluster/, "a routine deployment warned");
   },
