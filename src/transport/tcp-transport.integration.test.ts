@@ -733,7 +733,7 @@ test("a member can listen on a host name, on IPv6, or not at all", TEST_TIMEOUT,
   dialOnly.send(named, "urgent", "by name");
   await named.waitUntil(() => named.received.length === 1);
   named.transport.setPeers([{ id: dialOnly.id, address: "" }]);
-  assert.equal(named.send(dialOnly, "urgent", "nowhere to dial"), false);
+  assert.equal(named.send(dialOnly, "urgent", "on its own connection"), true);
   let ipv6: TestMember;
   try {
     ipv6 = await open(t, 6, { listen: "[::1]:0" });

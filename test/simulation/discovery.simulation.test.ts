@@ -55,7 +55,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     [
       "engine/discovery/wait-reporter.ts",
       "if (now < this.#rejection.at",
-      "if (cluster?.advice === undefined && now < this.#rejection.at",
+      "if (now < this.#startedAt + 2_000 && now < this.#rejection.at",
     ],
   ],
   [
