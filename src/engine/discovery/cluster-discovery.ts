@@ -43,11 +43,12 @@ import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-
 import { StoreVerifier } from "./store-verifier.ts";
 import {
   describeLearnerWait,
-  isBucketMisconfigured,
+  describeBootstrap,
   WaitReporter,
   type WaitingNode,
   type WaitReporterHost,
 } from "./wait-reporter.ts";
+import { isBucketMisconfigured, remote, toWait, Wait } from "./wait.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { internalsOf } from "../engine-internals.ts";
 import { Cancellation } from "../../host/cancellation.ts";
@@ -61,19 +62,6 @@ export interface DiscoveryHost extends WaitReporterHost, Pick<PredecessorReaderO
   open(node: NodeOptions): Promise<EmbeddedEngine>;
   /** Sends a request to a peer, whether or not a node is running. */
   sendRequest(address: string, request: Uint8Array): Promise<Uint8Array>;
-}
-
-/** Ends a step that cannot go on yet. Any other error ends the discovery. */
-class Wait extends Error {
-  readonly reason: string = this.message;
-  key: string = this.message;
-}
-
-/** The errors of a failing bucket name various objects, but are one cause. */
-function toWait(error: unknown): Wait {
-  return error instanceof Wait
-    ? error
-    : Object.assign(new Wait(messageOf(error)), EngineError.is(error) ? { key: error.code } : {});
 }
 
 /** Resolves once the replica is ready. Rejects like Engine.open, and with ABORTED, UNSUPPORTED or the error of a misconfigured bucket. */
@@ -113,7 +101,7 @@ class ClusterDiscovery {
 
   constructor(host: DiscoveryHost) {
     this.#host = host;
-    this.#waits = new WaitReporter(host, this.#bootstrapAdvice);
+    this.#waits = new WaitReporter(host, describeBootstrap(host.discovery, host.disk.path));
     this.#directory = new ReplicaDirectory(host.disk, host.random);
     this.#store = host.ledger && new StoreVerifier({ ...host, bucket: host.ledger.bucket });
     const name = host.node.name || host.node.defaultName;
@@ -319,7 +307,8 @@ class ClusterDiscovery {
       // The cluster that wrote a backup may be running without discovery, or its ledger may have been deleted.
       const clusterId = backup && (await this.#access((await this.#loadPredecessor(ledger)).findBackedUpCluster()));
       if (clusterId !== undefined) return this.#claim(ledger, 1, { clusterId, revision: 0 });
-      if (discovery.dnsAddress !== undefined && !this.#directory.takeBootstrapRequest()) throw new Wait(this.#bootstrapAdvice);
+      if (discovery.dnsAddress !== undefined && !this.#directory.takeBootstrapRequest())
+        throw new Wait(describeBootstrap(discovery, this.#host.disk.path));
       return this.#directory.prepare(this.#self, 1, undefined);
     }
     const predecessor = await this.#loadPredecessor(ledger);
@@ -581,12 +570,6 @@ class ClusterDiscovery {
     return `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. If its replicas are gone for good, start one with abandonCluster: "${clusterId}". That loses ${loss}`;
   }
 
-  get #bootstrapAdvice(): string {
-    const { discovery, disk } = this.#host;
-    const directory = /^[\w./-]+$/.test(disk.path) ? disk.path : JSON.stringify(disk.path);
-    return `no cluster was found at ${discovery.dnsAddress}. If none exists yet, run this on exactly one replica: d-engine bootstrap --data-dir ${directory}`;
-  }
-
   async #loadPredecessor(ledger: Ledger): Promise<PredecessorReader> {
     const { backup, clock, random, discovery } = this.#host;
     const module = await import("./predecessor-reader.ts");
@@ -603,11 +586,4 @@ class ClusterDiscovery {
       this.#host.log({ level: "warn", message, fields: { ...fields, reason } }, `${message} in ${fields.directory}: ${reason}`);
     }
   }
-}
-
-/** Whatever goes wrong with a bucket, a replica waits, unless its format belongs to another version or it fails the probe. */
-function remote<T>(request: Promise<T>): Promise<T> {
-  return request.catch((error: unknown) => {
-    throw EngineError.is(error, "INCOMPATIBLE") || EngineError.is(error, "UNSUPPORTED") ? error : toWait(error);
-  });
 }

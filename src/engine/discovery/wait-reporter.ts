@@ -216,9 +216,7 @@ export function describeLearnerWait(node: NodeOptions): string {
     : "no cluster is running, and a learner does not start one";
 }
 
-/** Returns whether the bucket has rejected this replica's settings. An expired token or a failing provider may recover. */
-export function isBucketMisconfigured(error: unknown): boolean {
-  if (EngineError.is(error, "UNAUTHENTICATED")) return /access key is missing|set AWS_ACCESS_KEY_ID/.test(error.message);
-  if (EngineError.is(error, "PERMISSION_DENIED")) return !/Expired|TokenRefreshRequired|TimeTooSkewed/.test(error.message);
-  return EngineError.is(error, "NOT_FOUND");
+export function describeBootstrap({ dnsAddress }: ResolvedDiscovery, path: string): string {
+  const directory = /^[\w./-]+$/.test(path) ? path : JSON.stringify(path);
+  return `no cluster was found at ${dnsAddress}. If none exists yet, run this on exactly one replica: d-engine bootstrap --data-dir ${directory}`;
 }

@@ -1,0 +1,29 @@
+/** Decides which errors a starting replica waits out. */
+import { EngineError, messageOf } from "../../errors.ts";
+
+/** Ends a step that cannot go on yet. Any other error ends the discovery. */
+export class Wait extends Error {
+  readonly reason: string = this.message;
+  key: string = this.message;
+}
+
+/** The errors of a failing bucket name various objects, but are one cause. */
+export function toWait(error: unknown): Wait {
+  return error instanceof Wait
+    ? error
+    : Object.assign(new Wait(messageOf(error)), EngineError.is(error) ? { key: error.code } : {});
+}
+
+/** Whatever goes wrong with a bucket, a replica waits, unless its format belongs to another version or it fails the probe. */
+export function remote<T>(request: Promise<T>): Promise<T> {
+  return request.catch((error: unknown) => {
+    throw EngineError.is(error, "INCOMPATIBLE") || EngineError.is(error, "UNSUPPORTED") ? error : toWait(error);
+  });
+}
+
+/** Returns whether the bucket has rejected this replica's settings. An expired token or a failing provider may recover. */
+export function isBucketMisconfigured(error: unknown): boolean {
+  if (EngineError.is(error, "UNAUTHENTICATED")) return /access key is missing|set AWS_ACCESS_KEY_ID/.test(error.message);
+  if (EngineError.is(error, "PERMISSION_DENIED")) return !/Expired|TokenRefreshRequired|TimeTooSkewed/.test(error.message);
+  return EngineError.is(error, "NOT_FOUND");
+}
