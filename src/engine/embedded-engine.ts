@@ -164,6 +164,12 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       ttlMs: settings.ttlMs,
       log: settings.log && (({ level, message, fields }) => status.log(level, message, fields)),
       usesAuth: () => status.node.isAuthEnabled === true,
+      onCrash: () => {
+        if (!settings.releaseOnExit || status.node.ledgerRequests === undefined) return false;
+        // Unlike closing, this counts as a stall, so a job that crashes its workers fails in the end.
+        heldLeases.ofRecipes.giveUp();
+        return true;
+      },
       keepsAlive: (lease) => heldLeases.has(lease),
       heartbeat: () => heldLeases.onPost(),
       maxTxnOps: settings.maxTxnOps,

@@ -1,5 +1,6 @@
 /** Stops the process on a signal, after everything that has asked for that has closed. */
 import { isatty } from "node:tty";
+import { inspect } from "node:util";
 import { isMainThread } from "node:worker_threads";
 import { EngineError, messageOf } from "../errors.ts";
 import { raceTimer } from "./clock.ts";
@@ -12,6 +13,8 @@ export interface Stoppable {
   drain(hurry: AbortSignal): Promise<void>;
   /** `drained` resolves when every drain() has, because a request may use several clients. */
   close(drained: Promise<unknown>, hurry: AbortSignal): Promise<void>;
+  /** Called on a fatal exception. Returns whether it has given up its work, and must close before the process exits. */
+  onCrash?(): boolean;
 }
 
 interface StopSignals {
@@ -37,6 +40,7 @@ class ProcessStopSignals implements StopSignals {
   readonly #stoppables = new Set<Stoppable>();
   readonly #hurry = new AbortController();
   #signaledAt: number | undefined;
+  #fatalError: unknown;
 
   get isStopping(): boolean {
     return this.#signaledAt !== undefined;
@@ -56,12 +60,28 @@ class ProcessStopSignals implements StopSignals {
     // Windows reports Ctrl+Break and a closed console with these two.
     for (const signal of ["SIGINT", "SIGTERM", ...(process.platform === "win32" ? ["SIGBREAK", "SIGHUP"] : [])])
       emitter[method](signal, this.#onSignal);
+    emitter[method]("uncaughtExceptionMonitor", this.#onUncaught);
     // oxlint-disable-next-line node/no-process-env -- pm2 exports its settings. A listener would keep any other child process alive.
     if (process.env["shutdown_with_message"] === "true") emitter[method]("message", this.#onMessage);
   }
 
   readonly #onMessage = (message: unknown): void => {
     if (message === "shutdown") this.#onSignal();
+  };
+
+  /**
+   * Work that crashes one replica moves on and crashes the next, sooner than the first can restart. The last must then seal.
+   * The monitor runs before Node.js looks for a listener, so this takes over only from the certain end of the process.
+   */
+  readonly #onUncaught = (error: unknown): void => {
+    if (this.isStopping || process.listenerCount("uncaughtException") > 0 || process.hasUncaughtExceptionCaptureCallback()) return;
+    if ([...this.#stoppables].filter((each) => each.onCrash?.() === true).length === 0) return;
+    this.#signaledAt = performance.now();
+    this.#fatalError = error;
+    process.exitCode = 1;
+    printStopProblem(`closing after an uncaught exception: ${inspect(error)}`);
+    this.#hurry.abort();
+    void this.#stop(false);
   };
 
   readonly #onSignal = (signal?: string): void => {
@@ -81,7 +101,7 @@ class ProcessStopSignals implements StopSignals {
     for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
     // Calls fail once the cluster is sealed. One that the application does not catch must not end the upload.
     process.on("uncaughtException", (error: unknown) => {
-      if (EngineError.is(error, "CLOSED") || EngineError.is(error, "UNAVAILABLE")) return;
+      if (error === this.#fatalError || EngineError.is(error, "CLOSED") || EngineError.is(error, "UNAVAILABLE")) return;
       fail(`uncaught exception during shutdown: ${(error instanceof Error && error.stack) || messageOf(error)}`);
     });
     // oxlint-disable-next-line node/no-process-env -- `node --watch` announces itself only here

@@ -60,6 +60,10 @@ export class SignalHandler implements Stoppable, SignalHandling {
     if (this.#cleanups.length === 0) this.#signals.delete(this);
   }
 
+  onCrash(): boolean {
+    return this.#client !== undefined && scopeOf(this.#client).host.onCrash?.() === true;
+  }
+
   async drain(hurry: AbortSignal): Promise<void> {
     if (this.#client === undefined) return this.#abortOpening.abort();
     const deadline = scopeOf(this.#client).deadline!;

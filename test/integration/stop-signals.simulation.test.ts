@@ -200,3 +200,32 @@ test("pm2's shutdown message counts as a signal", OPTIONS, async (context) => {
   await program.waitForOutput(/cleaned up/);
   assert.equal(await program.exited, 0);
 });
+
+test("a job that crashes every replica costs neither the cluster nor a write, and fails in the end", OPTIONS, async (context) => {
+  const { start, startReady } = await createDeployment(context);
+  const code = `${OPEN}
+    const queue = engine.queue("q");
+    queue.work(() => new Promise(() => void Promise.reject(new Error("poison"))));
+    if (process.env.ADDS) await engine.txn({ success: [{ put: "key", value: "kept" }, queue.addOp("job", { id: "job" })] });
+    setInterval(async () => console.log((await queue.get("job"))?.state, (await engine.get("key"))?.text()), 100);`;
+  const pair = [await startReady(writeApplication(code)), await start(writeApplication(code), { D_ENGINE_NAME: "b", ADDS: "1" })];
+  assert.deepEqual(await Promise.all(pair.map(({ exited }) => exited)), [1, 1]);
+  for (const { stderr } of pair) assert.match(stderr, /closing after an uncaught exception: Error: poison/);
+  // Each replacement has an empty disk.
+  for (let crashes = 2; ; crashes++) {
+    const next = await start(writeApplication(code));
+    await until(async () => next.child.exitCode !== null || next.stdout.includes("failed kept") || (await sleep(50, false)));
+    if (next.child.exitCode === null) return assert.equal(crashes, 4);
+    assert.ok(crashes < 4, next.stderr);
+  }
+});
+
+test("an application that handles uncaught exceptions keeps running", OPTIONS, async (context) => {
+  const { startReady } = await createDeployment(context);
+  const program = await startReady(
+    writeApplication(`${OPEN}
+    process.on("uncaughtException", () => setTimeout(() => engine.put("key", "").then(() => console.log(engine.health())), 500));
+    setTimeout(() => { throw new Error("handled"); });`),
+  );
+  await program.waitForOutput(/ready: true/);
+});
