@@ -74,7 +74,8 @@ class ProcessStopSignals implements StopSignals {
    * The monitor runs before Node.js looks for a listener, so this takes over only from the certain end of the process.
    */
   readonly #onUncaught = (error: unknown): void => {
-    if (this.isStopping || process.listenerCount("uncaughtException") > 0 || process.hasUncaughtExceptionCaptureCallback()) return;
+    if (this.isStopping || process.listenerCount("uncaughtException") > 0 || process.hasUncaughtExceptionCaptureCallback())
+      return;
     if ([...this.#stoppables].filter((each) => each.onCrash?.() === true).length === 0) return;
     this.#signaledAt = performance.now();
     this.#fatalError = error;

@@ -153,13 +153,20 @@ try {
     failures: load.failures,
     slowestMs: Math.round(Math.max(...load.latenciesMs)),
     statuses,
-    complaints: lines.filter((line) => !/"level":"(?:info|debug)"|"slow request"|more slow requests|listening on port|orders were shipped/.test(line)),
+    complaints: lines.filter(
+      (line) => !/"level":"(?:info|debug)"|"slow request"|more slow requests|listening on port|orders were shipped/.test(line),
+    ),
     reports: lines.filter((line) => line.includes("orders were shipped")).length,
     elapsedMs: performance.now() - startedAt,
   };
   process.stdout.write(JSON.stringify(outcome), () => process.exit(0));
 } catch (error) {
-  const logs = containers.slice(-6).flatMap((container) => container.lines.filter((line) => !line.includes("slow request")).slice(-25).map((line) => `${container.name} ${line}`));
+  const logs = containers.slice(-6).flatMap((container) =>
+    container.lines
+      .filter((line) => !line.includes("slow request"))
+      .slice(-25)
+      .map((line) => `${container.name} ${line}`),
+  );
   console.error([...logs, ...load.failures.slice(0, 10)].join("\n"), error);
   process.exit(1);
 }

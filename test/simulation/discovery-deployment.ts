@@ -393,7 +393,12 @@ export class SimDeployment {
       discoverCluster({
         sendRequest: (address, request) => sendVia(requester.sendRequest!.bind(requester), address, request),
         discovery: { ...discovery!, signal: member.signal },
-        node: { ...node, defaultName: name, release: release ?? this.#options.release, ...(this.#options.truncatesLog === true ? { minSnapshotLogBytes: 4_096 } : {}) },
+        node: {
+          ...node,
+          defaultName: name,
+          release: release ?? this.#options.release,
+          ...(this.#options.truncatesLog === true ? { minSnapshotLogBytes: 4_096 } : {}),
+        },
         clock,
         random,
         log,
