@@ -8,3 +8,5 @@ export const engine = await Engine.open({
 });
 
 export const orders = engine.queue("orders");
+// Permanent records belong in your database.
+export const ORDER_TTL_MS = 86_400_000;

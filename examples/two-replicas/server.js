@@ -1,4 +1,5 @@
 // The web application. Any replica can serve any request.
+import { randomUUID } from "node:crypto";
 import { createServer } from "node:http";
 import { fileURLToPath } from "node:url";
 import { EngineError } from "d-engine";
@@ -9,7 +10,7 @@ import express from "express";
 import { rateLimit } from "express-rate-limit";
 import session from "express-session";
 import { Server } from "socket.io";
-import { engine, orders } from "./engine.js";
+import { engine, orders, ORDER_TTL_MS } from "./engine.js";
 import "./jobs.js";
 
 const { NODE_ENV, PORT = "8080", SESSION_SECRET } = process.env;
@@ -67,16 +68,24 @@ app.get("/me", (req, res) => {
 app.post("/orders", async (req, res) => {
   const [{ user }, item] = [req.session, req.body?.item];
   if (!isText(item)) return void res.sendStatus(400);
-  const { id } = await orders.add({ user, item });
+  const id = randomUUID();
+  // The order is never stored without its job.
+  const value = JSON.stringify({ user, item });
+  await engine.txn({
+    success: [
+      { put: `orders/${id}`, value, ttlMs: ORDER_TTL_MS },
+      orders.addOp({ id, user, item }),
+    ],
+  });
   // Reaches the user's browsers on every replica.
   io.to(`user:${user}`).emit("ordered", { id, item });
   res.status(201).json({ id });
 });
 
 app.get("/orders/:id", async (req, res) => {
-  const job = await orders.get(req.params.id);
-  if (job?.data.user !== req.session.user) res.sendStatus(404);
-  else res.json({ state: job.state, ...job.result });
+  const order = (await engine.get(`orders/${req.params.id}`))?.json();
+  if (order?.user === req.session.user) res.json(order);
+  else res.sendStatus(404);
 });
 
 app.use((error, _req, res, next) => {

@@ -134,7 +134,6 @@ try {
   for (let round = 1; round <= Number(count); round++) {
     await load.checkBroadcast();
     await Promise.all([deploy(round), deployWorker(round)]);
-    await load.checkOrders();
   }
   await load.stop();
   // Where the last replica gets the time to seal, everything also outlasts a stop of the whole service.

@@ -14,7 +14,7 @@ const DEPLOYMENTS = 10;
 const skip = (await namespacesUnavailableReason()) ?? false;
 
 for (const [name, { graceMs, order }] of Object.entries(PLATFORMS)) {
-  test(`${name}: ten deployments need no operator, and lose no session or job`, { skip }, async (context) => {
+  test(`${name}: ten deployments need no operator, and lose no write, session or job`, { skip }, async (context) => {
     const router = await LinuxNamespace.open();
     context.after(() => router.close());
     const file = fileURLToPath(new URL("deployments-process.js", import.meta.url));

@@ -28,7 +28,7 @@ export function startRouter(): Promise<void> {
 }
 
 export class Container {
-  /** Its output, line by line. */
+  /** Its output. Each line begins with the time in seconds. */
   readonly lines: string[] = [];
   readonly number: number;
   readonly name: string;
@@ -80,7 +80,7 @@ export class Container {
     const [program, ...args] = [...namespace.launcher, "unshare", "--uts", "sh", "-c", `hostname ${name} && exec "$0" "$1"`];
     const child = (this.#child = spawn(program, [...args, process.execPath, file], { env }));
     this.#exited = once(child, "close");
-    for (const input of [child.stdout, child.stderr]) createInterface({ input }).on("line", (line) => this.lines.push(line));
+    for (const input of [child.stdout, child.stderr]) createInterface({ input }).on("line", (line) => this.lines.push(`${(performance.now() / 1_000).toFixed(2)} ${line}`));
   }
 
   get #rule(): string {

@@ -25,7 +25,7 @@ interface Reply {
   readonly cookie: string | undefined;
 }
 
-const agent = new Agent({ keepAlive: true, timeout: 4_000 });
+const agent = new Agent({ keepAlive: true, timeout: 4_000, maxSockets: 100 });
 
 export function send({ ipv4 }: Container, path: string, user?: User, body?: object): Promise<Reply> {
   const headers = { "content-type": "application/json", cookie: user?.cookie ?? "", "x-forwarded-for": user?.address ?? "" };
@@ -50,7 +50,6 @@ export class Load {
   readonly #inFlight = new Set<Promise<void>>();
   #timer: NodeJS.Timeout | undefined;
   #count = 0;
-  #shipped = 0;
 
   /** The rate does not depend on the responses, so a pause shows in every request that it delays. */
   start(): void {
@@ -97,11 +96,9 @@ export class Load {
     return reply;
   }
 
-  /** Checks that every order so far is shipped. It does so between deployments, because finished jobs are not retained forever. */
+  /** Checks that every order is stored, and that its job has run. */
   async checkOrders(): Promise<void> {
-    const orders = this.orders.slice(this.#shipped);
-    this.#shipped += orders.length;
-    for (const [at, { user, id }] of orders.entries())
+    for (const [at, { user, id }] of this.orders.entries())
       await until(async () => {
         const { status, body } = await send(this.targets[at % this.targets.length]!, `/orders/${id}`, user);
         assert.equal(status, 200, `order ${id} of ${user.name} was lost`);

@@ -121,6 +121,18 @@ export const SCENARIOS: Scenarios = {
     await kill(deployment, [deployment.leader, replicas.at(-1)!]);
   },
 
+  "a learner that leaves gives neither release a second vote": async (seed) => {
+    const deployment = await createDeployment(seed);
+    const old = await startRelease(deployment, 2, { release: "old" });
+    const next = await startRelease(deployment, 3, { release: "new" });
+    const raft = deployment.leader.raft()!;
+    const leaving = next.find(({ engine }) => !raft.configuration.incoming.includes(engine!.memberId))!;
+    deployment.stop(leaving);
+    await deployment.scheduler.run(() => !leaving.process.alive || raft.configuration.incoming.length > 2);
+    assert.equal(raft.configuration.incoming.length, 2, "the pair has a third voter");
+    await kill(deployment, old);
+  },
+
   "overlapping releases keep their pair for as long as both run, also under a new leader": async (seed) => {
     const deployment = await createDeployment(seed);
     const old = await startRelease(deployment, 3, { release: "old" });

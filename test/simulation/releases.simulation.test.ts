@@ -19,6 +19,7 @@ testMutants("test/simulation/release-scenarios.ts", [
   ["an overlap never ends", "scaling up", /3 voters/, [RELEASES, " || now >= newest.startedAt + overlapMs", ""]],
   ["starting times count within a named release", "scaling up", /3 voters/, [RELEASES, "releases[0] !== undefined || ", ""]],
   ["the pair ignores zones", "the pair of two releases", /no progress/, [DOMAINS, "? 0 : 2", "? 0 : 0"]],
+  ["a learner leaves a successor", "a learner that leaves", /third voter/, ["node/membership/departures.ts", "= isVoter && (", "= ("]],
   [
     "learners are promoted during an overlap",
     "overlapping releases keep",

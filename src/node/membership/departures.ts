@@ -29,13 +29,14 @@ export class Departures {
   /** Requires a settled configuration. Returns the reason if the member cannot leave, or undefined. `deadline` is the request's. */
   propose(raft: Raft, { id, seals }: { readonly id: MemberId; readonly seals: boolean }, deadline: number): string | undefined {
     if (id === raft.id) return this.#stepDown(raft, seals, deadline);
-    if (raft.configuration.incoming.includes(id)) this.#postponeTransfer();
+    const isVoter = raft.configuration.incoming.includes(id);
+    if (isVoter) this.#postponeTransfer();
     const remaining = raft.configuration.incoming.filter((voter) => voter !== id);
     const reachable = remaining.filter((voter) => isMemberActive(raft, voter));
     const voters = 2 * reachable.length > remaining.length ? remaining : reachable;
-    const leavesPair = voters.length === 1 && raft.configuration.incoming.includes(id) && this.#ledger.canBreakTies;
-    const successor =
-      voters.length % 2 === 0 || leavesPair ? candidates(raft).find((each) => each !== id && hasCaughtUp(raft, each)) : undefined;
+    // A learner's departure must not give one of two releases a majority.
+    const needsSuccessor = isVoter && (voters.length % 2 === 0 || (voters.length === 1 && this.#ledger.canBreakTies));
+    const successor = needsSuccessor ? candidates(raft).find((each) => each !== id && hasCaughtUp(raft, each)) : undefined;
     this.#setVoters(raft, successor === undefined ? voters : [...voters, successor], id);
     return undefined;
   }
