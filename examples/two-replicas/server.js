@@ -13,14 +13,19 @@ import { Server } from "socket.io";
 import { engine, orders, ORDER_TTL_MS } from "./engine.js";
 import "./jobs.js";
 
-const { NODE_ENV, PORT = "8080", SESSION_SECRET } = process.env;
+const { NODE_ENV, PORT = "8080", PROXIES = "1", SESSION_SECRET } = process.env;
 if (NODE_ENV === "production" && !SESSION_SECRET)
   throw new Error("set SESSION_SECRET to the same value on every replica");
 
 const app = express();
 const server = createServer(app);
-// The platform's load balancer terminates TLS.
-app.set("trust proxy", 1);
+// How many entries the platform adds to X-Forwarded-For. With too few, all
+// clients share one rate limit, and with too many they can choose theirs.
+app.set("trust proxy", Number(PROXIES));
+
+app.get("/livez", (_req, res) => {
+  res.sendStatus(engine.health().live ? 200 : 503);
+});
 
 app.get("/readyz", (_req, res) => {
   const { ready, reasons } = engine.health();

@@ -7,6 +7,8 @@ export interface SignalHandling {
   /** Whether a signal has arrived. The client then closes by itself, once the cleanup has finished. */
   readonly isStopping: boolean;
   addCleanup(cleanup: ShutdownHandler): void;
+  /** Called when only a restart of the process can make a replica serve again. */
+  onFailed?(reason: string): void;
   /** Called when the client has closed. */
   onClosed(): void;
 }

@@ -63,6 +63,8 @@ export function openEmbeddedEngine(
 export interface Departure {
   /** Rejects with UNAVAILABLE if this is the last replica and it has failed to seal the backup. */
   leave(timeoutMs: number): Promise<void>;
+  /** Like leave(), but the member stays a learner, and can still revoke its leases. Returns undefined if it has no vote to give up. */
+  resign(): Promise<void> | undefined;
   /** Called when the engine has ended, whether or not it has left. */
   stop(): void;
 }
@@ -164,12 +166,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       ttlMs: settings.ttlMs,
       log: settings.log && (({ level, message, fields }) => status.log(level, message, fields)),
       usesAuth: () => status.node.isAuthEnabled === true,
-      onCrash: () => {
-        if (!settings.releaseOnExit || status.node.ledgerRequests === undefined) return false;
-        // Unlike closing, this counts as a stall, so a job that crashes its workers fails in the end.
-        heldLeases.ofRecipes.giveUp();
-        return true;
-      },
+      resign: () => this.#resign(),
       keepsAlive: (lease) => heldLeases.has(lease),
       heartbeat: () => heldLeases.onPost(),
       maxTxnOps: settings.maxTxnOps,
@@ -206,7 +203,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     switch (message.kind) {
       case "status":
         this.#certificates.setAuthEnabled(message.status.isAuthEnabled === true);
-        return core.receive(message);
+        core.receive(message);
+        if (["failed", "removed", "closed"].includes(message.status.state.kind)) this.#onStopped(this.health().reasons.join());
+        return;
       case "shared":
         core.reads.shared = new SharedTableReader(message.shared);
         return;
@@ -226,6 +225,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   onExit(reason: string | undefined): void {
     this.#core.lifecycle.onExit(reason);
+    this.#onStopped("the node's thread has exited");
   }
 
   as(user: string): Client {
@@ -253,6 +253,18 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   onShutdown(cleanup: ShutdownHandler): void {
     this.#scope.onShutdown(cleanup);
+  }
+
+  #resign(): Promise<void> | undefined {
+    const member = this.#sharing?.member?.();
+    if (member !== undefined) return internalsOf(member)!.scope.host.resign?.();
+    return this.#sharing?.hasSuccessor?.() === true ? undefined : this.#departure?.resign();
+  }
+
+  /** Few platforms restart a process that is merely unhealthy. */
+  #onStopped(reason: string): void {
+    if (this.#closing === undefined && this.#core.status.node.ledgerRequests !== undefined)
+      this.#scope.signals?.onFailed?.(reason);
   }
 
   async close(options?: EngineCloseOptions): Promise<void> {

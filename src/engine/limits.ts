@@ -254,3 +254,5 @@ export const METRICS_TASKS_MAX = 1_000;
 export const METRICS_NAMED_TASKS_MAX = 100;
 /** A replica needs a few round trips to its peer and to the bucket to leave or seal. A shorter grace period gets a warning. */
 export const DISCOVERY_GRACE_MS_MIN = 3_000;
+/** How long an uncaught exception may wait for the replica to hand over its vote or seal. The application runs on meanwhile. */
+export const DISCOVERY_RESIGN_MS_MAX = 5_000;

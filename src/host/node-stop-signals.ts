@@ -13,14 +13,16 @@ export interface Stoppable {
   drain(hurry: AbortSignal): Promise<void>;
   /** `drained` resolves when every drain() has, because a request may use several clients. */
   close(drained: Promise<unknown>, hurry: AbortSignal): Promise<void>;
-  /** Called on a fatal exception. Returns whether it has given up its work, and must close before the process exits. */
-  onCrash?(): boolean;
+  /** Called on a fatal exception. The process ends once the result has settled. */
+  onCrash?(): Promise<void> | undefined;
 }
 
 interface StopSignals {
   readonly isStopping: boolean;
   add(stoppable: Stoppable): void;
   delete(stoppable: Stoppable): void;
+  /** Stops as on a signal, with status 1. */
+  fail?(reason: string): void;
 }
 
 const REGISTRY = Symbol.for("d-engine.stopSignals");
@@ -40,7 +42,6 @@ class ProcessStopSignals implements StopSignals {
   readonly #stoppables = new Set<Stoppable>();
   readonly #hurry = new AbortController();
   #signaledAt: number | undefined;
-  #fatalError: unknown;
 
   get isStopping(): boolean {
     return this.#signaledAt !== undefined;
@@ -76,14 +77,20 @@ class ProcessStopSignals implements StopSignals {
   readonly #onUncaught = (error: unknown): void => {
     if (this.isStopping || process.listenerCount("uncaughtException") > 0 || process.hasUncaughtExceptionCaptureCallback())
       return;
-    if ([...this.#stoppables].filter((each) => each.onCrash?.() === true).length === 0) return;
+    const pending = [...this.#stoppables].flatMap((each) => each.onCrash?.() ?? []);
+    if (pending.length === 0) return;
     this.#signaledAt = performance.now();
-    this.#fatalError = error;
-    process.exitCode = 1;
-    printStopProblem(`closing after an uncaught exception: ${inspect(error)}`);
-    this.#hurry.abort();
-    void this.#stop(false);
+    printStopProblem(`exiting after an uncaught exception: ${inspect(error)}`);
+    process.on("uncaughtException", () => {});
+    void Promise.allSettled(pending).then(() => exit(1));
   };
+
+  fail(reason: string): void {
+    if (this.isStopping) return;
+    process.exitCode = 1;
+    printStopProblem(`stopping the process, because ${reason}`);
+    this.#onSignal();
+  }
 
   readonly #onSignal = (signal?: string): void => {
     const isInteractive = signal === "SIGINT" && isatty(0);
@@ -102,7 +109,7 @@ class ProcessStopSignals implements StopSignals {
     for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
     // Calls fail once the cluster is sealed. One that the application does not catch must not end the upload.
     process.on("uncaughtException", (error: unknown) => {
-      if (error === this.#fatalError || EngineError.is(error, "CLOSED") || EngineError.is(error, "UNAVAILABLE")) return;
+      if (EngineError.is(error, "CLOSED") || EngineError.is(error, "UNAVAILABLE")) return;
       fail(`uncaught exception during shutdown: ${(error instanceof Error && error.stack) || messageOf(error)}`);
     });
     // oxlint-disable-next-line node/no-process-env -- `node --watch` announces itself only here
@@ -114,9 +121,13 @@ class ProcessStopSignals implements StopSignals {
     const drained = Promise.all(stoppables.map((each) => each.drain(signal)));
     const closed = stoppables.map((each) => each.close(drained, signal).catch((error: unknown) => fail(messageOf(error))));
     await Promise.all([drained, ...closed]);
-    const flushed = [process.stdout, process.stderr].map((stream) => new Promise((resolve) => stream.write("", resolve)));
-    await raceTimer(createNodeClock(), EXIT_FLUSH_MS_MAX, Promise.all(flushed));
-    // oxlint-disable-next-line no-restricted-properties -- the application has opted in
-    process.exit();
+    await exit();
   }
+}
+
+async function exit(status?: number): Promise<void> {
+  const flushed = [process.stdout, process.stderr].map((stream) => new Promise((resolve) => stream.write("", resolve)));
+  await raceTimer(createNodeClock(), EXIT_FLUSH_MS_MAX, Promise.all(flushed));
+  // oxlint-disable-next-line no-restricted-properties -- the application has opted in
+  process.exit(status ?? process.exitCode);
 }

@@ -52,8 +52,8 @@ export interface RecipeHost {
   clusterId(): string;
   /** Returns whether auth is enabled or, for a remote client, whether it has credentials. */
   usesAuth(): boolean;
-  /** See Stoppable.onCrash(). */
-  onCrash?(): boolean;
+  /** Makes the cluster independent of a process that is about to crash. Returns undefined if there is nothing to do. */
+  resign?(): Promise<void> | undefined;
   /** Returns whether this client keeps the lease alive. */
   keepsAlive(lease: LeaseId): boolean;
   /** Shows that the application's thread is not hung, even though it has not returned to the event loop. */

@@ -60,8 +60,12 @@ export class SignalHandler implements Stoppable, SignalHandling {
     if (this.#cleanups.length === 0) this.#signals.delete(this);
   }
 
-  onCrash(): boolean {
-    return this.#client !== undefined && scopeOf(this.#client).host.onCrash?.() === true;
+  onCrash(): Promise<void> | undefined {
+    return this.#client && scopeOf(this.#client).host.resign?.();
+  }
+
+  onFailed(reason: string): void {
+    this.#signals.fail?.(reason);
   }
 
   async drain(hurry: AbortSignal): Promise<void> {

@@ -76,7 +76,7 @@ export async function attachToOwner({
     peerAdmission: undefined,
     // The engine that runs the node already reports its state.
     log: settings.log && ((record) => (port.isHost && record.level === "info" ? undefined : settings.log!(record))),
-    sharing: { ...settings.sharing, runsNode: () => port.isHost, handOver },
+    sharing: { ...settings.sharing, runsNode: () => port.isHost, member: () => port.host, handOver },
   });
   const internals: EngineInternals = internalsOf(engine)!;
   // Several batches must fit in the session's window at once.

@@ -126,7 +126,7 @@ async function openOrAttach(
     // Root can reach the socket of another user, but could never take over.
     if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
       const { attachToOwner } = await import("./attach.ts");
-      const followsRecovery = resolved.discovery?.recoversAutomatically === true;
+      const followsRecovery = resolved.discovery?.rejoins === true;
       const successor = {
         name,
         options: described,

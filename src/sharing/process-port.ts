@@ -30,7 +30,7 @@ export interface Successor {
   takeOver(signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined>;
   /** Loads the node's threads ahead of a takeover. */
   preload(): StandbyThread;
-  /** Whether `ifQuorumLost` is "recover", so that a node may belong to the successor of its predecessor's cluster. */
+  /** Whether the replica rejoins, so that a node may belong to the successor of its predecessor's cluster. */
   readonly followsRecovery: boolean;
 }
 
@@ -104,6 +104,10 @@ export class ProcessPort implements NodePort {
       threadIdleMs: LEASE_THREAD_IDLE_MS,
     });
     this.ref();
+  }
+
+  get host(): Engine | undefined {
+    return this.#host;
   }
 
   /** Whether the node runs in this process. */

@@ -80,7 +80,8 @@ export class Container {
     const [program, ...args] = [...namespace.launcher, "unshare", "--uts", "sh", "-c", `hostname ${name} && exec "$0" "$1"`];
     const child = (this.#child = spawn(program, [...args, process.execPath, file], { env }));
     this.#exited = once(child, "close");
-    for (const input of [child.stdout, child.stderr]) createInterface({ input }).on("line", (line) => this.lines.push(`${(performance.now() / 1_000).toFixed(2)} ${line}`));
+    for (const input of [child.stdout, child.stderr])
+      createInterface({ input }).on("line", (line) => this.lines.push(`${(performance.now() / 1_000).toFixed(2)} ${line}`));
   }
 
   get #rule(): string {

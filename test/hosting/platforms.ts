@@ -37,7 +37,10 @@ type Settings = any;
 
 const read = (name: string): string => readText(`examples/two-replicas/${name}`);
 const fly: Settings = parseToml(read("fly.toml"));
-const { deploy: railway }: Settings = JSON.parse(read("railway.json"));
+// Only Railway's own package can evaluate this file.
+const railway: Settings = Object.fromEntries(
+  [...read(".railway/railway.ts").matchAll(/^ +(\w+): "?([\w/]+)"?,$/gm)].map((match) => match.slice(1)),
+);
 const [web, worker]: Settings = parseYaml(read("render.yaml")).services;
 const { app: compose }: Settings = parseYaml(read("compose.yaml")).services;
 const { spec: kubernetes }: Settings = parseAllDocuments(readText("deploy/kubernetes/app.yaml")).at(-1)!.toJS();
@@ -85,13 +88,13 @@ export const PLATFORMS: Readonly<Record<string, Platform>> = {
   Railway: {
     ...BASE,
     network: "ipv6",
-    graceMs: 1_000 * railway.drainingSeconds,
+    graceMs: 1_000 * railway.RAILWAY_DEPLOYMENT_DRAINING_SECONDS,
     order: "overlapping",
-    replicas: railway.numReplicas,
-    readinessPath: railway.healthcheckPath,
+    replicas: Number(railway.replicas),
+    readinessPath: railway.healthcheck,
     variables: (instance) => ({
       ...railwayVariables(instance),
-      ...Object.fromEntries([...String(railway.startCommand).matchAll(/(\w+)=(\S+)/g)].map((match) => match.slice(1))),
+      RAILWAY_DEPLOYMENT_DRAINING_SECONDS: railway.RAILWAY_DEPLOYMENT_DRAINING_SECONDS,
     }),
   },
   "Railway with only a health check": { ...BASE, graceMs: 0, order: "overlapping", variables: railwayVariables },

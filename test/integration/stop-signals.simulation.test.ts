@@ -210,7 +210,7 @@ test("a job that crashes every replica costs neither the cluster nor a write, an
     setInterval(async () => console.log((await queue.get("job"))?.state, (await engine.get("key"))?.text()), 100);`;
   const pair = [await startReady(writeApplication(code)), await start(writeApplication(code), { D_ENGINE_NAME: "b", ADDS: "1" })];
   assert.deepEqual(await Promise.all(pair.map(({ exited }) => exited)), [1, 1]);
-  for (const { stderr } of pair) assert.match(stderr, /closing after an uncaught exception: Error: poison/);
+  for (const { stderr } of pair) assert.match(stderr, /exiting after an uncaught exception: Error: poison/);
   // Each replacement has an empty disk.
   for (let crashes = 2; ; crashes++) {
     const next = await start(writeApplication(code));
@@ -228,4 +228,36 @@ test("an application that handles uncaught exceptions keeps running", OPTIONS, a
     setTimeout(() => { throw new Error("handled"); });`),
   );
   await program.waitForOutput(/ready: true/);
+});
+
+test("after an uncaught exception, no code runs under a lock that has moved", OPTIONS, async (context) => {
+  const { startReady } = await createDeployment(context);
+  const holder = await startReady(
+    writeApplication(`${OPEN}
+    await new Promise((held) => void engine.withLock("lock", async () => { for (held(); ; await sleep(5)) console.log("at", Date.now()); }));
+    void once(process, "SIGUSR2").then(() => { throw new Error("unrelated"); });`),
+  );
+  const code = `${OPEN} void engine.withLock("lock", { timeoutMs: 60_000 }, () => console.log("at", Date.now()));`;
+  const successor = await startReady(writeApplication(code), { D_ENGINE_NAME: "b" });
+  const crashedAt = Date.now();
+  holder.child.kill("SIGUSR2");
+  await Promise.all([holder.exited, successor.waitForOutput(/at \d+/)]);
+  const [last, first] = [holder, successor].map(({ stdout }) => Number(stdout.match(/(?<=at )\d+/g)!.at(-1)));
+  context.diagnostic(`the lock moved after ${first! - crashedAt} ms`);
+  assert.ok(last! <= first! && first! - crashedAt < 6_000, `${last} ${first} ${crashedAt}`);
+});
+
+test("a replica that is removed drains and exits with status 1, so that its platform restarts it", OPTIONS, async (context) => {
+  const { startReady } = await createDeployment(context);
+  for (const ifQuorumLost of ["wait", "recover"]) {
+    const variables = { D_ENGINE_IF_QUORUM_LOST: ifQuorumLost };
+    if (ifQuorumLost === "wait") await startReady(writeApplication(OPEN), { D_ENGINE_NAME: "first" });
+    const code = `${OPEN}
+      setInterval(() => {}, 1_000);
+      engine.onShutdown(() => console.log("drained"));
+      engine.cluster.remove(engine.memberId).catch(() => {});`;
+    const removed = await startReady(writeApplication(code), variables);
+    assert.equal(await removed.exited, 1);
+    assert.match(removed.stdout + removed.stderr, /drained[^]*stopping the process, because .*removed/);
+  }
 });

@@ -629,6 +629,21 @@ const RECOVERY: Scenarios = {
     );
   },
 
+  "a replica that only dials follows its cluster through a seal, without the option": async (seed) => {
+    const deployment = await deploy(1, { ...withBucket(seed), maxRequestGapMs: 600 });
+    const worker = await startReady(deployment, { onlyDials: true });
+    for (let round = 0; round < 2; round++) {
+      const web = deployment.leader;
+      deployment.stop(web);
+      await deployment.until("it has sealed", () => !web.process.alive);
+      await deployment.scheduler.advance(round * 20_000);
+      await startReady(deployment);
+      await expectWrite(deployment, worker, 15_000);
+    }
+    await deployment.settle();
+    assert.doesNotMatch(worker.logs.join("\n"), /restart/);
+  },
+
   "a survivor can be stopped at any point of its rejoining": async (seed) => {
     const deployment = await deployVoters(3, { ...withRecovery(seed), maxRequestGapMs: 600 });
     const [survivor, ...others] = deployment.random.shuffle(deployment.running) as [SimReplica, ...SimReplica[]];

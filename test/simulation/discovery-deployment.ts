@@ -392,7 +392,7 @@ export class SimDeployment {
     const discover = (member: MemberOpening): Promise<Replica> =>
       discoverCluster({
         sendRequest: (address, request) => sendVia(requester.sendRequest!.bind(requester), address, request),
-        discovery: { ...discovery!, signal: member.signal },
+        discovery: { ...discovery!, signal: member.signal, isRejoining: member.isRejoining },
         node: {
           ...node,
           defaultName: name,
@@ -421,8 +421,8 @@ export class SimDeployment {
           return opened;
         },
       });
-    const { signal, recoversAutomatically } = discovery!;
-    if (recoversAutomatically) return await openRejoiningEngine({ settings, signal, clock, random, discover });
+    const { signal, rejoins } = discovery!;
+    if (rejoins) return await openRejoiningEngine({ settings, signal, clock, random, discover });
     return (await discover({ settings, signal, share: (port) => port })).engine;
   }
 

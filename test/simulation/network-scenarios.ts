@@ -157,6 +157,9 @@ const DIAL_ONLY: Scenarios = {
     deployment.stop(voter);
     await deployment.until("the last voter has sealed", () => !voter.process.alive, 1_500);
     assert.equal(voter.closeError, undefined);
+    await deployment.scheduler.advance(15_000);
+    assert.match(dialer.logs.join("\n"), /will rejoin[^]*only dials does not start one/);
+    deployment.stop(dialer);
     await deployment.until("the survivor has closed", () => !dialer.process.alive);
     await expectWaiting(deployment, [deployment.start({ ...DIALER, disk: dialer.disk })], /only dials does not start one/);
     deployment.start();

@@ -380,6 +380,8 @@ class Orchestrator {
     const deployment = this.#deployment;
     const isSettled = (): boolean => this.#isServing && this.#isRedundant;
     await this.#until(isSettled, this.mode === "recovering" ? 240_000 : 60_000);
+    // No release has a name here, so a newcomer can keep the voters a pair for two minutes.
+    if (this.#isServing) await this.#until(isSettled, 120_000);
     await deployment.until("every replica serves, and the cluster is redundant", isSettled, 0);
     await deployment.settle();
   }

@@ -121,6 +121,25 @@ export const SCENARIOS: Scenarios = {
     await kill(deployment, [deployment.leader, replicas.at(-1)!]);
   },
 
+  "a leader makes way if it shares its zone with the only newcomer, or is of a release in the middle": async (seed) => {
+    const canary = await createDeployment(seed);
+    const zones = ["a", "b", "c"];
+    const spread = await startRelease(canary, 3, { release: "old", zones });
+    await expectRoles(canary, 3, 0);
+    const { leader } = canary;
+    const added = await startRelease(canary, 1, { release: "new", zones: [zones[spread.indexOf(leader)]!] });
+    await kill(canary, [leader, ...added]);
+
+    const deployment = await createDeployment(seed);
+    await startRelease(deployment, 3, { release: "a" });
+    const stuck = await startRelease(deployment, 1, { release: "b" });
+    deployment.stop(deployment.leader);
+    await deployment.scheduler.advance(3_000);
+    assert.equal(deployment.leader, stuck[0]);
+    const newest = await startRelease(deployment, 1, { release: "c" });
+    await kill(deployment, [...stuck, ...newest]);
+  },
+
   "a learner that leaves gives neither release a second vote": async (seed) => {
     const deployment = await createDeployment(seed);
     const old = await startRelease(deployment, 2, { release: "old" });

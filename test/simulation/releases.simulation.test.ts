@@ -18,8 +18,14 @@ testMutants("test/simulation/release-scenarios.ts", [
   ["starting times are ignored", "a release that has no name", /no progress/, [RELEASES, "gapMs === 0", "true"]],
   ["an overlap never ends", "scaling up", /3 voters/, [RELEASES, " || now >= newest.startedAt + overlapMs", ""]],
   ["starting times count within a named release", "scaling up", /3 voters/, [RELEASES, "releases[0] !== undefined || ", ""]],
-  ["the pair ignores zones", "the pair of two releases", /no progress/, [DOMAINS, "? 0 : 2", "? 0 : 0"]],
-  ["a learner leaves a successor", "a learner that leaves", /third voter/, ["node/membership/departures.ts", "= isVoter && (", "= ("]],
+  ["the pair ignores zones", "the pair of two releases", /no progress/, [DOMAINS, "4 * new Set", "0 * new Set"]],
+  ["the leader never makes way", "a leader makes way", /no progress/, [DOMAINS, "raft.transferLeadership(nextLeader);", ""]],
+  [
+    "a learner leaves a successor",
+    "a learner that leaves",
+    /third voter/,
+    ["node/membership/departures.ts", "= isVoter && (", "= ("],
+  ],
   [
     "learners are promoted during an overlap",
     "overlapping releases keep",

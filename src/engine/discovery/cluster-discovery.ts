@@ -330,11 +330,8 @@ class ClusterDiscovery {
       throw new Wait(`a survivor of cluster ${clusterId} is uploading the most recent copy`);
     const state = sealed ?? (await remote(predecessor.readAbandoned(newest)));
     const message = state.recovery === undefined ? "continuing from the sealed backup" : describeRecovery(state.recovery);
-    this.#host.log({
-      level: state.recovery === undefined ? "info" : "error",
-      message,
-      fields: { cluster: clusterId, revision: state.kv.revision },
-    });
+    const fields = { cluster: clusterId, revision: state.kv.revision };
+    this.#host.log({ level: state.recovery === undefined ? "info" : "error", message, fields }, state.recovery && message);
     await this.#directory.saveLedgerCluster(undefined, clusterId);
     await this.#directory.prepare(this.#self, newest.number + 1, state);
   }
@@ -559,7 +556,8 @@ class ClusterDiscovery {
   /** Like remote(), but rejects what only other settings can fix, unless the cluster may depend on this process by now. */
   #access<T>(request: Promise<T>): Promise<T> {
     return request.catch((error: unknown) => {
-      if (EngineError.is(error, "ABORTED") || (!this.#mayHaveCluster && isBucketMisconfigured(error))) throw error;
+      const hasWorked = this.#mayHaveCluster || this.#host.discovery.isRejoining === true;
+      if (EngineError.is(error, "ABORTED") || (!hasWorked && isBucketMisconfigured(error))) throw error;
       return remote(request);
     });
   }

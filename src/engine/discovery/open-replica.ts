@@ -12,7 +12,8 @@ import type { PeerRequester } from "../../transport/peer-requester.ts";
 import { withJoinKeyCertificate } from "../certificates/runtime-certificate.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import type { ResolvedOptions } from "../options/resolve-options.ts";
-import { logOrWarn } from "../urgent-log.ts";
+import { internalsOf } from "../engine-internals.ts";
+import { logOrWarn, warnOfErrors } from "../urgent-log.ts";
 import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
 import { Ledger } from "./ledger.ts";
 import { watchRegions } from "./region-watch.ts";
@@ -25,14 +26,16 @@ type OpenMember = (node: ResolvedOptions["node"], opening?: MemberOpening) => Pr
 export async function openReplica(resolved: ResolvedOptions, open: OpenMember): Promise<EmbeddedEngine> {
   const options = { ...resolved, node: withHostingPlatform(resolved) };
   const { settings, discovery } = options;
-  if (!discovery!.recoversAutomatically) return (await discover(options, open)).engine;
+  if (!discovery!.rejoins) return (await discover(options, open)).engine;
   return await openRejoiningEngine({
     settings,
     signal: discovery!.signal,
     clock: createNodeClock(),
     random: createNodeRandom(),
     discover: (opening) =>
-      discover({ ...options, discovery: { ...discovery!, signal: opening.signal } }, (node) => open(node, opening)),
+      discover({ ...options, discovery: { ...discovery!, signal: opening.signal, isRejoining: opening.isRejoining } }, (node) =>
+        open(node, opening),
+      ),
   });
 }
 
@@ -90,6 +93,7 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
       log: (record, warning) => logOrWarn(settings.log, record, warning),
     });
     replica.onStopped = closeBuckets;
+    warnOfErrors(internalsOf(replica.engine)!.status);
     regions?.reportTo(replica.engine);
     return replica;
   } catch (error) {

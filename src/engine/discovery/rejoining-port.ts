@@ -1,5 +1,5 @@
 /**
- * Keeps an application's engine open while a recovery replaces its cluster (docs/decisions/155-rejoin-behind-the-port.md).
+ * Keeps an application's engine open while its cluster is replaced (docs/decisions/155-rejoin-behind-the-port.md).
  * Discovery runs each member in a hidden engine, which closes when its cluster ends. The application's engine shares the node
  * of the current member, and sees a recovery as connect() sees a restore.
  */
@@ -19,6 +19,7 @@ import type { Replica } from "./replica.ts";
 export interface MemberOpening {
   readonly settings: EngineSettings;
   readonly signal: AbortSignal | undefined;
+  readonly isRejoining?: boolean;
   /** Must be applied to the port of each node that discovery starts. */
   share(port: NodePort): NodePort;
 }
@@ -44,7 +45,11 @@ export async function openRejoiningEngine(options: RejoiningOptions): Promise<Em
     {
       ...settings,
       logsStatus: false,
-      sharing: { ...settings.sharing, handOver: (closeOptions) => ((port.closeOptions = closeOptions), true) },
+      sharing: {
+        ...settings.sharing,
+        member: () => port.member,
+        handOver: (closeOptions) => ((port.closeOptions = closeOptions), true),
+      },
     },
     random,
   );
@@ -87,12 +92,21 @@ class RejoiningPort implements NodePort {
 
   async join(signal: AbortSignal | undefined): Promise<void> {
     const settings = { ...this.#options.settings, audit: undefined };
-    const replica = await this.#options.discover({ settings, signal, share: (port) => this.#share(port) });
+    const replica = await this.#options.discover({
+      settings,
+      signal,
+      isRejoining: this.#replica !== undefined,
+      share: (port) => this.#share(port),
+    });
     const { port } = (this.#node = this.#latest!);
     this.#replica = replica;
     if (port.attach !== undefined) this.attach = () => this.#attach();
     if (!this.#isReferenced) port.unref();
     replica.onSucceeded = () => (this.#rejoining = this.#rejoin(replica));
+  }
+
+  get member(): EmbeddedEngine {
+    return this.#replica!.engine;
   }
 
   get canRevokeAtExit(): boolean {
@@ -171,6 +185,9 @@ class RejoiningPort implements NodePort {
       post: (messages) => port.post(messages.filter(({ kind }) => kind !== "certificates")),
       onMessages: (receive) =>
         port.onMessages((messages) => {
+          // A learner that rejoins must begin to do so before the application hears of its removal.
+          if (node === this.#node && messages.some((each) => each.kind === "status" && each.status.state.kind === "removed"))
+            this.#replica!.onRemoved();
           for (const message of messages) {
             if (!isApplications(message))
               receive([message.kind === "opened" ? { ...message, firstCall: MEMBER_CALL_FIRST } : message]);
@@ -194,7 +211,7 @@ class RejoiningPort implements NodePort {
   #forward(message: FromNode): void {
     if (this.#rejoining === undefined) return this.#receive([message]);
     if (!("call" in message) || this.#streams.get(message.call) === "watch") return;
-    const isClosed = message.kind === "failed" && message.error.code === "CLOSED";
+    const isClosed = message.kind === "failed" && ["CLOSED", "UNAVAILABLE"].includes(message.error.code);
     this.#receive([isClosed ? { ...message, error: toWire(this.#error(message.error.mayHaveApplied)) } : message]);
   }
 
@@ -212,7 +229,7 @@ class RejoiningPort implements NodePort {
     const cause = this.#failure;
     if (cause !== undefined)
       return new EngineError("UNAVAILABLE", `failed to rejoin: ${cause.message}`, { reason: "failed" }, { cause });
-    const message = "the cluster has lost its quorum, and is being recovered";
+    const message = "this replica's cluster has ended, and it is waiting to join the next";
     return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" }, { mayHaveApplied });
   }
 

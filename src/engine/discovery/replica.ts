@@ -19,6 +19,7 @@ import {
   DISCOVERY_FIRST_BASE_WAIT_MS,
   DISCOVERY_POLL_MS_MIN,
   DISCOVERY_PRUNE_INTERVAL_MS,
+  DISCOVERY_RESIGN_MS_MAX,
 } from "../limits.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
 import type { Generation, Ledger, MemberRun } from "./ledger.ts";
@@ -129,7 +130,13 @@ export class Replica implements Departure {
     if (!this.#hasEnded) this.onStopped?.();
   }
 
-  async leave(timeoutMs: number): Promise<void> {
+  resign(): Promise<void> | undefined {
+    if (this.#agent === undefined || this.#isLeaving || this.#context.node.staysLearner) return undefined;
+    this.onClosing();
+    return this.leave(DISCOVERY_RESIGN_MS_MAX, { staysMember: true });
+  }
+
+  async leave(timeoutMs: number, { staysMember = false }: { readonly staysMember?: boolean } = {}): Promise<void> {
     this.#isLeaving = true;
     if (this.engine.clusterId === "" || this.#agent?.hasLost === true) return;
     const { closeTimeoutMs } = this.#internals.context.settings;
@@ -138,7 +145,7 @@ export class Replica implements Departure {
     const attempt = async (): Promise<boolean> => {
       while (!this.#isStopped) {
         try {
-          await this.#leave(Math.max(1, deadline - this.#clock.now()));
+          await this.#leave(Math.max(1, deadline - this.#clock.now()), staysMember);
           return true;
         } catch (error) {
           reason = messageOf(error);
@@ -177,7 +184,7 @@ export class Replica implements Departure {
     this.#internals.status.log("info", "sealed the backup; the next replica to start continues from it", {});
   }
 
-  async #leave(timeoutMs: number): Promise<void> {
+  async #leave(timeoutMs: number, staysMember: boolean): Promise<void> {
     const { node, ledger, backup } = this.#context;
     const { calls } = this.#internals.context;
     const { memberId: id, clusterId } = this.engine;
@@ -186,6 +193,7 @@ export class Replica implements Departure {
     // The status may arrive after the response.
     await calls.inspect(timeoutMs).reply;
     if (this.status.isSealed === true && !isDialOnly(node)) await this.finishSeal();
+    if (staysMember) return;
     // Nobody needs this member anymore. If the cleanup fails, the leader does it later.
     const cleanup = Promise.allSettled([
       ledger?.removeAddress(clusterId, node.peer!.advertise),
@@ -194,9 +202,13 @@ export class Replica implements Departure {
     await raceTimer(this.#clock, node.electionTimeoutMs, cleanup);
   }
 
+  /** A seal removes all learners. */
+  onRemoved(): void {
+    this.#close("this replica was removed from its cluster", this.#context.node.staysLearner ? this.onSucceeded : undefined);
+  }
+
   async #closeOnRemoval(): Promise<void> {
-    for await (const { kind } of this.engine.watchState())
-      if (kind === "removed") return this.#close("this replica was removed from its cluster", undefined);
+    for await (const { kind } of this.engine.watchState()) if (kind === "removed") return this.onRemoved();
   }
 
   #onEnded(): void {
@@ -218,8 +230,9 @@ export class Replica implements Departure {
     this.#isLeaving = true;
     const message =
       rejoin === undefined ? `closing, because ${reason}; restart it to rejoin` : `this replica will rejoin, because ${reason}`;
-    this.#internals.status.log("error", message, {});
+    this.#internals.status.log(rejoin === undefined || this.#hasEnded ? "error" : "info", message, {});
     rejoin?.();
+    this.#internals.scope.signals?.onFailed?.(reason);
     this.engine.close({ leave: false }).catch(() => {}); // Only an earlier close() can fail, and its caller gets the error.
   }
 

@@ -27,3 +27,7 @@ test(
     assert.deepEqual(["/missing/data", "/proc/missing/data"].map(isOnVolume), [false, true]);
   },
 );
+
+test("the first replica is already warned if no second one could reach it", () => {
+  assert.match(find({ DYNO: "web.1" }), /Replicas on Heroku cannot reach each other.* connect\(\)/);
+});

@@ -1,16 +1,17 @@
 /** Finds the settings of a hosting platform under which a routine stop loses the cluster. */
 import { existsSync, statSync } from "node:fs";
 import { dirname } from "node:path";
-import type { HostingPlatform } from "../../host/hosting-platform.ts";
+import { describeMissingNetwork, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { UNSAFE_SETTING } from "../../protocol/status-warnings.ts";
 import { DISCOVERY_GRACE_MS_MIN } from "../limits.ts";
 
 /** Returns a warning for each. A volume outlives the replica, so its next start continues the cluster. */
 export function findUnsafeSettings(
-  { name, graceMs }: HostingPlatform,
+  platform: HostingPlatform,
   { hasBackup, hasVolume }: { readonly hasBackup: boolean; readonly hasVolume: boolean },
 ): readonly string[] {
-  const warnings: string[] = [];
+  const { name, graceMs, network } = platform;
+  const warnings = network === "none" ? [describeMissingNetwork(platform)] : [];
   // Only Railway has so short a grace period.
   if (!hasVolume && graceMs < DISCOVERY_GRACE_MS_MIN)
     warnings.push(

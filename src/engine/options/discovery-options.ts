@@ -17,6 +17,9 @@ export interface ResolvedDiscovery {
   readonly abandonCluster: string | undefined;
   /** Whether `ifQuorumLost` is "recover". */
   readonly recoversAutomatically: boolean;
+  /** Whether the engine stays open when its cluster ends (discovery/rejoining-port.ts), and whether that has happened. */
+  readonly rejoins: boolean;
+  readonly isRejoining?: boolean | undefined;
   readonly signal: AbortSignal | undefined;
   readonly platform: HostingPlatform | undefined;
 }
@@ -74,7 +77,15 @@ export function resolveDiscovery<T extends ReplicaOptions>(
   const { removeAfterMs = DISCOVERY_REMOVE_AFTER_MS_DEFAULT } = peer;
   return {
     options: { ...options, ifWiped: "replace", peer: { ...peer, listen, advertise, removeAfterMs } },
-    discovery: { ...parseDiscoveryUrl(url, address.port), defaultName, abandonCluster, recoversAutomatically, signal, platform },
+    discovery: {
+      ...parseDiscoveryUrl(url, address.port),
+      defaultName,
+      abandonCluster,
+      recoversAutomatically,
+      rejoins: recoversAutomatically || listen === false,
+      signal,
+      platform,
+    },
   };
 }
 

@@ -16,8 +16,8 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   /**
    * On SIGINT or SIGTERM, runs the functions of `Engine.onShutdown`, closes the engine within `closeTimeoutMs`, and exits the
    * process, with status 1 if closing failed. If Engine.open is still pending, it never settles. Further signals are ignored,
-   * except that a second Ctrl+C aborts running functions. With a discovery bucket, an uncaught exception that would end the process
-   * does the same, without a grace period. Set it for every data directory and client of the process. Defaults to false.
+   * except that a second Ctrl+C aborts running functions. With a discovery bucket, the process also stops in this way if the engine
+   * fails, and hands over its vote or seals before an uncaught exception ends it. Set it for every data directory and client of the process. Defaults to false.
    */
   readonly handleSignals?: boolean | undefined;
   /**

@@ -63,6 +63,7 @@ import {
   JOIN_KEY_LENGTH_MIN,
 } from "../limits.ts";
 import { resolveStore } from "./store-option.ts";
+import type { Engine } from "../engine.ts";
 import type { ClientSettings } from "../../client/settings.ts";
 import {
   WATCH_WINDOW_BYTES,
@@ -90,6 +91,8 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   readonly sharing?: {
     readonly recipes?: Pick<RecipeHost, "declarations" | "newLeaseId">;
     runsNode?(): boolean;
+    /** Returns the hidden engine that runs the member for this one. */
+    member?(): Engine | undefined;
     /** Called when a recovery replaces the node. `joined` resolves once the next one is ready, and rejects if there is none. */
     onRejoining?(joined: Promise<void>): void;
     hasSuccessor?(): boolean;
@@ -441,7 +444,7 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   if (peer.listen === undefined)
     throw invalidArgument(
       "peer.listen",
-      'must be "host:port", because `discovery` is not set. If it should be, check the variable that holds its URL',
+      'must be "host:port", because `discovery` is not set. If it should be, set D_ENGINE_DISCOVERY, or check the variable that holds its URL',
     );
   const listen = typeof peer.listen === "string" ? parseMemberEndpoints(peer.listen) : undefined;
   if (listen === undefined) throw invalidArgument("peer.listen", `must be "host:port", got ${describeValue(peer.listen)}`);
@@ -461,7 +464,7 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   if (isExposed && !isEncrypted && peer.insecure !== true) {
     throw invalidArgument(
       "peer.tls",
-      "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey, or insecure: true",
+      "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey, or insecure: true. The variable for a join key is D_ENGINE_JOIN_KEY",
     );
   }
   if (isExposed && peer.tls?.optional === true && peer.insecure !== true)

@@ -2,7 +2,7 @@
  * Places the voters so that the cluster survives the loss of a whole failure domain. Members report theirs to the voters.
  *
  *   - While two releases overlap, a platform may kill either. No majority survives that, but a pair with one voter in each
- *     does, so the leader keeps just one other voter (releases.ts).
+ *     does, so the other members become learners (releases.ts).
  *   - Otherwise the leader swaps a voter with a learner whose availability zone has at least two voters fewer. Every swap
  *     makes the spread more even, so the swaps end. Members that declare no zone are left alone.
  */
@@ -11,12 +11,13 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodePlacement, encodePlacement, type PlacementFrame } from "../frames/member-frames.ts";
+import { RELEASE_READY_WAIT_TIMEOUTS } from "../limits.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import { isMemberActive, isPromotable } from "./member-activity.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
 import type { Probation } from "./probation.ts";
-import { findOverlap } from "./releases.ts";
+import { findOverlap, type Overlap } from "./releases.ts";
 
 type Placement = Omit<PlacementFrame, "uptimeMs"> & { readonly startedAt: number };
 
@@ -62,7 +63,7 @@ export class FailureDomains implements PolledComponent {
 
   /** Returns whether the leader must keep to a pair of voters. */
   needsPair(raft: Raft, now: number): boolean {
-    return this.#findPartners(raft, now).length > 0;
+    return this.#findOverlap(raft, now) !== undefined;
   }
 
   /** Returns whether the cluster would stop if the platform now killed all releases but this member's. */
@@ -92,8 +93,8 @@ export class FailureDomains implements PolledComponent {
     // A new replica is not ready until its release has a vote.
     this.#checkAt = now + (raft.configuration.learners.length > 0 ? options.heartbeatMs : options.electionTimeoutMs);
     if (phase !== "open" || !raft.ready || !isConfigurationSettled(raft)) return;
-    const partners = this.#findPartners(raft, now);
-    if (partners.length > 0) this.#pairReleases(raft, partners, now);
+    const overlap = this.#findOverlap(raft, now);
+    if (overlap !== undefined) this.#pairReleases(raft, overlap, now);
     else this.#balanceZones(raft, now);
   }
 
@@ -118,10 +119,9 @@ export class FailureDomains implements PolledComponent {
     );
   }
 
-  /** Returns the members that may form a pair with this leader, or none unless releases overlap. */
-  #findPartners(raft: Raft, now: number): readonly MemberId[] {
+  #findOverlap(raft: Raft, now: number): Overlap | undefined {
     const { ledger, probation } = this.#dependencies;
-    if (!ledger.canBreakTies) return [];
+    if (!ledger.canBreakTies) return undefined;
     const { incoming } = raft.configuration;
     const members = [...incoming, ...this.#findCandidates(raft, now)].flatMap((id) => {
       const placement = this.#placementOf(id);
@@ -130,19 +130,33 @@ export class FailureDomains implements PolledComponent {
       const isSurplus = incoming.includes(id) ? incoming.length <= 2 : probation.remainingMs(id, now) === 0;
       return [{ ...placement, id, isNewcomer: placement.isNew && isSurplus }];
     });
-    const overlap = findOverlap(members, now, this.#context.options.electionTimeoutMs);
-    if (overlap === undefined) return [];
-    return overlap.newer.includes(raft.id) ? overlap.older : overlap.newer;
+    return findOverlap(members, now, this.#context.options.electionTimeoutMs);
   }
 
-  #pairReleases(raft: Raft, partners: readonly MemberId[], now: number): void {
+  #pairReleases(raft: Raft, { older, newer }: Overlap, now: number): void {
     const { incoming, members } = raft.configuration;
-    const isPaired = (id: MemberId): boolean => incoming.length === 2 && incoming.includes(id);
-    const rank = (id: MemberId): number => (this.#placementOf(id)!.zone === this.#own.zone ? 0 : 2) + Number(isPaired(id));
-    const [partner] = partners
-      .filter((id) => isPaired(id) || isPromotable(raft, id, this.#dependencies.liveness, now))
-      .sort((a, b) => rank(b) - rank(a));
-    if (partner === undefined || isPaired(partner) || !proposeVoters(raft, [raft.id, partner])) return;
+    const isFit = (id: MemberId): boolean =>
+      id === raft.id ||
+      (incoming.length === 2 && incoming.includes(id)) ||
+      isPromotable(raft, id, this.#dependencies.liveness, now);
+    // Different zones matter most, then keeping the leader, and then keeping the other voters.
+    const rank = (pair: readonly MemberId[]): number =>
+      4 * new Set(pair.map((id) => this.#placementOf(id)!.zone ?? this.#own.zone)).size +
+      2 * Number(pair.includes(raft.id)) +
+      pair.filter((id) => incoming.includes(id)).length / 2;
+    const pairs = older.filter(isFit).flatMap((old) => newer.filter(isFit).map((id) => [old, id]));
+    const [pair] = pairs.sort((a, b) => rank(b) - rank(a));
+    if (pair === undefined || (incoming.length === 2 && pair.every((id) => incoming.includes(id)))) return;
+    const nextLeader = pair.includes(raft.id) ? undefined : pair.find((id) => incoming.includes(id));
+    if (nextLeader !== undefined) {
+      raft.transferLeadership(nextLeader);
+      // A transfer that fails holds back writes for an election timeout.
+      this.#checkAt = now + RELEASE_READY_WAIT_TIMEOUTS * this.#context.options.electionTimeoutMs;
+      return;
+    }
+    // A leader that must make way first gives a vote to its successor.
+    const partner = older.includes(raft.id) ? pair[1]! : pair[0]!;
+    if (!proposeVoters(raft, [raft.id, partner])) return;
     const fields = { partner: members.find(({ id }) => id === partner)!.name };
     this.#context.log("info", "two releases overlap; giving each of them one vote", fields);
   }

@@ -36,8 +36,6 @@ export function findOverlap(members: readonly ReleaseMember[], now: number, elec
   );
   if (gapMs === 0 || now >= newest.startedAt + overlapMs) return undefined;
   const since = newest.startedAt - Math.min(RELEASE_START_SPREAD * gapMs, overlapMs);
-  return {
-    older: select(({ startedAt }) => startedAt < since),
-    newer: select(({ startedAt, isNewcomer }) => startedAt >= since && isNewcomer),
-  };
+  const newer = select(({ startedAt, isNewcomer }) => startedAt >= since && isNewcomer);
+  return { older: select(({ id }) => !newer.includes(id)), newer };
 }

@@ -1,0 +1,25 @@
+// Set the secrets of README.md on the service, and run `railway config apply`. It needs `npm install --save-dev railway`.
+import { defineRailway, preserve, project, service } from "railway/iac";
+
+const SECRETS = [
+  "SESSION_SECRET",
+  "D_ENGINE_JOIN_KEY",
+  "D_ENGINE_DISCOVERY",
+  "D_ENGINE_BACKUP_URL",
+  "D_ENGINE_BACKUP_ENCRYPTION_KEY",
+  "AWS_ACCESS_KEY_ID",
+  "AWS_SECRET_ACCESS_KEY",
+];
+
+const app = service("two-replicas", {
+  replicas: 2,
+  // Without it, the old replicas are stopped before the new ones have the data.
+  healthcheck: "/readyz",
+  env: {
+    // The default of 0 leaves no time to finish requests, or to seal the backup.
+    RAILWAY_DEPLOYMENT_DRAINING_SECONDS: "30",
+    ...Object.fromEntries(SECRETS.map((name) => [name, preserve()])),
+  },
+});
+
+export default defineRailway(() => project("two-replicas", { resources: [app] }));
