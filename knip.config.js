@@ -23,7 +23,7 @@ export default {
     "bench/{slow,timed}/*.ts",
     "bench/{rpc,server}/*.ts",
   ],
-  project: ["{src,test,bench,examples}/**/*.{ts,tsx}", "scripts/**/*.mjs"],
+  project: ["{src,test,bench,examples}/**/*.{ts,tsx}", "scripts/**/*.mjs", "!examples/two-replicas/**"],
   ignoreExportsUsedInFile: true,
   ignoreDependencies: ["@arethetypeswrong/cli", "@grpc/proto-loader", "oxfmt", "oxlint", "oxlint-tsgolint", "publint"],
   ignoreBinaries: [

@@ -187,6 +187,12 @@ export default [
       format: "cjs",
       codeSplitting: { groups: commonJsGroups() },
       minifyInternalExports: true,
+      // This copy is a third of the package. It keeps its names and line breaks, for the sake of stack traces.
+      minify: {
+        compress: { target: "es2023", keepNames: { function: true, class: true } },
+        mangle: false,
+        codegen: { removeWhitespace: false },
+      },
       strict: true,
       entryFileNames: "[name].cjs",
       chunkFileNames: "[name]-[hash].cjs",

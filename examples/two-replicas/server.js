@@ -108,7 +108,7 @@ const io = new Server(server, {
 io.engine.use(sessions);
 io.on("connection", (socket) => {
   const { user } = socket.request.session;
-  if (user) socket.join(`user:${user}`);
+  if (user) void socket.join(`user:${user}`);
   else socket.disconnect();
 });
 

@@ -1,6 +1,5 @@
 /** Derives findings from `maintenance.diagnostics()`. Pure, and free of Node.js's modules. */
 import type { Diagnostics, MemberDiagnostics, MemberReport } from "../client/diagnostics.ts";
-import { UNSAFE_SETTING } from "../protocol/status-warnings.ts";
 import * as limits from "./limits.ts";
 
 export interface Finding {
@@ -73,6 +72,7 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
 }
 
 const BUCKET_FAILING = "the discovery bucket is failing";
+const UNSAFE_SETTING = "a routine stop can lose the cluster";
 
 /** The findings that members report as status warnings (protocol/status-warnings.ts), by how those begin. */
 const WARNING_CHECKS = [

@@ -74,13 +74,13 @@ class ProcessStopSignals implements StopSignals {
    * Work that crashes one replica moves on and crashes the next, sooner than the first can restart. The last must then seal.
    * The monitor runs before Node.js looks for a listener, so this takes over only from the certain end of the process.
    */
-  readonly #onUncaught = (error: unknown): void => {
+  readonly #onUncaught = (exception: unknown): void => {
     if (this.isStopping || process.listenerCount("uncaughtException") > 0 || process.hasUncaughtExceptionCaptureCallback())
       return;
     const pending = [...this.#stoppables].flatMap((each) => each.onCrash?.() ?? []);
     if (pending.length === 0) return;
     this.#signaledAt = performance.now();
-    printStopProblem(`exiting after an uncaught exception: ${inspect(error)}`);
+    printStopProblem(`exiting after an uncaught exception: ${inspect(exception)}`);
     process.on("uncaughtException", () => {});
     void Promise.allSettled(pending).then(() => exit(1));
   };

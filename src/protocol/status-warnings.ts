@@ -27,8 +27,6 @@ export function collectWarnings(
   return warnings;
 }
 
-export const UNSAFE_SETTING = "a routine stop can lose the cluster";
-
 export const NEEDS_DISCOVERY =
   'this member cannot serve as the leader, because its cluster uses ifQuorumLost: "recover". Restart it with the cluster\'s `discovery` option';
 

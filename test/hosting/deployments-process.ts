@@ -7,6 +7,7 @@ import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
+import { inspect } from "node:util";
 import { S3_ENVIRONMENT } from "../support/memory-s3.ts";
 import { ROOT } from "../support/paths.ts";
 import { Container, startRouter } from "./hosts.ts";
@@ -166,6 +167,5 @@ try {
       .slice(-25)
       .map((line) => `${container.name} ${line}`),
   );
-  console.error([...logs, ...load.failures.slice(0, 10)].join("\n"), error);
-  process.exit(1);
+  process.stderr.write([...logs, ...load.failures.slice(0, 10), inspect(error)].join("\n"), () => process.exit(1));
 }

@@ -114,11 +114,12 @@ export const SCENARIOS: Scenarios = {
     const zones = ["a", "b", "c"];
     const replicas = [...(await startRelease(deployment, 3, { release: "old", zones }))];
     await expectRoles(deployment, 3, 0);
-    const lostZone = zones[replicas.indexOf(deployment.leader)]!;
+    const { leader } = deployment;
+    const lostZone = zones[replicas.indexOf(leader)]!;
     replicas.push(...(await startRelease(deployment, 1, { release: "new", zones: [lostZone] })));
     await startRelease(deployment, 2, { release: "new", zones: zones.filter((zone) => zone !== lostZone) });
     await deployment.scheduler.advance(1_000);
-    await kill(deployment, [deployment.leader, replicas.at(-1)!]);
+    await kill(deployment, [leader, replicas.at(-1)!]);
   },
 
   "a leader makes way if it shares its zone with the only newcomer, or is of a release in the middle": async (seed) => {

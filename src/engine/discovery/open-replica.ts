@@ -6,6 +6,7 @@ import type { Clock } from "../../host/clock.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
+import { isOnVolume } from "../../host/node-volume.ts";
 import type { Random } from "../../host/random.ts";
 import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
 import type { PeerRequester } from "../../transport/peer-requester.ts";
@@ -19,7 +20,7 @@ import { Ledger } from "./ledger.ts";
 import { watchRegions } from "./region-watch.ts";
 import { type MemberOpening, openRejoiningEngine } from "./rejoining-port.ts";
 import type { Replica } from "./replica.ts";
-import { findUnsafeSettings, isOnVolume } from "./unsafe-settings.ts";
+import { findUnsafeSettings } from "./unsafe-settings.ts";
 
 type OpenMember = (node: ResolvedOptions["node"], opening?: MemberOpening) => Promise<EmbeddedEngine>;
 

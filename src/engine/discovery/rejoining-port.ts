@@ -102,7 +102,7 @@ class RejoiningPort implements NodePort {
     this.#replica = replica;
     if (port.attach !== undefined) this.attach = () => this.#attach();
     if (!this.#isReferenced) port.unref();
-    replica.onSucceeded = () => (this.#rejoining = this.#rejoin(replica));
+    replica.onSucceeded = () => void (this.#rejoining = this.#rejoin(replica));
   }
 
   get member(): EmbeddedEngine {

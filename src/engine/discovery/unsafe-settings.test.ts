@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { detectHostingPlatform } from "../../host/hosting-platform.ts";
-import { findUnsafeSettings, isOnVolume } from "./unsafe-settings.ts";
+import { isOnVolume } from "../../host/node-volume.ts";
+import { findUnsafeSettings } from "./unsafe-settings.ts";
 
 const find = (env: Record<string, string>, { hasBackup = true, hasVolume = false } = {}): string =>
   findUnsafeSettings(detectHostingPlatform(env)!, { hasBackup, hasVolume }).join("\n");

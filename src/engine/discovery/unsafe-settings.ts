@@ -1,8 +1,5 @@
 /** Finds the settings of a hosting platform under which a routine stop loses the cluster. */
-import { existsSync, statSync } from "node:fs";
-import { dirname } from "node:path";
 import { describeMissingNetwork, type HostingPlatform } from "../../host/hosting-platform.ts";
-import { UNSAFE_SETTING } from "../../protocol/status-warnings.ts";
 import { DISCOVERY_GRACE_MS_MIN } from "../limits.ts";
 
 /** Returns a warning for each. A volume outlives the replica, so its next start continues the cluster. */
@@ -21,11 +18,5 @@ export function findUnsafeSettings(
     warnings.push(
       `${name} discards this replica's disk, so the data ends with the last replica. Set \`backup\` (D_ENGINE_BACKUP_URL), or put \`dataDir\` on a volume`,
     );
-  return warnings.map((warning) => `${UNSAFE_SETTING}: ${warning}`);
-}
-
-/** Returns whether the directory is, or will be created, on another file system than the container's root. */
-export function isOnVolume(directory: string): boolean {
-  if (!existsSync(directory) && dirname(directory) !== directory) return isOnVolume(dirname(directory));
-  return statSync(directory).dev !== statSync("/").dev;
+  return warnings.map((warning) => `a routine stop can lose the cluster: ${warning}`);
 }
