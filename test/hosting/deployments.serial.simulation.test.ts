@@ -1,4 +1,4 @@
-/** Ten deployments of examples/two-replicas in a row, under an imitation of each hosting platform and 100 requests per second. */
+/** Ten deployments of examples/two-replicas in a row, under an imitation of each hosting platform and HTTP load. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";

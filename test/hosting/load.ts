@@ -8,7 +8,8 @@ import { until } from "../../src/host/test/until.ts";
 import type { Container } from "./hosts.ts";
 
 export const HTTP_PORT = 8080;
-const REQUESTS_PER_SECOND = 100;
+/** The load generator and up to six replicas, whose code is never warm, share as few as two cores. */
+const REQUESTS_PER_SECOND = 25;
 /** How long the load balancer holds a request while it has no replica, and waits for a response. */
 const REQUEST_TIMEOUT_MS = 30_000;
 
@@ -74,11 +75,11 @@ export class Load {
 
   async #act(number: number): Promise<void> {
     const user = this.users[(number * 7) % this.users.length];
-    if (user === undefined || number % 25 === 0) {
+    if (user === undefined || number % 13 === 0) {
       const added = { name: `user${number}`, address: `198.18.${(number >> 8) & 255}.${number & 255}`, cookie: "" };
       added.cookie = (await this.#forward(number, "/login", added, { user: added.name })).cookie!;
       this.users.push(added);
-    } else if (number % 9 === 0) {
+    } else if (number % 5 === 0) {
       const { id } = JSON.parse((await this.#forward(number, "/orders", user, { item: "teapot" })).body) as { id: string };
       this.orders.push({ user, id });
     } else await this.#forward(number, "/me", user);
