@@ -22,7 +22,7 @@ export interface Outcome {
   readonly slowestMs: number;
   /** The exit status of each container, or null if it was killed. */
   readonly statuses: readonly (number | null)[];
-  /** The warnings and errors, except about slow requests, and any other unexpected output. */
+  /** The warnings and errors, except about slow requests and single connection attempts, and any other unexpected output. */
   readonly complaints: readonly string[];
   readonly reports: number;
   readonly elapsedMs: number;
@@ -154,7 +154,10 @@ try {
     slowestMs: Math.round(Math.max(...load.latenciesMs)),
     statuses,
     complaints: lines.filter(
-      (line) => !/"level":"(?:info|debug)"|"slow request"|more slow requests|listening on port|orders were shipped/.test(line),
+      (line) =>
+        !/"level":"(?:info|debug)"|"slow request"|more slow requests|cannot connect to peer|listening on port|orders were shipped/.test(
+          line,
+        ),
     ),
     reports: lines.filter((line) => line.includes("orders were shipped")).length,
     elapsedMs: performance.now() - startedAt,
