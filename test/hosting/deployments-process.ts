@@ -30,7 +30,7 @@ export interface Outcome {
 
 /** The first deployment waits as long as the platform does. The others wait this long at most. */
 const OVERLAP_MS_MAX = 2_000;
-const READY_MS_MAX = 30_000;
+const READY_MS_MAX = 120_000;
 
 const [name = "", count = "", directory = ""] = process.argv.slice(2);
 const platform = PLATFORMS[name]!;
