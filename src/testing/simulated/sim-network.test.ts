@@ -23,7 +23,7 @@ const hello = (memberId: string, bootId: number): Hello => ({
   minProtocol: 1,
   maxProtocol: 1,
   featureLevel: 1,
-  peerAddress: "",
+  peerAddress: `${memberId}:1`,
   electionTimeoutMs: 1000,
 });
 
