@@ -75,7 +75,8 @@ test("a replica warns if it stops after it has opened", async (context) => {
     discovery,
     peer: { listen: `127.0.0.1:${(await freePorts(1))[0]}` },
   });
-  await using learner = await Engine.open({ dataDir: path.join(root, "b"), discovery, peer: { listen: false, insecure: true } });
+  const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}` };
+  await using learner = await Engine.open({ dataDir: path.join(root, "b"), discovery, role: "learner", peer });
   await voter.cluster.remove(learner.memberId);
   await until(() => warnings.length > 0);
   assert.match(warnings.join(), /^member .*: closing, because this replica was removed/);

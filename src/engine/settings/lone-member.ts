@@ -8,7 +8,10 @@ import { logOrWarn } from "../urgent-log.ts";
 
 export function warnIfAlone(engine: Engine, options: EngineOptions, platform: HostingPlatform | undefined): void {
   const { discovery, bootstrap, join, peer, log } = options;
-  const { status, settings } = internalsOf(engine)!;
+  const internals = internalsOf(engine);
+  // Another copy of the package has opened this engine, and has warned.
+  if (internals === undefined) return;
+  const { status, settings } = internals;
   // A member that has peers may omit the options. An attached process would repeat its owner's warning.
   const isAlone = (discovery ?? bootstrap ?? join) === undefined && status.node.members.members.length === 1;
   if (!isAlone || options.dataDir === "memory:" || isBuildStep(options) || settings.sharing?.runsNode?.() === false) return;
