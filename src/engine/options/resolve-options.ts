@@ -464,7 +464,7 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   if (isExposed && !isEncrypted && peer.insecure !== true) {
     throw invalidArgument(
       "peer.tls",
-      "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey, or insecure: true. The variable for a join key is D_ENGINE_JOIN_KEY",
+      "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey, or insecure: true",
     );
   }
   if (isExposed && peer.tls?.optional === true && peer.insecure !== true)
