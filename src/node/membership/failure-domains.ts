@@ -63,7 +63,11 @@ export class FailureDomains implements PolledComponent {
 
   /** Returns whether the leader must keep to a pair of voters. */
   needsPair(raft: Raft, now: number): boolean {
-    return this.#findOverlap(raft, now) !== undefined;
+    // The other voter may have died with its whole release or zone. A learner that has died with it would then complete a dead majority.
+    const { incoming } = raft.configuration;
+    const hasLostPartner =
+      incoming.length === 2 && incoming.some((id) => id !== raft.id && !this.#dependencies.liveness.isConnected(id));
+    return hasLostPartner || this.#findOverlap(raft, now) !== undefined;
   }
 
   /** Returns whether the cluster would stop if the platform now killed all releases but this member's. */
