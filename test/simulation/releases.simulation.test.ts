@@ -20,7 +20,7 @@ testMutants("test/simulation/release-scenarios.ts", [
   ["starting times count within a named release", "scaling up", /3 voters/, [RELEASES, "releases[0] !== undefined || ", ""]],
   ["the pair ignores zones", "the pair of two releases", /no progress/, [DOMAINS, "4 * new Set", "0 * new Set"]],
   ["a pair grows while its other voter is disconnected", "a leader makes way", /no progress/, [DOMAINS, "hasLostPartner ||", ""]],
-  ["the leader never makes way", "a leader makes way", /no progress/, [DOMAINS, "raft.transferLeadership(nextLeader);", ""]],
+  ["the leader never makes way", "a leader makes way", /no progress/, [DOMAINS, "nextLeader !== undefined", "false"]],
   [
     "a learner leaves a successor",
     "a learner that leaves",
