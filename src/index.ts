@@ -164,7 +164,7 @@ export type {
   PermitOptions,
   Semaphore,
   SemaphoreOptions,
-} from "./client/lock.ts";
+} from "./features/locks/api.ts";
 export type {
   Presence,
   RegisterOptions,
@@ -176,7 +176,7 @@ export type {
   Singleton,
   SingletonOptions,
   SkippedRun,
-} from "./client/task.ts";
+} from "./features/tasks/api.ts";
 export type {
   AddOptions,
   Backoff,
@@ -206,7 +206,7 @@ export type {
   Retention,
   WorkerStats,
   WorkOptions,
-} from "./client/queue.ts";
+} from "./features/queues/api.ts";
 export type {
   ExportOptions,
   ImportOptions,
@@ -217,7 +217,7 @@ export type {
   RevertOptions,
   RevertPlan,
   RevertSource,
-} from "./client/undo.ts";
+} from "./features/undo/api.ts";
 export type {
   ConsumeOptions,
   RateLimiter,
@@ -226,8 +226,8 @@ export type {
   RateLimitWindow,
   TokenBucketLimiter,
   TokenBucketOptions,
-} from "./client/rate-limit.ts";
-export type { Channel, ChannelEvent, ChannelOptions, SubscribeOptions, Subscription } from "./client/channel.ts";
+} from "./features/rate-limits/api.ts";
+export type { Channel, ChannelEvent, ChannelOptions, SubscribeOptions, Subscription } from "./features/channels/api.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export type {
   DistributeOptions,
@@ -236,7 +236,7 @@ export type {
   Distributor,
   ItemHandler,
   ItemOwner,
-} from "./client/distribution.ts";
+} from "./features/distributions/api.ts";
 export type {
   Admin,
   Child,
@@ -269,6 +269,6 @@ export type {
   ItemEvent,
   ItemPage,
   ItemWatch,
-} from "./client/collection.ts";
+} from "./features/collections/api.ts";
 export { EngineError } from "./errors.ts";
 export type { AnyEngineError, ErrorCode, ErrorDetails, ValueIssue } from "./errors.ts";

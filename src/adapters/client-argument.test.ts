@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createExpressStore } from "./express-rate-limit.ts";
-import { createFastifyStore } from "./fastify-rate-limit.ts";
-import { createRunCoordinator } from "./node-cron.ts";
+import { createExpressStore } from "../features/rate-limits/adapters/express-rate-limit.ts";
+import { createFastifyStore } from "../features/rate-limits/adapters/fastify-rate-limit.ts";
+import { createRunCoordinator } from "../features/tasks/adapters/node-cron.ts";
 
 test("an adapter rejects a client that is missing or was not awaited", () => {
   for (const create of [createExpressStore, createFastifyStore, createRunCoordinator]) {

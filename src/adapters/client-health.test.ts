@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { openCluster, until } from "../recipes/test/queue-fixture.ts";
+import { openCluster, until } from "../features/queues/test/queue-fixture.ts";
 import { checkClientHealth } from "./client-health.ts";
 
 test("embedded, namespaced and remote clients are ready only while their member has a quorum", async (context) => {

@@ -6,7 +6,7 @@ import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work
 import { workControlOf } from "../client/work-control.ts";
 import { Cancellation } from "../host/cancellation.ts";
 import { createNodeClock } from "../host/node-clock.ts";
-import { closedError } from "../recipes/recipe-errors.ts";
+import { closedError } from "../client/scope/recipe-errors.ts";
 import { PRE_CLOSE_TIMEOUT_SHARE } from "./limits.ts";
 import { checkClientHealth } from "./client-health.ts";
 

@@ -3,12 +3,12 @@ import { Inject, Logger, type DynamicModule, type FactoryProvider, type ModuleMe
 import { ContextIdFactory, DiscoveryModule, DiscoveryService, ModuleRef } from "@nestjs/core";
 import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
-import type { Recurrence, ScheduleOptions, SingletonOptions } from "../client/task.ts";
-import type { Queue, QueueOptions, WorkOptions } from "../client/queue.ts";
+import type { Recurrence, ScheduleOptions, SingletonOptions } from "../features/tasks/api.ts";
+import type { Queue, QueueOptions, WorkOptions } from "../features/queues/api.ts";
 import type { BackgroundOptions } from "../client/background-work.ts";
 import { checkOptions } from "../client/validation.ts";
 import { createNodeClock } from "../host/node-clock.ts";
-import { FailureLog } from "../recipes/supervision/failure-log.ts";
+import { FailureLog } from "../client/supervision/failure-log.ts";
 import { workControlOf } from "../client/work-control.ts";
 import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work-settings.ts";
 import { checkClientHealth } from "./client-health.ts";

@@ -4,7 +4,7 @@ import type { Client } from "../client/client.ts";
 import type { Page } from "../client/common-types.ts";
 import { decodeCursor, encodeCursor } from "../client/cursor.ts";
 import { checkNumber } from "../client/validation.ts";
-import { readRecipeNames } from "../recipes/recipe-names.ts";
+import { readRecipeNames } from "../client/scope/recipe-names.ts";
 import { CLI_PAGE_ENTRIES_DEFAULT, CLI_LISTING_MAX } from "./limits.ts";
 import { parseInteger, type CommandLine } from "./command-line.ts";
 

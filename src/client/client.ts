@@ -9,7 +9,7 @@
  */
 import type { Auth } from "./auth.ts";
 import type { CloseOptions } from "./background-work.ts";
-import type { Channel, ChannelOptions } from "./channel.ts";
+import type { Channel, ChannelOptions } from "../features/channels/api.ts";
 import type { Members, Cluster, Maintenance } from "./cluster.ts";
 import type { LeaseOptions, Lease, Leases } from "./lease.ts";
 import type {
@@ -21,12 +21,12 @@ import type {
   ScheduleOptions,
   Singleton,
   SingletonOptions,
-} from "./task.ts";
-import type { Election, LockContext, Lock, LockOptions, Semaphore, SemaphoreOptions } from "./lock.ts";
-import type { Collection, CollectionOptions } from "./collection.ts";
-import type { DistributeOptions, Distribution, Distributor, ItemHandler } from "./distribution.ts";
-import type { Queue, QueueOptions } from "./queue.ts";
-import type { RateLimiter, RateLimiterOptions, TokenBucketLimiter, TokenBucketOptions } from "./rate-limit.ts";
+} from "../features/tasks/api.ts";
+import type { Election, LockContext, Lock, LockOptions, Semaphore, SemaphoreOptions } from "../features/locks/api.ts";
+import type { Collection, CollectionOptions } from "../features/collections/api.ts";
+import type { DistributeOptions, Distribution, Distributor, ItemHandler } from "../features/distributions/api.ts";
+import type { Queue, QueueOptions } from "../features/queues/api.ts";
+import type { RateLimiter, RateLimiterOptions, TokenBucketLimiter, TokenBucketOptions } from "../features/rate-limits/api.ts";
 import type {
   ExportOptions,
   ImportOptions,
@@ -35,7 +35,7 @@ import type {
   KeyVersion,
   RevertOptions,
   RevertPlan,
-} from "./undo.ts";
+} from "../features/undo/api.ts";
 import type { View } from "./view.ts";
 import type { WatchOptions, Watch } from "./watch.ts";
 import type {

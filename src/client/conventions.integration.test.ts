@@ -1,7 +1,7 @@
 /** Tests the conventions that all calls share, across recipes. See docs/reference.md. */
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { scanListing } from "../recipes/inspection/scanned-listing.ts";
+import { scanListing } from "./listings/scanned-listing.ts";
 import { createTestCluster } from "../testing/index.ts";
 import type { Client } from "./client.ts";
 import type { CallOptions, Page, PageOptions } from "./common-types.ts";

@@ -1,7 +1,7 @@
 /** What operators can see and control: a cluster's keys, locks, leases, schedules and queues. */
 import type { CallOptions, Key, KeyRange, LeaseId, Revision } from "./kv.ts";
 import type { StoredError } from "./stored-error.ts";
-import type { QueueCounts } from "./queue.ts";
+import type { QueueCounts } from "../features/queues/api.ts";
 import type { Page, PageOptions } from "./common-types.ts";
 
 /**

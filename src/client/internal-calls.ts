@@ -1,10 +1,10 @@
 /** The calls behind recipes that the public primitives cannot express. Not part of the public API. */
 import type { ListingQuery, ListingResult } from "../core/listings.ts";
 import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
-import type { ChannelCalls } from "./channel-calls.ts";
-import type { LimiterCalls } from "./limiter-calls.ts";
-import type { QueueCalls } from "./queue-calls.ts";
-import type { WebSessionCalls } from "./web-session-calls.ts";
+import type { ChannelCalls } from "../features/channels/client/channel-calls.ts";
+import type { LimiterCalls } from "../features/rate-limits/client/limiter-calls.ts";
+import type { QueueCalls } from "../features/queues/client/queue-calls.ts";
+import type { WebSessionCalls } from "../features/web-sessions/client/web-session-calls.ts";
 
 /** An internal option of lease(): the lease ends with its process. The application's own leases may be meant to outlive it. */
 export const IS_RECIPE_LEASE: unique symbol = Symbol.for("d-engine.isRecipeLease");

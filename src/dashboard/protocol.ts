@@ -7,8 +7,8 @@
 import type { Members } from "../client/cluster.ts";
 import type { Diagnostics } from "../client/diagnostics.ts";
 import type { Child, Inspection, LeaseSummary, SearchMatch } from "../client/inspection.ts";
-import type { JobInfo, JobScheduleInfo, JobState, Queue, QueueActivity, QueueCounts, QueueSettings } from "../client/queue.ts";
-import type { ImportResult, KeyVersion, RevertChange } from "../client/undo.ts";
+import type { JobInfo, JobScheduleInfo, JobState, Queue, QueueActivity, QueueCounts, QueueSettings } from "../features/queues/api.ts";
+import type { ImportResult, KeyVersion, RevertChange } from "../features/undo/api.ts";
 import type { Span } from "../core/key-spans.ts";
 import type { Finding } from "../doctor/diagnose.ts";
 

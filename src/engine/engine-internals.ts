@@ -6,7 +6,7 @@ import type { NodePort } from "../protocol/messages.ts";
 import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import type { ClientAddresses } from "./client-addresses.ts";
 import type { Engine } from "./engine.ts";
-import type { Scope } from "../recipes/scope.ts";
+import type { Scope } from "../client/scope/scope.ts";
 import type { AuthCache } from "./auth/auth-cache.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
 import type { ClientCore } from "../client/client-core.ts";

@@ -2,9 +2,9 @@
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { EngineError } from "../errors.ts";
 import { CallRouter } from "./call-router.ts";
-import { ChannelHub } from "./channels/channel-hub.ts";
+import { ChannelHub } from "../features/channels/node/channel-hub.ts";
 import { FRAME_RELAY } from "./frames/member-frames.ts";
-import { FRAME_CHANNELS } from "./frames/channel-frames.ts";
+import { FRAME_CHANNELS } from "../features/channels/node/channel-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
 import { RaftOutput } from "./consensus/raft-output.ts";

@@ -10,7 +10,7 @@ import type { KvMachine } from "../core/kv/machine/machine.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { BackupFeed } from "./persistence/backup-feed.ts";
 import type { Monitor } from "./diagnostics/monitor.ts";
-import type { ChannelHub } from "./channels/channel-hub.ts";
+import type { ChannelHub } from "../features/channels/node/channel-hub.ts";
 
 export interface InspectionSources {
   readonly membership: Membership;

@@ -32,7 +32,7 @@ import { createOpenProgressLogger } from "./context/open-progress.ts";
 import type { ReplicatedState, StateHost, StateRestorer } from "./context/replicated-state.ts";
 import { IterationTimer } from "./context/iteration-timer.ts";
 import { closeStateWithTimeout, divergedError } from "./shutdown.ts";
-import { FRAME_CHANNELS } from "./frames/channel-frames.ts";
+import { FRAME_CHANNELS } from "../features/channels/node/channel-frames.ts";
 import { FRAME_FORWARD } from "./frames/peer-frames.ts";
 import { GracefulShutdown } from "./graceful-shutdown.ts";
 import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption } from "./membership/corrupt-member.ts";

@@ -1,5 +1,5 @@
 import { platformCloseTimeoutMs } from "../client/close-deadline.ts";
-import { SignalHandler } from "../recipes/signal-handler.ts";
+import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { ConnectOptions, RemoteClient } from "./options.ts";
 
 /**

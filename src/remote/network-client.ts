@@ -10,7 +10,7 @@ import { HostResolver, type Lookup } from "./host-resolver.ts";
 import { startLeaseThread } from "./lease-thread.ts";
 import { resolveConnectOptions, type ConnectOptions, type ConnectSettings, type RemoteClient } from "./options.ts";
 import { openRemoteClient, type RemoteHost } from "./remote-client.ts";
-import { sharedDeclarations, type Declarations } from "../recipes/declarations.ts";
+import { sharedDeclarations, type Declarations } from "../client/scope/declarations.ts";
 import { findTracing } from "../host/node-tracing.ts";
 
 /** Implements connect(). `lookup` replaces the system resolver. */

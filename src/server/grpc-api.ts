@@ -3,14 +3,14 @@ import { serverMethod, type ServedMethod, type ServiceHandlers } from "./grpc/ha
 import type { ServiceContext } from "./grpc/service-context.ts";
 import { authService } from "./services/auth.ts";
 import { clusterService } from "./services/cluster.ts";
-import { electionService } from "./services/election.ts";
+import { electionService } from "../features/locks/server/election-service.ts";
 import { healthService } from "./services/health.ts";
 import { kvService } from "./services/kv.ts";
 import { leaseService } from "./services/lease.ts";
-import { lockService } from "./services/lock.ts";
+import { lockService } from "../features/locks/server/lock-service.ts";
 import { maintenanceService } from "./services/maintenance.ts";
 import { clusterManagementService, raftClientService } from "./services/d-engine-client.ts";
-import { queueServices } from "./queues/queue-services.ts";
+import { queueServices } from "../features/queues/server/queue-services.ts";
 import { reflectionService } from "./services/reflection.ts";
 import { remoteService } from "./services/remote.ts";
 import { watchService } from "./services/watch.ts";

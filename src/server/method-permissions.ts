@@ -13,9 +13,9 @@ import type { SERVICES } from "../wire/schema/tables.ts";
 import { parsePeerUrls } from "./services/cluster.ts";
 import { READ_KEYS_MAX } from "../wire/limits.ts";
 import { checkPutRequest, checkRangeRequest } from "./services/kv-requests.ts";
-import { candidateInterval } from "./services/lock-queue.ts";
+import { candidateInterval } from "../features/locks/server/lock-queue.ts";
 import { parseTxnRequest } from "./services/txn.ts";
-import { queueRule } from "./queues/queue-services.ts";
+import { queueRule } from "../features/queues/server/queue-services.ts";
 import type { AuthorizationMode, Rule } from "./auth/rule.ts";
 import { REMOTE_STREAM_AUTH_GRACE_MS } from "./limits.ts";
 

@@ -4,7 +4,7 @@
  * package use it too, so its shape may only grow.
  */
 import type { Engine } from "../engine/engine.ts";
-import type { Declarations } from "../recipes/declarations.ts";
+import type { Declarations } from "../client/scope/declarations.ts";
 import type { NodeOptionValues } from "./node-options.ts";
 
 export interface LocalEngine {

@@ -21,7 +21,7 @@ import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/node-standby-thread.ts";
 import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
-import { SignalHandler } from "../recipes/signal-handler.ts";
+import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { ENGINES_PER_PROCESS_MAX, OWNER_DENIALS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
 import { acquireLocalEngines, type LocalEngine, type LocalEngines } from "./local-engines.ts";

@@ -3,7 +3,7 @@ import { readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { createNodeClock } from "../host/node-clock.ts";
-import { openCluster, until } from "../recipes/test/queue-fixture.ts";
+import { openCluster, until } from "../features/queues/test/queue-fixture.ts";
 import { LeaseReaper } from "./process-leases.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 

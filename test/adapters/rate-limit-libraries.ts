@@ -13,10 +13,10 @@ import { MemoryStore, rateLimit, type AugmentedRequest, type Options, type Store
 import fc from "fast-check";
 import { fastify, type FastifyRequest } from "fastify";
 import { RateLimiterMemory, RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
-import { createExpressStore } from "../../src/adapters/express-rate-limit.ts";
-import { createFastifyStore } from "../../src/adapters/fastify-rate-limit.ts";
-import { createThrottlerStorage } from "../../src/adapters/nestjs-throttler.ts";
-import { RateLimiterDEngine } from "../../src/adapters/rate-limiter-flexible.ts";
+import { createExpressStore } from "../../src/features/rate-limits/adapters/express-rate-limit.ts";
+import { createFastifyStore } from "../../src/features/rate-limits/adapters/fastify-rate-limit.ts";
+import { createThrottlerStorage } from "../../src/features/rate-limits/adapters/nestjs-throttler.ts";
+import { RateLimiterDEngine } from "../../src/features/rate-limits/adapters/rate-limiter-flexible.ts";
 import { TICK_MS, toTicks, type Backend, type Library, type Observation } from "./store-comparison.ts";
 
 /** Loads a package that scripts/install-peers.sh has installed. */

@@ -5,7 +5,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { Redis } from "ioredis";
 import { startRedis } from "../../bench/redis.ts";
-import { WindowLimiter } from "../../src/recipes/rate-limits/window-limiter.ts";
+import { WindowLimiter } from "../../src/features/rate-limits/client/window-limiter.ts";
 import { createTestCluster } from "../../src/testing/test-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { EXPRESS, FASTIFY, FLEXIBLE, THROTTLER, type AnyLibrary } from "./rate-limit-libraries.ts";

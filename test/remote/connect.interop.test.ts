@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isKey } from "../../src/client/validation.ts";
-import { LOCK_QUEUE_PAGE_KEYS } from "../../src/recipes/limits.ts";
+import { LOCK_QUEUE_PAGE_KEYS } from "../../src/client/scope/limits.ts";
 import { Servers } from "../../src/server/test/servers.ts";
 import { connectForTest, FAST_ETCD_FLAGS, TESTED_ETCDS } from "../../src/remote/test/clients.ts";
 import { ROOT_CREDENTIALS } from "../../src/remote/test/users.ts";

@@ -1,7 +1,7 @@
 /** Runs the client conformance suite through connect() against real etcd servers. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { channelSuite } from "../../src/client/test/channel-suite.ts";
+import { channelSuite } from "../../src/features/channels/test/channel-suite.ts";
 import { clientSuite } from "../../src/client/test/client-suite.ts";
 import { counterSuite } from "../../src/client/test/counter-suite.ts";
 import { Servers } from "../../src/server/test/servers.ts";

@@ -2,9 +2,9 @@
 import { SCENARIOS } from "./channel-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const HUB = "node/channels/channel-hub.ts";
-const STREAM = "node/channels/peer-stream.ts";
-const SUBSCRIPTION = "recipes/channels/channel-subscription.ts";
+const HUB = "features/channels/node/channel-hub.ts";
+const STREAM = "features/channels/node/peer-stream.ts";
+const SUBSCRIPTION = "features/channels/client/channel-subscription.ts";
 const SILENT = /silent loss/;
 
 testScenarios(SCENARIOS);
@@ -40,7 +40,7 @@ testMutants("test/simulation/channel-scenarios.ts", [
     /twice|out of order/,
     [HUB, "if (subscription.id > lastId) continue;", ""],
   ],
-  ["an overflow is no gap", "a slow subscriber", SILENT, ["node/channels/backlogs.ts", "    this.addGap(backlog);\n", ""]],
+  ["an overflow is no gap", "a slow subscriber", SILENT, ["features/channels/node/backlogs.ts", "    this.addGap(backlog);\n", ""]],
   ["a peer's backlog has no limit", "a slow subscriber", /unbounded/, [STREAM, "> CHANNEL_BACKLOG_BYTES_MAX", "< 0"]],
   [
     "peers have no window",
@@ -53,6 +53,6 @@ testMutants("test/simulation/channel-scenarios.ts", [
     "a remote publisher has no window",
     "a flood",
     /cost a lease/,
-    ["recipes/channels/publisher.ts", "scope.host.isRemote === true", "false"],
+    ["features/channels/client/publisher.ts", "scope.host.isRemote === true", "false"],
   ],
 ]);

@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import type { Engine } from "../../src/engine/engine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { EngineError } from "../../src/errors.ts";
-import { scopeOf } from "../../src/recipes/scope.ts";
+import { scopeOf } from "../../src/client/scope/scope.ts";
 import { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { createTestCluster } from "../../src/testing/test-cluster.ts";
 

@@ -2,42 +2,42 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
-import type { SoakGuarantee } from "../../src/recipes/test/soak-checker.ts";
-import type { simulate } from "../../src/recipes/test/soak-simulation.ts";
+import type { SoakGuarantee } from "../../src/features/test/soak-checker.ts";
+import type { simulate } from "../../src/features/test/soak-simulation.ts";
 
 const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: SoakGuarantee })[] = [
   {
     name: "an item is released before it has stopped",
     violates: "item owner",
-    file: "recipes/distributions/owned-item.ts",
+    file: "features/distributions/client/owned-item.ts",
     find: "stop(reason: string): void {",
     replace: "stop(reason: string): void { if (!this.isStopping) void this.#release().catch(() => {});",
   },
   {
     name: "the remainder of the items goes to nobody",
     violates: "item unowned",
-    file: "recipes/distributions/assignment.ts",
+    file: "features/distributions/client/assignment.ts",
     find: "...takers.slice(0, spare)",
     replace: "...takers.slice(0, spare - spare)",
   },
   {
     name: "a replica that lost its lease does not join again",
     violates: "item balance",
-    file: "recipes/distributions/item-distributor.ts",
+    file: "features/distributions/client/item-distributor.ts",
     find: "this.#session = undefined;",
     replace: "this.#session = undefined; await stopping.wait();",
   },
   {
     name: "a semaphore admits one holder too many",
     violates: "permits",
-    file: "recipes/locks/candidate.ts",
+    file: "features/locks/client/candidate.ts",
     find: "this.keysAhead >= this.request.permits",
     replace: "this.keysAhead >= (this.request.permits === 1 ? 1 : this.request.permits + 1)",
   },
   {
     name: "a semaphore admits one waiter too many",
     violates: "permits",
-    file: "recipes/locks/queue-follower.ts",
+    file: "features/locks/client/queue-follower.ts",
     find: "olderCount++;",
     replace: "olderCount += maxPermits > 1 && olderCount === 0 ? -0.5 : 1;",
   },
@@ -51,21 +51,21 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
   {
     name: "an exclusive lock ignores shared holders",
     violates: "exclusion",
-    file: "recipes/locks/queue-follower.ts",
+    file: "features/locks/client/queue-follower.ts",
     find: "olderCount++;",
     replace: "if (!isShared) olderCount++;",
   },
   {
     name: "a lock over several names waits only for the first",
     violates: "exclusion",
-    file: "recipes/locks/acquisition.ts",
+    file: "features/locks/client/acquisition.ts",
     find: "for (const name of this.#request.names) {",
     replace: "for (const name of this.#request.names.slice(0, 1)) {",
   },
   {
     name: "a lock over several names is never released",
     violates: "lock progress",
-    file: "recipes/locks/candidate.ts",
+    file: "features/locks/client/candidate.ts",
     find: "const success = names.map((name) => ({ delete:",
     replace: "if (names.length > 1) return new Promise(() => {});\n    const success = names.map((name) => ({ delete:",
   },
@@ -75,7 +75,7 @@ const SEEDS_MAX = 4;
 
 for (const { name, violates, ...edit } of MUTANTS) {
   test(`the soak simulation detects that ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>([edit], "src/recipes/test/soak-simulation.ts");
+    const built = await buildSimulator<typeof simulate>([edit], "src/features/test/soak-simulation.ts");
     context.after(() => built.close());
     for (let seed = 1; seed <= SEEDS_MAX; seed++) {
       const { violations } = await built.simulate({ seed, hours: 0.1, stopOn: violates });

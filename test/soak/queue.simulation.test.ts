@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
-import type { SoakGuarantee } from "../../src/recipes/test/soak-checker.ts";
-import type { simulate } from "../../src/recipes/test/soak-simulation.ts";
+import type { SoakGuarantee } from "../../src/features/test/soak-checker.ts";
+import type { simulate } from "../../src/features/test/soak-simulation.ts";
 
 const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarantee; readonly edits: readonly Edit[] }[] = [
   {
@@ -11,7 +11,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job lost",
     edits: [
       {
-        file: "core/kv/queues/queue-upkeep.ts",
+        file: "features/queues/state/queue-upkeep.ts",
         find: "this.#jobs.requeue(queue, ref, job, 0);",
         replace: "store.deleteJob(queue, ref);",
       },
@@ -22,7 +22,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job owner",
     edits: [
       {
-        file: "recipes/queues/worker-session.ts",
+        file: "features/queues/client/worker-session.ts",
         find: "this.lost.onCancel(() => {",
         replace: "new Cancellation().onCancel(() => {",
       },
@@ -33,7 +33,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "burst once",
     edits: [
       {
-        file: "core/kv/queues/queue-store.ts",
+        file: "features/queues/state/queue-store.ts",
         find: "rank === worker.id && tiebreak === token ? ref : 0;",
         replace: "rank === worker.id && tiebreak === token ? ref : ref;",
       },
@@ -44,7 +44,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "burst finished",
     edits: [
       {
-        file: "recipes/queues/dispatcher.ts",
+        file: "features/queues/client/dispatcher.ts",
         find: "this.#isInDoubt ||= maxJobs > 0 &&",
         replace: "this.#isInDoubt ||= false &&",
       },
@@ -55,7 +55,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "burst order",
     edits: [
       {
-        file: "core/kv/queues/job-transitions.ts",
+        file: "features/queues/state/job-transitions.ts",
         find: "job.tiebreak = job.order;",
         replace: "job.tiebreak = job.order;\njob.rank -= job.order / 1e9;",
       },
@@ -66,7 +66,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "burst wakeup",
     edits: [
       {
-        file: "core/kv/queues/queue-machine.ts",
+        file: "features/queues/state/queue-machine.ts",
         find: "store.listener?.onQueueChanged(queue.prefix, undefined);",
         replace: "return succeeded;",
       },
@@ -77,7 +77,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job concurrency",
     edits: [
       {
-        file: "core/kv/queues/queue-machine.ts",
+        file: "features/queues/state/queue-machine.ts",
         find: "globalConcurrency - this.store.count",
         replace: "globalConcurrency + 1 - this.store.count",
       },
@@ -88,7 +88,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job rate",
     edits: [
       {
-        file: "core/kv/queues/claim-log.ts",
+        file: "features/queues/state/claim-log.ts",
         find: "leaseDeadline(nowMs, rateWindowMs)",
         replace: "leaseDeadline(nowMs, rateWindowMs / 2)",
       },
@@ -97,14 +97,14 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
   {
     name: "a later job of a group overtakes one that backs off",
     violates: "group order",
-    edits: [{ file: "core/kv/queues/job-transitions.ts", find: "concurrency !== 1", replace: "concurrency !== 0" }],
+    edits: [{ file: "features/queues/state/job-transitions.ts", find: "concurrency !== 1", replace: "concurrency !== 0" }],
   },
   {
     name: "a group's concurrency limit is off by one",
     violates: "group limit",
     edits: [
       {
-        file: "core/kv/queues/job-groups.ts",
+        file: "features/queues/state/job-groups.ts",
         find: "ownLimits.concurrency ?? settings.groupConcurrency",
         replace: "1 + (ownLimits.concurrency ?? settings.groupConcurrency)",
       },
@@ -115,7 +115,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "debounce",
     edits: [
       {
-        file: "core/kv/queues/job-transitions.ts",
+        file: "features/queues/state/job-transitions.ts",
         find: "if (isBlocked) this.block(queue, id, job, Math.min(delayMs, keyMs));",
         replace: "if (isBlocked) return current;",
       },
@@ -124,17 +124,17 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
   {
     name: "the cancellation of a running job is not stored",
     violates: "cancellation",
-    edits: [{ file: "core/kv/queues/queue-machine.ts", find: "{ ...job, list: queue.id + records.CANCELING }", replace: "job" }],
+    edits: [{ file: "features/queues/state/queue-machine.ts", find: "{ ...job, list: queue.id + records.CANCELING }", replace: "job" }],
   },
   {
     name: "a job's progress is not stored",
     violates: "checkpoint",
-    edits: [{ file: "core/kv/queues/queue-machine.ts", find: "job.progress = value;", replace: "" }],
+    edits: [{ file: "features/queues/state/queue-machine.ts", find: "job.progress = value;", replace: "" }],
   },
   {
     name: "a schedule adds no job for a late occurrence",
     violates: "stored schedule",
-    edits: [{ file: "node/data/schedule-planner.ts", find: "> policy.misfireGraceMs", replace: "> 1_000" }],
+    edits: [{ file: "features/queues/node/schedule-planner.ts", find: "> policy.misfireGraceMs", replace: "> 1_000" }],
   },
 ];
 
@@ -143,7 +143,7 @@ const SEEDS_MAX = 4;
 
 for (const { name, violates, edits } of MUTANTS) {
   test(`the soak simulation detects that ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>(edits, "src/recipes/test/soak-simulation.ts");
+    const built = await buildSimulator<typeof simulate>(edits, "src/features/test/soak-simulation.ts");
     context.after(() => built.close());
     for (let seed = 1; seed <= SEEDS_MAX; seed++) {
       const { violations } = await built.simulate({ seed, hours: 1, stopOn: violates });

@@ -5,8 +5,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
-import type { SoakGuarantee } from "../../src/recipes/test/soak-checker.ts";
-import { SOAK_FAULTS, simulate } from "../../src/recipes/test/soak-simulation.ts";
+import type { SoakGuarantee } from "../../src/features/test/soak-checker.ts";
+import { SOAK_FAULTS, simulate } from "../../src/features/test/soak-simulation.ts";
 
 const hours = Number(process.env["D_ENGINE_SOAK_HOURS"] ?? 0.1);
 const seed = Number(process.env["D_ENGINE_SOAK_SEED"] ?? 2);
@@ -46,28 +46,28 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
   {
     name: "a token repeats",
     violates: "token",
-    file: "recipes/locks/held-lock.ts",
+    file: "features/locks/client/held-lock.ts",
     find: "this.token = candidate.token;",
     replace: "this.token = candidate.token - (candidate.token % 8);",
   },
   {
     name: "an occurrence is claimed twice",
     violates: "duplicate occurrence",
-    file: "recipes/tasks/schedule-record.ts",
+    file: "features/tasks/client/schedule-record.ts",
     find: "return record;",
     replace: "return { claimed: claimed - 1, confirmed: confirmed - 1 };",
   },
   {
     name: "a missed occurrence is not reported",
     violates: "unreported occurrence",
-    file: "recipes/tasks/schedule-runner.ts",
+    file: "features/tasks/client/schedule-runner.ts",
     find: 'this.#skipAll({ after: claimed, until: last - 1 }, "missed");',
     replace: "",
   },
   {
     name: "a presence keeps its lost lease",
     violates: "presence",
-    file: "recipes/tasks/presence.ts",
+    file: "features/tasks/client/presence.ts",
     find: "this.#lease = await this.scope.client.lease(toRecipeLease(this.scope.host, { ...this.#leaseOptions, signal }));",
     replace: "",
   },
@@ -78,7 +78,7 @@ const MUTANT_SEEDS_MAX = 4;
 
 for (const { name, violates, ...edit } of MUTANTS) {
   test(`the soak simulation detects that ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>([edit], "src/recipes/test/soak-simulation.ts");
+    const built = await buildSimulator<typeof simulate>([edit], "src/features/test/soak-simulation.ts");
     context.after(() => built.close());
     for (let next = seed; next < seed + MUTANT_SEEDS_MAX; next++) {
       const { violations } = await built.simulate({ seed: next, hours: 2, stopOn: violates });

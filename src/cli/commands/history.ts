@@ -1,5 +1,5 @@
 /** `history` shows the versions of keys, with their timestamps and authors. */
-import type { KeyVersion } from "../../client/undo.ts";
+import type { KeyVersion } from "../../features/undo/api.ts";
 import { withClient } from "../client.ts";
 import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";

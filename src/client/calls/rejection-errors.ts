@@ -6,7 +6,7 @@ import { EngineError, invalidArgument, invalidValue, noSpaceError, overLimitErro
 import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { authError, isAuthRejection } from "./auth-errors.ts";
 import { limitError } from "./limit-errors.ts";
-import { queueError } from "./queue-errors.ts";
+import { queueError } from "../../features/queues/client/queue-errors.ts";
 
 /** Translates an error thrown while packing a command. */
 export function packingError(error: unknown): unknown {

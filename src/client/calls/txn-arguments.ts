@@ -5,7 +5,7 @@
 import { types } from "node:util";
 import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
-import { readQueueCommand } from "../../core/kv/queues/queue-command.ts";
+import { readQueueCommand } from "../../features/queues/commands/queue-command.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { CompareResult, CompareTarget, TxnCommand, TxnCompare, TxnCommandOp } from "../../core/kv/commands/txn-command.ts";

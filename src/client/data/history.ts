@@ -7,7 +7,7 @@ import type { SenderContext } from "../calls/client-context.ts";
 import type { Primitives } from "../client.ts";
 import type { Bytes, CallOptions, KeyRange, Revision, Scan, Target } from "../kv.ts";
 import { HISTORY_BUFFER_BYTES_MAX, HISTORY_OPEN_ATTEMPTS_MAX } from "../limits.ts";
-import type { KeyHistoryOptions, KeyVersion } from "../undo.ts";
+import type { KeyHistoryOptions, KeyVersion } from "../../features/undo/api.ts";
 import { CALL_OPTIONS, checkNumber, checkOptions, isKey } from "../validation.ts";
 import type { Watch } from "../watch.ts";
 import { describeRevisions } from "./timestamps.ts";

@@ -12,10 +12,10 @@ import { withDeniedKeys } from "../calls/auth-errors.ts";
 import type { CallOptions, LeaseId, Revision, Value } from "../kv.ts";
 import type { LeasedKey, InternalCalls, ListingReadOptions, Placement } from "../internal-calls.ts";
 import { traceCall, type Propagate } from "../traced-operations.ts";
-import { LocalChannelCalls } from "./local-channel-calls.ts";
-import { LocalLimiterCalls } from "./local-limiter-calls.ts";
-import { LocalQueueCalls } from "./local-queue-calls.ts";
-import { LocalWebSessionCalls } from "./local-web-session-calls.ts";
+import { LocalChannelCalls } from "../../features/channels/client/local-channel-calls.ts";
+import { LocalLimiterCalls } from "../../features/rate-limits/client/local-limiter-calls.ts";
+import { LocalQueueCalls } from "../../features/queues/client/local-queue-calls.ts";
+import { LocalWebSessionCalls } from "../../features/web-sessions/client/local-web-session-calls.ts";
 
 function readWasDeleted({ deleted }: ResultReader): boolean {
   return deleted > 0;

@@ -8,7 +8,7 @@ import type { EngineError } from "../../errors.ts";
 import { txnPermissions } from "../../core/kv/commands/command-permissions.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
-import { withQueueName } from "../calls/queue-errors.ts";
+import { withQueueName } from "../../features/queues/client/queue-errors.ts";
 import { decodeText } from "../../host/text.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import { writeResultTooLargeError, packingError } from "../calls/rejection-errors.ts";

@@ -6,13 +6,13 @@ import assert from "node:assert/strict";
 import { until as eventually } from "../../host/test/until.ts";
 import type { Client } from "../client.ts";
 import type { WatchBatch } from "../watch.ts";
-import { channelSuite } from "./channel-suite.ts";
+import { channelSuite } from "../../features/channels/test/channel-suite.ts";
 import { counterSuite } from "./counter-suite.ts";
 import { dataSuite } from "./data-suite.ts";
 import { hasErrorCode } from "./error-code.ts";
-import { jobSuite } from "./task-suite.ts";
-import { coordinationSuite } from "./coordination-suite.ts";
-import { lockSuite } from "./lock-suite.ts";
+import { jobSuite } from "../../features/tasks/test/task-suite.ts";
+import { coordinationSuite } from "../../features/test/coordination-suite.ts";
+import { lockSuite } from "../../features/locks/test/lock-suite.ts";
 import { maintenanceSuite } from "./maintenance-suite.ts";
 import { transactionSuite } from "./transaction-suite.ts";
 

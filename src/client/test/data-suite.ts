@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { hasErrorCode } from "./error-code.ts";
-import { collectionSuite } from "./collection-suite.ts";
+import { collectionSuite } from "../../features/collections/test/collection-suite.ts";
 import { namespaceSuite } from "./namespace-suite.ts";
 import { viewSuite } from "./view-suite.ts";
 

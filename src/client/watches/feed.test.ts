@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { singleKeyInterval } from "../../core/bytes.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
-import { Replicas } from "../../recipes/test/replicas.ts";
+import { Replicas } from "../test/replicas.ts";
 import { FeedSubscription } from "./feed-subscriber.ts";
 import type { WatchReader } from "./feed.ts";
 

@@ -9,7 +9,7 @@ import type { Random } from "../../host/random.ts";
 import { CALL_IDS_PER_THREAD } from "../../protocol/call-ids.ts";
 import { getResponseId } from "../../protocol/call-table.ts";
 import type { CallId, FromNode, NodePort, NodeState, NodeStatus, Opened, ToNode } from "../../protocol/messages.ts";
-import { scopeOf } from "../../recipes/scope.ts";
+import { scopeOf } from "../../client/scope/scope.ts";
 import { EmbeddedEngine, openEmbeddedEngine } from "../embedded-engine.ts";
 import type { EngineCloseOptions } from "../engine.ts";
 import type { EngineSettings } from "../options/resolve-options.ts";

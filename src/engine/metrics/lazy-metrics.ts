@@ -1,12 +1,12 @@
 /** Loads the metrics that are built on `inspect` at the first scrape. */
-import { loadInspector } from "../../recipes/inspection/lazy-inspection.ts";
-import type { Scope } from "../../recipes/scope.ts";
-import type { coordinationMetrics } from "./coordination-metrics.ts";
+import { loadInspector } from "../../features/lazy-inspection.ts";
+import type { Scope } from "../../client/scope/scope.ts";
+import type { coordinationMetrics } from "../../features/metrics.ts";
 
 let loading: Promise<{ readonly coordinationMetrics: typeof coordinationMetrics }> | undefined;
 
 function load(): NonNullable<typeof loading> {
-  return (loading ??= import("./coordination-metrics.ts"));
+  return (loading ??= import("../../features/metrics.ts"));
 }
 
 export async function lazyCoordinationMetrics(scope: Scope): Promise<string> {

@@ -1,7 +1,7 @@
 /** Metrics of the distributions and semaphores that this engine's application is using. */
-import type { RecipeHost } from "../../recipes/scope.ts";
-import { usageSourcesOf, type UsageSample } from "../../recipes/usage.ts";
-import { USAGE_METRICS_NAMES_MAX } from "../../recipes/limits.ts";
+import type { RecipeHost } from "../../client/scope/scope.ts";
+import { usageSourcesOf, type UsageSample } from "../../client/scope/usage.ts";
+import { USAGE_METRICS_NAMES_MAX } from "../../client/scope/limits.ts";
 import { escapeLabel, metric } from "./prometheus-format.ts";
 
 const METRICS: readonly (readonly [kind: UsageSample["kind"], field: string, name: string, help: string])[] = [

@@ -38,7 +38,7 @@ import { resolveDiscovery, type ResolvedDiscovery } from "./discovery-options.ts
 import type { NodePort } from "../../protocol/messages.ts";
 import type { StandbyThread } from "../../host/node-standby-thread.ts";
 import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
-import type { RecipeHost } from "../../recipes/scope.ts";
+import type { RecipeHost } from "../../client/scope/scope.ts";
 import { computeMemoryLimits } from "./memory-budget.ts";
 import {
   WATCHERS_CEILING,

@@ -31,12 +31,12 @@ import {
 import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
 import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
-import { planSchedules, schedulesDueAt } from "./schedule-planner.ts";
+import { planSchedules, schedulesDueAt } from "../../features/queues/node/schedule-planner.ts";
 import { AutoCompactor } from "./auto-compaction.ts";
 import { revokeAtExit } from "../../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
 import { LeaseQueries } from "./lease-queries.ts";
-import { Lookups } from "./lookups/lookups.ts";
+import { Lookups } from "./lookups.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
 import { MachineRestorer, type NodeMachine } from "../persistence/node-machine.ts";
 import { RangeReads } from "./range-reads.ts";

@@ -15,14 +15,14 @@ import type { CallContext } from "../../rpc/index.ts";
 import type { Metrics } from "../metrics.ts";
 import type { DashboardPolicy, MetricsAccess } from "../serve-options.ts";
 import { logIn, logOut } from "./browser-login.ts";
-import { CHANNEL_OPERATIONS, createChannelRoutes } from "./channel-routes.ts";
+import { CHANNEL_OPERATIONS, createChannelRoutes } from "../../features/channels/server/channel-routes.ts";
 import { DashboardRoutes } from "./dashboard-routes.ts";
 import { GuardedCall } from "./guarded-call.ts";
 import { TEXT_HEADERS, JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { deleteKeys, getKey, isList, isWatch, listKeys, requiredKeyPermissions, putKey, watchKeys } from "./kv-routes.ts";
 import { serveChecks, serveHealth, serveVersion } from "./probes.ts";
 import type { Route } from "./route.ts";
-import { createQueueRoutes } from "./queue-routes.ts";
+import { createQueueRoutes } from "../../features/queues/server/queue-routes.ts";
 import { HTTP_LIST_CONCURRENT_PAGES_MAX } from "../limits.ts";
 import { Total } from "../call-counters.ts";
 

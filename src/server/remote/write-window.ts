@@ -5,7 +5,7 @@
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { CommandReader, FLAG_PREV_KV, OP_QUEUE, OP_TXN } from "../../core/kv/commands/command.ts";
-import { queueCommandKindAt } from "../../core/kv/queues/queue-command.ts";
+import { queueCommandKindAt } from "../../features/queues/commands/queue-command.ts";
 import { RESULT_BYTES_GUARANTEED } from "../../core/limits.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";

@@ -227,7 +227,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     name: "an update overwrites a change that it has not seen",
     edits: [
       {
-        file: "recipes/data/updates.ts",
+        file: "client/updates/updates.ts",
         find: "modRevision: current?.modRevision ?? 0 }",
         replace: "modRevision: { lessThan: 1_000_000 } }",
       },

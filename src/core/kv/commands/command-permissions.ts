@@ -2,9 +2,9 @@
 import { prefixEnd, type KeyInterval } from "../../bytes.ts";
 import { readAuthChange } from "../auth/auth-change.ts";
 import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../auth/authorizer.ts";
-import { queueCommandKind, readQueueCommand, type QueueCommand } from "../queues/queue-command.ts";
-import { limiterCommandKind, type LimiterCommand } from "../rate-limits/limiter-command.ts";
-import { webSessionCommandKind } from "../web-sessions/web-session-command.ts";
+import { queueCommandKind, readQueueCommand, type QueueCommand } from "../../../features/queues/commands/queue-command.ts";
+import { limiterCommandKind, type LimiterCommand } from "../../../features/rate-limits/commands/limiter-command.ts";
+import { webSessionCommandKind } from "../../../features/web-sessions/commands/web-session-command.ts";
 import * as command from "./command.ts";
 import { leaseIdAt, LEASE_ID_BYTES } from "./lease-commands.ts";
 import { readTxn } from "./txn-codec.ts";

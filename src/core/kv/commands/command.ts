@@ -63,11 +63,11 @@ export const OP_AUTH = 16;
 export const OP_LEASE_DRAIN = 17;
 /** `value` is the leader's storage quota in bytes, as f64 (unversioned/space-budget.ts). */
 export const OP_STORAGE_QUOTA = 18;
-/** `key` is a queue's prefix, and `value` a command for it (queues/queue-command.ts). */
+/** `key` is a queue's prefix, and `value` a command for it (features/queues/commands/queue-command.ts). */
 export const OP_QUEUE = 19;
-/** `key` is a rate limiter's prefix, and `value` a command for it (rate-limits/limiter-command.ts). */
+/** `key` is a rate limiter's prefix, and `value` a command for it (features/rate-limits/commands/limiter-command.ts). */
 export const OP_RATE_LIMIT = 20;
-/** `key` is the prefix of a store of web sessions, and `value` a command for it (web-sessions/web-session-command.ts). */
+/** `key` is the prefix of a store of web sessions, and `value` a command for it (features/web-sessions/commands/web-session-command.ts). */
 export const OP_WEB_SESSION = 21;
 
 export const FLAG_PREV_KV = 1;

@@ -25,8 +25,8 @@ import {
 import type { LimitExcess, LimitSubject, RejectionCode } from "../rejections.ts";
 import { readTxn } from "./txn-codec.ts";
 import { hasOp, type TxnCommandOp } from "./txn-command.ts";
-import { queueCommandKind } from "../queues/queue-command.ts";
-import { webSessionCommandKind } from "../web-sessions/web-session-command.ts";
+import { queueCommandKind } from "../../../features/queues/commands/queue-command.ts";
+import { webSessionCommandKind } from "../../../features/web-sessions/commands/web-session-command.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";

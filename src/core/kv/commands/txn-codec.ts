@@ -16,7 +16,7 @@
  *            | f64 minMod | f64 maxMod | f64 minCreate | f64 maxCreate | start | end
  *   txn      txn
  *   increment  like put, with the amount as an f64 value
- *   queue    u32 keyBytes | key | command (queues/queue-command.ts)
+ *   queue    u32 keyBytes | key | command (features/queues/commands/queue-command.ts)
  *
  * This file checks only that the bytes are well formed. checkTxn() decides whether the transaction
  * may be applied.
@@ -34,7 +34,7 @@ import {
   FLAG_TTL,
 } from "./command.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
-import { packQueueCommand, readQueueCommandAt } from "../queues/queue-command.ts";
+import { packQueueCommand, readQueueCommandAt } from "../../../features/queues/commands/queue-command.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-validation.ts";
 import {

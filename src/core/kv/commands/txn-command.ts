@@ -6,7 +6,7 @@
  */
 import type { RangeRequest } from "./range-request.ts";
 import type { KeyInterval } from "../../bytes.ts";
-import type { QueueCommand } from "../queues/queue-command.ts";
+import type { QueueCommand } from "../../../features/queues/commands/queue-command.ts";
 
 /** The field of a key that a comparison tests, or the number of live keys. */
 export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease";

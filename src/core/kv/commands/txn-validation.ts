@@ -14,7 +14,7 @@ import { isTtl } from "../limit-checks.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { hashKey } from "../table/key-hash.ts";
 import { canonicalLease } from "../table/lease-id.ts";
-import { isTxnQueueCommand } from "../queues/queue-command.ts";
+import { isTxnQueueCommand } from "../../../features/queues/commands/queue-command.ts";
 import { isOwnerKey } from "../unversioned/record-format.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";

@@ -10,8 +10,8 @@ import {
   WIDE_WINDOW_WRITES_MAX,
   WIDE_WINDOW_BYTES,
 } from "../../limits.ts";
-import { EXCHANGE_FIXED_BYTES } from "../queues/exchange-result.ts";
-import type { QueueCommand } from "../queues/queue-command.ts";
+import { EXCHANGE_FIXED_BYTES } from "../../../features/queues/commands/exchange-result.ts";
+import type { QueueCommand } from "../../../features/queues/commands/queue-command.ts";
 import { KV_HEADER_BYTES } from "../table/packed-kv.ts";
 import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 

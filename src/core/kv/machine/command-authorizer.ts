@@ -9,7 +9,7 @@ import type { Caller } from "../auth/caller.ts";
 import { requiresAuthorization, authorize, REQUIRES_ADMIN, type Denial, type RequiredPermission } from "../auth/authorizer.ts";
 import { commandPermissions } from "../commands/command-permissions.ts";
 import { OP_LEASE_RENEW, type CommandReader } from "../commands/command.ts";
-import type { QueueMachine } from "../queues/queue-machine.ts";
+import type { QueueMachine } from "../../../features/queues/state/queue-machine.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef } from "../table/table.ts";
 

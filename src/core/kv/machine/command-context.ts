@@ -4,9 +4,9 @@
  */
 import type { Caller } from "../auth/caller.ts";
 import { CommandReader } from "../commands/command.ts";
-import { QueueMachine } from "../queues/queue-machine.ts";
-import { LimiterMachine } from "../rate-limits/limiter-machine.ts";
-import { WebSessionMachine } from "../web-sessions/web-session-machine.ts";
+import { QueueMachine } from "../../../features/queues/state/queue-machine.ts";
+import { LimiterMachine } from "../../../features/rate-limits/state/limiter-machine.ts";
+import { WebSessionMachine } from "../../../features/web-sessions/state/web-session-machine.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { ResultWriter } from "../results/result.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";

@@ -20,10 +20,10 @@ import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../commands/txn-command.ts";
-import { packQueueCommand, type QueueCommand } from "../queues/queue-command.ts";
-import { exchangeCommand, QueueCommandGenerator, registerCommand } from "../queues/test/queue-commands.ts";
-import { ACTIVE } from "../queues/queue-records.ts";
-import { decodeFoundJobs, listJobs } from "../queues/queue-lookups.ts";
+import { packQueueCommand, type QueueCommand } from "../../../features/queues/commands/queue-command.ts";
+import { exchangeCommand, QueueCommandGenerator, registerCommand } from "../../../features/queues/test/queue-commands.ts";
+import { ACTIVE } from "../../../features/queues/state/queue-records.ts";
+import { decodeFoundJobs, listJobs } from "../../../features/queues/state/queue-lookups.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 
 const SEEDS = 150;

@@ -42,9 +42,9 @@ import type { AuthChangeListener } from "./control-commands.ts";
 import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
 import { ReadOnlyTxn } from "./read-only-txn.ts";
 import { nextUpkeepAt } from "./unversioned-commands.ts";
-import type { QueueMachine } from "../queues/queue-machine.ts";
-import type { LimiterMachine } from "../rate-limits/limiter-machine.ts";
-import type { WebSessionMachine } from "../web-sessions/web-session-machine.ts";
+import type { QueueMachine } from "../../../features/queues/state/queue-machine.ts";
+import type { LimiterMachine } from "../../../features/rate-limits/state/limiter-machine.ts";
+import type { WebSessionMachine } from "../../../features/web-sessions/state/web-session-machine.ts";
 import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
 import type { ReservedPrefixes } from "../state/reserved-prefixes.ts";
 

@@ -32,8 +32,8 @@ import {
 } from "../commands/txn-command.ts";
 import type { KeyWriter, PreviousSink } from "./key-writer.ts";
 import type { TxnGrowth } from "./txn-growth.ts";
-import type { QueueMachine } from "../queues/queue-machine.ts";
-import { TAG_QUEUE } from "../queues/queue-records.ts";
+import type { QueueMachine } from "../../../features/queues/state/queue-machine.ts";
+import { TAG_QUEUE } from "../../../features/queues/state/queue-records.ts";
 import { recordKey } from "../unversioned/record-format.ts";
 import { TxnPlanner, type PlannedTxn } from "./txn-planner.ts";
 import { TxnScanCost } from "./txn-scan-cost.ts";

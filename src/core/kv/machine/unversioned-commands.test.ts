@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import * as queueRecords from "../queues/queue-records.ts";
-import { COUNTERS } from "../rate-limits/counter-records.ts";
-import { WEB_SESSIONS } from "../web-sessions/web-session-machine.ts";
+import * as queueRecords from "../../../features/queues/state/queue-records.ts";
+import { COUNTERS } from "../../../features/rate-limits/state/counter-records.ts";
+import { WEB_SESSIONS } from "../../../features/web-sessions/state/web-session-machine.ts";
 
 test("no two kinds of records share a tag, because a client can give a queue, a limiter and a session store one prefix", () => {
   const tags = [

@@ -3,10 +3,10 @@ import { ByteWriter } from "../../bytes.ts";
 import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import { localUserOf } from "../auth/caller.ts";
 import { OP_QUEUE, OP_RATE_LIMIT, OP_STORAGE_QUOTA, OP_WEB_SESSION } from "../commands/command.ts";
-import { expireClaims } from "../queues/claim-log.ts";
-import { readQueueCommandAt } from "../queues/queue-command.ts";
-import { readLimiterCommandAt } from "../rate-limits/limiter-command.ts";
-import { packLimiterResult } from "../rate-limits/limiter-result.ts";
+import { expireClaims } from "../../../features/queues/state/claim-log.ts";
+import { readQueueCommandAt } from "../../../features/queues/commands/queue-command.ts";
+import { readLimiterCommandAt } from "../../../features/rate-limits/commands/limiter-command.ts";
+import { packLimiterResult } from "../../../features/rate-limits/commands/limiter-result.ts";
 import {
   isOwnerKey,
   TYPE_LIMITER,
@@ -16,7 +16,7 @@ import {
   WINDOW_TIMERS,
 } from "../unversioned/record-format.ts";
 import { isQuota } from "../unversioned/unversioned-store.ts";
-import { readWebSessionCommandAt, WEB_SESSION_OUTCOMES } from "../web-sessions/web-session-command.ts";
+import { readWebSessionCommandAt, WEB_SESSION_OUTCOMES } from "../../../features/web-sessions/commands/web-session-command.ts";
 import type { CommandContext } from "./command-context.ts";
 
 const resultWriter = new ByteWriter();

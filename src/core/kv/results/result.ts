@@ -13,10 +13,10 @@
  *   lease renewal    u32 leases | f64 ttlMs ...    in request order; 0: lease not found
  *   transaction      the results of its operations (txn-result.ts);
  *                    a flag reports whether its comparisons held
- *   queue            for an exchange, its result (queues/exchange-result.ts);
+ *   queue            for an exchange, its result (features/queues/commands/exchange-result.ts);
  *                    a flag reports whether the command had an effect
- *   rate limit       its result (rate-limits/limiter-result.ts)
- *   web session      its outcome (web-sessions/web-session-command.ts)
+ *   rate limit       its result (features/rate-limits/commands/limiter-result.ts)
+ *   web session      its outcome (features/web-sessions/commands/web-session-command.ts)
  *   session open     u32 id, high word | u32 id, low word
  *   rejected         f64 max | u32 lease, high word | u32 lease, low word
  *     out of space   f64 max | f64 used

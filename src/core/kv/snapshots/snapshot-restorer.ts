@@ -37,9 +37,9 @@ import {
 } from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, Table } from "../table/table.ts";
-import { isQueueRecord, QueueRecordChecker } from "../queues/record-validation.ts";
-import { isLimiterRecord } from "../rate-limits/counter-records.ts";
-import { isWebSessionRecord } from "../web-sessions/web-session-machine.ts";
+import { isQueueRecord, QueueRecordChecker } from "../../../features/queues/state/record-validation.ts";
+import { isLimiterRecord } from "../../../features/rate-limits/state/counter-records.ts";
+import { isWebSessionRecord } from "../../../features/web-sessions/state/web-session-machine.ts";
 import { HEADER_BYTES, isOwnerKey, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
 import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
 

@@ -2,7 +2,7 @@
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
-import { countJobs } from "../../../core/kv/queues/queue-lookups.ts";
+import { countJobs } from "../../../features/queues/state/queue-lookups.ts";
 import { splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
 import type { ListingItems, ListingQuery } from "../../../core/listings.ts";
 import { SEEK_COST } from "./key-listings.ts";

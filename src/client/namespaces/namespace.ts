@@ -1,0 +1,306 @@
+/**
+ * A client confined to a prefix. It forwards the primitives to its parent with rewritten keys.
+ * Recipes are built on the primitives, so locks, tasks and views stay under the prefix
+ * automatically.
+ */
+import { EngineError } from "../../errors.ts";
+import { withKeyName } from "../calls/arguments.ts";
+import { checkSubscribeOptions, optionsOrCallback } from "../validation.ts";
+import type { Client, Primitives, Recipes } from "../client.ts";
+import type { Cluster, Maintenance, Members } from "../cluster.ts";
+import type {
+  CallOptions,
+  DeleteOptions,
+  DeleteResult,
+  IncrementOptions,
+  Key,
+  KeyRange,
+  KeyValue,
+  PutOptions,
+  PutResult,
+  RangeOptions,
+  RangeResult,
+  ReadOptions,
+  Revision,
+  Scan,
+  Target,
+  Value,
+} from "../kv.ts";
+import type { Lease, LeaseOptions, Leases } from "../lease.ts";
+import type { Op, Txn, TxnResult } from "../transaction.ts";
+import type { KeyHistoryOptions, KeyVersion } from "../../features/undo/api.ts";
+import { decodeText, encodeText } from "../../host/text.ts";
+import type { Watch, WatchOptions } from "../watch.ts";
+import type { CloseOptions } from "../background-work.ts";
+import { checkCloseOptions } from "../shutdown.ts";
+import { Cancellation } from "../../host/cancellation.ts";
+import { closedError } from "../scope/recipe-errors.ts";
+import type { Scope } from "../scope/scope.ts";
+import { closingIterator } from "../views/closing-iterator.ts";
+import { KeyPrefix } from "./key-prefix.ts";
+import type { Auth } from "../auth.ts";
+import type { Page, PageOptions } from "../common-types.ts";
+
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
+export interface Namespace extends Recipes {}
+
+/** The methods common to scans and watches. */
+type Stream<T> = AsyncIterable<T> & AsyncDisposable & Pick<Watch, "ready" | "close">;
+
+function deniedError(): EngineError {
+  return new EngineError("PERMISSION_DENIED", "cluster-wide calls are not available in a namespace", { access: "admin" });
+}
+
+const deny = (): Promise<never> => Promise.reject(deniedError());
+
+const NO_CLUSTER: Cluster = {
+  moveLeader: deny,
+  add: deny,
+  remove: deny,
+  promote: deny,
+  demote: deny,
+  replace: deny,
+  repair: deny,
+  updateAddress: deny,
+  finishUpgrade: deny,
+};
+
+const NO_MAINTENANCE: Maintenance = {
+  status: deny,
+  diagnostics: deny,
+  compact: deny,
+  hash: deny,
+  disarm: deny,
+  snapshot: () => ({ [Symbol.asyncIterator]: () => ({ next: deny }) }),
+};
+
+const NO_AUTH: Auth = {
+  enable: deny,
+  disable: deny,
+  status: deny,
+  addUser: deny,
+  changePassword: deny,
+  deleteUser: deny,
+  users: deny,
+  grantRole: deny,
+  revokeRole: deny,
+  addRole: deny,
+  deleteRole: deny,
+  roles: deny,
+  grantPermission: deny,
+  revokePermission: deny,
+  setLimits: deny,
+  limits: deny,
+};
+
+/** See the Client interface for method documentation. */
+export class Namespace implements Client {
+  readonly cluster: Cluster = NO_CLUSTER;
+  readonly maintenance: Maintenance = NO_MAINTENANCE;
+  readonly auth: Auth = NO_AUTH;
+  readonly leases: Leases;
+  readonly #parentClient: Client;
+  readonly #prefix: KeyPrefix;
+  readonly #scope: Scope;
+  /** Stops streams and keep-alives, but only after the recipes, which need both, have closed. */
+  readonly #cancellation = new Cancellation();
+
+  constructor(parent: Client, prefix: string, addRecipes: (client: Primitives) => Scope) {
+    this.#parentClient = parent;
+    this.#prefix = new KeyPrefix(prefix);
+    this.#scope = addRecipes(this);
+    this.leases = confinedLeases(() => this.#parent.leases, this.#prefix);
+    // Updates to a key share one queue, whichever namespace they come through.
+    this.update = async (key, change, ...rest) => {
+      const inner: typeof change = typeof change === "function" ? (kv) => change(this.#prefix.kv(kv)) : change;
+      const result = await this.#parent.update(this.#prefix.key(key), inner, ...rest);
+      return result && this.#prefix.putResult(result);
+    };
+  }
+
+  get #parent(): Client {
+    if (this.#cancellation.isCancelled()) throw closedError("namespace");
+    return this.#parentClient;
+  }
+
+  async get(key: Key, options?: ReadOptions, extra?: unknown): Promise<KeyValue | undefined> {
+    return this.#prefix.kv(await this.#parent.get(this.#prefix.key(key), optionsOrCallback(options, extra)));
+  }
+
+  async getMany(keys: readonly Key[], options?: ReadOptions, extra?: unknown): Promise<readonly (KeyValue | undefined)[]> {
+    const prefixed = Array.isArray(keys) ? Array.from(keys, (key: Key) => this.#prefix.key(key)) : keys;
+    return (await this.#parent.getMany(prefixed, optionsOrCallback(options, extra))).map((kv) => this.#prefix.kv(kv));
+  }
+
+  async range(range: KeyRange, options?: RangeOptions & PageOptions, extra?: unknown): Promise<RangeResult & Page> {
+    return this.#prefix.rangeResult(await this.#parent.range(this.#prefix.range(range), optionsOrCallback(options, extra)));
+  }
+
+  async count(range: KeyRange, options?: ReadOptions, extra?: unknown): Promise<number> {
+    return await this.#parent.count(this.#prefix.range(range), optionsOrCallback(options, extra));
+  }
+
+  scan(range: KeyRange, options?: Omit<RangeOptions, "sortBy">, extra?: unknown): Scan {
+    return this.#wrapStream(
+      this.#parent.scan(this.#prefix.range(range), optionsOrCallback(options, extra)),
+      options?.signal,
+      (kv) => this.#prefix.kv(kv),
+    );
+  }
+
+  async put(key: Key, value: Value | undefined, options?: PutOptions, extra?: unknown): Promise<PutResult> {
+    return this.#prefix.putResult(
+      await withUnprefixedKey(key, this.#parent.put(this.#prefix.key(key), value!, optionsOrCallback(options, extra))),
+    );
+  }
+
+  async delete(target: Target, options?: DeleteOptions, extra?: unknown): Promise<DeleteResult> {
+    return this.#prefix.deleteResult(await this.#parent.delete(this.#prefix.target(target), optionsOrCallback(options, extra)));
+  }
+
+  async compareAndSwap(
+    key: Key,
+    expected: Value | undefined,
+    value: Value,
+    options?: PutOptions,
+    extra?: unknown,
+  ): Promise<boolean> {
+    return await this.#parent.compareAndSwap(this.#prefix.key(key), expected, value, optionsOrCallback(options, extra));
+  }
+
+  async increment(key: Key, by?: number, options?: IncrementOptions, extra?: unknown): Promise<number> {
+    return await withUnprefixedKey(key, this.#parent.increment(this.#prefix.key(key), by, optionsOrCallback(options, extra)));
+  }
+
+  async txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
+    txn: Txn<S, F>,
+    options?: CallOptions,
+    extra?: unknown,
+  ): Promise<TxnResult<S, F>> {
+    const prefixed = this.#prefix.txn(txn);
+    const result = await this.#parent.txn(prefixed, optionsOrCallback(options, extra));
+    return this.#prefix.txnResult(prefixed, result) as TxnResult<S, F>;
+  }
+
+  watch(target: Target, options?: WatchOptions, extra?: unknown): Watch {
+    const watch = this.#parent.watch(this.#prefix.target(target), optionsOrCallback(options, extra));
+    const stream = this.#wrapStream(watch, options?.signal, (batch) => this.#prefix.batch(batch));
+    return { ...stream, requestProgress: (call) => watch.requestProgress(call) };
+  }
+
+  async revisionAt(time: Date | string, options?: CallOptions): Promise<Revision> {
+    return await this.#parent.revisionAt(time, options);
+  }
+
+  async timeOf(revision: Revision, options?: CallOptions): Promise<Date | undefined> {
+    return await this.#parent.timeOf(revision, options);
+  }
+
+  async *history(target: Target, options?: KeyHistoryOptions): AsyncGenerator<KeyVersion> {
+    for await (const version of this.#parent.history(this.#prefix.target(target), options)) {
+      const key = this.#prefix.strip(typeof version.key === "string" ? encodeText(version.key) : new Uint8Array(version.key));
+      yield { ...version, key: decodeText(key) ?? key };
+    }
+  }
+
+  async lease(options: LeaseOptions): Promise<Lease> {
+    return this.#cancellation.abandonOnCancel(await this.#parent.lease(options));
+  }
+
+  async members(options?: CallOptions): Promise<Members> {
+    return await this.#parent.members(options);
+  }
+
+  watchMembers(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Members> {
+    const cancellation = this.#createStreamCancellation(checkSubscribeOptions(options));
+    const members = this.#parent.watchMembers()[Symbol.asyncIterator]();
+    cancellation.onCancel(() => void members.return?.());
+    const close = (): void => cancellation.cancel(() => closedError("stream"));
+    const finish = (): void => {
+      close();
+      if (cancellation.reason?.code === "ABORTED") cancellation.throwIfCancelled();
+    };
+    const stream = mapStream(members, (membership) => membership, finish);
+    return { [Symbol.asyncIterator]: () => closingIterator(stream, close) };
+  }
+
+  async close(options?: CloseOptions): Promise<void> {
+    const recipesClosed = this.#scope.close(checkCloseOptions(options));
+    if (!this.#scope.isEmpty) await recipesClosed;
+    this.#cancellation.cancel(() => closedError("namespace"));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** Returns a Cancellation that fires with the namespace's or with the signal, and then unregisters itself. */
+  #createStreamCancellation(signal: AbortSignal | undefined): Cancellation {
+    const cancellation = new Cancellation();
+    cancellation.onCancel(cancellation.cancelWith(this.#cancellation));
+    cancellation.onCancel(cancellation.cancelOnAbort(signal));
+    return cancellation;
+  }
+
+  /** Wraps a stream to strip the prefix from its keys. It throws CLOSED if the namespace closes first. */
+  #wrapStream<T>(source: Stream<T>, signal: AbortSignal | undefined, strip: (element: T) => T): Stream<T> {
+    const cancellation = this.#createStreamCancellation(signal);
+    let isNamespaceClosed = false;
+    cancellation.onCancel(() => {
+      isNamespaceClosed = this.#cancellation.isCancelled();
+      if (isNamespaceClosed) source.close().catch(() => {}); // Never rejects.
+    });
+    const close = (): Promise<void> => {
+      cancellation.cancel(() => closedError("stream"));
+      return source.close();
+    };
+    const finish = (): void => {
+      cancellation.cancel(() => closedError("stream"));
+      if (isNamespaceClosed) throw closedError("namespace");
+    };
+    return {
+      ready: (options) => source.ready(options),
+      close,
+      [Symbol.asyncDispose]: close,
+      [Symbol.asyncIterator]: () => closingIterator(mapStream(source[Symbol.asyncIterator](), strip, finish), close),
+    };
+  }
+}
+
+/** Makes errors name the unprefixed key. */
+async function withUnprefixedKey<T>(key: Key, call: Promise<T>): Promise<T> {
+  try {
+    return await call;
+  } catch (error) {
+    throw withKeyName(error, key);
+  }
+}
+
+/** Calls `finish` when the source ends or throws. */
+async function* mapStream<T>(source: AsyncIterator<T>, map: (element: T) => T, finish: () => void): AsyncGenerator<T, void> {
+  try {
+    for await (const element of { [Symbol.asyncIterator]: () => source }) yield map(element);
+  } catch (error) {
+    finish();
+    throw error;
+  }
+  finish();
+}
+
+/** Leases are not prefixed, but a namespace neither lists nor deletes attached keys outside its prefix. */
+function confinedLeases(leases: () => Leases, prefix: KeyPrefix): Leases {
+  return {
+    list: async (options) => await leases().list(options),
+    renew: async (id, options) => await leases().renew(id, options),
+    get: async (id, options) => {
+      const lease = await leases().get(id, options);
+      return lease && { ...lease, keys: lease.keys.filter((key) => prefix.covers(key)).map((key) => prefix.strip(key)) };
+    },
+    revoke: async (id, options) => {
+      const lease = await leases().get(id, { ...options, keys: true });
+      if (lease?.keys.some((key) => !prefix.covers(key)) === true)
+        throw new EngineError("PERMISSION_DENIED", `lease ${id} has keys outside the namespace`, { access: "write" });
+      await leases().revoke(id, options);
+    },
+  };
+}

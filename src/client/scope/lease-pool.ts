@@ -1,0 +1,94 @@
+/**
+ * Lets successive locks reuse a lease, because granting, keeping alive and revoking one costs
+ * several times as much as the lock itself. A lease serves one lock at a time, and returns to the
+ * pool only once the cluster has confirmed that the lock's key is gone.
+ *
+ * An idle lease has no key to protect it. As in etcd, any user may then revoke it and grant its ID again with a
+ * shorter TTL, and the next lock would expire before its holder's deadline. With auth, no lease is reused.
+ */
+import type { Clock, Timer } from "../../host/clock.ts";
+import type { Primitives } from "../client.ts";
+import type { Lease } from "../lease.ts";
+import { LEASE_POOL_IDLE_MAX, LEASE_POOL_REUSE_MS } from "./limits.ts";
+
+/** Leases are interchangeable only if these match. */
+export interface LeaseSettings {
+  readonly ttlMs: number;
+  readonly maxAppLagMs: number | undefined;
+}
+
+/** A kept-alive lease whose loss is reported to its current user. */
+export class ObservedLease {
+  readonly lease: Lease;
+  readonly settings: LeaseSettings;
+  readonly grantedAt: number;
+  isLost: boolean;
+  /** Not called if the lease was lost before it was set. */
+  onLost: (() => void) | undefined;
+
+  constructor(lease: Lease, settings: LeaseSettings, grantedAt: number) {
+    this.lease = lease;
+    this.settings = settings;
+    this.grantedAt = grantedAt;
+    this.isLost = lease.signal.aborted;
+    lease.signal.addEventListener("abort", () => {
+      this.isLost = true;
+      this.onLost?.();
+    });
+  }
+}
+
+/** One per client that grants leases. A namespace uses its parent's. */
+export class LeasePool {
+  /** Grants the pool's leases. They must outlive the namespace that first needed them. */
+  readonly client: Primitives;
+  readonly #clock: Clock;
+  readonly #idle = new Map<number | string, ObservedLease[]>();
+  readonly #canReuse: () => boolean;
+  #idleCount = 0;
+  #timer: Timer | undefined;
+
+  constructor(client: Primitives, clock: Clock, canReuse: () => boolean) {
+    this.#canReuse = canReuse;
+    this.client = client;
+    this.#clock = clock;
+  }
+
+  take(settings: LeaseSettings): ObservedLease | undefined {
+    // Auth may have been enabled while a lease was idle.
+    if (!this.#canReuse()) return undefined;
+    const observed = this.#idle.get(poolKey(settings))?.shift();
+    if (observed === undefined) return undefined;
+    this.#idleCount--;
+    return observed.isLost ? undefined : observed;
+  }
+
+  /** Keeps a lease that has no keys for reuse. Returns false if the caller must revoke it instead. */
+  offer(observed: ObservedLease): boolean {
+    if (!this.#canReuse()) return false;
+    if (this.#idleCount >= LEASE_POOL_IDLE_MAX || this.#clock.now() - observed.grantedAt >= LEASE_POOL_REUSE_MS) return false;
+    observed.onLost = undefined;
+    const key = poolKey(observed.settings);
+    if (this.#idle.get(key)?.push(observed) === undefined) this.#idle.set(key, [observed]);
+    this.#idleCount++;
+    if (this.#timer === undefined) {
+      this.#timer = this.#clock.setTimer(LEASE_POOL_REUSE_MS, () => void this.drain());
+      this.#timer.unref?.();
+    }
+    return true;
+  }
+
+  /** Revokes the idle leases. Never rejects. */
+  async drain(): Promise<void> {
+    const idle = [...this.#idle.values()].flat();
+    this.#idle.clear();
+    this.#idleCount = 0;
+    this.#timer?.cancel();
+    this.#timer = undefined;
+    await Promise.all(idle.map(({ lease }) => lease.close()));
+  }
+}
+
+function poolKey({ ttlMs, maxAppLagMs }: LeaseSettings): number | string {
+  return maxAppLagMs === undefined ? ttlMs : `${ttlMs}/${maxAppLagMs}`;
+}

@@ -1,0 +1,37 @@
+/** Classifies the errors that recipes retry, and contains those of callbacks. */
+import { EngineError } from "../../errors.ts";
+
+/**
+ * Returns whether the error was caused by an outage, including a lease that expired during one.
+ * Unlike `isRetryable`, it also covers writes that may have been applied, so the caller must check
+ * before retrying.
+ */
+export function isOutage(error: unknown): boolean {
+  if (!EngineError.is(error)) return false;
+  if (error.code === "UNAVAILABLE") return error.details.reason !== "failed" && error.details.reason !== "removed";
+  return error.isRetryable || error.mayHaveApplied || isLeaseMissing(error);
+}
+
+export function isLeaseMissing(error: unknown): boolean {
+  return EngineError.is(error, "NOT_FOUND") && error.details.resource === "lease";
+}
+
+export function closedError(resource: string): EngineError {
+  return new EngineError("CLOSED", `${resource} is closed`, {});
+}
+
+/** Invokes a user callback, passing any exception or rejection to `onError`. */
+export function invokeCallback(callback: () => unknown, onError: (error: unknown) => void): void {
+  new Promise((resolve) => resolve(callback())).catch(onError);
+}
+
+/** Returns whether the error merely propagates the signal's abort, as fetch() and timers do. Never throws. */
+export function isCausedByAbort(reason: EngineError | undefined, error: unknown): boolean {
+  if (reason === undefined) return false;
+  const thrown = error as Partial<Error> | null | undefined;
+  try {
+    return error === reason || (thrown?.name === "AbortError" && thrown.cause === reason);
+  } catch {
+    return false; // A getter or a proxy threw.
+  }
+}

@@ -1,0 +1,267 @@
+/** A scope provides the recipes with their client and clock, and closes the resources that they create. */
+import type { ReadBackupAt } from "../backup-access.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
+import type { Clock } from "../../host/clock.ts";
+import { emitProcessWarning } from "../../host/node-process.ts";
+import type { Random } from "../../host/random.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
+import type { Primitives } from "../client.ts";
+import type { LeaseId } from "../kv.ts";
+import type { WorkerStats } from "../../features/queues/api.ts";
+import { LeasePool } from "./lease-pool.ts";
+import { CLIENT_RESOURCES_MAX } from "./limits.ts";
+import type { InternalCalls } from "../internal-calls.ts";
+import type { LockTimes } from "../../features/locks/client/lock-times.ts";
+import type { CloseOptions, ShutdownHandler } from "../background-work.ts";
+import type { CloseDeadline } from "../close-deadline.ts";
+import type { LogRecord } from "../settings.ts";
+import { closedError } from "./recipe-errors.ts";
+import { declare, type Declarations, type Declared } from "./declarations.ts";
+import { Shutdown } from "../shutdown.ts";
+import { workControlOf, type SignalHandling, type WorkControl } from "../work-control.ts";
+import type { Tracing } from "../../host/tracing.ts";
+
+/** A recipe's dependencies other than its client. A namespace shares its parent's. */
+export interface RecipeHost {
+  readonly clock: Clock;
+  readonly random: Random;
+  /** The client's default call timeout. */
+  readonly timeoutMs: number;
+  /** The default TTL of a recipe's lease. */
+  readonly ttlMs: number;
+  /** Undefined if the client has no `log` option. Never throws. */
+  readonly log: ((record: LogRecord) => void) | undefined;
+  /** The limits of the member. */
+  readonly maxTxnOps: number;
+  readonly maxRequestBytes: number;
+  readonly minKeepAliveTtlMs: number;
+  readonly isEtcd?: boolean;
+  /** Whether calls cross a network. */
+  readonly isRemote?: boolean;
+  /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
+  readonly cheapestConsistency: "eventual" | undefined;
+  /** Totals of the queue workers by queue name, if the client has metrics. */
+  readonly queueStats?: Map<string, Record<keyof WorkerStats, number>>;
+  /** Set if the application has registered an OpenTelemetry SDK. */
+  readonly tracing?: Tracing | undefined;
+  /** Set if the client has metrics. */
+  readonly lockTimes?: LockTimes;
+  /** Loads the backup reader. The client supplies it, so that the adapters, which use only recipes, do not depend on the engine. */
+  loadBackupReader(): Promise<{ readonly readBackupAt: ReadBackupAt }>;
+  /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
+  clusterId(): string;
+  /** Returns whether auth is enabled or, for a remote client, whether it has credentials. */
+  usesAuth(): boolean;
+  /** Makes the cluster independent of a process that is about to crash. Returns undefined if there is nothing to do. */
+  resign?(): Promise<void> | undefined;
+  /** Returns whether this client keeps the lease alive. */
+  keepsAlive(lease: LeaseId): boolean;
+  /** Shows that the application's thread is not hung, even though it has not returned to the event loop. */
+  heartbeat(): void;
+  /** Returns the ID for a recipe's lease, if another process can then recognize it once this one has died. */
+  readonly newLeaseId?: () => LeaseId | undefined;
+  /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
+  readonly declarations?: Declarations | undefined;
+  readonly deadline?: CloseDeadline;
+  /** Keeps the process alive until the promise settles, even after unref(). */
+  keepAliveFor?(pending: Promise<unknown>): void;
+}
+
+/** A resource that closes with the client that created it. */
+export interface ScopedResource {
+  close(options: CloseOptions): Promise<void>;
+}
+
+export interface ScopeOptions {
+  readonly internalCalls: InternalCalls;
+  readonly parent?: Scope;
+  readonly leasePool?: LeasePool;
+  /** The whole prefix that the client adds to keys. */
+  readonly namespace?: string;
+  /** Set for a client with another identity than its parent, whose background work it must not replace. */
+  readonly user?: string;
+}
+
+/** Returns a client's scope, for the recipes that only an adapter or the CLI exposes. */
+export function scopeOf(client: Primitives): Scope {
+  return workControlOf(client) as Scope;
+}
+
+/** One per client. */
+export class Scope implements WorkControl {
+  readonly client: Primitives;
+  readonly host: RecipeHost;
+  readonly leasePool: LeasePool;
+  /** They address the whole store, even in a namespace. */
+  readonly internalCalls: InternalCalls;
+  /** The client that addresses the whole store with the same identity: `client`, unless that is a namespace. */
+  readonly rootClient: Primitives;
+  readonly namespace: string;
+  /** The number of callers of Engine.open that share the client. Only the last one closes it or its work. */
+  references = 1;
+  signals: SignalHandling | undefined;
+  readonly #user: string | undefined;
+  readonly #parent: Scope | undefined;
+  readonly #resources = new Set<ScopedResource>();
+  readonly #declarations: Declarations;
+  /** The background work of this scope and of those below it, each with the function that withdraws its declaration. */
+  readonly #work = new Map<ScopedResource, () => void>();
+  #heldUntil: Promise<void> | undefined;
+  #drained: Promise<unknown> | undefined;
+  #shutdown: Shutdown | undefined;
+  #isClosed = false;
+
+  /**
+   * A namespace passes `parent`, which owns this scope only while it is non-empty. A namespace can
+   * therefore be created per request and need not be closed. It also passes its parent's
+   * `leasePool`, which a client with another identity must not share.
+   */
+  constructor(client: Primitives, host: RecipeHost, { internalCalls, parent, leasePool, namespace = "", user }: ScopeOptions) {
+    this.namespace = namespace;
+    this.internalCalls = internalCalls;
+    this.leasePool = leasePool ?? new LeasePool(client, host.clock, () => !host.usesAuth());
+    this.#parent = parent;
+    this.rootClient = parent?.internalCalls === internalCalls ? parent.rootClient : client;
+    this.#user = user ?? (parent && parent.#user);
+    this.#declarations = (parent === undefined ? host.declarations : parent.#declarations) ?? new Map();
+    this.client = client;
+    this.host = host;
+  }
+
+  /** True once close() has stopped waiting for background work. */
+  get isClosed(): boolean {
+    return this.#isClosed || this.#parent?.isClosed === true;
+  }
+
+  /** The scope of `rootClient`. */
+  get root(): Scope {
+    return this.#parent?.internalCalls === this.internalCalls ? this.#parent.root : this;
+  }
+
+  get isEmpty(): boolean {
+    return this.#resources.size === 0;
+  }
+
+  /** Closes `resource` when the client closes, unless unregister() is called first. Throws CLOSED or OVERLOADED. */
+  register(resource: ScopedResource): void {
+    if (this.#isClosed) throw new EngineError("CLOSED", "client is closed", {});
+    if (this.#resources.size >= CLIENT_RESOURCES_MAX) {
+      const details = { limit: "resources", max: CLIENT_RESOURCES_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
+      throw new EngineError(
+        "OVERLOADED",
+        `too many open locks, tasks and views on this client (limit ${CLIENT_RESOURCES_MAX})`,
+        details,
+      );
+    }
+    this.#parent?.register(this);
+    this.#resources.add(resource);
+  }
+
+  /** Registers background work, and replaces what was declared with this identity before. Throws CLOSED or OVERLOADED. */
+  declare(work: ScopedResource & Declared, identity: readonly unknown[], allowsSiblings: boolean): void {
+    this.register(work);
+    const withdraw = declare(this.#declarations, JSON.stringify([this.#user, identity]), work, allowsSiblings);
+    for (const scope of this.#withAncestors()) scope.#work.set(work, withdraw);
+  }
+
+  #withAncestors(): Scope[] {
+    return [this, ...(this.#parent === undefined ? [] : this.#parent.#withAncestors())];
+  }
+
+  unregister(resource: ScopedResource): void {
+    const withdraw = this.#work.get(resource);
+    if (withdraw !== undefined) {
+      withdraw();
+      for (const scope of this.#withAncestors()) scope.#work.delete(resource);
+    }
+    // A lock unregisters as soon as it starts closing, but a closing client must still wait for its
+    // release.
+    if (this.#isClosed) return;
+    this.#resources.delete(resource);
+    if (this.isEmpty) this.#parent?.unregister(this);
+  }
+
+  /** Set while new background work must wait. */
+  get heldUntil(): Promise<void> | undefined {
+    return this.#heldUntil ?? this.#parent?.heldUntil;
+  }
+
+  holdWork(): () => void {
+    let release!: () => void;
+    const held = (this.#heldUntil = new Promise<void>((resolve) => (release = resolve)));
+    return () => {
+      if (this.#heldUntil === held) this.#heldUntil = undefined;
+      release();
+    };
+  }
+
+  /** Undefined for a namespace or a user's client, which close without the client that owns them. */
+  get deadline(): CloseDeadline | undefined {
+    return this.#parent === undefined ? this.host.deadline : undefined;
+  }
+
+  /** Throws INVALID_ARGUMENT. */
+  onShutdown(cleanup: ShutdownHandler): void {
+    if (typeof cleanup !== "function") throw invalidArgument("cleanup", "must be a function");
+    if (this.signals === undefined)
+      throw invalidArgument("handleSignals", "must be true, or onShutdown() would never run anything");
+    this.signals.addCleanup(cleanup);
+  }
+
+  /** The next close() is the last, and waits for `drained` as it does for background work. */
+  prepareExit(drained: Promise<unknown>): void {
+    this.references = 1;
+    this.#drained = drained;
+    this.#resources.add({ close: async () => void (await drained) });
+  }
+
+  /** A framework's shutdown begins here, so this counts toward the deadline. */
+  async closeWork(options: CloseOptions): Promise<void> {
+    if (this.references <= 1) await this.#closeWork(this.#limitGrace(options));
+  }
+
+  #limitGrace(options: CloseOptions): CloseOptions {
+    const { deadline } = this;
+    if (deadline === undefined) return options;
+    if (deadline.startedAt === undefined && this.#work.size > 0 && deadline.isExceededBy(options.graceMs)) {
+      const message = `graceMs is limited to ${deadline.graceMs} to close in time; raise closeTimeoutMs if the platform allows more`;
+      if (this.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
+      else this.host.log({ level: "warn", message, fields: {} });
+    }
+    return deadline.limitGrace(options);
+  }
+
+  async #closeWork(options: CloseOptions): Promise<void> {
+    this.holdWork();
+    await Promise.all([...this.#work.keys()].map((work) => work.close(options)));
+  }
+
+  /**
+   * Closes background work first, because its functions may need locks and views to finish, and then everything else. The
+   * client calls this while its own calls still work. Resolves at most ABORT_WAIT_MS after the grace period.
+   */
+  close(options: CloseOptions): Promise<void> {
+    const isFirst = this.#shutdown === undefined;
+    const shutdown = (this.#shutdown ??= new Shutdown(this.host.clock, this.host.deadline?.abortWaitMs));
+    shutdown.begin(this.#limitGrace(options), () => closedError("client"));
+    if (isFirst) {
+      const inherited = { graceMs: Number.POSITIVE_INFINITY, signal: shutdown.aborting.signal };
+      const closeResources = (): void => this.#closeResources(shutdown, inherited);
+      if (this.#work.size === 0 && this.#drained === undefined) closeResources();
+      else void Promise.all([this.#closeWork(inherited), this.#drained]).then(closeResources);
+      shutdown.aborting.onCancel(closeResources);
+    }
+    return shutdown.ended.wait();
+  }
+
+  #closeResources(shutdown: Shutdown, options: CloseOptions): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    if (this.leasePool.client === this.client) void this.leasePool.drain();
+    void Promise.allSettled([...this.#resources].map(async (resource) => resource.close(options))).then(() => shutdown.end());
+    shutdown.ended.onCancel(() => {
+      this.#resources.clear();
+      this.#parent?.unregister(this);
+    });
+  }
+}

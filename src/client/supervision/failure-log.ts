@@ -1,0 +1,45 @@
+/** Logs the errors of one recipe that has no onError. */
+import type { ErrorContext } from "../background-work.ts";
+import type { LogRecord } from "../settings.ts";
+import { describeStoredError } from "../stored-error.ts";
+import type { Clock } from "../../host/clock.ts";
+import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import { emitProcessWarning } from "../../host/node-process.ts";
+import { stackOf, toStoredError } from "./error-serializer.ts";
+
+/** Each recipe has its own rate limit, so that a noisy one cannot hide the failures of another. */
+export class FailureLog {
+  readonly #limiter = new LogRateLimiter();
+  readonly #clock: Clock;
+  readonly #log: ((record: LogRecord) => void) | undefined;
+
+  /** Without `log`, errors become process warnings. */
+  constructor(clock: Clock, log: ((record: LogRecord) => void) | undefined) {
+    this.#clock = clock;
+    this.#log = log;
+  }
+
+  write(error: unknown, context: ErrorContext): void {
+    const reason = describeStoredError(toStoredError(error));
+    const count = this.#limiter.record(reason, this.#clock.now());
+    if (count === 0) return;
+    const message = `${describeSubject(context)} failed${count > 1 ? ` (${count} times since the last report)` : ""}: ${reason}`;
+    const stack = stackOf(error);
+    if (this.#log !== undefined) this.#log({ level: "error", message, fields: { ...context, count, ...(stack && { stack }) } });
+    else emitProcessWarning(Object.assign(new Error(message, { cause: error }), { name: "DEngineWarning", detail: stack }));
+  }
+
+  /** `event` continues a sentence that starts with the subject. */
+  warn(event: string, context: ErrorContext): void {
+    const count = this.#limiter.record(event, this.#clock.now());
+    if (count === 0) return;
+    const message = `${describeSubject(context)} ${event}${count > 1 ? ` (${count} times since the last report)` : ""}`;
+    if (this.#log !== undefined) this.#log({ level: "warn", message, fields: { ...context, count } });
+    else emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
+  }
+}
+
+export function describeSubject({ kind, name, jobId, item }: ErrorContext): string {
+  if (kind === "queue") return `${jobId === undefined ? "worker" : `job ${jobId}`} of queue ${name}`;
+  return `${item === undefined ? "" : `item ${item} of `}${kind} ${name}`;
+}

@@ -1,0 +1,196 @@
+/**
+ * The lifecycle of all background work. A recipe supplies one *session*, which lasts as long as one lease or lock. The
+ * supervisor repeats it until close(), and owns the state, the backoff and the reporting of errors.
+ */
+import type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext } from "../background-work.ts";
+import { onAbort, type Cancellation } from "../../host/cancellation.ts";
+import { checkSignal } from "../validation.ts";
+import { assert } from "../../core/assert.ts";
+import { EngineError } from "../../errors.ts";
+import { isInExitHandler } from "../../host/node-exit.ts";
+import { isDevelopment } from "../../host/node-process.ts";
+import { nextBackoff } from "../../host/backoff.ts";
+import { ABORT_WAIT_MS } from "../limits.ts";
+import { OUTAGE_REPORT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS, RESTART_DELAY_MS_MAX } from "../scope/limits.ts";
+import { checkCallback } from "../../features/locks/client/lock-request.ts";
+import { closedError, invokeCallback, isOutage } from "../scope/recipe-errors.ts";
+import type { Scope } from "../scope/scope.ts";
+import { describeSubject, FailureLog } from "./failure-log.ts";
+import { checkCloseOptions, Shutdown } from "../shutdown.ts";
+
+export const BACKGROUND_OPTIONS: readonly string[] = ["onError", "signal"];
+
+/** Set if the user's function failed. The step has reported that, and has already waited for its restart delay. */
+export type StepResult = { readonly failedAndWaitedMs: number } | void;
+
+export abstract class Supervisor implements BackgroundWork {
+  readonly kind: ErrorContext["kind"];
+  readonly name: string;
+  readonly scope: Scope;
+  readonly shutdown: Shutdown;
+  readonly #onError: BackgroundOptions["onError"];
+  readonly #signal: AbortSignal | undefined;
+  #failureLog: FailureLog | undefined;
+  #isSupervising = true;
+  /** The number of calls of the user's function that have not settled, including those of earlier sessions. */
+  #unsettledCalls = 0;
+  #outage: { since: number; lastSeenAt: number } | undefined;
+
+  /** Throws INVALID_ARGUMENT. */
+  constructor(scope: Scope, kind: ErrorContext["kind"], name: string, { onError, signal }: BackgroundOptions) {
+    if (onError !== undefined) checkCallback(onError, "onError");
+    checkSignal(signal);
+    this.scope = scope;
+    this.kind = kind;
+    this.name = name;
+    this.shutdown = new Shutdown(scope.host.clock, scope.host.deadline?.abortWaitMs);
+    this.#onError = onError;
+    this.#signal = signal;
+  }
+
+  /** Acquires, runs and releases once. Must end soon after `shutdown.stopping`, once its functions have settled. */
+  protected abstract runSession(): Promise<StepResult>;
+
+  protected abstract isRunning(): boolean;
+
+  /** Called after the last session. Must not reject. */
+  protected cleanUp(): Promise<void> | void {}
+
+  /** Replaces the earlier declarations with this identity. Throws CLOSED or OVERLOADED. */
+  protected start(identity: readonly unknown[]): void {
+    if (this.#signal?.aborted !== true) this.scope.declare(this, identity, this.kind === "queue");
+    const { stopping, ended } = this.shutdown;
+    stopping.onCancel(onAbort(this.#signal, () => void this.close()));
+    ended.onCancel(() => this.#reportUnsettledCalls());
+    void this.#supervise();
+  }
+
+  get state(): BackgroundWork["state"] {
+    if (!this.shutdown.stopping.isCancelled()) return this.isRunning() ? "running" : "waiting";
+    return this.shutdown.ended.isCancelled() && this.#unsettledCalls === 0 ? "closed" : "closing";
+  }
+
+  async close(options?: CloseOptions): Promise<void> {
+    this.shutdown.begin(checkCloseOptions(options), () => closedError(describeSubject(this)));
+    await this.shutdown.ended.wait();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** Stale code gets no grace period. */
+  onReplaced(successor: Supervisor): void {
+    // Work that was closed on purpose keeps its grace period.
+    if (this.shutdown.stopping.isCancelled()) return;
+    const advice = this.kind === "queue" ? "; to run several workers, give each its own id" : "";
+    const message = `${describeSubject(this)} was replaced by a later declaration${advice}`;
+    const reason = new EngineError("CLOSED", message, {});
+    const isSecondWorker = this.kind === "queue" && successor.scope.host === this.scope.host && !isDevelopment();
+    // These are more likely mistakes than reloads.
+    if (isSecondWorker || successor.kind !== this.kind) this.report(reason);
+    this.shutdown.begin({ graceMs: 0 }, () => reason);
+  }
+
+  /** Calls the user's function, which close() then waits for even if its session has given up on it. */
+  async call<T>(work: () => T): Promise<Awaited<T>> {
+    this.#unsettledCalls++;
+    try {
+      return await work();
+    } finally {
+      this.#unsettledCalls--;
+      this.#endIfIdle();
+    }
+  }
+
+  /** Repeats `step` until the cancellation, backing off while it fails. Never rejects. */
+  async repeat(until: Cancellation, step: () => Promise<StepResult>): Promise<void> {
+    const { clock } = this.scope.host;
+    for (let backoffMs = 0; !until.isCancelled();) {
+      const startedAt = clock.now();
+      const backOff = (minMs: number): number => {
+        const wasStable = clock.now() - startedAt >= RESTART_DELAY_MS_MAX;
+        return (backoffMs = nextBackoff(wasStable ? 0 : backoffMs, Math.max(1, minMs), RESTART_DELAY_MS_MAX));
+      };
+      try {
+        const waitedMs = (await step())?.failedAndWaitedMs;
+        if (waitedMs === undefined) backoffMs = 0;
+        else await until.sleep(clock, Math.max(0, backOff(waitedMs) - waitedMs));
+      } catch (error) {
+        if (until.isCancelled()) return;
+        // A session reports LOST itself if a function was running.
+        const isTransient = isOutage(error) || EngineError.is(error, "LOST");
+        if (isTransient) this.noteOutage(error);
+        else this.report(error);
+        await until.sleep(clock, isTransient ? OUTAGE_RETRY_DELAY_MS : backOff(RESTART_DELAY_MS));
+      }
+    }
+  }
+
+  /** Records an error that is being retried. A failover concerns nobody, so only an unbroken series of them is reported. */
+  noteOutage(error: unknown): void {
+    const { clock, timeoutMs } = this.scope.host;
+    const now = clock.now();
+    if (this.#outage === undefined || now - this.#outage.lastSeenAt > 2 * (timeoutMs + RESTART_DELAY_MS))
+      this.#outage = { since: now, lastSeenAt: now };
+    this.#outage.lastSeenAt = now;
+    if (now - this.#outage.since < OUTAGE_REPORT_MS) return;
+    this.#outage.since = now;
+    this.report(error);
+  }
+
+  /** Never throws. */
+  report(error: unknown, subject?: Pick<ErrorContext, "jobId" | "item">): void {
+    // The exit is what lost the work, and a report would be printed ahead of its cause.
+    if (isInExitHandler()) return;
+    const context = { kind: this.kind, name: this.name, ...subject };
+    const { clock, log } = this.scope.host;
+    const write = (thrown: unknown): void => (this.#failureLog ??= new FailureLog(clock, log)).write(thrown, context);
+    const onError = this.#onError;
+    if (onError === undefined) return write(error);
+    const writeBoth = (cause: unknown): void => {
+      write(error);
+      // Rethrowing the error is no second failure.
+      if (cause !== error) write(new Error("onError threw", { cause }));
+    };
+    invokeCallback(() => onError(error, context), writeBoth);
+  }
+
+  /** Logs something that is not a failure, and therefore does not go to `onError`. */
+  warn(event: string, subject: Pick<ErrorContext, "jobId">): void {
+    const { clock, log } = this.scope.host;
+    (this.#failureLog ??= new FailureLog(clock, log)).warn(event, { kind: this.kind, name: this.name, ...subject });
+  }
+
+  async #supervise(): Promise<void> {
+    const { stopping } = this.shutdown;
+    // A presence key runs no function, and exists already.
+    const held = this.kind === "presence" ? undefined : this.scope.heldUntil;
+    if (held !== undefined) await stopping.race(held).catch(() => {});
+    await this.repeat(stopping, () =>
+      this.runSession().catch((error: unknown) => {
+        if (!EngineError.is(error, "INVALID_ARGUMENT") && !EngineError.is(error, "UNSUPPORTED")) throw error;
+        // Retrying cannot help.
+        this.report(error);
+        void this.close();
+      }),
+    );
+    await this.cleanUp();
+    this.#isSupervising = false;
+    this.#endIfIdle();
+  }
+
+  #endIfIdle(): void {
+    if (this.#isSupervising || this.#unsettledCalls > 0) return;
+    assert(this.shutdown.stopping.isCancelled(), "background work ends only after close()");
+    this.scope.unregister(this);
+    this.shutdown.end();
+  }
+
+  #reportUnsettledCalls(): void {
+    if (this.#unsettledCalls === 0) return;
+    const message = "a function is still running after the grace period of close(); it must stop when its signal aborts";
+    const timeoutMs = this.scope.host.deadline?.abortWaitMs ?? ABORT_WAIT_MS;
+    this.report(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "function" }));
+  }
+}

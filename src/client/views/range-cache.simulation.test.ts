@@ -1,0 +1,20 @@
+/** Simulates views under faults. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator } from "../../../test/simulation/mutants/mutant-bundle.ts";
+import { simulate } from "../test/view-simulation.ts";
+
+test("views match the store at their revision while members crash, pause and are partitioned", async () => {
+  for (const seed of [1, 2]) assert.ok((await simulate(seed)) >= 90);
+});
+
+test("detects the mutant: a view skips a revision", async (context) => {
+  const edit = {
+    file: "client/views/range-cache.ts",
+    find: "this.#apply(change);",
+    replace: "if (++this.generation !== 9) this.#apply(change);",
+  };
+  const built = await buildSimulator<typeof simulate>([edit], "src/client/test/view-simulation.ts");
+  context.after(built.close);
+  await assert.rejects(built.simulate(1), /a view differs from the store/);
+});

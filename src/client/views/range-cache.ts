@@ -1,0 +1,232 @@
+/**
+ * Keeps a copy of a range up to date with a watch. Each revision is applied synchronously as a
+ * whole, so readers never see a partial transaction.
+ *
+ * A watch alone cannot bound staleness, because a partitioned member still reports progress. A
+ * linearizable read therefore fetches the cluster's revision; once the copy reaches it, it includes
+ * every write that preceded the read.
+ */
+import { asEngineError, EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
+import type { Timer } from "../../host/clock.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
+import { toTargetInterval } from "../calls/arguments.ts";
+import { checkNumber, checkOptions, checkSignal, checkTimeout, checkSubscribeOptions, isKey } from "../validation.ts";
+import type { CallOptions, KeyValue, Revision, Target } from "../kv.ts";
+import type { ViewChange } from "../view.ts";
+import type { Watch, WatchEvent } from "../watch.ts";
+import { Cancellation } from "../../host/cancellation.ts";
+import { closedError } from "../scope/recipe-errors.ts";
+import type { Scope } from "../scope/scope.ts";
+import { ChangeReader } from "./change-reader.ts";
+import { freezeKeyValue, SortedKeyValues } from "./sorted-key-values.ts";
+import { VIEW_STALENESS_CHECK_MS, VIEW_PROGRESS_INTERVAL_MS, VIEW_READERS_MAX } from "../scope/limits.ts";
+
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+
+/** Awaited for each key-value before it becomes visible in the copy. */
+type Prepare = (kv: KeyValue) => Promise<void>;
+
+export class RangeCache {
+  entries: SortedKeyValues = new SortedKeyValues();
+  revision: Revision = 0;
+  /** Incremented whenever the copy's contents change. */
+  generation = 0;
+  readonly #scope: Scope;
+  readonly #firstKey: Uint8Array;
+  readonly #cancellation = new Cancellation();
+  readonly #readers = new Set<ChangeReader>();
+  /** Pending at() calls and their target revisions. */
+  readonly #waiters = new Map<() => void, Revision>();
+  #watch: Watch | undefined;
+  #confirmedAt = 0;
+  #confirmTimer: Timer | undefined;
+  #progressTimer: Timer | undefined;
+
+  /** Resolves once the copy includes every write acknowledged before this call. */
+  static async open(scope: Scope, target: Target, options: CallOptions = {}, prepare?: Prepare): Promise<RangeCache> {
+    checkCall(options);
+    const cache = new RangeCache(scope, target);
+    try {
+      scope.register(cache);
+      // Start the watch after the first response, so that its reset is recent enough. Otherwise
+      // opening would depend on progress notifications, which older etcd versions cannot provide.
+      const watchTarget = isKey(target) ? cache.#firstKey : { ...target };
+      await cache.#confirmFreshness(options, () => {
+        cache.#runWatch(watchTarget, prepare).catch((error: unknown) => cache.#stop(() => asEngineError(error)));
+      });
+      return cache;
+    } catch (error) {
+      await cache.close();
+      throw withOverallTimeout(error, options.timeoutMs ?? scope.host.timeoutMs);
+    }
+  }
+
+  private constructor(scope: Scope, target: Target) {
+    const { start } = toTargetInterval(target);
+    this.#scope = scope;
+    this.#firstKey = start.length === 0 ? Uint8Array.of(0) : new Uint8Array(start);
+  }
+
+  stalenessMs(): number {
+    return this.#elapsedNow() - this.#confirmedAt;
+  }
+
+  async waitForRevision(revision: Revision, options: CallOptions = {}): Promise<void> {
+    if (revision === undefined) throw invalidArgument("revision", "is required");
+    checkNumber(revision, "revision", { min: 0 });
+    checkCall(options);
+    if (this.revision >= revision) return;
+    this.#checkReaderLimit();
+    const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
+    const message = `view did not reach revision ${revision} within ${timeoutMs} ms`;
+    const createTimeoutError = (): EngineError => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "quorum" });
+    const wait = new Cancellation();
+    const undos = [
+      wait.cancelWith(this.#cancellation),
+      wait.cancelOnAbort(signal),
+      wait.cancelAfter(this.#scope.host.clock, timeoutMs, createTimeoutError),
+    ];
+    const reached = new Promise<void>((resolve) => {
+      this.#waiters.set(resolve, revision);
+      undos.push(() => void this.#waiters.delete(resolve));
+    });
+    if (this.#waiters.size === 1) this.#requestProgress();
+    try {
+      await wait.race(reached);
+    } finally {
+      for (const undo of undos) undo();
+    }
+  }
+
+  watchChanges(options: Pick<CallOptions, "signal"> = {}): ChangeReader {
+    const signal = checkSubscribeOptions(options);
+    this.#checkReaderLimit();
+    const reader = new ChangeReader(() => ({
+      kind: "reset",
+      revision: this.revision,
+      kvs: this.entries.list(),
+      reason: "compacted",
+    }));
+    const { cancellation } = reader;
+    this.#readers.add(reader);
+    cancellation.onCancel(() => this.#readers.delete(reader));
+    cancellation.onCancel(cancellation.cancelWith(this.#cancellation));
+    cancellation.onCancel(cancellation.cancelOnAbort(signal));
+    return reader;
+  }
+
+  close(): Promise<void> {
+    this.#stop(() => closedError("view"));
+    return this.#watch?.close() ?? Promise.resolve();
+  }
+
+  #stop(createReason: () => EngineError): void {
+    this.#cancellation.cancel(createReason);
+    this.#confirmTimer?.cancel();
+    this.#progressTimer?.cancel();
+    this.#scope.unregister(this);
+  }
+
+  #checkReaderLimit(): void {
+    if (this.#readers.size + this.#waiters.size < VIEW_READERS_MAX) return;
+    const details = { limit: "viewReaders", max: VIEW_READERS_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
+    throw new EngineError("OVERLOADED", `too many callers are waiting on this view (limit ${VIEW_READERS_MAX})`, details);
+  }
+
+  async #runWatch(target: Target, prepare: Prepare | undefined): Promise<void> {
+    if (this.#cancellation.isCancelled()) return;
+    this.#watch = this.#scope.client.watch(target, { initial: true, ifCompacted: "reset" });
+    let events: WatchEvent[] = [];
+    for await (const batch of this.#watch) {
+      if (batch.kind === "progress") {
+        if (this.revision > 0 && batch.revision > this.revision) this.#advanceTo(batch.revision);
+        continue;
+      }
+      if (batch.kind === "events") {
+        for (const event of batch.events) events.push(event);
+        if (batch.more === true) continue;
+      }
+      const change = freezeChange(batch.kind === "reset" ? batch : { ...batch, events });
+      events = [];
+      if (prepare !== undefined) for (const kv of kvsOf(change)) await prepare(kv);
+      if (!this.#cancellation.isCancelled()) this.#apply(change);
+    }
+  }
+
+  #apply(change: ViewChange): void {
+    if (change.kind === "reset") this.entries = new SortedKeyValues();
+    else for (const event of change.events) if (event.kind === "delete") this.entries.set(event.keyBytes, undefined);
+    // No revision both puts and deletes the same key, so the order does not matter.
+    for (const kv of kvsOf(change)) this.entries.set(kv.keyBytes, kv);
+    this.generation++;
+    this.#advanceTo(change.revision);
+    for (const reader of this.#readers) reader.add(change);
+  }
+
+  #advanceTo(revision: Revision): void {
+    this.revision = revision;
+    for (const [resolve, targetRevision] of this.#waiters) if (targetRevision <= revision) resolve();
+  }
+
+  /**
+   * A revision that touches only other keys produces no event, so only a progress notification
+   * reveals it.
+   */
+  #requestProgress(): void {
+    this.#progressTimer?.cancel();
+    if (this.#waiters.size === 0 || this.#cancellation.isCancelled()) return;
+    this.#watch?.requestProgress().catch(() => {}); // The watch loop sees any error.
+    this.#progressTimer = this.#scope.host.clock.setTimer(VIEW_PROGRESS_INTERVAL_MS, () => this.#requestProgress());
+  }
+
+  async #confirmFreshness(
+    { signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions,
+    onResponse?: () => void,
+  ): Promise<void> {
+    const requestedAt = this.#elapsedNow();
+    try {
+      // A transaction is linearizable regardless of the client's default, and this one fetches no
+      // value.
+      const compare = [{ key: this.#firstKey, version: 0 }];
+      const { revision } = await this.#scope.client.txn({ compare }, { signal, timeoutMs });
+      onResponse?.();
+      await this.waitForRevision(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - requestedAt)) });
+      this.#confirmedAt = requestedAt;
+    } finally {
+      this.#scheduleConfirm();
+    }
+  }
+
+  #scheduleConfirm(): void {
+    if (this.#cancellation.isCancelled()) return;
+    // A failed read shows up in stalenessMs().
+    this.#confirmTimer = this.#scope.host.clock.setTimer(
+      VIEW_STALENESS_CHECK_MS,
+      () => void this.#confirmFreshness({}).catch(() => {}),
+    );
+    this.#confirmTimer.unref?.();
+  }
+
+  #elapsedNow(): number {
+    const { clock } = this.#scope.host;
+    return clock.elapsedNow?.() ?? clock.now();
+  }
+}
+
+function checkCall(options: CallOptions): void {
+  checkOptions(options, KNOWN_OPTIONS, "options");
+  checkSignal(options.signal);
+  checkTimeout(options.timeoutMs);
+}
+
+/** Freezes a change, because all consumers share it and its key-values are also part of the copy. */
+function freezeChange(change: ViewChange): ViewChange {
+  if (change.kind === "reset") return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map(freezeKeyValue)) });
+  const events = change.events.map((event) => (event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));
+  for (const event of events) Object.freeze(event);
+  return Object.freeze({ ...change, events: Object.freeze(events) });
+}
+
+function kvsOf(change: ViewChange): readonly KeyValue[] {
+  return change.kind === "reset" ? change.kvs : change.events.flatMap((event) => (event.kind === "put" ? event.kv : []));
+}

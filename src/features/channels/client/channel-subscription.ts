@@ -1,0 +1,160 @@
+/**
+ * Implements Subscription. It fetches batches only when its consumer has read the previous ones, so the backlog stays on
+ * the member, which bounds it. If a call fails, it reports a gap, subscribes again, and reports another.
+ */
+import type { ChannelEvent, Subscription } from "../api.ts";
+import type { MemberSubscription } from "./channel-calls.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import { alreadyIteratedError, CALL_OPTIONS, checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
+import type { KeyInterval } from "../../../core/bytes.ts";
+import { FlowWindow } from "../../../core/flow-window.ts";
+import { CHANNEL_RECEIVE_BYTES_MAX, FLOW_WINDOW_BYTES_MIN } from "../../../core/limits.ts";
+import { fieldEnd } from "../../../core/message-batch.ts";
+import { asEngineError, EngineError } from "../../../errors.ts";
+import { nextBackoff } from "../../../host/backoff.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { withUnrefTimers } from "../../../host/clock.ts";
+import { closingIterator } from "../../../client/views/closing-iterator.ts";
+import { OVERLOADED_POLL_RETRY_MS, RESUBSCRIBE_MS_MAX, RESUBSCRIBE_MS_MIN } from "../../../client/scope/limits.ts";
+import { closedError } from "../../../client/scope/recipe-errors.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import type { ChannelCodec } from "./channel-codec.ts";
+
+interface SubscriptionSpec<T> {
+  readonly interval: KeyInterval;
+  /** Where a channel's name starts in its key. */
+  readonly nameOffset: number;
+  readonly codec: ChannelCodec<T>;
+  readonly signal: AbortSignal | undefined;
+}
+
+const GAP: readonly Uint8Array[] = [new Uint8Array(0)];
+
+export class ChannelSubscription<T> implements Subscription<T> {
+  /** The size of the last response, which stays in memory until the consumer has read all of its messages. */
+  heldBytes = 0;
+  readonly #scope: Scope;
+  readonly #spec: SubscriptionSpec<T>;
+  readonly #end = new Cancellation();
+  readonly #window: FlowWindow;
+  readonly #ready: Promise<void>;
+  /** Undefined from a failed call until the next attempt to subscribe. */
+  #current: MemberSubscription | undefined;
+  #isClosed = false;
+  #isIterated = false;
+
+  constructor(scope: Scope, spec: SubscriptionSpec<T>) {
+    this.#scope = scope;
+    this.#spec = spec;
+    const minBytes = scope.host.isRemote === true ? FLOW_WINDOW_BYTES_MIN : CHANNEL_RECEIVE_BYTES_MAX;
+    this.#window = new FlowWindow(minBytes, CHANNEL_RECEIVE_BYTES_MAX);
+    const end = this.#end;
+    const resource = { close: () => Promise.resolve(end.cancel(() => closedError("client"))) };
+    scope.register(resource);
+    end.onCancel(end.cancelOnAbort(spec.signal));
+    end.onCancel(() => {
+      this.#current?.close();
+      scope.unregister(resource);
+    });
+    this.#ready = this.#subscribe(true);
+    this.#ready.catch(() => {}); // ready() and the iterator report it.
+  }
+
+  async ready(options: CallOptions = {}): Promise<void> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
+    checkSignal(signal);
+    checkTimeout(timeoutMs);
+    const wait = new Cancellation();
+    const undoAbort = wait.cancelOnAbort(signal);
+    const undoTimeout = wait.cancelAfter(this.#scope.host.clock, timeoutMs, () => {
+      const message = `subscription was not ready within ${timeoutMs} ms`;
+      return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "connection" });
+    });
+    await wait.race(this.#ready).finally(() => {
+      undoAbort();
+      undoTimeout();
+    });
+  }
+
+  close(): Promise<void> {
+    this.#isClosed = true;
+    this.#end.cancel(() => closedError("subscription"));
+    return Promise.resolve();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<ChannelEvent<T>> {
+    if (this.#isIterated) throw alreadyIteratedError("subscription");
+    this.#isIterated = true;
+    return closingIterator(this.#events(), () => this.close());
+  }
+
+  async *#events(): AsyncGenerator<ChannelEvent<T>, void> {
+    const { codec, nameOffset } = this.#spec;
+    try {
+      await this.#ready;
+      for (;;) {
+        for (const batch of await this.#receive()) {
+          this.#end.throwIfCancelled();
+          if (batch.length === 0) yield { kind: "gap" };
+          const bytes = Buffer.from(batch.buffer, batch.byteOffset, batch.length);
+          let at = fieldEnd(bytes, 0);
+          const channel = bytes.toString("utf8", 4 + nameOffset, at);
+          while (at < bytes.length && !this.#end.isCancelled()) {
+            const start = at + 4;
+            at = fieldEnd(bytes, at);
+            yield codec.decode(channel, bytes, start, at);
+          }
+        }
+      }
+    } catch (error) {
+      if (!this.#isClosed) throw error;
+    }
+  }
+
+  async #receive(): Promise<readonly Uint8Array[]> {
+    this.#end.throwIfCancelled();
+    if (this.#current === undefined) return await this.#subscribe(false).then(() => GAP);
+    const { clock } = this.#scope.host;
+    const [sentAt, maxBytes] = [clock.now(), this.#window.bytes];
+    try {
+      const { bytes, batches } = await this.#end.race(this.#current.receive(maxBytes));
+      // The time of a small response is mostly the wait for a message, and says nothing about the connection.
+      if (bytes > maxBytes / 2) this.#window.onAcknowledged(bytes, clock.now() - sentAt);
+      this.heldBytes = bytes;
+      return batches;
+    } catch (error) {
+      // Such a poll has not reached the backlog, so nothing is lost. A gap would make the application reload, and add to the load.
+      if (EngineError.is(error, "OVERLOADED")) return await this.#end.sleep(clock, OVERLOADED_POLL_RETRY_MS).then(() => []);
+      this.#onError(error, false);
+      return GAP;
+    }
+  }
+
+  async #subscribe(isFirst: boolean): Promise<void> {
+    for (let delayMs = RESUBSCRIBE_MS_MIN; ; delayMs = nextBackoff(delayMs, RESUBSCRIBE_MS_MIN, RESUBSCRIBE_MS_MAX)) {
+      try {
+        this.#end.throwIfCancelled();
+        this.#current = this.#scope.internalCalls.channels.subscribe(this.#spec.interval);
+        await this.#end.race(this.#current.ready);
+        return;
+      } catch (error) {
+        this.#onError(error, isFirst);
+      }
+      await this.#end.sleep(withUnrefTimers(this.#scope.host.clock), delayMs);
+    }
+  }
+
+  /** Throws unless the subscription should start over. A new one that exceeds a limit is the caller's to handle. */
+  #onError(cause: unknown, isFirst: boolean): void {
+    const error = asEngineError(cause);
+    if (!error.isRetryable || (isFirst && error.code === "OVERLOADED")) this.#end.cancel(() => error);
+    this.#end.throwIfCancelled();
+    this.#current?.close();
+    this.#current = undefined;
+  }
+}

@@ -1,0 +1,118 @@
+/** Implements Channel. A channel has a key, which is never stored, so that permissions and limits on keys apply to it. */
+import type { Channel, ChannelEvent, ChannelOptions, SubscribeOptions, Subscription } from "../api.ts";
+import { toBytes } from "../../../client/calls/arguments.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import { CALL_OPTIONS, checkFlag, checkOptions, checkSignal, checkTimeout, describeValue } from "../../../client/validation.ts";
+import { prefixEnd, singleKeyInterval, type KeyInterval } from "../../../core/bytes.ts";
+import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../core/limits.ts";
+import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
+import { EngineError, invalidArgument, invalidValue, messageOf } from "../../../errors.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { encodeText } from "../../../host/text.ts";
+import { CHANNEL_NAME_BYTES_MAX } from "../../../client/scope/limits.ts";
+import { closedError } from "../../../client/scope/recipe-errors.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { ChannelCodec } from "./channel-codec.ts";
+import { ChannelSubscription } from "./channel-subscription.ts";
+import { publisherOf, type Publisher } from "./publisher.ts";
+
+const CHANNELS_PREFIX = `${RESERVED_SEGMENT}channels/`;
+const CHANNEL_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec"]);
+const SUBSCRIPTION_OPTIONS: ReadonlySet<string> = new Set(["prefix", "signal"]);
+
+/** Returns the keys that a subscription covers. The first is the channel's own. Throws INVALID_ARGUMENT. */
+export function channelInterval(namespace: string, name: string, isPrefix: boolean): KeyInterval {
+  if (typeof name !== "string" || name === "" || toBytes(namespace + name, "name").length > CHANNEL_NAME_BYTES_MAX) {
+    const reason = `must be a string of 1 to ${CHANNEL_NAME_BYTES_MAX} bytes, including its namespace, got ${describeValue(name)}`;
+    throw invalidArgument("name", reason);
+  }
+  const start = encodeText(namespace + CHANNELS_PREFIX + name);
+  return isPrefix ? { start, end: prefixEnd(start) } : singleKeyInterval(start);
+}
+
+export class NamedChannel<In, Out> implements Channel<In, Out> {
+  readonly name: string;
+  readonly #scope: Scope;
+  readonly #key: string;
+  readonly #codec: ChannelCodec<Out>;
+  readonly #publisher: Publisher;
+  /** Keeps messages in order while an asynchronous schema validates them. Settles when the last has been queued. */
+  #validating: Promise<unknown> | undefined;
+
+  constructor(scope: Scope, name: string, options: ChannelOptions<In, Out> = {}) {
+    channelInterval(scope.namespace, name, false);
+    checkOptions(options, CHANNEL_OPTIONS, "options");
+    this.name = name;
+    this.#scope = scope;
+    this.#key = scope.namespace + CHANNELS_PREFIX + name;
+    this.#codec = new ChannelCodec(options);
+    this.#publisher = publisherOf(scope);
+  }
+
+  // Not async, so that the messages of a batch can share its promise.
+  publish(message: In, options?: CallOptions): Promise<void> {
+    try {
+      if (options === undefined) return this.#publish(message, this.#scope.host.timeoutMs);
+      checkOptions(options, CALL_OPTIONS, "options");
+      return this.#publishWithin(message, options);
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  async #publishWithin(message: In, { signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions): Promise<void> {
+    checkSignal(signal);
+    checkTimeout(timeoutMs);
+    const wait = new Cancellation();
+    const outcome = { mayHaveApplied: signal?.aborted !== true };
+    const undoAbort = wait.cancelOnAbort(signal, (reason) => {
+      return new EngineError("ABORTED", "publish was aborted", { reason }, { ...outcome, cause: reason });
+    });
+    const undoTimeout = wait.cancelAfter(this.#scope.host.clock, timeoutMs, () => {
+      return new EngineError("TIMEOUT", `publish timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }, outcome);
+    });
+    try {
+      wait.throwIfCancelled();
+      await wait.race(this.#publish(message, timeoutMs));
+    } finally {
+      undoAbort();
+      undoTimeout();
+    }
+  }
+
+  #publish(message: In, timeoutMs: number): Promise<void> {
+    if (this.#scope.isClosed) throw closedError("client");
+    let encoded: string | Buffer;
+    try {
+      encoded = this.#codec.encode(message);
+    } catch (error) {
+      throw invalidValue(this.#key, [{ message: messageOf(error) }]);
+    }
+    const bytes = Buffer.byteLength(encoded);
+    const maxBytes = Math.min(CHANNEL_MESSAGE_BYTES_MAX, this.#scope.host.maxRequestBytes);
+    if (bytes > maxBytes) throw invalidArgument("message", `must be at most ${maxBytes} bytes, got ${bytes}`);
+    const preview = this.#codec.preview(this.name, encoded);
+    const send = (event: ChannelEvent<Out> | undefined): Promise<void> => {
+      if (event?.kind === "invalid") throw invalidValue(this.#key, event.issues);
+      return this.#publisher.add(this.#key, encoded, bytes, timeoutMs);
+    };
+    if (!(preview instanceof Promise) && this.#validating === undefined) return send(preview);
+    const validated = Promise.all([preview, this.#validating]).then(([event]) => event);
+    this.#validating = validated;
+    return validated.then((event) => {
+      if (this.#validating === validated) this.#validating = undefined;
+      return send(event);
+    });
+  }
+
+  subscribe(options: SubscribeOptions = {}): Subscription<Out> {
+    checkOptions(options, SUBSCRIPTION_OPTIONS, "options");
+    const { prefix = false, signal } = options;
+    checkFlag(prefix, "prefix");
+    checkSignal(signal);
+    const { namespace } = this.#scope;
+    const interval = channelInterval(namespace, this.name, prefix);
+    const nameOffset = Buffer.byteLength(namespace + CHANNELS_PREFIX);
+    return new ChannelSubscription(this.#scope, { interval, nameOffset, codec: this.#codec, signal });
+  }
+}

@@ -1,0 +1,141 @@
+/**
+ * Batches a client's messages and sends them in order, one window at a time. What is published while a window is in flight
+ * joins the next one, so batches grow with the load, and a lone message does not wait.
+ */
+import type { InternalCalls } from "../../../client/internal-calls.ts";
+import { FlowWindow } from "../../../core/flow-window.ts";
+import { CHANNEL_BATCH_MESSAGES_MAX, FLOW_WINDOW_BYTES_MIN } from "../../../core/limits.ts";
+import { EngineError, overLimitError, withOverallTimeout } from "../../../errors.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
+import {
+  PUBLISHER_BATCH_BYTES_MAX,
+  PUBLISHER_BATCH_OVERHEAD_BYTES,
+  PUBLISHER_CALLS_MAX,
+  PUBLISHER_PENDING_BYTES_MAX,
+  PUBLISHER_WINDOW_BYTES_MAX,
+} from "../../../client/scope/limits.ts";
+import type { Scope, ScopedResource } from "../../../client/scope/scope.ts";
+
+/** Messages to one channel. They share a promise. */
+class PendingBatch {
+  readonly key: string;
+  readonly timeoutMs: number;
+  readonly createdAt: number;
+  readonly accepted: Promise<void>;
+  resolve!: () => void;
+  reject!: (error: unknown) => void;
+  /** Text is encoded when the batch is sent, and its size is known. */
+  readonly fields: (string | Uint8Array)[];
+  bytes: number;
+
+  constructor(key: string, timeoutMs: number, now: number) {
+    this.key = key;
+    this.timeoutMs = timeoutMs;
+    this.createdAt = now;
+    this.fields = [key];
+    this.bytes = 4 + Buffer.byteLength(key);
+    this.accepted = new Promise((resolve, reject) => {
+      this.resolve = resolve;
+      this.reject = reject;
+    });
+  }
+
+  hasSpace(messageBytes: number, maxBytes: number): boolean {
+    return this.bytes + 4 + messageBytes <= maxBytes && this.fields.length <= CHANNEL_BATCH_MESSAGES_MAX;
+  }
+
+  /** See core/message-batch.ts. The result does not come from Node's pool, because it is transferred. */
+  pack(): Uint8Array {
+    const batch = Buffer.allocUnsafeSlow(this.bytes);
+    let at = 0;
+    for (const field of this.fields) {
+      if (typeof field !== "string") batch.set(field, at + 4);
+      const length = typeof field === "string" ? batch.write(field, at + 4) : field.length;
+      at = batch.writeUInt32LE(length, at) + length;
+    }
+    return batch;
+  }
+}
+
+const publishers = new WeakMap<InternalCalls, Publisher>();
+
+/** Returns the publisher that a client shares with its namespaces. */
+export function publisherOf(scope: Scope): Publisher {
+  let publisher = publishers.get(scope.internalCalls);
+  if (publisher === undefined) publishers.set(scope.internalCalls, (publisher = new Publisher(scope.root)));
+  return publisher;
+}
+
+export class Publisher implements ScopedResource {
+  readonly #scope: Scope;
+  readonly #window: FlowWindow;
+  readonly #queue: PendingBatch[] = [];
+  #pendingBytes = 0;
+  #sending: Promise<void> | undefined;
+
+  constructor(scope: Scope) {
+    this.#scope = scope;
+    const minBytes = scope.host.isRemote === true ? FLOW_WINDOW_BYTES_MIN : PUBLISHER_WINDOW_BYTES_MAX;
+    this.#window = new FlowWindow(minBytes, PUBLISHER_WINDOW_BYTES_MAX);
+  }
+
+  /** `bytes` is the size of the message, which must not change afterward. Throws OVERLOADED or CLOSED. */
+  add(key: string, message: string | Uint8Array, bytes: number, timeoutMs: number): Promise<void> {
+    const max = PUBLISHER_PENDING_BYTES_MAX;
+    if (this.#pendingBytes + bytes > max) {
+      const text = `pending messages exceed ${max} bytes; await publish() to slow down`;
+      throw overLimitError(text, "pendingMessageBytes", max, RETRY_AFTER_QUEUE_MS);
+    }
+    if (this.#sending === undefined) {
+      this.#scope.register(this);
+      this.#sending = Promise.resolve().then(() => this.#sendAll());
+    }
+    let batch = this.#queue.at(-1);
+    const maxBytes = Math.min(this.#window.bytes, PUBLISHER_BATCH_BYTES_MAX, this.#scope.host.maxRequestBytes);
+    if (batch?.key !== key || batch.timeoutMs !== timeoutMs || !batch.hasSpace(bytes, maxBytes)) {
+      this.#queue.push((batch = new PendingBatch(key, timeoutMs, this.#scope.host.clock.now())));
+      this.#pendingBytes += batch.bytes + PUBLISHER_BATCH_OVERHEAD_BYTES;
+    }
+    batch.fields.push(message);
+    batch.bytes += 4 + bytes;
+    this.#pendingBytes += 4 + bytes;
+    return batch.accepted;
+  }
+
+  /** A closing client first sends what is pending. */
+  async close(): Promise<void> {
+    await this.#sending;
+  }
+
+  async #sendAll(): Promise<void> {
+    const { clock } = this.#scope.host;
+    while (this.#queue.length > 0) {
+      let [count, bytes] = [0, 0];
+      while (count < Math.min(this.#queue.length, PUBLISHER_CALLS_MAX) && bytes < this.#window.bytes)
+        bytes += this.#queue[count++]!.bytes;
+      const sentAt = clock.now();
+      const outcomes = await Promise.all(this.#queue.splice(0, count).map((batch) => this.#send(batch, sentAt)));
+      if (!outcomes.includes(false)) this.#window.onAcknowledged(bytes, clock.now() - sentAt);
+    }
+    this.#sending = undefined;
+    this.#scope.unregister(this);
+  }
+
+  /** Settles the batch, and resolves with whether it was accepted. */
+  async #send(batch: PendingBatch, now: number): Promise<boolean> {
+    const { timeoutMs, createdAt } = batch;
+    const remainingMs = Math.ceil(timeoutMs - (now - createdAt));
+    try {
+      if (remainingMs < 0)
+        throw new EngineError("TIMEOUT", `publish timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" });
+      await this.#scope.internalCalls.channels.publish(batch.pack(), Math.min(remainingMs, Number.MAX_SAFE_INTEGER));
+      batch.resolve();
+      return true;
+    } catch (error) {
+      batch.reject(withOverallTimeout(error, timeoutMs));
+      return false;
+    } finally {
+      this.#pendingBytes -= batch.bytes + PUBLISHER_BATCH_OVERHEAD_BYTES;
+    }
+  }
+}

@@ -1,0 +1,339 @@
+/**
+ * Routes the messages of channels between this member's callers and its peers, without Raft (decision 143).
+ *
+ * Each subscription is announced to every peer. The peer confirms it in its stream, and from then on sends the matching
+ * messages. A subscriber is notified of a gap twice for one outage:
+ *
+ *   1. When a stream resets, because the peer may never return.
+ *   2. When a peer confirms a subscription that is already in use, because only then does the loss end. This also covers
+ *      a member that joins or restarts, and one that a new subscription did not wait for.
+ *
+ * Subscribers fetch their messages with long polls, so nothing is pushed to one that is not reading.
+ */
+import type { KeyInterval } from "../../../core/bytes.ts";
+import { CHANNEL_POLL_MS } from "../../../core/limits.ts";
+import { channelKeyOf, countMessages } from "../../../core/message-batch.ts";
+import type { Configuration, MemberId } from "../../../core/raft/configuration.ts";
+import { invalidArgument, overLimitError, toWire, type EngineError } from "../../../errors.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
+import { getUnreadBytes, type Call } from "../../../protocol/call-table.ts";
+import type { CallId, ChannelStats } from "../../../protocol/messages.ts";
+import { subscriptionLostError } from "../../../protocol/subscription-lost-error.ts";
+import type { NodeComponent } from "../../../node/context/node-component.ts";
+import type { NodeContext } from "../../../node/context/node-context.ts";
+import {
+  decodeInterval,
+  encodeInterval,
+  RECORD_CONFIRM,
+  RECORD_MESSAGES,
+  RECORD_SUBSCRIBE,
+  RECORD_UNSUBSCRIBE,
+  type StreamRecord,
+} from "./channel-frames.ts";
+import {
+  CHANNEL_BATCH_OVERHEAD_BYTES,
+  CHANNEL_FLUSH_BYTES_MAX,
+  CHANNEL_PUBLISHERS_MAX,
+  CHANNEL_SUBSCRIPTIONS_MAX,
+  CHANNEL_TICK_MS,
+  CHANNEL_WAIT_TICKS,
+} from "../../../node/limits.ts";
+import { Backlogs, type Backlog } from "./backlogs.ts";
+import { FanOutQueue } from "./fan-out-queue.ts";
+import { PeerStream } from "./peer-stream.ts";
+import { SubscriptionIndex } from "./subscription-index.ts";
+
+interface LocalSubscription extends Backlog {
+  /** Increases with each subscription, so peers confirm them in this order. */
+  readonly id: number;
+  readonly call: CallId;
+  readonly interval: KeyInterval;
+  /** The pending "receive" call. */
+  poll: { readonly call: CallId; readonly maxBytes: number; readonly until: number } | undefined;
+}
+
+interface Peer {
+  readonly stream: PeerStream;
+  subscriptions: SubscriptionIndex<{ readonly interval: KeyInterval }>;
+  /** The last of this member's subscriptions that the peer has confirmed since the stream opened. */
+  confirmedId: number;
+}
+
+const EMPTY = new Uint8Array(0);
+
+export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
+  readonly #context: NodeContext;
+  readonly #subscriptions = new SubscriptionIndex<LocalSubscription>();
+  readonly #byCall = new Map<CallId, LocalSubscription>();
+  /** The subscriptions that wait for confirmations, each with the tick at which it stops waiting. */
+  readonly #starting = new Map<LocalSubscription, number>();
+  /** The subscriptions that may have both a poll and a backlog. */
+  readonly #due = new Set<LocalSubscription>();
+  readonly #backlogs = new Backlogs();
+  /** Gaps pass through it too, so that they keep their position among the messages. */
+  readonly #fanOut = new FanOutQueue(() => this.#addGaps(this.#lastSubscriptionId));
+  readonly #peers = new Map<MemberId, Peer>();
+  /** The sequence of each remote publisher's last batch, least recently active first. */
+  readonly #sequences = new Map<number, number>();
+  readonly #disconnected: MemberId[] = [];
+  #configuration: Configuration | undefined;
+  #lastSubscriptionId = 0;
+  #streamIds = 0;
+  #ticks = 0;
+  #publishedMessages = 0;
+  /** The time of the next tick, which is Infinity while channels are unused. */
+  tickAt: number = Number.POSITIVE_INFINITY;
+
+  constructor(context: NodeContext) {
+    this.#context = context;
+  }
+
+  get stats(): ChannelStats {
+    const { bytes: backlogBytes, deliveredMessages, gaps } = this.#backlogs;
+    const publishedMessages = this.#publishedMessages;
+    return { subscriptions: this.#byCall.size, publishedMessages, deliveredMessages, gaps, backlogBytes };
+  }
+
+  /** Whether closing now would lose messages to a peer that is responding. */
+  get isSending(): boolean {
+    return [...this.#peers.values()].some(({ stream }) => stream.isSending && !stream.isSilent);
+  }
+
+  publish({ call, batch, publisher = 0, sequence = 0 }: Call<"publish">): void {
+    const messages = countMessages(batch);
+    if (messages === 0) return this.#fail(call, invalidArgument("request", "malformed batch of messages"));
+    const record = { type: RECORD_MESSAGES, id: publisher, sequence, body: batch };
+    const key = channelKeyOf(batch);
+    for (const { stream, subscriptions } of this.#peers.values()) if (subscriptions.find(key).length > 0) stream.write(record);
+    this.#deliver(record, messages, this.#lastSubscriptionId);
+    this.#publishedMessages += messages;
+    this.#context.post({ kind: "publish", call });
+  }
+
+  subscribe({ call, interval }: Call<"subscribe">): void {
+    const max = CHANNEL_SUBSCRIPTIONS_MAX;
+    if (this.#byCall.size >= max) {
+      const message = `too many subscriptions on this member (limit ${max}); subscribe to a prefix instead`;
+      return this.#fail(call, overLimitError(message, "subscriptions", max, RETRY_AFTER_RESOURCE_MS));
+    }
+    const subscription = { id: ++this.#lastSubscriptionId, call, interval, poll: undefined, batches: [], bytes: 0, offset: 0 };
+    this.#subscriptions.add(subscription.id, subscription);
+    this.#byCall.set(call, subscription);
+    this.#starting.set(subscription, this.#ticks + CHANNEL_WAIT_TICKS);
+    for (const { stream } of this.#peers.values()) {
+      if (stream.isOpen) announce(stream, subscription);
+      else if (!stream.isSilent) stream.probe();
+    }
+  }
+
+  receive({ call, subscription: subscribeCall, maxBytes }: Call<"receive">, now: number): void {
+    const subscription = this.#byCall.get(subscribeCall);
+    if (subscription === undefined || subscription.poll !== undefined) return this.#fail(call, subscriptionLostError());
+    subscription.poll = { call, maxBytes, until: now + CHANNEL_POLL_MS };
+    this.#due.add(subscription);
+  }
+
+  /** Ends a subscription. Its pending call fails, because it may have been the authorizer that canceled it. */
+  cancel(call: CallId): void {
+    const subscription = this.#byCall.get(call);
+    if (subscription === undefined) return;
+    this.#remove(subscription, subscriptionLostError());
+    for (const { stream } of this.#peers.values())
+      stream.write({ type: RECORD_UNSUBSCRIBE, id: subscription.id, sequence: 0, body: EMPTY });
+  }
+
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const subscription of this.#byCall.values()) this.#remove(subscription, createError(false));
+    this.tickAt = Number.POSITIVE_INFINITY;
+  }
+
+  #remove(subscription: LocalSubscription, error: EngineError): void {
+    if (this.#starting.delete(subscription)) this.#fail(subscription.call, error);
+    if (subscription.poll !== undefined) this.#fail(subscription.poll.call, error);
+    this.#subscriptions.delete(subscription.id);
+    this.#byCall.delete(subscription.call);
+    this.#due.delete(subscription);
+    this.#backlogs.remove(subscription);
+  }
+
+  onConnected(member: MemberId): void {
+    const peer = this.#peers.get(member);
+    if (peer !== undefined && this.#isInUse(peer)) peer.stream.probe();
+  }
+
+  /** The stream resets after this iteration's frames, which may be the last that a closing peer has sent. */
+  onDisconnected(member: MemberId): void {
+    if (this.#peers.get(member)?.stream.isOpen === true) this.#disconnected.push(member);
+  }
+
+  onFrame(from: MemberId, bytes: Uint8Array, now: number): void {
+    this.#updatePeers();
+    this.#peers.get(from)?.stream.onFrame(bytes, now);
+  }
+
+  /** Sends what is due. Called after each input, and at the end of every iteration, even before Raft has started. */
+  flush(now: number): void {
+    if (this.#byCall.size === 0 && this.#peers.size === 0) return void (this.tickAt = Number.POSITIVE_INFINITY);
+    this.#updatePeers();
+    if (this.#disconnected.length > 0) for (const member of this.#disconnected.splice(0)) this.#peers.get(member)?.stream.reset();
+    if (now >= this.tickAt) this.#tick(now);
+    if (this.#fanOut.flush()) this.#context.wake();
+    let isInUse = this.#byCall.size > 0;
+    let confirmedId = this.#configuration === undefined ? 0 : this.#lastSubscriptionId;
+    for (const peer of this.#peers.values()) {
+      peer.stream.flush(now, this.#context.phase === "closing");
+      isInUse ||= this.#isInUse(peer);
+      if (!peer.stream.isSilent) confirmedId = Math.min(confirmedId, peer.confirmedId);
+    }
+    this.tickAt = isInUse ? Math.min(this.tickAt, now + CHANNEL_TICK_MS) : Number.POSITIVE_INFINITY;
+    for (const [subscription, lastTick] of this.#starting) {
+      if (subscription.id > confirmedId && lastTick > this.#ticks) break;
+      this.#starting.delete(subscription);
+      this.#context.post({ kind: "subscribe", call: subscription.call });
+    }
+    if (this.#due.size > 0) this.#respondToDue();
+  }
+
+  /** A response may be a copy, so like a read, it waits until its thread has consumed earlier ones. */
+  #respondToDue(): void {
+    const { unread } = this.#context.state;
+    let bytes = 0;
+    for (const subscription of this.#due) {
+      if (bytes >= CHANNEL_FLUSH_BYTES_MAX) return this.#context.wake();
+      if (subscription.poll !== undefined && subscription.batches.length > 0) {
+        if (unread !== undefined && unread.freeBytes(subscription.call) <= 0) continue;
+        bytes += this.#respond(subscription);
+      }
+      this.#due.delete(subscription);
+    }
+  }
+
+  #tick(now: number): void {
+    this.#ticks++;
+    this.tickAt = now + CHANNEL_TICK_MS;
+    for (const peer of this.#peers.values()) if (this.#isInUse(peer)) peer.stream.tick();
+    for (const subscription of this.#byCall.values())
+      if (subscription.batches.length === 0 && now >= (subscription.poll?.until ?? now + 1)) this.#respond(subscription);
+  }
+
+  #isInUse({ stream, subscriptions }: Peer): boolean {
+    return this.#byCall.size > 0 || subscriptions.byId.size > 0 || stream.isSending;
+  }
+
+  /** Completes the pending poll, and returns the cost of the response in bytes. */
+  #respond(subscription: LocalSubscription): number {
+    const { call, maxBytes } = subscription.poll!;
+    subscription.poll = undefined;
+    const response = { kind: "receive", call, ...this.#backlogs.take(subscription, maxBytes) } as const;
+    const bytes = getUnreadBytes(response);
+    this.#context.state.unread?.onSent(call, bytes);
+    this.#context.post(response);
+    return bytes + response.batches.length * CHANNEL_BATCH_OVERHEAD_BYTES;
+  }
+
+  #updatePeers(): void {
+    const { raft, identity } = this.#context;
+    if (raft === undefined || raft.configuration === this.#configuration) return;
+    const { members } = (this.#configuration = raft.configuration);
+    for (const member of this.#peers.keys()) {
+      if (members.some(({ id }) => id === member)) continue;
+      this.#peers.delete(member);
+      this.#addGaps(this.#lastSubscriptionId);
+    }
+    for (const { id } of members) if (id !== identity.memberId && !this.#peers.has(id)) this.#addPeer(id);
+  }
+
+  #addPeer(member: MemberId): void {
+    const stream: PeerStream = new PeerStream({
+      newId: () => this.#context.bootId * 2 ** 20 + (this.#streamIds++ % 2 ** 20) + 1,
+      send: (frame) => this.#context.send(member, "bulk", frame),
+      onOpen: () => {
+        for (const subscription of this.#byCall.values()) announce(stream, subscription);
+      },
+      onRecord: (record) => this.#onRecord(peer, record),
+      onReset: () => {
+        this.#addGaps(peer.confirmedId);
+        peer.confirmedId = 0;
+        peer.subscriptions = new SubscriptionIndex();
+      },
+    });
+    const peer: Peer = { stream, subscriptions: new SubscriptionIndex(), confirmedId: 0 };
+    this.#peers.set(member, peer);
+    if (this.#isInUse(peer)) stream.probe();
+  }
+
+  /** A malformed record resets the stream. One of an unknown type is ignored, because a newer member may send it. */
+  #onRecord(peer: Peer, record: StreamRecord): void {
+    const { type, id, body } = record;
+    if (type === RECORD_MESSAGES) {
+      const messages = countMessages(body);
+      if (messages === 0) peer.stream.reset();
+      else this.#deliver(record, messages, peer.confirmedId);
+    } else if (type === RECORD_SUBSCRIBE) {
+      const interval = decodeInterval(body);
+      if (interval === undefined || peer.subscriptions.byId.size >= CHANNEL_SUBSCRIPTIONS_MAX) return peer.stream.reset();
+      peer.subscriptions.add(id, { interval });
+      peer.stream.write({ type: RECORD_CONFIRM, id, sequence: 0, body: EMPTY });
+    } else if (type === RECORD_UNSUBSCRIBE) peer.subscriptions.delete(id);
+    else if (type === RECORD_CONFIRM) {
+      peer.confirmedId = id;
+      const subscription = this.#subscriptions.byId.get(id);
+      if (subscription !== undefined && !this.#starting.has(subscription))
+        this.#fanOut.add(0, () => {
+          if (this.#byCall.has(subscription.call)) this.#addGap(subscription);
+          return 1;
+        });
+    }
+  }
+
+  /**
+   * Delivers to the subscriptions up to `lastId`. A later one must not get a message that was published before it, which
+   * its client may already have received from another member.
+   */
+  #deliver({ id: publisher, sequence, body }: StreamRecord, messages: number, lastId: number): void {
+    const batch = { bytes: body, messages, references: 0 };
+    const isOvertaken = publisher !== 0 && !this.#advance(publisher, sequence);
+    this.#fanOut.add(body.length, () => {
+      let visited = 0;
+      for (const group of this.#subscriptions.find(channelKeyOf(body))) {
+        visited += group.size;
+        for (const subscription of group) {
+          if (subscription.id > lastId) continue;
+          if (isOvertaken) this.#backlogs.addGap(subscription);
+          else this.#backlogs.add(subscription, batch);
+          this.#due.add(subscription);
+        }
+      }
+      return visited;
+    });
+  }
+
+  /** Returns false if a later batch has arrived first, through the member that the publisher has failed over to. */
+  #advance(publisher: number, sequence: number): boolean {
+    if (sequence <= (this.#sequences.get(publisher) ?? 0)) return false;
+    this.#sequences.delete(publisher);
+    this.#sequences.set(publisher, sequence);
+    if (this.#sequences.size > CHANNEL_PUBLISHERS_MAX) this.#sequences.delete(this.#sequences.keys().next().value!);
+    return true;
+  }
+
+  #addGaps(lastId: number): void {
+    this.#fanOut.add(0, () => {
+      for (const subscription of this.#byCall.values()) if (subscription.id <= lastId) this.#addGap(subscription);
+      return this.#byCall.size;
+    });
+  }
+
+  #addGap(subscription: LocalSubscription): void {
+    this.#backlogs.addGap(subscription);
+    this.#due.add(subscription);
+  }
+
+  #fail(call: CallId, error: EngineError): void {
+    this.#context.post({ kind: "failed", call, error: toWire(error) });
+  }
+}
+
+function announce(stream: PeerStream, { id, interval }: LocalSubscription): void {
+  stream.write({ type: RECORD_SUBSCRIBE, id, sequence: 0, body: encodeInterval(interval) });
+}

@@ -1,0 +1,95 @@
+/**
+ * Adds the recipes to a client: operations built only on the primitives and a clock. Every kind of
+ * client gets them from here, so they behave identically.
+ */
+import { optionsOrCallback } from "../client/validation.ts";
+import type { Client, Primitives, Recipes } from "../client/client.ts";
+import type { DistributeOptions, ItemHandler } from "./distributions/api.ts";
+import type { Recurrence, ScheduleContext, ScheduleOptions, SingletonOptions } from "./tasks/api.ts";
+import type { LockContext, Lock, LockOptions } from "./locks/api.ts";
+import type { RateLimiterOptions, TokenBucketOptions } from "./rate-limits/api.ts";
+import { withOptions, type CallbackLast } from "../client/scope/callback-last.ts";
+import { NamedChannel } from "./channels/client/named-channel.ts";
+import { DocumentCollection } from "./collections/client/document-collection.ts";
+import { RangeCache } from "../client/views/range-cache.ts";
+import { KeyView } from "../client/views/key-view.ts";
+import { Namespace } from "../client/namespaces/namespace.ts";
+import { Updates } from "../client/updates/updates.ts";
+import { ItemDistributor } from "./distributions/client/item-distributor.ts";
+import { ItemSet } from "./distributions/client/item-set.ts";
+import { registerKey } from "./tasks/client/presence.ts";
+import { ScheduledTask } from "./tasks/client/schedule.ts";
+import { startSingleton } from "./tasks/client/singleton.ts";
+import { NamedElection } from "./locks/client/election.ts";
+import { acquireLock, parseLockOptions, tryLock, withLock } from "./locks/client/locks.ts";
+import { NamedSemaphore } from "./locks/client/semaphore.ts";
+import { JobQueue } from "./queues/client/job-queue.ts";
+import { BucketLimiter } from "./rate-limits/client/bucket-limiter.ts";
+import { WindowLimiter } from "./rate-limits/client/window-limiter.ts";
+import { Scope, type RecipeHost, type ScopeOptions } from "../client/scope/scope.ts";
+import { WORK_CONTROL } from "../client/work-control.ts";
+import { defineMethods } from "../client/define-methods.ts";
+import { createLazyInspection } from "./lazy-inspection.ts";
+
+/**
+ * Adds the methods of Recipes to `client`, which must close the returned scope before shutting down
+ * its own calls. The client's class declares the methods by merging with an interface of the same
+ * name.
+ */
+export function addRecipes(client: Primitives, host: RecipeHost, options: ScopeOptions): Scope {
+  const scope = new Scope(client, host, options);
+  defineMethods(client, createRecipes(scope));
+  Object.defineProperty(client, WORK_CONTROL, { value: scope, configurable: true });
+  return scope;
+}
+
+function createRecipes(scope: Scope): Recipes {
+  const { namespace } = scope;
+  // The recipes are installed before any of them can be called.
+  const client = scope.client as Client;
+  const updates = new Updates(scope);
+  return {
+    ...createLazyInspection(scope, namespace),
+    update: (key, change, ...rest) => updates.update(key, change, optionsOrCallback(...rest)),
+    view: async (target, ...rest) => new KeyView(await RangeCache.open(scope, target, optionsOrCallback(...rest))),
+    collection: (name, options) => new DocumentCollection(client, scope, name, options),
+    namespace: (prefix) =>
+      new Namespace(client, prefix, (inner) =>
+        addRecipes(inner, scope.host, {
+          internalCalls: scope.internalCalls,
+          parent: scope,
+          leasePool: scope.leasePool,
+          namespace: namespace + prefix,
+        }),
+      ),
+    planRevert: async (range, options) => {
+      // A relative time counts from the call, however long loading takes.
+      const nowMs = scope.host.clock.wallNow();
+      return (await import("./undo/client/revert.ts")).planRevert(scope, range, options, { nowMs, namespace });
+    },
+    async *export(range, options) {
+      yield* (await import("./undo/client/json-lines.ts")).exportLines(scope, range, options);
+    },
+    import: async (lines, options) => (await import("./undo/client/json-lines.ts")).importLines(scope, lines, options),
+    lock: (name, ...rest) => acquireLock(scope, parseLockOptions, name, optionsOrCallback(...rest)),
+    tryLock: (name, ...rest) => tryLock(scope, parseLockOptions, name, optionsOrCallback(...rest)),
+    withLock: <T>(name: string | readonly string[], ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
+      withLock(scope, parseLockOptions, name, ...withOptions(rest)),
+    semaphore: (name, options) => new NamedSemaphore(scope, name, options),
+    election: (name) => new NamedElection(scope, name),
+    singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
+      startSingleton(scope, name, ...withOptions(rest)),
+    schedule: (name: string, when: Recurrence, ...rest: CallbackLast<ScheduleOptions, (context: ScheduleContext) => unknown>) =>
+      new ScheduledTask(scope, name, when, ...withOptions(rest)),
+    distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) =>
+      new ItemDistributor(scope, name, items, ...withOptions(rest)),
+    distribution: (name) => new ItemSet(scope, name),
+    queue: (name, ...rest) => new JobQueue(scope, name, optionsOrCallback(...rest)) as never,
+    rateLimiter: (name: string, options: RateLimiterOptions | TokenBucketOptions) =>
+      (options?.algorithm === "tokenBucket"
+        ? new BucketLimiter(scope, name, options)
+        : new WindowLimiter(scope, name, options)) as never,
+    channel: (name, ...rest) => new NamedChannel(scope, name, optionsOrCallback(...rest)),
+    register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
+  };
+}

@@ -1,0 +1,45 @@
+/**
+ * Decides what each replica should own. Every replica evaluates this on its own copy of the state,
+ * and the quotas stay the same while they act on it, so they agree without a coordinator. Safety
+ * does not depend on that agreement: an item is claimed only if it has no owner.
+ */
+import type { LeaseId } from "../../../client/kv.ts";
+import type { DistributionState } from "./distribution-keys.ts";
+
+export interface Assignment {
+  /** How many items the replica should own. */
+  readonly quota: number;
+  /** The unowned items that it should claim. */
+  readonly claims: readonly string[];
+}
+
+/** Returns the items of each live replica, oldest replica first. Omits removed items. */
+export function itemsByReplica({ items, owners, replicas }: DistributionState): Map<LeaseId | undefined, string[]> {
+  const owned = new Map(replicas.map(({ lease }) => [lease, [] as string[]]));
+  for (const item of items) owned.get(owners.get(item)?.lease)?.push(item);
+  return owned;
+}
+
+export function assign(state: DistributionState, lease: LeaseId): Assignment {
+  const { items, owners, shares } = state;
+  const seated = Array.from(itemsByReplica(state), ([id, { length }]) => ({ id, count: length })).slice(0, shares);
+  const base = Math.floor(items.size / shares);
+  const remainder = items.size % shares;
+  // Each extra item of the remainder stays with a replica that already owns more than the base, so that it does not move. Any
+  // others go to vacancies and then to the youngest replicas, so that a replacement inherits them.
+  const keepers = seated.filter(({ count }) => count > base).slice(0, remainder);
+  const spare = Math.max(0, remainder - keepers.length - (shares - seated.length));
+  const takers = seated.filter(({ count }) => count <= base).toReversed();
+  const larger = new Set([...keepers, ...takers.slice(0, spare)]);
+  let offset = 0;
+  for (const replica of seated) {
+    const quota = base + Number(larger.has(replica));
+    const deficit = Math.max(0, quota - replica.count);
+    if (replica.id === lease) {
+      const unowned = deficit === 0 ? [] : [...items].filter((item) => !owners.has(item));
+      return { quota, claims: unowned.slice(offset, offset + deficit) };
+    }
+    offset += deficit;
+  }
+  return { quota: 0, claims: [] };
+}

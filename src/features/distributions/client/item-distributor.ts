@@ -1,0 +1,150 @@
+/** Implements distribute(): applies the list of items, then joins the distribution again whenever a session ends. */
+import { EngineError } from "../../../errors.ts";
+import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions } from "../../../client/validation.ts";
+import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, ItemOwner } from "../api.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import type { LeaseOptions } from "../../../client/lease.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { RESTART_DELAY_MS } from "../../../client/scope/limits.ts";
+import { checkCallback, toLockRequest } from "../../locks/client/lock-request.ts";
+import { toWaitOptions } from "../../locks/client/locks.ts";
+import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
+import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { usageSourcesOf, type UsageSample } from "../../../client/scope/usage.ts";
+import { applyList, ItemSet, toItems } from "./item-set.ts";
+import { ReplicaSession, type ReplicaSettings } from "./replica-session.ts";
+
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
+  "ttlMs",
+  "owner",
+  "maxAppLagMs",
+  "rebalanceDelayMs",
+  "restartDelayMs",
+  ...BACKGROUND_OPTIONS,
+]);
+
+export class ItemDistributor extends Supervisor implements Distributor {
+  readonly prefix: string;
+  readonly #itemSet: ItemSet;
+  readonly #settings: ReplicaSettings;
+  readonly #leaseOptions: LeaseOptions;
+  readonly #list: readonly string[];
+  #isListApplied = false;
+  #applying: Promise<void> | undefined;
+  #session: ReplicaSession | undefined;
+  #lastReported: unknown;
+  #starts = 0;
+
+  /** Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
+  constructor(scope: Scope, name: string, items: readonly string[], options: DistributeOptions, work: ItemHandler) {
+    checkOptions(options, KNOWN_OPTIONS, "options");
+    super(scope, "distribution", name, options);
+    this.#itemSet = new ItemSet(scope, name);
+    this.prefix = this.#itemSet.prefix;
+    const { ttlMs, maxAppLagMs, value } = toLockRequest(name, options, scope.host);
+    checkLeaseTiming({ ttlMs, maxAppLagMs }, scope.host.minKeepAliveTtlMs);
+    const { rebalanceDelayMs = ttlMs, restartDelayMs = RESTART_DELAY_MS } = options;
+    checkNumber(rebalanceDelayMs, "rebalanceDelayMs", { min: 0, integer: false });
+    checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });
+    checkCallback(work, "fn");
+    this.#list = toItems(items);
+    this.#leaseOptions = { ttlMs, maxAppLagMs };
+    this.#settings = {
+      name,
+      owner: value as string,
+      rebalanceDelayMs,
+      restartDelayMs,
+      work,
+      report: (error, item) => this.#report(error, item),
+      onItemStarted: () => void this.#starts++,
+    };
+    // Different owners are different replicas.
+    this.start(["distribution", scope.namespace, name, options.owner]);
+  }
+
+  get owned(): readonly string[] {
+    return this.#session?.owned ?? [];
+  }
+
+  async add(items: string | readonly string[], options: CallOptions = {}): Promise<void> {
+    await this.#awaitList(options);
+    await this.#itemSet.add(items, options);
+  }
+
+  async remove(items: string | readonly string[], options: CallOptions = {}): Promise<void> {
+    await this.#awaitList(options);
+    await this.#itemSet.remove(items, options);
+  }
+
+  ownerOf(item: string, options?: CallOptions): Promise<ItemOwner | undefined> {
+    return this.#itemSet.ownerOf(item, options);
+  }
+
+  status(options?: CallOptions): Promise<DistributionStatus> {
+    return this.#itemSet.status(options);
+  }
+
+  /** The list must not overtake a later add() or remove(). */
+  async #awaitList(options: CallOptions): Promise<void> {
+    if (this.#isListApplied || this.shutdown.stopping.isCancelled()) return;
+    checkOptions(options, CALL_OPTIONS, "options");
+    const { timeoutMs, signal } = toWaitOptions(options, Number.POSITIVE_INFINITY);
+    const message = `the items of ${this.name} were not stored within ${timeoutMs} ms`;
+    const waiting = new Cancellation();
+    const undoTimer = waiting.cancelAfter(
+      this.scope.host.clock,
+      timeoutMs,
+      () => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "quorum" }),
+    );
+    await waiting.race(this.#applyList()).finally(waiting.cancelOnAbort(signal)).finally(undoTimer);
+  }
+
+  async #applyList(): Promise<void> {
+    if (this.#isListApplied) return;
+    this.#applying ??= applyList(this.scope, this.name, this.#list, { signal: this.shutdown.stopping.signal })
+      .then(() => void (this.#isListApplied = true))
+      .finally(() => (this.#applying = undefined));
+    await this.#applying;
+  }
+
+  protected isRunning(): boolean {
+    return this.#session?.state !== undefined && !this.#session.ended.isCancelled();
+  }
+
+  protected async runSession(): Promise<never> {
+    const { client, host } = this.scope;
+    const { stopping } = this.shutdown;
+    usageSourcesOf(host).add(this.#sampleUsage);
+    await this.#applyList();
+    const lease = await client.lease(toRecipeLease(host, { ...this.#leaseOptions, signal: stopping.signal }));
+    const session = (this.#session = new ReplicaSession(this, lease, this.#settings));
+    const undo = session.ended.cancelWith(stopping);
+    try {
+      return await session.run();
+    } finally {
+      undo();
+      this.#session = undefined;
+      if (session.wasDeleted) this.#isListApplied = false;
+    }
+  }
+
+  protected override cleanUp(): void {
+    usageSourcesOf(this.scope.host).delete(this.#sampleUsage);
+  }
+
+  readonly #sampleUsage = (): UsageSample => {
+    const state = this.#session?.state;
+    const values = { owned: this.owned.length, starts: this.#starts };
+    if (state === undefined) return { kind: "distribution", name: this.name, values };
+    const unowned = [...state.items].filter((item) => !state.owners.has(item)).length;
+    return { kind: "distribution", name: this.name, values: { ...values, items: state.items.size, unowned } };
+  };
+
+  #report(error: unknown, item: string | undefined): void {
+    // All running items report the loss of their shared lease, so suppress the duplicates.
+    if (item === undefined && error === this.#lastReported) return;
+    if (item === undefined) this.#lastReported = error;
+    this.report(error, item === undefined ? {} : { item });
+  }
+}

@@ -1,0 +1,26 @@
+/** Assembles the implementation of `client.inspect` and `client.admin`, which is loaded on first use. */
+import type { Admin, Inspection } from "../client/inspection.ts";
+import type { Scope } from "../client/scope/scope.ts";
+import { readChildren, search } from "../client/listings/key-inspection.ts";
+import { forceRelease, readLeases, readLocks } from "./locks/client/lock-inspection.ts";
+import { readQueues } from "./queues/client/queue-inspection.ts";
+import { readRateLimiters } from "./rate-limits/client/limiter-inspection.ts";
+import { readSchedules, runSchedule, setPaused } from "./tasks/client/schedule-inspection.ts";
+import { parseListOptions, Lister } from "../client/listings/lister.ts";
+
+export function createInspector(scope: Scope, namespace: string): Inspection & Admin {
+  const lister = new Lister(scope, namespace);
+  return {
+    children: (prefix, options) => readChildren(lister, prefix, options),
+    search: (range, text, options) => search(lister, range, text, options),
+    locks: (options) => readLocks(lister, parseListOptions("locks", options)),
+    leases: (options) => readLeases(lister, options),
+    schedules: (options) => readSchedules(lister, parseListOptions("schedules", options)),
+    queues: (options) => readQueues(lister, parseListOptions("queues", options)),
+    rateLimiters: (options) => readRateLimiters(lister, parseListOptions("limiters", options)),
+    forceRelease: (name, options) => forceRelease(lister, name, options),
+    runSchedule: (name, options) => runSchedule(lister, name, options),
+    pauseSchedule: (name, options) => setPaused(lister, name, true, options),
+    resumeSchedule: (name, options) => setPaused(lister, name, false, options),
+  };
+}

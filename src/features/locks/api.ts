@@ -1,0 +1,119 @@
+/** Public types for locks, semaphores and leader election. See docs/guides/locks.md for what a lock cannot guarantee. */
+import type { CallOptions, KeyValue, ReadOptions, Value } from "../../client/kv.ts";
+import type { HeldResource } from "../../client/lease.ts";
+import type { Op, Txn, TxnResult } from "../../client/transaction.ts";
+
+/** Options for holding a lock, leadership or task. */
+export interface HoldOptions {
+  /** Maximum time that the next waiter is delayed if the holder is killed. Defaults to the client's `ttlMs`, or 10,000. */
+  readonly ttlMs?: number | undefined;
+  /** The value of the holder's key, which identifies it in TIMEOUT errors. Defaults to "HOST/PID". */
+  readonly owner?: string | undefined;
+  /** Keep-alives stop if the application's thread is blocked for this long. Defaults to 30,000. */
+  readonly maxAppLagMs?: number | undefined;
+  /**
+   * Maximum hold time, after which the holder's signal aborts and the next waiter acquires the
+   * lock. Guards against a holder stuck in an `await`. Unlimited by default.
+   */
+  readonly maxHoldMs?: number | undefined;
+}
+
+/**
+ * `signal` and `timeoutMs` apply only to acquisition and have no effect once the lock is held. When waiting for a
+ * lock or a permit, `timeoutMs` defaults to `ttlMs` plus 5,000.
+ */
+export interface PermitOptions extends HoldOptions, CallOptions {}
+
+export interface LockOptions extends PermitOptions {
+  /**
+   * Any number of "shared" holders can hold the lock together, but never with an "exclusive" one,
+   * which is the default. A shared request waits for earlier exclusive ones, so writers do not starve.
+   */
+  readonly mode?: "exclusive" | "shared" | undefined;
+}
+
+/** The context passed to code that runs under a lock. Safe to destructure. */
+export interface LockContext extends Pick<HeldResource, "signal" | "remainingMs" | "throwIfLost"> {
+  /**
+   * The fencing token: the create revision of the holder's key, which is higher than that of every
+   * earlier holder of the same name. Send it with every write to an external system, and have that
+   * system reject lower tokens. Holders that may run concurrently, such as shared ones, have
+   * distinct tokens in the order of their requests.
+   */
+  readonly token: number;
+  /**
+   * Runs the transaction only if the lock is still held at the revision at which it is applied.
+   * Otherwise rejects with LOST, and neither branch runs.
+   */
+  txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
+    txn: Txn<S, F>,
+    options?: CallOptions,
+  ): Promise<TxnResult<S, F>>;
+}
+
+/** A held lock. Its signal also aborts if its key is deleted or its lease is revoked. */
+export interface Lock extends HeldResource, LockContext {
+  /** Several names are joined with commas. */
+  readonly name: string;
+  /**
+   * The (first) name, a slash and the lock's lease ID, as in etcd's `concurrency` package. Unrelated keys under the
+   * name do not block waiters, but many of them slow the lock down.
+   */
+  readonly key: string;
+  /**
+   * Aborts the signal and passes the lock to the next waiter. Rejects if the cluster does not
+   * confirm the release.
+   */
+  release(options?: CallOptions): Promise<void>;
+  /** Attempts release() for up to a second, then leaves the lease to expire. Never rejects. */
+  close(): Promise<void>;
+}
+
+export interface SemaphoreOptions {
+  /**
+   * The maximum number of concurrent holders, from 1 to 10,000. It is not stored: each caller waits
+   * until fewer than its own `permits` earlier callers remain.
+   */
+  readonly permits: number;
+}
+
+/**
+ * A fair counting semaphore. A permit behaves like a lock, and is released within `ttlMs` if its
+ * holder dies. The methods correspond to lock(), tryLock() and withLock().
+ */
+export interface Semaphore {
+  readonly name: string;
+  /** The prefix of all of the semaphore's keys. Read and write permission on it is all that a user needs. */
+  readonly prefix: string;
+  acquire(options?: PermitOptions): Promise<Lock>;
+  /** Resolves with undefined if every permit is held. */
+  tryAcquire(options?: PermitOptions): Promise<Lock | undefined>;
+  withPermit<T>(fn: (permit: Lock) => T): Promise<Awaited<T>>;
+  withPermit<T>(options: PermitOptions | undefined, fn: (permit: Lock) => T): Promise<Awaited<T>>;
+}
+
+export interface CampaignOptions extends PermitOptions {
+  /** The value that observers see while this candidate leads. Defaults to `owner`. */
+  readonly value?: Value | undefined;
+}
+
+/** Leader election among application instances, unrelated to Raft leadership. */
+export interface Election {
+  /** Resolves once all earlier candidates are gone. Waits indefinitely unless `timeoutMs` is set. */
+  campaign(options?: CampaignOptions): Promise<Leadership>;
+  /** Returns the leader's key and value, or undefined if there is no candidate. */
+  leader(options?: ReadOptions): Promise<KeyValue | undefined>;
+  /**
+   * Yields the current result of leader(), then each change. A slow consumer sees only the latest.
+   * Iteration ends when the client closes, and throws ABORTED when the signal aborts.
+   */
+  watchLeader(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<KeyValue | undefined>;
+}
+
+/** Leadership won in an election: a lock whose value others can observe. */
+export interface Leadership extends Omit<Lock, "release"> {
+  /** Changes the value without a new election. Rejects with LOST if leadership was lost. */
+  proclaim(value: Value, options?: CallOptions): Promise<void>;
+  /** Equivalent to Lock.release(). */
+  resign(options?: CallOptions): Promise<void>;
+}

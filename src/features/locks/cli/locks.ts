@@ -1,0 +1,86 @@
+/** The `lock-holder` and `semaphore` commands list holders and waiters, and release a lock by force. */
+import { describeStoredError } from "../../../client/stored-error.ts";
+import type { InspectionPage, LockHolder, LockInfo } from "../../../client/inspection.ts";
+import { SEMAPHORES_PREFIX } from "../client/semaphore.ts";
+import type { CliCommand } from "../../../cli/command.ts";
+import { EXIT, ExitError } from "../../../cli/exit.ts";
+import { formatAgeOf, formatCell } from "../../../cli/output.ts";
+import { formatRows, type CommandResult, recipeCommand } from "../../../cli/result-command.ts";
+import { parseInteger } from "../../../cli/command-line.ts";
+import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+
+const HOLDER_COLUMNS = ["holder lease", "token", "held for", "waiting", "longest wait", "owner"];
+
+const locks = recipeCommand("lock-holder list [prefix]")
+  .description("List the locks, elections and tasks whose name starts with PREFIX, with their holders and waiters.")
+  .notes("A shared lock has one row per holder. JSON output also lists each waiter.")
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const page = await client.inspect.locks({ prefix: line.optionalPositional("prefix"), ...pageOf(line, signal) });
+    const listed = page.locks.filter(({ kind }) => kind !== "semaphore");
+    const result = describeLocks(listed, page, ["kind", "mode"], ({ kind }, holder) => [kind, holder?.mode ?? ""]);
+    const failures = listed.map(({ name, failures: count, lastFailure }) => {
+      return lastFailure === undefined
+        ? ""
+        : formatRows([[formatCell(`${name} is failing (${count}x): ${describeStoredError(lastFailure.error)}`)]]);
+    });
+    return { ...result, text: result.text + failures.join("") };
+  });
+
+const semaphores = recipeCommand("semaphore list [prefix]")
+  .description("List the semaphores whose name starts with PREFIX, with one row per held permit, and their waiters.")
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const prefix = SEMAPHORES_PREFIX + (line.optionalPositional("prefix") ?? "");
+    const page = await client.inspect.locks({ prefix, ...pageOf(line, signal) });
+    return describeLocks(page.locks, page, ["permits"], ({ permits = 1 }) => [String(permits)]);
+  });
+
+function describeLocks(
+  listed: readonly LockInfo[],
+  page: InspectionPage,
+  columns: readonly string[],
+  cellsOf: (lock: LockInfo, holder: LockHolder | undefined) => readonly string[],
+): CommandResult {
+  const rows = listed.flatMap((lock) =>
+    (lock.holders.length === 0 ? [undefined] : lock.holders).map((holder) => [
+      formatCell(lock.displayName),
+      ...cellsOf(lock, holder),
+      holder?.lease ?? "-",
+      holder?.token ?? "-",
+      formatAgeOf(holder?.acquiredAt) + (holder?.isReleasing === true ? " (releasing)" : ""),
+      lock.waiting,
+      formatAgeOf(lock.waiters[0]?.queuedAt),
+      formatCell(holder?.owner ?? ""),
+    ]),
+  );
+  return {
+    json: { ...page, locks: listed },
+    text: rows.length === 0 ? "" : formatRows([["name", ...columns, ...HOLDER_COLUMNS], ...rows]),
+    warning: pageWarning(page),
+    code: rows.length === 0 && page.cursor === undefined ? EXIT.negative : EXIT.ok,
+  };
+}
+
+function releaseCommand(noun: "lock" | "semaphore", summary: string): CliCommand {
+  return recipeCommand(`${noun === "lock" ? "lock-holder" : noun} release <name>`)
+    .description(summary)
+    .notes(
+      "The holder's lease can no longer be renewed. The next waiter enters once the holder has stopped or its TTL has run out.",
+    )
+    .option("--fencing-token <n>", "Release only the holder with this fencing token", parseInteger)
+    .runs(async (client, line, signal) => {
+      const name = line.positional("name");
+      const path = noun === "semaphore" ? SEMAPHORES_PREFIX + name : name;
+      if (!(await client.admin.forceRelease(path, { token: line.number("fencing-token"), signal })))
+        throw new ExitError(EXIT.negative, `${noun} ${JSON.stringify(name)} has no such holder`);
+      return { json: { name, isReleasing: true }, text: formatRows([[`releasing ${noun} ${formatCell(name)}`]]) };
+    });
+}
+
+export const lockListCommands: readonly CliCommand[] = [
+  locks,
+  releaseCommand("lock", "Take a lock, an election or a task away from its holder."),
+  semaphores,
+  releaseCommand("semaphore", "Take the permits of a semaphore away from their holders."),
+];

@@ -1,0 +1,239 @@
+/** One entry in a lock's queue, with its lease: first as a waiter, then as the holder. */
+import { EngineError, messageOf } from "../../../errors.ts";
+import type { Clock, Timer } from "../../../host/clock.ts";
+import type { Primitives } from "../../../client/client.ts";
+import type { Placement } from "../../../client/internal-calls.ts";
+import type { CallOptions, Revision } from "../../../client/kv.ts";
+import { LEASE_CLOSE_TIMEOUT_MS } from "../../../client/limits.ts";
+import type { Lease } from "../../../client/lease.ts";
+import type { Comparison, Op, Txn, TxnResult } from "../../../client/transaction.ts";
+import type { WatchBatch } from "../../../client/watch.ts";
+import { withoutStack } from "../../../host/caller-stack.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import type { ObservedLease } from "../../../client/scope/lease-pool.ts";
+import { LOCK_STAMP_DELAY_MS, LOCK_WATCH_DELAY_MS } from "../../../client/scope/limits.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
+import { describeRequest, type LockRequest } from "./lock-request.ts";
+import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
+import { isOutage } from "../../../client/scope/recipe-errors.ts";
+import { formatStamp } from "./lock-stamp.ts";
+
+export const KEY_LOST_REASON = "its key was deleted or overwritten, or its lease expired or was revoked";
+const LEASE_LOST_REASON = "its lease was not renewed in time or was revoked";
+const RELEASED_REASON = "released by its holder";
+
+export class Candidate {
+  readonly request: LockRequest;
+  /** The key in the first of the request's queues. */
+  readonly key: string;
+  /** The fencing token: the key's create revision. */
+  readonly token: number;
+  /** How many keys may have blocked it when it joined the queue. Infinity if they were not counted. */
+  readonly keysAhead: number;
+  /** Canceled with LOST as soon as the candidate cannot rely on its key, including on release. */
+  readonly cancellation: Cancellation = new Cancellation();
+  readonly #scope: Scope;
+  readonly #client: Primitives;
+  readonly #clock: Clock;
+  readonly #observedLease: ObservedLease;
+  readonly #lease: Lease;
+  #holdDeadline = Number.POSITIVE_INFINITY;
+  #holdTimer: Timer | undefined;
+  /** Pending while the lock is held and its key is not yet watched. */
+  #watchTimer: Timer | undefined;
+  #stampTimer: Timer | undefined;
+  /** Whether the lease may have a stamp attached, which rules out reusing it. */
+  #isStamped = false;
+  #heldAtRevision = 0;
+  #heldAt = 0;
+  #isReleased = false;
+  /** Set once finish() owns the lease, which may then pass to another lock. */
+  #isFinishing = false;
+  #finishing: Promise<void> | undefined;
+
+  constructor(scope: Scope, request: LockRequest, observedLease: ObservedLease, key: string, placement: Placement) {
+    this.#scope = scope;
+    this.#client = scope.client;
+    this.#clock = scope.host.clock;
+    this.#observedLease = observedLease;
+    this.#lease = observedLease.lease;
+    this.request = request;
+    this.key = key;
+    this.token = placement.revision;
+    this.keysAhead = placement.keysAhead;
+    observedLease.onLost = () => this.markLost(LEASE_LOST_REASON);
+    if (observedLease.isLost) this.markLost(LEASE_LOST_REASON);
+  }
+
+  /** False if the candidate could acquire the lock as soon as it joined. */
+  get mayBeBlocked(): boolean {
+    return this.keysAhead >= this.request.permits;
+  }
+
+  /** Returns the key that this candidate has, or would have, in a queue. */
+  keyIn(name: string): string {
+    return formatCandidateKey(name, this.#lease.id);
+  }
+
+  /** Starts holding the lock, which no older candidate blocks any more. The keys existed at `revision`. */
+  hold(revision: Revision, requestedAt: number): void {
+    const { maxHoldMs } = this.request;
+    this.#heldAtRevision = revision;
+    this.#heldAt = this.#clock.now();
+    this.#scope.host.lockTimes?.of(this.request.kind).wait.add(this.#heldAt - requestedAt);
+    this.#watchTimer = this.#clock.setTimer(LOCK_WATCH_DELAY_MS, () => this.#watchKeys());
+    if (maxHoldMs === Number.POSITIVE_INFINITY) return;
+    this.#holdDeadline = this.#clock.now() + maxHoldMs;
+    this.#holdTimer = this.#clock.setTimer(maxHoldMs, () => this.onHoldTimeout());
+  }
+
+  /** Starts watching the holder's keys, from the revision at which it acquired the lock. */
+  #watchKeys(): void {
+    this.#watchTimer = undefined;
+    for (const name of this.request.names) this.#watchKeyIn(name);
+    this.#stampLater();
+  }
+
+  /** Records when the lock was acquired. The stamp only informs operators, so an error is not reported. */
+  #stampLater(): void {
+    if (this.cancellation.isCancelled() || this.#scope.host.isEtcd === true) return;
+    this.#stampTimer = this.#clock.setTimer(LOCK_STAMP_DELAY_MS, () => {
+      this.#isStamped = true;
+      const { kind, names } = this.request;
+      const value = formatStamp({ kind, at: this.#clock.wallNow() - (this.#clock.now() - this.#heldAt) });
+      const success = names.map((name) => ({ put: this.keyIn(name) + STAMP_SUFFIX, value, lease: this.#lease.id }));
+      this.#client.txn({ compare: this.#ownershipComparisons(), success }).catch((error: unknown) => {
+        if (isOutage(error)) this.#stampLater();
+      });
+    });
+    this.#stampTimer.unref?.();
+  }
+
+  #watchKeyIn(name: string): void {
+    const isKeyLost = (batch: WatchBatch): boolean => {
+      if (batch.kind === "progress") return false;
+      if (batch.kind === "events") return batch.events.some((event) => departedSuffix(name, event) !== undefined);
+      // Restoring a backup can resurrect an older candidate.
+      return batch.reason === "restored" || batch.kvs[0]?.createRevision !== this.token || batch.kvs[0].lease !== this.#lease.id;
+    };
+    const watchUntilLost = async (): Promise<void> => {
+      const options = { fromRevision: this.#heldAtRevision + 1, ifCompacted: "reset", progressMs: 0 } as const;
+      await this.cancellation.consumeWatch(this.#client.watch(this.keyIn(name), options), isKeyLost);
+    };
+    watchUntilLost().then(
+      () => this.markLost(KEY_LOST_REASON),
+      (error: unknown) => this.markLost(`failed to watch its key: ${messageOf(error)}`),
+    );
+  }
+
+  onHoldTimeout(): void {
+    this.markLost("held for longer than maxHoldMs");
+    this.close().catch(() => {}); // Never rejects.
+  }
+
+  remainingMs(): number {
+    if (this.cancellation.isCancelled()) return 0;
+    return Math.max(0, Math.min(this.#lease.remainingMs(), this.#holdDeadline - this.#clock.now()));
+  }
+
+  /** Checks the clocks directly, because the timers may not have fired yet. */
+  isLost(): boolean {
+    if (this.cancellation.isCancelled()) return true;
+    if (this.#holdTimer !== undefined && this.#clock.now() >= this.#holdDeadline) this.onHoldTimeout();
+    else if (this.#lease.remainingMs() === 0) this.markLost(LEASE_LOST_REASON);
+    return this.cancellation.isCancelled();
+  }
+
+  throwIfLost(): void {
+    if (this.isLost()) this.cancellation.throwIfCancelled();
+  }
+
+  /** Aborts the signal and stops the keep-alives. The holder has the remaining TTL to stop its work. */
+  markLost(reason: string): void {
+    this.#cancel(reason);
+    if (!this.#isFinishing) this.#lease.abandon();
+  }
+
+  async txn<S extends readonly Op[], F extends readonly Op[]>(txn: Txn<S, F>, options?: CallOptions): Promise<TxnResult<S, F>> {
+    this.throwIfLost();
+    const outer = await this.#client.txn({ compare: this.#ownershipComparisons(), success: [{ txn: txn as Txn }] }, options);
+    if (outer.succeeded) return { ...outer.results[0], revision: outer.revision } as TxnResult<S, F>;
+    this.markLost(KEY_LOST_REASON);
+    throw this.cancellation.reason!;
+  }
+
+  /** Revokes the lease, which deletes the key in the same round trip. */
+  async release(options?: CallOptions): Promise<void> {
+    if (this.#isFinishing) return await this.#finishing?.catch(() => {});
+    this.#markReleased();
+    await this.#lease.revoke(options);
+  }
+
+  async close(): Promise<void> {
+    if (this.#isFinishing) return await this.#finishing?.catch(() => {});
+    this.#markReleased();
+    await this.#lease.close();
+  }
+
+  /**
+   * Deletes the key, and throws LOST if the lock had already been lost. The watch may not have
+   * delivered a deletion yet, so this checks with the cluster, falling back to the lease deadline
+   * if it does not respond. The lease then returns to the pool, or is revoked in the background.
+   */
+  finish(): Promise<void> | undefined {
+    if (this.#isReleased) return undefined;
+    this.throwIfLost();
+    this.#isReleased = this.#isFinishing = true;
+    this.#cancel(RELEASED_REASON);
+    this.#finishing = this.#deleteKeys().then(
+      (wasHeld) => this.#onDeleted(wasHeld),
+      () => void this.#lease.close(),
+    );
+    return this.#finishing;
+  }
+
+  /** Resolves with whether the keys were still this candidate's. */
+  #deleteKeys(): Promise<boolean> {
+    const { names } = this.request;
+    const { internalCalls, namespace } = this.#scope;
+    const { token } = this;
+    const { id } = this.#lease;
+    if (names.length === 1) return internalCalls.deleteCandidate(namespace + this.key, token, id, LEASE_CLOSE_TIMEOUT_MS);
+    const success = names.map((name) => ({ delete: this.keyIn(name), prevKv: true }));
+    return this.#client
+      .txn({ success }, { timeoutMs: LEASE_CLOSE_TIMEOUT_MS })
+      .then(({ results }) => results.every(({ prevKvs: [kv] }) => kv?.createRevision === token && kv.lease === id));
+  }
+
+  #onDeleted(wasHeld: boolean): void {
+    if (!wasHeld || this.#isStamped || this.#scope.isClosed || !this.#scope.leasePool.offer(this.#observedLease))
+      void this.#lease.close();
+    if (!wasHeld) throw this.#lostError(KEY_LOST_REASON);
+  }
+
+  #markReleased(): void {
+    this.#isReleased ||= this.remainingMs() > 0;
+    this.markLost(this.#isReleased ? RELEASED_REASON : LEASE_LOST_REASON);
+  }
+
+  #cancel(reason: string): void {
+    if (this.#heldAtRevision > 0 && !this.cancellation.isCancelled())
+      this.#scope.host.lockTimes?.of(this.request.kind).hold.add(this.#clock.now() - this.#heldAt);
+    this.#holdTimer?.cancel();
+    this.#stampTimer?.cancel();
+    this.#watchTimer?.cancel();
+    this.#watchTimer = undefined;
+    // Every release aborts the signal, and a stack trace for its reason would cost a quarter as much as the whole lock.
+    this.cancellation.cancel(() => withoutStack(() => this.#lostError(reason)));
+  }
+
+  #ownershipComparisons(): Comparison[] {
+    return this.request.names.map((name) => ({ key: this.keyIn(name), createRevision: this.token, lease: this.#lease.id }));
+  }
+
+  #lostError(reason: string): EngineError {
+    const { resource, name } = this.request;
+    return new EngineError("LOST", `${describeRequest(this.request)} was lost: ${reason}`, { resource, name, token: this.token });
+  }
+}

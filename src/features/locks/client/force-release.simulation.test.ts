@@ -1,0 +1,27 @@
+/** Forces the release of a lock at every phase of its keep-alives, with the shipped code and with mutants. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator, type Edit } from "../../../../test/simulation/mutants/mutant-bundle.ts";
+import { simulate } from "../test/forced-release.ts";
+
+const MUTANTS: Readonly<Record<string, Edit>> = {
+  "a forced release revokes the lease": {
+    file: "client/data/local-internal-calls.ts",
+    find: "batch.drainLease(lease, key, createRevision)",
+    replace: "batch.revokeLease(lease)",
+  },
+  "a drained lease expires early": {
+    file: "core/kv/state/lease-table.ts",
+    find: "this.#kinds[slot] = LEASE_DRAINING;",
+    replace: "this.#kinds[slot] = LEASE_DRAINING; this.#dueMs[slot] -= 2_000; this.#siftUp(this.#heapIndex[slot]);",
+  },
+};
+
+test("after a forced release, the next holder never enters before a partitioned one has stopped", (context) => simulate(context));
+
+for (const [name, edit] of Object.entries(MUTANTS))
+  test(`detects the mutant: ${name}`, async (context) => {
+    const built = await buildSimulator<typeof simulate>([edit], "src/features/locks/test/forced-release.ts");
+    context.after(built.close);
+    await assert.rejects(built.simulate(context), /the next holder entered before/);
+  });

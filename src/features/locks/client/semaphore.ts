@@ -1,0 +1,56 @@
+/** A semaphore is a lock queue in which each of the oldest `permits` candidates holds a permit. See the Semaphore interface. */
+import { invalidArgument } from "../../../errors.ts";
+import { checkNumber, checkOptions, optionsOrCallback } from "../../../client/validation.ts";
+import type { Lock, PermitOptions, Semaphore, SemaphoreOptions } from "../api.ts";
+import { withOptions, type CallbackLast } from "../../../client/scope/callback-last.ts";
+import { SEMAPHORE_PERMITS_MAX } from "../../../client/scope/limits.ts";
+import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+import { requireNonEmptyString, toLockRequest, type LockRequest } from "./lock-request.ts";
+import { formatPermitValue } from "./lock-values.ts";
+import { ACQUIRE_OPTIONS, acquireLock, tryLock, withLock } from "./locks.ts";
+
+export const SEMAPHORES_PREFIX = "__d-engine/semaphores/";
+
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["permits"]);
+
+interface Target {
+  readonly name: string;
+  readonly permits: number;
+}
+
+export class NamedSemaphore implements Semaphore {
+  readonly name: string;
+  readonly prefix: string;
+  readonly #scope: Scope;
+  readonly #target: Target;
+
+  constructor(scope: Scope, name: string, options: SemaphoreOptions | undefined) {
+    requireNonEmptyString(name, "name");
+    checkOptions(options, KNOWN_OPTIONS, "options");
+    if (options?.permits === undefined) throw invalidArgument("permits", "is required, as in { permits: 3 }");
+    checkNumber(options.permits, "permits", { min: 1, max: SEMAPHORE_PERMITS_MAX });
+    this.name = name;
+    this.prefix = `${SEMAPHORES_PREFIX}${name}/`;
+    this.#scope = scope;
+    this.#target = { name, permits: options.permits };
+  }
+
+  acquire(...rest: [PermitOptions?]): Promise<Lock> {
+    return acquireLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(...rest));
+  }
+
+  tryAcquire(...rest: [PermitOptions?]): Promise<Lock | undefined> {
+    return tryLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(...rest));
+  }
+
+  withPermit<T>(...rest: CallbackLast<PermitOptions, (permit: Lock) => T>): Promise<Awaited<T>> {
+    return withLock(this.#scope, toPermitRequest, this.#target, ...withOptions(rest));
+  }
+}
+
+function toPermitRequest({ name, permits }: Target, options: PermitOptions, host: RecipeHost): LockRequest {
+  checkOptions(options, ACQUIRE_OPTIONS, "options");
+  const request = toLockRequest(name, options, host);
+  const value = formatPermitValue(request.value as string, permits);
+  return { ...request, resource: "permit", kind: "semaphore", names: [SEMAPHORES_PREFIX + name], permits, value };
+}

@@ -1,0 +1,46 @@
+/** Commands for the stored schedules of a queue. */
+import { parseDurationMs } from "../../../engine/settings/setting.ts";
+import type { CliCommand } from "../../../cli/command.ts";
+import { EXIT, ExitError } from "../../../cli/exit.ts";
+import { escapeControlChars } from "../../../cli/output.ts";
+import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
+import { formatTime, parsePayload, queueOf, toPrintable } from "./queue-arguments.ts";
+
+export const jobScheduleCommands: readonly CliCommand[] = [
+  recipeCommand("queue list-schedules <queue>")
+    .description("List the schedules that add jobs to QUEUE.")
+    .addOptions(PAGE_OPTIONS)
+    .runs(async (client, line, signal) => {
+      const page = await queueOf(client, line).listSchedules(pageOf(line, signal));
+      const rows = page.schedules.map(({ name, when, timeZone, nextAt, lastJobId, skipped, lastSkipReason }) => [
+        name,
+        typeof when === "string" ? `${when} (${timeZone})` : `every ${when.everyMs} ms`,
+        formatTime(nextAt),
+        lastJobId ?? "",
+        skipped === 0 ? "" : `${skipped} (${lastSkipReason})`,
+      ]);
+      const text = formatRows([["SCHEDULE", "WHEN", "NEXT", "LAST JOB", "SKIPPED"], ...rows]);
+      return { json: { ...page, schedules: page.schedules.map(toPrintable) }, text, warning: pageWarning(page) };
+    }),
+  recipeCommand("queue upsert-schedule <queue> <name> <when> <json>")
+    .description("Create or replace a schedule that adds jobs whose payload is JSON.")
+    .notes("WHEN is a cron expression, or an interval such as 15m.")
+    .option("--time-zone <zone>", "Time zone of a cron expression. Default: UTC")
+    .option("--group <name>", "Group of its jobs")
+    .runs(async (client, line) => {
+      const [name, text] = [line.positional("name"), line.positional("when")];
+      const when = /^@|\s/.test(text) ? text : { everyMs: parseDurationMs(text, "WHEN") };
+      const options = { timeZone: line.text("time-zone"), group: line.text("group") };
+      const changed = await queueOf(client, line).upsertSchedule(name, when, parsePayload(line), options);
+      return { json: { name, changed }, text: `schedule ${escapeControlChars(name)} ${changed ? "stored" : "unchanged"}\n` };
+    }),
+  recipeCommand("queue remove-schedule <queue> <name>")
+    .description("Remove a schedule. Its jobs remain.")
+    .runs(async (client, line) => {
+      const name = line.positional("name");
+      if (!(await queueOf(client, line).removeSchedule(name)))
+        throw new ExitError(EXIT.negative, `schedule ${JSON.stringify(name)} not found`);
+      return { json: { name }, text: `schedule ${escapeControlChars(name)} removed\n` };
+    }),
+];

@@ -1,0 +1,145 @@
+/** `queue work` runs a program for each job. */
+import type { ChildProcess } from "node:child_process";
+import { once } from "node:events";
+import type { QueueJob, QueueJobContext } from "../api.ts";
+import { JOB_RESULT_BYTES_MAX } from "../../../core/limits.ts";
+import { parseDurationMs } from "../../../engine/settings/setting.ts";
+import { messageOf } from "../../../errors.ts";
+import { onAbort } from "../../../host/cancellation.ts";
+import { TIMER_MS_MAX } from "../../../host/clock.ts";
+import { describeSpawnError, signalCommand, spawnCommand } from "../../../cli/child-command.ts";
+import { withClient } from "../../../cli/client.ts";
+import { parseInteger } from "../../../cli/command-line.ts";
+import { defineCommand, type CliCommand, type ProcessIo } from "../../../cli/command.ts";
+import { EXIT, usageError } from "../../../cli/exit.ts";
+import { TTL_OPTION } from "../../locks/cli/holding.ts";
+import { CLI_LEASE_TTL_SECONDS_DEFAULT, JOB_KILL_DELAY_MS, JOB_STDERR_TAIL_BYTES } from "../../../cli/limits.ts";
+import { escapeControlChars, formatCell } from "../../../cli/output.ts";
+import { REQUEST_OPTIONS } from "../../../cli/remote.ts";
+import { NAMESPACE_OPTION } from "../../../cli/result-command.ts";
+import { queueOf } from "./queue-arguments.ts";
+
+/** EX_DATAERR of sysexits.h. */
+const NO_RETRY_STATUS = 65;
+/** In a group of its own, a program is spared the terminal's Ctrl-C, and can be stopped with its descendants. */
+const HAS_PROCESS_GROUPS = process.platform !== "win32";
+
+export const workCommand: CliCommand = defineCommand("queue work <queue> [command...]", REQUEST_OPTIONS)
+  .description("Run COMMAND for each job of QUEUE, until interrupted.")
+  .notes(
+    "COMMAND reads the payload as JSON from stdin. D_ENGINE_JOB_ID, D_ENGINE_JOB_GROUP, D_ENGINE_JOB_ATTEMPT and D_ENGINE_JOB_TOKEN are set.",
+    "Status 0 completes the job, with up to 64 KiB of stdout as its result: as JSON if it is valid, and otherwise as a string.",
+    "Status 65 fails the job at once. Any other status fails the attempt, with the end of stderr as its error.",
+    "If the job is canceled, times out or is lost, or --grace ends, COMMAND and its descendants receive SIGTERM, and SIGKILL",
+    "half a second later. On Windows, they are terminated at once. For example: d-engine queue work mail -- python3 send.py",
+  )
+  .option("--concurrency <n>", "Maximum number of jobs to run at once. Default: 1", parseInteger)
+  .option("--grace <time>", "How long running jobs have to finish after an interrupt, before they are requeued. Default: 5s")
+  .addOptions([TTL_OPTION, NAMESPACE_OPTION])
+  .runs(async (line, io) => {
+    if (line.rest.length === 0)
+      throw usageError("specify the program to run, as in: d-engine queue work mail -- python3 send.py");
+    const grace = line.text("grace");
+    const graceMs = grace === undefined ? undefined : parseDurationMs(grace, "--grace");
+    const [concurrency, ttl = CLI_LEASE_TTL_SECONDS_DEFAULT] = [line.number("concurrency"), line.number("ttl")];
+    if (concurrency === 0 || ttl === 0) throw usageError("--concurrency and --ttl must be at least 1");
+    const onError = (error: unknown, { jobId }: { readonly jobId?: string }): void =>
+      io.printStderr(
+        `d-engine: ${jobId === undefined ? "" : `job ${escapeControlChars(formatCell(jobId))}: `}${messageOf(error).split("\n", 1)[0]}`,
+      );
+    const children = new Set<ChildProcess>();
+    // A second interrupt exits at once.
+    const killAll = (): void => children.forEach((child) => signalGroup(child, "SIGKILL"));
+    process.once("exit", killAll);
+    const unrunnable = new AbortController();
+    const run = async (job: QueueJob, context: QueueJobContext): Promise<unknown> => {
+      const [file = "", ...args] = line.rest;
+      const input = `${JSON.stringify(job.data ?? null)}\n`;
+      if (`${job.id}${job.group}`.includes("\0"))
+        throw new Error("its ID or group contains a NUL character, which an environment variable cannot hold");
+      const variables = {
+        D_ENGINE_JOB_ID: job.id,
+        D_ENGINE_JOB_GROUP: job.group ?? "",
+        D_ENGINE_JOB_ATTEMPT: `${job.attempt}`,
+        D_ENGINE_JOB_TOKEN: `${context.token}`,
+      };
+      const child = spawnCommand(file, args, { env: { ...io.environment, ...variables }, detached: HAS_PROCESS_GROUPS });
+      children.add(child);
+      try {
+        return await waitForResult(child, input, context, io);
+      } catch (error) {
+        if (!["ENOENT", "EACCES"].includes((error as NodeJS.ErrnoException).code ?? "")) throw error;
+        // A mistyped command must not use up the attempts of every job.
+        unrunnable.abort(usageError(describeSpawnError(file, error)));
+        return context.snooze(0);
+      } finally {
+        children.delete(child);
+      }
+    };
+    return await withClient(
+      line,
+      io,
+      async ({ client, signal }) => {
+        const queue = queueOf(client, line);
+        // A worker retries forever, but the command must fail if the user may not read the queue.
+        await queue.counts({ signal });
+        const worker = queue.work({ concurrency, ttlMs: ttl * 1_000, onError }, run);
+        await new Promise<void>((resolve) => onAbort(AbortSignal.any([signal, unrunnable.signal]), resolve));
+        await worker.close({ graceMs });
+        unrunnable.signal.throwIfAborted();
+        return EXIT.ok;
+      },
+      { maxOutageMs: TIMER_MS_MAX },
+    ).finally(() => process.off("exit", killAll));
+  });
+
+async function waitForResult(child: ChildProcess, input: string, context: QueueJobContext, io: ProcessIo): Promise<unknown> {
+  const chunks: Buffer[] = [];
+  let outputBytes = 0;
+  let errorTail = Buffer.alloc(0);
+  // A program need not read its input.
+  child.stdin?.on("error", () => {}).end(input);
+  child.stdout?.on("data", (chunk: Buffer) => (outputBytes += chunk.length) <= JOB_RESULT_BYTES_MAX && chunks.push(chunk));
+  child.stderr?.on("data", (chunk: Buffer) => {
+    errorTail = Buffer.concat([errorTail, chunk]).subarray(-JOB_STDERR_TAIL_BYTES);
+    // Waiting for the write slows down a program that logs faster than stderr is read.
+    child.stderr!.pause();
+    process.stderr.write(chunk, () => child.stderr!.resume());
+  });
+  const undo = onAbort(context.signal, () => {
+    signalGroup(child, "SIGTERM");
+    setTimeout(() => {
+      signalGroup(child, "SIGKILL");
+      // A descendant that has left the group may still hold the pipes.
+      for (const stream of child.stdio) stream?.destroy();
+    }, JOB_KILL_DELAY_MS);
+  });
+  const [status, signal] = (await once(child, "close").finally(undo)) as [number | null, string | null];
+  context.signal.throwIfAborted();
+  if (status === NO_RETRY_STATUS) context.disableRetries();
+  const ending = status === null ? `was killed by ${signal}` : `exited with status ${status}`;
+  if (status !== 0) throw new Error(`the command ${ending}\n${errorTail.toString()}`.trimEnd());
+  const result = parseOutput(Buffer.concat(chunks).toString().trimEnd());
+  if (Math.max(outputBytes, Buffer.byteLength(typeof result === "string" ? JSON.stringify(result) : "")) <= JOB_RESULT_BYTES_MAX)
+    return result;
+  io.printStderr(`d-engine: a job completed without a result, because its output exceeds ${JOB_RESULT_BYTES_MAX} bytes`);
+  return undefined;
+}
+
+function parseOutput(text: string): unknown {
+  try {
+    return text === "" ? undefined : JSON.parse(text);
+  } catch {
+    return text;
+  }
+}
+
+function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
+  if (child.pid === undefined) return;
+  try {
+    if (HAS_PROCESS_GROUPS) process.kill(-child.pid, signal);
+    else if (child.exitCode === null && child.signalCode === null) signalCommand(child, signal);
+  } catch {
+    // All of its processes have exited.
+  }
+}

@@ -1,0 +1,233 @@
+/** Commands that inspect and administer job queues. */
+import { describeStoredError } from "../../../client/stored-error.ts";
+import type { JobInfo, JobState } from "../api.ts";
+import { JOB_STATES } from "../client/job-store.ts";
+import { type CommandLine, parseInteger } from "../../../cli/command-line.ts";
+import type { CliCommand } from "../../../cli/command.ts";
+import { parseDurationMs } from "../../../engine/settings/setting.ts";
+import { EXIT, ExitError, usageError } from "../../../cli/exit.ts";
+import { escapeControlChars } from "../../../cli/output.ts";
+import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
+import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+import { formatTime, parsePayload, parseSettings, queueOf, toPrintable } from "./queue-arguments.ts";
+import { groupCommands } from "./queue-groups.ts";
+import { jobScheduleCommands } from "./queue-schedules.ts";
+import { workCommand } from "./queue-work.ts";
+
+function notFound(what: string, line: CommandLine): ExitError {
+  return new ExitError(EXIT.negative, `${what} ${JSON.stringify(line.positional("id"))} not found`);
+}
+
+const list = recipeCommand("queue list [queue]")
+  .description("Show the number of jobs in each state, for QUEUE or for all queues.")
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const only = line.optionalPositional("queue");
+    const json =
+      only === undefined
+        ? await client.inspect.queues(pageOf(line, signal))
+        : { queues: [{ name: only, namespace: "", ...(await client.queue(only).counts()) }], cursor: undefined };
+    const rows = json.queues.map((queue) => [
+      queue.namespace === "" ? queue.name : `${queue.name} (in ${queue.namespace})`,
+      ...JOB_STATES.map((state) => queue[state]),
+      queue.workers,
+      queue.isPaused ? "yes" : "no",
+    ]);
+    return {
+      json,
+      text: formatRows([["QUEUE", ...JOB_STATES.map((state) => state.toUpperCase()), "WORKERS", "PAUSED"], ...rows]),
+      warning: pageWarning(json),
+    };
+  });
+
+const jobs = recipeCommand("queue list-jobs <queue> [state]")
+  .description("List the jobs of QUEUE, or only those in STATE: waiting, delayed, active, completed, failed or canceled.")
+  .option("--newest", "List the newest jobs first")
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const state = line.optionalPositional("state") as JobState | undefined;
+    const page = await queueOf(client, line).list({
+      ...pageOf(line, signal),
+      state,
+      order: line.flag("newest") ? "newest" : "oldest",
+    });
+    const rows = page.jobs.map((job) => [
+      job.id,
+      job.state,
+      formatTime(job.addedAt),
+      job.attemptsMade,
+      describeStoredError(job.errors.at(-1)),
+    ]);
+    return {
+      json: { ...page, jobs: page.jobs.map(toPrintable) },
+      text: formatRows([["ID", "STATE", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]),
+      warning: pageWarning(page),
+    };
+  });
+
+function describeJob(job: JobInfo): string {
+  const rows = [
+    ["id", job.id],
+    ["state", job.isCanceling ? "active, being canceled" : job.state],
+    ["priority", job.priority],
+    ["added", formatTime(job.addedAt)],
+    ["due", formatTime(job.dueAt)],
+    ["started", formatTime(job.startedAt)],
+    ["finished", formatTime(job.finishedAt)],
+    ["duration", job.durationMs === undefined ? "" : `${job.durationMs} ms`],
+    ["group", job.group ?? ""],
+    ["key", job.key ?? ""],
+    ["progress", JSON.stringify(job.progress) ?? ""],
+    ["attempts", job.attemptsMade],
+    ["stalls", job.stalls],
+    ["data", JSON.stringify(job.data) ?? ""],
+    ["result", JSON.stringify(job.result) ?? ""],
+    ...job.errors.map((error) => ["error", `${formatTime(error.failedAt)} ${describeStoredError(error)}`]),
+  ];
+  return formatRows(rows.filter(([, value]) => value !== ""));
+}
+
+const get = recipeCommand("queue get <queue> <id>")
+  .description("Show a job with its payload, result and errors.")
+  .runs(async (client, line) => {
+    const job = await queueOf(client, line).get(line.positional("id"));
+    if (job === undefined) throw notFound("job", line);
+    const json = toPrintable(job);
+    return { json, text: describeJob(json) };
+  });
+
+const add = recipeCommand("queue add <queue> <json>")
+  .description("Add a job whose payload is JSON, and print its ID.")
+  .notes("The payload is validated only when a worker runs it.")
+  .option("--id <id>", "Job ID. Nothing is added if a job with this ID exists")
+  .option("--delay <time>", "Delay before the job can run, such as 30s")
+  .option("--group <name>", "Group of the job, such as a tenant")
+  .option("--unique <key>", "Add nothing while an unfinished job has this key")
+  .option("--throttle <key>", "Add nothing if a job with this key was added within --window")
+  .option("--window <time>", "Window of --throttle")
+  .option("--debounce <key>", "Replace the payload of a job with this key that has not started, and delay it by --delay")
+  .option("--priority <n>", "Lower numbers run first. Default: 0")
+  .option("--max-attempts <n>", "Maximum number of attempts. Default: 3", parseInteger)
+  .runs(async (client, line) => {
+    const delay = line.text("delay");
+    const delayMs = delay === undefined ? 0 : parseDurationMs(delay, "--delay");
+    const [unique, throttle, debounce] = ["unique", "throttle", "debounce"].map((name) => line.text(name));
+    const options = {
+      id: line.text("id"),
+      delayMs: debounce === undefined ? delayMs : undefined,
+      group: line.text("group"),
+      unique: unique === undefined ? undefined : { key: unique },
+      throttle:
+        throttle === undefined ? undefined : { key: throttle, windowMs: parseDurationMs(line.text("window") ?? "", "--window") },
+      debounce: debounce === undefined ? undefined : { key: debounce, delayMs },
+      priority: Number(line.text("priority") ?? 0),
+      maxAttempts: line.number("max-attempts"),
+    };
+    const json = await queueOf(client, line).add(parsePayload(line), options);
+    return { json, text: `${escapeControlChars(json.id)}${json.added ? "" : " (already exists)"}\n` };
+  });
+
+const retry = recipeCommand("queue retry <queue> [id]")
+  .description("Requeue a failed or canceled job, or all failed jobs.")
+  .option("--all", "Retry all failed jobs")
+  .runs(async (client, line) => {
+    const queue = queueOf(client, line);
+    const id = line.optionalPositional("id");
+    if ((id === undefined) !== line.flag("all")) throw usageError("specify either ID or --all");
+    if (id !== undefined && !(await queue.retry(id))) throw notFound("failed job", line);
+    const retried = id === undefined ? await queue.retryAll() : 1;
+    return { json: { retried }, text: `retried ${retried} ${retried === 1 ? "job" : "jobs"}\n` };
+  });
+
+const remove = recipeCommand("queue remove <queue> [id]")
+  .description("Remove a job that is not active, or all jobs in a state.")
+  .option("--all <state>", "Remove all jobs in STATE")
+  .runs(async (client, line) => {
+    const queue = queueOf(client, line);
+    const [id, state] = [line.optionalPositional("id"), line.text("all") as "failed" | undefined];
+    if ((id === undefined) === (state === undefined)) throw usageError("specify either ID or --all");
+    if (id !== undefined && !(await queue.remove(id))) throw notFound("job", line);
+    const removed = state === undefined ? 1 : await queue.removeAll({ state });
+    return { json: { removed }, text: `removed ${removed} ${removed === 1 ? "job" : "jobs"}\n` };
+  });
+
+function jobCommand(action: "cancel" | "promote", summary: string, wanted: string, done: string): CliCommand {
+  return recipeCommand(`queue ${action} <queue> <id>`)
+    .description(summary)
+    .runs(async (client, line) => {
+      if (!(await queueOf(client, line)[action](line.positional("id")))) throw notFound(wanted, line);
+      return { json: { [done]: 1 }, text: `${done} 1 job\n` };
+    });
+}
+
+const workers = recipeCommand("queue list-workers <queue>")
+  .description("List the workers of QUEUE.")
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const page = await queueOf(client, line).listWorkers(pageOf(line, signal));
+    const rows = page.workers.map((each) => [
+      each.id,
+      each.owner,
+      each.state,
+      each.active,
+      each.concurrency ?? "",
+      formatTime(each.startedAt),
+    ]);
+    const text = formatRows([["LEASE", "OWNER", "STATE", "ACTIVE", "CONCURRENCY", "STARTED"], ...rows]);
+    return { json: page, text, warning: pageWarning(page) };
+  });
+
+const configure = recipeCommand("queue configure <queue> [json]")
+  .description("Change the settings of QUEUE that are in JSON, and show all of them.")
+  .notes(`null removes a limit. For example: d-engine queue configure mail '{"globalConcurrency":20,"maxBacklog":null}'`)
+  .runs(async (client, line) => {
+    const queue = queueOf(client, line);
+    const text = line.optionalPositional("json");
+    if (text !== undefined) await queue.configure(parseSettings(text));
+    const json = await queue.getSettings();
+    return { json, text: formatRows(Object.entries(json).map(([name, value]) => [name, JSON.stringify(value)])) };
+  });
+
+const deleteQueue = recipeCommand("queue delete <queue>")
+  .description("Remove all jobs, groups, schedules and settings of a queue that has no workers.")
+  .runs(async (client, line) => {
+    const queue = queueOf(client, line);
+    await queue.delete();
+    return { json: { name: queue.name }, text: `queue ${escapeControlChars(queue.name)} deleted\n` };
+  });
+
+function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
+  return recipeCommand(`queue ${action} <queue>`)
+    .description(summary)
+    .runs(async (client, line) => {
+      const queue = queueOf(client, line);
+      await queue[action]();
+      // A queue may be paused before its first use, but a mistyped name is more likely.
+      const counts = await queue.counts();
+      const isUnused = counts.workers === 0 && JOB_STATES.every((state) => counts[state] === 0);
+      const note = isUnused ? ", but it has no jobs or workers; check its name with d-engine queue list" : "";
+      return {
+        json: { name: queue.name, isPaused: action === "pause" },
+        text: `queue ${escapeControlChars(queue.name)} ${action}d${note}\n`,
+      };
+    });
+}
+
+export const queueCommands: readonly CliCommand[] = [
+  list,
+  jobs,
+  get,
+  add,
+  workCommand,
+  retry,
+  remove,
+  jobCommand("cancel", "Cancel an unfinished job. If it is active, its handler is aborted.", "unfinished job", "canceled"),
+  jobCommand("promote", "Make a delayed job due now.", "delayed job", "promoted"),
+  workers,
+  ...groupCommands,
+  ...jobScheduleCommands,
+  configure,
+  deleteQueue,
+  pauseCommand("pause", "Stop all workers from claiming jobs. Active jobs continue."),
+  pauseCommand("resume", "Allow workers to claim jobs again."),
+];

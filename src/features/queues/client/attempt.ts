@@ -1,0 +1,335 @@
+/** Runs a handler for one claimed job and records the outcome. */
+import { EngineError, invalidArgument, invalidValue, messageOf } from "../../../errors.ts";
+import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../../../core/limits.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { dateOf, withUnrefTimers } from "../../../host/clock.ts";
+import { inSpan } from "../../../host/tracing.ts";
+import type { Lease } from "../../../client/lease.ts";
+import type { Claim, RunOutcome, Settlement, SettlementResult } from "./queue-calls.ts";
+import type { QueueHandler, QueueJobContext, WorkerStats } from "../api.ts";
+import type { Comparison, Op } from "../../../client/transaction.ts";
+import { checkNumber, checkOptions } from "../../../client/validation.ts";
+import { OUTAGE_RETRY_DELAY_MS, QUEUE_DEFERRAL_BACKOFF, QUEUE_DEFERRALS_MAX } from "../../../client/scope/limits.ts";
+import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
+import type { Supervisor } from "../../../client/supervision/supervisor.ts";
+import { maxSettlementBytes } from "./dispatcher.ts";
+import * as records from "./job-records.ts";
+import { ProgressReporter } from "./progress-reporter.ts";
+import { JOB_DELAY_RANGE, type QueueContext } from "./queue-options.ts";
+import { startProcessSpan } from "./queue-spans.ts";
+
+const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success"]);
+
+const CANCELLATION = Symbol("cancellation");
+/** Most handlers never read their signal. One shared getter also lets all contexts share their hidden class. */
+const LAZY_SIGNAL: PropertyDescriptor = {
+  enumerable: true,
+  get(this: { readonly [CANCELLATION]: Cancellation }) {
+    return this[CANCELLATION].signal;
+  },
+};
+
+export interface AttemptWorker extends Pick<Supervisor, "report" | "warn"> {
+  readonly queue: QueueContext;
+  readonly handler: QueueHandler;
+  count(counter: keyof WorkerStats): void;
+}
+
+export interface AttemptSession {
+  readonly worker: AttemptWorker;
+  readonly lease: Lease;
+  /** Canceled when the session is lost, which stops retries. The queue then requeues the job. */
+  readonly lost: Cancellation;
+  settle(settlement: Settlement): Promise<SettlementResult>;
+  /** Called once, when the job no longer needs its slot. */
+  onHandlerEnded(attempt: Attempt): void;
+}
+
+/** "mismatch" means that this worker's schema has rejected the payload, and "skipped" that the handler must not run. */
+type HandlerOutcome =
+  | { readonly kind: "returned"; readonly result: unknown }
+  | { readonly kind: "threw" | "mismatch"; readonly error: unknown }
+  | { readonly kind: "skipped" };
+
+interface RunInput {
+  readonly payload: Uint8Array;
+  readonly progress: Uint8Array;
+}
+
+export class Attempt {
+  readonly claim: Claim;
+  readonly id: string;
+  /** Canceled with LOST, TIMEOUT, ABORTED or CLOSED. */
+  readonly cancellation: Cancellation = new Cancellation();
+  readonly #session: AttemptSession;
+  readonly #worker: AttemptWorker;
+  readonly #options: records.JobOptions;
+  #staged: { readonly compare: Comparison[]; readonly success: Op[] } | undefined;
+  #progress: ProgressReporter | undefined;
+  #snoozeMs: number | undefined;
+  #mayRetry = true;
+  #hasEnded = false;
+
+  constructor(session: AttemptSession, claim: Claim) {
+    this.claim = claim;
+    this.id = records.decodeId(claim.id);
+    this.#session = session;
+    this.#worker = session.worker;
+    this.#options = records.decodeOptions(claim.options);
+  }
+
+  /** Resolves once the outcome is recorded. Rejects if the payload cannot be read. */
+  async run(): Promise<void> {
+    const { claim } = this;
+    const isExhausted = claim.stalls > claim.maxStalls;
+    let outcome: HandlerOutcome = { kind: "skipped" };
+    try {
+      if (claim.wasStalled && !isExhausted) this.#reportStall("it runs again");
+      if (!isExhausted && !this.cancellation.isCancelled())
+        outcome = await this.#invoke(claim.payload === undefined ? await this.#readInput() : (claim as RunInput));
+    } finally {
+      this.#hasEnded = true;
+      this.#worker.queue.scope.host.heartbeat();
+      this.#session.onHandlerEnded(this);
+    }
+    // A handler that was told to stop may return without having done its work.
+    const { reason } = this.cancellation;
+    if (this.#progress !== undefined) await this.#progress.flushed;
+    if (reason !== undefined && outcome.kind === "threw" && !isCausedByAbort(reason, outcome.error)) this.#report(outcome.error);
+    if (reason?.code === "TIMEOUT") return await this.#fail(reason);
+    if (reason !== undefined) return reason.code === "LOST" ? undefined : void (await this.#settle("release"));
+    switch (outcome.kind) {
+      case "returned":
+        if (this.#snoozeMs !== undefined) return void (await this.#settle("release", this.#snoozeMs));
+        return await this.#complete(this.#encodeResult(outcome.result));
+      case "threw":
+        return await this.#fail(outcome.error);
+      case "mismatch":
+        return await this.#defer(outcome.error);
+      case "skipped":
+        this.#reportStall("the job has failed");
+        await this.#settle("giveUp");
+    }
+  }
+
+  /** Aborts the handler and reports the loss, unless the handler has already been aborted. */
+  markLost(reason: EngineError): void {
+    if (this.cancellation.isCancelled()) return;
+    this.cancellation.cancel(() => reason);
+    this.#report(reason);
+  }
+
+  /** Aborts the handler of a job that the queue has canceled. Any settlement then ends the job as canceled. */
+  markCanceled(): void {
+    this.cancellation.cancel(() => new EngineError("ABORTED", `job ${this.id} has been canceled`, { reason: "jobCanceled" }));
+  }
+
+  #report(error: unknown): void {
+    this.#worker.report(error, { jobId: this.id });
+  }
+
+  #reportStall(consequence: string): void {
+    const { stalls, token } = this.claim;
+    this.#worker.count("stalled");
+    const times = stalls === 1 ? "once" : `${stalls} times`;
+    this.#report(records.stallError(this.id, `its worker died or lost its lease (${times} so far), so ${consequence}`, token));
+  }
+
+  async #readInput(): Promise<RunInput> {
+    const { queue } = this.#worker;
+    const found = await this.#retry(() => queue.calls.getJob(queue, this.claim.id));
+    if (found?.record.tiebreak === this.claim.token) return { payload: found.payload, progress: found.record.progress };
+    throw records.stallError(this.id, "its claim ended before it started", this.claim.token);
+  }
+
+  async #invoke({ payload, progress }: RunInput): Promise<HandlerOutcome> {
+    const { id, claim } = this;
+    const { queue, handler } = this.#worker;
+    try {
+      const decoded = records.decodeValue(payload);
+      this.#mayRetry = decoded !== undefined;
+      if (decoded === undefined) throw invalidValue(queue.prefix + id, [{ message: "the payload is not JSON" }]);
+      let validation = queue.schema?.["~standard"].validate(decoded.value);
+      if (validation !== undefined && "then" in validation) validation = await validation;
+      if (validation?.issues !== undefined)
+        return { kind: "mismatch", error: invalidValue(queue.prefix + id, records.issuesOf(validation)) };
+      queue.scope.host.heartbeat();
+      this.#throwIfLost();
+      const { priority, addedAt, attemptsMade, maxAttempts } = claim;
+      const data = (validation ?? decoded).value;
+      const job = {
+        id,
+        data,
+        priority,
+        addedAt: dateOf(addedAt),
+        attempt: attemptsMade + 1,
+        maxAttempts,
+        group: records.decodeName(claim.group),
+        progress: progress.length === 0 ? undefined : records.decodeValue(progress)?.value,
+        scheduledAt: records.scheduledAtOf(id, this.#options),
+      };
+      const span = startProcessSpan(queue, job, this.#options.traceparent);
+      const call = (): unknown => handler(job, this.#createContext());
+      const isPlain = span === undefined && this.#options.attemptTimeoutMs === undefined;
+      return { kind: "returned", result: await (isPlain ? call() : inSpan(span, () => this.#withTimeout(call))) };
+    } catch (error) {
+      return { kind: "threw", error };
+    }
+  }
+
+  async #withTimeout(call: () => unknown): Promise<unknown> {
+    const { attemptTimeoutMs: timeoutMs } = this.#options;
+    if (timeoutMs === undefined) return await call();
+    // The timeout has its own Cancellation, because it is the only reason to stop waiting for the handler.
+    const timeout = new Cancellation();
+    this.cancellation.cancelWith(timeout);
+    const undo = timeout.cancelAfter(withUnrefTimers(this.#worker.queue.scope.host.clock), timeoutMs, () => {
+      return new EngineError("TIMEOUT", `job ${this.id} did not finish within ${timeoutMs} ms`, { timeoutMs, waitedFor: "job" });
+    });
+    return await timeout.race(Promise.resolve(call())).finally(undo);
+  }
+
+  /** The handler has had its effects, and running it again would not make its result storable. */
+  #encodeResult(result: unknown): Uint8Array {
+    let problem: string;
+    try {
+      const bytes = records.encodeValue(result);
+      const maxBytes = Math.min(JOB_RESULT_BYTES_MAX, maxSettlementBytes(this.#worker.queue));
+      if (bytes.length <= maxBytes) return bytes;
+      problem = `it exceeds ${maxBytes} bytes of JSON`;
+    } catch (error) {
+      problem = `it cannot be encoded as JSON (${messageOf(error).split("\n", 1)[0]})`;
+    }
+    this.#worker.warn(`completed without a result, because ${problem}; return only what you need`, { jobId: this.id });
+    return records.NO_BYTES;
+  }
+
+  async #complete(result: Uint8Array): Promise<void> {
+    if (this.#staged === undefined) return void (await this.#settle("complete", 0, result));
+    const { queue } = this.#worker;
+    const settlements = [this.#toSettlement("complete", 0, result, records.NO_BYTES)];
+    const exchange = { lease: this.#session.lease.id, serial: 0, settlements, maxJobs: 0, maxBytes: 0, wantsSuspect: false };
+    const { compare, success } = this.#staged;
+    const txn = { compare, success: [queue.calls.toOp(queue, this.id, { kind: "exchange", ...exchange }), ...success] };
+    try {
+      if ((await this.#retry(() => queue.scope.client.txn(txn))).succeeded) return this.#worker.count("completed");
+      const message = "a comparison passed to stage() did not hold when the job completed";
+      throw new EngineError("REJECTED", message, { reason: "comparison" });
+    } catch (error) {
+      if (this.#session.lost.isCancelled()) return;
+      // An earlier try may have completed the job, in which case there is no failure to report.
+      const settled = await this.#settleFailure(error);
+      if (settled !== "lost" && settled !== "canceled") this.#report(error);
+    }
+  }
+
+  async #fail(error: unknown): Promise<void> {
+    this.#report(error);
+    await this.#settleFailure(error);
+  }
+
+  #settleFailure(error: unknown): Promise<SettlementResult> {
+    const { queue } = this.#worker;
+    const delayMs = records.retryDelayMs(this.claim.attemptsMade + 1, queue.scope.host.random, this.#options.backoff);
+    const maxBytes = Math.min(JOB_ERROR_BYTES_MAX, maxSettlementBytes(queue) / 2);
+    let { value, stack } = records.encodeError(error);
+    if (value.length > maxBytes) ({ value } = records.encodeError(new Error("the error is too large to store")));
+    if (stack.length > maxBytes) stack = records.NO_BYTES;
+    return this.#settle(this.#mayRetry ? "fail" : "giveUp", delayMs, value, stack);
+  }
+
+  /** During a rolling deployment, a newer worker may accept the job. */
+  async #defer(error: unknown): Promise<void> {
+    const { deferrals } = this.claim;
+    this.#mayRetry = false;
+    if (deferrals >= QUEUE_DEFERRALS_MAX) return await this.#fail(error);
+    if (deferrals === 0) this.#report(error);
+    await this.#settle(
+      "defer",
+      records.retryDelayMs(deferrals + 1, this.#worker.queue.scope.host.random, QUEUE_DEFERRAL_BACKOFF),
+    );
+  }
+
+  async #settle(outcome: RunOutcome, delayMs = 0, value = records.NO_BYTES, stack = records.NO_BYTES): Promise<SettlementResult> {
+    const result = await this.#session.settle(this.#toSettlement(outcome, delayMs, value, stack));
+    if (result !== "lost" && result !== "released") this.#worker.count(result);
+    return result;
+  }
+
+  #toSettlement(outcome: RunOutcome, delayMs: number, value: Uint8Array, stack: Uint8Array): Settlement {
+    return { id: this.claim.id, token: this.claim.token, outcome, delayMs, value, stack };
+  }
+
+  async #retry<T>(call: () => Promise<T>): Promise<T> {
+    const { lost } = this.#session;
+    for (;;) {
+      try {
+        return await call();
+      } catch (error) {
+        // A missing lease or a full backlog is not retried, because only the handler's own writes can cause either error.
+        if (!isOutage(error) || isLeaseMissing(error) || records.isBacklogFull(error)) throw error;
+      }
+      await lost.sleep(this.#worker.queue.scope.host.clock, OUTAGE_RETRY_DELAY_MS);
+      lost.throwIfCancelled();
+    }
+  }
+
+  #setProgress(progress: unknown): Promise<void> {
+    const { queue } = this.#worker;
+    let value: Uint8Array;
+    try {
+      value = records.encodeValue(progress);
+      if (value.length > JOB_PROGRESS_BYTES_MAX) throw new Error(`it exceeds ${JOB_PROGRESS_BYTES_MAX} bytes`);
+    } catch (error) {
+      throw invalidValue(queue.prefix + this.id, [{ message: `the progress cannot be stored as JSON: ${messageOf(error)}` }]);
+    }
+    // A timer that outlives its handler must not crash the process.
+    if (this.#hasEnded && !this.cancellation.isCancelled()) return Promise.resolve();
+    return (this.#progress ??= new ProgressReporter((latest) => this.#sendProgress(latest))).report(value);
+  }
+
+  async #sendProgress(value: Uint8Array): Promise<void> {
+    const { queue } = this.#worker;
+    const { id, token } = this.claim;
+    this.#throwIfLost();
+    try {
+      if (await this.#retry(() => queue.calls.run(queue, { kind: "progress", lease: this.#session.lease.id, id, token, value })))
+        return;
+      this.#worker.warn("dropped its progress, because the queue is out of space", { jobId: this.id });
+    } catch (error) {
+      const reason = EngineError.is(error, "REJECTED") ? error.details.reason : undefined;
+      if (reason === "jobCanceled") this.markCanceled();
+      else if (reason === "claimLost") this.markLost(records.stallError(this.id, "its claim has ended", token));
+      throw this.cancellation.reason ?? error;
+    }
+  }
+
+  #throwIfLost(): void {
+    this.cancellation.throwIfCancelled();
+    this.#session.lease.throwIfLost();
+  }
+
+  #createContext(): QueueJobContext {
+    const context = {
+      [CANCELLATION]: this.cancellation,
+      token: this.claim.token,
+      throwIfLost: () => this.#throwIfLost(),
+      disableRetries: () => void (this.#mayRetry = false),
+      setProgress: (progress: unknown) => this.#setProgress(progress),
+      snooze: (delayMs: number) => {
+        checkNumber(delayMs ?? Number.NaN, "delayMs", JOB_DELAY_RANGE);
+        this.#snoozeMs = Math.ceil(delayMs);
+        return { snoozedForMs: delayMs };
+      },
+      stage: (writes: Parameters<QueueJobContext["stage"]>[0]) => {
+        this.cancellation.throwIfCancelled();
+        if (this.#hasEnded) throw invalidArgument("stage", "must be called before the handler returns");
+        checkOptions(writes, KNOWN_TXN, "writes");
+        this.#staged ??= { compare: [], success: [] };
+        this.#staged.compare.push(...(writes.compare ?? []));
+        this.#staged.success.push(...(writes.success ?? []));
+      },
+    };
+    return Object.defineProperty(context, "signal", LAZY_SIGNAL) as typeof context & { readonly signal: AbortSignal };
+  }
+}

@@ -1,0 +1,249 @@
+/**
+ * Talks to the queue for one worker session. Each exchange settles the runs that have ended since the last one, and claims
+ * jobs for the free slots. Few are in flight at a time, so a busy worker batches by itself.
+ */
+import { EngineError } from "../../../errors.ts";
+import {
+  QUEUE_CLAIM_BYTES_MAX,
+  QUEUE_CLAIM_BYTES_MIN,
+  QUEUE_EXCHANGE_JOBS_MAX,
+  QUEUE_EXCHANGES_IN_FLIGHT_MAX,
+} from "../../../core/limits.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { processName } from "../../../host/node-process.ts";
+import {
+  CLAIM_FIXED_BYTES,
+  type Claim,
+  type ExchangeResult,
+  type Settlement,
+  type SettlementResult,
+} from "./queue-calls.ts";
+import type { WorkerStats } from "../api.ts";
+import {
+  QUEUE_PIPELINE_CONCURRENCY_MIN,
+  QUEUE_REQUEST_MARGIN_BYTES,
+  QUEUE_SETTLEMENT_BYTES_MAX,
+  QUEUE_WAIT_MS,
+  WORKER_OWNER_LENGTH_MAX,
+} from "../../../client/scope/limits.ts";
+import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
+import { encodeValue } from "./job-records.ts";
+import type { QueueContext } from "./queue-options.ts";
+import { SuspectIsolation } from "./suspect-isolation.ts";
+
+/** The size of a settlement without its byte arrays. */
+const SETTLEMENT_FIXED_BYTES = 29;
+
+export interface DispatcherHost {
+  readonly queue: QueueContext;
+  /** The ID of the session's lease. */
+  readonly id: string;
+  /** The number of jobs that the worker is running, and of those that it could claim. */
+  readonly running: number;
+  readonly freeSlots: number;
+  readonly concurrency: number;
+  readonly stopping: Cancellation;
+  count(counter: keyof WorkerStats): void;
+  start(claims: readonly Claim[]): void;
+  /** Has step() and waitForJobs() called again. */
+  notify(): void;
+  abandon(reason: string): void;
+}
+
+interface PendingSettlement {
+  readonly settlement: Settlement;
+  readonly resolve: (result: SettlementResult) => void;
+}
+
+/** Returns how many bytes of results and errors fit into one request. */
+export function maxSettlementBytes({ scope }: QueueContext): number {
+  const { maxRequestBytes } = scope.host;
+  return Math.min(QUEUE_SETTLEMENT_BYTES_MAX, Math.max(maxRequestBytes / 2, maxRequestBytes - QUEUE_REQUEST_MARGIN_BYTES));
+}
+
+export class Dispatcher {
+  readonly isolation: SuspectIsolation;
+  isRegistered = false;
+  readonly #host: DispatcherHost;
+  #pending: PendingSettlement[] = [];
+  #serial = 0;
+  /** The highest fencing token that this worker has accepted. */
+  #lastToken = 0;
+  #isClosing = false;
+  #registeredConcurrency = 0;
+  /** Set if an exchange may have claimed jobs that this worker never received. */
+  #isInDoubt = false;
+  /** The writes in flight, and the slots that they may fill. */
+  #inFlight = 0;
+  #claiming = 0;
+  /** Resolves once the last exchange has been handled. */
+  #lastExchange: Promise<void> | undefined;
+  /** The error of an exchange, which the next step throws. */
+  #failure: { readonly error: unknown } | undefined;
+  /** Whether the last exchange left jobs behind, and whether the member has reported some since. */
+  #hasMore = false;
+  #isWoken = false;
+  /** The average size of the last claims. Asking for no more bytes than needed lets exchanges share log entries. */
+  #claimBytes = 0;
+  /** Cancels the long poll for jobs. */
+  #waiting: Cancellation | undefined;
+
+  constructor(host: DispatcherHost) {
+    this.#host = host;
+    this.isolation = new SuspectIsolation(host.queue.scope.host, host);
+  }
+
+  get #maxInFlight(): number {
+    return this.#host.concurrency < QUEUE_PIPELINE_CONCURRENCY_MIN ? 1 : QUEUE_EXCHANGES_IN_FLIGHT_MAX;
+  }
+
+  get #maxJobs(): number {
+    return Math.min(QUEUE_EXCHANGE_JOBS_MAX, Math.ceil(this.#host.concurrency / this.#maxInFlight));
+  }
+
+  /** Whether the queue knows of no claim that this worker does not. */
+  get isSettled(): boolean {
+    return this.#inFlight === 0 && !this.#isInDoubt;
+  }
+
+  /** Resolves once the queue has recorded how a run ended. Never rejects, and never settles if the session is lost. */
+  settle(settlement: Settlement): Promise<SettlementResult> {
+    this.#host.notify();
+    return new Promise((resolve) => this.#pending.push({ settlement, resolve }));
+  }
+
+  /** Sends the next write, if there is one. Returns the delay until the next step. `hasJobs` is whether any run is unsettled. */
+  async step(hasJobs: boolean): Promise<number> {
+    const host = this.#host;
+    const isStopping = host.stopping.isCancelled();
+    const mustRegister =
+      this.#isInDoubt || (isStopping ? hasJobs && !this.#isClosing : this.#registeredConcurrency !== host.concurrency);
+    const plan = isStopping ? "nothing" : this.isolation.plan(host.running + this.#claiming);
+    if (plan === "nothing" || host.freeSlots === 0) this.#waiting?.cancel(() => closedError("wait"));
+    const isExclusive = mustRegister || this.#failure !== undefined || plan === "suspect";
+    if (this.#inFlight >= (isExclusive ? 1 : this.#maxInFlight)) return Number.POSITIVE_INFINITY;
+    if (this.#failure !== undefined) {
+      const { error } = this.#failure;
+      this.#failure = undefined;
+      throw error;
+    }
+    if (mustRegister) return await this.#register(isStopping).then(() => 0);
+    const freeSlots = Math.max(0, host.freeSlots - this.#claiming);
+    const maxJobs = plan === "nothing" ? 0 : Math.min(freeSlots, plan === "suspect" ? 1 : this.#maxJobs);
+    const expectsJobs = plan === "suspect" || this.#hasMore || this.#isWoken;
+    if (this.#pending.length === 0 && (maxJobs === 0 || !expectsJobs)) return this.isolation.delayMs;
+    this.#lastExchange = this.#exchange(maxJobs, plan === "suspect" && maxJobs > 0, this.#lastExchange);
+    return this.#inFlight < this.#maxInFlight ? 0 : Number.POSITIVE_INFINITY;
+  }
+
+  /** Waits until the member wakes this worker, if it is idle. Returns the delay until the next call. */
+  async waitForJobs(): Promise<number> {
+    const { queue, id: lease, running, freeSlots: capacity, stopping } = this.#host;
+    if (!this.isRegistered || this.#inFlight > 0 || this.#hasMore || this.#isWoken || capacity === 0)
+      return Number.POSITIVE_INFINITY;
+    if (stopping.isCancelled() || this.isolation.plan(running) !== "jobs") return Number.POSITIVE_INFINITY;
+    const waiting = (this.#waiting = new Cancellation());
+    const undo = waiting.cancelWith(stopping);
+    const query = { kind: "claimable", lease, capacity, wantsSuspect: !this.isolation.hasSuspects } as const;
+    try {
+      if (await queue.calls.waitForJobs(queue, query, { waitMs: QUEUE_WAIT_MS, signal: waiting.signal })) this.#isWoken = true;
+      this.#host.notify();
+    } catch (error) {
+      if (!waiting.isCancelled()) throw error;
+    } finally {
+      undo();
+      this.#waiting = undefined;
+    }
+    return 0;
+  }
+
+  async #register(isClosing: boolean): Promise<void> {
+    const { queue, id: lease, concurrency } = this.#host;
+    const info = encodeValue({ owner: processName().slice(0, WORKER_OWNER_LENGTH_MAX), concurrency });
+    const registration = { lease, serial: ++this.#serial, lastToken: this.#lastToken, isClosing, info };
+    try {
+      await queue.calls.run(queue, { kind: "register", settings: queue.unsavedSettings, ...registration });
+    } catch (error) {
+      this.#abandonIfExpired(error);
+      throw error;
+    }
+    queue.unsavedSettings = undefined;
+    this.isRegistered = true;
+    this.#registeredConcurrency = concurrency;
+    this.#isClosing = isClosing;
+    this.#isInDoubt = false;
+    this.#host.notify();
+  }
+
+  /** Handles its result after that of the `previous` exchange. Never rejects. */
+  async #exchange(maxJobs: number, wantsSuspect: boolean, previous: Promise<void> | undefined): Promise<void> {
+    const host = this.#host;
+    const { queue, id: lease } = host;
+    const pending = this.#takePending();
+    const settlements = pending.map(({ settlement }) => settlement);
+    const maxBytes = Math.min(
+      QUEUE_CLAIM_BYTES_MAX,
+      Math.max(QUEUE_CLAIM_BYTES_MIN, Math.ceil(1.25 * maxJobs * this.#claimBytes)),
+    );
+    const isOvertaking = this.#inFlight++ > 0;
+    this.#claiming += maxJobs;
+    this.#isWoken &&= maxJobs === 0;
+    try {
+      const sent = queue.calls.exchange(queue, { lease, serial: ++this.#serial, settlements, maxJobs, maxBytes, wantsSuspect });
+      if (isOvertaking) await Promise.allSettled([sent, previous]);
+      const result = await sent;
+      for (const [at, { resolve }] of pending.entries()) resolve(result.settled[at]!);
+      this.#onResult(result, wantsSuspect);
+    } catch (error) {
+      // Their tokens make the settlements safe to repeat.
+      this.#pending = [...pending, ...this.#pending];
+      this.#failure = { error };
+      this.#isInDoubt ||= maxJobs > 0 && EngineError.is(error) && error.mayHaveApplied;
+      this.#abandonIfExpired(error);
+      // Their jobs would otherwise stay active for as long as this worker lives.
+      if (pending.length > 0 && !isOutage(error)) host.abandon(`the outcome of a job could not be recorded: ${String(error)}`);
+    }
+    this.#inFlight--;
+    this.#claiming -= maxJobs;
+    host.notify();
+  }
+
+  #onResult({ settled, claims, hasMore, hasSuspects }: ExchangeResult, wantsSuspect: boolean): void {
+    const host = this.#host;
+    this.#hasMore = hasMore;
+    this.isolation.hasSuspects = hasSuspects;
+    // The next registration requeues these claims together with the earlier ones that are in doubt.
+    if (this.#isInDoubt) return;
+    if (wantsSuspect) this.isolation.onClaimed(claims[0]);
+    // A claim that accompanies a settlement costs nothing.
+    if (claims.length > 0 || settled.length === 0) host.count("claims");
+    if (claims.length === 0 && settled.length === 0) host.count("wastedClaims");
+    if (claims.length === 0) return;
+    this.#lastToken = claims.at(-1)!.token;
+    this.#claimBytes = claims.reduce((sum, claim) => sum + sizeOf(claim), 0) / claims.length;
+    host.start(claims);
+  }
+
+  /** The queue is already requeuing this worker's jobs, and the next keep-alive may be seconds away. */
+  #abandonIfExpired(error: unknown): void {
+    if (isLeaseMissing(error)) this.#host.abandon("its lease expired or was revoked");
+  }
+
+  #takePending(): PendingSettlement[] {
+    let spareBytes = maxSettlementBytes(this.#host.queue);
+    let count = 0;
+    for (const { settlement } of this.#pending) {
+      spareBytes -= SETTLEMENT_FIXED_BYTES + settlement.id.length + settlement.value.length + settlement.stack.length;
+      if (count === QUEUE_EXCHANGE_JOBS_MAX || (spareBytes < 0 && count > 0)) break;
+      count++;
+    }
+    return this.#pending.splice(0, count);
+  }
+}
+
+/** A payload that did not fit counts as the largest that could. */
+function sizeOf({ id, group, options, payload, progress }: Claim): number {
+  return (
+    CLAIM_FIXED_BYTES + id.length + group.length + options.length + progress.length + (payload?.length ?? QUEUE_CLAIM_BYTES_MAX)
+  );
+}

@@ -1,0 +1,282 @@
+/** Implements Queue. docs/decisions/139-keep-jobs-and-rate-limits-outside-the-history.md explains the design. */
+import { EngineError, invalidArgument } from "../../../errors.ts";
+import { mapKey } from "../../../core/bytes.ts";
+import { crc32 } from "../../../core/checksum.ts";
+import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../../../core/limits.ts";
+import { inSpan } from "../../../host/tracing.ts";
+import { toBytes } from "../../../client/calls/arguments.ts";
+import type { PageOptions } from "../../../client/common-types.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import { packScheduleDefinition, type QueueCommand, type QueueListingItems } from "./queue-calls.ts";
+import type {
+  AddOptions,
+  BulkOptions,
+  GroupSettings,
+  JobInfo,
+  JobPage,
+  JobScheduleInfo,
+  JobScheduleOptions,
+  JobState,
+  ListJobsOptions,
+  Queue,
+  QueueActivity,
+  QueueCounts,
+  QueueHandler,
+  QueueOptions,
+  QueueSettings,
+  QueueWorker,
+  WorkOptions,
+} from "../api.ts";
+import type { Recurrence } from "../../tasks/api.ts";
+import type { AddResult, JobOp } from "../../../client/transaction.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
+import { withOptions, type CallbackLast } from "../../../client/scope/callback-last.ts";
+import { QUEUE_NAME_LENGTH_MAX } from "../../../client/scope/limits.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/scope/recurrence.ts";
+import { encodeValue, toJobInfo } from "./job-records.ts";
+import { changeAll, JOB_STATES, listJobPage, listsOf, toJobId } from "./job-store.ts";
+import { waitForResult, watchJob } from "./job-waits.ts";
+import { Producer } from "./producer.ts";
+import {
+  checkName,
+  checkRateLimit,
+  createQueueContext,
+  fromStoredSettings,
+  POLICY_OPTIONS,
+  toLimit,
+  toStoredSettings,
+  type QueueContext,
+} from "./queue-options.ts";
+import { readQueuePage, toGroupInfo, toJobScheduleInfo, toWorkerInfo } from "./queue-pages.ts";
+import { startSendSpan } from "./queue-spans.ts";
+import { Worker } from "./worker.ts";
+
+const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
+const KNOWN_REMOVE: ReadonlySet<string> = new Set(["state", ...CALL_OPTIONS]);
+const KNOWN_SCHEDULE: ReadonlySet<string> = new Set([...RECURRENCE_OPTIONS, ...POLICY_OPTIONS, "group", ...CALL_OPTIONS]);
+const ALL_LISTS = 0xffff_ffff;
+
+export class JobQueue implements Queue {
+  readonly name: string;
+  readonly prefix: string;
+  readonly #queue: QueueContext;
+  readonly #producer: Producer;
+  readonly #declaredSettings: QueueContext["unsavedSettings"];
+
+  constructor(scope: Scope, name: string, options: QueueOptions = {}) {
+    this.#queue = createQueueContext(scope, name, options);
+    this.#producer = new Producer(this.#queue);
+    this.#declaredSettings = this.#queue.unsavedSettings;
+    this.name = name;
+    this.prefix = this.#queue.prefix;
+  }
+
+  /** For the server, whose workers are in other processes. */
+  static contextOf(queue: JobQueue): QueueContext {
+    return queue.#queue;
+  }
+
+  add(data: unknown, options: AddOptions & CallOptions = {}, thirdArgument?: unknown): Promise<AddResult> {
+    return inSpan(startSendSpan(this.#queue), () => this.#producer.add(data, options, thirdArgument));
+  }
+
+  addBulk(jobs: readonly (AddOptions & { readonly data: unknown })[], options: CallOptions = {}): Promise<readonly AddResult[]> {
+    return inSpan(startSendSpan(this.#queue), () => this.#producer.addBulk(jobs, options));
+  }
+
+  addOp(data: unknown, options: AddOptions = {}): JobOp {
+    return this.#producer.addOp(data, options);
+  }
+
+  work(...rest: CallbackLast<WorkOptions, QueueHandler>): QueueWorker {
+    return new Worker(this.#queue, ...withOptions(rest));
+  }
+
+  async get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {
+    const found = await this.#queue.calls.getJob(this.#queue, toJobId(id), checkCall(options));
+    return found && toJobInfo(found);
+  }
+
+  waitForResult(id: string, options: CallOptions = {}): Promise<unknown> {
+    return waitForResult(this.#queue, id, options);
+  }
+
+  watchJob(id: string, options: Pick<CallOptions, "signal"> = {}): AsyncIterable<JobInfo> {
+    return watchJob(this.#queue, id, options);
+  }
+
+  async counts(options?: CallOptions): Promise<QueueCounts> {
+    return await this.#queue.calls.counts(this.#queue, checkCall(options));
+  }
+
+  list(options: ListJobsOptions = {}): Promise<JobPage> {
+    return listJobPage(this.#queue, options);
+  }
+
+  async retry(id: string, options?: CallOptions): Promise<boolean> {
+    return await this.#run({ kind: "retry", id: toJobId(id) }, options);
+  }
+
+  async remove(id: string, options: CallOptions & { readonly state?: JobState | undefined } = {}): Promise<boolean> {
+    checkOptions(options, KNOWN_REMOVE, "options");
+    const { state, ...call } = options;
+    return await this.#run(
+      { kind: "remove", id: toJobId(id), lists: state === undefined ? ALL_LISTS : toRemovableLists(state) },
+      call,
+    );
+  }
+
+  async retryAll(options: BulkOptions & { readonly state?: JobState | undefined } = {}): Promise<number> {
+    checkOptions(options, KNOWN_BULK, "options");
+    checkChoice(options.state, "state", ["failed", "canceled"]);
+    return await changeAll(this.#queue, options.state ?? "failed", options, (id) => ({ kind: "retry", id }));
+  }
+
+  async removeAll(options: BulkOptions & { readonly state: JobState }): Promise<number> {
+    checkOptions(options, KNOWN_BULK, "options");
+    const lists = toRemovableLists(options?.state ?? "");
+    return await changeAll(this.#queue, options.state, options, (id) => ({ kind: "remove", id, lists }));
+  }
+
+  async cancel(id: string, options?: CallOptions): Promise<boolean> {
+    return await this.#run({ kind: "cancel", id: toJobId(id) }, options);
+  }
+
+  async promote(id: string, options?: CallOptions): Promise<boolean> {
+    return await this.#run({ kind: "promote", id: toJobId(id) }, options);
+  }
+
+  async pause(options?: CallOptions): Promise<void> {
+    await this.#run({ kind: "configure", settings: { paused: 1 } }, options);
+  }
+
+  async resume(options?: CallOptions): Promise<void> {
+    await this.#run({ kind: "configure", settings: { paused: 0 } }, options);
+  }
+
+  async configure(settings: QueueSettings, options?: CallOptions): Promise<void> {
+    if (settings === undefined) throw invalidArgument("settings", "is required");
+    await this.#runWithSettings({ kind: "configure", settings: toStoredSettings(settings) ?? {} }, options);
+  }
+
+  async getSettings(options?: CallOptions): Promise<QueueSettings> {
+    return fromStoredSettings(await this.#queue.calls.settings(this.#queue, checkCall(options)));
+  }
+
+  async delete(options?: CallOptions): Promise<void> {
+    while (!(await this.#run({ kind: "delete" }, options)));
+    this.#queue.unsavedSettings = this.#declaredSettings;
+  }
+
+  async listWorkers(options: PageOptions = {}): ReturnType<Queue["listWorkers"]> {
+    const { items, cursor } = await readQueuePage(this.#queue, "workers", options);
+    return { workers: items.map(toWorkerInfo), cursor };
+  }
+
+  async getActivity(options?: CallOptions): Promise<QueueActivity> {
+    return await this.#queue.calls.activity(this.#queue, checkCall(options));
+  }
+
+  async configureGroup(group: string, settings: GroupSettings, options?: CallOptions): Promise<void> {
+    if (settings === undefined) throw invalidArgument("settings", "is required");
+    checkOptions(settings, new Set(["concurrency", "rateLimit"]), "settings");
+    const { concurrency, rateLimit } = settings;
+    checkRateLimit(rateLimit, "rateLimit");
+    const limits = {
+      ...(toLimit(concurrency, "concurrency") && { concurrency: concurrency! }),
+      ...(rateLimit && { rateMax: rateLimit.max, rateWindowMs: rateLimit.windowMs }),
+    };
+    await this.#run({ kind: "configureGroup", name: toName(group, "group"), limits }, options);
+  }
+
+  async pauseGroup(group: string, options: CallOptions & { readonly forMs?: number | undefined } = {}): Promise<void> {
+    checkOptions(options, new Set(["forMs", ...CALL_OPTIONS]), "options");
+    const { forMs = Number.POSITIVE_INFINITY, ...call } = options;
+    if (forMs !== Number.POSITIVE_INFINITY) checkNumber(forMs, "forMs", { min: 0, max: JOB_DELAY_MS_MAX, integer: false });
+    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: Math.max(1, Math.ceil(forMs)) }, call);
+  }
+
+  async resumeGroup(group: string, options?: CallOptions): Promise<void> {
+    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: 0 }, options);
+  }
+
+  async listGroups(options: PageOptions = {}): ReturnType<Queue["listGroups"]> {
+    const { items, cursor } = await readQueuePage(this.#queue, "groups", options);
+    return { groups: items.map(toGroupInfo), cursor };
+  }
+
+  async upsertSchedule(name: string, when: Recurrence, data: unknown, options: JobScheduleOptions = {}): Promise<boolean> {
+    checkName(name, "name", QUEUE_NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length);
+    checkOptions(options, KNOWN_SCHEDULE, "options");
+    const { timeZone, ifMissed, misfireGraceMs, ifOverlapping, signal, timeoutMs, ...policy } = options;
+    const recurrence = parseRecurrence(when, { timeZone, ifMissed, misfireGraceMs, ifOverlapping });
+    const timetable = encodeValue({ ...recurrence.timetable, ...recurrence.misfires });
+    if (timetable.length > SCHEDULE_TIMETABLE_BYTES_MAX) throw invalidArgument("when", "is too long");
+    const job = await this.#producer.toTemplate(name, data, policy);
+    if (job.payload.length > SCHEDULE_PAYLOAD_BYTES_MAX)
+      throw invalidArgument("data", `may take ${SCHEDULE_PAYLOAD_BYTES_MAX} bytes in a schedule, got ${job.payload.length}`);
+    warnIfAmbiguous(this.#queue.scope.host, name, recurrence.timetable);
+    const definition = packScheduleDefinition({ timetable, allowsOverlap: recurrence.allowsOverlap, job });
+    const call = { signal, timeoutMs };
+    try {
+      return await this.#runWithSettings({ kind: "upsertSchedule", name: toName(name, "name"), definition }, call);
+    } catch (error) {
+      // Replicas upsert at startup, and must still start in a full store.
+      if (EngineError.is(error, "NO_SPACE") && (await this.#findSchedule(name, call))?.checksum === crc32(definition))
+        return false;
+      throw error;
+    }
+  }
+
+  async removeSchedule(name: string, options?: CallOptions): Promise<boolean> {
+    return await this.#run({ kind: "removeSchedule", name: toName(name, "name") }, options);
+  }
+
+  async getSchedule(name: string, options: CallOptions = {}): Promise<JobScheduleInfo | undefined> {
+    const found = await this.#findSchedule(name, checkCall(options)!);
+    return found && toJobScheduleInfo(found);
+  }
+
+  async #findSchedule(name: string, options: CallOptions): Promise<QueueListingItems["schedules"] | undefined> {
+    const from = mapKey(toName(name, "name"));
+    const { items } = await this.#queue.calls.list(this.#queue, { kind: "schedules", from, limit: 1 }, options);
+    return items.find((item) => item.name === from);
+  }
+
+  async listSchedules(options: PageOptions = {}): ReturnType<Queue["listSchedules"]> {
+    const { items, cursor } = await readQueuePage(this.#queue, "schedules", options);
+    return { schedules: items.map(toJobScheduleInfo), cursor };
+  }
+
+  /** Also stores the settings in the queue's options. Sending them later could undo this command's. */
+  async #runWithSettings(command: QueueCommand, options: CallOptions | undefined): Promise<boolean> {
+    const result = await this.#run({ ...command, settings: { ...this.#queue.unsavedSettings, ...command.settings } }, options);
+    this.#queue.unsavedSettings = undefined;
+    return result;
+  }
+
+  #run(command: QueueCommand, options: CallOptions | undefined): Promise<boolean> {
+    return this.#queue.calls.run(this.#queue, command, checkCall(options));
+  }
+}
+
+/** Returns a bit mask. */
+function toRemovableLists(state: JobState): number {
+  checkChoice(
+    state,
+    "state",
+    JOB_STATES.filter((each) => each !== "active"),
+  );
+  return listsOf(state).reduce((mask, list) => mask | (1 << list), 0);
+}
+
+function toName(name: string, argument: string): Uint8Array {
+  checkName(name, argument);
+  return toBytes(name, argument);
+}
+
+function checkCall(options: CallOptions | undefined): CallOptions | undefined {
+  checkOptions(options, CALL_OPTIONS, "options");
+  return options;
+}

@@ -1,0 +1,155 @@
+/**
+ * The parts of a job that only clients interpret: its options, payload, result and errors, all JSON. Whoever may write
+ * to a queue can store anything, so parsing never throws.
+ */
+import { EngineError, type ValueIssue } from "../../../errors.ts";
+import { mapKey } from "../../../core/bytes.ts";
+import { withJitter } from "../../../host/backoff.ts";
+import { dateOf } from "../../../host/clock.ts";
+import type { Random } from "../../../host/random.ts";
+import { decodeJson, decodeText } from "../../../host/text.ts";
+import type { SchemaResult } from "../../collections/api.ts";
+import { CANCELING, decodeErrors, listOf, STATES_OF_LISTS, type FoundJob } from "./queue-calls.ts";
+import type { Backoff, JobError, JobInfo, JobPolicy } from "../api.ts";
+import { QUEUE_BACKOFF_DEFAULT } from "../../../client/scope/limits.ts";
+import { parseStoredError, stackOf, toStoredError } from "../../../client/supervision/error-serializer.ts";
+import { checkPolicy, KEY_GROUP_SEPARATOR } from "./queue-options.ts";
+
+export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
+  /** The W3C trace context of the producer. */
+  readonly traceparent?: unknown;
+  /** Set if the job's ID ends with the time of an occurrence. */
+  readonly isScheduled?: unknown;
+}
+
+export const NO_BYTES: Uint8Array = new Uint8Array(0);
+const NO_OPTIONS: JobOptions = {};
+
+/** A value that is already JSON, and is stored as it is. */
+export class EncodedValue {
+  readonly bytes: Uint8Array;
+
+  constructor(bytes: Uint8Array) {
+    this.bytes = bytes;
+  }
+}
+
+/** No bytes stand for undefined. Throws if the value cannot be encoded. */
+export function encodeValue(value: unknown): Uint8Array {
+  if (value instanceof EncodedValue) return value.bytes;
+  const json = JSON.stringify(value) as string | undefined;
+  return json === undefined ? NO_BYTES : Buffer.from(json);
+}
+
+/** Returns undefined if the bytes are not JSON. */
+export function decodeValue(bytes: Uint8Array): { readonly value: unknown } | undefined {
+  try {
+    return { value: bytes.length === 0 ? undefined : JSON.parse(decodeText(bytes) ?? "") };
+  } catch {
+    return undefined;
+  }
+}
+
+export function decodeId(bytes: Uint8Array): string {
+  for (let at = 0; at < bytes.length; at++) if (bytes[at]! > 0x7f) return Buffer.from(bytes).toString();
+  return mapKey(bytes);
+}
+
+/** No bytes stand for undefined. */
+export function decodeName(bytes: Uint8Array): string | undefined {
+  return bytes.length === 0 ? undefined : decodeId(bytes);
+}
+
+/** Returns the time of the occurrence that has added the job. */
+export function scheduledAtOf(id: string, { isScheduled }: JobOptions): Date | undefined {
+  const time = isScheduled === true ? dateOf(id.slice(id.lastIndexOf("@") + 1)) : undefined;
+  return Number.isNaN(time?.getTime()) ? undefined : time;
+}
+
+export function encodeOptions(options: JobOptions): Uint8Array {
+  const { backoff, attemptTimeoutMs, traceparent, isScheduled } = options;
+  return (backoff ?? attemptTimeoutMs ?? traceparent ?? isScheduled) === undefined ? NO_BYTES : encodeValue(options);
+}
+
+/** Invalid options are ignored. */
+export function decodeOptions(bytes: Uint8Array): JobOptions {
+  const options = bytes.length === 0 ? undefined : decodeJson(bytes);
+  try {
+    if (options !== undefined) checkPolicy(options);
+    return options ?? NO_OPTIONS;
+  } catch {
+    return NO_OPTIONS;
+  }
+}
+
+export function encodeError(error: unknown): { readonly value: Uint8Array; readonly stack: Uint8Array } {
+  return { value: encodeValue(toStoredError(error)), stack: encodeValue(stackOf(error)) };
+}
+
+export function stallError(id: string, message: string, token?: number): EngineError {
+  return new EngineError("LOST", message, { resource: "job", name: id, ...(token !== undefined && { token }) });
+}
+
+export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
+  const { priority, attemptsMade, stalls, startedAt, finishedAt } = record;
+  const id = decodeId(idBytes);
+  const state = STATES_OF_LISTS[listOf(record)]!;
+  const isFinished = listOf(record) > CANCELING;
+  const stack = stackOf({ stack: decodeValue(record.stack)?.value });
+  const errors = decodeErrors(record.errors).map(({ startedAt, failedAt, error }, at, all): JobError => {
+    const stored =
+      error.length === 0 ? toStoredError(stallError(id, "its worker died or lost its lease")) : decodeValue(error)?.value;
+    return {
+      ...parseStoredError(stored),
+      ...(stack && at === all.length - 1 && { stack }),
+      startedAt: dateOf(startedAt),
+      failedAt: dateOf(failedAt),
+    };
+  });
+  return {
+    id,
+    state,
+    data: decodeValue(payload)?.value,
+    priority,
+    addedAt: dateOf(record.addedAt),
+    dueAt: state === "delayed" ? dateOf(record.rank) : undefined,
+    startedAt: startedAt === 0 ? undefined : dateOf(startedAt),
+    finishedAt: isFinished ? dateOf(finishedAt) : undefined,
+    durationMs: isFinished && startedAt > 0 && startedAt >= record.readyAt ? Math.max(0, finishedAt - startedAt) : undefined,
+    group: decodeName(record.group),
+    key: decodeName(
+      record.key.subarray(1, record.key.includes(KEY_GROUP_SEPARATOR) ? record.key.indexOf(KEY_GROUP_SEPARATOR) : undefined),
+    ),
+    isCanceling: listOf(record) === CANCELING,
+    progress: decodeValue(record.progress)?.value,
+    maxAttempts: record.maxAttempts,
+    attemptsMade,
+    stalls,
+    errors,
+    result: decodeValue(record.result)?.value,
+  };
+}
+
+/** Returns the delay after this many failures. */
+export function retryDelayMs(failures: number, random: Random, backoff: Backoff = {}): number {
+  const defaults = QUEUE_BACKOFF_DEFAULT;
+  const { delayMs = defaults.delayMs, factor = defaults.factor, jitter = defaults.jitter } = backoff;
+  const { maxDelayMs = Math.max(delayMs, defaults.maxDelayMs) } = backoff;
+  if (delayMs === 0) return 0;
+  return Math.ceil(withJitter(Math.min(maxDelayMs, delayMs * factor ** (failures - 1)), random, 1 - jitter, 1));
+}
+
+export function issuesOf({ issues = [] }: SchemaResult): ValueIssue[] {
+  return Array.from(issues, ({ message, path = [] }) => ({
+    message,
+    path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)),
+  }));
+}
+
+/**
+ * Returns whether the error reports a full backlog. Unlike other OVERLOADED errors, it may never clear if the caller waits for it
+ * while holding a job.
+ */
+export function isBacklogFull(error: unknown): boolean {
+  return EngineError.is(error, "OVERLOADED") && ["maxBacklog", "queueBytes", "storeBytes"].includes(error.details.limit);
+}

@@ -1,0 +1,141 @@
+/** Follows a job with long polls, which survive failovers because each names the state that it has seen. */
+import { EngineError } from "../../../errors.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import { CANCELING, listOf, type FoundJob } from "./queue-calls.ts";
+import type { JobInfo } from "../api.ts";
+import { describeStoredError } from "../../../client/stored-error.ts";
+import { CALL_OPTIONS, checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
+import { OUTAGE_RETRY_DELAY_MS, QUEUE_WAIT_MS } from "../../../client/scope/limits.ts";
+import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
+import { toJobInfo } from "./job-records.ts";
+import { toJobId } from "./job-store.ts";
+import type { QueueContext } from "./queue-options.ts";
+
+export async function waitForResult(queue: QueueContext, id: string, options: CallOptions): Promise<unknown> {
+  checkOptions(options, CALL_OPTIONS, "options");
+  const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
+  checkTimeout(timeoutMs);
+  const wait = new JobWait(queue, id, signal);
+  wait.ended.onCancel(
+    wait.ended.cancelAfter(queue.scope.host.clock, timeoutMs, () => {
+      return new EngineError("TIMEOUT", `job ${id} did not finish within ${timeoutMs} ms`, { timeoutMs, waitedFor: "job" });
+    }),
+  );
+  const job = toJobInfo(await wait.hold(wait.untilFinished()).finally(() => wait.close()));
+  if (job.state === "completed") return job.result;
+  if (job.state === "canceled")
+    throw new EngineError("REJECTED", `job ${id} of queue ${queue.name} was canceled`, { reason: "jobCanceled" });
+  const cause = job.errors.at(-1);
+  const message = `job ${id} of queue ${queue.name} failed${cause === undefined ? "" : `: ${describeStoredError(cause)}`}`;
+  throw new EngineError("REJECTED", message, { reason: "jobFailed" }, { cause });
+}
+
+/** Unlike that of a generator, its return() also ends a pending next(). */
+export function watchJob(queue: QueueContext, id: string, options: Pick<CallOptions, "signal">): AsyncIterableIterator<JobInfo> {
+  const returned = new Cancellation();
+  const jobs = followJob(queue, id, options, returned);
+  const done = { done: true, value: undefined } as const;
+  return {
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+    next: () => jobs.next().catch((error: unknown) => (returned.isCancelled() ? done : Promise.reject(error as Error))),
+    return: () => {
+      returned.cancel(() => closedError("wait"));
+      return jobs.return(undefined);
+    },
+  };
+}
+
+async function* followJob(
+  queue: QueueContext,
+  id: string,
+  options: Pick<CallOptions, "signal">,
+  returned: Cancellation,
+): AsyncGenerator<JobInfo> {
+  checkOptions(options, new Set(["signal"]), "options");
+  const wait = new JobWait(queue, id, options.signal);
+  wait.ended.cancelWith(returned);
+  try {
+    let found = await wait.hold(wait.read(0));
+    // A job that is not retained may finish between two polls for changes. This one would still get its result.
+    const finished = isFinished(found) ? Promise.resolve(found) : wait.untilFinished();
+    finished.catch(() => {});
+    const orFinished = (error: unknown): Promise<FoundJob> => {
+      if (EngineError.is(error, "NOT_FOUND")) return finished;
+      throw error;
+    };
+    const read = (waitMs: number, version?: number): Promise<FoundJob> => wait.hold(wait.read(waitMs, version).catch(orFinished));
+    for (yield toJobInfo(found); !isFinished(found); yield toJobInfo(found)) {
+      const { version, payload, record } = found;
+      do found = await read(QUEUE_WAIT_MS, version);
+      while (found.version === version);
+      if (found.payload.length > 0) continue;
+      // A wait omits a large payload, which a debounced add can replace until the job starts.
+      if (record.key.length === 0 || record.startedAt > 0) found = { ...found, payload };
+      else if (found.record.extraBytes > 0) found = await read(0);
+    }
+  } finally {
+    wait.close();
+  }
+}
+
+function isFinished({ record }: FoundJob): boolean {
+  return listOf(record) > CANCELING;
+}
+
+class JobWait {
+  /** Canceled by the caller's signal, by closing the client, and by close(). */
+  readonly ended = new Cancellation();
+  readonly #queue: QueueContext;
+  readonly #id: string;
+  readonly #idBytes: Uint8Array;
+
+  constructor(queue: QueueContext, id: string, signal: AbortSignal | undefined) {
+    checkSignal(signal);
+    this.#queue = queue;
+    this.#id = id;
+    this.#idBytes = toJobId(id);
+    const resource = { close: async () => this.ended.cancel(() => closedError("client")) };
+    queue.scope.register(resource);
+    this.ended.onCancel(() => queue.scope.unregister(resource));
+    this.ended.onCancel(this.ended.cancelOnAbort(signal));
+  }
+
+  close(): void {
+    this.ended.cancel(() => closedError("wait"));
+  }
+
+  /** Keeps the process alive until the promise settles or the wait ends. */
+  hold<T>(promise: Promise<T>): Promise<T> {
+    const raced = this.ended.race(promise);
+    this.#queue.scope.host.keepAliveFor?.(raced);
+    return raced;
+  }
+
+  async untilFinished(): Promise<FoundJob> {
+    for (;;) {
+      const found = await this.read(QUEUE_WAIT_MS);
+      if (isFinished(found)) return found;
+    }
+  }
+
+  /** Retries during outages. Rejects with NOT_FOUND. */
+  async read(waitMs: number, version?: number): Promise<FoundJob> {
+    const queue = this.#queue;
+    for (;;) {
+      try {
+        const found = await queue.calls.getJob(queue, this.#idBytes, { waitMs, signal: this.ended.signal }, version);
+        if (found !== undefined) return found;
+        break;
+      } catch (error) {
+        this.ended.throwIfCancelled();
+        if (!isOutage(error)) throw error;
+        await this.ended.sleep(queue.scope.host.clock, OUTAGE_RETRY_DELAY_MS);
+      }
+    }
+    const message = `job ${this.#id} of queue ${queue.name} not found: it was never added, or has been removed or is no longer retained`;
+    throw new EngineError("NOT_FOUND", message, { resource: "job", id: this.#id });
+  }
+}

@@ -1,0 +1,182 @@
+/** Validates new jobs and adds them. */
+import { EngineError, invalidArgument, invalidValue, messageOf, withOverallTimeout } from "../../../errors.ts";
+import { JOB_PAYLOAD_BYTES_MAX } from "../../../core/limits.ts";
+import { randomId } from "../../../host/random.ts";
+import { toBytes } from "../../../client/calls/arguments.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import { CALL_OPTIONS, checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
+import type { SchemaResult } from "../../collections/api.ts";
+import type { JobTemplate, NewJob, QueueCommand } from "./queue-calls.ts";
+import type { AddOptions, JobPolicy } from "../api.ts";
+import type { AddResult, JobOp } from "../../../client/transaction.ts";
+import { QUEUE_ATTEMPTS_DEFAULT, QUEUE_BULK, QUEUE_STALLS_MAX_DEFAULT } from "../../../client/scope/limits.ts";
+import type { RecipeHost } from "../../../client/scope/scope.ts";
+import { decodeValue, encodeOptions, encodeValue, issuesOf, NO_BYTES, type JobOptions } from "./job-records.ts";
+import { checkAddOptions, checkNotNamed, KNOWN_ADD, toKeyArguments, type QueueContext } from "./queue-options.ts";
+
+/** Counts are stored as u32, and no job reaches more. */
+const COUNT_MAX = 0xffff_ffff;
+
+/** Generates IDs. One per client, shared by its namespaces and Queue objects. */
+interface IdSequence {
+  readonly producer: string;
+  count: number;
+}
+
+const sequences = new WeakMap<RecipeHost, IdSequence>();
+
+interface PreparedJob {
+  readonly id: string;
+  readonly command: QueueCommand & NewJob;
+  /** Set if the schema is asynchronous. Rejects with INVALID_VALUE. */
+  readonly validation: Promise<void> | undefined;
+}
+
+export class Producer {
+  readonly #queue: QueueContext;
+  readonly #sequence: IdSequence;
+
+  constructor(queue: QueueContext) {
+    const { host } = queue.scope;
+    this.#queue = queue;
+    this.#sequence = sequences.get(host) ?? { producer: randomId(host.random), count: 0 };
+    sequences.set(host, this.#sequence);
+  }
+
+  add(data: unknown, options: AddOptions & CallOptions, thirdArgument?: unknown): Promise<AddResult> {
+    try {
+      if (typeof data === "string") checkNotNamed(options, thirdArgument);
+      const job = this.#prepare(data, options, KNOWN_ADD);
+      return job.validation?.then(() => this.#send(job, options)) ?? this.#send(job, options);
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  async addBulk(
+    inputs: readonly (AddOptions & { readonly data: unknown })[],
+    options: CallOptions,
+  ): Promise<readonly AddResult[]> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const { signal, timeoutMs } = options;
+    checkTimeout(timeoutMs);
+    const { clock } = this.#queue.scope.host;
+    const startedAt = clock.now();
+    if (!Array.isArray(inputs)) throw invalidArgument("jobs", `must be an array, got ${describeValue(inputs)}`);
+    const jobs = Array.from(inputs as readonly (typeof inputs)[number][], (input) => {
+      if (typeof input !== "object" || input === null || !("data" in input))
+        throw invalidArgument("jobs", `each must be { data, ...options }, got ${describeValue(input)}`);
+      const { data, ...jobOptions } = input;
+      return this.#prepare(data, jobOptions);
+    });
+    for (const { validation } of jobs) if (validation !== undefined) await validation;
+    const results: AddResult[] = [];
+    while (results.length < jobs.length) {
+      let bytes = 0;
+      const page = jobs.slice(results.length, results.length + QUEUE_BULK.maxJobs);
+      const fitting = page.filter(({ command }) => (bytes += command.payload.length) <= QUEUE_BULK.maxBytes);
+      const call = { signal, timeoutMs: timeoutMs && Math.max(0, Math.ceil(startedAt + timeoutMs - clock.now())) };
+      const outcomes = await Promise.allSettled(fitting.map((job) => this.#send(job, call)));
+      for (const outcome of outcomes) if (outcome.status === "fulfilled") results.push(outcome.value);
+      const errors = outcomes.flatMap((outcome) => (outcome.status === "rejected" ? [outcome.reason as EngineError] : []));
+      if (errors.length === 0) continue;
+      const { code, message, details } = errors[0]!;
+      const mayHaveApplied = results.length > 0 || errors.some((error) => error.mayHaveApplied);
+      const failure = new EngineError(code, message, details, { mayHaveApplied, cause: errors[0] });
+      throw timeoutMs === undefined ? failure : withOverallTimeout(failure, timeoutMs);
+    }
+    return results;
+  }
+
+  addOp(data: unknown, options: AddOptions): JobOp {
+    const { id, command, validation } = this.#prepare(data, options);
+    if (validation !== undefined) throw invalidArgument("schema", "must be synchronous for addOp(); use add() instead");
+    return this.#queue.calls.toOp(this.#queue, id, command);
+  }
+
+  /** Validates the job of a schedule. It has no trace context, which would make every upsert differ. */
+  async toTemplate(name: string, data: unknown, options: JobPolicy & Pick<AddOptions, "group">): Promise<JobTemplate> {
+    const { command, validation } = this.#prepare(data, { ...options, id: name });
+    await validation;
+    return { ...command, options: encodeOptions({ ...this.#toJobOptions(options), isScheduled: true }) };
+  }
+
+  #toJobOptions({ backoff, attemptTimeoutMs }: JobPolicy, traceparent?: string): JobOptions {
+    const { defaults } = this.#queue;
+    return { backoff: backoff ?? defaults.backoff, attemptTimeoutMs: attemptTimeoutMs ?? defaults.attemptTimeoutMs, traceparent };
+  }
+
+  #send({ id, command }: PreparedJob, options: CallOptions): Promise<AddResult> {
+    const queue = this.#queue;
+    const added = queue.calls.add(queue, id, command, options);
+    if (command.settings === undefined) return added;
+    return added.then((result) => {
+      queue.unsavedSettings = undefined;
+      return result;
+    });
+  }
+
+  #prepare(data: unknown, options: AddOptions, known?: ReadonlySet<string>): PreparedJob {
+    checkAddOptions(options, known);
+    const { prefix, defaults, scope, unsavedSettings } = this.#queue;
+    const { key, keyMs, delayMs = options.delayMs ?? 0 } = toKeyArguments(options);
+    const id = options.id ?? this.#nextId();
+    const payload = toPayload(data, prefix, id);
+    const command = {
+      kind: "add",
+      settings: unsavedSettings,
+      id: toBytes(id, "id"),
+      options: encodeOptions(this.#toJobOptions(options, scope.host.tracing?.activeTraceparent())),
+      group: options.group === undefined ? NO_BYTES : toBytes(options.group, "group"),
+      key,
+      keyMs,
+      payload,
+      priority: options.priority ?? defaults.priority ?? 0,
+      delayMs: Math.ceil(delayMs),
+      maxAttempts: Math.min(COUNT_MAX, options.maxAttempts ?? defaults.maxAttempts ?? QUEUE_ATTEMPTS_DEFAULT),
+      maxStalls: Math.min(COUNT_MAX, options.maxStalls ?? defaults.maxStalls ?? QUEUE_STALLS_MAX_DEFAULT),
+    } as const;
+    return { id, command, validation: this.#validate(payload, id) };
+  }
+
+  /** The random suffix keeps anyone who may choose IDs from taking this one first. IDs that ascend are cheaper to index. */
+  #nextId(): string {
+    const count = (++this.#sequence.count).toString(36).padStart(5, "0");
+    return `${this.#sequence.producer}-${count}-${(this.#queue.scope.host.random.uint32() >>> 2).toString(36)}`;
+  }
+
+  /** Validates what a worker will read, so that a payload that does not survive JSON is rejected now. */
+  #validate(payload: Uint8Array, id: string): Promise<void> | undefined {
+    const { schema, prefix } = this.#queue;
+    if (schema === undefined) return undefined;
+    const check = (result: SchemaResult): void => {
+      if (result.issues !== undefined) throw invalidValue(prefix + id, issuesOf(result));
+    };
+    const result = schema["~standard"].validate(decodeValue(payload)!.value);
+    if (!("then" in result)) {
+      check(result);
+      return undefined;
+    }
+    const validation = result.then(check);
+    // Prevent an unhandled rejection if the caller throws for another job before awaiting this one.
+    validation.catch(() => {});
+    return validation;
+  }
+}
+
+function toPayload(data: unknown, prefix: string, id: string): Uint8Array {
+  // JSON.stringify() would drop it silently.
+  if (typeof data === "function")
+    throw invalidArgument("data", "must be a JSON value, got a function; pass a handler to work() instead");
+  let payload: Uint8Array;
+  try {
+    payload = encodeValue(data);
+  } catch (error) {
+    throw invalidValue(prefix + id, [{ message: `cannot be encoded as JSON: ${messageOf(error)}` }]);
+  }
+  if (payload.length <= JOB_PAYLOAD_BYTES_MAX) return payload;
+  throw invalidArgument(
+    "data",
+    `a job may take ${JOB_PAYLOAD_BYTES_MAX} bytes, got ${payload.length}: store the payload elsewhere`,
+  );
+}

@@ -1,0 +1,208 @@
+/** A worker session, which lasts as long as one lease. The lease owns the session's claims. */
+import { EngineError } from "../../../errors.ts";
+import { assert } from "../../../core/assert.ts";
+import { QUEUE_EXCHANGE_JOBS_MAX } from "../../../core/limits.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import type { Clock } from "../../../host/clock.ts";
+import { Wakeup } from "../../../host/wakeup.ts";
+import type { Lease } from "../../../client/lease.ts";
+import type { Claim, Settlement, SettlementResult } from "./queue-calls.ts";
+import type { WorkerStats } from "../api.ts";
+import { QUEUE_START_SLICE_MS, QUEUE_WAIT_MS } from "../../../client/scope/limits.ts";
+import { closedError } from "../../../client/scope/recipe-errors.ts";
+import type { Supervisor } from "../../../client/supervision/supervisor.ts";
+import { Attempt, type AttemptSession, type AttemptWorker } from "./attempt.ts";
+import { Dispatcher, type DispatcherHost } from "./dispatcher.ts";
+import type { QueueContext } from "./queue-options.ts";
+
+export interface SessionHost extends AttemptWorker, Pick<Supervisor, "repeat"> {
+  readonly concurrency: number;
+  /** The number of running handlers, including those of earlier sessions. */
+  readonly active: number;
+  onActiveChanged(by: number): void;
+}
+
+export class WorkerSession implements DispatcherHost, AttemptSession {
+  readonly id: string;
+  readonly worker: SessionHost;
+  readonly queue: QueueContext;
+  readonly lease: Lease;
+  readonly lost: Cancellation = new Cancellation();
+  /** Canceled when the session is lost or the worker closes. */
+  readonly stopping: Cancellation = new Cancellation();
+  /** Canceled when the session has stopped, and none of its jobs is running or unsettled. */
+  readonly drained: Cancellation = new Cancellation();
+  readonly #clock: Clock;
+  readonly #dispatcher: Dispatcher;
+  /** Canceled when the session has nothing more to send. */
+  readonly #ended = new Cancellation();
+  /** The attempts whose outcome has not been recorded yet, and those among them whose handlers have not returned. */
+  readonly #attempts = new Set<Attempt>();
+  readonly #running = new Set<Attempt>();
+  /** In claim order. */
+  readonly #unstarted: Attempt[] = [];
+  readonly #wakeups: Wakeup[] = [];
+  /** The runs that were canceled at the last poll, which can overtake the response with their claims. */
+  #canceled = { tokens: new Set<number>(), version: 0 };
+
+  constructor(worker: SessionHost, lease: Lease) {
+    this.id = lease.id;
+    this.worker = worker;
+    this.queue = worker.queue;
+    this.lease = lease;
+    this.#clock = worker.queue.scope.host.clock;
+    this.#dispatcher = new Dispatcher(this);
+    this.lost.cancelOnAbort(lease.signal, (reason) => reason as EngineError);
+    this.lost.onCancel(() => {
+      for (const attempt of this.#running) attempt.markLost(this.lost.reason!);
+      this.abortAttempts(this.lost.reason!);
+      this.#checkDrained();
+    });
+    this.stopping.cancelWith(this.lost);
+    this.stopping.onCancel(() => this.notify());
+    this.#ended.cancelWith(this.lost);
+    this.#ended.cancelWith(this.drained);
+    this.#ended.onCancel(() => this.notify());
+  }
+
+  get concurrency(): number {
+    return this.worker.concurrency;
+  }
+
+  get running(): number {
+    return this.worker.active;
+  }
+
+  /** As many finished jobs as it has slots may still wait for their outcome to be recorded. */
+  get freeSlots(): number {
+    const { concurrency, active } = this.worker;
+    return Math.max(0, Math.min(concurrency - active, 2 * concurrency - this.#attempts.size));
+  }
+
+  run(): void {
+    const dispatcher = this.#dispatcher;
+    this.#repeat(async () => {
+      const delayMs = await dispatcher.step(this.#attempts.size > 0);
+      this.#checkDrained();
+      return delayMs;
+    });
+    this.#repeat(() => dispatcher.waitForJobs());
+    this.#repeat(() => this.#watchRegistration());
+  }
+
+  /** Stops all requests, even if jobs are still running. */
+  end(): void {
+    this.#ended.cancel(() => closedError("worker"));
+    this.#dispatcher.isolation.release();
+  }
+
+  notify(): void {
+    for (const wakeup of this.#wakeups) wakeup.notify();
+  }
+
+  count(counter: keyof WorkerStats): void {
+    this.worker.count(counter);
+  }
+
+  settle(settlement: Settlement): Promise<SettlementResult> {
+    return this.#dispatcher.settle(settlement);
+  }
+
+  start(claims: readonly Claim[]): void {
+    if (this.#ended.isCancelled()) return;
+    const isStarting = this.#unstarted.length > 0;
+    for (const claim of claims) {
+      const attempt = new Attempt(this, claim);
+      this.#attempts.add(attempt);
+      this.#running.add(attempt);
+      this.#unstarted.push(attempt);
+      if (this.#canceled.tokens.has(claim.token)) attempt.markCanceled();
+    }
+    this.worker.onActiveChanged(claims.length);
+    if (!isStarting) this.#startSome();
+  }
+
+  onHandlerEnded(attempt: Attempt): void {
+    this.#running.delete(attempt);
+    this.#dispatcher.isolation.onEnded(attempt.claim);
+    this.worker.onActiveChanged(-1);
+    assert(this.worker.active >= this.#running.size, "every running handler occupies a slot of its worker");
+    if (this.lost.isCancelled()) this.#checkDrained();
+  }
+
+  abortAttempts(reason: EngineError): void {
+    for (const { cancellation } of this.#attempts) cancellation.cancel(() => reason);
+  }
+
+  /** Gives up the lease, so that all of this session's jobs are requeued. */
+  abandon(reason: string): void {
+    const message = `worker of queue ${this.queue.name} gave up its jobs: ${reason}`;
+    this.lost.cancel(() => new EngineError("LOST", message, { resource: "lease", name: this.id }));
+  }
+
+  /**
+   * Starts each handler in a callback of its own, and returns to the event loop if they take long. Handlers that block
+   * the thread would otherwise run back to back, and add up to a worker that seems dead.
+   */
+  #startSome(): void {
+    const startedAt = this.#clock.now();
+    const startNext = (): void => {
+      if (this.#clock.now() - startedAt < QUEUE_START_SLICE_MS) this.#startNext();
+    };
+    const later = Math.min(this.#unstarted.length, QUEUE_EXCHANGE_JOBS_MAX) - 1;
+    for (let i = 0; i < later; i++) this.#clock.defer(startNext);
+    if (later > 0) this.#clock.defer(() => this.#unstarted.length > 0 && this.#clock.defer(() => this.#startSome()));
+    this.#startNext();
+  }
+
+  #startNext(): void {
+    const attempt = this.#unstarted.shift();
+    if (attempt === undefined) return;
+    // A job that has not started when the worker closes is requeued without running.
+    if (this.stopping.isCancelled()) attempt.cancellation.cancelWith(this.stopping);
+    const done = (): void => {
+      this.#attempts.delete(attempt);
+      this.notify();
+    };
+    attempt.run().then(done, (error: unknown) => {
+      done();
+      if (this.lost.isCancelled()) return;
+      this.worker.report(error, { jobId: attempt.id });
+      // The job would otherwise stay active for as long as this worker lives.
+      this.abandon(`job ${attempt.id} could not be read`);
+    });
+  }
+
+  #checkDrained(): void {
+    if (!this.stopping.isCancelled()) return;
+    const isDrained = this.lost.isCancelled()
+      ? this.#running.size === 0
+      : this.#attempts.size === 0 && this.#dispatcher.isSettled;
+    if (isDrained) this.drained.cancelWith(this.stopping);
+  }
+
+  /** Notices at once if a job is canceled, the lease is revoked, or a restore has removed the worker. */
+  async #watchRegistration(): Promise<number> {
+    const { queue, id: lease } = this;
+    if (!this.#dispatcher.isRegistered) return Number.POSITIVE_INFINITY;
+    const { isAlive, canceled, version } = await queue.calls.waitForWorker(
+      queue,
+      { kind: "worker", lease, version: this.#canceled.version },
+      { waitMs: QUEUE_WAIT_MS, signal: this.#ended.signal },
+    );
+    this.#canceled = { tokens: new Set(canceled), version };
+    for (const attempt of this.#running) if (this.#canceled.tokens.has(attempt.claim.token)) attempt.markCanceled();
+    if (!isAlive && !this.#ended.isCancelled()) this.abandon("its lease expired or was revoked");
+    return 0;
+  }
+
+  /** Calls `step` whenever something changes, and after the delay that it returns. Errors are retried with backoff. */
+  #repeat(step: () => Promise<number>): void {
+    const wakeup = new Wakeup(this.#clock);
+    this.#wakeups.push(wakeup);
+    void this.worker.repeat(this.#ended, async () => {
+      const delayMs = await step();
+      if (!this.#ended.isCancelled()) await wakeup.wait(delayMs);
+    });
+  }
+}

@@ -1,0 +1,105 @@
+/** Runs one worker session after another until it is closed. See the QueueWorker interface. */
+import type { QueueHandler, QueueWorker, WorkerStats, WorkOptions } from "../api.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { ABORT_WAIT_MS } from "../../../client/limits.ts";
+import { QUEUE_METRICS_QUEUES_MAX } from "../../../client/scope/limits.ts";
+import { checkCallback } from "../../locks/client/lock-request.ts";
+import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
+import { Supervisor } from "../../../client/supervision/supervisor.ts";
+import { checkConcurrency, checkWorkOptions, type QueueContext } from "./queue-options.ts";
+import { WorkerSession, type SessionHost } from "./worker-session.ts";
+
+type Counters = Record<keyof WorkerStats, number>;
+
+function createCounters(): Counters {
+  return { completed: 0, retried: 0, failed: 0, canceled: 0, stalled: 0, claims: 0, wastedClaims: 0 };
+}
+
+export class Worker extends Supervisor implements QueueWorker, SessionHost {
+  readonly queue: QueueContext;
+  concurrency: number;
+  readonly handler: QueueHandler;
+  active = 0;
+  readonly #options: WorkOptions;
+  readonly #counters = createCounters();
+  /** The totals of all of the client's workers for this queue, if it has metrics. */
+  readonly #totals: Counters;
+  #session: WorkerSession | undefined;
+
+  /** Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
+  constructor(queue: QueueContext, options: WorkOptions, handler: QueueHandler) {
+    checkWorkOptions(options, queue.scope.host);
+    checkCallback(handler, "handler");
+    const { scope, name } = queue;
+    super(scope, "queue", name, options);
+    const { queueStats } = scope.host;
+    this.queue = queue;
+    this.#options = { ...options };
+    this.concurrency = options.concurrency ?? 1;
+    this.handler = (job, context) => this.call(() => handler(job, context));
+    this.#totals = queueStats?.get(name) ?? createCounters();
+    if (queueStats !== undefined && (queueStats.has(name) || queueStats.size < QUEUE_METRICS_QUEUES_MAX))
+      queueStats.set(name, this.#totals);
+    this.start(["queue", scope.namespace, name, options.id]);
+  }
+
+  protected isRunning(): boolean {
+    return this.#session?.lost.isCancelled() === false;
+  }
+
+  get stats(): WorkerStats {
+    return { ...this.#counters };
+  }
+
+  setConcurrency(concurrency: number): void {
+    checkConcurrency(concurrency ?? Number.NaN);
+    this.concurrency = concurrency;
+    this.#session?.notify();
+  }
+
+  count(counter: keyof WorkerStats): void {
+    this.#counters[counter]++;
+    this.#totals[counter]++;
+  }
+
+  onActiveChanged(by: number): void {
+    this.active += by;
+    this.#session?.notify();
+  }
+
+  protected async runSession(): Promise<never> {
+    const { queue } = this;
+    const { scope } = queue;
+    const { ttlMs = scope.host.ttlMs, maxAppLagMs } = this.#options;
+    const { stopping, aborting } = this.shutdown;
+    const { signal } = stopping;
+    // Fails if the server cannot run queues or the user may not read this one.
+    await queue.calls.counts(queue, { signal });
+    const lease = await scope.client.lease(toRecipeLease(scope.host, { ttlMs, maxAppLagMs, signal }));
+    const session = (this.#session = new WorkerSession(this, lease));
+    const undoStop = session.stopping.cancelWith(stopping);
+    const undoAbort = aborting.onCancel(() => session.abortAttempts(aborting.reason!));
+    session.run();
+    await session.stopping.wait();
+    const isDrained = await this.#drain(session);
+    session.end();
+    // Handlers that ignore their signals may still be running, so their jobs wait for the lease to expire.
+    if (isDrained) await lease.close();
+    lease.abandon();
+    undoStop();
+    undoAbort();
+    throw session.stopping.reason!;
+  }
+
+  /** Waits for the session's jobs, and resolves with whether all of them have ended. */
+  async #drain({ drained, lost, stopping }: WorkerSession): Promise<boolean> {
+    const deadline = new Cancellation();
+    const waitBriefly = (): void =>
+      void deadline.onCancel(deadline.cancelAfter(this.scope.host.clock, ABORT_WAIT_MS, () => lost.reason!));
+    deadline.onCancel(lost.onCancel(waitBriefly));
+    deadline.onCancel(deadline.cancelWith(this.shutdown.ended));
+    await Promise.race([drained.wait(), deadline.wait()]);
+    deadline.cancelWith(stopping);
+    return drained.isCancelled();
+  }
+}

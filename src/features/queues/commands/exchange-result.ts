@@ -1,0 +1,118 @@
+/**
+ * The body of an exchange's result. `bytes` is a u32 length followed by that many bytes.
+ *
+ *   result   u8 hasMore | u8 hasSuspects | u32 settlements | u8 state of the job ... | claim ...
+ *   claim    bytes id | f64 token | f64 addedAt | f64 priority | u32 attemptsMade | u32 maxAttempts | u32 stalls
+ *            | u32 maxStalls | u32 deferrals | u8 wasStalled | bytes group | bytes options | u8 omitsPayload
+ *            | bytes payload | bytes progress
+ */
+import { ByteReader } from "../../../core/byte-reader.ts";
+import type { ByteWriter } from "../../../core/bytes.ts";
+import type { JobRecord } from "../state/queue-records.ts";
+
+/** What a settlement did to its job. "lost" means that the claim was no longer valid, so nothing changed. */
+export type SettlementResult = "lost" | "completed" | "retried" | "failed" | "released" | "canceled";
+
+export interface Claim extends Readonly<
+  Pick<
+    JobRecord,
+    | "addedAt"
+    | "priority"
+    | "attemptsMade"
+    | "maxAttempts"
+    | "stalls"
+    | "maxStalls"
+    | "deferrals"
+    | "wasStalled"
+    | "group"
+    | "options"
+  >
+> {
+  readonly id: Uint8Array;
+  readonly token: number;
+  /** Undefined if it did not fit together with the progress. Both must then be looked up. */
+  readonly payload: Uint8Array | undefined;
+  readonly progress: Uint8Array;
+}
+
+export interface ExchangeResult {
+  /** Whether more jobs could be claimed now, and whether suspects could. */
+  readonly hasMore: boolean;
+  readonly hasSuspects: boolean;
+  readonly settled: readonly SettlementResult[];
+  readonly claims: readonly Claim[];
+}
+
+/** The size of a result without its settlements and claims, and of a claim without its byte arrays. */
+export const EXCHANGE_FIXED_BYTES = 6;
+export const CLAIM_FIXED_BYTES = 66;
+
+const RESULTS: readonly SettlementResult[] = ["lost", "completed", "retried", "failed", "released", "canceled"];
+const EMPTY = new Uint8Array(0);
+const reader = new ByteReader();
+
+/** Starts a result at the start of the writer. Call writeClaim() for each claim, then endExchangeResult(). */
+export function beginExchangeResult(writer: ByteWriter, settled: readonly SettlementResult[]): void {
+  writer.length = 0;
+  writer.u8(0);
+  writer.u8(0);
+  writer.u32(settled.length);
+  for (const result of settled) writer.u8(RESULTS.indexOf(result));
+}
+
+/** `job` must be active. */
+export function writeClaim(writer: ByteWriter, id: Uint8Array, job: JobRecord, payload: Uint8Array | undefined): void {
+  writer.bytes(id);
+  writer.f64(job.tiebreak);
+  writer.f64(job.addedAt);
+  writer.f64(job.priority);
+  writer.u32(job.attemptsMade);
+  writer.u32(job.maxAttempts);
+  writer.u32(job.stalls);
+  writer.u32(job.maxStalls);
+  writer.u32(job.deferrals);
+  writer.u8(Number(job.wasStalled));
+  writer.bytes(job.group);
+  writer.bytes(job.options);
+  writer.u8(Number(payload === undefined));
+  writer.bytes(payload ?? EMPTY);
+  writer.bytes(payload === undefined ? EMPTY : job.progress);
+}
+
+export function endExchangeResult(writer: ByteWriter, hasMore: boolean, hasSuspects: boolean): void {
+  writer.setU8(0, Number(hasMore));
+  writer.setU8(1, Number(hasSuspects));
+}
+
+/** The claims alias `bytes`. Returns undefined if they are malformed. */
+export function readExchangeResult(bytes: Uint8Array): ExchangeResult | undefined {
+  reader.open(bytes);
+  const [hasMore, hasSuspects] = [reader.flag(), reader.flag()];
+  const settled = Array.from(reader.bytes(), (code) => RESULTS[code] ?? "lost");
+  const claims: Claim[] = [];
+  while (reader.hasMore) {
+    claims.push({
+      id: reader.bytes(),
+      token: reader.f64(),
+      addedAt: reader.f64(),
+      priority: reader.f64(),
+      attemptsMade: reader.u32(),
+      maxAttempts: reader.u32(),
+      stalls: reader.u32(),
+      maxStalls: reader.u32(),
+      deferrals: reader.u32(),
+      wasStalled: reader.flag(),
+      group: reader.bytes(),
+      options: reader.bytes(),
+      payload: readPayload(),
+      progress: reader.bytes(),
+    });
+  }
+  return reader.close() ? { hasMore, hasSuspects, settled, claims } : undefined;
+}
+
+function readPayload(): Uint8Array | undefined {
+  const isOmitted = reader.flag();
+  const payload = reader.bytes();
+  return isOmitted ? undefined : payload;
+}

@@ -1,0 +1,64 @@
+/** Fuzzes what decodes untrusted bytes. queue-model.simulation.test.ts has longer runs. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { SimRandom } from "../../../testing/simulated/sim-random.ts";
+import { mapKeyToBytes } from "../../../core/bytes.ts";
+import { packQueueCommand, readQueueCommand } from "./queue-command.ts";
+import { listNamedRecords } from "../state/queue-listings.ts";
+import { decodeFoundJobs, isQueueLookup, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
+import { QueueCommandGenerator } from "../test/queue-commands.ts";
+import { corrupt, EDGE_NUMBERS, FUZZ_TARGETS, simulate } from "../test/queue-fuzzer.ts";
+
+const OWNER = mapKeyToBytes("q/");
+const LEASE = "0000000000000001";
+const LOOKUPS: readonly QueueLookup[] = [
+  { kind: "job", id: "j1", version: 1 },
+  { kind: "jobs", lists: [0, 0, 2, 4, 7], after: [0, 0, 0], limit: 2, isReversed: true },
+  { kind: "worker", lease: LEASE, version: 0 },
+  { kind: "claimable", lease: LEASE, capacity: 1, wantsSuspect: false },
+  ...(["groups", "schedules", "workers"] as const).map((kind) => ({ kind, from: "", limit: 1 })),
+];
+
+test("a corrupt command is either rejected, or decoded to one with the same encoding", () => {
+  const random = new SimRandom(1);
+  const generator = new QueueCommandGenerator(random, 12);
+  const hints = { lease: LEASE, serial: 7, claims: [1, 2].map((token) => ({ id: Uint8Array.of(token), token })) };
+  for (let round = 0; round < 5_000; round++) {
+    const packed = packQueueCommand(generator.command(hints)).slice();
+    assert.deepEqual(packQueueCommand(readQueueCommand(packed)!), packed);
+    assert.equal(readQueueCommand(packed.subarray(0, random.below(packed.length))), undefined);
+    const command = readQueueCommand(corrupt(packed, random));
+    if (command !== undefined) assert.equal(packQueueCommand(command).length, packed.length);
+  }
+});
+
+test("corrupt commands or records of queues cause no exception, endless upkeep or divergence", () => {
+  for (const target of FUZZ_TARGETS) for (let seed = 1; seed <= 2; seed++) simulate({ seed, steps: 200, target });
+});
+
+test("a lookup with any JSON in one of its fields is rejected, or served within its limit", () => {
+  const random = new SimRandom(3);
+  const { queues } = simulate({ seed: 1, steps: 100, target: "records" });
+  const { store } = queues;
+  const texts = ["", "1", "\ud800", "\u20ac", "0".repeat(16), ...LOOKUPS.map(({ kind }) => kind)];
+  const values: unknown[] = [...EDGE_NUMBERS, ...texts, null, true, {}, [], [[]], [5, 5], [0, 0, 0]];
+  let items = 0;
+  for (let round = 0; round < 5_000; round++) {
+    const valid = random.pick(LOOKUPS);
+    const value = random.chance(0.2) ? [0, random.pick(EDGE_NUMBERS), random.pick(EDGE_NUMBERS)] : random.pick(values);
+    const query = JSON.parse(JSON.stringify({ ...valid, [random.pick(Object.keys(valid))]: value })) as QueueLookup;
+    if (!isQueueLookup(query)) continue;
+    if (query.kind === "job") store.findJob(OWNER, mapKeyToBytes(query.id));
+    else if (query.kind === "worker" || query.kind === "claimable") readWorkerState(store, OWNER, query.lease);
+    else if ("limit" in query) {
+      const queue = store.findQueue(OWNER);
+      const page =
+        query.kind === "jobs"
+          ? decodeFoundJobs(listJobs(store, queue, query))!.jobs
+          : listNamedRecords(queues, queue, query).items;
+      assert.ok(page.length <= query.limit);
+      items += page.length;
+    }
+  }
+  assert.ok(items > 0);
+});

@@ -1,0 +1,248 @@
+/** The calls that show and control queues. Jobs have no index, so a search is a scan that is bounded per call. */
+import { createHash } from "node:crypto";
+import type { PageOptions } from "../../../client/common-types.ts";
+import type { JobInfo, JobState, Queue } from "../api.ts";
+import { describeStoredError } from "../../../client/stored-error.ts";
+import { checkChoice } from "../../../client/validation.ts";
+import { EngineError, messageOf } from "../../../errors.ts";
+import { encodeText } from "../../../host/text.ts";
+import { QUEUE_NAME_LENGTH_MAX } from "../../../client/scope/limits.ts";
+import * as limits from "../../../dashboard/limits.ts";
+import type { FailureGroup, JobAction, JobFilter, JobScan, JobSummary, QueueName } from "../../../dashboard/protocol.ts";
+import { encodeBase64, staleViewError, type CallParams, type DashboardHandlers, type HandlerContext } from "../../../dashboard/calls/handler.ts";
+
+/** A multiple of three, so that fingerprints can be concatenated in base64. */
+const FINGERPRINT_BYTES = 12;
+
+export const QUEUE_READS: DashboardHandlers<
+  "queues" | "queue" | "activity" | "jobs" | "job" | "failures" | "previewJobs" | "groups" | "workers" | "jobSchedules"
+> = {
+  queues: (_params, { client, signal }) => client.inspect.queues({ limit: limits.DASHBOARD_PAGE_ROWS, signal }),
+
+  async queue(params, context) {
+    const [queue, { signal }] = [queueOf(params, context), context];
+    return { prefix: queue.prefix, counts: await queue.counts({ signal }), settings: await queue.getSettings({ signal }) };
+  },
+
+  activity: (params, context) => queueOf(params, context).getActivity({ signal: context.signal }),
+
+  async jobs(params, context) {
+    const queue = queueOf(params, context);
+    const { state, text, isMatch, isFiltered } = readFilter(params);
+    const jobs: JobSummary[] = [];
+    const options = { ...pageOf(params, context), state, ...(!isFiltered && { limit: limits.DASHBOARD_PAGE_JOBS }) };
+    const scan = await scanJobs(queue, options, (page) => {
+      jobs.push(...page.filter(isMatch).map(toJobSummary));
+      return !isFiltered || jobs.length >= limits.DASHBOARD_PAGE_JOBS;
+    });
+    const exact = text && text.length <= QUEUE_NAME_LENGTH_MAX ? await queue.get(text, { signal: context.signal }) : undefined;
+    return { ...scan, jobs, exact: exact && toJobSummary(exact) };
+  },
+
+  async job(params, context) {
+    const job = await queueOf(params, context).get(params.text("id"), { signal: context.signal });
+    if (job === undefined) return { job };
+    const fingerprint = fingerprintOf(job);
+    const encode = (value: unknown): string => encodeBase64(encodeText(toJson(value)));
+    const isKnown = fingerprint === params.optional("text", "fingerprint");
+    const values = isKnown ? undefined : { data: encode(job.data), result: encode(job.result) };
+    return { job: { ...toJobSummary(job), progress: toJson(job.progress), errors: job.errors, fingerprint, values } };
+  },
+
+  async failures(params, context) {
+    const groups = new Map<string, FailureGroup>();
+    let more = false;
+    const scan = await scanJobs(queueOf(params, context), { ...pageOf(params, context), state: "failed" }, (page) => {
+      for (const job of page) {
+        const pattern = errorPatternOf(job);
+        const group = groups.get(pattern);
+        if (group !== undefined) Object.assign(group, { count: group.count + 1, firstAt: job.finishedAt });
+        else if (groups.size === limits.DASHBOARD_PAGE_ROWS) more = true;
+        else groups.set(pattern, { pattern, count: 1, firstAt: job.finishedAt, latest: toJobSummary(job) });
+      }
+      return false;
+    });
+    return { ...scan, groups: [...groups.values()].toSorted((a, b) => b.count - a.count), more };
+  },
+
+  async previewJobs(params, context) {
+    const { state, isMatch } = readFilter(params);
+    const sample: JobSummary[] = [];
+    const fingerprints: string[] = [];
+    const scan = await scanJobs(queueOf(params, context), { ...pageOf(params, context), state }, (page) => {
+      for (const job of page.filter(isMatch))
+        if (fingerprints.push(fingerprintOf(job)) <= limits.DASHBOARD_PAGE_JOBS) sample.push(toJobSummary(job));
+      return false;
+    });
+    return { ...scan, count: fingerprints.length, sample, selection: fingerprints.join("") };
+  },
+
+  groups: (params, context) => queueOf(params, context).listGroups(pageOf(params, context)),
+
+  workers: (params, context) => queueOf(params, context).listWorkers(pageOf(params, context)),
+
+  async jobSchedules(params, context) {
+    const { schedules, cursor } = await queueOf(params, context).listSchedules(pageOf(params, context));
+    return { schedules: schedules.map((schedule) => ({ ...schedule, data: toExcerpt(toJson(schedule.data)) })), cursor };
+  },
+};
+
+export const QUEUE_WRITES: DashboardHandlers<
+  "pauseQueue" | "pauseGroup" | "setLimits" | "removeJobSchedule" | "changeJob" | "changeJobs"
+> = {
+  pauseQueue: (params, context) =>
+    queueOf(params, context)[params.flag("isPaused") ? "pause" : "resume"]({ signal: context.signal }),
+
+  pauseGroup(params, context) {
+    const [queue, { signal }] = [queueOf(params, context), context];
+    const [group, forMs] = [params.text("group"), params.optional("number", "forMs")];
+    return forMs === 0 ? queue.resumeGroup(group, { signal }) : queue.pauseGroup(group, { forMs, signal });
+  },
+
+  setLimits(params, context) {
+    const [queue, { signal }] = [queueOf(params, context), context];
+    const [group, concurrency] = [params.optional("text", "group"), params.optional("number", "concurrency")];
+    const max = params.optional("number", "max");
+    const rateLimit = max === undefined ? undefined : { max, windowMs: params.number("windowMs") };
+    if (group !== undefined) return queue.configureGroup(group, { concurrency, rateLimit }, { signal });
+    const noRateLimit = { max: Infinity, windowMs: 1_000 };
+    return queue.configure({ globalConcurrency: concurrency ?? Infinity, rateLimit: rateLimit ?? noRateLimit }, { signal });
+  },
+
+  async removeJobSchedule(params, context) {
+    if (!(await queueOf(params, context).removeSchedule(params.text("schedule"), { signal: context.signal })))
+      throw staleViewError("the schedule has already been removed");
+  },
+
+  async changeJob(params, context) {
+    const [queue, action, { signal }] = [queueOf(params, context), readAction(params), context];
+    const job = await queue.get(params.text("id"), { signal });
+    const isUnchanged = job !== undefined && fingerprintOf(job) === params.text("fingerprint");
+    if (!isUnchanged || !(await applyAction(queue, action, job, signal)))
+      throw staleViewError("the job has changed since you saw it, so nothing was done");
+  },
+
+  /** Scans again instead of keeping the preview, so that any member can serve either call. */
+  async changeJobs(params, context) {
+    const [queue, action, state] = [queueOf(params, context), readAction(params), params.text("state") as JobState];
+    const selection = Buffer.from(params.base64("selection"));
+    const maxBytes = FINGERPRINT_BYTES * limits.DASHBOARD_SCAN_PAGES_MAX * limits.DASHBOARD_PAGE_ROWS;
+    const selected = new Set<string>();
+    for (let at = 0; at < Math.min(selection.length, maxBytes); at += FINGERPRINT_BYTES)
+      selected.add(selection.toString("base64", at, at + FINGERPRINT_BYTES));
+    const ids: string[] = [];
+    // Jobs that have arrived since the preview come first, so this scan may have to go further.
+    const options = { ...pageOf(params, context), state, maxPages: 2 * limits.DASHBOARD_SCAN_PAGES_MAX };
+    await scanJobs(queue, options, (page) => {
+      for (const job of page) if (selected.delete(fingerprintOf(job))) ids.push(job.id);
+      return selected.size === 0;
+    });
+    // Oldest first, so that retried jobs keep their order.
+    ids.reverse();
+    let changed = 0;
+    while (ids.length > 0) {
+      const batch = ids
+        .splice(0, limits.DASHBOARD_PAGE_ROWS)
+        .map((id) => applyAction(queue, action, { id, state }, context.signal));
+      const outcomes = await Promise.allSettled(batch);
+      changed += outcomes.filter((outcome) => outcome.status === "fulfilled" && outcome.value).length;
+      for (const outcome of outcomes) {
+        // A job that has become active or has been superseded is skipped.
+        if (outcome.status === "fulfilled" || EngineError.is(outcome.reason, "REJECTED")) continue;
+        if (changed === 0) throw outcome.reason;
+        return { changed, error: messageOf(outcome.reason) };
+      }
+    }
+    return { changed };
+  },
+};
+
+function queueOf(params: CallParams<keyof QueueName>, { client }: HandlerContext): Queue {
+  const namespace = params.text("namespace");
+  return (namespace === "" ? client : client.namespace(namespace)).queue(params.text("name"));
+}
+
+function pageOf(params: CallParams<"cursor">, { signal }: HandlerContext): PageOptions {
+  return { cursor: params.optional("text", "cursor"), limit: limits.DASHBOARD_PAGE_ROWS, signal };
+}
+
+/** Visits pages of jobs, newest first, until `visit` returns true. Only one page is in memory at a time. */
+async function scanJobs(
+  queue: Queue,
+  scan: PageOptions & { state: JobState | undefined; maxPages?: number },
+  visit: (page: readonly JobInfo[]) => boolean,
+): Promise<JobScan> {
+  const { maxPages = limits.DASHBOARD_SCAN_PAGES_MAX, ...options } = scan;
+  let [examined, cursor] = [0, options.cursor];
+  for (let pages = 0; pages < maxPages; pages++) {
+    const page = await queue.list({ ...options, order: "newest", cursor });
+    examined += page.jobs.length;
+    cursor = page.cursor;
+    if (visit(page.jobs) || cursor === undefined) break;
+  }
+  return { examined, cursor };
+}
+
+function readFilter(params: CallParams<keyof JobFilter>) {
+  const [text, group, error] = (["text", "group", "error"] as const).map((name) => params.optional("text", name));
+  const needle = text?.toLowerCase();
+  const isMatch = (job: JobInfo): boolean =>
+    (group === undefined || job.group === group) &&
+    (error === undefined || errorPatternOf(job) === error) &&
+    (needle === undefined ||
+      [job.id, job.key, job.group, toJson(job.data), ...job.errors.map(describeStoredError)].some((each) =>
+        each?.toLowerCase().includes(needle),
+      ));
+  const state = params.optional("text", "state") as JobState | undefined;
+  return { state, text, isMatch, isFiltered: (text ?? group ?? error) !== undefined };
+}
+
+function readAction(params: CallParams<"action">): JobAction {
+  const action = params.text("action") as JobAction;
+  checkChoice(action, "action", ["retry", "promote", "cancel", "remove"]);
+  return action;
+}
+
+function applyAction(queue: Queue, action: JobAction, job: Pick<JobInfo, "id" | "state">, signal: AbortSignal): Promise<boolean> {
+  const state = job.state as Exclude<JobState, "active">;
+  return action === "remove" ? queue.remove(job.id, { state, signal }) : queue[action](job.id, { signal });
+}
+
+/** Returns the last error, with "*" for the job's ID and for each word that has a digit or is an email address. */
+function errorPatternOf({ id, errors }: JobInfo): string {
+  return describeStoredError(errors.at(-1))
+    .replaceAll(/[\w@]+(?:[.:+-][\w@]+)*/g, (word) => (word === id || /[\d@]/.test(word) ? "*" : word))
+    .slice(0, limits.DASHBOARD_ERROR_PATTERN_LENGTH_MAX)
+    .replace(/\p{Surrogate}/gu, "\uFFFD");
+}
+
+/** An ID can be reused, and a debounced job's payload replaced. */
+function fingerprintOf({ id, addedAt, finishedAt, data }: JobInfo): string {
+  const hash = createHash("sha256").update(JSON.stringify([id, addedAt, finishedAt]));
+  return hash.update(toJson(data)).digest().toString("base64", 0, FINGERPRINT_BYTES);
+}
+
+function toJobSummary({ data, result: _result, progress, errors, ...job }: JobInfo): JobSummary {
+  const { percent, done = percent, total = percent === undefined ? 0 : 100 } = (progress ?? {}) as Record<string, unknown>;
+  const isMeasured = typeof done === "number" && typeof total === "number" && total > 0;
+  return {
+    ...job,
+    data: toExcerpt(toJson(data)),
+    progress: toExcerpt(toJson(progress)),
+    fraction: isMeasured ? Math.max(0, Math.min(1, done / total)) : undefined,
+    error: toExcerpt(describeStoredError(errors.at(-1))),
+  };
+}
+
+function toJson(value: unknown): string {
+  try {
+    return JSON.stringify(value) ?? "";
+  } catch {
+    // JSON.parse() accepts deeper nesting than JSON.stringify() does.
+    return '"(nested too deeply to show)"';
+  }
+}
+
+function toExcerpt(text: string): string {
+  return text.length > limits.DASHBOARD_EXCERPT_BYTES ? `${text.slice(0, limits.DASHBOARD_EXCERPT_BYTES)}...` : text;
+}

@@ -1,0 +1,38 @@
+/**
+ * The recent runs of each queue, for charts. Every member applies all entries, so each counts for itself. The counts are
+ * not replicated, and start again with the entries that a member replays.
+ */
+import type { RunCounts } from "../state/queue-store.ts";
+import { ACTIVITY_INTERVAL_MS, ACTIVITY_INTERVALS_MAX, ACTIVITY_QUEUES_MAX } from "../../../node/limits.ts";
+
+export interface ActivityInterval extends RunCounts {
+  readonly startedAt: number;
+}
+
+export class ActivityLog {
+  /** By prefix, in the order of their last intervals. */
+  readonly #queues = new Map<string, ActivityInterval[]>();
+
+  record(prefix: string, wallMs: number, { started, waitedMs, completed, failed }: RunCounts): void {
+    if (started + completed + failed === 0) return;
+    const intervals = this.#queues.get(prefix) ?? [];
+    const last = intervals.at(-1);
+    if (last !== undefined && Math.abs(wallMs - last.startedAt) < ACTIVITY_INTERVAL_MS) {
+      last.started += started;
+      last.waitedMs += waitedMs;
+      last.completed += completed;
+      last.failed += failed;
+      return;
+    }
+    intervals.push({ startedAt: wallMs - (wallMs % ACTIVITY_INTERVAL_MS), started, waitedMs, completed, failed });
+    if (intervals.length > ACTIVITY_INTERVALS_MAX) intervals.shift();
+    this.#queues.delete(prefix);
+    this.#queues.set(prefix, intervals);
+    if (this.#queues.size > ACTIVITY_QUEUES_MAX) this.#queues.delete(this.#queues.keys().next().value!);
+  }
+
+  /** Returns the intervals in which something happened, oldest first. */
+  read(prefix: string): { readonly intervalMs: number; readonly intervals: readonly ActivityInterval[] } {
+    return { intervalMs: ACTIVITY_INTERVAL_MS, intervals: this.#queues.get(prefix) ?? [] };
+  }
+}

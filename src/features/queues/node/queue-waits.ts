@@ -1,0 +1,214 @@
+/**
+ * The lookups that wait for a queue to change. Each waits for a condition on the stored state, so there are no events to
+ * miss: a caller that reconnects to another member simply asks again.
+ *
+ * Idle workers are woken in FIFO order, and only as many as there are jobs for. Members do not coordinate, so a new job
+ * causes at most one claim on each.
+ */
+import { mapKey } from "../../../core/bytes.ts";
+import { encodeFoundJob, readWorkerState, type QueueLookup, type WorkerState } from "../state/queue-lookups.ts";
+import type { QueueMachine } from "../state/queue-machine.ts";
+import { READY, SUSPECT, type JobRecord } from "../state/queue-records.ts";
+import type { RunCounts, QueueListener } from "../state/queue-store.ts";
+import type { Call } from "../../../protocol/call-table.ts";
+import type { CallId } from "../../../protocol/messages.ts";
+import { LOOKUP_WAIT_SCAN_MS, WORKER_WAKE_MS } from "../../../node/limits.ts";
+import { ActivityLog } from "./activity-log.ts";
+
+export interface QueueWait {
+  readonly call: Call<"lookup">;
+  readonly query: QueueLookup & { readonly kind: "job" | "worker" | "claimable" };
+  readonly waitUntil: number;
+}
+
+type ClaimWait = QueueWait & { readonly query: { readonly kind: "claimable" } };
+
+/** The waits for one queue. */
+interface WaitingQueue {
+  readonly owner: Uint8Array;
+  /** Idle workers, in FIFO order. */
+  readonly claimers: Set<ClaimWait>;
+  /** The waits for a job, by its ID, and for a worker, by its lease. */
+  readonly jobs: Map<string, Set<QueueWait>>;
+  readonly workers: Map<string, Set<QueueWait>>;
+  /** The workers whose claims are expected, by lease. */
+  readonly woken: Map<string, { readonly capacity: number; readonly until: number }>;
+}
+
+export class QueueWaits implements QueueListener {
+  /** When step() next has work, unless an entry is applied first. */
+  deadline: number = Number.POSITIVE_INFINITY;
+  readonly activity: ActivityLog = new ActivityLog();
+  /** Ends a wait. Without a result, the lookup is served from the current state. */
+  readonly #finish: (wait: QueueWait, result?: Uint8Array) => void;
+  readonly #waits = new Map<CallId, QueueWait>();
+  readonly #queues = new Map<string, WaitingQueue>();
+  /** The queues whose idle workers must be considered. Those with woken workers stay here. */
+  readonly #changed = new Set<WaitingQueue>();
+  readonly #changedWorkers = new Set<QueueWait>();
+  /** The queues in which runs have been canceled. */
+  readonly #canceling = new Set<WaitingQueue>();
+  #scanAt = Number.POSITIVE_INFINITY;
+
+  constructor(finish: (wait: QueueWait, result?: Uint8Array) => void) {
+    this.#finish = finish;
+  }
+
+  get count(): number {
+    return this.#waits.size;
+  }
+
+  add(wait: QueueWait): void {
+    const { call, query } = wait;
+    const prefix = mapKey(call.key);
+    let queue = this.#queues.get(prefix);
+    if (queue === undefined)
+      this.#queues.set(
+        prefix,
+        (queue = { owner: call.key, claimers: new Set(), jobs: new Map(), workers: new Map(), woken: new Map() }),
+      );
+    this.#waits.set(call.call, wait);
+    this.#scanAt = Math.min(this.#scanAt, wait.waitUntil);
+    if (query.kind === "claimable") {
+      queue.claimers.add(wait as ClaimWait);
+      queue.woken.delete(query.lease);
+      this.#changed.add(queue);
+      return;
+    }
+    const [waits, subject] = subjectOf(queue, query);
+    waits.set(subject, (waits.get(subject) ?? new Set()).add(wait));
+  }
+
+  cancel(call: CallId): void {
+    const wait = this.#waits.get(call);
+    if (wait !== undefined) this.#remove(wait);
+  }
+
+  /** Removes all waits, and returns them. */
+  clear(): QueueWait[] {
+    const waits = [...this.#waits.values()];
+    for (const collection of [this.#waits, this.#queues, this.#changed, this.#changedWorkers, this.#canceling])
+      collection.clear();
+    this.deadline = this.#scanAt = Number.POSITIVE_INFINITY;
+    return waits;
+  }
+
+  onQueueChanged(prefix: string, lease: string | undefined): void {
+    const queue = this.#queues.get(prefix);
+    if (queue === undefined) return;
+    if (queue.claimers.size > 0) this.#changed.add(queue);
+    if (lease === undefined) return;
+    queue.woken.delete(lease);
+    for (const wait of queue.workers.get(lease) ?? []) this.#changedWorkers.add(wait);
+  }
+
+  awaitsJobs(prefix: string): boolean {
+    return (this.#queues.get(prefix)?.jobs.size ?? 0) > 0;
+  }
+
+  onJobEnded(prefix: string, id: Uint8Array, job: JobRecord | undefined): void {
+    const waits = this.#queues.get(prefix)?.jobs.get(mapKey(id));
+    if (waits === undefined) return;
+    const result = encodeFoundJob(id, job);
+    for (const wait of waits) this.#end(wait, result);
+  }
+
+  onJobChanged(prefix: string, id: Uint8Array): void {
+    for (const wait of this.#queues.get(prefix)?.jobs.get(mapKey(id)) ?? []) if ("version" in wait.query) this.#end(wait);
+  }
+
+  onRunCanceled(prefix: string): void {
+    const queue = this.#queues.get(prefix);
+    if (queue !== undefined) this.#canceling.add(queue);
+  }
+
+  onActivity(prefix: string, wallMs: number, activity: RunCounts): void {
+    this.activity.record(prefix, wallMs, activity);
+  }
+
+  /** Ends the waits whose conditions hold or whose time is up. Must be called between entries. */
+  step(machine: QueueMachine, now: number): void {
+    for (const wait of this.#changedWorkers)
+      if (wait.query.kind === "worker" && !machine.store.findLiveWorker(wait.call.key, wait.query.lease)) this.#end(wait);
+    this.#changedWorkers.clear();
+    for (const { owner, workers } of this.#canceling) {
+      for (const [lease, waits] of workers) {
+        // Read once, because it takes a step per canceled run, and anyone who may read the queue can add waits.
+        const state = readWorkerState(machine.store, owner, lease);
+        for (const wait of waits) if (wait.query.kind === "worker" && hasWorkerChanged(state, wait.query)) this.#end(wait);
+      }
+    }
+    this.#canceling.clear();
+    if (now >= this.#scanAt) this.#endExpired(now);
+    this.deadline = this.#scanAt;
+    for (const queue of this.#changed) {
+      this.#wakeWorkers(machine, queue, now);
+      for (const { until } of queue.woken.values()) this.deadline = Math.min(this.deadline, until);
+      if (queue.woken.size > 0) continue;
+      this.#changed.delete(queue);
+      this.#dropIfUnused(queue);
+    }
+  }
+
+  #wakeWorkers(machine: QueueMachine, { owner, claimers, woken }: WaitingQueue, now: number): void {
+    let expected = 0;
+    for (const [lease, { capacity, until }] of woken) {
+      if (until <= now) woken.delete(lease);
+      else expected += capacity;
+    }
+    const stored = claimers.size === 0 ? undefined : machine.store.findQueue(owner);
+    if (stored === undefined) return;
+    const ready = machine.countClaimable(stored, READY);
+    const suspects = machine.countClaimable(stored, SUSPECT);
+    for (const wait of claimers) {
+      if (expected >= ready + suspects) return;
+      const { lease, capacity, wantsSuspect } = wait.query;
+      if (expected >= ready && !wantsSuspect) continue;
+      this.#end(wait);
+      // Anyone who may read the queue can wait, but only its workers may make the others wait for their claims.
+      if (machine.store.findLiveWorker(owner, lease) === undefined) continue;
+      woken.set(lease, { capacity, until: now + WORKER_WAKE_MS });
+      expected += capacity;
+    }
+  }
+
+  #endExpired(now: number): void {
+    let next = Number.POSITIVE_INFINITY;
+    for (const wait of this.#waits.values()) {
+      if (wait.waitUntil <= now) this.#end(wait);
+      else next = Math.min(next, wait.waitUntil);
+    }
+    this.#scanAt = Math.max(next, now + LOOKUP_WAIT_SCAN_MS);
+  }
+
+  #end(wait: QueueWait, result?: Uint8Array): void {
+    this.#remove(wait);
+    this.#finish(wait, result);
+  }
+
+  #remove(wait: QueueWait): void {
+    const { call, query } = wait;
+    const queue = this.#queues.get(mapKey(call.key))!;
+    this.#waits.delete(call.call);
+    this.#changedWorkers.delete(wait);
+    if (query.kind === "claimable") queue.claimers.delete(wait as ClaimWait);
+    else {
+      const [waits, subject] = subjectOf(queue, query);
+      waits.get(subject)!.delete(wait);
+      if (waits.get(subject)!.size === 0) waits.delete(subject);
+    }
+    if (!this.#changed.has(queue)) this.#dropIfUnused(queue);
+  }
+
+  #dropIfUnused({ owner, claimers, jobs, workers }: WaitingQueue): void {
+    if (claimers.size + jobs.size + workers.size === 0) this.#queues.delete(mapKey(owner));
+  }
+}
+
+export function hasWorkerChanged({ isAlive, version }: WorkerState, query: { readonly version: number }): boolean {
+  return !isAlive || version > query.version;
+}
+
+function subjectOf({ jobs, workers }: WaitingQueue, query: QueueWait["query"]): [WaitingQueue["jobs"], string] {
+  return query.kind === "job" ? [jobs, query.id] : [workers, query.lease];
+}

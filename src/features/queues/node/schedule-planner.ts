@@ -1,0 +1,58 @@
+/** Evaluates the timetables of the stored schedules that are due, on the leader (features/queues/state/stored-schedules.ts). */
+import { CommandBatch } from "../../../core/kv/commands/command.ts";
+import type { KvMachine } from "../../../core/kv/machine/machine.ts";
+import { packQueueCommand, type ScheduleStep } from "../commands/queue-command.ts";
+import { SCHEDULES } from "../state/queue-records.ts";
+import { decodeDefinition, decodeSchedule, type StoredSchedule } from "../state/stored-schedules.ts";
+import { SCHEDULE_TIMERS } from "../../../core/kv/unversioned/record-format.ts";
+import { dateOf, type Clock } from "../../../host/clock.ts";
+import { decodeJson } from "../../../host/text.ts";
+import { occurrenceToRun, parseTimetableOrEmpty, toMisfirePolicy, type StoredTimetable } from "../../../host/timetable.ts";
+import type { StateBatch } from "../../../node/context/replicated-state.ts";
+import { SCHEDULE_PLANNING_MS_MAX, SCHEDULE_REPLAN_MS, SCHEDULE_STEPS_MAX } from "../../../node/limits.ts";
+
+/** Returns the lease clock reading at which a schedule is next due, or Infinity. */
+export function schedulesDueAt({ unversioned, queues: { store } }: KvMachine): number {
+  return unversioned.firstRank(SCHEDULE_TIMERS) - (store.data.times.offsetMs ?? 0);
+}
+
+/** Returns the next steps of the queue whose schedules have been due the longest, if there is one. */
+export function planSchedules(machine: KvMachine, clockMs: number, clock: Pick<Clock, "now">): StateBatch | undefined {
+  const {
+    unversioned,
+    queues: { store },
+  } = machine;
+  const queue = schedulesDueAt(machine) <= clockMs ? store.queueOf(unversioned.seek(SCHEDULE_TIMERS)) : undefined;
+  if (queue === undefined) return undefined;
+  const wallMs = Math.floor(clockMs) + (store.data.times.offsetMs ?? 0);
+  const batch = new CommandBatch(1_024);
+  const deadline = clock.now() + SCHEDULE_PLANNING_MS_MAX;
+  for (let ref = unversioned.seek(queue.id + SCHEDULES); ref !== 0 && batch.count < SCHEDULE_STEPS_MAX;) {
+    const schedule = decodeSchedule(unversioned.read(ref))!;
+    if (schedule.dueAt > wallMs) break;
+    batch.queue(
+      queue.owner,
+      packQueueCommand({ kind: "advanceSchedule", ...planStep(store.nameOf(queue, ref), schedule, wallMs) }),
+    );
+    ref = clock.now() < deadline ? unversioned.seek(queue.id + SCHEDULES, schedule.dueAt, schedule.version + 1) : 0;
+  }
+  const commands = batch.count;
+  return commands === 0 ? undefined : { record: batch.finish(), commands, bytes: 0 };
+}
+
+function planStep(name: Uint8Array, { definition, version, handledUntil }: StoredSchedule, now: number): ScheduleStep {
+  const timetable: StoredTimetable = decodeJson(decodeDefinition(definition)!.timetable) ?? {};
+  const nextOccurrence = parseTimetableOrEmpty(timetable);
+  const dueAfter = (time: number): number => {
+    const next = nextOccurrence(time);
+    return Number.isFinite(next) ? next : now + SCHEDULE_REPLAN_MS;
+  };
+  const first = dueAfter(handledUntil);
+  const idle = { name, version, jobId: new Uint8Array(0), handledUntil, dueAt: first, hasMissed: false };
+  if (first > now) return idle;
+  const policy = toMisfirePolicy(timetable);
+  const occurrence = occurrenceToRun(nextOccurrence, handledUntil, now, policy);
+  const isLate = now - occurrence > policy.misfireGraceMs;
+  const jobId = isLate ? idle.jobId : Buffer.concat([name, Buffer.from(`@${dateOf(occurrence).toISOString()}`)]);
+  return { name, version, jobId, handledUntil: occurrence, dueAt: dueAfter(occurrence), hasMissed: isLate || occurrence > first };
+}

@@ -1,0 +1,244 @@
+/**
+ * Runs jobs for workers that have no client library. Each claim has a lease of its own, and its handle holds all that later
+ * requests need, so any member can serve them. If a response is lost, the lease expires and the job is requeued.
+ */
+import { mapKey } from "../../../core/bytes.ts";
+import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, QUEUE_CLAIM_BYTES_MAX } from "../../../core/limits.ts";
+import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
+import { EngineError, invalidArgument, invalidValue } from "../../../errors.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { dateOf } from "../../../host/clock.ts";
+import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
+import { randomLeaseId } from "../../../host/random.ts";
+import { decodeText } from "../../../host/text.ts";
+import type { Claim, Settlement, SettlementResult } from "../client/queue-calls.ts";
+import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
+import * as records from "../client/job-records.ts";
+import type { QueueContext } from "../client/queue-options.ts";
+import { CLAIM_TRIES_MAX, SUSPECT_QUEUES_MAX } from "../../../server/limits.ts";
+
+export interface ClaimOptions {
+  readonly waitMs: number;
+  readonly ttlMs: number;
+  readonly worker: string;
+}
+
+/** The contents of a handle. Forging one achieves nothing that its user could not do through connect(). */
+export interface ClaimHandle {
+  readonly lease: string;
+  readonly token: number;
+  /** The backoff that follows if this attempt fails. */
+  readonly retryDelayMs: number;
+  /** The wall time at which the attempt times out, or 0. */
+  readonly timesOutAt: number;
+  readonly id: Uint8Array;
+}
+
+type Ending = Pick<Settlement, "outcome"> & Partial<Settlement>;
+
+const HANDLE = /^(\w{16})-(\d{1,16})-(\d{1,16})-(\d{1,16})-([\w-]{2,})$/;
+const failureWarnings = new LogRateLimiter();
+const ignore = (): void => {};
+
+function formatHandle({ lease, token, retryDelayMs, timesOutAt, id }: ClaimHandle): string {
+  return [lease, token, retryDelayMs, timesOutAt, Buffer.from(id).toString("base64url")].join("-");
+}
+
+export function parseHandle(handle: string): ClaimHandle {
+  const [, lease = "", token, delay, timesOutAt, encodedId = ""] = HANDLE.exec(handle) ?? [];
+  const id = Buffer.from(encodedId, "base64url");
+  const isInRange = Number.isSafeInteger(Number(token)) && Number(delay) <= JOB_DELAY_MS_MAX && id.length <= JOB_ID_BYTES_MAX;
+  if (!isInRange || canonicalLease(lease) !== lease) throw invalidArgument("claim", "must be the claim field of a claimed job");
+  return { lease, token: Number(token), retryDelayMs: Number(delay), timesOutAt: Number(timesOutAt), id };
+}
+
+/** Returns stored JSON as text, or undefined if it is absent or is not JSON. */
+export function toJsonField(bytes: Uint8Array): string | undefined {
+  return records.decodeValue(bytes)?.value === undefined ? undefined : decodeText(bytes);
+}
+
+/** The long polls of one server thread. */
+export class ClaimPolls {
+  /**
+   * The idle polls of each queue, oldest first. Only the first waits on the node, which wakes every poll that has no lease.
+   * Otherwise each new job would cause a write for each of them.
+   */
+  readonly #lines = new Map<string, Set<Cancellation>>();
+  /** The queues that had a suspect at their last claim. Suspects go first, so that a backlog cannot starve them. */
+  readonly #withSuspects = new Set<string>();
+
+  /** Resolves with undefined if no job became available. Rejects with the reason of `stop`, and then holds no job. */
+  async claim(queue: QueueContext, options: ClaimOptions, stop: Cancellation): Promise<object | undefined> {
+    const { clock, random } = queue.scope.host;
+    const deadline = clock.now() + options.waitMs;
+    const query = { kind: "claimable", lease: randomLeaseId(random), capacity: 1, wantsSuspect: true } as const;
+    const poll = async (waitMs: number): Promise<object | undefined> => {
+      for (let i = 0; i < CLAIM_TRIES_MAX; i++) {
+        if (!(await queue.calls.waitForJobs(queue, query, { waitMs: i === 0 ? waitMs : 0, signal: stop.signal }))) break;
+        const job = await this.#tryClaim(queue, options, stop);
+        if (job !== undefined) return job;
+      }
+      return undefined;
+    };
+    let job = await poll(0);
+    if (job !== undefined || options.waitMs === 0) return job;
+    const key = mapKey(queue.key);
+    const line = this.#lines.get(key) ?? new Set();
+    const turn = new Cancellation();
+    this.#lines.set(key, line.add(turn));
+    try {
+      turn.cancelWith(stop);
+      if (line.size > 1) await turn.sleep(clock, Math.max(0, deadline - clock.now()));
+      while (job === undefined && clock.now() < deadline) job = await poll(Math.ceil(Math.max(0, deadline - clock.now())));
+      return job;
+    } finally {
+      line.delete(turn);
+      const [next] = line;
+      if (next === undefined) this.#lines.delete(key);
+      else next.cancel(() => new EngineError("ABORTED", "it is this poll's turn", { reason: "turn" }));
+    }
+  }
+
+  async #tryClaim(queue: QueueContext, { ttlMs, worker }: ClaimOptions, stop: Cancellation): Promise<object | undefined> {
+    const { calls, scope } = queue;
+    const [key, lease] = [mapKey(queue.key), randomLeaseId(scope.host.random)];
+    const info = records.encodeValue({ owner: worker, concurrency: 1 });
+    const registration = { kind: "register", lease, lastToken: 0, info } as const;
+    const request = { lease, serial: 2, settlements: [], maxJobs: 1, maxBytes: QUEUE_CLAIM_BYTES_MAX };
+    // These three share a log entry.
+    const granted = scope.rootClient.lease({ id: lease, ttlMs, keepAlive: false }).then((held) => held.abandon());
+    const registered = calls.run(queue, { ...registration, serial: 1, isClosing: false });
+    const exchanged = calls.exchange(queue, { ...request, wantsSuspect: this.#withSuspects.has(key) });
+    try {
+      // The first rejection explains the later ones.
+      for (const each of await Promise.allSettled([granted, registered, exchanged]))
+        if (each.status === "rejected") throw each.reason;
+      const { claims, hasSuspects } = await exchanged;
+      if (this.#withSuspects.size >= SUSPECT_QUEUES_MAX) this.#withSuspects.clear();
+      if (hasSuspects) this.#withSuspects.add(key);
+      else this.#withSuspects.delete(key);
+      if (claims[0] === undefined) revoke(queue, lease);
+      const job = claims[0] && (await startRun(queue, lease, claims[0]));
+      stop.throwIfCancelled();
+      return job;
+    } catch (error) {
+      // Registering again fences the exchange, and requeues its job without counting a stall.
+      const fenced = calls.run(queue, { ...registration, serial: 3, isClosing: true });
+      void fenced.catch(ignore).then(() => revoke(queue, lease));
+      if (isLeaseMissing(error)) return undefined;
+      throw error;
+    }
+  }
+}
+
+/** Returns the job as its worker receives it. As in a Node.js worker, one that must not run fails instead. */
+async function startRun(queue: QueueContext, lease: string, claim: Claim): Promise<object | undefined> {
+  const { clock, random } = queue.scope.host;
+  const { token, attemptsMade, maxAttempts } = claim;
+  const id = records.decodeId(claim.id);
+  const options = records.decodeOptions(claim.options);
+  const { attemptTimeoutMs, backoff } = options;
+  const retryDelayMs = records.retryDelayMs(attemptsMade + 1, random, backoff);
+  const timesOutAt = attemptTimeoutMs === undefined ? 0 : Math.ceil(clock.wallNow() + attemptTimeoutMs);
+  const run = { lease, token, retryDelayMs, timesOutAt, id: claim.id };
+  if (claim.stalls > claim.maxStalls) return await giveUp(queue, run, { outcome: "giveUp" }, "its workers keep dying");
+  let { payload, progress } = claim;
+  if (payload === undefined) {
+    const found = await queue.calls.getJob(queue, claim.id);
+    if (found?.record.tiebreak !== token) return undefined;
+    [payload, progress] = [found.payload, found.record.progress];
+  }
+  const data = toJsonField(payload);
+  if (data === undefined && payload.length > 0) {
+    const error = invalidValue(queue.prefix + id, [{ message: "the payload is not JSON" }]);
+    return await giveUp(queue, run, toFailure(run, error, false), "its payload is not JSON");
+  }
+  return {
+    claim: formatHandle(run),
+    id,
+    token,
+    attempt: attemptsMade + 1,
+    maxAttempts,
+    addedAt: dateOf(claim.addedAt),
+    data,
+    progress: toJsonField(progress),
+    attemptTimeoutMs,
+    group: records.decodeName(claim.group),
+    scheduledAt: records.scheduledAtOf(id, options),
+  };
+}
+
+/** No worker learns of this failure, so it is logged. */
+async function giveUp(queue: QueueContext, run: ClaimHandle, ending: Ending, reason: string): Promise<undefined> {
+  await exchange(queue, run, ending);
+  const { clock, log } = queue.scope.host;
+  const message = `a job of queue ${queue.name} has failed, because ${reason}`;
+  const jobs = failureWarnings.record(message, clock.now());
+  if (jobs > 0) log?.({ level: "warn", message, fields: { jobId: records.decodeId(run.id), jobs } });
+  return undefined;
+}
+
+export function toFailure({ retryDelayMs: delayMs }: ClaimHandle, error: unknown, mayRetry: boolean): Ending {
+  return { outcome: mayRetry ? "fail" : "giveUp", delayMs, ...records.encodeError(error) };
+}
+
+/** Resolves with whether the job is being canceled. Rejects with REJECTED if the claim has ended. */
+export async function heartbeat(queue: QueueContext, run: ClaimHandle, progress?: Uint8Array): Promise<boolean> {
+  const { lease, id, token } = run;
+  const timeout = findTimeout(queue, run);
+  if (timeout !== undefined) await exchange(queue, run, timeout);
+  const query = { kind: "worker", lease, version: 0 } as const;
+  const { isAlive, canceled } = await queue.calls.waitForWorker(queue, query, {});
+  if (!isAlive || timeout !== undefined) throw claimEnded();
+  try {
+    await queue.scope.rootClient.leases.renew(lease);
+    if (progress !== undefined) await queue.calls.run(queue, { kind: "progress", lease, id, token, value: progress });
+  } catch (error) {
+    if (EngineError.is(error, "REJECTED") && error.details.reason === "jobCanceled") return true;
+    throw isLeaseMissing(error) ? claimEnded() : error;
+  }
+  return canceled.includes(token);
+}
+
+/** Ends a run. Rejects with REJECTED if the claim has already ended. */
+export async function settle(queue: QueueContext, run: ClaimHandle, ending: Ending): Promise<{ readonly outcome: string }> {
+  const result = await exchange(queue, run, findTimeout(queue, run) ?? ending);
+  if (result === "lost") throw claimEnded();
+  return { outcome: result === "released" ? "snoozed" : result };
+}
+
+function findTimeout(queue: QueueContext, run: ClaimHandle): Ending | undefined {
+  if (run.timesOutAt === 0 || queue.scope.host.clock.wallNow() < run.timesOutAt) return undefined;
+  const message = `job ${records.decodeId(run.id)} did not finish within its attemptTimeoutMs`;
+  return toFailure(run, { name: "TimeoutError", code: "TIMEOUT", message }, true);
+}
+
+async function exchange(queue: QueueContext, { lease, id, token }: ClaimHandle, ending: Ending): Promise<SettlementResult> {
+  const settlements = [{ id, token, delayMs: 0, value: records.NO_BYTES, stack: records.NO_BYTES, ...ending }];
+  try {
+    const { settled } = await queue.calls.exchange(queue, {
+      lease,
+      serial: 0,
+      settlements,
+      maxJobs: 0,
+      maxBytes: 0,
+      wantsSuspect: false,
+    });
+    // A wrong token must not end the claim of the lease that it names.
+    if (settled[0] !== "lost") revoke(queue, lease);
+    return settled[0]!;
+  } catch (error) {
+    if (isLeaseMissing(error)) return "lost";
+    throw error;
+  }
+}
+
+/** If this fails, the lease expires. */
+function revoke({ scope }: QueueContext, lease: string): void {
+  scope.rootClient.leases.revoke(lease).catch(ignore);
+}
+
+function claimEnded(): EngineError {
+  const message = "claim: it has expired, timed out or been settled; stop working on its job";
+  return new EngineError("REJECTED", message, { reason: "claimLost" });
+}

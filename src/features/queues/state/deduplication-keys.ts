@@ -1,0 +1,108 @@
+/**
+ * The keys that make jobs unique, throttled or debounced. A key's name starts with its mode, so the modes do not interact.
+ *
+ *   k MODE KEY   bytes job | bytes successor. The rank is the end of a throttle's window on the wall clock, or Infinity.
+ *
+ *   unique     The key exists while its job is unfinished.
+ *   throttle   It exists until its window ends, or its job is removed or canceled before it finishes.
+ *   debounce   It names the job that runs next or is running, and the one that is blocked behind that. It also outlives a failure,
+ *              so that the job can be retried only as long as no newer one has been added.
+ */
+import type { ByteReader } from "../../../core/byte-reader.ts";
+import { equalBytes } from "../../../core/bytes.ts";
+import { JOB_ID_BYTES_MAX, QUEUE_UPKEEP_STEP_JOBS } from "../../../core/limits.ts";
+import type { RecordRef } from "../../../core/kv/table/table.ts";
+import { HEADER_BYTES, openRecord, recordKey, TYPE_QUEUE_METADATA } from "../../../core/kv/unversioned/record-format.ts";
+import { KEY_MODES, type KeyMode } from "../commands/queue-command.ts";
+import { beginPlain, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
+import type { QueueStore, StoredQueue } from "./queue-store.ts";
+
+/** The size of a key's value without its IDs. */
+export const DEDUPLICATION_KEY_BYTES: number = HEADER_BYTES + 2 * 4;
+
+const EMPTY = new Uint8Array(0);
+
+export interface DeduplicationKey {
+  readonly expiresAt: number;
+  readonly job: Uint8Array;
+  /** Empty if there is none. */
+  readonly successor: Uint8Array;
+}
+
+export function modeOf(key: Uint8Array): KeyMode | undefined {
+  return key.length === 0 ? undefined : KEY_MODES[key[0]!];
+}
+
+export function decodeKey(reader: ByteReader): DeduplicationKey | undefined {
+  const key = {
+    expiresAt: openRecord(reader).rank,
+    job: reader.bytes(JOB_ID_BYTES_MAX),
+    successor: reader.bytes(JOB_ID_BYTES_MAX),
+  };
+  return reader.close() && key.job.length > 0 ? key : undefined;
+}
+
+export class DeduplicationKeys {
+  readonly #store: QueueStore;
+
+  constructor(store: QueueStore) {
+    this.#store = store;
+  }
+
+  /** A key whose window has ended counts as absent, even if its timer has not removed it yet. */
+  find(owner: Uint8Array, name: Uint8Array): DeduplicationKey | undefined {
+    const ref = this.#refOf(owner, name);
+    const key = ref === 0 ? undefined : decodeKey(this.#store.records.read(ref))!;
+    return key !== undefined && key.expiresAt > this.#store.wallMs ? key : undefined;
+  }
+
+  put(
+    { id, owner }: StoredQueue,
+    name: Uint8Array,
+    job: Uint8Array,
+    successor: Uint8Array = EMPTY,
+    expiresAt: number = Infinity,
+  ): void {
+    const { records } = this.#store;
+    const writer = beginPlain(TYPE_QUEUE_METADATA, id + DEDUPLICATION_KEYS, expiresAt, records.sequence + 1);
+    writer.bytes(job);
+    writer.bytes(successor);
+    records.put(recordKey(owner, TAG_KEY, name), writer.written());
+  }
+
+  /**
+   * Updates a job's key when the job finishes or is deleted. Returns the ID of the successor that this unblocks, if any.
+   * `end` is "ran" if it completed or failed, and "dropped" if it did neither.
+   */
+  release(
+    queue: StoredQueue,
+    name: Uint8Array,
+    id: Uint8Array,
+    end: "ran" | "dropped",
+    mayBeRetried: boolean,
+  ): Uint8Array | undefined {
+    const key = this.find(queue.owner, name);
+    if (key === undefined) return undefined;
+    const mode = modeOf(name);
+    if (equalBytes(key.successor, id)) this.put(queue, name, key.job);
+    // A newer job may have taken the key.
+    else if (!equalBytes(key.job, id)) return undefined;
+    else if (key.successor.length > 0) {
+      this.put(queue, name, key.successor);
+      return key.successor;
+    } else if (mode === "throttle" ? end === "dropped" : mode === "unique" || !mayBeRetried)
+      this.#store.records.delete(this.#refOf(queue.owner, name));
+    return undefined;
+  }
+
+  /** Removes a bounded number of throttles whose windows have ended. */
+  upkeep({ id }: StoredQueue): void {
+    const { records, wallMs } = this.#store;
+    for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS && records.firstRank(id + DEDUPLICATION_KEYS) <= wallMs; i++)
+      records.delete(records.seek(id + DEDUPLICATION_KEYS));
+  }
+
+  #refOf(owner: Uint8Array, name: Uint8Array): RecordRef {
+    return this.#store.records.find(recordKey(owner, TAG_KEY, name));
+  }
+}

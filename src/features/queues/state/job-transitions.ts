@@ -1,0 +1,250 @@
+/**
+ * Moves jobs between states. Every change of a job's list goes through here, and updates the job's group and deduplication key
+ * in the same step, so that neither a slot nor a key can leak.
+ */
+import { equalBytes } from "../../../core/bytes.ts";
+import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../../../core/limits.ts";
+import type { RecordRef } from "../../../core/kv/table/table.ts";
+import { recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { DeduplicationKeys, modeOf } from "./deduplication-keys.ts";
+import { JobGroups, limitsOf, type Group } from "./job-groups.ts";
+import type { NewJob } from "../commands/queue-command.ts";
+import * as records from "./queue-records.ts";
+import type { JobRecord } from "./queue-records.ts";
+import type { QueueStore, StoredQueue } from "./queue-store.ts";
+
+const EMPTY = new Uint8Array(0);
+
+/** Returns how many finished jobs a list retains. Canceled jobs are retained like failed ones. */
+export function maxRetained(queue: StoredQueue, list: number): number {
+  const { completedMaxCount, failedMaxCount } = queue.settings;
+  return maxAgeMs(queue, list) === 0 ? 0 : list === records.COMPLETED ? completedMaxCount : failedMaxCount;
+}
+
+export function maxAgeMs({ settings }: StoredQueue, list: number): number {
+  return list === records.COMPLETED ? settings.completedMaxAgeMs : settings.failedMaxAgeMs;
+}
+
+export class JobTransitions {
+  readonly groups: JobGroups;
+  readonly keys: DeduplicationKeys;
+  readonly #store: QueueStore;
+
+  constructor(store: QueueStore) {
+    this.#store = store;
+    this.groups = new JobGroups(store);
+    this.keys = new DeduplicationKeys(store);
+  }
+
+  /** Returns whether the job has finished, and is older than the queue retains. It then counts as absent. */
+  isExpired(queue: StoredQueue, job: JobRecord): boolean {
+    const list = records.listOf(job);
+    return list >= records.COMPLETED && job.finishedAt + maxAgeMs(queue, list) <= this.#store.wallMs;
+  }
+
+  /** Returns the ID of the job because of which an add has no effect, if there is one. */
+  findDuplicate(queue: StoredQueue, { id, key }: NewJob): Uint8Array | undefined {
+    const ref = this.#store.findJob(queue.owner, id);
+    if (ref !== 0 && !this.isExpired(queue, this.#store.job(ref))) return id;
+    return key.length === 0 || modeOf(key) === "debounce" ? undefined : this.keys.find(queue.owner, key)?.job;
+  }
+
+  /** Returns the job that a debounced add replaces, or 0. Once a job has started, only its successor can be replaced. */
+  findReplaced({ owner }: StoredQueue, { key: name }: NewJob): RecordRef {
+    const key = modeOf(name) === "debounce" ? this.keys.find(owner, name) : undefined;
+    const ref = key === undefined ? 0 : this.#store.findJob(owner, key.successor.length > 0 ? key.successor : key.job);
+    const job = ref === 0 ? undefined : this.#store.job(ref);
+    return job?.startedAt === 0 && records.listOf(job) < records.ACTIVE ? ref : 0;
+  }
+
+  /** Returns undefined if it added the job, or the ID of the one that made it a duplicate or took its payload. */
+  add(queue: StoredQueue, added: NewJob): Uint8Array | undefined {
+    const store = this.#store;
+    const { id, key, keyMs, delayMs } = added;
+    const sameId = store.findJob(queue.owner, id);
+    const duplicate = sameId === 0 && key.length === 0 ? undefined : this.findDuplicate(queue, added);
+    if (duplicate !== undefined) return duplicate;
+    if (sameId !== 0) this.delete(queue, sameId);
+    const mode = modeOf(key);
+    if (mode !== "debounce") {
+      this.#enqueue(queue, id, this.#create(queue, id, added, store.wallMs), delayMs);
+      if (mode !== undefined) this.keys.put(queue, key, id, EMPTY, mode === "throttle" ? store.wallMs + keyMs : Infinity);
+      return undefined;
+    }
+    const replaced = this.findReplaced(queue, added);
+    if (replaced !== 0) return this.#replace(queue, replaced, added);
+    const current = this.keys.find(queue.owner, key)?.job;
+    const job = this.#create(queue, id, added, store.wallMs);
+    const isBlocked = current !== undefined && store.isUnfinished(queue, current);
+    if (isBlocked) this.block(queue, id, job, Math.min(delayMs, keyMs));
+    else this.#enqueue(queue, id, job, Math.min(delayMs, keyMs));
+    this.keys.put(queue, key, isBlocked ? current : id, isBlocked ? id : EMPTY);
+    return undefined;
+  }
+
+  /** Sets the due time of a job that is, or becomes, the successor of another. */
+  block(queue: StoredQueue, id: Uint8Array, job: JobRecord, delayMs: number): void {
+    this.#setPosition(job, queue.id + records.BLOCKED, this.#store.wallMs + delayMs);
+    this.#store.putJob(queue, id, job);
+  }
+
+  /** Makes a job that is not waiting wait for `delayMs`, and then for a worker. */
+  requeue(queue: StoredQueue, ref: RecordRef, job: JobRecord, delayMs: number): void {
+    if (records.listOf(job) === records.CANCELING) this.finish(queue, ref, job, records.CANCELED);
+    else this.#enqueue(queue, ref, job, delayMs);
+  }
+
+  /** `group` must be the job's, and allow it to start. */
+  claim(queue: StoredQueue, ref: RecordRef, job: JobRecord, workerId: number, group: Group | undefined): void {
+    this.#setPosition(job, queue.id + records.ACTIVE, workerId);
+    job.startedAt = this.#store.wallMs;
+    job.holdsSlot = group !== undefined;
+    this.#store.saveJob(queue, ref, job);
+    if (group !== undefined) this.groups.onClaimed(queue, group);
+  }
+
+  /** Moves an unfinished job to a final list, or deletes it if it is not retained or does not fit. */
+  finish(queue: StoredQueue, ref: RecordRef, job: JobRecord, list: number, fits = true): void {
+    const store = this.#store;
+    const { holdsSlot } = job;
+    const isRetained = fits && maxRetained(queue, list) > 0;
+    if (list === records.COMPLETED && job.extraBytes > 0 && isRetained) {
+      store.deletePayload(queue, ref);
+      job.extraBytes = 0;
+    }
+    this.#setPosition(job, queue.id + list, 0);
+    job.finishedAt = store.wallMs;
+    job.holdsSlot = false;
+    store.reportEnd(queue, ref, job);
+    if (isRetained) store.saveJob(queue, ref, job);
+    else store.deleteJob(queue, ref);
+    if (job.group.length > 0) this.#leaveGroup(queue, job, holdsSlot);
+    if (job.key.length > 0)
+      this.#releaseKey(queue, ref, job, list === records.CANCELED, isRetained && list !== records.COMPLETED);
+  }
+
+  /** Deletes a job that is not active. */
+  delete(queue: StoredQueue, ref: RecordRef): void {
+    const job = this.#store.job(ref);
+    const isUnfinished = records.listOf(job) < records.COMPLETED;
+    if (isUnfinished) this.#store.reportEnd(queue, ref, undefined);
+    this.#store.deleteJob(queue, ref);
+    if (isUnfinished && job.group.length > 0) this.#leaveGroup(queue, job, job.holdsSlot);
+    if (job.key.length > 0) this.#releaseKey(queue, ref, job, isUnfinished, false);
+  }
+
+  /** Returns whether a finished job may run again: another job must not have taken its key, or a newer payload its place. */
+  mayRetry({ owner }: StoredQueue, id: Uint8Array, job: JobRecord): boolean {
+    const mode = modeOf(job.key);
+    if (mode === undefined || mode === "throttle") return true;
+    const holder = this.keys.find(owner, job.key)?.job;
+    return mode === "unique" ? holder === undefined : holder !== undefined && equalBytes(holder, id);
+  }
+
+  /** Moves a failed or canceled job to the back, with all of its attempts. It keeps its progress. */
+  retry(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
+    const reset = {
+      order: 0,
+      startedAt: 0,
+      finishedAt: 0,
+      attemptsMade: 0,
+      stalls: 0,
+      deferrals: 0,
+      errors: EMPTY,
+      stack: EMPTY,
+    };
+    if (modeOf(job.key) === "unique") this.keys.put(queue, job.key, this.#store.nameOf(queue, ref));
+    this.#enqueue(queue, ref, { ...job, ...reset, wasStalled: false }, 0);
+  }
+
+  /** Stores a large payload, and returns a job without a position. */
+  #create(queue: StoredQueue, id: Uint8Array, added: NewJob, addedAt: number): JobRecord {
+    const { group, key, options, payload, priority, maxAttempts, maxStalls } = added;
+    const isInline = payload.length <= JOB_INLINE_PAYLOAD_BYTES_MAX;
+    let extraBytes = 0;
+    if (!isInline) {
+      const [payloadKey, value] = [recordKey(queue.owner, records.TAG_PAYLOAD, id), records.encodePayload(payload)];
+      this.#store.records.put(payloadKey, value);
+      extraBytes = recordBytes(payloadKey.length, value.length);
+    }
+    // oxfmt-ignore
+    return {
+      list: 0, rank: 0, tiebreak: 0, extraBytes, wasStalled: false, holdsSlot: false, order: 0, addedAt, readyAt: 0, startedAt: 0,
+      finishedAt: 0, priority, attemptsMade: 0, maxAttempts, stalls: 0, maxStalls, deferrals: 0, group, key, options,
+      payload: isInline ? payload : EMPTY, progress: EMPTY, errors: EMPTY, stack: EMPTY, result: EMPTY,
+    };
+  }
+
+  /** Gives a debounced job a new payload, options and due time. Once its longest wait is over, it keeps its position. */
+  #replace(queue: StoredQueue, ref: RecordRef, added: NewJob): Uint8Array {
+    const store = this.#store;
+    const [id, old] = [store.nameOf(queue, ref), store.job(ref)];
+    if (old.extraBytes > 0) store.deletePayload(queue, ref);
+    const job = this.#create(queue, id, added, old.addedAt);
+    const delayMs = Math.max(0, Math.min(added.delayMs, old.addedAt + added.keyMs - store.wallMs));
+    if (delayMs === 0) job.order = old.order;
+    if (records.listOf(old) === records.BLOCKED) this.block(queue, id, job, delayMs);
+    else this.#enqueue(queue, id, job, delayMs, job.order === 0 ? store.wallMs : old.readyAt);
+    if (old.group.length > 0) this.#leaveGroup(queue, old, false);
+    return id;
+  }
+
+  /** `target` is the job's record, or its ID if it may have none. */
+  #enqueue(
+    queue: StoredQueue,
+    target: RecordRef | Uint8Array,
+    job: JobRecord,
+    delayMs: number,
+    readyAt = this.#store.wallMs,
+  ): void {
+    const store = this.#store;
+    const group = job.group.length > 0 && (delayMs === 0 || job.holdsSlot) ? this.groups.open(queue, job.group) : undefined;
+    // At concurrency 1, a job keeps its slot while it backs off, so that no later job overtakes it.
+    const freesSlot = job.holdsSlot && (delayMs === 0 || limitsOf(queue, group!).concurrency !== 1);
+    if (freesSlot) job.holdsSlot = false;
+    if (delayMs > 0) this.#setPosition(job, queue.id + records.DELAYED, store.wallMs + delayMs);
+    else {
+      job.readyAt = readyAt;
+      job.list = queue.id + (group !== undefined ? records.GROUPED : records.isSuspect(job) ? records.SUSPECT : records.READY);
+      job.rank = group?.id ?? job.priority;
+      if (job.order === 0 || this.#isOrderTaken(queue, target, job)) job.order = store.records.sequence + 1;
+      job.tiebreak = job.order;
+    }
+    if (typeof target === "number") store.saveJob(queue, target, job);
+    else store.putJob(queue, target, job);
+    if (group !== undefined) this.#saveGroup(queue, group, freesSlot);
+  }
+
+  /** Only a corrupt snapshot gives two jobs the same order, and a restore would need a set of all jobs to detect that. */
+  #isOrderTaken({ owner }: StoredQueue, target: RecordRef | Uint8Array, { list, rank, order }: JobRecord): boolean {
+    const store = this.#store;
+    const ref = store.records.seek(list, rank, order);
+    if (ref === 0 || store.records.header(ref).tiebreak !== order) return false;
+    return ref !== (typeof target === "number" ? target : store.findJob(owner, target));
+  }
+
+  #leaveGroup(queue: StoredQueue, job: JobRecord, freesSlot: boolean): void {
+    this.#saveGroup(queue, this.groups.open(queue, job.group), freesSlot);
+  }
+
+  #saveGroup(queue: StoredQueue, group: Group, freesSlot: boolean): void {
+    if (freesSlot) group.running = Math.max(0, group.running - 1);
+    this.groups.save(queue, group, freesSlot ? "fields" : "jobs");
+  }
+
+  #releaseKey(queue: StoredQueue, ref: RecordRef, job: JobRecord, isDropped: boolean, mayBeRetried: boolean): void {
+    const store = this.#store;
+    const id = this.keys.release(queue, job.key, store.nameOf(queue, ref), isDropped ? "dropped" : "ran", mayBeRetried);
+    const next = id === undefined ? 0 : store.findJob(queue.owner, id);
+    const successor = next === 0 ? undefined : store.job(next);
+    if (successor !== undefined && records.listOf(successor) === records.BLOCKED)
+      this.#enqueue(queue, next, successor, Math.max(0, successor.rank - store.wallMs));
+  }
+
+  /** The job must be the next record that is written. */
+  #setPosition(job: JobRecord, list: number, rank: number): void {
+    job.list = list;
+    job.rank = rank;
+    job.tiebreak = this.#store.records.sequence + 1;
+  }
+}

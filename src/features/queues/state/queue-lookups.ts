@@ -1,0 +1,198 @@
+/**
+ * The reads of a queue. A query is JSON, and so is a result, except for jobs:
+ *
+ *   u8 hasMore | ( bytes id | f64 version | bytes record | bytes payload ) ...
+ *
+ * Only the current state can be read, and only between entries, because the lists have no versions.
+ */
+import { ByteReader } from "../../../core/byte-reader.ts";
+import { ByteWriter } from "../../../core/bytes.ts";
+import { isCount } from "../../../core/count.ts";
+import {
+  CANCELED_RUNS_REPORTED_MAX,
+  JOB_ID_BYTES_MAX,
+  JOB_PAGE_BYTES_MAX,
+  JOB_PAGE_JOBS_MAX,
+  OLDEST_JOB_SEEKS_MAX,
+} from "../../../core/limits.ts";
+import type { JobCounts } from "../../../core/listings.ts";
+import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
+import type { RecordRef } from "../../../core/kv/table/table.ts";
+import * as records from "./queue-records.ts";
+import type { JobRecord } from "./queue-records.ts";
+import type { QueueStore, StoredQueue } from "./queue-store.ts";
+
+/** One of a queue's lists, with the rank and the tiebreak of a job in it. */
+export type JobPosition = readonly [list: number, rank: number, tiebreak: number];
+
+export type QueueLookup =
+  /** In the settings, null stands for Infinity. */
+  | { readonly kind: "counts" | "settings" | "activity" }
+  /**
+   * IDs and names have one character per byte. A wait lasts until the job has finished, or until its version is no longer
+   * `version`. Its result omits a large payload.
+   */
+  | { readonly kind: "job"; readonly id: string; readonly version?: number | undefined }
+  | { readonly kind: "groups" | "schedules" | "workers"; readonly from: string; readonly limit: number }
+  | {
+      readonly kind: "jobs";
+      readonly lists: readonly number[];
+      readonly after?: JobPosition | undefined;
+      readonly limit: number;
+      readonly isReversed?: boolean | undefined;
+    }
+  /** A WorkerState. A wait lasts until the worker is dead, or its version exceeds `version`. */
+  | { readonly kind: "worker"; readonly lease: string; readonly version: number }
+  /** Whether the worker should claim. A wait lasts until it is this worker's turn. */
+  | { readonly kind: "claimable"; readonly lease: string; readonly capacity: number; readonly wantsSuspect: boolean };
+
+export interface FoundJob {
+  readonly id: Uint8Array;
+  /** It grows with every change. */
+  readonly version: number;
+  readonly record: JobRecord;
+  readonly payload: Uint8Array;
+}
+
+export interface FoundJobs {
+  readonly jobs: readonly FoundJob[];
+  readonly hasMore: boolean;
+}
+
+export interface WorkerState {
+  readonly isAlive: boolean;
+  /** The tokens of its runs that have been canceled, and the sequence number of the last such change. */
+  readonly canceled: readonly number[];
+  readonly version: number;
+}
+
+const EMPTY = new Uint8Array(0);
+
+/** Returns whether a parsed query, which may come from any client, is valid. */
+export function isQueueLookup(query: QueueLookup): boolean {
+  const isLease = (lease: unknown): boolean => typeof lease === "string" && canonicalLease(lease) === lease;
+  const isLimit = (limit: unknown): boolean => isCount(limit) && limit >= 1 && limit <= JOB_PAGE_JOBS_MAX;
+  switch (query.kind) {
+    case "counts":
+    case "settings":
+    case "activity":
+      return true;
+    case "groups":
+    case "schedules":
+    case "workers":
+      return typeof query.from === "string" && query.from.length <= JOB_ID_BYTES_MAX && isLimit(query.limit);
+    case "job":
+      return (
+        typeof query.id === "string" && query.id.length > 0 && query.id.length <= JOB_ID_BYTES_MAX && isCount(query.version ?? 0)
+      );
+    case "jobs": {
+      const { lists, after, limit } = query;
+      if (!Array.isArray(lists) || lists.length > records.CANCELED + 1 || !isLimit(limit)) return false;
+      const isAfterValid = after === undefined || (Array.isArray(after) && after.length === 3 && after.every(Number.isFinite));
+      return lists.every((list) => isCount(list) && list <= records.CANCELED) && isAfterValid;
+    }
+    case "worker":
+      return isLease(query.lease) && isCount(query.version);
+    case "claimable":
+      return isLease(query.lease) && isCount(query.capacity) && query.capacity > 0 && typeof query.wantsSuspect === "boolean";
+    default:
+      return false;
+  }
+}
+
+export function countJobs(store: QueueStore, queue: StoredQueue | undefined): JobCounts {
+  const count = (list: number, lastList?: number): number => (queue === undefined ? 0 : store.count(queue, list, lastList));
+  return {
+    waiting: count(records.READY, records.GROUPED),
+    delayed: count(records.BLOCKED, records.DELAYED),
+    active: count(records.ACTIVE, records.CANCELING),
+    completed: count(records.COMPLETED),
+    failed: count(records.FAILED),
+    canceled: count(records.CANCELED),
+    workers: queue === undefined ? 0 : store.countWorkers(queue),
+    isPaused: queue?.settings.paused === 1,
+    waitingSince: queue && findWaitingSince(store, queue),
+  };
+}
+
+/** Compares the first jobs of the highest priorities and of the oldest groups. A retried job is first, and counts from its retry. */
+function findWaitingSince(store: QueueStore, queue: StoredQueue): number | undefined {
+  let since = Number.POSITIVE_INFINITY;
+  for (let list = queue.id + records.READY; list <= queue.id + records.GROUPED; list++) {
+    for (let i = 0, ref = store.records.seek(list); i < OLDEST_JOB_SEEKS_MAX && ref !== 0; i++) {
+      const { readyAt, rank } = store.job(ref);
+      since = Math.min(since, readyAt);
+      ref = store.records.seek(list, rank + 1);
+    }
+  }
+  return Number.isFinite(since) ? since : undefined;
+}
+
+export function readWorkerState(store: QueueStore, owner: Uint8Array, lease: string): WorkerState {
+  const [queue, worker] = [store.findQueue(owner), store.findLiveWorker(owner, lease)];
+  const canceled: number[] = [];
+  let version = 0;
+  for (let ref; queue && worker && canceled.length < CANCELED_RUNS_REPORTED_MAX;) {
+    if ((ref = store.firstJobOf(queue, records.CANCELING, worker, (canceled.at(-1) ?? 0) + 1)) === 0) break;
+    canceled.push(store.records.header(ref).tiebreak);
+    version = Math.max(version, store.records.sequenceOf(ref));
+  }
+  return { isAlive: worker !== undefined, canceled, version };
+}
+
+/** Encodes the result of a lookup that has found this job, or none. */
+export function encodeFoundJob(id: Uint8Array, job: JobRecord | undefined, version = 0, payload: Uint8Array = EMPTY): Uint8Array {
+  const writer = new ByteWriter();
+  writer.u8(0);
+  if (job !== undefined) writeFoundJob(writer, id, version, records.encodeJob(job), payload);
+  return writer.take();
+}
+
+function writeFoundJob(writer: ByteWriter, id: Uint8Array, version: number, record: Uint8Array, payload: Uint8Array): void {
+  writer.bytes(id);
+  writer.f64(version);
+  writer.bytes(record);
+  writer.bytes(payload);
+}
+
+export function listJobs(store: QueueStore, queue: StoredQueue | undefined, query: QueueLookup & { kind: "jobs" }): Uint8Array {
+  const writer = new ByteWriter();
+  writer.u8(0);
+  const [all, isReversed] = [store.records, query.isReversed === true];
+  let count = 0;
+  for (const list of queue === undefined ? [] : query.lists) {
+    let [, rank, tiebreak] = query.after?.[0] === list ? query.after : [list, isReversed ? Infinity : -Infinity, 0];
+    const next = (): RecordRef =>
+      isReversed ? all.last(queue!.id + list, rank, tiebreak) : all.seek(queue!.id + list, rank, tiebreak + 1);
+    for (let ref = next(); ref !== 0; ref = next(), count++) {
+      if (count === query.limit || writer.length > JOB_PAGE_BYTES_MAX) {
+        writer.setU8(0, 1);
+        return writer.take();
+      }
+      const [id, job] = [store.nameOf(queue!, ref), store.job(ref)];
+      writeFoundJob(
+        writer,
+        id,
+        all.sequenceOf(ref),
+        all.value(ref),
+        job.extraBytes === 0 ? EMPTY : store.payload(queue!, id, job),
+      );
+      ({ rank, tiebreak } = job);
+    }
+  }
+  return writer.take();
+}
+
+/** The jobs alias `bytes`. Returns undefined if they are malformed. */
+export function decodeFoundJobs(bytes: Uint8Array): FoundJobs | undefined {
+  const reader = new ByteReader().open(bytes);
+  const hasMore = reader.flag();
+  const jobs: FoundJob[] = [];
+  while (reader.hasMore) {
+    const [id, version] = [reader.bytes(), reader.f64()];
+    const [record, payload] = [records.decodeJob(new ByteReader().open(reader.bytes())), reader.bytes()];
+    if (record === undefined) return undefined;
+    jobs.push({ id, version, record, payload: record.extraBytes === 0 ? record.payload : payload });
+  }
+  return reader.close() ? { jobs, hasMore } : undefined;
+}

@@ -1,0 +1,366 @@
+/** Applies the commands of queues (queue-command.ts). One that has passed its checks (queue-admission.ts) cannot fail. */
+import { ByteWriter } from "../../../core/bytes.ts";
+import {
+  QUEUE_EXCHANGE_JOBS_MAX,
+  QUEUE_EXCHANGES_IN_FLIGHT_MAX,
+  QUEUE_UPKEEP_STEP_JOBS,
+  RETENTION_SLACK_MS,
+} from "../../../core/limits.ts";
+import { leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
+import type { RecordRef } from "../../../core/kv/table/table.ts";
+import { LIVE_WORKERS, splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { adaptClaimLog, claimAllowance, logClaims } from "./claim-log.ts";
+import { modeOf } from "./deduplication-keys.ts";
+import {
+  beginExchangeResult,
+  CLAIM_FIXED_BYTES,
+  endExchangeResult,
+  writeClaim,
+  type SettlementResult,
+} from "../commands/exchange-result.ts";
+import type { Group } from "./job-groups.ts";
+import { JobTransitions } from "./job-transitions.ts";
+import { QueueAdmission } from "./queue-admission.ts";
+import {
+  createsQueue,
+  type Exchange,
+  type NewJob,
+  type ProgressReport,
+  type QueueCommand,
+  type ScheduleStep,
+  type Settlement,
+  type WorkerRegistration,
+} from "../commands/queue-command.ts";
+import * as records from "./queue-records.ts";
+import type { JobRecord, WorkerRecord } from "./queue-records.ts";
+import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "../commands/queue-settings.ts";
+import { QueueStore, type RunCounts, type QueueEnvironment, type StoredQueue } from "./queue-store.ts";
+import { QueueUpkeep } from "./queue-upkeep.ts";
+import { decodeDefinition, StoredSchedules, type SkipReason } from "./stored-schedules.ts";
+
+const EMPTY = new Uint8Array(0);
+
+/** One per state machine. */
+export class QueueMachine {
+  readonly store: QueueStore;
+  readonly jobs: JobTransitions;
+  readonly admission: QueueAdmission;
+  readonly upkeep: QueueUpkeep;
+  /** The body of the last command's result: that of an exchange, or the ID of the job whose key has absorbed an add. */
+  readonly result: ByteWriter = new ByteWriter();
+  readonly #schedules: StoredSchedules;
+  /** The user of the current command, if it is one of the auth store. */
+  #user: string | undefined = undefined;
+
+  constructor(environment: QueueEnvironment) {
+    this.store = new QueueStore(environment);
+    this.jobs = new JobTransitions(this.store);
+    this.#schedules = new StoredSchedules(this.store);
+    this.admission = new QueueAdmission(this.store, this.jobs, this.#schedules);
+    this.upkeep = new QueueUpkeep(this.store, this.jobs);
+  }
+
+  /** Returns whether the command had an effect. A deletion returns whether it is complete. */
+  run(owner: Uint8Array, command: QueueCommand, user: string | undefined): boolean {
+    const { store } = this;
+    const { kind, settings } = command;
+    this.#user = user;
+    this.result.length = 0;
+    const queue = createsQueue(kind) ? store.findOrCreateQueue(owner) : store.findQueue(owner);
+    if (queue === undefined) return kind === "delete";
+    const isReconfigured = settings !== undefined && !includesSettings(queue.settings, settings);
+    if (isReconfigured) this.#reconfigure(queue, settings);
+    const { supersededBytes } = store.records;
+    const succeeded = this.#runOn(queue, command);
+    // A new job is by far the most frequent command, and needs nothing else unless it has replaced a record.
+    if (kind === "add" && !isReconfigured && supersededBytes === store.records.supersededBytes)
+      store.listener?.onQueueChanged(queue.prefix, undefined);
+    else this.upkeep.afterChange(queue, "lease" in command ? command.lease : undefined);
+    return succeeded;
+  }
+
+  /** Returns how many jobs may be claimed now, at least. A group counts once. `list` is READY or SUSPECT. */
+  countClaimable(queue: StoredQueue, list: number): number {
+    const waiting = this.store.count(queue, list) + this.store.count(queue, records.READY_GROUPS + list);
+    return waiting === 0 ? 0 : Math.min(waiting, this.#allowance(queue));
+  }
+
+  /** Must be called when a lease expires or is revoked. */
+  onLeaseRemoved(lease: string): void {
+    const ref = this.store.findWorkerOfLease(lease);
+    if (ref !== 0) this.upkeep.endWorker(ref, false);
+  }
+
+  /** Returns the prefix of the queue whose worker has this lease. Using the lease requires write permission on it. */
+  queueOfLease(lease: string): Uint8Array | undefined {
+    const ref = this.store.findWorkerOfLease(lease);
+    return ref === 0 ? undefined : splitRecordKey(this.store.records.key(ref)).owner;
+  }
+
+  #runOn(queue: StoredQueue, command: QueueCommand): boolean {
+    switch (command.kind) {
+      case "add":
+        return this.#add(queue, command);
+      case "register":
+        this.#register(queue, command);
+        return true;
+      case "exchange":
+        this.#exchange(queue, command);
+        return true;
+      case "progress":
+        return this.#setProgress(queue, command);
+      case "retry":
+      case "remove":
+      case "cancel":
+      case "promote": {
+        const ref = this.store.findJob(queue.owner, command.id);
+        return ref !== 0 && this.#administer(queue, ref, command);
+      }
+      case "configureGroup":
+      case "pauseGroup": {
+        const group = this.jobs.groups.open(queue, command.name);
+        if (command.kind === "configureGroup") group.ownLimits = command.limits;
+        else group.pausedUntil = command.forMs === 0 ? 0 : Math.max(group.pausedUntil, this.store.windowMs + command.forMs);
+        this.jobs.groups.save(queue, group, "fields");
+        return true;
+      }
+      case "upsertSchedule":
+        return this.#schedules.upsert(queue, command.name, command.definition, this.#user);
+      case "removeSchedule": {
+        const ref = this.#schedules.refOf(queue.owner, command.name);
+        if (ref !== 0) this.#schedules.remove(queue, ref);
+        return ref !== 0;
+      }
+      case "advanceSchedule":
+        return this.#advanceSchedule(queue, command);
+      case "configure":
+        this.upkeep.trim(queue, QUEUE_UPKEEP_STEP_JOBS);
+        return true;
+      case "delete":
+        return this.#deleteSome(queue);
+    }
+  }
+
+  #reconfigure(queue: StoredQueue, settings: Partial<StoredSettings>): void {
+    const { rateWindowMs, groupConcurrency, groupRateMax, groupRateWindowMs } = queue.settings;
+    queue.settings = { ...queue.settings, ...settings };
+    const hasGroups = this.store.count(queue, records.READY_GROUPS, records.IDLE_GROUPS) > 0;
+    if (hasGroups && !includesSettings(queue.settings, { groupConcurrency, groupRateMax, groupRateWindowMs }))
+      queue.refreshFrom = EMPTY;
+    this.store.saveQueue(queue);
+    adaptClaimLog(this.store, queue, rateWindowMs);
+  }
+
+  #add(queue: StoredQueue, job: NewJob): boolean {
+    const { store, upkeep } = this;
+    const other = this.jobs.add(queue, job);
+    if (other !== undefined && other !== job.id) this.result.raw(other);
+    if (job.delayMs > 0) upkeep.schedule(queue, store.records.firstRank(queue.id + records.DELAYED));
+    if (modeOf(job.key) === "throttle") upkeep.schedule(queue, store.wallMs + job.keyMs + RETENTION_SLACK_MS);
+    if (job.group.length + job.key.length > 0) this.jobs.groups.schedule(queue);
+    return other === undefined;
+  }
+
+  #administer(queue: StoredQueue, ref: RecordRef, command: QueueCommand & { readonly id: Uint8Array }): boolean {
+    const { store, jobs } = this;
+    const job = store.job(ref);
+    const list = records.listOf(job);
+    if (command.kind === "remove" && (command.lists >>> list) % 2 === 1) jobs.delete(queue, ref);
+    else if (command.kind === "retry" && list >= records.FAILED) jobs.retry(queue, ref, job);
+    else if (command.kind === "promote" && list === records.DELAYED) jobs.requeue(queue, ref, job, 0);
+    else if (command.kind === "promote" && list === records.BLOCKED) jobs.block(queue, command.id, job, 0);
+    else if (command.kind !== "cancel" || list > records.CANCELING) return false;
+    else if (list < records.ACTIVE) jobs.finish(queue, ref, job, records.CANCELED);
+    else if (list === records.ACTIVE) {
+      // It keeps its slots until its run ends, so that no limit is exceeded while the handler winds down.
+      store.saveJob(queue, ref, { ...job, list: queue.id + records.CANCELING });
+      store.listener?.onRunCanceled(queue.prefix);
+    }
+    return true;
+  }
+
+  #register(queue: StoredQueue, { lease, serial, lastToken, isClosing, info }: WorkerRegistration): void {
+    const { store } = this;
+    const previous = store.findLiveWorker(queue.owner, lease);
+    if (previous !== undefined && serial <= previous.serial) return;
+    const { id, startedAt } = previous ?? { id: store.records.sequence + 1, startedAt: store.wallMs };
+    const worker = {
+      list: LIVE_WORKERS,
+      rank: leaseHigh(lease),
+      tiebreak: leaseLow(lease),
+      id,
+      serial,
+      isClosing,
+      startedAt,
+      info,
+    };
+    store.records.put(store.workerKey(queue.owner, lease), records.encodeWorker(worker));
+    for (let i = 0; i < QUEUE_EXCHANGES_IN_FLIGHT_MAX * QUEUE_EXCHANGE_JOBS_MAX; i++) {
+      const ref = store.anyJobOf(queue, worker, lastToken + 1);
+      if (ref === 0) break;
+      this.jobs.requeue(queue, ref, store.job(ref), 0);
+    }
+  }
+
+  #exchange(queue: StoredQueue, exchange: Exchange): void {
+    const { store, result } = this;
+    const { settlements } = exchange;
+    const workerRef = store.records.find(store.workerKey(queue.owner, exchange.lease));
+    const worker = store.worker(workerRef);
+    const activity = { started: 0, waitedMs: 0, completed: 0, failed: 0 };
+    const settled = settlements.map((settlement) => this.#settle(queue, worker, settlement));
+    for (const each of settled) {
+      if (each === "completed") activity.completed++;
+      else if (each === "retried" || each === "failed") activity.failed++;
+    }
+    beginExchangeResult(result, settled);
+    this.upkeep.trim(queue, 2 * settlements.length);
+    this.upkeep.trimToUsageLimits(queue, QUEUE_UPKEEP_STEP_JOBS + settlements.length, this.#user);
+    if (exchange.serial > worker.serial && !worker.isClosing && this.admission.mayClaim)
+      this.#claim(queue, worker, exchange, activity);
+    if (activity.started > 0) store.records.replace(workerRef, records.encodeWorker(worker, exchange.serial));
+    endExchangeResult(result, this.countClaimable(queue, records.READY) > 0, this.countClaimable(queue, records.SUSPECT) > 0);
+    store.listener?.onActivity(queue.prefix, store.wallMs, activity);
+  }
+
+  /** Returns how many claims the queue's own limits allow now. */
+  #allowance(queue: StoredQueue): number {
+    const { paused, globalConcurrency } = queue.settings;
+    const slots = paused === 1 ? 0 : globalConcurrency - this.store.count(queue, records.ACTIVE, records.CANCELING);
+    return slots <= 0 ? 0 : Math.max(0, Math.min(slots, claimAllowance(this.store, queue)));
+  }
+
+  #claim(queue: StoredQueue, worker: WorkerRecord, exchange: Exchange, activity: RunCounts): void {
+    const { store, jobs, result } = this;
+    const { maxJobs, maxBytes, wantsSuspect } = exchange;
+    const list = wantsSuspect ? records.SUSPECT : records.READY;
+    const count = Math.min(maxJobs, this.#allowance(queue));
+    const { turn } = queue;
+    const end = result.length + maxBytes;
+    for (let steps = 0; activity.started < count && steps < count + QUEUE_UPKEEP_STEP_JOBS; steps++) {
+      const first = store.records.seek(queue.id + list);
+      const firstGroup = store.records.seek(queue.id + records.READY_GROUPS + list);
+      const group = firstGroup === 0 ? undefined : this.#groupIfNext(queue, firstGroup, first);
+      const ref = group === undefined ? first : jobs.groups.firstJobOf(queue, group);
+      // The default limits have changed, and upkeep has not reached this group yet.
+      if (group !== undefined && (ref === 0 || !jobs.groups.mayStart(queue, group))) {
+        jobs.groups.save(queue, group, "fields");
+        continue;
+      }
+      if (ref === 0) break;
+      const [id, job] = [store.nameOf(queue, ref), store.job(ref)];
+      const spareBytes = end - result.length - CLAIM_FIXED_BYTES - id.length - job.group.length - job.options.length;
+      const payload = store.payload(queue, id, job);
+      const bytes = payload.length + job.progress.length;
+      // A large payload that does not fit is looked up later, unless the next exchange could return it.
+      if (bytes > spareBytes && (spareBytes < 0 || (activity.started > 0 && bytes < maxBytes / 2))) break;
+      jobs.claim(queue, ref, job, worker.id, group);
+      writeClaim(result, id, job, bytes <= spareBytes ? payload : undefined);
+      if (group === undefined && firstGroup !== 0) queue.turn = store.records.sequence;
+      activity.started++;
+      activity.waitedMs += Math.max(0, job.startedAt - job.readyAt);
+    }
+    if (activity.started === 0) return;
+    if (queue.turn !== turn) store.saveQueue(queue);
+    logClaims(store, queue, activity.started);
+  }
+
+  /** Returns the group if it precedes the first job without a group. Such jobs take turns like one more group. */
+  #groupIfNext(queue: StoredQueue, groupRef: RecordRef, jobRef: RecordRef): Group | undefined {
+    const group = this.jobs.groups.at(queue, groupRef);
+    const priority = jobRef === 0 ? Number.POSITIVE_INFINITY : this.store.records.header(jobRef).rank;
+    return (group.rank === priority ? group.tiebreak < queue.turn : group.rank < priority) ? group : undefined;
+  }
+
+  #settle(queue: StoredQueue, worker: WorkerRecord, settlement: Settlement): SettlementResult {
+    const { store, jobs } = this;
+    const ref = store.findClaimed(queue, worker, settlement);
+    if (ref === 0) return "lost";
+    const { outcome, value, stack, delayMs } = settlement;
+    const job = store.job(ref);
+    job.wasStalled = false;
+    if (records.listOf(job) === records.CANCELING) {
+      jobs.finish(queue, ref, job, records.CANCELED);
+      return "canceled";
+    }
+    if (outcome === "complete") {
+      job.attemptsMade = records.incremented(job.attemptsMade);
+      job.result = value;
+      const bytes = value.length - job.extraBytes;
+      const fits = bytes <= 0 || (store.data.budget.admitsResult(bytes) && this.#isWithinUsageLimits(ref, bytes));
+      jobs.finish(queue, ref, job, records.COMPLETED, fits);
+      return "completed";
+    }
+    if (outcome === "release" || outcome === "defer") {
+      if (outcome === "defer") job.deferrals = records.incremented(job.deferrals);
+      jobs.requeue(queue, ref, job, delayMs);
+      return "released";
+    }
+    if (outcome === "fail" || value.length > 0) job.attemptsMade = records.incremented(job.attemptsMade);
+    const isFinal = outcome === "giveUp" || job.attemptsMade >= job.maxAttempts;
+    // Errors can be many times larger than their jobs.
+    const bytes = value.length + stack.length;
+    const hasSpace = isFinal ? store.data.budget.headroomBytes >= bytes : !this.admission.checkSpace(queue, bytes);
+    if (value.length > 0 && hasSpace && this.#isWithinUsageLimits(ref, bytes)) {
+      job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, error: value });
+      job.stack = stack;
+    }
+    if (isFinal) jobs.finish(queue, ref, job, records.FAILED);
+    else jobs.requeue(queue, ref, job, delayMs);
+    return isFinal ? "failed" : "retried";
+  }
+
+  /** Returns false if the progress does not fit. A full queue must not fail the jobs that drain it. */
+  #setProgress(queue: StoredQueue, { id, value }: ProgressReport): boolean {
+    const ref = this.store.findJob(queue.owner, id);
+    const job: JobRecord = this.store.job(ref);
+    const bytes = value.length - job.progress.length;
+    if (bytes > 0 && (this.admission.checkSpace(queue, bytes) || !this.#isWithinUsageLimits(ref, bytes))) return false;
+    job.progress = value;
+    this.store.saveJob(queue, ref, job);
+    return true;
+  }
+
+  #isWithinUsageLimits(ref: RecordRef, growthBytes: number): boolean {
+    const { data, records: all } = this.store;
+    return !data.usageCounters.isActive || !data.checkUsageGrowth(all.key(ref), { keys: 0, bytes: growthBytes }, this.#user);
+  }
+
+  #advanceSchedule(queue: StoredQueue, step: ScheduleStep): boolean {
+    const { store, admission } = this;
+    const schedule = this.#schedules.find(queue.owner, step.name);
+    if (schedule?.version !== step.version || step.handledUntil < schedule.handledUntil) return false;
+    const { allowsOverlap, job } = decodeDefinition(schedule.definition)!;
+    const add = { ...job, kind: "add", id: step.jobId, key: EMPTY, keyMs: 0, delayMs: 0 } as const;
+    let skipReason: SkipReason;
+    if (step.jobId.length > 0) {
+      // An occurrence that was already due when the last job was added has been missed. It does not overlap that job.
+      const overlaps = step.handledUntil > schedule.lastFiredAt && store.isUnfinished(queue, schedule.lastJob);
+      if (overlaps && !allowsOverlap) skipReason = "overlap";
+      else if (admission.check(queue.owner, add) ?? admission.checkUsageLimits(queue.owner, add, schedule.user))
+        skipReason = "full";
+      else this.jobs.add(queue, add);
+    }
+    this.#schedules.advance(queue, schedule, step, skipReason);
+    return true;
+  }
+
+  /** Returns true once no record is left. With its settings reset, the queue is then removed like any unused one. */
+  #deleteSome(queue: StoredQueue): boolean {
+    const { records: all } = this.store;
+    for (let i = 0; i < QUEUE_EXCHANGE_JOBS_MAX; i++) {
+      // Schedules go first, because they add jobs. Deleting a job can move another to an earlier list.
+      const schedule = all.seek(queue.id + records.SCHEDULES);
+      let [list, ref] = [records.READY, 0];
+      while (list < records.SCHEDULES && (ref = all.seek(queue.id + list)) === 0) list++;
+      if (schedule !== 0) this.#schedules.remove(queue, schedule);
+      else if (ref !== 0 && list <= records.CANCELED) this.jobs.delete(queue, ref);
+      else if (ref !== 0) all.delete(ref);
+      else {
+        queue.settings = DEFAULT_SETTINGS;
+        return true;
+      }
+    }
+    return false;
+  }
+}

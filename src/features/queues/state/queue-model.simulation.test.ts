@@ -1,0 +1,113 @@
+/** Long runs against the reference model, and the mutants that they must detect. D_ENGINE_QUEUE_SEEDS sets their number. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator } from "../../../../test/simulation/mutants/mutant-bundle.ts";
+import { FUZZ_TARGETS, simulate as fuzz } from "../test/queue-fuzzer.ts";
+import { simulate } from "../test/queue-simulation.ts";
+
+const SEEDS = Number(process.env["D_ENGINE_QUEUE_SEEDS"] ?? 40);
+const STEPS = 800;
+const MUTANT_SEEDS_MAX = 40;
+
+test("queues agree with the reference model in long runs, which reach every outcome", () => {
+  const outcomes = new Set<string>();
+  for (let seed = 1; seed <= SEEDS; seed++) {
+    try {
+      for (const outcome of simulate({ seed, steps: STEPS, isTight: seed % 2 === 0 }).keys()) outcomes.add(outcome);
+    } catch (error) {
+      throw new Error(`seed ${seed} failed`, { cause: error });
+    }
+  }
+  const settled = ["completed", "retried", "failed", "released", "lost", "claimed ready", "claimed suspect", "removed"];
+  const rejected = ["maxBacklog", "queueShare", "storeCrowded", "keysLimit", "bytesLimit", "claimLost", "jobActive"];
+  const controlled = [
+    "canceled",
+    "jobCanceled",
+    "jobSuperseded",
+    "promote",
+    "progress",
+    "claimed ready group",
+    "claimed suspect group",
+  ];
+  const absorbed = ["unique", "throttle", "debounce", "state blocked", "missed", "overlap", "full"];
+  for (const outcome of [...settled, ...rejected, ...controlled, ...absorbed]) assert.ok(outcomes.has(outcome), outcome);
+});
+
+for (const target of FUZZ_TARGETS) {
+  test(`queues survive many corrupt ${target}`, () => {
+    for (let seed = 1; seed <= 3 * SEEDS; seed++) assert.doesNotThrow(() => fuzz({ seed, steps: 300, target }), `seed ${seed}`);
+  });
+}
+
+/** `file` is relative to the queues' directory. */
+type Mutant = readonly [name: string, file: string, find: string, replace: string];
+
+// oxfmt-ignore
+const MODEL_MUTANTS: readonly Mutant[] = [
+  ["a retried job loses its position", "job-transitions.ts", "job.order === 0 || this.#isOrderTaken(queue, target, job)", "true"],
+  ["a settlement's token is not checked", "queue-store.ts", " && tiebreak === token ? ref", " ? ref"],
+  ["a transaction is applied although its claim is lost", "queue-admission.ts", 'if (ref === 0) return rejection("claimLost");', "if (ref === 0) return;"],
+  ["an overtaken exchange claims jobs", "queue-machine.ts", "exchange.serial > worker.serial && ", ""],
+  ["a registration requeues a job that its worker has accepted", "queue-machine.ts", "lastToken + 1", "lastToken"],
+  ["the end of a lease leaves its jobs active", "queue-machine.ts", "if (ref !== 0) this.upkeep.endWorker(ref, false);", ""],
+  ["a closing worker's jobs count a stall", "queue-upkeep.ts", "if (!worker.isClosing) {", "if (true) {"],
+  ["a restore counts against the jobs of the old workers", "queue-upkeep.ts", "endWorker(stale, true)", "endWorker(stale, false)"],
+  ["the global concurrency limit is off by one", "queue-machine.ts", "globalConcurrency - this", "globalConcurrency + 1 - this"],
+  ["the rate limit's window is too short", "claim-log.ts", "claims, rateWindowMs, store.windowMs", "claims, rateWindowMs >> 1, store.windowMs"],
+  ["the end of a rate window wakes no worker", "claim-log.ts", "store.listener?.onQueueChanged(queue.prefix, undefined);", ""],
+  ["a delayed job sets no timer", "queue-machine.ts", "if (job.delayMs > 0) upkeep", "if (false) upkeep"],
+  ["an idle leader logs its entry late", "../../../core/kv/machine/unversioned-commands.ts", "(WALL_TIMERS) - (times", "(WALL_TIMERS) + 1 - (times"],
+  ["finished jobs never expire", "job-transitions.ts", "return list >= records.COMPLETED && job", "return false && job"],
+  ["a removed job leaves its payload behind", "queue-store.ts", "extraBytes > 0) this.deletePayload", "extraBytes < 0) this.deletePayload"],
+  ["new settings are cached but not stored", "queue-machine.ts", "this.store.saveQueue(queue);\n    adaptClaimLog", "adaptClaimLog"],
+  ["a snapshot does not pin its records", "../../../core/kv/unversioned/unversioned-store.ts", "Math.min(this.sequence, this.#pins.lowestRevision)", "this.sequence"],
+  ["a group keeps its turn after a claim", "job-groups.ts", 'change !== "back" && list', "list"],
+  ["jobs without a group never yield their turn", "queue-machine.ts", "queue.turn = store.records.sequence;", "{}"],
+  ["a later job overtakes one that backs off at concurrency 1", "job-transitions.ts", "concurrency !== 1", "concurrency !== 0"],
+  ["a group's concurrency is off by one", "job-groups.ts", "first !== 0 && group.running < limits", "first !== 0 && group.running <= limits"],
+  ["a group's rate limit is off by one", "job-groups.ts", "countClaims(buckets) < rateMax", "countClaims(buckets) <= rateMax"],
+  ["new default limits do not reach the groups", "queue-machine.ts", "queue.refreshFrom = EMPTY;", "{}"],
+  ["a removed job keeps its group's slot", "job-transitions.ts", "(queue, job, job.holdsSlot)", "(queue, job, false)"],
+  ["a debounced job overlaps its predecessor", "job-transitions.ts", "if (isBlocked) this.block", "if (false) this.block"],
+  ["a debounced job waits beyond its maximum", "job-transitions.ts", "old.addedAt + added.keyMs - store.wallMs", "added.keyMs"],
+  ["a debounced add replaces a job that backs off", "job-transitions.ts", "job?.startedAt === 0 &&", "job !== undefined &&"],
+  ["a superseded job can be retried", "job-transitions.ts", "holder !== undefined && equalBytes(holder, id)", "true"],
+  ["a canceled job keeps its throttle", "deduplication-keys.ts", '? end === "dropped" :', "? false :"],
+  ["a canceled run can complete", "queue-machine.ts", "records.listOf(job) === records.CANCELING", "false"],
+  ["a dead worker's canceled job runs again", "job-transitions.ts", "records.listOf(job) === records.CANCELING", "false"],
+  ["a canceled run commits its transaction", "queue-admission.ts", 'rejection("jobCanceled")', "undefined"],
+  ["a canceled run is not reported", "queue-machine.ts", "store.listener?.onRunCanceled(queue.prefix);", ""],
+  ["the end of a job is not reported", "job-transitions.ts", "store.reportEnd(queue, ref, job);", ""],
+  ["a replaced job is not reported", "queue-store.ts", "if (job.key.length > 0) this.listener", "if (false) this.listener"],
+  ["a stale step advances a schedule", "queue-machine.ts", "schedule?.version !== step.version", "schedule === undefined"],
+  ["the end of a group's pause sets no timer", "queue-upkeep.ts", "this.#jobs.groups.schedule(queue);", ""],
+  ["a usage counter misses removed records", "../../../core/kv/unversioned/unversioned-store.ts", "if (this.#usage.isActive)", "if (this.#usage.isActive && sign > 0)"],
+];
+
+// oxfmt-ignore
+const FUZZ_MUTANTS: readonly Mutant[] = [
+  ["a rejected command creates its queue", "../../../core/kv/machine/unversioned-commands.ts", "const rejection = ", "queues.store.findOrCreateQueue(owner);\nconst rejection = "],
+  ["an exchange of an unknown worker is run", "queue-admission.ts", "queue !== undefined && store.findLiveWorker(owner, command.lease) ?", "true ?"],
+  ["a queue's budget is ignored", "queue-admission.ts", "usedBytes + growthBytes <= max", "true"],
+  ["the state depends on when memory is freed", "queue-machine.ts", "paused === 1 ? 0", "this.store.records.table!.historyBytes > 2_000 ? 0"],
+];
+
+for (const [checker, entry, mutants] of [
+  ["reference model", "queue-simulation.ts", MODEL_MUTANTS],
+  ["fuzzer", "queue-fuzzer.ts", FUZZ_MUTANTS],
+] as const) {
+  for (const [name, file, find, replace] of mutants) {
+    test(`the ${checker} detects that ${name}`, async (context) => {
+      const edit = { file: `core/kv/queues/${file}`, find, replace };
+      const built = await buildSimulator<typeof simulate & typeof fuzz>([edit], `src/core/kv/queues/test/${entry}`);
+      context.after(() => built.close());
+      const options = { steps: STEPS, target: "commands" };
+      assert.throws(
+        () => {
+          for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++) built.simulate({ ...options, seed, isTight: seed % 2 === 0 });
+        },
+        checker === "fuzzer" ? Error : assert.AssertionError,
+      );
+    });
+  }
+}

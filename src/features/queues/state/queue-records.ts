@@ -1,0 +1,349 @@
+/**
+ * The records of a queue (unversioned/record-format.ts), by the tag in their key. `bytes` is a u32 length followed by
+ * that many bytes.
+ *
+ *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom. It is in WALL_TIMERS, at (when it has work, its ID).
+ *   j ID     a job: f64 order | f64 addedAt | f64 readyAt | f64 startedAt | f64 finishedAt | f64 priority | u32 attemptsMade
+ *            | u32 maxAttempts | u32 stalls | u32 maxStalls | u32 deferrals | bytes group | bytes key | bytes options
+ *            | bytes payload | bytes progress | bytes errors | bytes stack | bytes result.
+ *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes error, where no bytes mean a stall.
+ *   p ID     a payload that is too large to be rewritten with its job
+ *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim | f64 startedAt | bytes info
+ *   r        the recent claims, for the rate limit: a sequence of f64 expiresAt | f64 claims
+ *   c, f     no body. Their rank is the binary logarithm of the size of the completed jobs, or of the failed and canceled ones.
+ *   t        no body. Its rank is that of the queue's first schedule.
+ *   h        no body. It is in WINDOW_TIMERS, at (when a group has work, the ID minus 1). The ID itself is taken by `r`.
+ *   g, k, s  groups, deduplication keys and schedules (job-groups.ts, deduplication-keys.ts, stored-schedules.ts)
+ *
+ * A job's list is its state:
+ *
+ *   ready, suspect                  (priority, order)
+ *   grouped                         (group's ID, order)
+ *   blocked, delayed                (due time, sequence)
+ *   active, canceling               (worker's ID, fencing token)
+ *   completed, failed, canceled     (0, sequence)
+ */
+import { ByteReader } from "../../../core/byte-reader.ts";
+import { ByteWriter } from "../../../core/bytes.ts";
+import { isCount } from "../../../core/count.ts";
+import {
+  JOB_ERRORS_MAX,
+  JOB_ID_BYTES_MAX,
+  JOB_INLINE_PAYLOAD_BYTES_MAX,
+  JOB_KEY_BYTES_MAX,
+  JOB_OPTIONS_BYTES_MAX,
+  JOB_PROGRESS_BYTES_MAX,
+  SUSPECT_STALLS,
+  WORKER_INFO_BYTES_MAX,
+} from "../../../core/limits.ts";
+import * as format from "../../../core/kv/unversioned/record-format.ts";
+import { DEFAULT_SETTINGS, readSettings, writeSettings, type StoredSettings } from "../commands/queue-settings.ts";
+
+export const TAG_QUEUE = 0x71;
+export const TAG_JOB = 0x6a;
+export const TAG_PAYLOAD = 0x70;
+export const TAG_WORKER = 0x77;
+export const TAG_CLAIM_LOG = 0x72;
+export const TAG_COMPLETED_SIZE = 0x63;
+export const TAG_FAILED_SIZE = 0x66;
+export const TAG_SCHEDULE_TIMER = 0x74;
+export const TAG_GROUP = 0x67;
+export const TAG_GROUP_TIMER = 0x68;
+export const TAG_KEY = 0x6b;
+export const TAG_SCHEDULE = 0x73;
+
+/** A queue's lists, relative to its ID. */
+export const READY = 0;
+/** Waiting jobs that may have crashed their workers, and therefore run alone. */
+export const SUSPECT = 1;
+/** Waiting jobs that belong to a group. */
+export const GROUPED = 2;
+/** Debounced jobs that wait for their predecessors to finish. */
+export const BLOCKED = 3;
+export const DELAYED = 4;
+export const ACTIVE = 5;
+/** Canceled jobs whose runs have not ended yet. */
+export const CANCELING = 6;
+export const COMPLETED = 7;
+export const FAILED = 8;
+export const CANCELED = 9;
+/** The groups whose first job may be claimed, at (its priority, sequence), and those whose first job is also a suspect. */
+export const READY_GROUPS = 10;
+export const SUSPECT_GROUPS = 11;
+/** All other groups, and the deduplication keys, at (when they change by themselves, sequence). */
+export const IDLE_GROUPS = 12;
+export const DEDUPLICATION_KEYS = 13;
+export const SCHEDULES = 14;
+
+const FLAG_WAS_STALLED = 1;
+const FLAG_HOLDS_SLOT = 2;
+const FLAG_CLOSING = 1;
+
+export interface QueueRecord {
+  readonly id: number;
+  /** No job becomes due or expires before this time on the cluster's wall clock. */
+  dueAt: number;
+  settings: StoredSettings;
+  /** The position of the jobs without a group among the groups that take turns. */
+  turn: number;
+  /** While a change of the groups' default limits is being applied, the name of the next group. */
+  refreshFrom: Uint8Array | undefined;
+}
+
+/** The byte arrays are views, which must not outlive the command. */
+export interface JobRecord {
+  list: number;
+  rank: number;
+  tiebreak: number;
+  /** The logical size of the payload's own record, or 0 if it has none. */
+  extraBytes: number;
+  /** Whether the last run ended with the worker's lease, which no worker has reported yet. */
+  wasStalled: boolean;
+  /** Whether the job counts toward the concurrency of its group. */
+  holdsSlot: boolean;
+  /** The sequence number at which the job first became due, or 0. It keeps this position when it is retried. */
+  order: number;
+  readonly addedAt: number;
+  /** When it last began to wait for a worker, and when it was last claimed. Each is 0 until then. */
+  readyAt: number;
+  startedAt: number;
+  finishedAt: number;
+  readonly priority: number;
+  attemptsMade: number;
+  readonly maxAttempts: number;
+  stalls: number;
+  readonly maxStalls: number;
+  deferrals: number;
+  /** The name of its group and of its deduplication key. Either may be empty. */
+  readonly group: Uint8Array;
+  readonly key: Uint8Array;
+  readonly options: Uint8Array;
+  payload: Uint8Array;
+  progress: Uint8Array;
+  errors: Uint8Array;
+  stack: Uint8Array;
+  result: Uint8Array;
+}
+
+export interface WorkerRecord {
+  readonly list: number;
+  readonly rank: number;
+  readonly tiebreak: number;
+  readonly id: number;
+  readonly serial: number;
+  readonly isClosing: boolean;
+  readonly startedAt: number;
+  readonly info: Uint8Array;
+}
+
+export interface JobErrorEntry {
+  readonly startedAt: number;
+  readonly failedAt: number;
+  readonly error: Uint8Array;
+}
+
+/** Claims that leave the rate limit's window together, on the window clock. */
+export interface ClaimBucket {
+  readonly expiresAt: number;
+  readonly claims: number;
+}
+
+/** Returns which of its queue's lists the job is in. */
+export function listOf({ list }: Pick<JobRecord, "list">): number {
+  return list % format.LISTS_PER_OWNER;
+}
+
+/** One dead worker is routine. A job is suspected of killing them after the second, or before its last permitted run. */
+export function isSuspect({ stalls, maxStalls }: Pick<JobRecord, "stalls" | "maxStalls">): boolean {
+  return stalls > 0 && stalls <= maxStalls && stalls >= Math.min(SUSPECT_STALLS, maxStalls);
+}
+
+/** A job's counters stop at the largest u32. */
+export function incremented(counter: number): number {
+  return Math.min(counter + 1, 0xffff_ffff);
+}
+
+/** The encoders return a view that is valid until the next record is encoded. */
+export function encodeQueue({ id, dueAt, settings, turn, refreshFrom }: QueueRecord): Uint8Array {
+  const writer = beginPlain(format.TYPE_QUEUE, format.WALL_TIMERS, dueAt, id);
+  writeSettings(writer, settings);
+  writer.f64(turn);
+  writer.u8(Number(refreshFrom !== undefined));
+  writer.bytes(refreshFrom ?? new Uint8Array(0));
+  return writer.written();
+}
+
+/** The decoders take a reader of the whole value, and return undefined if it is malformed. */
+export function decodeQueue(reader: ByteReader): QueueRecord | undefined {
+  const { rank: dueAt, tiebreak: id } = format.openRecord(reader);
+  const settings = { ...DEFAULT_SETTINGS, ...readSettings(reader) };
+  const [turn, isRefreshing, from] = [reader.f64(), reader.flag(), reader.bytes(JOB_ID_BYTES_MAX + 1)];
+  return reader.close() ? { id, dueAt, settings, turn, refreshFrom: isRefreshing ? new Uint8Array(from) : undefined } : undefined;
+}
+
+export function encodeJob(job: JobRecord): Uint8Array {
+  const { list, rank, tiebreak, extraBytes } = job;
+  const flags = (job.wasStalled ? FLAG_WAS_STALLED : 0) | (job.holdsSlot ? FLAG_HOLDS_SLOT : 0);
+  const writer = format.beginRecord({ type: typeOfJob(job), flags, extraBytes, list, rank, tiebreak });
+  writer.f64(job.order);
+  writer.f64(job.addedAt);
+  writer.f64(job.readyAt);
+  writer.f64(job.startedAt);
+  writer.f64(job.finishedAt);
+  writer.f64(job.priority);
+  writer.u32(job.attemptsMade);
+  writer.u32(job.maxAttempts);
+  writer.u32(job.stalls);
+  writer.u32(job.maxStalls);
+  writer.u32(job.deferrals);
+  writer.bytes(job.group);
+  writer.bytes(job.key);
+  writer.bytes(job.options);
+  writer.bytes(job.payload);
+  writer.bytes(job.progress);
+  writer.bytes(job.errors);
+  writer.bytes(job.stack);
+  writer.bytes(job.result);
+  return writer.written();
+}
+
+/** The size of a job's value without its byte arrays. */
+export const JOB_FIXED_BYTES: number = format.HEADER_BYTES + 6 * 8 + 13 * 4;
+
+export function decodeJob(reader: ByteReader): JobRecord | undefined {
+  const { flags, extraBytes, list, rank, tiebreak } = format.openRecord(reader);
+  const job = {
+    list,
+    rank,
+    tiebreak,
+    extraBytes,
+    wasStalled: (flags & FLAG_WAS_STALLED) !== 0,
+    holdsSlot: (flags & FLAG_HOLDS_SLOT) !== 0,
+    order: reader.f64(),
+    addedAt: reader.f64(),
+    readyAt: reader.f64(),
+    startedAt: reader.f64(),
+    finishedAt: reader.f64(),
+    priority: reader.f64(),
+    attemptsMade: reader.u32(),
+    maxAttempts: reader.u32(),
+    stalls: reader.u32(),
+    maxStalls: reader.u32(),
+    deferrals: reader.u32(),
+    group: reader.bytes(JOB_ID_BYTES_MAX),
+    key: reader.bytes(JOB_KEY_BYTES_MAX),
+    options: reader.bytes(JOB_OPTIONS_BYTES_MAX),
+    payload: reader.bytes(JOB_INLINE_PAYLOAD_BYTES_MAX),
+    progress: reader.bytes(JOB_PROGRESS_BYTES_MAX),
+    errors: reader.bytes(),
+    stack: reader.bytes(),
+    result: reader.bytes(),
+  };
+  return reader.close() ? job : undefined;
+}
+
+/** Reads what retention needs of a well-formed job, which is much cheaper than decoding it. */
+export function readJobEnd(reader: ByteReader): { readonly finishedAt: number; readonly hasKey: boolean } {
+  reader.skip(format.HEADER_BYTES + 4 * 8);
+  const finishedAt = reader.f64();
+  reader.skip(8 + 5 * 4);
+  reader.skip(reader.u32());
+  return { finishedAt, hasKey: reader.u32() > 0 };
+}
+
+export function typeOfJob(job: Pick<JobRecord, "list">): number {
+  const list = listOf(job);
+  return list === COMPLETED ? format.TYPE_COMPLETED_JOB : list > COMPLETED ? format.TYPE_FAILED_JOB : format.TYPE_UNFINISHED_JOB;
+}
+
+export function decodeErrors(errors: Uint8Array): JobErrorEntry[] {
+  const entries: JobErrorEntry[] = [];
+  const reader = new ByteReader().open(errors);
+  while (reader.hasMore) entries.push({ startedAt: reader.f64(), failedAt: reader.f64(), error: reader.bytes() });
+  return entries;
+}
+
+/** Returns the errors with one more, and without the oldest if there would be too many. */
+export function appendError(errors: Uint8Array, entry: JobErrorEntry): Uint8Array {
+  const writer = new ByteWriter(errors.length + entry.error.length + 20);
+  for (const { startedAt, failedAt, error } of [...decodeErrors(errors), entry].slice(-JOB_ERRORS_MAX)) {
+    writer.f64(startedAt);
+    writer.f64(failedAt);
+    writer.bytes(error);
+  }
+  return writer.written();
+}
+
+export function encodePayload(payload: Uint8Array): Uint8Array {
+  const writer = beginPlain(format.TYPE_PAYLOAD, format.NO_LIST, 0, 0);
+  writer.raw(payload);
+  return writer.written();
+}
+
+export function encodeWorker(worker: WorkerRecord, serial: number = worker.serial): Uint8Array {
+  const { list, rank, tiebreak, id, isClosing, startedAt, info } = worker;
+  const flags = isClosing ? FLAG_CLOSING : 0;
+  const writer = format.beginRecord({ type: format.TYPE_WORKER, flags, extraBytes: 0, list, rank, tiebreak });
+  writer.f64(id);
+  writer.f64(serial);
+  writer.f64(startedAt);
+  writer.bytes(info);
+  return writer.written();
+}
+
+/** The size of a worker's value without its description. */
+export const WORKER_BYTES: number = format.HEADER_BYTES + 3 * 8 + 4;
+
+export function decodeWorker(reader: ByteReader): WorkerRecord | undefined {
+  const { flags, list, rank, tiebreak } = format.openRecord(reader);
+  const worker = {
+    list,
+    rank,
+    tiebreak,
+    id: reader.f64(),
+    serial: reader.f64(),
+    startedAt: reader.f64(),
+    info: reader.bytes(WORKER_INFO_BYTES_MAX),
+    isClosing: flags === FLAG_CLOSING,
+  };
+  return reader.close() ? worker : undefined;
+}
+
+export function encodeClaimLog(queueId: number, dueAt: number, buckets: readonly ClaimBucket[]): Uint8Array {
+  const writer = beginPlain(format.TYPE_CLAIM_LOG, format.WINDOW_TIMERS, dueAt, queueId);
+  writeBuckets(writer, buckets);
+  return writer.written();
+}
+
+export function writeBuckets(writer: ByteWriter, buckets: readonly ClaimBucket[]): void {
+  for (const { expiresAt, claims } of buckets) {
+    writer.f64(expiresAt);
+    writer.f64(claims);
+  }
+}
+
+/** Reads to the end of the input. */
+export function readBuckets(reader: ByteReader): ClaimBucket[] {
+  const buckets: ClaimBucket[] = [];
+  while (reader.hasMore) {
+    const [expiresAt, claims] = [reader.f64(), reader.f64()];
+    reader.check(isCount(expiresAt) && isCount(claims));
+    buckets.push({ expiresAt, claims });
+  }
+  return buckets;
+}
+
+export function decodeClaimLog(reader: ByteReader): ClaimBucket[] | undefined {
+  format.openRecord(reader);
+  const buckets = readBuckets(reader);
+  return reader.close() ? buckets : undefined;
+}
+
+/** Encodes a record that only ranks its queue in a shared list. */
+export function encodeRanking(list: number, rank: number, queueId: number): Uint8Array {
+  return beginPlain(format.TYPE_RANKING, list, rank, list === format.WINDOW_TIMERS ? queueId - 1 : queueId).written();
+}
+
+export function beginPlain(type: number, list: number, rank: number, tiebreak: number): ByteWriter {
+  return format.beginRecord({ type, flags: 0, extraBytes: 0, list, rank, tiebreak });
+}

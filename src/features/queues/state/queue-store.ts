@@ -1,0 +1,254 @@
+/** Finds and writes the records of queues (queue-records.ts). It knows nothing about commands or time limits. */
+import { equalBytes, mapKey, prefixEnd } from "../../../core/bytes.ts";
+import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
+import { leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
+import type { RecordRef } from "../../../core/kv/table/table.ts";
+import { HEADER_BYTES, LIVE_WORKERS, recordKey, splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
+import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
+import * as records from "./queue-records.ts";
+import type { JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
+import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
+
+/** The state that queues are applied to, at the lease clock reading of the current entry. */
+export interface QueueEnvironment {
+  readonly data: MvccStore;
+  readonly clockMs: number;
+}
+
+export interface StoredQueue extends QueueRecord {
+  readonly owner: Uint8Array;
+  /** `owner`, with one character per byte. */
+  readonly prefix: string;
+}
+
+/** Counts of runs. `failed` includes the attempts that are retried, and `waitedMs` is the total wait of those that started. */
+export interface RunCounts {
+  started: number;
+  waitedMs: number;
+  completed: number;
+  failed: number;
+}
+
+/** Lets a node wake its waiting callers. It is called in the middle of an entry, and must not touch the state. */
+export interface QueueListener {
+  /** `lease` is set if a worker's own command caused the change, or if that worker has ended. */
+  onQueueChanged(prefix: string, lease: string | undefined): void;
+  /** `job` is undefined if it was removed before it finished. It is reported even if it is not retained. */
+  onJobEnded(prefix: string, id: Uint8Array, job: JobRecord | undefined): void;
+  /** The job's record has been rewritten. */
+  onJobChanged(prefix: string, id: Uint8Array): void;
+  /** onJobEnded() and onJobChanged() need not be called for a queue for which this returns false. */
+  awaitsJobs(prefix: string): boolean;
+  /** An active job has been canceled. */
+  onRunCanceled(prefix: string): void;
+  onActivity(prefix: string, wallMs: number, activity: RunCounts): void;
+}
+
+/** The 16 digits of a lease ID. */
+const LEASE_NAME = new Uint8Array(16);
+
+export class QueueStore {
+  listener: QueueListener | undefined = undefined;
+  readonly data: MvccStore;
+  readonly records: UnversionedStore;
+  readonly #environment: QueueEnvironment;
+  /** Consecutive commands usually address the same queue. */
+  #lastQueue: StoredQueue | undefined = undefined;
+
+  constructor(environment: QueueEnvironment) {
+    this.#environment = environment;
+    this.data = environment.data;
+    this.records = environment.data.unversioned;
+  }
+
+  /** The cluster's wall clock, for due times and retention. */
+  get wallMs(): number {
+    return Math.floor(this.#environment.clockMs) + (this.data.times.offsetMs ?? 0);
+  }
+
+  /** The clock of rate limits. Unlike the wall clock, it never steps. */
+  get windowMs(): number {
+    return Math.floor(this.#environment.clockMs) + this.records.windowOffsetMs;
+  }
+
+  findQueue(owner: Uint8Array): StoredQueue | undefined {
+    if (this.#lastQueue !== undefined && equalBytes(this.#lastQueue.owner, owner)) return this.#lastQueue;
+    const ref = this.records.find(recordKey(owner, records.TAG_QUEUE));
+    return ref === 0 ? undefined : this.#remember(owner, records.decodeQueue(this.records.read(ref))!);
+  }
+
+  /** Returns the queue that a record belongs to. */
+  queueOf(ref: RecordRef): StoredQueue | undefined {
+    return this.findQueue(splitRecordKey(this.records.key(ref)).owner);
+  }
+
+  findOrCreateQueue(owner: Uint8Array): StoredQueue {
+    const found = this.findQueue(owner);
+    if (found !== undefined) return found;
+    const id = this.records.createOwnerId();
+    const queue = this.#remember(owner, {
+      id,
+      dueAt: Number.POSITIVE_INFINITY,
+      settings: DEFAULT_SETTINGS,
+      turn: 0,
+      refreshFrom: undefined,
+    });
+    this.saveQueue(queue);
+    return queue;
+  }
+
+  saveQueue(queue: StoredQueue): void {
+    this.records.put(recordKey(queue.owner, records.TAG_QUEUE), records.encodeQueue(queue));
+  }
+
+  deleteQueue({ owner }: StoredQueue): void {
+    this.#lastQueue = undefined;
+    this.deleteIfPresent(recordKey(owner, records.TAG_CLAIM_LOG));
+    this.deleteIfPresent(recordKey(owner, records.TAG_GROUP_TIMER));
+    this.deleteIfPresent(recordKey(owner, records.TAG_QUEUE));
+  }
+
+  deleteIfPresent(key: Uint8Array): void {
+    const ref = this.records.find(key);
+    if (ref !== 0) this.records.delete(ref);
+  }
+
+  /** Ranks the queue in a shared list, or takes it out of that list if `rank` is undefined. */
+  setRanking({ id, owner }: StoredQueue, tag: number, list: number, rank: number | undefined): void {
+    const key = recordKey(owner, tag);
+    const ref = this.records.find(key);
+    if (rank === (ref === 0 ? undefined : this.records.header(ref).rank)) return;
+    if (rank === undefined) this.records.delete(ref);
+    else this.records.put(key, records.encodeRanking(list, rank, id));
+  }
+
+  /** Returns the number of records in the queue's lists from `list` to `lastList`. */
+  count({ id }: StoredQueue, list: number, lastList: number = list): number {
+    return this.records.countOf(id + list, id + lastList);
+  }
+
+  /** Returns the logical size of the queue's unfinished jobs, groups, deduplication keys and schedules. */
+  usedBytes({ id }: StoredQueue): number {
+    const { records: all } = this;
+    return (
+      all.bytesOf(id + records.READY, id + records.CANCELING) + all.bytesOf(id + records.READY_GROUPS, id + records.SCHEDULES)
+    );
+  }
+
+  findJob(owner: Uint8Array, id: Uint8Array): RecordRef {
+    return this.records.find(recordKey(owner, records.TAG_JOB, id));
+  }
+
+  job(ref: RecordRef): JobRecord {
+    return records.decodeJob(this.records.read(ref))!;
+  }
+
+  /** Returns a job's ID, or the name of another of the queue's records. */
+  nameOf({ owner }: StoredQueue, ref: RecordRef): Uint8Array {
+    return this.records.key(ref).subarray(owner.length + 2);
+  }
+
+  /** Returns the queue's first record with this tag whose name is not before `from`, or 0. */
+  firstNamed({ owner }: StoredQueue, tag: number, from: Uint8Array): RecordRef {
+    const start = recordKey(owner, tag, from);
+    return this.records.firstWithPrefix(start.subarray(0, owner.length + 2), start);
+  }
+
+  isUnfinished({ owner }: StoredQueue, id: Uint8Array): boolean {
+    const ref = this.findJob(owner, id);
+    return ref !== 0 && records.listOf(this.records.header(ref)) < records.COMPLETED;
+  }
+
+  payload({ owner }: StoredQueue, id: Uint8Array, job: JobRecord): Uint8Array {
+    const ref = job.extraBytes === 0 ? 0 : this.records.find(recordKey(owner, records.TAG_PAYLOAD, id));
+    return ref === 0 ? job.payload : this.records.value(ref).subarray(HEADER_BYTES);
+  }
+
+  putJob({ owner, prefix }: StoredQueue, id: Uint8Array, job: JobRecord): void {
+    this.records.put(recordKey(owner, records.TAG_JOB, id), records.encodeJob(job));
+    if (job.key.length > 0) this.listener?.onJobChanged(prefix, id);
+  }
+
+  saveJob(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
+    this.records.replace(ref, records.encodeJob(job));
+    if (this.listener?.awaitsJobs(queue.prefix) === true) this.listener.onJobChanged(queue.prefix, this.nameOf(queue, ref));
+  }
+
+  reportEnd(queue: StoredQueue, ref: RecordRef, job: JobRecord | undefined): void {
+    if (this.listener?.awaitsJobs(queue.prefix) === true) this.listener.onJobEnded(queue.prefix, this.nameOf(queue, ref), job);
+  }
+
+  deleteJob(queue: StoredQueue, ref: RecordRef): void {
+    if (this.records.header(ref).extraBytes > 0) this.deletePayload(queue, ref);
+    this.records.delete(ref);
+  }
+
+  deletePayload(queue: StoredQueue, ref: RecordRef): void {
+    this.deleteIfPresent(recordKey(queue.owner, records.TAG_PAYLOAD, this.nameOf(queue, ref)));
+  }
+
+  /** Counts dead workers too, until their jobs have been requeued. */
+  countWorkers({ owner }: StoredQueue): number {
+    const start = recordKey(owner, records.TAG_WORKER);
+    return this.records.table!.count({ start, end: prefixEnd(start) });
+  }
+
+  workerKey(owner: Uint8Array, lease: string): Uint8Array {
+    for (let at = 0; at < LEASE_NAME.length; at++) LEASE_NAME[at] = lease.charCodeAt(at);
+    return recordKey(owner, records.TAG_WORKER, LEASE_NAME);
+  }
+
+  worker(ref: RecordRef): WorkerRecord {
+    return records.decodeWorker(this.records.read(ref))!;
+  }
+
+  /** Returns the queue's worker with this lease, unless it has ended. */
+  findLiveWorker(owner: Uint8Array, lease: string): WorkerRecord | undefined {
+    if (this.records.hasStaleWorkers || !this.isLeaseLive(lease)) return undefined;
+    const ref = this.records.find(this.workerKey(owner, lease));
+    const worker = ref === 0 ? undefined : this.worker(ref);
+    return worker?.list === LIVE_WORKERS ? worker : undefined;
+  }
+
+  /** The lease of a put ends silently with its last key, so it cannot own jobs. */
+  isLeaseLive(lease: string): boolean {
+    const { leases } = this.data;
+    return leases.isLive(lease, this.#environment.clockMs) && !leases.isImplicit(lease);
+  }
+
+  /** Returns the record of the live worker, of any queue, that has this lease, or 0. */
+  findWorkerOfLease(lease: string): RecordRef {
+    if (this.records.countOf(LIVE_WORKERS) === 0) return 0;
+    const [high, low] = [leaseHigh(lease), leaseLow(lease)];
+    const ref = this.records.seek(LIVE_WORKERS, high, low);
+    const header = ref === 0 ? undefined : this.records.header(ref);
+    return header?.rank === high && header.tiebreak === low ? ref : 0;
+  }
+
+  /** Returns the job if this claim of the worker is still valid, or 0. */
+  findClaimed(
+    queue: StoredQueue,
+    worker: WorkerRecord,
+    { id, token }: { readonly id: Uint8Array; readonly token: number },
+  ): RecordRef {
+    const ref = this.findJob(queue.owner, id);
+    if (ref === 0) return 0;
+    const { list, rank, tiebreak } = this.records.header(ref);
+    const isActive = list === queue.id + records.ACTIVE || list === queue.id + records.CANCELING;
+    return isActive && rank === worker.id && tiebreak === token ? ref : 0;
+  }
+
+  /** Returns one of the worker's jobs whose token is at least `token`, or 0. */
+  anyJobOf(queue: StoredQueue, worker: WorkerRecord, token = 0): RecordRef {
+    return this.firstJobOf(queue, records.ACTIVE, worker, token) || this.firstJobOf(queue, records.CANCELING, worker, token);
+  }
+
+  firstJobOf({ id }: StoredQueue, list: number, worker: WorkerRecord, token: number): RecordRef {
+    const ref = this.records.seek(id + list, worker.id, token);
+    return ref !== 0 && this.records.header(ref).rank === worker.id ? ref : 0;
+  }
+
+  #remember(owner: Uint8Array, { id, dueAt, settings, turn, refreshFrom }: QueueRecord): StoredQueue {
+    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, owner: new Uint8Array(owner), prefix: mapKey(owner) });
+  }
+}

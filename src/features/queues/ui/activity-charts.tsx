@@ -1,0 +1,48 @@
+/** A queue's throughput, waiting time and failures. */
+import type { QueueName } from "../../../dashboard/protocol.ts";
+import { Chart, WINDOWS_MS } from "../../../dashboard/ui/cluster/chart.tsx";
+import { Loaded } from "../../../dashboard/ui/components/layout.tsx";
+import { formatCompact, formatDuration } from "../../../dashboard/ui/formats/units.ts";
+import { CHART_HISTORY_MS, POLL_MS, QUEUE_CHART_POINTS_MAX } from "../../../dashboard/ui/limits.ts";
+import { useCall } from "../../../dashboard/ui/state/query.ts";
+import { serverNowMs } from "../../../dashboard/ui/state/session.ts";
+
+export function ActivityCharts({ queue, last }: { queue: QueueName; last: string }) {
+  const windowMs = WINDOWS_MS.get(last) ?? CHART_HISTORY_MS;
+  return (
+    <Loaded query={useCall("activity", queue, POLL_MS)}>
+      {({ intervalMs, intervals }) => {
+        const stepMs = intervalMs * Math.ceil(windowMs / QUEUE_CHART_POINTS_MAX / intervalMs);
+        // The current interval is incomplete, and nothing is known of the time before the first.
+        const endMs = Math.floor(serverNowMs() / intervalMs) * intervalMs;
+        const knownMs = intervals[0] ? endMs - Date.parse(intervals[0].startedAt) : stepMs;
+        const length = Math.max(0, Math.ceil(Math.min(windowMs, knownMs) / stepMs));
+        const timesMs = Array.from({ length }, (_, at) => endMs - (length - 1 - at) * stepMs);
+        const sum = (field: "started" | "completed" | "failed" | "waitedMs") => {
+          const sums = timesMs.map(() => 0);
+          for (const interval of intervals) {
+            const at = length - Math.ceil((endMs - Date.parse(interval.startedAt)) / stepMs);
+            if (at >= 0 && at < length) sums[at]! += interval[field];
+          }
+          return sums;
+        };
+        const toRates = (counts: number[]) =>
+          counts.map((count, at) => (60_000 * count) / Math.min(stepMs, knownMs - (length - 1 - at) * stepMs));
+        const started = sum("started");
+        const waits = sum("waitedMs").map((ms, at) => (started[at] ? ms / started[at] : null));
+        const rates = { timesMs, windowMs, format: formatCompact };
+        return (
+          <div class="charts activity">
+            <Chart
+              {...rates}
+              title="Throughput"
+              series={{ "Completed/min": toRates(sum("completed")), "Started/min": toRates(started) }}
+            />
+            <Chart {...rates} title="Waiting time" series={{ "Mean, from due to started": waits }} format={formatDuration} />
+            <Chart {...rates} title="Failures" series={{ "Failed attempts/min": toRates(sum("failed")) }} colors={["#e5584d"]} />
+          </div>
+        );
+      }}
+    </Loaded>
+  );
+}

@@ -1,0 +1,143 @@
+/** The hit counter behind all rate-limit stores. Their libraries expect a hit count and enforce the limit themselves. */
+import type { Client } from "../../../client/client.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX, type Penalty } from "../client/limiter-calls.ts";
+import type { RateLimitWindow } from "../api.ts";
+import { checkOptions, checkTimeout } from "../../../client/validation.ts";
+import { shortened } from "../client/limiter-keys.ts";
+import type { WindowLimiter } from "../client/window-limiter.ts";
+import { checkClient } from "../../../adapters/client-argument.ts";
+import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
+
+/** The libraries accept fractions and Infinity, which are rounded and capped here. */
+export interface Hit {
+  readonly windowMs: number;
+  /** The library denies a count above this. */
+  readonly max: number;
+  /** From this stored count on, the library treats all hits alike. Defaults to `max`. */
+  readonly batchesFrom?: number;
+  readonly cost?: number;
+  readonly penalty?: Penalty;
+  readonly blockMs?: number;
+  readonly restartsIfUnused?: boolean;
+  /** The count to report if a full limiter denies the key. Defaults to one above `max`. */
+  readonly deniedCount?: number;
+}
+
+const STORE_OPTIONS: ReadonlySet<string> = new Set(["name", "maxKeys", "ifFull", "timeoutMs"]);
+
+const clamp = (value: number, min: number, max: number): number => (value > min ? Math.min(value, max) : min);
+const toAmount = (amount: number): number => clamp(Math.trunc(amount) || 0, Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
+const toDuration = (ms: number, min = 1): number => clamp(Math.ceil(ms), min, RATE_LIMIT_WINDOW_MS_MAX);
+
+/**
+ * Numbers the limits that have the same description, in the order of their creation, which all replicas share. Limits that
+ * are created after the first hit are not numbered: they may be created per request, and would then never deny.
+ */
+class LimitNumbers {
+  isServing = false;
+  readonly #counts = new Map<string, number>();
+
+  distinguish(description: string): string {
+    if (this.isServing) return description;
+    const count = (this.#counts.get(description) ?? 0) + 1;
+    this.#counts.set(description, count);
+    return count === 1 ? description : `${description} #${count}`;
+  }
+}
+
+/** Those of the stores without a name, by client and library. */
+const unnamedLimits = new WeakMap<Client, Map<string, LimitNumbers>>();
+
+/** Creates the limiters of one store. */
+export class HitCounters {
+  readonly #client: Client;
+  readonly #options: RateLimitStoreOptions;
+  readonly #name: string;
+  readonly #numbers: LimitNumbers;
+
+  constructor(client: Client, library: string, options: RateLimitStoreOptions = {}) {
+    checkClient(client);
+    checkOptions(options, STORE_OPTIONS, "options");
+    checkTimeout(options.timeoutMs);
+    this.#client = client;
+    this.#options = { ...options };
+    this.#name = options.name === undefined ? library : options.name;
+    const byLibrary = unnamedLimits.get(client) ?? new Map<string, LimitNumbers>();
+    unnamedLimits.set(client, byLibrary);
+    if (!byLibrary.has(library)) byLibrary.set(library, new LimitNumbers());
+    this.#numbers = options.name === undefined ? byLibrary.get(library)! : new LimitNumbers();
+    // Validates the remaining options.
+    this.shared();
+  }
+
+  /** Returns the store's own limiter, or the one for a part of it, which every store of this name shares. */
+  shared(part?: string): HitCounter {
+    const { maxKeys, ifFull, timeoutMs } = this.#options;
+    const name = part === undefined ? this.#name : `${this.#name}/${shortened(part)}`;
+    // `max` and `windowMs` are placeholders, because each hit overrides them.
+    const limiter = this.#client.rateLimiter(name, { max: Number.MAX_SAFE_INTEGER, windowMs: 1, maxKeys, ifFull });
+    return new HitCounter(limiter as WindowLimiter, { timeoutMs }, this.#numbers);
+  }
+
+  /** Returns a limiter that no other limit of this process uses, even if it has the same description. */
+  separate(description: string): HitCounter {
+    return this.shared(this.#numbers.distinguish(description));
+  }
+}
+
+/** Describes a limit that has no name by its parameters. A computed parameter has no value that replicas could agree on. */
+export function describeLimit(max: unknown, windowMs: unknown): string {
+  const describe = (value: unknown): string => (typeof value === "function" ? "computed" : String(value));
+  return `${describe(max)} per ${describe(windowMs)} ms`;
+}
+
+export class HitCounter {
+  readonly #limiter: WindowLimiter;
+  readonly #call: CallOptions;
+  readonly #numbers: LimitNumbers;
+
+  constructor(limiter: WindowLimiter, call: CallOptions, numbers: LimitNumbers) {
+    this.#limiter = limiter;
+    this.#call = call;
+    this.#numbers = numbers;
+  }
+
+  get name(): string {
+    return this.#limiter.name;
+  }
+
+  /** `used` includes this hit. `blockedMs` is the remaining time of the key's block, or 0. */
+  async hit(key: string, hit: Hit): Promise<RateLimitWindow & { readonly blockedMs: number }> {
+    this.#numbers.isServing = true;
+    const { max, batchesFrom = max, penalty = "none", restartsIfUnused = false } = hit;
+    const [cost, windowMs, blockMs] = [toAmount(hit.cost ?? 1), toDuration(hit.windowMs), toDuration(hit.blockMs ?? 0, 0)];
+    const counted = { cost, max: Math.max(0, toAmount(max)), windowMs, penalty, blockMs, restartsIfUnused, batchesFrom };
+    const { outcome, used, resetAfterMs, waitMs } = await this.#limiter.countHit(key, counted, this.#call);
+    if (outcome !== "full") return { used, resetAfterMs, blockedMs: waitMs };
+    if (this.#limiter.allowsIfFull) return { used: cost, resetAfterMs: windowMs, blockedMs: 0 };
+    return { used: toAmount(hit.deniedCount ?? max + 1), resetAfterMs: waitMs, blockedMs: 0 };
+  }
+
+  get(key: string): Promise<RateLimitWindow | undefined> {
+    return this.#limiter.getHits(key, this.#call);
+  }
+
+  refund(key: string): Promise<RateLimitWindow | undefined> {
+    return this.#limiter.refundHit(key, this.#call);
+  }
+
+  async set(key: string, used: number, durationMs: number): Promise<RateLimitWindow> {
+    const window = { used: toAmount(used), resetAfterMs: toDuration(durationMs) };
+    await this.#limiter.setHits(key, window, this.#call);
+    return window;
+  }
+
+  reset(key: string): Promise<boolean> {
+    return this.#limiter.reset(key, this.#call);
+  }
+
+  resetAll(): Promise<number> {
+    return this.#limiter.resetAll(this.#call);
+  }
+}

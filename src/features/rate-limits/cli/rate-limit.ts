@@ -1,0 +1,69 @@
+/** Commands that inspect and reset rate limiters. */
+import type { Client } from "../../../client/client.ts";
+import type { RateLimitWindow } from "../api.ts";
+import type { WindowLimiter } from "../client/window-limiter.ts";
+import { type CommandLine, parseInteger } from "../../../cli/command-line.ts";
+import type { CliCommand } from "../../../cli/command.ts";
+import { EXIT, ExitError, usageError } from "../../../cli/exit.ts";
+import { CLI_RATE_LIMIT_KEYS_DEFAULT } from "../../../cli/limits.ts";
+import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
+import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+
+/** The limit itself is not stored, and these commands do not depend on it. */
+function limiterOf(client: Client, line: CommandLine): WindowLimiter {
+  return client.rateLimiter(line.positional("limiter"), { max: 0, windowMs: 1 }) as WindowLimiter;
+}
+
+function noWindow(key: string): ExitError {
+  return new ExitError(EXIT.negative, `key ${JSON.stringify(key)} has no open window`);
+}
+
+function formatWindows(windows: readonly (RateLimitWindow & { readonly key: string })[]): string {
+  const rows = windows.map(({ key, used, resetAfterMs }) => [key, used, `${Math.ceil(resetAfterMs / 1_000)} s`]);
+  return formatRows([["KEY", "USED", "RESETS IN"], ...rows]);
+}
+
+const list = recipeCommand("rate-limit list")
+  .description("Show how many keys each rate limiter is counting.")
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const json = await client.inspect.rateLimiters(pageOf(line, signal));
+    const rows = json.limiters.map(({ name, namespace, keys }) => [namespace === "" ? name : `${name} (in ${namespace})`, keys]);
+    return { json, warning: pageWarning(json), text: formatRows([["LIMITER", "KEYS"], ...rows]) };
+  });
+
+const top = recipeCommand("rate-limit top <limiter>")
+  .description("List the keys of LIMITER that have consumed the most in their current window.")
+  .notes("A long key is shown as # and its hash, which the other commands accept.")
+  .option("--limit <n>", `Maximum number of keys. Default: ${CLI_RATE_LIMIT_KEYS_DEFAULT}`, parseInteger)
+  .runs(async (client, line, signal) => {
+    const windows = new Map<string, RateLimitWindow & { readonly key: string }>();
+    for await (const window of limiterOf(client, line).listKeys({ signal })) windows.set(window.key, window);
+    const json = [...windows.values()]
+      .sort((a, b) => b.used - a.used)
+      .slice(0, line.number("limit") ?? CLI_RATE_LIMIT_KEYS_DEFAULT);
+    return { json, text: formatWindows(json) };
+  });
+
+const get = recipeCommand("rate-limit get <limiter> <key>")
+  .description("Show the current window of a key.")
+  .runs(async (client, line) => {
+    const key = line.positional("key");
+    const window = await limiterOf(client, line).get(key);
+    if (window === undefined) throw noWindow(key);
+    return { json: { key, ...window }, text: formatWindows([{ key, ...window }]) };
+  });
+
+const reset = recipeCommand("rate-limit reset <limiter> [key]")
+  .description("Restore the full allowance of a key, or of all keys.")
+  .option("--all", "Reset all keys of the limiter")
+  .runs(async (client, line) => {
+    const limiter = limiterOf(client, line);
+    const key = line.optionalPositional("key");
+    if ((key === undefined) !== line.flag("all")) throw usageError("specify either KEY or --all");
+    if (key !== undefined && !(await limiter.reset(key))) throw noWindow(key);
+    const count = key === undefined ? await limiter.resetAll() : 1;
+    return { json: { reset: count }, text: `reset ${count} ${count === 1 ? "key" : "keys"}\n` };
+  });
+
+export const rateLimitCommands: readonly CliCommand[] = [list, top, get, reset];

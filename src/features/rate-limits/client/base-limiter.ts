@@ -1,0 +1,225 @@
+/** What fixed windows and token buckets share. The state machine decides each request (core/kv/rate-limits). */
+import { toBytes } from "../../../client/calls/arguments.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import type { Consume, CounterPosition, LimiterCalls, LimiterResult, Take } from "./limiter-calls.ts";
+import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "../api.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, describeValue } from "../../../client/validation.ts";
+import { mapKeyToBytes } from "../../../core/bytes.ts";
+import { OWNER_KEY_BYTES_MAX, RATE_LIMIT_WINDOW_MS_MAX } from "../../../core/limits.ts";
+import { invalidArgument, overLimitError, type EngineError } from "../../../errors.ts";
+import { decodeText } from "../../../host/text.ts";
+import { RATE_LIMIT_NAME_LENGTH_MAX, RATE_LIMIT_RECHECK_MS } from "../../../client/scope/limits.ts";
+import { checkName } from "../../queues/client/queue-options.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { encodeKey, RATE_LIMITS_PREFIX } from "./limiter-keys.ts";
+import { limiterMemoryOf, type LimiterMemory, type LimiterTotals, type RequestOutcome } from "./limiter-memory.ts";
+
+export const LIMITER_OPTIONS: ReadonlySet<string> = new Set(["algorithm", "max", "windowMs", "maxKeys", "ifFull"]);
+export const DURATION: { readonly min: number; readonly max: number } = { min: 1, max: RATE_LIMIT_WINDOW_MS_MAX };
+export const NO_OPTIONS: ConsumeOptions = {};
+const CONSUME_OPTIONS: ReadonlySet<string> = new Set(["cost", "max", "windowMs", "signal", "timeoutMs"]);
+const POSITIVE = { min: 1 };
+
+export abstract class BaseLimiter {
+  readonly name: string;
+  readonly allowsIfFull: boolean;
+  protected readonly scope: Scope;
+  protected readonly calls: LimiterCalls;
+  protected readonly memory: LimiterMemory;
+  /** The prefix in the whole store, as text and as bytes. */
+  protected readonly prefix: string;
+  protected readonly owner: Uint8Array;
+  protected readonly max: number;
+  protected readonly windowMs: number;
+  protected readonly maxKeys: number;
+  readonly #maxRange: { readonly min: number };
+  #totals: LimiterTotals | undefined;
+
+  /** `minMax` is the lowest `max` that the algorithm accepts. */
+  constructor(scope: Scope, name: string, options: Omit<RateLimiterOptions, "algorithm">, minMax: number) {
+    checkName(name, "name", RATE_LIMIT_NAME_LENGTH_MAX);
+    if (options?.max === undefined || options.windowMs === undefined)
+      throw invalidArgument("options", "must have max and windowMs");
+    this.#maxRange = { min: minMax };
+    checkNumber(options.max, "max", this.#maxRange);
+    checkNumber(options.windowMs, "windowMs", DURATION);
+    checkNumber(options.maxKeys, "maxKeys", POSITIVE);
+    checkChoice(options.ifFull, "ifFull", ["deny", "allow"]);
+    this.prefix = `${scope.namespace}${RATE_LIMITS_PREFIX}${name}/`;
+    this.owner = new Uint8Array(toBytes(this.prefix, "name"));
+    if (this.owner.length > OWNER_KEY_BYTES_MAX)
+      throw invalidArgument(
+        "name",
+        `must be at most ${OWNER_KEY_BYTES_MAX} bytes with its namespace and prefix, got ${this.owner.length}`,
+      );
+    this.name = name;
+    this.allowsIfFull = options.ifFull === "allow";
+    this.scope = scope;
+    this.calls = scope.internalCalls.limiters;
+    this.memory = limiterMemoryOf(scope.host);
+    this.max = options.max;
+    this.windowMs = options.windowMs;
+    this.maxKeys = options.maxKeys ?? Number.MAX_SAFE_INTEGER;
+  }
+
+  consume(key: string, options: ConsumeOptions = NO_OPTIONS): Promise<RateLimitResult> {
+    try {
+      this.checkConsumeOptions(options);
+      const hit = this.createHit(encodeKey(key), options);
+      return this.decide(key, hit, options, (result) => this.#toResult(hit, result));
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  async get(key: string, options: CallOptions = {}): Promise<RateLimitWindow | undefined> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    return toWindow(await this.read(key, options));
+  }
+
+  async refund(key: string, amount = 1, options: CallOptions = {}): Promise<RateLimitWindow | undefined> {
+    checkNumber(amount, "amount", { min: 0 });
+    checkOptions(options, CALL_OPTIONS, "options");
+    return await this.calls.run(this.owner, { kind: "refund", key: encodeKey(key), amount }, options, toWindow);
+  }
+
+  async reset(key: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const command = { kind: "reset", key: encodeKey(key) } as const;
+    this.memory.unwritten.delete(this.prefix, key);
+    return await this.calls.run(this.owner, command, options, ({ outcome }) => outcome === "done");
+  }
+
+  async resetAll(options: CallOptions = {}): Promise<number> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const command = { kind: "resetAll", key: new Uint8Array(0) } as const;
+    const startedAt = this.scope.host.clock.now();
+    for (let keys = 0, call = options; ; call = this.remaining(options, startedAt)) {
+      const { outcome, used } = await this.calls.run(this.owner, command, call, (result) => result);
+      keys += used;
+      if (outcome === "done") return keys;
+    }
+  }
+
+  /** Yields the keys that are being counted, for the CLI. One that is hit meanwhile can appear twice. */
+  async *listKeys(options: CallOptions): AsyncGenerator<RateLimitWindow & { readonly key: string }> {
+    let after: CounterPosition | undefined;
+    do {
+      const page = await this.calls.listCounters(this.owner, after, options);
+      for (const counter of page.counters) yield { ...counter, key: decodeText(mapKeyToBytes(counter.key)) ?? counter.key };
+      after = page.next;
+    } while (after !== undefined);
+  }
+
+  protected abstract createHit(key: Uint8Array, options: ConsumeOptions): Consume | Take;
+
+  protected checkConsumeOptions(options: ConsumeOptions): void {
+    if (options === NO_OPTIONS) return;
+    checkOptions(options, CONSUME_OPTIONS, "options");
+    checkNumber(options.cost, "cost", POSITIVE);
+    checkNumber(options.max, "max", this.#maxRange);
+    checkNumber(options.windowMs, "windowMs", DURATION);
+  }
+
+  /** Sends a hit. One that is likely to be denied is previewed first, so that denials stay out of the log. May throw. */
+  protected decide<T>(key: string, hit: Consume | Take, options: CallOptions, read: (result: LimiterResult) => T): Promise<T> {
+    const finish = (result: LimiterResult): T => {
+      this.#remember(key, hit, result);
+      return read(result);
+    };
+    const isLikelyDenied = hit.cost > capacityOf(hit) || this.isPresumedFull() || this.#isPresumedExhausted(key);
+    return isLikelyDenied ? this.#previewAndRun(hit, options, finish) : this.calls.run(this.owner, hit, options, finish);
+  }
+
+  async #previewAndRun<T>(hit: Consume | Take, options: CallOptions, finish: (result: LimiterResult) => T): Promise<T> {
+    const startedAt = this.scope.host.clock.now();
+    const result = await this.calls.preview(this.owner, hit, options);
+    if (result.outcome !== "done") return finish(result);
+    return await this.calls.run(this.owner, hit, this.remaining(options, startedAt), finish);
+  }
+
+  protected read(key: string, options: CallOptions): Promise<LimiterResult> {
+    return this.calls.preview(this.owner, { kind: "get", key: encodeKey(key), maxKeys: this.maxKeys }, options);
+  }
+
+  /** Returns the options of a call's next request. */
+  protected remaining({ signal, timeoutMs = this.scope.host.timeoutMs }: CallOptions, startedAt: number): CallOptions {
+    return { signal, timeoutMs: Math.max(0, Math.ceil(timeoutMs - (this.scope.host.clock.now() - startedAt))) };
+  }
+
+  protected isPresumedFull(): boolean {
+    const until = this.memory.fullUntil.get(this.prefix);
+    if (until === undefined) return false;
+    if (this.scope.host.clock.now() < until) return true;
+    this.memory.fullUntil.delete(this.prefix);
+    return false;
+  }
+
+  #isPresumedExhausted(key: string): boolean {
+    const until = this.memory.exhaustedUntil.get(this.prefix, key);
+    if (until === undefined) return false;
+    if (this.scope.host.clock.now() < until) return true;
+    this.memory.exhaustedUntil.delete(this.prefix, key);
+    return false;
+  }
+
+  #remember(key: string, hit: Consume | Take, { outcome, used, resetAfterMs, waitMs }: LimiterResult): void {
+    if (outcome === "full") return this.onFull();
+    this.countRequest(outcome === "done" ? "allowed" : "denied");
+    const { exhaustedUntil } = this.memory;
+    const now = this.scope.host.clock.now();
+    if (outcome === "denied") {
+      // A busy bucket refills within milliseconds, and is then exhausted again.
+      if (hit.cost <= capacityOf(hit)) exhaustedUntil.set(this.prefix, key, now + Math.max(waitMs, RATE_LIMIT_RECHECK_MS));
+    } else if (used + hit.cost > capacityOf(hit)) exhaustedUntil.set(this.prefix, key, now + resetAfterMs);
+    // A cheaper hit can succeed between denials, so the presumption lasts a little longer.
+    else if ((exhaustedUntil.get(this.prefix, key) ?? 0) > now + RATE_LIMIT_RECHECK_MS)
+      exhaustedUntil.set(this.prefix, key, now + RATE_LIMIT_RECHECK_MS);
+  }
+
+  protected countRequest(outcome: RequestOutcome): void {
+    (this.#totals ??= this.memory.totalsOf(this.prefix, this.name, this.scope.namespace))[outcome]++;
+  }
+
+  protected onFull(): void {
+    const { clock, log } = this.scope.host;
+    const now = clock.now();
+    this.countRequest("full");
+    this.memory.fullUntil.set(this.prefix, "", now + RATE_LIMIT_RECHECK_MS);
+    const requests = log === undefined ? 0 : this.memory.warnings.record(this.prefix, now);
+    if (requests === 0) return;
+    const message = `${this.#describeFull()}, so it ${this.allowsIfFull ? "allows new keys without counting them" : "denies new keys"}`;
+    log!({ level: "warn", message, fields: { limiter: this.name, requests } });
+  }
+
+  protected fullError({ waitMs }: LimiterResult): EngineError {
+    const message = `${this.#describeFull()}; retry later, or use a shorter window or coarser keys`;
+    return overLimitError(message, "maxKeys", this.maxKeys, waitMs);
+  }
+
+  #describeFull(): string {
+    const maxKeys = this.maxKeys === Number.MAX_SAFE_INTEGER ? "" : `maxKeys (${this.maxKeys}), `;
+    return `rate limiter ${describeValue(this.name)} has reached ${maxKeys}its share of limits.maxDataBytes, or a user or prefix limit`;
+  }
+
+  #toResult(hit: Consume | Take, { outcome, windowId, used, resetAfterMs, waitMs }: LimiterResult): RateLimitResult {
+    const isFull = outcome === "full";
+    const allowed = isFull ? this.allowsIfFull : outcome === "done";
+    return {
+      allowed,
+      remaining: isFull && !allowed ? 0 : Math.max(0, capacityOf(hit) - used),
+      retryAfterMs: allowed ? 0 : waitMs,
+      used,
+      resetAfterMs: windowId === 0 ? waitMs : resetAfterMs,
+      isFull,
+    };
+  }
+}
+
+export function toWindow({ windowId, used, resetAfterMs }: LimiterResult): RateLimitWindow | undefined {
+  return windowId === 0 ? undefined : { used, resetAfterMs };
+}
+
+function capacityOf(hit: Consume | Take): number {
+  return hit.kind === "take" ? hit.maxBurst : hit.max;
+}

@@ -1,0 +1,30 @@
+/** Metrics of the cluster's rate limiters, and of the requests that this engine has made to them. */
+import { Lister } from "../../client/listings/lister.ts";
+import { readRateLimiters } from "./client/limiter-inspection.ts";
+import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "../../client/scope/limits.ts";
+import { limiterMemoryOf } from "./client/limiter-memory.ts";
+import type { Scope } from "../../client/scope/scope.ts";
+import { localReadOptions } from "../../engine/metrics/local-read-options.ts";
+import { escapeLabel, metric } from "../../engine/metrics/prometheus-format.ts";
+
+/** Never rejects. Returns nothing if there are no limiters, and omits the gauge if it cannot be read. */
+export async function rateLimitMetrics(scope: Scope): Promise<string> {
+  const listing = { prefix: "", limit: RATE_LIMIT_METRICS_LIMITERS_MAX, read: localReadOptions(scope.host) };
+  const page = await readRateLimiters(new Lister(scope, ""), listing).catch(() => undefined);
+  const keys = (page?.limiters ?? []).map((limiter) => ({ labels: labelsOf(limiter), value: limiter.keys }));
+  const requests = [...limiterMemoryOf(scope.host).totals.values()].flatMap((totals) =>
+    (["allowed", "denied", "full"] as const).map((outcome) => ({
+      labels: { ...labelsOf(totals), outcome },
+      value: totals[outcome],
+    })),
+  );
+  if (keys.length + requests.length === 0) return "";
+  return (
+    metric("gauge", "d_engine_rate_limit_keys", "The number of keys that a limiter is counting.", keys) +
+    metric("counter", "d_engine_rate_limit_requests_total", "Total number of requests that this engine has decided.", requests)
+  );
+}
+
+function labelsOf({ name, namespace }: { readonly name: string; readonly namespace: string }): Record<string, string> {
+  return { limiter: escapeLabel(name), ...(namespace === "" ? {} : { prefix: escapeLabel(namespace) }) };
+}

@@ -1,0 +1,223 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import fc from "fast-check";
+import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES, UPKEEP_WRITES_MAX } from "../../../core/limits.ts";
+import type { KvMachine } from "../../../core/kv/machine/machine.ts";
+import { apply, newMachine, restore, serialize } from "../../../core/kv/test/apply-helpers.ts";
+import { LimiterModel } from "../test/limiter-model.ts";
+import { bytesOf } from "../../../core/kv/test/model.ts";
+import { WINDOW_TIMERS } from "../../../core/kv/unversioned/record-format.ts";
+import { packLimiterCommand, readLimiterCommandAt, type LimiterCommand } from "../commands/limiter-command.ts";
+import { isLimiterLookup } from "./limiter-lookups.ts";
+import { packLimiterResult, readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
+
+type Step = { readonly owner: string; readonly command: LimiterCommand; readonly afterMs: number } | "restore";
+
+const SMALL_LIMITER = "l/small/";
+
+const small = (min: number, max: number): fc.Arbitrary<number> => fc.integer({ min, max });
+const key = fc.constantFrom("", "a", "b").map(bytesOf);
+const kind = <Kind extends LimiterCommand["kind"]>(name: Kind): fc.Arbitrary<Kind> => fc.constant(name);
+const maxKeys = fc.constant(100);
+const duration = fc.constantFrom(1, 10, 700, 5_000);
+const hit = { key, maxKeys, cost: small(1, 3), max: small(1, 4), windowMs: duration };
+
+const command: fc.Arbitrary<LimiterCommand> = fc.oneof(
+  { weight: 4, arbitrary: fc.record({ kind: kind("consume"), ...hit }) },
+  {
+    weight: 4,
+    arbitrary: fc.record({ kind: kind("take"), ...hit, maxBurst: small(1, 5), maxWaitMs: fc.constantFrom(0, 3_000) }),
+  },
+  {
+    weight: 4,
+    arbitrary: fc.record({
+      kind: kind("count"),
+      ...hit,
+      cost: small(-1, 3),
+      penalty: fc.constantFrom("none", "block", "extend", "backoff"),
+      blockMs: duration,
+      restartsIfUnused: fc.boolean(),
+      // The stores' tests cover batches, whose IDs the model cannot predict.
+      batchId: fc.constant(0),
+      batchCost: fc.constant(0),
+      batchHoldMs: fc.constant(0),
+    }),
+  },
+  fc.record({ kind: kind("set"), key, maxKeys, used: small(0, 5), windowMs: duration }),
+  fc.record({ kind: kind("get"), key, maxKeys }),
+  fc.record({ kind: kind("refund"), key, amount: small(0, 2) }),
+  fc.record({ kind: fc.constantFrom("reset", "resetAll"), key }) as fc.Arbitrary<LimiterCommand>,
+);
+
+const steps: fc.Arbitrary<Step[]> = fc.array(
+  fc.oneof(
+    {
+      weight: 15,
+      arbitrary: fc.record({
+        owner: fc.constantFrom("l/", SMALL_LIMITER),
+        command,
+        afterMs: fc.constantFrom(0, 0, 0, 1, 9, 350, 2_500),
+      }),
+    },
+    fc.constant("restore" as const),
+  ),
+  { maxLength: 60, size: "max" },
+);
+
+function run(machine: KvMachine, owner: string, packed: Uint8Array, clockMs: number): LimiterResult | undefined {
+  const results = apply(machine, (batch) => batch.rateLimit(bytesOf(owner), packed), clockMs, 2);
+  assert.ok(results.next());
+  return results.decodeBody(readLimiterResultAt);
+}
+
+/** One replica is restored from its snapshots, and the other never is. */
+function agreesWithModel(sequence: readonly Step[], mutate: (machine: KvMachine) => void = () => {}): void {
+  const model = new LimiterModel();
+  const twin = newMachine();
+  let machine = newMachine();
+  for (const each of [machine, twin]) mutate(each);
+  let nowMs = 0;
+  for (const step of sequence) {
+    if (step === "restore") {
+      machine = restore(serialize(machine), machine.appliedIndex)!;
+      mutate(machine);
+      continue;
+    }
+    const { owner } = step;
+    const command = owner === SMALL_LIMITER && "maxKeys" in step.command ? { ...step.command, maxKeys: 2 } : step.command;
+    nowMs += step.afterMs;
+    const isPreviewable = command.kind === "consume" || command.kind === "take";
+    const preview = isPreviewable ? machine.limiters.preview(bytesOf(owner), command, nowMs, undefined) : undefined;
+    const result = run(machine, owner, packLimiterCommand(command), nowMs)!;
+    const { windowId, ...visible } = result;
+    assert.deepEqual(visible, model.run(owner, command, nowMs));
+    assert.deepEqual(run(twin, owner, packLimiterCommand(command), nowMs), result);
+    if (preview !== undefined && preview.outcome !== "done") assert.deepEqual(preview, result);
+    else if (preview !== undefined) assert.notEqual(result.outcome, "denied");
+    assert.equal(windowId === 0, result.resetAfterMs === 0);
+    machine.maintain(3);
+  }
+  assert.deepEqual(serialize(machine), serialize(twin));
+  apply(machine, () => {}, Math.max(nowMs, model.lastDeadline) + 2 * EXPIRY_SLACK_MS);
+  assert.deepEqual([machine.unversioned.bytes, machine.revision], [0, 1], "everything expires, and no revision is created");
+}
+
+test("limiters agree with a model, through snapshots, and leave nothing behind", () => {
+  fc.assert(
+    fc.property(steps, (sequence) => agreesWithModel(sequence)),
+    { numRuns: 100 },
+  );
+});
+
+const MUTANTS: Readonly<Record<string, (machine: KvMachine) => void>> = {
+  "counts a key until its record is removed": ({ limiters }) => {
+    const liveCounter = limiters.liveCounter.bind(limiters);
+    limiters.liveCounter = (ref) => liveCounter(ref, 0);
+  },
+  "does not bring its timer forward": ({ limiters: { counters } }) => {
+    const schedule = counters.schedule.bind(counters);
+    counters.schedule = (owner, deadline) => counters.listOf(owner) || schedule(owner, deadline + 1e9);
+  },
+};
+
+for (const [name, mutate] of Object.entries(MUTANTS)) {
+  test(`the model rejects a limiter that ${name}`, () => {
+    const { errorInstance } = fc.check(
+      fc.property(steps, (sequence) => agreesWithModel(sequence, mutate)),
+      { seed: 1, endOnFailure: true },
+    );
+    assert.ok(errorInstance instanceof assert.AssertionError);
+  });
+}
+
+test("an entry removes a bounded number of expired counters, and an idle limiter is due about once a second", () => {
+  const machine = newMachine();
+  const consume = (at: number): Uint8Array =>
+    packLimiterCommand({ kind: "consume", key: bytesOf(String(at)), maxKeys: 1e6, cost: 1, max: 1, windowMs: 1 + at });
+  apply(machine, (batch) => {
+    for (let at = 0; at < 5_000; at++) batch.rateLimit(bytesOf("l/"), consume(at));
+  });
+  const keys = (): number => machine.unversioned.countOf(machine.limiters.counters.listOf(bytesOf("l/")));
+  assert.equal(machine.nextUpkeepAt(), 1 + EXPIRY_SLACK_MS);
+  apply(machine, () => {}, 10_000);
+  assert.ok(keys() < 5_000 && keys() >= 5_000 - UPKEEP_WRITES_MAX - EXPIRY_STEP_ENTRIES, String(keys()));
+  for (let entries = 0; machine.nextUpkeepAt() <= 10_000; entries++) {
+    assert.ok(entries < 5);
+    apply(machine, () => {});
+  }
+  assert.equal(machine.unversioned.bytes, 0);
+});
+
+const SPECIAL_NUMBERS = [0, -0, -1, 0.5, 1, 3e11, 2 ** 53 - 1, -(2 ** 53) + 1, 2 ** 53, Infinity, Number.NaN];
+const damages = fc.array(
+  fc.tuple(
+    fc.nat(),
+    fc.oneof(
+      small(0, 255),
+      fc.constantFrom(...SPECIAL_NUMBERS).map((value) => [value]),
+    ),
+  ),
+  { maxLength: 3 },
+);
+
+/** Overwrites bytes, and numbers at multiples of eight bytes from the end, where most of a command's are. */
+function damaged(bytes: Uint8Array, changes: readonly (readonly [number, number | number[]])[], end = bytes.length): Uint8Array {
+  const copy = bytes.slice();
+  for (const [at, value] of changes) {
+    if (typeof value === "number") copy[at % copy.length] = value;
+    else if (end >= 8) new DataView(copy.buffer).setFloat64(end - 8 * (1 + (at % Math.floor(end / 8))), value[0]!, true);
+  }
+  return copy;
+}
+
+test("a damaged command is rejected or applied, and the state stays restorable", () => {
+  const property = fc.property(fc.array(fc.tuple(command, damages, small(0, 1)), { maxLength: 30, size: "max" }), (commands) => {
+    const machine = newMachine();
+    for (const [at, [original, changes, cut]] of commands.entries()) {
+      const whole = damaged(packLimiterCommand(original), changes);
+      const bytes = at % 5 === 0 ? whole.subarray(0, whole.length - cut) : whole;
+      const decoded = readLimiterCommandAt(new DataView(bytes.buffer), 0, bytes.length);
+      if (decoded !== undefined) assert.deepEqual(packLimiterCommand(decoded), bytes);
+      assert.equal(run(machine, "l/", bytes, at * 3) === undefined, decoded === undefined);
+    }
+    assert.ok(restore(serialize(machine), machine.appliedIndex));
+  });
+  fc.assert(property, { numRuns: 200 });
+});
+
+test("a snapshot with a damaged record is rejected, or restores a limiter that still works", () => {
+  const property = fc.property(
+    fc.array(command, { minLength: 1 }),
+    fc.nat(),
+    damages,
+    fc.array(command),
+    (before, nth, changes, after) => {
+      const machine = newMachine();
+      for (const each of before) run(machine, "l/", packLimiterCommand(each), 5);
+      const { unversioned } = machine;
+      const ref =
+        nth % 3 === 0 ? unversioned.seek(WINDOW_TIMERS) : unversioned.seek(machine.limiters.counters.listOf(bytesOf("l/")));
+      if (ref === 0) return;
+      const stream = serialize(machine);
+      const value = unversioned.value(ref);
+      stream.set(damaged(value, changes), Buffer.from(stream).indexOf(value));
+      const restored = restore(stream, machine.appliedIndex);
+      if (restored === undefined) return assert.ok(changes.length > 0);
+      for (const [at, each] of after.entries()) assert.ok(run(restored, "l/", packLimiterCommand(each), 5 + at * 900));
+    },
+  );
+  fc.assert(property, { numRuns: 300 });
+});
+
+test("no query and no result makes its decoder throw", () => {
+  const field = fc.oneof(fc.jsonValue(), fc.string({ unit: "binary" }));
+  const query = fc.record({ kind: fc.constantFrom("preview", "counters", "counts"), command: field, after: field });
+  fc.assert(fc.property(query, (parsed) => typeof isLimiterLookup(parsed) === "boolean"));
+  const packed = packLimiterResult({ outcome: "done", windowId: 1, used: 2, resetAfterMs: 3, waitMs: 4 }).written().slice();
+  fc.assert(
+    fc.property(damages, small(0, packed.length), (changes, length) => {
+      const result = readLimiterResultAt(new DataView(damaged(packed, changes).buffer), 0, length);
+      return result === undefined || (length === packed.length && Number.isFinite(result.used));
+    }),
+  );
+});

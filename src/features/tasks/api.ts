@@ -1,0 +1,117 @@
+/**
+ * Types for tasks that run on one replica at a time, and for presence keys that signal a replica's
+ * liveness.
+ */
+import type { BackgroundOptions, BackgroundWork } from "../../client/background-work.ts";
+import type { CallOptions, Value } from "../../client/kv.ts";
+import type { LockContext, HoldOptions } from "../locks/api.ts";
+
+/**
+ * `maxHoldMs` limits each run of the function. A run that exceeds it loses the lock, and its replica requeues
+ * without waiting for it.
+ */
+export interface TaskOptions extends HoldOptions, BackgroundOptions {
+  /**
+   * Whether the task may move to another replica to even out the load. Moving a singleton restarts it, and
+   * happens only on a replica that runs more than its share of singletons. A schedule moves between runs.
+   * Defaults to true, or to false with `ifReturned: "stop"`.
+   */
+  readonly rebalance?: boolean | undefined;
+}
+
+export interface SingletonOptions extends TaskOptions {
+  /**
+   * What happens when the function returns. With "restart" (the default), it runs again on some
+   * replica. With "stop", this replica closes its task and the others continue.
+   */
+  readonly ifReturned?: "restart" | "stop" | undefined;
+  /**
+   * Delay between runs; defaults to 1,000. A replica whose runs keep failing backs off, doubling
+   * its delay up to one minute.
+   */
+  readonly restartDelayMs?: number | undefined;
+}
+
+/** "running" while the function runs on this replica. The lock passes on only once it has settled, even after close(). */
+export type Singleton = BackgroundWork;
+
+/** An occurrence that the schedule will not run. */
+export interface SkippedRun {
+  readonly scheduledAt: Date;
+  /**
+   * After 3,000 consecutive skips, one final report covers all occurrences from `scheduledAt`
+   * through this one.
+   */
+  readonly lastScheduledAt?: Date;
+  /**
+   * Why the occurrence was skipped:
+   *
+   *   - "missed": no replica could start it in time.
+   *   - "overlap": an earlier run was still in progress.
+   *   - "unconfirmed": a replica failed right after claiming it, the schedule's keys were deleted, or the
+   *     cluster was restored from an earlier backup. It may already have been started or reported.
+   */
+  readonly reason: "missed" | "overlap" | "unconfirmed";
+}
+
+/**
+ * When a schedule runs:
+ *
+ *   - A cron expression with five fields, or six with leading seconds. The syntax is that of the croner package, and a
+ *     field can be a start with a step, such as `5/15`. If both the day of the month and the weekday are given, either
+ *     may match, unless the weekday starts with `+`. An expression that other libraries read differently causes a warning.
+ *   - `{ everyMs }`: at every multiple of this interval since the Unix epoch. At least 10.
+ */
+export type Recurrence = string | { readonly everyMs: number };
+
+export interface RecurrenceOptions {
+  /** The time zone of a cron expression, such as "Europe/Berlin". Defaults to "UTC", regardless of the system time zone. */
+  readonly timeZone?: string | undefined;
+  /**
+   * Misfire policy after an outage: run only the "latest" occurrence (the default), or "all" of
+   * them in order. "skip" is "latest" with a `misfireGraceMs` of one second.
+   */
+  readonly ifMissed?: "latest" | "skip" | "all" | undefined;
+  /**
+   * An occurrence that cannot start within this time is skipped as "missed". Defaults to no limit,
+   * or to 1,000 with `ifMissed: "skip"`.
+   */
+  readonly misfireGraceMs?: number | undefined;
+  /**
+   * Policy for an occurrence that falls due during a run. Defaults to "skip"; "allow" permits up to
+   * 100 concurrent runs. For a queue's schedule, a run lasts from when its job is added until it finishes, and "allow" has no limit.
+   */
+  readonly ifOverlapping?: "skip" | "allow" | undefined;
+}
+
+export interface ScheduleOptions extends TaskOptions, RecurrenceOptions {
+  /** Called for each skipped occurrence, on the replica that owns the schedule at the time. */
+  readonly onSkipped?: ((skipped: SkippedRun) => unknown) | undefined;
+}
+
+export interface ScheduleContext extends LockContext {
+  /** The scheduled time of this run, which is in the past if the occurrence was missed. */
+  readonly scheduledAt: Date;
+}
+
+export interface Schedule extends BackgroundWork {
+  /** The next occurrence by the local clock, whichever replica will run it. Undefined after close(). */
+  readonly nextAt: Date | undefined;
+}
+
+/** `signal` and `timeoutMs` apply only to the initial put. */
+export interface RegisterOptions extends CallOptions, Pick<HoldOptions, "maxAppLagMs">, Pick<BackgroundOptions, "onError"> {
+  /** Maximum time that the key outlives the process. Defaults to the client's `ttlMs`, or 10,000. */
+  readonly ttlMs?: number | undefined;
+}
+
+/**
+ * An ephemeral key that this process keeps alive. It is "waiting" while the lease is lost or another process owns the key.
+ * close() deletes the key unless another process owns it.
+ */
+export interface Presence extends BackgroundWork {
+  /** The key as a string. Throws INVALID_ARGUMENT if it is not valid UTF-8. */
+  readonly key: string;
+  /** Changes the value. While the key is absent, the value is saved for when it is restored. */
+  update(value: Value, options?: CallOptions): Promise<void>;
+}

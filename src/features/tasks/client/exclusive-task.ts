@@ -1,0 +1,115 @@
+/**
+ * Runs a singleton or a schedule. In each session, a replica queues for the lock named after the task, does its work, waits
+ * until its runs have settled or exceeded maxHoldMs, and releases the lock.
+ */
+import { assert } from "../../../core/assert.ts";
+import { EngineError } from "../../../errors.ts";
+import { checkLeaseTiming, checkFlag } from "../../../client/validation.ts";
+import type { TaskOptions } from "../api.ts";
+import { Acquisition } from "../../locks/client/acquisition.ts";
+import { HOLD_OPTIONS, toLockRequest, type LockRequest } from "../../locks/client/lock-request.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { BACKGROUND_OPTIONS, Supervisor, type StepResult } from "../../../client/supervision/supervisor.ts";
+import { TaskBalancer, type BalancedTask } from "./task-balancer.ts";
+import { RunGroup } from "./run-group.ts";
+
+export const TASK_OPTIONS: readonly string[] = [...HOLD_OPTIONS, ...BACKGROUND_OPTIONS, "rebalance"];
+
+/** What a kind of task does while it holds the lock. */
+export interface TaskStrategy {
+  /** Each kind is balanced on its own, so that schedules never cause a singleton to restart. */
+  readonly kind: "singleton" | "schedule";
+  readonly rebalancesByDefault: boolean;
+  isMovable(group: RunGroup): boolean;
+  /** `hasStoodBy` is true if this replica has ever waited for another holder. */
+  runWhileHeld(group: RunGroup, hasStoodBy: boolean): Promise<StepResult>;
+}
+
+export class ExclusiveTask extends Supervisor {
+  readonly #request: LockRequest;
+  readonly #strategy: TaskStrategy;
+  readonly #balancer: TaskBalancer;
+  readonly #balanced: BalancedTask;
+  #group: RunGroup | undefined;
+  /** Whether the current session ends so that another replica can take the task. */
+  #isMoving = false;
+  #hasStoodBy = false;
+  /** True until the first session, because a task that is held back is not a candidate. */
+  #mustJoinBalancer: boolean;
+
+  /** Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
+  constructor(scope: Scope, name: string, options: TaskOptions, strategy: TaskStrategy) {
+    super(scope, strategy.kind, name, options);
+    const { rebalance = strategy.rebalancesByDefault } = options;
+    checkFlag(rebalance, "rebalance");
+    this.#request = { ...toLockRequest(name, options, scope.host), kind: strategy.kind };
+    checkLeaseTiming(this.#request, scope.host.minKeepAliveTtlMs);
+    this.#strategy = strategy;
+    this.#mustJoinBalancer = rebalance;
+    this.#balancer = TaskBalancer.of(scope.host, strategy.kind);
+    this.#balanced = {
+      scope,
+      name,
+      ttlMs: this.#request.ttlMs,
+      isMovable: () => this.#group !== undefined && !this.#group.hasEnded() && strategy.isMovable(this.#group),
+      move: () => {
+        this.#isMoving = true;
+        this.#group?.cancellation.cancel(
+          () => new EngineError("CLOSED", `${this.kind} ${name} is moving to another replica`, {}),
+        );
+      },
+    };
+    this.shutdown.stopping.onCancel(() => this.#balancer.remove(this.#balanced));
+    this.start(["task", scope.namespace + name]);
+  }
+
+  protected isRunning(): boolean {
+    return this.#group !== undefined && this.#group.runs.size > 0 && !this.#group.cancellation.isCancelled();
+  }
+
+  protected async runSession(): Promise<StepResult> {
+    assert(this.#group === undefined, "the sessions of a task do not overlap");
+    if (this.#mustJoinBalancer) this.#balancer.add(this.#balanced);
+    this.#mustJoinBalancer = false;
+    const { stopping, aborting } = this.shutdown;
+    const unlimited = Number.POSITIVE_INFINITY;
+    const waitOptions = { timeoutMs: unlimited, onRetry: (error: unknown) => this.noteOutage(error) };
+    const acquisition = new Acquisition(this.scope, { ...this.#request, maxHoldMs: unlimited }, waitOptions);
+    const undo = acquisition.cancellation.cancelWith(stopping);
+    try {
+      const holder = (await acquisition.run().finally(() => (this.#hasStoodBy ||= acquisition.hasWaited)))!;
+      // A replica that could not requeue keeps the task. If all of them passed it on, it would have no candidate left.
+      if (this.#balancer.shouldPass(this.#balanced) && (await announceRequeue(acquisition))) return;
+      this.#balancer.onAccepted(this.#balanced);
+      this.#group = new RunGroup({
+        holder,
+        supervisor: this,
+        limit: { maxHoldMs: this.#request.maxHoldMs, onExceeded: () => holder.onHoldTimeout() },
+        abortRuns: this.kind === "schedule" ? aborting : undefined,
+        report: (error) => this.report(error),
+      });
+      this.#group.cancellation.cancelWith(acquisition.cancellation);
+      return await this.#strategy.runWhileHeld(this.#group, this.#hasStoodBy);
+    } finally {
+      if (this.#group !== undefined) await Promise.all(this.#group.runs);
+      this.#group = undefined;
+      this.#balancer.onReleased(this.#balanced, this.#isMoving);
+      if (this.#isMoving && !stopping.isCancelled()) await announceRequeue(acquisition);
+      this.#isMoving = false;
+      undo();
+      await acquisition.dequeue();
+    }
+  }
+}
+
+/**
+ * Rewrites the holder's key, from which the other replicas' balancers infer that it will requeue. Resolves with false if
+ * the store is too full for that. Never rejects.
+ */
+function announceRequeue({ holder, cancellation }: Acquisition): Promise<boolean> {
+  const { key, request } = holder!;
+  return cancellation.race(holder!.txn({ success: [{ put: key, value: request.value, ignoreLease: true }] })).then(
+    () => true,
+    (error: unknown) => !EngineError.is(error, "NO_SPACE"),
+  );
+}

@@ -1,0 +1,167 @@
+/**
+ * Keeps a key in the store for as long as this process is alive. The first put overwrites any
+ * existing value, so that a restarted process need not wait for its predecessor's lease. Later puts
+ * succeed only if the key is absent or attached to this process's lease, so two processes never
+ * fight over a key.
+ */
+import { EngineError, invalidArgument } from "../../../errors.ts";
+import { decodeText } from "../../../host/text.ts";
+import { toBytes } from "../../../client/calls/arguments.ts";
+import { checkOptions } from "../../../client/validation.ts";
+import type { Presence, RegisterOptions } from "../api.ts";
+import type { CallOptions, Key, Revision, Value } from "../../../client/kv.ts";
+import type { Lease, LeaseOptions } from "../../../client/lease.ts";
+import type { WatchBatch } from "../../../client/watch.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
+import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
+import { toWaitOptions } from "../../locks/client/locks.ts";
+import { checkCallback } from "../../locks/client/lock-request.ts";
+import { Supervisor } from "../../../client/supervision/supervisor.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+
+const KNOWN_UPDATE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "maxAppLagMs", "onError"]);
+
+/** See the Recipes interface. */
+export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
+  checkOptions(options, KNOWN_REGISTER, "options");
+  const { client, host } = scope;
+  const { ttlMs = host.ttlMs, maxAppLagMs, onError } = options;
+  if (onError !== undefined) checkCallback(onError, "onError");
+  const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
+  const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
+  const deadline = host.clock.now() + timeoutMs;
+  const lease = await client.lease(toRecipeLease(host, { ttlMs, maxAppLagMs, timeoutMs, signal }));
+  try {
+    const remainingMs = Math.max(1, Math.ceil(deadline - host.clock.now()));
+    const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
+    return new PresenceKey(scope, { ...entry, lease, leaseOptions: { ttlMs, maxAppLagMs }, revision }, onError);
+  } catch (error) {
+    await lease.close();
+    throw error;
+  }
+}
+
+interface InitialPut {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly lease: Lease;
+  readonly leaseOptions: LeaseOptions;
+  readonly revision: Revision;
+}
+
+class PresenceKey extends Supervisor implements Presence {
+  readonly #key: Uint8Array;
+  readonly #leaseOptions: LeaseOptions;
+  /** The revision of the initial put, until the first session has started. */
+  #initialRevision: Revision | undefined;
+  #value: Uint8Array;
+  #lease: Lease;
+  #ownsKey = true;
+
+  constructor(scope: Scope, initial: InitialPut, onError: RegisterOptions["onError"]) {
+    const key = Buffer.from(initial.key);
+    super(scope, "presence", key.toString(), { onError });
+    this.#key = initial.key;
+    this.#value = initial.value;
+    this.#lease = initial.lease;
+    this.#leaseOptions = initial.leaseOptions;
+    this.#initialRevision = initial.revision;
+    this.start(["presence", scope.namespace, key.toString("latin1")]);
+  }
+
+  get key(): string {
+    const text = decodeText(this.#key);
+    if (text === undefined) throw invalidArgument("key", "not valid UTF-8");
+    return text;
+  }
+
+  protected isRunning(): boolean {
+    return this.#ownsKey && this.#lease.remainingMs() > 0;
+  }
+
+  async update(value: Value, options: CallOptions = {}): Promise<void> {
+    checkOptions(options, KNOWN_UPDATE, "options");
+    this.shutdown.stopping.throwIfCancelled();
+    const previous = this.#value;
+    const newValue = new Uint8Array(toBytes(value, "value"));
+    this.#value = newValue;
+    try {
+      if (this.#lease.remainingMs() > 0) await this.#put(options);
+    } catch (error) {
+      if (isLeaseMissing(error)) return;
+      // Revert a rejected value. Otherwise it would be written when the key is restored, or be rejected again and prevent the
+      // restoration.
+      if (EngineError.is(error) && !error.mayHaveApplied && this.#value === newValue) this.#value = previous;
+      throw error;
+    }
+  }
+
+  protected async runSession(): Promise<void> {
+    const revision = this.#initialRevision;
+    this.#initialRevision = undefined;
+    try {
+      await this.#watchOwner(revision ?? (await this.#restore()));
+    } catch (error) {
+      if (isLeaseMissing(error)) await this.#lease.close();
+      throw error;
+    }
+  }
+
+  protected override cleanUp(): Promise<void> {
+    return this.#lease.close();
+  }
+
+  /** Restores the key if allowed. Resolves with the revision at which it checked. */
+  async #restore(): Promise<Revision> {
+    const { signal } = this.shutdown.stopping;
+    if (this.#lease.remainingMs() === 0) {
+      this.#ownsKey = false;
+      await this.#lease.close();
+      this.#lease = await this.scope.client.lease(toRecipeLease(this.scope.host, { ...this.#leaseOptions, signal }));
+    }
+    const { isOurs, revision } = await this.#put({ signal });
+    this.#ownsKey = isOurs;
+    return revision;
+  }
+
+  /**
+   * Writes the key if it is absent or already ours. Concurrent puts can be reordered, so it repeats if the value changed in the
+   * meantime.
+   */
+  async #put(options: CallOptions): Promise<{ readonly isOurs: boolean; readonly revision: Revision }> {
+    const key = this.#key;
+    for (;;) {
+      const value = this.#value;
+      const lease = this.#lease.id;
+      const success = [{ put: key, value, lease }] as const;
+      const ifFree = { compare: [{ key, exists: false }], success };
+      const result = await this.scope.client.txn({ compare: [{ key, lease }], success, failure: [{ txn: ifFree }] }, options);
+      if (value === this.#value) return { isOurs: result.succeeded || result.results[0].succeeded, revision: result.revision };
+    }
+  }
+
+  #reportOverwrite(): void {
+    const message = `key ${this.name} was overwritten, and will be restored once it is deleted; give each replica its own key`;
+    this.report(new EngineError("LOST", message, { resource: "key", name: this.name }));
+  }
+
+  /** Tracks the key's owner until the key is deleted, the lease is lost or the presence is closed. */
+  async #watchOwner(revision: Revision): Promise<void> {
+    const needsRestore = (batch: WatchBatch): boolean => {
+      if (batch.kind !== "events") return batch.kind === "reset";
+      const event = batch.events.at(-1)!;
+      const wasOwned = this.#ownsKey;
+      this.#ownsKey = event.kind === "put" && event.kv.lease === this.#lease.id;
+      if (wasOwned && !this.#ownsKey && event.kind === "put") this.#reportOverwrite();
+      return event.kind === "delete";
+    };
+    const watch = this.scope.client.watch(this.#key, { fromRevision: revision + 1, ifCompacted: "reset", progressMs: 0 });
+    const ended = new Cancellation();
+    await ended
+      .consumeWatch(watch, needsRestore)
+      .finally(ended.cancelOnAbort(this.#lease.signal))
+      .finally(ended.cancelWith(this.shutdown.stopping));
+  }
+}

@@ -1,0 +1,90 @@
+/** Implements inspect.schedules() and the calls that run, pause and resume a schedule. */
+import type { Inspection, LockInfo, ScheduleInfo } from "../../../client/inspection.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import { checkOptions } from "../../../client/validation.ts";
+import { EngineError } from "../../../errors.ts";
+import { dateOf } from "../../../host/clock.ts";
+import { pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
+import { parseRunLog, withLostRuns } from "./run-log-state.ts";
+import { parseTimetableOrEmpty } from "../../../host/timetable.ts";
+import { INSPECT_CONCURRENT_READS, SCHEDULE_RUN_REQUEST_TTL_MS } from "../../../client/scope/limits.ts";
+import { requireNonEmptyString } from "../../locks/client/lock-request.ts";
+import { readLock } from "../../locks/client/lock-inspection.ts";
+import { getIfReadable, readRunLogs, toTaskRun, type NamedRunLog } from "./run-logs.ts";
+import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
+
+const ACTION_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+
+export async function readSchedules(lister: Lister, listing: ListRequest): ReturnType<Inspection["schedules"]> {
+  const { logs, next, isIncomplete = false } = await readRunLogs(lister, listing);
+  return { schedules: await describeSchedules(lister, logs, listing.read), cursor: cursorOf("schedules", next), isIncomplete };
+}
+
+export function describeSchedules(
+  lister: Lister,
+  logs: readonly NamedRunLog[],
+  read: ListRequest["read"],
+): Promise<ScheduleInfo[]> {
+  const schedules = logs.filter(({ log }) => log.kind === "schedule");
+  return mapInBatches(schedules, INSPECT_CONCURRENT_READS, async ({ name, log }) => {
+    const [lock, paused] = await Promise.all([readLock(lister, name, read), getIfReadable(lister, pausedKey(name), read)]);
+    // The log was read before the lock, so a run that it shows as unfinished may have ended with its session since.
+    const isStale = log.token !== lock?.holders[0]?.token && log.runs.some(({ outcome }) => outcome === "running");
+    const latest = isStale ? parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value) : undefined;
+    return describeSchedule({ name, log: latest ?? log }, lock, paused !== undefined, lister.scope.host.clock.wallNow());
+  });
+}
+
+function describeSchedule(
+  { name, log: stored }: NamedRunLog,
+  lock: LockInfo | undefined,
+  isPaused: boolean,
+  now: number,
+): ScheduleInfo {
+  const holder = lock?.holders[0];
+  const log = holder !== undefined && stored.token >= holder.token ? stored : withLostRuns(stored);
+  const { timetable = {}, lastFailure, lastSuccessAt, consecutiveFailures, totals } = log;
+  const next = isPaused || holder === undefined ? Number.POSITIVE_INFINITY : parseTimetableOrEmpty(timetable)(now);
+  const isListed = log.runs.some(({ outcome }) => outcome === "failed" || outcome === "lost");
+  return {
+    name,
+    ...timetable,
+    nextAt: Number.isFinite(next) ? dateOf(next) : undefined,
+    isPaused,
+    owner: holder?.owner,
+    replicas: lock === undefined ? 0 : lock.holding + lock.waiting,
+    isRunning: log.runs.some(({ outcome }) => outcome === "running"),
+    runs: (lastFailure === undefined || isListed ? log.runs : [...log.runs, lastFailure]).map(toTaskRun),
+    lastFailure: lastFailure && toTaskRun(lastFailure),
+    lastSuccessAt: lastSuccessAt === undefined ? undefined : dateOf(lastSuccessAt),
+    consecutiveFailures,
+    totals,
+  };
+}
+
+export async function runSchedule(lister: Lister, name: string, options: CallOptions = {}): Promise<void> {
+  if (lister.scope.host.isEtcd === true)
+    throw new EngineError("UNSUPPORTED", "a schedule on etcd cannot be run on request", {
+      feature: "runSchedule",
+      server: "etcd",
+    });
+  await requireSchedule(lister, name, options);
+  if ((await readLock(lister, name, options)) === undefined) {
+    const reason = `no replica is running the schedule ${name}; start one first`;
+    throw new EngineError("REJECTED", reason, { reason });
+  }
+  await lister.scope.client.put(runRequestKey(name), "", { ...options, ttlMs: SCHEDULE_RUN_REQUEST_TTL_MS });
+}
+
+export async function setPaused(lister: Lister, name: string, isPaused: boolean, options: CallOptions = {}): Promise<void> {
+  await requireSchedule(lister, name, options);
+  const { client } = lister.scope;
+  await (isPaused ? client.put(pausedKey(name), "", options) : client.delete(pausedKey(name), options));
+}
+
+async function requireSchedule({ scope }: Lister, name: string, options: CallOptions): Promise<void> {
+  requireNonEmptyString(name, "name");
+  checkOptions(options, ACTION_OPTIONS, "options");
+  if (parseRunLog((await scope.client.get(runLogKey(name), options))?.value)?.kind !== "schedule")
+    throw new EngineError("NOT_FOUND", `schedule ${name} not found`, { resource: "schedule", id: name });
+}

@@ -1,0 +1,210 @@
+/**
+ * Runs a schedule on the replica that holds its lock: claims due occurrences, starts or reports
+ * each, then confirms them. If the replica dies between claim and confirmation, it is unknown
+ * whether the run started, so the next replica reports the occurrence instead of running it.
+ */
+import { EngineError } from "../../../errors.ts";
+import { dateOf, type Clock } from "../../../host/clock.ts";
+import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../api.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { closedError, invokeCallback } from "../../../client/scope/recipe-errors.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import type { RunGroup } from "./run-group.ts";
+import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
+import {
+  lastOccurrenceIn,
+  occurrenceToRun,
+  type MisfirePolicy,
+  parseTimetableOrEmpty,
+  type NextOccurrence,
+  type Timetable,
+} from "../../../host/timetable.ts";
+import { pollWallClock } from "./wall-clock-poller.ts";
+import { RESTART_DELAY_MS, SCHEDULE_CLOCK_POLL_MS, SCHEDULE_SKIP_REPORTS_MAX, SCHEDULE_CLOCK_SKEW_MS_MAX } from "../../../client/scope/limits.ts";
+import { runRequestKey } from "./task-keys.ts";
+
+export interface SchedulePlan extends ScheduleOrigin, MisfirePolicy {
+  readonly nextOccurrence: NextOccurrence;
+  readonly maxRuns: number;
+  readonly onSkipped: ScheduleOptions["onSkipped"];
+  readonly work: (context: ScheduleContext) => unknown;
+}
+
+export class ScheduleRunner {
+  readonly #group: RunGroup;
+  readonly #scope: Scope;
+  readonly #clock: Clock;
+  readonly #plan: SchedulePlan;
+  readonly #record: ScheduleRecord;
+  /** Wall-clock time at which the latest run started. */
+  #lastRunStartedAt = 0;
+
+  constructor(group: RunGroup, scope: Scope, plan: SchedulePlan) {
+    const { host } = scope;
+    this.#scope = scope;
+    this.#group = group;
+    this.#clock = host.clock;
+    this.#plan = plan;
+    this.#record = new ScheduleRecord(group, host, plan);
+  }
+
+  /** Resolves when this replica loses or yields the lock. Its runs may still be in progress. */
+  async run(hasStoodBy: boolean): Promise<void> {
+    const serving = new Cancellation();
+    serving.cancelWith(this.#group.cancellation);
+    try {
+      await this.#record.open(hasStoodBy);
+      if (this.#scope.host.isEtcd !== true) void this.#serveRunRequests(serving);
+      while (!this.#group.hasEnded()) {
+        const {
+          marks: { claimed, confirmed },
+          otherTimetable,
+          isRestored,
+        } = this.#record;
+        if (otherTimetable !== undefined) await this.#replaceTimetable(otherTimetable);
+        else if (confirmed < claimed || isRestored) await this.#reportUnconfirmed();
+        else await this.#runNextOccurrence(claimed);
+      }
+    } catch (error) {
+      if (!this.#group.hasEnded()) throw error;
+    } finally {
+      serving.cancel(() => closedError("schedule"));
+    }
+  }
+
+  /** Starts the runs that operators request. Deleting a request claims it, so it runs at most once. Never rejects. */
+  async #serveRunRequests(serving: Cancellation): Promise<void> {
+    const { holder } = this.#group;
+    const key = runRequestKey(holder.request.name);
+    while (!serving.isCancelled()) {
+      try {
+        const watch = this.#scope.client.watch(key, { initial: true, ifCompacted: "reset", only: "puts", progressMs: 0 });
+        await serving.consumeWatch(watch, (batch) => batch.kind === "events" || (batch.kind === "reset" && batch.kvs.length > 0));
+        if (serving.isCancelled()) return;
+        const { succeeded } = await holder.txn({ compare: [{ key, exists: true }], success: [{ delete: key }] });
+        if (!succeeded || serving.isCancelled()) continue;
+        const now = Math.floor(this.#clock.wallNow());
+        if (this.#isAtRunLimit()) this.#record.runLog.skip(now, "overlap", true);
+        else await this.#start(now, true);
+        this.#record.runLog.flush();
+      } catch {
+        // Whatever also keeps the schedule from running is reported by its own loop.
+        await serving.sleep(this.#clock, RESTART_DELAY_MS);
+      }
+    }
+  }
+
+  /**
+   * This replica's timetable takes effect now. Running one of its past occurrences would repeat
+   * work that the old timetable did at a different time, unless both timetables share that
+   * occurrence.
+   */
+  async #replaceTimetable(old: Timetable): Promise<void> {
+    const { nextOccurrence, since } = this.#plan;
+    const { claimed, confirmed } = this.#record.marks;
+    const nextOldOccurrence = parseTimetableOrEmpty(old);
+    const now = Math.max(claimed, Math.floor(this.#clock.wallNow()));
+    const latest = nextOccurrence(claimed) <= now ? lastOccurrenceIn(nextOccurrence, claimed, now) : undefined;
+    const start = latest !== undefined && nextOldOccurrence(latest - 1) === latest ? latest - 1 : now;
+    this.#skipAll({ after: confirmed, until: claimed }, "unconfirmed", nextOldOccurrence);
+    this.#skipAll({ after: claimed, until: start }, "missed", (after) =>
+      Math.min(nextOldOccurrence(after), nextOccurrence(Math.max(after, since))),
+    );
+    await this.#record.write({ claimed: start, confirmed: start });
+  }
+
+  async #reportUnconfirmed(): Promise<void> {
+    const { claimed, confirmed } = this.#record.marks;
+    this.#skipAll({ after: confirmed, until: claimed }, "unconfirmed");
+    await this.#record.write({ claimed, confirmed: claimed });
+  }
+
+  async #runNextOccurrence(claimed: number): Promise<void> {
+    const { nextOccurrence, runsAllMissed, misfireGraceMs } = this.#plan;
+    const first = nextOccurrence(claimed);
+    const now = await this.#sleepUntil(first);
+    // A missed occurrence waits for the preceding run. Only one that falls due during a run is an
+    // overlap.
+    if (runsAllMissed && first <= this.#lastRunStartedAt && this.#isAtRunLimit())
+      await this.#group.cancellation.race(Promise.race(this.#group.runs));
+    if (this.#group.hasEnded()) return;
+    // A single claim skips all occurrences that can no longer run.
+    const last = occurrenceToRun(nextOccurrence, claimed, now, this.#plan);
+    if (!(await this.#record.write({ claimed: last, confirmed: claimed }))) return;
+    if (this.#record.isPaused) return void (await this.#record.write({ claimed: last, confirmed: last }));
+    this.#skipAll({ after: claimed, until: last - 1 }, "missed");
+    if (this.#clock.wallNow() - last > misfireGraceMs || this.#group.holder.isLost()) this.#skip(last, "missed");
+    else if (this.#isAtRunLimit()) this.#skip(last, "overlap");
+    else if (this.#group.hasEnded()) return await this.#releaseClaim(last - 1);
+    else await this.#start(last);
+    await this.#record.write({ claimed: last, confirmed: last });
+  }
+
+  /** Leaves an occurrence to the next replica, because the task was closed while the claim was in flight. */
+  async #releaseClaim(before: number): Promise<void> {
+    await this.#record.write({ claimed: before, confirmed: before });
+  }
+
+  #isAtRunLimit(): boolean {
+    return this.#group.runs.size >= this.#plan.maxRuns;
+  }
+
+  /** Resolves once the function has been invoked. */
+  #start(occurrence: number, isManual = false): Promise<void> {
+    const { work } = this.#plan;
+    this.#lastRunStartedAt = this.#clock.wallNow();
+    const onEnd = this.#record.runLog.start(occurrence, isManual);
+    return new Promise((resolve, reject) => {
+      const run = this.#group.run((context) => {
+        resolve();
+        return work({ ...context, scheduledAt: dateOf(occurrence) });
+      }, onEnd);
+      run.catch(reject);
+    });
+  }
+
+  #skip(occurrence: number, reason: SkippedRun["reason"], extra: Pick<SkippedRun, "lastScheduledAt"> = {}): void {
+    const { onSkipped } = this.#plan;
+    this.#record.runLog.skip(occurrence, reason);
+    if (onSkipped !== undefined)
+      invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#group.report);
+  }
+
+  #skipAll(
+    { after, until }: { readonly after: number; readonly until: number },
+    reason: SkippedRun["reason"],
+    nextOccurrence = this.#plan.nextOccurrence,
+  ): void {
+    let occurrence = nextOccurrence(after);
+    // Without a callback, the log gets one entry for all of them.
+    if (this.#plan.onSkipped === undefined) return occurrence <= until ? this.#skip(occurrence, reason) : undefined;
+    for (
+      let count = 0;
+      occurrence <= until && count < SCHEDULE_SKIP_REPORTS_MAX;
+      count++, occurrence = nextOccurrence(occurrence)
+    )
+      this.#skip(occurrence, reason);
+    if (occurrence <= until)
+      this.#skip(occurrence, reason, { lastScheduledAt: dateOf(lastOccurrenceIn(nextOccurrence, after, until)) });
+  }
+
+  /** Resolves with the wall-clock time, which precedes `occurrence` only if the session has ended. */
+  async #sleepUntil(occurrence: number): Promise<number> {
+    for (let hasReported = false; ;) {
+      const now = this.#clock.wallNow();
+      if (now >= occurrence || this.#group.hasEnded()) return now;
+      const aheadMs = this.#record.marks.claimed - now;
+      if (aheadMs > SCHEDULE_CLOCK_SKEW_MS_MAX && !hasReported) {
+        hasReported = true;
+        const reason = `the last occurrence is ${aheadMs} ms ahead of the local clock, so a clock is or was wrong`;
+        this.#group.report(new EngineError("REJECTED", `schedule is stalled: ${reason}`, { reason }));
+      }
+      const { cancellation } = this.#group;
+      const stalledBefore = hasReported ? Number.NEGATIVE_INFINITY : this.#record.marks.claimed - SCHEDULE_CLOCK_SKEW_MS_MAX;
+      const dueFrom = occurrence - SCHEDULE_CLOCK_POLL_MS;
+      await (now >= dueFrom
+        ? cancellation.sleep(this.#clock, occurrence - now)
+        : pollWallClock(this.#clock, cancellation, (time) => time >= dueFrom || time < stalledBefore));
+    }
+  }
+}

@@ -1,0 +1,61 @@
+/** A task whose function runs on a schedule. See the Recipes and Schedule interfaces. */
+import { dateOf, type Clock } from "../../../host/clock.ts";
+import { checkOptions } from "../../../client/validation.ts";
+import type { Recurrence, Schedule, ScheduleOptions } from "../api.ts";
+import { checkCallback } from "../../locks/client/lock-request.ts";
+import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
+import { SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS } from "../../../client/scope/limits.ts";
+import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
+import { toMisfirePolicy, type NextOccurrence } from "../../../host/timetable.ts";
+import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/scope/recurrence.ts";
+import { traceRuns } from "./run-span.ts";
+
+const SCHEDULE_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, ...RECURRENCE_OPTIONS, "onSkipped"]);
+
+export class ScheduledTask extends ExclusiveTask implements Schedule {
+  readonly #clock: Clock;
+  readonly #nextOccurrence: NextOccurrence;
+
+  constructor(scope: Scope, name: string, when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"]) {
+    const { clock } = scope.host;
+    const plan = { ...createPlan(when, options, work, scope.host), work: traceRuns(scope.host, "schedule", name, work) };
+    super(scope, name, options, {
+      kind: "schedule",
+      rebalancesByDefault: true,
+      isMovable: (group) => group.runs.size === 0 && !isImminent(plan.nextOccurrence, clock.wallNow()),
+      runWhileHeld: (group, hasStoodBy) => new ScheduleRunner(group, scope, plan).run(hasStoodBy),
+    });
+    this.#clock = clock;
+    this.#nextOccurrence = plan.nextOccurrence;
+    warnIfAmbiguous(scope.host, name, plan.timetable);
+  }
+
+  get nextAt(): Date | undefined {
+    const occurrence = this.#nextOccurrence(this.#clock.wallNow());
+    return this.shutdown.stopping.isCancelled() || !Number.isFinite(occurrence) ? undefined : dateOf(occurrence);
+  }
+}
+
+function isImminent(nextOccurrence: NextOccurrence, now: number): boolean {
+  const next = nextOccurrence(now);
+  return next - now < SCHEDULE_MOVE_LEAD_MS && next - now < (nextOccurrence(next) - next) / 2;
+}
+
+function createPlan(when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"], host: RecipeHost): SchedulePlan {
+  checkOptions(options, SCHEDULE_OPTIONS, "options");
+  const { onSkipped } = options;
+  if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");
+  checkCallback(work, "fn");
+  const { timetable, misfires, nextOccurrence, allowsOverlap } = parseRecurrence(when, options);
+  return {
+    nextOccurrence,
+    timetable,
+    since: Math.floor(host.clock.wallNow()),
+    clusterId: host.clusterId(),
+    ...toMisfirePolicy(misfires),
+    maxRuns: allowsOverlap ? SCHEDULE_CONCURRENT_RUNS_MAX : 1,
+    onSkipped,
+    work,
+  };
+}

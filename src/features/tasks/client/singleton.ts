@@ -1,0 +1,59 @@
+/** A task whose function runs once per lock acquisition. */
+import { checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
+import type { Singleton, SingletonOptions } from "../api.ts";
+import type { LockContext } from "../../locks/api.ts";
+import { checkCallback } from "../../locks/client/lock-request.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
+import { RESTART_DELAY_MS } from "../../../client/scope/limits.ts";
+import type { RunGroup, RunResult } from "./run-group.ts";
+import { RunLog } from "./run-log.ts";
+import { traceRuns } from "./run-span.ts";
+
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, "ifReturned", "restartDelayMs"]);
+
+/** See the Recipes interface. */
+export function startSingleton(
+  scope: Scope,
+  name: string,
+  options: SingletonOptions,
+  work: (context: LockContext) => unknown,
+): Singleton {
+  checkOptions(options, KNOWN_OPTIONS, "options");
+  const { ifReturned = "restart", restartDelayMs = RESTART_DELAY_MS } = options;
+  checkChoice(ifReturned, "ifReturned", ["restart", "stop"]);
+  checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });
+  checkCallback(work, "fn");
+  const run = traceRuns(scope.host, "singleton", name, work);
+  const task: Singleton = new ExclusiveTask(scope, name, options, {
+    kind: "singleton",
+    rebalancesByDefault: ifReturned === "restart",
+    isMovable: () => true,
+    runWhileHeld: async (group) => {
+      if (group.hasEnded()) return;
+      const hasReturned = await group.run(run, (result) => {
+        if (result.outcome === "failed") logFailure(scope, group, result);
+      });
+      // A function that returns because the task is moving has not finished its work.
+      if (hasReturned && ifReturned === "stop" && !group.cancellation.isCancelled()) return void task.close();
+      // Hold the lock during the delay; otherwise the next replica would start immediately.
+      await group.cancellation.sleep(scope.host.clock, restartDelayMs);
+      return hasReturned || group.hasEnded() ? undefined : { failedAndWaitedMs: restartDelayMs };
+    },
+  });
+  return task;
+}
+
+/** Only failures are logged, so a healthy singleton has no log. */
+function logFailure({ client, host }: Scope, { holder }: RunGroup, result: RunResult): void {
+  if (host.isEtcd === true) return;
+  const log = new RunLog(holder, host.clock);
+  client.get(log.key).then(
+    (stored) => {
+      log.load(stored?.value);
+      log.add(result);
+      log.flush();
+    },
+    () => {}, // The failure itself has been reported.
+  );
+}

@@ -1,0 +1,196 @@
+/** Schedules and their recent runs. */
+import { describeStoredError } from "../../../client/stored-error.ts";
+import type { TaskRun, ScheduleInfo } from "../../../client/inspection.ts";
+import { ActionButton, SearchBox } from "../../../dashboard/ui/components/controls.tsx";
+import {
+  Badge,
+  Card,
+  Empty,
+  Facts,
+  Footnote,
+  Header,
+  Loaded,
+  RelativeTime,
+  Table,
+  type Tone,
+  LinkButton,
+} from "../../../dashboard/ui/components/layout.tsx";
+import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
+import { formatCount, formatDuration, formatTime } from "../../../dashboard/ui/formats/units.ts";
+import { POLL_MS } from "../../../dashboard/ui/limits.ts";
+import { call, type Json } from "../../../dashboard/ui/state/api.ts";
+import { useCall } from "../../../dashboard/ui/state/query.ts";
+import { linkTo, route } from "../../../dashboard/ui/state/route.ts";
+import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts";
+
+type Props = { schedule: Json<ScheduleInfo> };
+
+const RUN_TONES: Record<TaskRun["outcome"], Tone> = {
+  running: "info",
+  succeeded: "good",
+  failed: "bad",
+  lost: "warn",
+  skipped: "neutral",
+};
+
+export function SchedulesScreen() {
+  const { name, prefix = "" } = route.use().params;
+  const query = useCall("schedules", { prefix: name ?? prefix }, POLL_MS);
+  const selected = query.data?.schedules.find((schedule) => schedule.name === name);
+  return (
+    <>
+      <Header title="Schedules" about="Each occurrence runs on one replica">
+        {name ? (
+          <LinkButton href={linkTo("schedules")}>All schedules</LinkButton>
+        ) : (
+          <SearchBox param="prefix" label="Filter by prefix" />
+        )}
+      </Header>
+      <Card
+        title={
+          selected && (
+            <>
+              <code>{name}</code> <Status schedule={selected} />
+            </>
+          )
+        }
+        actions={selected && <Actions schedule={selected} />}
+      >
+        <Loaded query={query}>
+          {({ schedules, cursor, isIncomplete }) =>
+            selected ? (
+              <Runs schedule={selected} />
+            ) : schedules.length === 0 ? (
+              <Empty
+                icon="calendar"
+                title={name || prefix ? "No matching schedules" : "No schedules"}
+                example={'engine.schedule("tasks/report", "0 3 * * *", sendReport)'}
+              >
+                A schedule appears here once a replica has declared it.
+              </Empty>
+            ) : (
+              <>
+                <Table label="Schedules" columns={["Name", "Status", "When", "Recent runs", "Last run", "Next run", ""]}>
+                  {schedules.map((schedule) => (
+                    <ScheduleRow key={schedule.name} schedule={schedule} />
+                  ))}
+                </Table>
+                {(cursor || isIncomplete) && <Footnote>There are more schedules. Filter by prefix to see them.</Footnote>}
+              </>
+            )
+          }
+        </Loaded>
+      </Card>
+    </>
+  );
+}
+
+function Status({ schedule: { isPaused, replicas, consecutiveFailures, isRunning } }: Props) {
+  if (isPaused) return <Badge tone="warn">paused</Badge>;
+  if (replicas === 0) return <Badge tone="warn">no replicas</Badge>;
+  if (consecutiveFailures > 0) return <Badge tone="bad">failing</Badge>;
+  return isRunning ? <Badge tone="info">running</Badge> : <Badge tone="good">scheduled</Badge>;
+}
+
+function When({ schedule: { cron, timeZone = "UTC", everyMs } }: Props) {
+  return cron === undefined ? (
+    <>Every {formatDuration(everyMs)}</>
+  ) : (
+    <>
+      <code>{cron}</code> <span class="muted">{timeZone}</span>
+    </>
+  );
+}
+
+function Actions({ schedule: { name, isPaused, replicas } }: Props) {
+  if (!coversPrefix(useSession().writable, textToKey(`${name}/`))) return null;
+  return (
+    <>
+      {replicas > 0 && (
+        <ActionButton action={() => call("runSchedule", { name })} done={`Requested a run of ${name}`}>
+          Run now
+        </ActionButton>
+      )}{" "}
+      <ActionButton
+        action={() => call("pauseSchedule", { name, isPaused: !isPaused })}
+        done={`${isPaused ? "Resumed" : "Paused"} ${name}`}
+      >
+        {isPaused ? "Resume" : "Pause"}
+      </ActionButton>
+    </>
+  );
+}
+
+function ScheduleRow({ schedule }: Props) {
+  const { name, runs, nextAt, consecutiveFailures, lastFailure } = schedule;
+  return (
+    <tr>
+      <th scope="row">
+        <a href={linkTo("schedules", { name })}>
+          <code>{name}</code>
+        </a>
+        {consecutiveFailures > 0 && <small class="error">{describeStoredError(lastFailure?.error)}</small>}
+      </th>
+      <td>
+        <Status schedule={schedule} />
+      </td>
+      <td class="nowrap">
+        <When schedule={schedule} />
+      </td>
+      <td>
+        <span class="runs" role="img" aria-label={runs.map(({ outcome }) => outcome).join(", ") || "none"}>
+          {runs.length === 0
+            ? "–"
+            : runs
+                .toReversed()
+                .map(({ outcome, startedAt }) => <i class={RUN_TONES[outcome]} title={`${formatTime(startedAt)}: ${outcome}`} />)}
+        </span>
+      </td>
+      <td data-label="Last run">
+        <RelativeTime time={runs[0]?.startedAt} />
+      </td>
+      <td data-label="Next run">
+        <RelativeTime time={nextAt} />
+      </td>
+      <td class="actions">
+        <Actions schedule={schedule} />
+      </td>
+    </tr>
+  );
+}
+
+function Runs({ schedule }: Props) {
+  const { runs, nextAt, lastSuccessAt, owner, replicas, totals } = schedule;
+  return (
+    <>
+      <Facts
+        facts={{
+          When: <When schedule={schedule} />,
+          "Next run": formatTime(nextAt),
+          "Last success": formatTime(lastSuccessAt),
+          Owner: owner,
+          Replicas: replicas,
+          Succeeded: formatCount(totals.succeeded),
+          "Failed or lost": formatCount(totals.failed + totals.lost),
+        }}
+      />
+      {runs.length === 0 ? (
+        <Footnote>This schedule has not run yet.</Footnote>
+      ) : (
+        <Table label="Recent runs" columns={["Started", "Outcome", "#Duration", "Replica", "Error"]}>
+          {runs.map((run) => (
+            <tr>
+              <td class="nowrap">{formatTime(run.startedAt)}</td>
+              <td class="nowrap">
+                <Badge tone={RUN_TONES[run.outcome]}>{run.outcome}</Badge> {run.isManual && <Badge>manual</Badge>}
+              </td>
+              <td class="number">{formatDuration(run.durationMs)}</td>
+              <td class="nowrap">{run.owner}</td>
+              <td class="wide">{describeStoredError(run.error)}</td>
+            </tr>
+          ))}
+        </Table>
+      )}
+    </>
+  );
+}

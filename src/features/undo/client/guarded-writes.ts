@@ -1,0 +1,77 @@
+/** What revert and import share: which keys they leave alone, and writes that never overwrite a concurrent change. */
+import type { CallOptions, Key, Revision } from "../../../client/kv.ts";
+import type { SourceKeyValue } from "../api.ts";
+import { describeValue } from "../../../client/validation.ts";
+import { mapKey } from "../../../core/bytes.ts";
+import { EngineError, invalidArgument } from "../../../errors.ts";
+import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../../../client/scope/limits.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+
+export interface GuardedWrite {
+  readonly key: Key;
+  /** Undefined deletes the key. */
+  readonly value: Uint8Array | undefined;
+  /** The key's modRevision when it was read, or 0 if it did not exist. */
+  readonly modRevision: Revision;
+}
+
+/**
+ * Returns why a key must not be rewritten, given its versions. Restoring a leased key would resurrect a lock
+ * without a holder, and restoring the state of a schedule would repeat its runs.
+ */
+export function findSkipReason(
+  key: Uint8Array,
+  ...versions: readonly (Omit<SourceKeyValue, "key"> | undefined)[]
+): "leased" | "reserved" | undefined {
+  if (versions.some((version) => version?.lease !== undefined)) return "leased";
+  // The reserved prefix may follow that of a namespace.
+  const name = mapKey(key);
+  const isSchedule = name.endsWith("/last-run") && versions.some((kv) => kv && mapKey(kv.value).includes('"claimed":'));
+  return isSchedule || name.includes("__d-engine/") ? "reserved" : undefined;
+}
+
+/**
+ * Applies the writes in as few transactions as fit. Returns those whose key had changed.
+ * A write that is too large even alone causes INVALID_ARGUMENT, but only after the others, so that it cannot block them on every attempt.
+ */
+export async function writeGuarded(
+  scope: Scope,
+  writes: readonly GuardedWrite[],
+  options: CallOptions,
+): Promise<readonly GuardedWrite[]> {
+  const conflicts: GuardedWrite[] = [];
+  const oversized: GuardedWrite[] = [];
+  const write = async (group: readonly GuardedWrite[]): Promise<void> => {
+    const compare = group.map(({ key, modRevision }) => ({ key, modRevision }));
+    const success = group.map(({ key, value }) => (value === undefined ? { delete: key } : { put: key, value }));
+    try {
+      if ((await scope.client.txn({ compare, success }, options)).succeeded) return;
+      if (group.length === 1) return void conflicts.push(group[0]!);
+    } catch (error) {
+      // The server's limits may be lower than ours, and etcd does not report its own.
+      if (!EngineError.is(error, "INVALID_ARGUMENT") || !/too large|larger than|too many operations/.test(error.message))
+        throw error;
+      if (group.length === 1) return void oversized.push(group[0]!);
+    }
+    await write(group.slice(0, group.length >> 1));
+    await write(group.slice(group.length >> 1));
+  };
+  const maxKeys = Math.min(UNDO_TXN_KEYS_MAX, scope.host.maxTxnOps);
+  let [start, bytes] = [0, 0];
+  for (const [at, { key, value }] of writes.entries()) {
+    const writeBytes = 2 * key.length + (value?.length ?? 0);
+    if (at > start && (at - start >= maxKeys || bytes + writeBytes > UNDO_TXN_BYTES_MAX)) {
+      await write(writes.slice(start, at));
+      [start, bytes] = [at, 0];
+    }
+    bytes += writeBytes;
+  }
+  if (start < writes.length) await write(writes.slice(start));
+  if (oversized.length === 0) return conflicts;
+  const { key, value } = oversized[0]!;
+  const others = oversized.length > 1 ? `, nor were ${oversized.length - 1} more` : "";
+  throw invalidArgument(
+    "value",
+    `key ${describeValue(typeof key === "string" ? key : Buffer.from(key).toString())} with ${value?.length ?? 0} bytes was not written${others}, because a guarded write of that size exceeds the server's request limit; write it with put, or raise the limit. Other keys may have been written`,
+  );
+}

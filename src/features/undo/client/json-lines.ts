@@ -1,0 +1,152 @@
+/** Exports and imports keys as JSON lines. Text is a JSON string, and any other bytes are { base64 }, as in the CLI's output. */
+import type { KeyRange, KeyValue } from "../../../client/kv.ts";
+import type { ExportOptions, ImportOptions, ImportResult, SourceKeyValue } from "../api.ts";
+import { checkChoice, checkFlag, checkOptions } from "../../../client/validation.ts";
+import { ByteWriter, equalBytes, mapKey } from "../../../core/bytes.ts";
+import { KEY_BYTES_MAX } from "../../../core/limits.ts";
+import { invalidArgument } from "../../../errors.ts";
+import { decodeJson, decodeText, encodeText } from "../../../host/text.ts";
+import { IMPORT_LINE_BYTES_MAX, IMPORT_LINE_ELEMENTS_MAX, UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../../../client/scope/limits.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
+
+const KNOWN_EXPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "revision"]);
+const KNOWN_IMPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "ifExists", "dryRun"]);
+const [NEWLINE, SPACE, QUOTE, BACKSLASH] = [10, 32, 34, 92];
+const ELEMENT_STARTS = encodeText("[{,");
+const LONE_SURROGATE = /\p{Surrogate}/u;
+
+type Chunks = AsyncIterable<string | Uint8Array> | Iterable<string | Uint8Array>;
+
+export async function* exportLines(scope: Scope, range: KeyRange, options: ExportOptions = {}): AsyncGenerator<string> {
+  checkOptions(options, KNOWN_EXPORT, "options");
+  for await (const kv of scope.client.scan(range, options)) yield formatExportLine(kv);
+}
+
+export function formatExportLine({ keyBytes, value, lease }: KeyValue): string {
+  return `${JSON.stringify({ key: encodeField(keyBytes), value: encodeField(value), lease })}\n`;
+}
+
+export async function importLines(scope: Scope, chunks: Chunks, options: ImportOptions = {}): Promise<ImportResult> {
+  checkOptions(options, KNOWN_IMPORT, "options");
+  const { ifExists, dryRun, ...call } = options;
+  checkChoice(ifExists, "ifExists", ["keep", "overwrite"]);
+  checkFlag(dryRun, "dryRun");
+  if (!(Symbol.asyncIterator in Object(chunks) || Symbol.iterator in Object(chunks)))
+    throw invalidArgument("lines", "must be a string, or a stream or an iterable of strings or bytes");
+  const result = { created: 0, updated: 0, unchanged: 0, conflicts: 0, skipped: 0 };
+  for await (const group of readGroups(typeof chunks === "string" || chunks instanceof Uint8Array ? [chunks] : chunks)) {
+    const existing = await Promise.all(group.map(({ key }) => scope.client.get(key, call)));
+    const writes: GuardedWrite[] = [];
+    for (const [at, kv] of group.entries()) {
+      const now = existing[at];
+      if (findSkipReason(kv.key, kv, now) !== undefined) result.skipped++;
+      else if (now !== undefined && equalBytes(now.value, kv.value)) result.unchanged++;
+      else if (now !== undefined && ifExists !== "overwrite") result.conflicts++;
+      else writes.push({ key: kv.key, value: kv.value, modRevision: now?.modRevision ?? 0 });
+    }
+    const conflicts = dryRun === true ? [] : await writeGuarded(scope, writes, call);
+    for (const write of writes)
+      result[conflicts.includes(write) ? "conflicts" : write.modRevision === 0 ? "created" : "updated"]++;
+  }
+  return result;
+}
+
+/** Yields groups that fit in a transaction, which may write each key only once. */
+async function* readGroups(chunks: Chunks): AsyncGenerator<readonly SourceKeyValue[]> {
+  const group = new Map<string, SourceKeyValue>();
+  let bytes = 0;
+  for await (const [line, number] of splitLines(chunks)) {
+    const kv = parseLine(line, number);
+    if (group.size >= UNDO_TXN_KEYS_MAX || bytes >= UNDO_TXN_BYTES_MAX || group.has(mapKey(kv.key))) {
+      yield [...group.values()];
+      group.clear();
+      bytes = 0;
+    }
+    group.set(mapKey(kv.key), kv);
+    bytes += line.length;
+  }
+  yield [...group.values()];
+}
+
+/** Yields the lines that are not blank, with their numbers. A line is valid only until the next one is requested. */
+async function* splitLines(chunks: Chunks): AsyncGenerator<readonly [Uint8Array, number]> {
+  const line = new ByteWriter();
+  let number = 1;
+  for await (const chunk of encodeChunks(chunks)) {
+    for (let start = 0; start < chunk.length;) {
+      // Blank lines cause no I/O, so yielding each of them would block the event loop.
+      if (line.length === 0 && chunk[start]! <= SPACE) {
+        if (chunk[start++] === NEWLINE) number++;
+        continue;
+      }
+      const newline = chunk.indexOf(NEWLINE, start);
+      const end = newline < 0 ? chunk.length : newline;
+      if (line.length + end - start > IMPORT_LINE_BYTES_MAX)
+        throw lineError(number, `exceeds ${IMPORT_LINE_BYTES_MAX >> 20} MiB`);
+      line.raw(chunk.subarray(start, end));
+      if (newline < 0) break;
+      yield [line.written(), number];
+      [line.length, start] = [0, end + 1];
+      number++;
+    }
+  }
+  if (line.length > 0) yield [line.written(), number];
+}
+
+/** Encoding would silently replace half of a surrogate pair, so a pair that spans two chunks is joined first. */
+async function* encodeChunks(chunks: Chunks): AsyncGenerator<Uint8Array> {
+  let half = "";
+  for await (const chunk of chunks) {
+    if (typeof chunk === "string") {
+      const text = half + chunk;
+      half = /[\uD800-\uDBFF]/.test(text.slice(-1)) ? text.slice(-1) : "";
+      const whole = text.slice(0, text.length - half.length);
+      if (LONE_SURROGATE.test(whole)) throw invalidArgument("lines", "must not contain a lone surrogate");
+      yield encodeText(whole);
+    } else if (chunk instanceof Uint8Array && half === "") yield chunk;
+    else throw invalidArgument("lines", "must yield either strings or bytes");
+  }
+}
+
+function parseLine(line: Uint8Array, number: number): SourceKeyValue {
+  const fields: Readonly<Record<string, unknown>> = { ...(hasFewElements(line) ? decodeJson(line) : undefined) };
+  const [key, value] = [decodeField(fields["key"]), decodeField(fields["value"])];
+  if (key === undefined || value === undefined)
+    throw lineError(number, 'must be one JSON object with a "key" and a "value", each a string or { "base64": string }');
+  if (key.length === 0 || key.length > KEY_BYTES_MAX)
+    throw lineError(number, `must be an object with a key of 1 to ${KEY_BYTES_MAX} bytes, got ${key.length}`);
+  return { key, value, lease: typeof fields["lease"] === "string" ? fields["lease"] : undefined };
+}
+
+/** Counts the arrays, objects and commas outside strings, without parsing. */
+function hasFewElements(line: Uint8Array): boolean {
+  let [count, isInString] = [0, false];
+  for (let at = 0; at < line.length && count <= IMPORT_LINE_ELEMENTS_MAX; at++) {
+    const byte = line[at]!;
+    if (byte === QUOTE) isInString = !isInString;
+    else if (byte === BACKSLASH) at++;
+    else if (!isInString && ELEMENT_STARTS.includes(byte)) count++;
+  }
+  return count <= IMPORT_LINE_ELEMENTS_MAX;
+}
+
+function lineError(number: number, reason: string): Error {
+  return invalidArgument("lines", `line ${number} ${reason}${number > 1 ? "; earlier lines may have been imported" : ""}`);
+}
+
+function encodeField(bytes: Uint8Array): unknown {
+  const text = decodeText(bytes);
+  return text !== undefined && Buffer.byteLength(text) === bytes.length
+    ? text
+    : { base64: Buffer.from(bytes).toString("base64") };
+}
+
+function decodeField(field: unknown): Uint8Array | undefined {
+  // Encoding would silently replace a lone surrogate.
+  if (typeof field === "string") return LONE_SURROGATE.test(field) ? undefined : encodeText(field);
+  const base64: unknown = Reflect.get(Object(field), "base64");
+  const bytes = typeof base64 === "string" ? Buffer.from(base64, "base64") : undefined;
+  // Buffer.from() skips invalid characters.
+  return bytes?.toString("base64") === base64 ? bytes : undefined;
+}

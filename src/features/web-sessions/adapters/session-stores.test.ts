@@ -1,0 +1,296 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { promisify } from "node:util";
+import fastifyCookie from "@fastify/cookie";
+import fastifySession from "@fastify/session";
+import type { SessionData } from "express-session";
+import { fastify } from "fastify";
+import type { Client } from "../../../client/client.ts";
+import { WEB_SESSION_BYTES_MAX, WEB_SESSION_CLEAR_MAX } from "../../../core/limits.ts";
+import { EngineError } from "../../../errors.ts";
+import { openCluster } from "../../queues/test/queue-fixture.ts";
+import type { TestCluster } from "../../../testing/test-cluster.ts";
+import { createExpressSessionStore, type SessionStoreOptions } from "./express-session.ts";
+import { createFastifySessionStore } from "./fastify-session.ts";
+
+const TTL_MS = 100_000;
+
+type Data = Record<string, unknown>;
+
+/** The store, through its callbacks. */
+function open(client: Client, options?: SessionStoreOptions) {
+  const store = createExpressSessionStore(client, { defaultTtlMs: TTL_MS, ...options });
+  const call =
+    <T = void>(name: "get" | "set" | "touch" | "destroy" | "all" | "length" | "clear") =>
+    (...args: unknown[]): Promise<T> =>
+      Reflect.apply(promisify(store[name] as () => void), store, args) as Promise<T>;
+  const reads = { get: call<Data | null>("get"), all: call<Data[]>("all"), length: call<number>("length") };
+  return { ...reads, set: call("set"), touch: call("touch"), destroy: call("destroy"), clear: call("clear") };
+}
+
+const session = (data: Data = {}): Data => ({ cookie: { originalMaxAge: null }, ...data });
+const logLength = (cluster: TestCluster): number => cluster.inspect("n1")!.lastIndex;
+
+test("a logout takes effect on a lagging replica at once, and no late save or touch undoes it", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const follower = cluster.engines.find(({ name }) => name !== leader.name)!;
+  const [near, far, remote] = [open(leader), open(follower), open(await cluster.connect())];
+  const created = session({ user: "ann" });
+  await remote.set("a", created);
+  const loaded = (await far.get("a"))!;
+  const [listed] = await far.all();
+  assert.deepEqual([loaded, listed], [created, { ...created, id: "a" }]);
+  await cluster.clock.advance(TTL_MS / 5);
+  cluster.link(leader.name, follower.name, { delayMs: 200 });
+  await near.destroy("a");
+  assert.equal(await far.get("a"), null);
+  await far.touch("a", loaded);
+  for (const late of [loaded, { ...loaded, cart: 1 }, listed]) await far.set("a", late);
+  await remote.set("a", created);
+  assert.equal(await near.get("a"), null);
+  await far.set("b", loaded);
+  assert.deepEqual(await near.get("b"), created, "a copy under another ID is a new session");
+});
+
+test("a logout is not undone by a save that overlaps the first one, or follows a copy under another ID", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const [store, fastifyStore] = [open(engine), createFastifySessionStore(engine)];
+  for (const set of [store.set, promisify(fastifyStore.set) as typeof store.set]) {
+    const created = session({ user: "ann" });
+    await Promise.all([set("a", created), store.destroy("a"), set("a", created)]);
+    assert.equal(await store.get("a"), null);
+  }
+  const copied = session();
+  for (const id of ["a", "b"]) await store.set(id, copied);
+  await store.clear();
+  for (const id of ["a", "b"]) await store.set(id, copied);
+  assert.equal(await store.length(), 0);
+});
+
+test("a failed first save can be repeated only if it was certainly not applied", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const store = open(leader, { timeoutMs: 100 });
+  const large = session({ padding: "x".repeat(WEB_SESSION_BYTES_MAX) });
+  const saves = [store.set("a", large), store.set("a", { ...large, padding: "" })];
+  await Promise.all(saves.map((save) => assert.rejects(save, { code: "INVALID_ARGUMENT" })));
+  await store.set("a", Object.assign(large, { padding: "" }));
+  assert.deepEqual(await store.get("a"), large);
+
+  const delay = (delayMs: number): void =>
+    cluster.engines.forEach(({ name }) => name !== leader.name && cluster.link(leader.name, name, { delayMs }));
+  const slow = session();
+  delay(200);
+  await assert.rejects(store.set("b", slow), { code: "TIMEOUT", mayHaveApplied: true });
+  delay(0);
+  await cluster.clock.advance(1_000);
+  assert.deepEqual(await store.get("b"), slow);
+  await store.destroy("b");
+  await assert.rejects(store.set("b", slow), { code: "TIMEOUT" });
+  assert.equal(await store.get("b"), null);
+});
+
+test("IDs that are long as JSON do not fail the reads that share their lookup", async (context) => {
+  const store = open(await (await openCluster(context)).connect());
+  await store.set("ann", session());
+  const others = Array.from({ length: 31 }, (_, at) => String(at).padEnd(128, "\0"));
+  assert.deepEqual(await Promise.all(["ann", ...others].map((id) => store.get(id))), [session(), ...others.map(() => null)]);
+});
+
+/** Returns how many reads saw a session after its logout had been acknowledged. */
+async function countRevivals(context: TestContext, copy: (loaded: Data) => Data): Promise<number> {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const stores = [...cluster.engines, await cluster.connect()].map((client) => open(client, { defaultTtlMs: 20_000 }));
+  const loggedOut = new Set<number>();
+  const seen = { revivals: 0, reads: 0 };
+  let current = 0;
+  const tolerate = (error: unknown): void => assert.ok(EngineError.is(error), String(error));
+  const browsers = stores.map(async (store, at) => {
+    for (; current < 6; await cluster.clock.sleep(50)) {
+      const id = Math.max(0, current - (at % 2));
+      const wasLoggedOut = loggedOut.has(id);
+      const loaded = await store.get(String(id)).catch(tolerate);
+      if (!loaded) continue;
+      seen[wasLoggedOut ? "revivals" : "reads"]++;
+      await cluster.clock.sleep(70 * at);
+      await (at === 1 ? store.touch : store.set)(String(id), copy(loaded)).catch(tolerate);
+    }
+  });
+  for (; current < 6; current++) {
+    const store = stores[(current + 1) % 4]!;
+    await store.set(String(current), session());
+    await cluster.clock.sleep(150);
+    const { name } = await cluster.leader();
+    if (current % 3 === 0)
+      cluster.partition(
+        [name],
+        ["n1", "n2", "n3"].filter((other) => other !== name),
+      );
+    else if (current % 3 === 1) cluster.pause(name);
+    const logout = store.destroy(String(current)).then(() => loggedOut.add(current), tolerate);
+    await cluster.clock.sleep(current % 3 === 2 ? 300 : 3_000);
+    cluster.heal();
+    if (current % 3 === 1) cluster.resume(name);
+    await logout;
+  }
+  await Promise.all(browsers);
+  assert.ok(seen.reads > 6 && loggedOut.size > 3);
+  return seen.revivals;
+}
+
+test("no replica sees a session after its logout, while leaders are isolated and paused", async (context) => {
+  assert.equal(await countRevivals(context, (loaded) => loaded), 0);
+});
+
+test("that simulation detects saves that are unconditional", async (context) => {
+  assert.ok((await countRevivals(context, structuredClone)) > 0);
+});
+
+test("page views keep a session alive with one write per tenth of its TTL, and create no history", async (context) => {
+  const cluster = await openCluster(context);
+  const stores = [open(cluster.engine("n1")), open(await cluster.connect())];
+  await stores[0]!.set("a", session({ user: "ann" }));
+  let writes = 0;
+  for (let view = 0; view < 50; view++) {
+    await cluster.clock.advance(TTL_MS / 25);
+    const store = stores[view % 2]!;
+    const loaded = (await store.get("a"))!;
+    const before = logLength(cluster);
+    // A copy that the store does not recognize costs a read instead.
+    await store.touch("a", view % 5 === 0 ? structuredClone(loaded) : Object.assign(loaded, { user: "eve" }));
+    writes += Math.min(1, logLength(cluster) - before);
+  }
+  assert.equal(writes, 16);
+  await cluster.clock.advance(0.9 * TTL_MS);
+  assert.equal((await stores[0]!.get("a"))!["user"], "ann");
+  await cluster.clock.advance(0.1 * TTL_MS);
+  assert.equal(await stores[0]!.get("a"), null);
+  assert.equal((await cluster.engine("n1").maintenance.status()).revision, 1);
+});
+
+test("Fastify's save on every request writes nothing, and reports a regeneration that it has lost against", async (context) => {
+  const cluster = await openCluster(context);
+  const app = fastify();
+  const store = createFastifySessionStore(cluster.engine("n1"));
+  await app
+    .register(fastifyCookie)
+    .register(fastifySession, { store, secret: "s".repeat(32), cookie: { secure: false, maxAge: TTL_MS } });
+  let cookie = "";
+  const get = async (url: string): Promise<string> => (await app.inject({ url, headers: { cookie } })).body;
+  app.get("/", () => "ok");
+  app.get("/login", (request) => request.session.regenerate().then(() => "ok"));
+  // oxlint-disable-next-line oxc/no-async-endpoint-handlers -- Fastify awaits its handlers
+  app.get<{ Querystring: object }>("/overtaken", async (request) => {
+    await get("/login");
+    Object.assign(request.session, request.query);
+    return await request.session.save().then(
+      () => "saved",
+      (error: NodeJS.ErrnoException) => error.code,
+    );
+  });
+  for (const url of ["/overtaken", "/overtaken?changed=1"]) {
+    cookie = String((await app.inject("/")).headers["set-cookie"]).split(";")[0]!;
+    const before = logLength(cluster);
+    for (let view = 0; view < 5; view++) await get("/");
+    assert.equal(logLength(cluster), before);
+    assert.equal(await get(url), "ENOENT");
+  }
+});
+
+test("a flood of sessions logs nobody out, and stops no lock, queue, limiter or other store", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 16 << 20 } } });
+  const engine = cluster.engine("n1");
+  const store = open(engine);
+  const mine = session({ user: "ann" });
+  await store.set("ann", mine);
+  const flood = await Promise.allSettled(
+    Array.from({ length: 4_000 }, (_, at) => store.set(String(at), session({ padding: "x".repeat(300) }))),
+  );
+  const accepted = flood.filter(({ status }) => status === "fulfilled").length;
+  assert.ok(accepted > 2 * WEB_SESSION_CLEAR_MAX && accepted < 3_000, String(accepted));
+  await assert.rejects(store.set("bob", session({ padding: "x".repeat(300) })), {
+    code: "OVERLOADED",
+    message: /saveUninitialized/,
+  });
+  await store.set("ann", Object.assign(mine, { cart: "x".repeat(5_000) }));
+  assert.deepEqual(await store.get("ann"), mine);
+  await open(engine, { name: "other" }).set("bob", session());
+  await engine.withLock("lock", () => engine.queue("mail").add("hello"));
+  assert.ok((await engine.rateLimiter("api", { max: 1, windowMs: 1_000 }).consume("ann")).allowed);
+  assert.equal(await store.length(), accepted + 1);
+  await store.clear();
+  assert.deepEqual([await store.length(), await open(engine, { name: "other" }).length()], [0, 1]);
+});
+
+test("users stay logged in and can log out while keys have taken the quota", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 16 << 20 } } });
+  const engine = cluster.engine("n1");
+  const store = open(engine);
+  await store.set("ann", session());
+  for (const bytes of [1 << 20, 1 << 15, 1 << 10])
+    await assert.rejects(
+      async () => {
+        for (let at = 0; ; at++) await engine.put(`${bytes}/${at}`, new Uint8Array(bytes));
+      },
+      { code: "NO_SPACE" },
+    );
+  await assert.rejects(store.set("bob", session({ padding: "x".repeat(2_000) })), { code: "NO_SPACE" });
+  for (let view = 0; view < 2; view++) {
+    await cluster.clock.advance(0.6 * TTL_MS);
+    await store.touch("ann", (await store.get("ann"))!);
+  }
+  assert.equal(await store.length(), 1);
+  await store.destroy("ann");
+  assert.equal(await store.get("ann"), null);
+});
+
+test("a store works in a namespace, under the permissions and limits of its prefix", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const prefix = "app/__d-engine/web-sessions/default/";
+  await engine.auth.addRole({ name: "app", permissions: [{ access: "readwrite", target: { prefix } }] });
+  await engine.auth.addUser({ name: "app", roles: ["app"] });
+  await engine.auth.setLimits({ prefix }, { maxKeys: 2 });
+  const client = engine.as("app").namespace("app/");
+  await open(client).set("a", session());
+  assert.deepEqual([await open(client).length(), await open(engine).length()], [1, 0]);
+  await assert.rejects(open(client).set("b", session()), { code: "NO_SPACE" });
+  const other = open(client, { name: "other" });
+  for (const call of [other.get, other.destroy]) await assert.rejects(call("a"), { code: "PERMISSION_DENIED" });
+});
+
+test("any string is an ID, and errors reach the callback or the log", async (context) => {
+  const warnings: string[] = [];
+  const cluster = await openCluster(context, { nodes: 1, engine: { log: ({ message }) => void warnings.push(message) } });
+  const engine = cluster.engine("n1");
+  const store = open(engine);
+  const ids = [
+    "",
+    "\0",
+    "ÿ",
+    "\uD800",
+    "\uD801",
+    "x".repeat(128),
+    "x".repeat(5_000),
+    ...Array.from({ length: 70 }, (_, at) => String(at)),
+  ];
+  await Promise.all(ids.map((id, at) => store.set(id, session({ at }))));
+  assert.deepEqual(
+    (await Promise.all(ids.map((id) => store.get(id)))).map((found) => found!["at"]),
+    [...ids.keys()],
+  );
+  for (const { id } of await store.all()) await store.destroy(id);
+  await store.set("expired", { cookie: { expires: new Date(0) } });
+  assert.equal(await store.length(), 0);
+
+  const invalid = { code: "INVALID_ARGUMENT" };
+  const large = session({ padding: "x".repeat(WEB_SESSION_BYTES_MAX) });
+  await assert.rejects(store.set("a", large), invalid);
+  await assert.rejects(store.set("a", session({ count: 1n })), TypeError);
+  for (const options of [{ name: "" }, { defaultTtlMs: 0 }, { ttl: 1 }])
+    assert.throws(() => createExpressSessionStore(engine, options), invalid);
+  createExpressSessionStore(engine).set("a", large as unknown as SessionData);
+  await cluster.clock.advance(1);
+  assert.ok(warnings.some((message) => message.includes("session store failed")));
+});

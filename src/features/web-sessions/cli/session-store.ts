@@ -1,0 +1,35 @@
+/** Commands for the stores of web sessions. None prints a session's ID or contents. */
+import { Lister, parseListOptions } from "../../../client/listings/lister.ts";
+import { scopeOf } from "../../../client/scope/scope.ts";
+import { readWebSessionStores, WebSessionStore } from "../client/web-session-store.ts";
+import type { CliCommand } from "../../../cli/command.ts";
+import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
+
+const list = recipeCommand("session-store list")
+  .description("Show the size of each store of web sessions, and the size up to which it accepts new ones.")
+  .addOptions(PAGE_OPTIONS)
+  .runs(async (client, line, signal) => {
+    const scope = scopeOf(client);
+    const json = await readWebSessionStores(
+      new Lister(scope, scope.namespace),
+      parseListOptions("webSessions", pageOf(line, signal)),
+    );
+    const rows = json.stores.map(({ name, namespace, sessions, bytes, maxBytes }) => [
+      namespace === "" ? name : `${name} (in ${namespace})`,
+      sessions,
+      bytes,
+      maxBytes,
+    ]);
+    return { json, warning: pageWarning(json), text: formatRows([["STORE", "SESSIONS", "BYTES", "MAX BYTES"], ...rows]) };
+  });
+
+const clear = recipeCommand("session-store clear <store>")
+  .description("End all sessions of STORE, which logs out every user. Run it after a restore, which undoes logouts.")
+  .runs(async (client, line, signal) => {
+    const store = line.positional("store");
+    await new WebSessionStore(scopeOf(client), store, { signal }).clear();
+    return { json: { cleared: store }, text: `session store ${JSON.stringify(store)} is empty\n` };
+  });
+
+export const sessionStoreCommands: readonly CliCommand[] = [list, clear];

@@ -1,0 +1,168 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import fc from "fast-check";
+import { ByteReader } from "../../../core/byte-reader.ts";
+import { mapKey } from "../../../core/bytes.ts";
+import { ENTRY_SUPERSEDED_BYTES_MAX, EXPIRY_SLACK_MS, WEB_SESSION_BYTES_MAX } from "../../../core/limits.ts";
+import type { KvMachine } from "../../../core/kv/machine/machine.ts";
+import { apply, newMachine, restore, serialize } from "../../../core/kv/test/apply-helpers.ts";
+import { bytesOf } from "../../../core/kv/test/model.ts";
+import {
+  packWebSessionCommand,
+  readWebSessionBody,
+  WEB_SESSION_OUTCOMES,
+  type WebSessionCommand,
+} from "../commands/web-session-command.ts";
+import { isWebSessionLookup } from "./web-session-machine.ts";
+
+const OWNERS = ["s/", "s/t/"];
+const text = (...values: string[]): fc.Arbitrary<Uint8Array> => fc.constantFrom(...values).map(bytesOf);
+const command: fc.Arbitrary<WebSessionCommand> = fc.record({
+  kind: fc.constantFrom("create", "create", "update", "update", "touch", "touch", "touch", "destroy", "clear"),
+  id: text("", "a"),
+  ttlMs: fc.constantFrom(0, 1_000, 1_000, 1_000, 9_000),
+  expected: text("", "", "g"),
+  generation: text("", "", "g"),
+  cookie: text("", "c", "cc"),
+  data: text("", "d", "dd"),
+});
+const step = fc.record({
+  owner: fc.constantFrom(...OWNERS),
+  command,
+  afterMs: fc.constantFrom(0, 0, 1, 99, 100, 900, 2_500),
+  isRestored: fc.nat(9).map((draw) => draw === 9),
+});
+const steps = fc.array(step, { maxLength: 60, size: "max" });
+
+type Session = Readonly<Record<"generation" | "cookie" | "data", string>> & { readonly deadline: number };
+
+function runModel(sessions: Map<string, Session>, { kind, ttlMs, ...fields }: WebSessionCommand, nowMs: number): string {
+  const id = mapKey(fields.id);
+  const old = sessions.get(id);
+  const saved = {
+    generation: mapKey(fields.generation),
+    cookie: mapKey(fields.cookie),
+    data: mapKey(fields.data),
+    deadline: nowMs + ttlMs,
+  };
+  if (kind === "clear") sessions.clear();
+  else if (kind === "create") sessions.set(id, saved);
+  else if (kind === "destroy") return sessions.delete(id) ? "done" : "missed";
+  else if (old?.generation !== mapKey(fields.expected)) return "missed";
+  else if (kind === "update") sessions.set(id, saved);
+  else if (10 * Math.abs(saved.deadline - old.deadline) >= ttlMs)
+    sessions.set(id, { ...old, cookie: saved.cookie, deadline: saved.deadline });
+  return "done";
+}
+
+function run(machine: KvMachine, owner: string, packed: Uint8Array, nowMs: number): string | undefined {
+  const results = apply(machine, (batch) => batch.webSession(bytesOf(owner), packed), nowMs, 2);
+  assert.ok(results.next());
+  return results.rejection === undefined ? WEB_SESSION_OUTCOMES[results.body()[0]!] : undefined;
+}
+
+function read(machine: KvMachine, owner: string, ids: string[] | undefined, nowMs: number): Map<string, Session> {
+  const reader = new ByteReader().open(machine.webSessions.lookUp(bytesOf(owner), { kind: "webSessions", ids }, nowMs));
+  const sessions = new Map<string, Session>();
+  while (reader.hasMore) {
+    const [id, deadline, { generation, cookie, data }] = [
+      mapKey(reader.bytes()),
+      nowMs + reader.f64(),
+      readWebSessionBody(reader),
+    ];
+    if (deadline > nowMs)
+      sessions.set(id, { generation: mapKey(generation), cookie: mapKey(cookie), data: mapKey(data), deadline });
+  }
+  return sessions;
+}
+
+/** One replica is restored from its snapshots, and the other never is. */
+const agreesWithModel = (mutate: (command: WebSessionCommand) => WebSessionCommand = (same) => same) =>
+  fc.property(steps, (sequence) => {
+    const models = new Map(OWNERS.map((owner) => [owner, new Map<string, Session>()]));
+    const twin = newMachine();
+    let machine = newMachine();
+    let nowMs = 0;
+    const expire = (): void =>
+      models.forEach((model) => model.forEach(({ deadline }, id) => deadline <= nowMs && model.delete(id)));
+    for (const { owner, command, afterMs, isRestored } of sequence) {
+      if (isRestored) machine = restore(serialize(machine), machine.appliedIndex)!;
+      nowMs += afterMs;
+      expire();
+      const outcome = runModel(models.get(owner)!, command, nowMs);
+      for (const each of [machine, twin]) assert.equal(run(each, owner, packWebSessionCommand(mutate(command)), nowMs), outcome);
+      expire();
+      for (const [name, model] of models)
+        for (const ids of [undefined, ["", "a"]]) assert.deepEqual(read(machine, name, ids, nowMs), model);
+      machine.maintain(3);
+    }
+    assert.deepEqual(serialize(machine), serialize(twin));
+    apply(machine, () => {}, nowMs + 9_000 + 2 * EXPIRY_SLACK_MS);
+    assert.deepEqual([machine.unversioned.bytes, machine.revision], [0, 1], "everything expires, and no revision is created");
+  });
+
+test("web sessions agree with a model, through snapshots, and leave nothing behind", () => {
+  fc.assert(agreesWithModel(), { numRuns: 100 });
+});
+
+for (const [from, to] of [
+  ["update", "create"],
+  ["touch", "update"],
+] as const) {
+  test(`the model rejects a store that treats "${from}" as "${to}"`, () => {
+    const mutant = agreesWithModel((each) => (each.kind === from ? { ...each, kind: to } : each));
+    assert.ok(fc.check(mutant, { seed: 1, endOnFailure: true }).errorInstance instanceof assert.AssertionError);
+  });
+}
+
+test("an entry of touches copies a bounded number of bytes", () => {
+  const machine = newMachine();
+  const large = { ...fc.sample(command, 1)[0]!, expected: bytesOf("g"), generation: bytesOf("g"), ttlMs: 1_000 };
+  run(machine, "s/", packWebSessionCommand({ ...large, kind: "create", data: new Uint8Array(WEB_SESSION_BYTES_MAX) }), 0);
+  apply(machine, (batch) => {
+    for (let at = 0; at < 600; at++)
+      batch.webSession(bytesOf("s/"), packWebSessionCommand({ ...large, kind: "touch", ttlMs: 2_000 << (at % 2) }));
+  });
+  const share = machine.unversioned.writtenBytes / ENTRY_SUPERSEDED_BYTES_MAX;
+  assert.ok(share > 0.9 && share < 1.1, String(share));
+});
+
+test("damaged commands, records and queries are rejected or harmless", () => {
+  const damage = fc.tuple(fc.nat(), fc.constantFrom(0, 1, 4, 0x40, 0x7f, 0xff));
+  const commands = fc.array(fc.tuple(command, damage), { maxLength: 20, size: "max" });
+  const property = fc.property(commands, damage, (sequence, [offset, byte]) => {
+    const machine = newMachine();
+    const runAll = (on: KvMachine, fromMs: number): void => {
+      for (const [at, [original, [position, value]]] of sequence.entries()) {
+        const bytes = packWebSessionCommand(original).slice();
+        bytes[position % bytes.length] = value;
+        run(on, "s/", bytes, fromMs + at * 300);
+        read(on, "s/", undefined, fromMs + at * 300);
+      }
+    };
+    runAll(machine, 0);
+    const stream = serialize(machine);
+    assert.ok(restore(stream, machine.appliedIndex));
+    const ref = machine.unversioned.seek(machine.webSessions.entries.listOf(bytesOf("s/")));
+    if (ref === 0) return;
+    const value = machine.unversioned.value(ref);
+    stream[Buffer.from(stream).indexOf(value) + (offset % value.length)] = byte;
+    const restored = restore(stream, machine.appliedIndex);
+    if (restored !== undefined) runAll(restored, machine.clockMs);
+  });
+  fc.assert(property, { numRuns: 200 });
+  const field = fc.oneof(
+    fc.jsonValue(),
+    fc.string({ unit: "binary" }),
+    fc.array(fc.string({ unit: "binary" })),
+    fc.constant(undefined),
+  );
+  const machine = newMachine();
+  const queries = fc.record({ kind: fc.constant("webSessions"), ids: field, from: field });
+  fc.assert(
+    fc.property(
+      queries,
+      (query: object) => !isWebSessionLookup(query) || machine.webSessions.lookUp(bytesOf("s/"), query, 0).length === 0,
+    ),
+  );
+});
