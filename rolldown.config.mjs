@@ -60,9 +60,9 @@ const CHUNKS = {
     "client/traced-operations",
     "client/data/local-internal-calls",
     "core/key-spans",
-    "recipes/recipe-names",
-    "recipes/recipes",
-    "recipes/signal-handler",
+    "client/scope/recipe-names",
+    "client/scope/signal-handler",
+    "features/client",
     "protocol/call-permissions",
     ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime", "tracing"].map(
       (name) => `host/node-${name}`,
@@ -136,7 +136,7 @@ function importsOf(sources) {
   for (const file of modules)
     for (const [, name] of readFileSync(file, "utf8").matchAll(/^(?:import|export) .*"(\.[^"]+\.js)";$/gm))
       modules.add(path.resolve(path.dirname(file), name));
-  return new Set([...modules].filter((file) => !entries.includes(file) && !file.startsWith(compiled("src/adapters/"))));
+  return new Set([...modules].filter((file) => !entries.includes(file) && !/[\\/]adapters[\\/]/.test(path.relative(root, file))));
 }
 
 /**
@@ -145,7 +145,7 @@ function importsOf(sources) {
  */
 function commonJsGroups() {
   const sources = Object.values(ENTRY_POINTS.library);
-  const base = importsOf(sources.filter((source) => source.startsWith("src/adapters/")));
+  const base = importsOf(sources.filter((source) => source.includes("/adapters/")));
   const library = importsOf(sources);
   return [
     { name: "base", test: (id) => base.has(id), priority: 1 },

@@ -6,6 +6,9 @@ import { RequestError, type DemoCluster, type DemoNode } from "./cluster.ts";
 
 type Print = (line: string) => void;
 
+/** Writes before the kill, after it, and after the restart. */
+const WRITES_PER_PHASE = 50;
+
 const formatSeconds = (ms: number): string => `${(ms / 1000).toFixed(2)} s`;
 
 /**
@@ -106,7 +109,7 @@ export async function tour(cluster: DemoCluster, print: Print): Promise<boolean>
 
   print("Now a client writes keys sequentially, round-robin across the nodes. Midway, the leader is killed (kill -9).");
   const writer = new Writer(cluster);
-  await writer.waitForWrites(150);
+  await writer.waitForWrites(WRITES_PER_PHASE);
   const before = writer.acknowledged.size;
   const killed = first;
   const startedAt = performance.now();
@@ -115,13 +118,13 @@ export async function tour(cluster: DemoCluster, print: Print): Promise<boolean>
   const next = await cluster.leader();
   const ms = performance.now() - startedAt;
   print(`${next.name} took over, in term ${await getTerm(next)}, ${formatSeconds(ms)} after the kill.`);
-  await writer.waitForWrites(before + 150);
+  await writer.waitForWrites(before + WRITES_PER_PHASE);
   print(`Writes continue; the longest gap between acknowledgments was ${formatSeconds(writer.longestMs)}.`);
   print("");
 
   print(`${killed.name} restarts from its data directory and catches up.`);
   await killed.start();
-  await writer.waitForWrites(writer.acknowledged.size + 150);
+  await writer.waitForWrites(writer.acknowledged.size + WRITES_PER_PHASE);
   await writer.stop();
 
   let missing = 0;

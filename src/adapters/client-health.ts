@@ -3,7 +3,9 @@ import { messageOf } from "../errors.ts";
 import type { Client } from "../client/client.ts";
 import { workControlOf } from "../client/work-control.ts";
 import type { Engine } from "../engine/engine.ts";
-import { HEALTH_CHECK_TIMEOUT_MS } from "./limits.ts";
+
+/** Timeout for the health check of a remote client. It is below the default timeout of a Kubernetes probe. */
+const HEALTH_CHECK_TIMEOUT_MS = 900;
 
 export interface ClientHealth {
   readonly ready: boolean;

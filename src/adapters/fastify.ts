@@ -7,8 +7,10 @@ import { workControlOf } from "../client/work-control.ts";
 import { Cancellation } from "../host/cancellation.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { closedError } from "../client/scope/recipe-errors.ts";
-import { PRE_CLOSE_TIMEOUT_SHARE } from "./limits.ts";
 import { checkClientHealth } from "./client-health.ts";
+
+/** The part of Fastify's `pluginTimeout` for which the preClose hook waits for background work. */
+const PRE_CLOSE_TIMEOUT_SHARE = 0.9;
 
 declare module "fastify" {
   interface FastifyInstance {

@@ -1,6 +1,11 @@
 /** Hedged requests, for when there is no time to wait for a stalled one to fail. */
 import type { Clock, Timer } from "../host/clock.ts";
-import { BACKUP_HEDGE_BYTES_PER_MS, BACKUP_HEDGE_MS, BACKUP_HEDGES_MAX } from "./limits.ts";
+import { BACKUP_HEDGE_MS } from "./limits.ts";
+
+/** An upload also gets the time that it takes at this rate, 1 MB/s, and more after each duplicate, so that they do not crowd a slow link. */
+const BACKUP_HEDGE_BYTES_PER_MS = 1_000;
+/** Maximum number of duplicates of one request. They cover a grace period of 30 seconds. */
+const BACKUP_HEDGES_MAX = 30;
 
 export interface HedgeOptions {
   /** The size of the transfer, which lengthens the delay. */

@@ -2,13 +2,18 @@
 import type { BackupLocation, S3Credentials } from "../client/backup-access.ts";
 import { checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
-import {
-  BACKUP_BASE_INTERVAL_MS_DEFAULT,
-  BACKUP_INTERVAL_MS_DEFAULT,
-  BACKUP_INTERVAL_MS_MIN,
-  BACKUP_KEY_LENGTH_MIN,
-  BACKUP_RETENTION_MS_DEFAULT,
-} from "./limits.ts";
+import { DAY_MS } from "../host/time-units.ts";
+
+/** Default time between increments. With up to three seconds for the upload, a disaster loses at most five. */
+const BACKUP_INTERVAL_MS_DEFAULT = 2_000;
+/** Shorter intervals would only multiply the number of objects. */
+const BACKUP_INTERVAL_MS_MIN = 10;
+/** Default time between bases. It limits a restore to about 43,000 increments. */
+const BACKUP_BASE_INTERVAL_MS_DEFAULT = DAY_MS;
+/** Default period in which every revision stays restorable. A week covers a mistake that is noticed after a holiday. */
+const BACKUP_RETENTION_MS_DEFAULT = 7 * DAY_MS;
+/** The key is not stretched, so it must be random and too long to guess. */
+const BACKUP_KEY_LENGTH_MIN = 32;
 
 export type { BackupLocation, S3Credentials };
 

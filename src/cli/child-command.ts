@@ -4,7 +4,9 @@ import path from "node:path";
 import spawn from "cross-spawn";
 import { messageOf } from "../errors.ts";
 import { usageError } from "./exit.ts";
-import { TASKKILL_TIMEOUT_MS } from "./limits.ts";
+
+/** Timeout for terminating a process tree on Windows, which blocks the CLI and normally takes a fraction of a second. */
+const TASKKILL_TIMEOUT_MS = 10_000;
 
 /** Like Node.js's spawn(), but on Windows also runs batch files, such as npm. */
 export function spawnCommand(file: string, args: readonly string[], options: SpawnOptions): ChildProcess {

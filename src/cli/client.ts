@@ -14,8 +14,14 @@ import type { CommandLine } from "./command-line.ts";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
 import { connectionOf } from "./remote.ts";
-import { CLI_OUTAGE_MS_MAX, CONNECT_TIMEOUT_RANGE_MS } from "./limits.ts";
 
+/**
+ * How long a command that runs until interrupted waits for a server after losing its connection,
+ * which covers a server restart.
+ */
+const CLI_OUTAGE_MS_MAX = 30_000;
+/** The range of `connectTimeoutMs`, which also limits how long a hung server delays a failover. */
+const CONNECT_TIMEOUT_RANGE_MS = { min: 10, max: 5_000 };
 /** A server that is slow or was shutting down is retried until --timeout. Any other connection error is reported at once. */
 const TRANSIENT_CONNECT_ERROR = /(within|timed out after) \d+ ms|deadline|\blost\b|too many requests/i;
 

@@ -3,8 +3,12 @@ import { addAbortSignal, type Readable } from "node:stream";
 import { Command, type CommanderError, type Option, type ParseOptionsResult } from "commander";
 import { CommandLine, choiceOption } from "./command-line.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "./exit.ts";
-import { STDIN_BYTES_MAX, HELP_COLUMNS } from "./limits.ts";
 import { parseBooleanFlag } from "../engine/settings/setting.ts";
+
+/** Maximum size of a value read from standard input. No server accepts a larger request. */
+const STDIN_BYTES_MAX = 64 << 20;
+/** The width of the help. It is fixed, because the notes of commands are wrapped by hand. */
+const HELP_COLUMNS = 150;
 
 /** A command's view of its process. Tests inject their own, and need not spawn a process. */
 export interface ProcessIo {

@@ -5,9 +5,11 @@ import type { Page } from "../client/common-types.ts";
 import { decodeCursor, encodeCursor } from "../client/cursor.ts";
 import { checkNumber } from "../client/validation.ts";
 import { readRecipeNames } from "../client/scope/recipe-names.ts";
-import { CLI_PAGE_ENTRIES_DEFAULT, CLI_LISTING_MAX } from "./limits.ts";
+import { CLI_LISTING_MAX } from "./limits.ts";
 import { parseInteger, type CommandLine } from "./command-line.ts";
 
+/** Default number of entries in a page. Each distribution or rate limiter takes a round trip. */
+const CLI_PAGE_ENTRIES_DEFAULT = 100;
 export const PAGE_OPTIONS: readonly Option[] = [
   new Option("--limit <n>", `Maximum number of entries. Default: ${CLI_PAGE_ENTRIES_DEFAULT}`).argParser(parseInteger),
   new Option("--cursor <cursor>", "Continue after the page that printed this cursor"),

@@ -4,8 +4,9 @@ import { setImmediate } from "node:timers/promises";
 import type { ReadStream } from "node:tty";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, ExitError, usageError } from "./exit.ts";
-import { PASSWORD_INPUT_BYTES_MAX } from "./limits.ts";
 
+/** Maximum length of a password line. It only stops runaway input: bcrypt accepts at most 72 bytes. */
+const PASSWORD_INPUT_BYTES_MAX = 4_096;
 /** In raw mode, the terminal delivers these keys as bytes instead of acting on them. */
 const KEYS = { interrupt: 3, endOfInput: 4, backspace: 8, lineFeed: 10, enter: 13, eraseLine: 21, erase: 127 };
 

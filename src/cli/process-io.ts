@@ -5,8 +5,10 @@ import { isatty } from "node:tty";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
 import { escapeControlChars } from "./output.ts";
-import { BROKEN_PIPE_GRACE_MS } from "./limits.ts";
 import { DUPLICATE_SIGNAL_WINDOW_MS } from "../host/limits.ts";
+
+/** Time that a command gets to clean up after a broken pipe, for example to release a lock. */
+const BROKEN_PIPE_GRACE_MS = 2_000;
 
 function createProcessIo(): ProcessIo {
   const controller = new AbortController();

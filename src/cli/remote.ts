@@ -12,9 +12,22 @@ import { parseDurationMs } from "../engine/settings/setting.ts";
 import { usageError } from "./exit.ts";
 import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "./credentials.ts";
 import { CliTokenCache } from "./token-cache.ts";
-import { CLI_TIMEOUT_MS_DEFAULT, CLI_TIMEOUT_MS_MAX, CLI_CONNECT_TIMEOUT_MS, CLI_MESSAGE_BYTES_MAX } from "./limits.ts";
 import { readFileSync } from "../host/node-files.ts";
 
+/**
+ * Maximum size of a gRPC message. It is far above the request limit because etcd allows larger
+ * responses than requests.
+ */
+const CLI_MESSAGE_BYTES_MAX = 256 << 20;
+/** Default of --timeout, the same as etcdctl's command timeout. */
+const CLI_TIMEOUT_MS_DEFAULT = 5_000;
+/** Largest accepted --timeout: 24 hours, well within the range of a Node.js timer. */
+const CLI_TIMEOUT_MS_MAX = 86_400_000;
+/**
+ * Timeout for connecting to one endpoint. It is below the default request timeout, which leaves
+ * time to try another endpoint.
+ */
+const CLI_CONNECT_TIMEOUT_MS = 2_000;
 export const DATA_DIR_OPTION: Option = new Option(
   "--data-dir <directory>",
   "Data directory of an application running on this host, instead of --endpoints",

@@ -12,9 +12,15 @@ import { stat } from "node:fs/promises";
 import path from "node:path";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
 import { parsedFields, parseAsciiJson } from "../core/ascii-json.ts";
-import { RECOVERY_REQUEST_BYTES_MAX, RECOVERY_REQUEST_AGE_MS_MAX } from "./limits.ts";
 import { open, readFile, rename, rm, unlink, syncFile } from "../host/node-files.ts";
 
+/** Maximum size of a recovery request file, which holds only a password hash and an ID. */
+const RECOVERY_REQUEST_BYTES_MAX = 1_024;
+/**
+ * Older recovery requests are rejected, since they may have been restored with a copy of the
+ * directory. Help and messages quote this value.
+ */
+const RECOVERY_REQUEST_AGE_MS_MAX = 3_600_000;
 const REQUEST_FILE = "auth-recovery.request";
 const RESPONSE_FILE = "auth-recovery.response";
 

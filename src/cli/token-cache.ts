@@ -2,8 +2,13 @@
 import { isAuthDisabledError, isInvalidTokenError } from "../wire/auth-errors.ts";
 import { GrpcStatus, RpcError } from "../rpc/index.ts";
 import type { CliCredentials } from "./credentials.ts";
-import { CLI_TOKEN_ATTEMPTS_MAX } from "./limits.ts";
 import { onAbort } from "../host/cancellation.ts";
+
+/**
+ * Maximum number of tokens tried per call. etcd invalidates signed tokens on every role change, so
+ * even a fresh one may be rejected.
+ */
+const CLI_TOKEN_ATTEMPTS_MAX = 3;
 
 /** Resolves with a token for the user. Rejects with an RpcError. */
 type Authenticate = (user: { readonly name: string; readonly password: string | undefined }) => Promise<string>;

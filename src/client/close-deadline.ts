@@ -7,8 +7,11 @@
 import type { Clock } from "../host/clock.ts";
 import { detectHostingPlatform } from "../host/hosting-platform.ts";
 import type { CloseOptions } from "./background-work.ts";
-import { ABORT_WAIT_MS, CLOSE_TIMEOUT_MS_MAX, GRACE_MS_DEFAULT, KILL_MARGIN_MS_MAX } from "./limits.ts";
+import { ABORT_WAIT_MS, CLOSE_TIMEOUT_MS_MAX, GRACE_MS_DEFAULT } from "./limits.ts";
 import type { ClientSettings } from "./settings.ts";
+
+/** Portion of a platform's grace period, at most a tenth, that is left for the signal to arrive and for reporting a failure. */
+const KILL_MARGIN_MS_MAX = 2_000;
 
 /** Returns undefined for an unknown platform, and for one that kills at once, where no deadline would help. */
 export function platformCloseTimeoutMs(env: Readonly<Record<string, string | undefined>>): number | undefined {

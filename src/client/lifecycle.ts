@@ -3,8 +3,13 @@ import { EngineError } from "../errors.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { ClientContext } from "./calls/client-context.ts";
 import type { StatusTracker } from "./cluster/status-tracker.ts";
-import { NODE_TERMINATE_MS_MAX } from "./limits.ts";
 import { raceTimer } from "../host/clock.ts";
+
+/**
+ * Portion of closeTimeoutMs, at most a quarter, that is reserved for terminating a node thread that
+ * does not exit on its own.
+ */
+const NODE_TERMINATE_MS_MAX = 250;
 
 export interface LifecycleOptions {
   readonly port: NodePort;

@@ -2,7 +2,12 @@
 import { invalidArgument } from "../errors.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
 import type { Consistency } from "../protocol/public-types.ts";
-import { SAFE_TTL_ELECTION_TIMEOUTS } from "./limits.ts";
+
+/**
+ * The shortest TTL that outlasts a failover, in election timeouts. A holder has 0.57 of its TTL left when a renewal is due,
+ * and replacing a hung leader takes up to two timeouts.
+ */
+const SAFE_TTL_ELECTION_TIMEOUTS = 4;
 
 export interface LogRecord {
   readonly level: "debug" | "info" | "warn" | "error";

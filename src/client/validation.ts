@@ -3,8 +3,9 @@ import { types } from "node:util";
 import { TTL_MS_MAX } from "../core/limits.ts";
 import { invalidArgument, rejectUnknownOptions, EngineError } from "../errors.ts";
 import type { Key, Target } from "./kv.ts";
-import { APP_LAG_MS_MIN } from "./limits.ts";
 
+/** Smallest allowed maxAppLagMs. The application's thread must pulse four times within that interval. */
+const APP_LAG_MS_MIN = 10;
 const CALLBACK_ADVICE =
   "A method that runs a function takes it last, as in withLock(name, options, fn). " +
   "The others take no callback: use await, or for await on a stream";

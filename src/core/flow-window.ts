@@ -2,7 +2,9 @@
  * Limits the bytes in flight on a connection by the delay that they cause, as TCP Vegas does. Socket buffers and routers
  * accept seconds' worth of data on a slow link, and heartbeats and lease renewals would wait behind it.
  */
-import { FLOW_DELAY_MS_TARGET } from "./limits.ts";
+
+/** The queueing delay that messages may add to a connection: half of the default heartbeat interval or less. */
+const FLOW_DELAY_MS_TARGET = 25;
 
 export class FlowWindow {
   bytes: number;

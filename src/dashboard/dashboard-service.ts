@@ -11,12 +11,18 @@ import { CallParams, type DashboardHandlers, type HandlerContext } from "./calls
 import { HISTORY_READS, HISTORY_WRITES } from "../features/undo/dashboard/history-requests.ts";
 import { KEY_READS, KEY_WRITES } from "./calls/keys.ts";
 import { QUEUE_READS, QUEUE_WRITES } from "../features/queues/dashboard/queue-requests.ts";
-import { DASHBOARD_BULK_CALLS_MAX, DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CALLS_MAX, DASHBOARD_USER_CALLS_MAX } from "./limits.ts";
+import { DASHBOARD_CALL_TIMEOUT_MS } from "./limits.ts";
 import { CALL_CONTENT_TYPE, type DashboardCalls, type DashboardReads, type DashboardWrites } from "./protocol.ts";
 import { SECURITY_HEADERS, serveStaticFile, type DashboardExchange } from "./static-files.ts";
 import { describeSession, type Viewer } from "./viewer.ts";
 import { dateOf } from "../host/clock.ts";
 
+/** Calls in flight on one thread. Each holds its request and response, which can have a few megabytes. */
+const DASHBOARD_CALLS_MAX = 64;
+/** Of those, the calls that read many values at once, which can take tens of megabytes each. The others wait for their turn. */
+export const DASHBOARD_BULK_CALLS_MAX = 3;
+/** Calls in flight for one user, so that nobody can lock the others out. A browser opens six connections. */
+export const DASHBOARD_USER_CALLS_MAX = 24;
 const READS: DashboardHandlers<keyof DashboardReads> = {
   session: (_params, { engine, viewer }) => describeSession(engine, viewer),
   members: (_params, { client, signal }) => client.members({ signal }),

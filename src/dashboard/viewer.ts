@@ -6,9 +6,10 @@ import type { Caller } from "../core/kv/auth/caller.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { VERSION } from "../version.ts";
-import { DASHBOARD_SESSION_SPANS_MAX } from "./limits.ts";
 import type { DashboardSession } from "./protocol.ts";
 
+/** Permitted key ranges that are sent to the page. Beyond that it offers every action, and the server denies some. */
+const DASHBOARD_SESSION_SPANS_MAX = 200;
 const ALL_KEYS: readonly Span[] = [["", AFTER_ALL_KEYS]];
 
 export interface Viewer {

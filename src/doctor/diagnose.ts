@@ -1,6 +1,24 @@
 /** Derives findings from `maintenance.diagnostics()`. Pure, and free of Node.js's modules. */
 import type { Diagnostics, MemberDiagnostics, MemberReport } from "../client/diagnostics.ts";
-import * as limits from "./limits.ts";
+
+/** p99 of WAL syncs. Above the first, every write is slow; above the second, writes begin to time out under load. */
+const DOCTOR_SYNC_WARNING_MS = 100;
+const DOCTOR_SYNC_CRITICAL_MS = 1_000;
+/** Leases do not depend on wall clocks, but schedules, tokens, certificates and revision timestamps do. */
+const DOCTOR_SKEW_WARNING_MS = 1_000;
+/** Beyond WALL_CLOCK_SKEW_MS_MAX, the cluster stops trusting the member's clock. */
+const DOCTOR_SKEW_CRITICAL_MS = 5_000;
+/** Every client connection takes a descriptor, so the traditional limit of 1,024 is soon reached. */
+const DOCTOR_OPEN_FILES_LIMIT_MIN = 4_096;
+const DOCTOR_OPEN_FILES_CRITICAL_FRACTION = 0.8;
+/** A certificate that has a warning and expires this soon is critical. */
+const DOCTOR_CERTIFICATE_CRITICAL_MS = 3 * 86_400_000;
+/** Age of the oldest write that the backup lacks. Uploads normally follow within seconds. */
+const DOCTOR_BACKUP_LAG_WARNING_MS = 600_000;
+/** Above the level at which a leader compacts history early, so that history alone never causes a finding. */
+const DOCTOR_QUOTA_WARNING_FRACTION = 0.92;
+/** The default election timeout. */
+const DOCTOR_EVENT_LOOP_WARNING_MS = 1_000;
 
 export interface Finding {
   readonly check:
@@ -123,8 +141,8 @@ function* checkCorruption({ alarms }: MemberReport): Findings {
 function* checkDisk({ recentSyncs: { p99Ms = 0 }, threads }: MemberReport): Findings {
   // A disk that hangs completes no sync, and shows only as a write in flight.
   const longestMs = longestWriteMs(threads);
-  const isSlow = p99Ms >= limits.DOCTOR_SYNC_WARNING_MS;
-  const hasStalled = longestMs >= limits.DOCTOR_SYNC_CRITICAL_MS;
+  const isSlow = p99Ms >= DOCTOR_SYNC_WARNING_MS;
+  const hasStalled = longestMs >= DOCTOR_SYNC_CRITICAL_MS;
   if (!isSlow && !hasStalled) return;
   const symptoms = [
     isSlow && `WAL syncs took ${formatMs(p99Ms)} at p99 in the last five minutes`,
@@ -132,7 +150,7 @@ function* checkDisk({ recentSyncs: { p99Ms = 0 }, threads }: MemberReport): Find
   ];
   yield {
     check: "disk",
-    severity: severityOf(hasStalled || p99Ms >= limits.DOCTOR_SYNC_CRITICAL_MS),
+    severity: severityOf(hasStalled || p99Ms >= DOCTOR_SYNC_CRITICAL_MS),
     message: `the disk is slow: ${symptoms.filter(Boolean).join(", and ")}`,
     advice: "Put the data directory on an SSD that no other busy process uses, or raise the volume's IOPS limit.",
   };
@@ -144,8 +162,8 @@ function longestWriteMs(threads: MemberReport["threads"]): number {
 
 function* checkOpenFiles({ openFiles = 0, maxOpenFiles }: MemberReport): Findings {
   if (maxOpenFiles === undefined) return;
-  const isExhausted = openFiles >= maxOpenFiles * limits.DOCTOR_OPEN_FILES_CRITICAL_FRACTION;
-  if (!isExhausted && maxOpenFiles >= limits.DOCTOR_OPEN_FILES_LIMIT_MIN) return;
+  const isExhausted = openFiles >= maxOpenFiles * DOCTOR_OPEN_FILES_CRITICAL_FRACTION;
+  if (!isExhausted && maxOpenFiles >= DOCTOR_OPEN_FILES_LIMIT_MIN) return;
   yield {
     check: "file-descriptors",
     severity: severityOf(isExhausted),
@@ -159,7 +177,7 @@ function* checkCertificates({ certificates, reportedAt }: MemberReport): Finding
     if (warning === undefined) continue;
     yield {
       check: "certificate",
-      severity: severityOf(expiresAt.getTime() - reportedAt.getTime() < limits.DOCTOR_CERTIFICATE_CRITICAL_MS),
+      severity: severityOf(expiresAt.getTime() - reportedAt.getTime() < DOCTOR_CERTIFICATE_CRITICAL_MS),
       message: `${use === "members" ? "peer" : "client-facing"} TLS: ${warning}`,
       advice: "Replace the certificate files with valid ones. The member reloads them without a restart.",
     };
@@ -179,7 +197,7 @@ function* checkNames({ unresolvedNames }: MemberReport): Findings {
 function* checkQuota({ alarms, dataBytes, maxDataBytes, keys, maxKeys }: MemberReport): Findings {
   const isFull = alarms.includes("NOSPACE");
   const fraction = Math.max(dataBytes / maxDataBytes, keys / maxKeys);
-  if (!isFull && fraction < limits.DOCTOR_QUOTA_WARNING_FRACTION) return;
+  if (!isFull && fraction < DOCTOR_QUOTA_WARNING_FRACTION) return;
   const isKeys = keys / maxKeys > dataBytes / maxDataBytes;
   const usage = `${Math.floor(100 * fraction)}% of the quota of ${isKeys ? `${maxKeys} keys` : `${maxDataBytes} bytes`} is used`;
   const option = isKeys ? "limits.maxKeys" : "--quota-backend-bytes (limits.maxDataBytes)";
@@ -195,7 +213,7 @@ function* checkEventLoops({ threads }: MemberReport, isSoleMember: boolean): Fin
   for (const { thread, delayMs } of threads) {
     // A sole member may sync on the node's thread, and checkDisk() reports that stall.
     const diskMs = isSoleMember && thread === "node" ? longestWriteMs(threads) : 0;
-    if (thread === "disk" || delayMs - diskMs < limits.DOCTOR_EVENT_LOOP_WARNING_MS) continue;
+    if (thread === "disk" || delayMs - diskMs < DOCTOR_EVENT_LOOP_WARNING_MS) continue;
     yield {
       check: "event-loop",
       severity: "warning",
@@ -211,10 +229,10 @@ function* checkClocks(reporters: readonly Reporter[]): Findings {
   for (const { name, report } of reporters) {
     const offsetMs = report.clockOffsetMs - median.report.clockOffsetMs;
     const certainMs = Math.abs(offsetMs) - report.clockUncertaintyMs - median.report.clockUncertaintyMs;
-    if (certainMs < limits.DOCTOR_SKEW_WARNING_MS) continue;
+    if (certainMs < DOCTOR_SKEW_WARNING_MS) continue;
     yield {
       check: "clock",
-      severity: severityOf(certainMs >= limits.DOCTOR_SKEW_CRITICAL_MS),
+      severity: severityOf(certainMs >= DOCTOR_SKEW_CRITICAL_MS),
       member: name,
       message: `its clock is ${formatMs(Math.abs(offsetMs))} ${offsetMs > 0 ? "ahead of" : "behind"} that of ${median.name}`,
       advice: "Synchronize the clocks with NTP. Locks and leases are safe, but schedules, tokens and timestamps are affected.",
@@ -242,7 +260,7 @@ function* checkBackup(reporters: readonly Reporter[]): Findings {
   const reports = reporters.map(({ report }) => report);
   const failure = reports.flatMap(({ warnings }) => warnings).find((warning) => warning.startsWith("backup is failing"));
   const lagMs = Math.max(0, ...reports.map(({ backupLagMs = 0 }) => backupLagMs));
-  const isStale = lagMs >= limits.DOCTOR_BACKUP_LAG_WARNING_MS;
+  const isStale = lagMs >= DOCTOR_BACKUP_LAG_WARNING_MS;
   if (failure === undefined && !isStale) return;
   const staleness = isStale ? `the backup is stale: it lacks the writes of the last ${formatMs(lagMs)}` : undefined;
   yield {

@@ -38,7 +38,6 @@ import { ClientCore } from "../client/client-core.ts";
 import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import { watchCertificates } from "./certificates/certificate-watcher.ts";
 import { defineMethods } from "../client/define-methods.ts";
-import { AUDIT_FLUSH_MS_MAX, NODE_STOP_MS_MAX, SUCCESSOR_POLL_MS } from "./limits.ts";
 import type { ShutdownHandler } from "../client/background-work.ts";
 import { CloseDeadline } from "../client/close-deadline.ts";
 import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
@@ -47,6 +46,15 @@ import { lazyCoordinationMetrics } from "./metrics/lazy-metrics.ts";
 import { traceOperations } from "../client/traced-operations.ts";
 import { findTracing } from "../host/node-tracing.ts";
 
+/**
+ * Time allowed for flushing the audit log when the engine closes, so that a blocked destination
+ * cannot use up `closeTimeoutMs`.
+ */
+const AUDIT_FLUSH_MS_MAX = 1_000;
+/** Portion of `closeTimeoutMs`, at most a tenth, that leaving or sealing must leave for stopping the node. */
+const NODE_STOP_MS_MAX = 1_000;
+/** How often an owner that is short of time checks whether the attached processes have closed too. */
+const SUCCESSOR_POLL_MS = 10;
 const ENGINE_CLOSE_OPTIONS: ReadonlySet<string> = new Set([...CLOSE_OPTIONS, "leave"]);
 
 /** Waits for the node to open. Rejects like Engine.open. */

@@ -2,7 +2,12 @@
 import type { ClientContext } from "../client/calls/client-context.ts";
 import type { LocalReads } from "../client/data/reads.ts";
 import { EventLoopProbe } from "../host/event-loop-probe.ts";
-import { THREAD_REPORT_DELAY_MS_MIN, THREAD_REPORT_IDLE_MS, THREAD_REPORT_INTERVAL_MS } from "../protocol/limits.ts";
+
+/** A thread reports to the node at most once per interval, and only if it has served reads or was delayed this long. */
+const THREAD_REPORT_INTERVAL_MS = 1_000;
+const THREAD_REPORT_DELAY_MS_MIN = 10;
+/** An idle thread still reports this often, so that the node knows that it exists. Must be less than a minute. */
+const THREAD_REPORT_IDLE_MS = 30_000;
 
 export function startThreadReporter({ calls, clock }: ClientContext, reads: LocalReads): EventLoopProbe {
   let delayMs = 0;

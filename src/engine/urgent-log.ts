@@ -2,7 +2,9 @@
 import { callLogger, type ClientSettings, type LogRecord } from "../client/settings.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
 import type { StatusTracker } from "../client/cluster/status-tracker.ts";
-import { UNLOGGED_ERRORS_MAX } from "./limits.ts";
+
+/** Maximum number of distinct errors that an engine without a logger emits as process warnings. */
+const UNLOGGED_ERRORS_MAX = 32;
 
 /** Without a logger, emits `warning` as a process warning, if there is one. */
 export function logOrWarn(log: ClientSettings["log"], record: LogRecord, warning: string | undefined): void {

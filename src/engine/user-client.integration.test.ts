@@ -3,11 +3,11 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { Engine, type Client } from "../index.ts";
 import { createTestCluster, type TestCluster } from "../testing/test-cluster.ts";
-import { AUTH_CACHE_STALE_MS_MAX } from "./limits.ts";
 import { whenAborted } from "../client/test/wait-helpers.ts";
 import { describeRevisions } from "../client/data/timestamps.ts";
 import { internalsOf } from "./engine-internals.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "./auth/auth-cache.ts";
 
 const DENIED = { code: "PERMISSION_DENIED", mayHaveApplied: false };
 

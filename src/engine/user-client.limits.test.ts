@@ -2,9 +2,9 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Engine, EngineError, type Client } from "../index.ts";
 import { createTestCluster, type TestCluster, type TestClusterOptions } from "../testing/test-cluster.ts";
-import { AUTH_CACHE_STALE_MS_MAX } from "./limits.ts";
 import { attachEngine, createEngineHandle } from "./attached-engine.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "./auth/auth-cache.ts";
 
 async function addUsers({ auth }: Client): Promise<void> {
   await auth.addRole({ name: "team", permissions: [{ access: "readwrite", target: { prefix: "t/" } }] });

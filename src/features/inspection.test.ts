@@ -4,10 +4,15 @@ import type { ScheduleInfo } from "../client/inspection.ts";
 import { KEY_BYTES_MAX } from "../core/limits.ts";
 import { toStoredError } from "../client/supervision/error-serializer.ts";
 import { runLogKey } from "./tasks/client/task-keys.ts";
-import { createRunLogState } from "./tasks/client/run-log-state.ts";
-import * as limits from "../client/scope/limits.ts";
+import {
+  createRunLogState,
+  TASK_LOGGED_CRON_LENGTH_MAX,
+  TASK_LOGGED_RUNS,
+  TASK_LOG_BYTES_MAX,
+} from "./tasks/client/run-log-state.ts";
 import type { Replicas } from "../client/test/replicas.ts";
 import { createReader, openInspectedReplicas } from "../client/test/inspected-replicas.ts";
+import { QUEUE_NAME_LENGTH_MAX, LOCK_OWNER_BYTES_MAX } from "../client/limits.ts";
 
 const ignore = (): void => {};
 
@@ -168,7 +173,7 @@ test("locks() does not wait for the deletion of a candidate that was detached fr
 test("listings ignore oversized queue names, run logs and cron expressions, which any user can store", async (context) => {
   const sim = await openInspectedReplicas(context);
   const [engine] = sim.engines;
-  const longestName = "q".repeat(limits.QUEUE_NAME_LENGTH_MAX);
+  const longestName = "q".repeat(QUEUE_NAME_LENGTH_MAX);
   await sim.wait(engine.queue(longestName).add(1));
   await sim.wait(engine.put(`${"team/__d-engine/queues/".padEnd(KEY_BYTES_MAX - 1, "q")}/`, ""));
   assert.deepEqual(
@@ -179,12 +184,12 @@ test("listings ignore oversized queue names, run logs and cron expressions, whic
   const text = "\0".repeat(10_000);
   const nested = { name: text, code: text, message: text };
   const error = toStoredError({ ...nested, errors: Array.from({ length: 100 }, () => nested) });
-  const owner = text.slice(0, limits.LOCK_OWNER_BYTES_MAX);
+  const owner = text.slice(0, LOCK_OWNER_BYTES_MAX);
   const run = { scheduledAt: 2e12, startedAt: 2e12, durationMs: 1e9, outcome: "failed", owner, error };
   const logs = {
-    cron: { timetable: { cron: `${"0,".repeat(limits.TASK_LOGGED_CRON_LENGTH_MAX)}0 * * * *`, timeZone: "UTC" } },
-    largest: { runs: Array.from({ length: limits.TASK_LOGGED_RUNS }, () => run), lastFailure: run },
-    oversized: { lastFailure: { ...run, error: "e".repeat(limits.TASK_LOG_BYTES_MAX) } },
+    cron: { timetable: { cron: `${"0,".repeat(TASK_LOGGED_CRON_LENGTH_MAX)}0 * * * *`, timeZone: "UTC" } },
+    largest: { runs: Array.from({ length: TASK_LOGGED_RUNS }, () => run), lastFailure: run },
+    oversized: { lastFailure: { ...run, error: "e".repeat(TASK_LOG_BYTES_MAX) } },
   };
   for (const [name, log] of Object.entries(logs))
     await sim.wait(engine.put(runLogKey(name), JSON.stringify({ ...createRunLogState("schedule"), ...log })));

@@ -8,14 +8,20 @@ import { readQueues } from "./queues/client/queue-inspection.ts";
 import { readRunLogs, type NamedRunLog } from "./tasks/client/run-logs.ts";
 import { describeSchedules } from "./tasks/client/schedule-inspection.ts";
 import { Lister, type ListRequest } from "../client/listings/lister.ts";
-import { QUEUE_METRICS_QUEUES_MAX, WEB_SESSION_METRICS_STORES_MAX } from "../client/scope/limits.ts";
 import type { RecipeHost, Scope } from "../client/scope/scope.ts";
-import { METRICS_TASKS_MAX, METRICS_LOCKS_MAX, METRICS_NAMED_TASKS_MAX } from "../engine/limits.ts";
 import { localReadOptions } from "../engine/metrics/local-read-options.ts";
 import { rateLimitMetrics } from "./rate-limits/metrics.ts";
 import { webSessionMetrics } from "./web-sessions/metrics.ts";
 import { escapeLabel, histogram, metric, type MetricSample, type MetricType } from "../engine/metrics/prometheus-format.ts";
+import { QUEUE_METRICS_QUEUES_MAX } from "../client/limits.ts";
 
+/** Maximum number of session stores in the metrics. Each adds three series. */
+const WEB_SESSION_METRICS_STORES_MAX = 100;
+/** Locks, and run logs of tasks, that one scrape reads. Further ones are not counted. */
+const METRICS_LOCKS_MAX = 10_000;
+const METRICS_TASKS_MAX = 1_000;
+/** Tasks that have series of their own, which bounds the cardinality of the `name` label. */
+const METRICS_NAMED_TASKS_MAX = 100;
 const LOCK_KINDS: readonly LockKind[] = ["lock", "election", "semaphore", "singleton", "schedule"];
 
 /** Never rejects. Omits the series that cannot be read. */

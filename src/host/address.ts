@@ -1,6 +1,11 @@
 /** Parses and formats "host:port" addresses and Unix socket paths, and detects loopback hosts. */
 import { isIPv4, isIPv6 } from "./node-builtins.ts";
-import { ADDRESS_LENGTH_MAX, SOCKET_PATH_BYTES_MAX, MEMBER_ENDPOINTS_LENGTH_MAX } from "./limits.ts";
+import { SOCKET_PATH_BYTES_MAX } from "./limits.ts";
+
+/** Maximum length of a "host:port" address. It fits the longest DNS name (253 characters) and a port. */
+const ADDRESS_LENGTH_MAX = 300;
+/** Maximum length of one member's endpoint list. It must fit in a member's record (MEMBER_TEXT_LENGTH_MAX). */
+const MEMBER_ENDPOINTS_LENGTH_MAX = 1_000;
 
 export interface Address {
   /** A lower-case hostname, an IPv4 address, or an IPv6 address without brackets. */

@@ -5,7 +5,17 @@
  */
 import { getHeapStatistics } from "node:v8";
 import { usableMemory } from "./node-memory.ts";
-import { BUFFER_GC_MEMORY_DIVISOR, BUFFER_GC_HEAP_BYTES_MAX } from "./limits.ts";
+
+/**
+ * A collection is forced after new buffers take a sixteenth of the usable memory. V8's own
+ * threshold of 64 MB is too late for a process limited to 300 MB.
+ */
+const BUFFER_GC_MEMORY_DIVISOR = 16;
+/**
+ * Larger heaps are left to V8's incremental GC. The heap may be the application's, and a forced
+ * collection blocks the thread until it completes.
+ */
+const BUFFER_GC_HEAP_BYTES_MAX = 96 << 20;
 
 /** V8's own threshold. */
 const V8_THRESHOLD_BYTES = 64 << 20;

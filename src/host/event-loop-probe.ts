@@ -3,7 +3,12 @@
  * whereas this timer slows down while the thread is idle. A blockage is underestimated by up to one interval.
  */
 import type { Clock, Timer } from "./clock.ts";
-import { EVENT_LOOP_BUSY_FRACTION, EVENT_LOOP_PROBE_BUSY_MS, EVENT_LOOP_PROBE_IDLE_MS } from "./limits.ts";
+
+/** Interval of the timer that measures event-loop delay on a busy thread, and on an idle one. */
+const EVENT_LOOP_PROBE_BUSY_MS = 50;
+const EVENT_LOOP_PROBE_IDLE_MS = 500;
+/** Utilization above which a thread counts as busy. The timer alone stays well below it. */
+const EVENT_LOOP_BUSY_FRACTION = 0.02;
 
 export class EventLoopProbe {
   /** When the timer should fire. Infinity if it is not running. */

@@ -3,7 +3,14 @@
  * fault is logged at most once per ten minutes, with a count since its previous message. The
  * overall limit is 32 messages per ten minutes.
  */
-import { LOG_REPEAT_INTERVAL_MS, LOG_DISTINCT_FAULTS_MAX } from "./limits.ts";
+
+/**
+ * A fault that clients or peers can trigger repeatedly is logged at most once per this interval, so
+ * that they cannot flood the log.
+ */
+const LOG_REPEAT_INTERVAL_MS = 600_000;
+/** Maximum number of distinct faults that one logging site reports per LOG_REPEAT_INTERVAL_MS. */
+const LOG_DISTINCT_FAULTS_MAX = 32;
 
 interface FaultState {
   loggedAt: number;

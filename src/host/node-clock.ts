@@ -6,8 +6,20 @@
 import { readFileSync } from "node:fs";
 import { hostname, uptime } from "node:os";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
-import { UPTIME_REFRESH_MS, WALL_CLOCK_SHIFT_MS, UPTIME_NOISE_MS } from "./limits.ts";
 import { bestEffort } from "./best-effort.ts";
+
+/**
+ * Maximum interval between reads of the system uptime, which reveals a suspend. A read takes 15 µs,
+ * too long to repeat on every call.
+ */
+const UPTIME_REFRESH_MS = 1_000;
+/**
+ * Uptime is also reread when the wall clock shifts this much relative to the monotonic clock, which
+ * indicates a suspend or a clock adjustment.
+ */
+const WALL_CLOCK_SHIFT_MS = 5;
+/** The OS reports uptime in hundredths of a second, so smaller differences are noise. */
+const UPTIME_NOISE_MS = 20;
 
 /**
  * Creates the real clock. A timer keeps the thread's event loop alive until it fires, is canceled,

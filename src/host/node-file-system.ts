@@ -18,9 +18,14 @@ import {
 } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { FileError, type FileHandle, type FileSystem } from "./file-system.ts";
-import { DESCRIPTOR_RETRY_MS } from "./limits.ts";
 import { sleep } from "./node-busy-files.ts";
 import { openSync, renameSync, rmSync, unlinkSync } from "./node-files.ts";
+
+/**
+ * Delay between retries of a file operation while file descriptors are exhausted. Whatever
+ * exhausted them usually releases some soon.
+ */
+const DESCRIPTOR_RETRY_MS = 20;
 
 export interface NodeFileSystemOptions {
   /**

@@ -5,7 +5,9 @@
 import { randomInt } from "node:crypto";
 import { createServer } from "node:net";
 import process from "node:process";
-import { FREE_PORT_ATTEMPTS_MAX } from "./limits.ts";
+
+/** Maximum number of random ports to try before concluding that the range has no free port. */
+const FREE_PORT_ATTEMPTS_MAX = 1_000;
 
 /**
  * The range ends below the ephemeral ports, so that no outgoing connection takes a port before it

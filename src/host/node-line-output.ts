@@ -11,9 +11,12 @@
 import { close, closeSync, constants, fstat, open, statSync, write } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { LINE_OUTPUT_PIPE_RETRY_MS, LINE_OUTPUT_ERROR_RETRY_MS } from "./limits.ts";
 import { openSync } from "./node-files.ts";
 
+/** Delay before retrying a write to a full pipe. It is short because the reader usually drains the pipe soon. */
+const LINE_OUTPUT_PIPE_RETRY_MS = 10;
+/** Delay before retrying a write of log lines after an error, such as a full disk. */
+const LINE_OUTPUT_ERROR_RETRY_MS = 500;
 /** The destination that denotes stdout. */
 export const STANDARD_OUTPUT = "stdout";
 

@@ -12,8 +12,9 @@ import { connectTcp, isIP, lookup } from "./node-builtins.ts";
 import { openExclusively } from "./node-exclusive-open.ts";
 import { invalidArgument } from "../errors.ts";
 import { isWildcard, type Address } from "./address.ts";
-import { EPHEMERAL_PORT_ATTEMPTS_MAX } from "./limits.ts";
 
+/** Number of ports to try when any port will do. A port that is free on one address may be in use on the other. */
+const EPHEMERAL_PORT_ATTEMPTS_MAX = 20;
 /** Error codes for an address that is not local, or for a host without IPv6. */
 const ADDRESS_UNAVAILABLE_ERRORS: ReadonlySet<string | undefined> = new Set(["EADDRNOTAVAIL", "EAFNOSUPPORT"]);
 

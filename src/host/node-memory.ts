@@ -1,7 +1,22 @@
 /** Determines how much memory this process may use. */
 import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";
-import { YOUNG_GENERATION_BYTES, NODE_YOUNG_MB_MAX, BASELINE_MEMORY_BYTES, SMALL_CONTAINER_BYTES } from "./limits.ts";
+
+/** Typical size of V8's young generation, which is added to --max-old-space-size to estimate the heap limit. */
+const YOUNG_GENERATION_BYTES = 48 << 20;
+/**
+ * Maximum size of the young generation of a node's thread. A larger one would accumulate about 10 MB of dead
+ * buffers between collections, which makes V8 mark the whole heap. At half this size, transaction entries
+ * would be promoted to the old generation.
+ */
+const NODE_YOUNG_MB_MAX = 12;
+/**
+ * Baseline footprint of Node.js, the code and the threads, without any data. It is subtracted from
+ * the process's memory limit.
+ */
+const BASELINE_MEMORY_BYTES = 96 << 20;
+/** In a smaller container, the baseline and the garbage from a burst of writes leave only half for the data. */
+const SMALL_CONTAINER_BYTES = 320 << 20;
 
 /** Returns the bytes available for calls, clients and watches, which use the heap. */
 export function usableMemory(): number {

@@ -1,9 +1,10 @@
 /** Reads certificates, keys and revocation lists that are given as PEM or as a path. */
 import { statSync } from "node:fs";
 import { invalidArgument, messageOf } from "../errors.ts";
-import { PEM_FILE_BYTES_MAX } from "./limits.ts";
 import { readFileSync } from "./node-files.ts";
 
+/** Maximum size of a certificate, key or revocation list file. It fits any CA bundle. */
+const PEM_FILE_BYTES_MAX = 4 << 20;
 /** The first byte of a DER file. */
 const DER_SEQUENCE = 0x30;
 

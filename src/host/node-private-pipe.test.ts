@@ -6,8 +6,7 @@ import { connect, createServer, Socket, type AddressInfo } from "node:net";
 import path from "node:path";
 import { after, test, type TestContext } from "node:test";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
-import { PIPE_HANDSHAKES_MAX } from "./limits.ts";
-import { authenticatePipe, PipeAuthenticator } from "./node-private-pipe.ts";
+import { PIPE_HANDSHAKES_MAX, authenticatePipe, PipeAuthenticator } from "./node-private-pipe.ts";
 import { loadUserSecret } from "./node-user-secret.ts";
 
 const profile = temporaryDirectory();

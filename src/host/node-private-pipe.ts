@@ -11,10 +11,13 @@
  * instances to it, so nobody can get between two ends that agree on the name.
  */
 import type { Socket } from "node:net";
-import { PIPE_HANDSHAKE_TIMEOUT_MS, PIPE_HANDSHAKES_MAX } from "./limits.ts";
 import { createHash, createHmac, loadCrypto } from "./node-builtins.ts";
 import { loadUserSecret } from "./node-user-secret.ts";
 
+/** How long either end of a pipe waits for the other to authenticate. That takes one and a half local round trips. */
+const PIPE_HANDSHAKE_TIMEOUT_MS = 5_000;
+/** Maximum number of unauthenticated connections to a pipe. It lets all attached engines reconnect at once. */
+export const PIPE_HANDSHAKES_MAX = 512;
 const PREFIX = "\\\\.\\pipe\\d-engine-private-";
 const NONCE_BYTES = 32;
 const PROOF_BYTES = 32;

@@ -6,12 +6,14 @@
 import { chmodSync, lstatSync, readFileSync, realpathSync, renameSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import type { Server, Socket } from "node:net";
 import { basename, dirname } from "node:path";
-import { PIPE_PUBLISH_ATTEMPTS_MAX, PIPE_PUBLISH_RETRY_MS } from "./limits.ts";
 import { connectTcp, createTcpServer, loadCrypto } from "./node-builtins.ts";
 import { authenticatePipe, PipeAuthenticator, privatePipePath } from "./node-private-pipe.ts";
 import { openSocketAddress } from "./node-socket-directory.ts";
 import { bestEffort } from "./best-effort.ts";
 
+/** Attempts to write the file that leads to a pipe, and the delay between them. They outlast a virus scan of that file. */
+const PIPE_PUBLISH_ATTEMPTS_MAX = 100;
+const PIPE_PUBLISH_RETRY_MS = 100;
 const IS_WINDOWS = process.platform === "win32";
 
 /** Neither read nor write before `onConnected`. Failures are thrown or emitted, with EACCES or EPERM for another user's listener. */

@@ -4,8 +4,15 @@ import { inspect } from "node:util";
 import { isMainThread } from "node:worker_threads";
 import { EngineError, messageOf } from "../errors.ts";
 import { raceTimer } from "./clock.ts";
-import { DUPLICATE_SIGNAL_WINDOW_MS, EXIT_FLUSH_MS_MAX, STOP_HINT_DELAY_MS, WATCH_GRACE_MS } from "./limits.ts";
+import { DUPLICATE_SIGNAL_WINDOW_MS } from "./limits.ts";
 import { createNodeClock } from "./node-clock.ts";
+
+/** The grace period under `node --watch`, where a developer waits for the restart. */
+const WATCH_GRACE_MS = 100;
+/** How long a terminal stays silent after Ctrl+C. An idle engine closes sooner. */
+const STOP_HINT_DELAY_MS = 1_000;
+/** How long the exit waits for a slow reader of the process's output. */
+const EXIT_FLUSH_MS_MAX = 100;
 
 /** Other copies and versions of the package in the process share these, so the shape may only grow. */
 export interface Stoppable {

@@ -45,7 +45,9 @@ import {
   Validity,
   Version,
 } from "@peculiar/asn1-x509";
-import { CERTIFICATE_BACKDATE_MS } from "./limits.ts";
+
+/** Certificates are backdated by this much to tolerate clock skew. */
+const CERTIFICATE_BACKDATE_MS = 300_000;
 
 /** The contents of a certificate. */
 export interface CertificateRequest {

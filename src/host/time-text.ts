@@ -5,9 +5,10 @@
 import { WALL_MS_MAX } from "../core/limits.ts";
 import { invalidArgument } from "../errors.ts";
 import { dateOf } from "./clock.ts";
-import { PAST_TIME_SKEW_MS_MAX } from "./limits.ts";
 import { DAY_MS, HOUR_MS } from "./time-units.ts";
 
+/** How far ahead of this machine's clock a time in the past may appear, because it came from the cluster's clock. */
+const PAST_TIME_SKEW_MS_MAX = 60_000;
 const UNIT_MS: Readonly<Record<string, number>> = {
   ns: 1e-6,
   us: 1e-3,

@@ -11,16 +11,25 @@
 import type { CronDate, CronPattern } from "croner";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { dateOf } from "./clock.ts";
-import {
-  CRON_CACHE_ENTRIES_MAX,
-  SCHEDULE_INTERVAL_MS_MAX,
-  SCHEDULE_INTERVAL_MS_MIN,
-  SCHEDULE_SKIP_GRACE_MS,
-  TIME_ZONE_CACHE_ENTRIES_MAX,
-} from "./limits.ts";
 import loadCroner from "./load-croner.cts";
 import { HOUR_MS, DAY_MS } from "./time-units.ts";
 
+/** Default misfire grace period with ifMissed: "skip". It leaves time to claim an occurrence that is on time. */
+const SCHEDULE_SKIP_GRACE_MS = 1_000;
+/**
+ * Smallest allowed everyMs. Each occurrence takes two replicated writes, one to claim it and one to
+ * confirm it.
+ */
+const SCHEDULE_INTERVAL_MS_MIN = 10;
+/** Largest allowed everyMs: about ten years. */
+const SCHEDULE_INTERVAL_MS_MAX = 3_660 * 86_400_000;
+/**
+ * Number of parsed cron expressions that a process caches. In a larger cache, entries would be promoted to V8's old generation
+ * before they are evicted.
+ */
+const CRON_CACHE_ENTRIES_MAX = 64;
+/** Number of time zone formatters that a process caches. It exceeds the number of IANA zones. */
+const TIME_ZONE_CACHE_ENTRIES_MAX = 1_024;
 /** No time zone sets its clocks back by more than this. */
 const DST_SHIFT_MS_MAX = 3 * HOUR_MS;
 

@@ -18,7 +18,11 @@ import { nodeStoppedError, divergedError } from "./shutdown.ts";
 import { type InspectionSources, inspect } from "./inspection.ts";
 import type { DiagnosticsCalls } from "./diagnostics/diagnostics-calls.ts";
 import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
-import { CALL_EXPIRY_INTERVAL_MS } from "./limits.ts";
+
+/**
+ * The granularity of call deadlines, so that thousands of pending calls are scanned infrequently.
+ */
+const CALL_EXPIRY_INTERVAL_MS = 20;
 
 export interface CallRouterOptions extends InspectionSources {
   readonly reads: Reads;

@@ -18,7 +18,11 @@ import { lastConfiguration, readClockMark } from "./membership/member-recovery.t
 import type { InitialState } from "./membership/restored-member.ts";
 import { createMachine, type NodeMachine } from "./persistence/node-machine.ts";
 import { loadStoredState } from "./persistence/stored-state.ts";
-import { RECOVERY_SLICE_RECORDS, RECOVERY_READ_BYTES_MAX } from "./limits.ts";
+
+/** Records applied per slice of replaying the log, about a millisecond of work. */
+const RECOVERY_SLICE_RECORDS = 1_000;
+/** Bytes of log read at a time while replaying it. */
+const RECOVERY_READ_BYTES_MAX = 1 << 20;
 
 export interface SurvivingMember extends InitialState {
   readonly identity: Identity;

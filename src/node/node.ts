@@ -41,7 +41,17 @@ import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/member-recovery.ts";
 import { checkForTwin } from "./membership/twins.ts";
 import { openState, type OpenedState } from "./open-state.ts";
-import { BYPASS_MS_MAX, REPLICATION_BATCH_DELAY_MS } from "./limits.ts";
+
+/**
+ * Under sustained writes, a member that the quorum does not need lags by this much, so that it
+ * receives entries in larger batches. Capped at half a heartbeat.
+ */
+const REPLICATION_BATCH_DELAY_MS = 8;
+/**
+ * Channels may take this long between two iterations. Node.js delivers up to 1,000 messages from a port before it reads any
+ * socket, so a busy publisher could otherwise starve Raft.
+ */
+const BYPASS_MS_MAX = 5;
 
 const isChannelCall = ({ kind }: ToNode): boolean => kind === "publish" || kind === "receive";
 

@@ -21,8 +21,21 @@ import type { Environment } from "./context/environment.ts";
 import { loadStateMachine, openStateMachine } from "./user-machine/load-state-machine.ts";
 import type { OpenStateMachine } from "./context/state-machine.ts";
 import type { NodeOptions } from "./context/node-options.ts";
-import { PEER_BULK_LANE_BYTES_MAX, PEER_SNAPSHOT_LANE_BYTES_MAX, OPEN_LOG_TAIL_BYTES_MAX } from "./limits.ts";
+import { SNAPSHOT_WINDOW_BYTES_MAX } from "./limits.ts";
+import { COMMAND_BYTES_MAX, RAFT_LIMITS_DEFAULT } from "../core/limits.ts";
 
+/**
+ * Size of the log tail that is loaded on open. Earlier entries are read from disk in chunks if they
+ * must be replayed.
+ */
+const OPEN_LOG_TAIL_BYTES_MAX = 512 << 10;
+/**
+ * The bulk lane must fit the largest entry, a full batch that ends with the largest command.
+ * Otherwise that entry would block everything behind it. It may follow a full window of appends.
+ */
+const PEER_BULK_LANE_BYTES_MAX = COMMAND_BYTES_MAX + RAFT_LIMITS_DEFAULT.maxInflightBytes;
+/** The snapshot lane must fit the largest window, which the last chunk may overshoot. */
+const PEER_SNAPSHOT_LANE_BYTES_MAX = SNAPSHOT_WINDOW_BYTES_MAX + (2 << 20);
 const PEER_LIMITS: Partial<TransportLimits> = {
   maxBulkBytes: PEER_BULK_LANE_BYTES_MAX,
   maxSnapshotBytes: PEER_SNAPSHOT_LANE_BYTES_MAX,

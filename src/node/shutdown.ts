@@ -5,7 +5,9 @@
 import { EngineError } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import type { ReplicatedState } from "./context/replicated-state.ts";
-import { STATE_CLOSE_MS_MAX } from "./limits.ts";
+
+/** Time allowed for a custom state machine to close, so that it cannot block shutdown. */
+const STATE_CLOSE_MS_MAX = 2_000;
 
 /**
  * Returns the error for a call that can no longer be served. `failure` is why the node failed, or

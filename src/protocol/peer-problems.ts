@@ -1,5 +1,7 @@
 /** Adds a node's unreachable peers to error messages. */
-import { PEER_PROBLEMS_LISTED_MAX } from "./limits.ts";
+
+/** Maximum number of connection problems listed in an error message. */
+const PEER_PROBLEMS_LISTED_MAX = 3;
 
 /** Appends the peer connection problems to a message. */
 export function withPeerProblems(message: string, problems: readonly string[]): string {

@@ -2,9 +2,10 @@
 import { dateOf } from "../host/clock.ts";
 import { unencryptedBackupWarning } from "./backup-messages.ts";
 import type { Recovery, Redundancy } from "./ledger-messages.ts";
-import { RECOVERY_WARNING_MS } from "./limits.ts";
 import type { MembersState, NodeInspection, NodeStatus } from "./messages.ts";
 
+/** The status warns of a recovery for this long, three days, so that someone sees it after a weekend. */
+const RECOVERY_WARNING_MS = 259_200_000;
 export const NO_SPACE_ALARM = "NOSPACE";
 export const CORRUPT_ALARM = "CORRUPT";
 

@@ -11,7 +11,21 @@
 import { ADDRCONFIG, promises as dns } from "node:dns";
 import { isIP } from "node:net";
 import type { Clock } from "../host/clock.ts";
-import { DNS_FRESH_WAIT_MS, DNS_LOOKUP_INTERVAL_MS_MIN, DNS_CACHE_NAMES_MAX, DNS_ADDRESSES_PER_NAME_MAX } from "./limits.ts";
+
+/**
+ * How long a connection attempt waits for a lookup if it has earlier addresses to fall back on, so
+ * that slow DNS barely delays a reconnect.
+ */
+const DNS_FRESH_WAIT_MS = 100;
+/**
+ * Minimum pause between lookups of a name, each of which takes a thread of libuv's pool. After a
+ * slow lookup, the pause is as long as the lookup.
+ */
+const DNS_LOOKUP_INTERVAL_MS_MIN = 250;
+/** Maximum number of cached host names: twice the number of configured and discovered endpoints. */
+const DNS_CACHE_NAMES_MAX = 256;
+/** Maximum number of IP addresses cached per host name. Further records are ignored. */
+const DNS_ADDRESSES_PER_NAME_MAX = 16;
 
 /** Resolves with the IP addresses of a host, or rejects. */
 export type Lookup = (host: string) => Promise<readonly string[]>;

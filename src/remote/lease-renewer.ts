@@ -9,7 +9,12 @@ import type { CallId, ToNode } from "../protocol/messages.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
 import { revokeAtExit } from "../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager, type KeepAliveCall } from "../protocol/leases/lease-keep-alive.ts";
-import { REMOTE_KEEP_ALIVE_POLL_MS } from "./limits.ts";
+
+/**
+ * Maximum interval between runs of the keep-alive loop, so that it detects a machine suspend, which
+ * timers do not.
+ */
+const REMOTE_KEEP_ALIVE_POLL_MS = 1_000;
 
 /** A thread that renews leases over its own connection. */
 export interface RenewalThread {

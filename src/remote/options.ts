@@ -18,12 +18,18 @@ import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, RECIPE_TTL_MS_DEFAULT } 
 import { invalidArgument, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
-import {
-  REMOTE_CONNECT_TIMEOUT_MS_DEFAULT,
-  REMOTE_ELECTION_TIMEOUT_MS,
-  REMOTE_PING_TIMEOUT_MS_DEFAULT,
-  CONNECT_ENDPOINTS_MAX,
-} from "./limits.ts";
+
+/** Maximum number of endpoints passed to connect(). One that responds is enough, because the rest are discovered. */
+const CONNECT_ENDPOINTS_MAX = 64;
+/** Default timeout for connecting to one member, short enough to try another within the deadline of a call. */
+const REMOTE_CONNECT_TIMEOUT_MS_DEFAULT = 2_000;
+/**
+ * Default of `pingTimeoutMs`: the time after which a silent member is presumed dead and the client
+ * fails over.
+ */
+const REMOTE_PING_TIMEOUT_MS_DEFAULT = 5_000;
+/** The election timeout that connect() assumes when it checks its `ttlMs`. It is the default of both d-engine and etcd. */
+const REMOTE_ELECTION_TIMEOUT_MS = 1_000;
 
 /** The client that connect() returns. */
 export interface RemoteClient extends Client {

@@ -31,12 +31,20 @@ import { Router, type RouterListener } from "./routing/router.ts";
 import { ClientCore } from "../client/client-core.ts";
 import { createOperations } from "../client/operations.ts";
 import type { ClientSettings } from "../client/settings.ts";
-import { REMOTE_WATCHES_MAX, REMOTE_CLOSE_DRAIN_MS, DNS_INITIAL_LOOKUP_MS_MAX } from "./limits.ts";
+import { REMOTE_CLOSE_DRAIN_MS } from "./limits.ts";
 import type { RecipeHost } from "../client/scope/scope.ts";
 import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
 import type { Calls } from "../client/calls/calls.ts";
 import { traceOperations, type Propagate } from "../client/traced-operations.ts";
 import type { Tracing } from "../host/tracing.ts";
+
+/**
+ * How long the first DNS lookups may take before connectTimeoutMs starts anyway, so that a slow
+ * resolver does not use up that timeout.
+ */
+const DNS_INITIAL_LOOKUP_MS_MAX = 30_000;
+/** Maximum number of open watches per client, which bounds the memory that a leak of watches can use. */
+const REMOTE_WATCHES_MAX = 100_000;
 
 /** A remote client's injected environment. */
 export interface RemoteHost {

@@ -17,79 +17,15 @@ export const TICKET_REQUEST_BYTES = 4_096;
  * ones are not free.
  */
 export const TICKET_ITEM_BYTES = 512;
-/**
- * A connection is not read while this many of its admission tickets wait. One read could otherwise
- * open a thousand requests.
- */
-export const CONNECTION_QUEUED_TICKETS_MAX = 4;
-
-// gRPC client
-
-/**
- * Maximum number of attempts per call. A call is retried only if the server guarantees that it did
- * not process the request.
- */
-export const GRPC_CALL_ATTEMPTS_MAX = 4;
-/**
- * Maximum number of cached request header templates per connection: one per method, and more than
- * any service has.
- */
-export const GRPC_HEADER_TEMPLATES_MAX = 1024;
-/**
- * Maximum number of calls waiting for a connection with capacity. It bounds the queue when requests
- * are too small to exhaust the send memory budget.
- */
-export const GRPC_QUEUED_CALLS_MAX = 100_000;
-/**
- * Delay before the next endpoint is dialed in parallel, so that an unresponsive endpoint does not
- * cost a whole connect timeout.
- */
-export const GRPC_DIAL_STAGGER_MS = 300;
-/** Initial backoff after a failed connection attempt. Each subsequent one is GRPC_BACKOFF_FACTOR times as long. */
-export const GRPC_BACKOFF_MS_MIN = 100;
-/** Maximum backoff between connection attempts. A connection that lasted this long also resets the backoff. */
-export const GRPC_BACKOFF_MS_MAX = 10_000;
-/** Growth of the backoff after each failed attempt, as in gRPC's connection backoff protocol. */
-export const GRPC_BACKOFF_FACTOR = 1.6;
-/** Random variation of each backoff (±20%), so that clients do not all reconnect at once. */
-export const GRPC_BACKOFF_JITTER = 0.2;
 
 // gRPC defaults
 
-/** Default receive budget of one client connection, so that one server cannot exhaust the client's. */
-export const GRPC_CLIENT_CONNECTION_BYTES_DEFAULT: number = 64 << 20;
-/** Default timeout for DNS lookup, the TLS handshake and the server's SETTINGS together. */
-export const GRPC_CONNECT_TIMEOUT_MS_DEFAULT = 10_000;
-/** Default receive budget of one server connection, so that one client cannot exhaust the server's. */
-export const GRPC_SERVER_CONNECTION_BYTES_DEFAULT: number = 32 << 20;
-/** Default maximum number of running handlers, each of which holds memory. */
-export const GRPC_SERVER_CALLS_DEFAULT = 100_000;
-/** Default time for a request to arrive completely, so that a stalled one does not hold memory forever. */
-export const GRPC_REQUEST_TIMEOUT_MS_DEFAULT = 60_000;
 /** Default maximum size of a received message, as in other gRPC implementations. */
 export const GRPC_MESSAGE_BYTES_DEFAULT: number = 4 << 20;
 /** Default budget for data that peers have not accepted yet, across all connections. */
 export const GRPC_SEND_MEMORY_BYTES_DEFAULT: number = 512 << 20;
 /** Default budget for incomplete or unread messages, across all connections. */
 export const GRPC_RECEIVE_MEMORY_BYTES_DEFAULT: number = 256 << 20;
-
-// gRPC server
-
-/**
- * Initial size of the buffer for a plain HTTP/2 request body. The buffer doubles as bytes arrive,
- * so a small body costs little.
- */
-export const HTTP2_BODY_BUFFER_BYTES_MIN = 1024;
-/**
- * Queued bytes on a connection above which long responses should wait. Far below
- * `maxSendQueueBytes`, at which its streams are reset.
- */
-export const GRPC_CONGESTED_BYTES: number = 1 << 20;
-/**
- * Approximate memory overhead per call, excluding headers and messages. It is charged from the
- * call's headers until its handler ends.
- */
-export const GRPC_CALL_OVERHEAD_BYTES = 1024;
 
 // HTTP/2 output
 
@@ -98,32 +34,11 @@ export const GRPC_CALL_OVERHEAD_BYTES = 1024;
  * STREAM_WRITABLE_BYTES, the low-water mark.
  */
 export const STREAM_SEND_BYTES_HIGH = 65_536;
-/** Size of the pooled chunks in which frames are built. One holds a maximum-size frame with its header. */
-export const HTTP2_OUTPUT_CHUNK_BYTES = 32_768;
-/** Maximum number of free chunks pooled per server or client, 2 MiB in total. */
-export const HTTP2_POOLED_CHUNKS_MAX = 64;
-/**
- * Pending size at which output is flushed before the end of the event-loop iteration. Half of the
- * default `outputBytesHigh`.
- */
-export const HTTP2_EARLY_FLUSH_BYTES = 65_536;
 /**
  * Payloads up to this size are copied into the output chunk, because a separate write segment costs
  * more than the copy.
  */
 export const HTTP2_COPIED_PAYLOAD_BYTES_MAX = 8192;
-/**
- * Queued writes up to this size are copied together so that they go out in few frames. Larger ones
- * are retained without copying.
- */
-export const SEND_QUEUE_COALESCED_BYTES_MAX = 4096;
-/**
- * Initial size of a stream's coalescing buffer. Each further one doubles, so a stream with little
- * queued data holds little memory.
- */
-export const SEND_QUEUE_BUFFER_BYTES_MIN = 512;
-/** Maximum size of a stream's coalescing buffer: one full DATA frame. */
-export const SEND_QUEUE_BUFFER_BYTES_MAX = 16_384;
 /**
  * Low-water mark of a stream's send queue: a blocked stream is notified once its queue falls below
  * this. Half of STREAM_SEND_BYTES_HIGH.
@@ -134,61 +49,9 @@ export const STREAM_WRITABLE_BYTES = 32_768;
 
 /** Approximate memory overhead charged per queued message, so that empty messages count too. */
 export const QUEUED_MESSAGE_OVERHEAD_BYTES = 128;
-/**
- * From this size, a message sent to many clients is referenced rather than copied for each, so that
- * the single copy stays hot in the CPU cache.
- */
-export const ZERO_COPY_MESSAGE_BYTES_MIN = 3_072;
-/**
- * Initial size of the buffer for a message that spans frames. It grows with the bytes received, not
- * with the declared length.
- */
-export const REASSEMBLY_BUFFER_BYTES_MIN = 4096;
-/** Maximum length of an error message before percent-encoding, to stay within the peer's header size limit. */
-export const GRPC_STATUS_MESSAGE_LENGTH_MAX = 2048;
-/**
- * Maximum length of `grpc-message` after percent-encoding, which can expand a character to nine
- * bytes. It keeps trailers within the peer's header size limit.
- */
-export const GRPC_STATUS_ENCODED_LENGTH_MAX = 4096;
-
-// HPACK
-
-/**
- * Number of decoded header blocks cached per connection. The cache is searched linearly, and a busy
- * connection repeats only a few blocks.
- */
-export const HPACK_CACHED_BLOCKS_MAX = 4;
-/** Maximum size of a cached header block. A block with an RSA-signed token is about 600 bytes. */
-export const HPACK_CACHED_BLOCK_BYTES_MAX = 1_024;
-/** Up to this length, a loop compares bytes faster than a call to `Buffer.compare`. */
-export const HPACK_LOOP_COMPARE_BYTES_MAX = 64;
-/** Minimum encoded size at which the last credential is cached, so that a recurring token is not decoded again. */
-export const HPACK_CACHED_CREDENTIAL_BYTES_MIN = 48;
-/** Maximum encoded size of the cached credential, which bounds the memory that each connection retains for it. */
-export const HPACK_CACHED_CREDENTIAL_BYTES_MAX = 4_096;
-/**
- * Maximum dynamic table size that the encoder uses, even if the peer offers more. It is also the
- * initial size, so it must equal HTTP/2's default.
- */
-export const HPACK_ENCODER_TABLE_BYTES_MAX = 4096;
-/** Maximum size of a field that is added to the dynamic table, so that one field cannot evict most of the others. */
-export const HPACK_INDEXED_FIELD_BYTES_MAX = 512;
-/** Number of header names whose last value is tracked to detect repetition. The set is cleared when it is full. */
-export const HPACK_RECENT_NAMES_MAX = 64;
 
 // HTTP/2 connections
 
-/**
- * Number of recently closed streams tracked per connection, to tell late frames from protocol
- * errors. Older streams are reported as "forgotten".
- */
-export const HTTP2_CLOSED_STREAMS_MAX = 256;
-/**
- * How long a draining server waits for its PING to be acknowledged before it sends the second
- * GOAWAY anyway (RFC 9113, section 6.8).
- */
-export const HTTP2_DRAIN_PING_TIMEOUT_MS = 2000;
 /**
  * How long input is still read and discarded after a GOAWAY that closes the connection. Otherwise a
  * TCP reset could discard the GOAWAY before the peer has read it.
@@ -199,12 +62,6 @@ export const HTTP2_LINGER_MS = 500;
 
 /** Maximum length of the debug data sent or read in a GOAWAY, which ends up in error messages. */
 export const GOAWAY_REASON_BYTES_MAX = 256;
-/** Maximum number of unacknowledged PINGs, which a silent peer would otherwise accumulate. */
-export const HTTP2_PINGS_IN_FLIGHT_MAX = 16;
-/** Decompression up to this ratio is not charged, because ordinary data stays below it. */
-export const INFLATION_FREE_RATIO = 64;
-/** Decompressed bytes beyond the free ratio that count as one overhead frame. */
-export const INFLATION_BYTES_PER_CHARGE: number = 256 << 10;
 
 // HTTP/2 connections
 

@@ -18,9 +18,21 @@ import { EngineError } from "../errors.ts";
 import { FairShare, networkSource } from "../host/fair-share.ts";
 import { GrpcStatus, RpcError, type AdmissionControl, type RequestHeaders, type Ticket, type Verdict } from "../rpc/index.ts";
 import { HttpCredentials } from "./http/credentials.ts";
-import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX, UNAUTHENTICATED_STARTS_PER_ITERATION } from "./limits.ts";
 import { ANONYMOUS } from "../core/kv/auth/caller.ts";
 import { auditDenial } from "../engine/audit/audited-calls.ts";
+
+/** Maximum size of a request to a method or route that needs no credentials. A login needs less than half of it. */
+export const PUBLIC_REQUEST_BYTES_MAX = 8_192;
+/**
+ * An unauthenticated request to a protected method will be denied. Up to this size it is still
+ * decoded, so that its error is the one that etcd returns.
+ */
+export const PROTECTED_REQUEST_BYTES_MAX = 1_024;
+/**
+ * Number of unauthenticated requests started per event-loop iteration. It is small so that a flood
+ * cannot block the server thread.
+ */
+const UNAUTHENTICATED_STARTS_PER_ITERATION = 4;
 
 export interface AdmissionOptions {
   readonly backend: Backend;

@@ -9,8 +9,20 @@
 import { closeSync, openSync } from "node:fs";
 import type { Socket } from "node:net";
 import { maxOpenFiles } from "../host/node-open-files.ts";
-import { RESERVED_DESCRIPTORS_MIN, RESERVED_DESCRIPTORS_MAX, DESCRIPTOR_WARNING_INTERVAL_MS } from "./limits.ts";
 import { getSocketDescriptor } from "./node-internals.ts";
+
+/**
+ * Minimum number of file descriptors reserved for the node, which gets an eighth of the open-file
+ * limit. A node has about twenty open files, plus a few connections per peer.
+ */
+export const RESERVED_DESCRIPTORS_MIN = 32;
+/** Maximum number of file descriptors reserved for the node, so that a high open-file limit goes to clients. */
+const RESERVED_DESCRIPTORS_MAX = 256;
+/**
+ * Minimum interval between warnings about connections refused for lack of file descriptors, so that
+ * a flood does not fill the log.
+ */
+const DESCRIPTOR_WARNING_INTERVAL_MS = 60_000;
 
 /** Stands in for the descriptor of a socket that does not reveal it, at the cost of two system calls. */
 function lowestFreeDescriptor(): number {

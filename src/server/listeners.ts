@@ -16,7 +16,14 @@ import { sharePort, type ListenAddress } from "./listen-addresses.ts";
 import type { DescriptorReserve } from "./descriptor-reserve.ts";
 import type { ListenerTls } from "./serve-options.ts";
 import type { UnauthenticatedConnections } from "./unauthenticated-connections.ts";
-import { CLIENT_TLS_HANDSHAKE_TIMEOUT_MS, SNIFFING_CONNECTIONS_MAX } from "./limits.ts";
+
+/** Timeout for a client's TLS handshake, and for its first bytes on a port that serves both plaintext and TLS. */
+const CLIENT_TLS_HANDSHAKE_TIMEOUT_MS = 10_000;
+/**
+ * Maximum number of connections whose protocol is still unknown on a port that serves both
+ * plaintext and TLS. Beyond it, the oldest is closed.
+ */
+const SNIFFING_CONNECTIONS_MAX = 1_024;
 
 type Log = (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
 type TcpListenAddress = ListenAddress & { readonly kind: "tcp" };

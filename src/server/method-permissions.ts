@@ -17,7 +17,12 @@ import { candidateInterval } from "../features/locks/server/lock-queue.ts";
 import { parseTxnRequest } from "./services/txn.ts";
 import { queueRule } from "../features/queues/server/queue-services.ts";
 import type { AuthorizationMode, Rule } from "./auth/rule.ts";
-import { REMOTE_STREAM_AUTH_GRACE_MS } from "./limits.ts";
+
+/**
+ * How long a connect() stream stays open after it loses its permission, so that responses to
+ * in-flight writes arrive.
+ */
+const REMOTE_STREAM_AUTH_GRACE_MS = 800;
 
 type RuleOf<Row> = Row extends readonly [infer Kind, infer Request extends MessageName, unknown]
   ? Rule<Kind extends "bidi" ? unknown : ProtoMessage<Request>>

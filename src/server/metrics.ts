@@ -10,8 +10,12 @@ import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
 import { Total, type CallCounters } from "./call-counters.ts";
 import { CODE_NAMES, instrumentMethod } from "./instrumentation.ts";
 import { countOpenFiles, maxOpenFiles } from "../host/node-open-files.ts";
-import { METRICS_RENDER_PAUSE_MS } from "./limits.ts";
 
+/**
+ * Pause between renderings of /metrics. Rendering takes a few milliseconds and anyone may request
+ * it, so the pause limits its share of the thread.
+ */
+const METRICS_RENDER_PAUSE_MS = 20;
 const GRPC_TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
   unary: "unary",
   serverStream: "server_stream",

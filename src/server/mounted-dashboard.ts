@@ -9,7 +9,7 @@ import { ROOT } from "../core/kv/auth/auth-store.ts";
 import { createCaller, isAuthName } from "../core/kv/auth/caller.ts";
 import { USER_ROLES_MAX } from "../core/limits.ts";
 import { DashboardService } from "../dashboard/dashboard-service.ts";
-import { DASHBOARD_BODY_BYTES_MAX, DASHBOARD_CALL_TIMEOUT_MS } from "../dashboard/limits.ts";
+import { DASHBOARD_CALL_TIMEOUT_MS } from "../dashboard/limits.ts";
 import { CALL_CONTENT_TYPE } from "../dashboard/protocol.ts";
 import type { DashboardExchange } from "../dashboard/static-files.ts";
 import type { Viewer } from "../dashboard/viewer.ts";
@@ -22,6 +22,9 @@ import { checkDashboardOrigin } from "./http/dashboard-routes.ts";
 import { parseRequestTarget, type HttpCall } from "./http/http-call.ts";
 import { respondError } from "./http/http-errors.ts";
 import { checkRequestOrigin } from "./http/origin-guard.ts";
+
+/** Maximum size of a call. A value of the default maximum size takes half of this as base64. */
+export const DASHBOARD_BODY_BYTES_MAX: number = 4 << 20;
 
 /** Who is using the dashboard, and what that user may do. */
 export interface DashboardGrant {

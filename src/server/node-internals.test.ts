@@ -6,8 +6,7 @@ import { createServer, type Server } from "node:http";
 import { connect, Socket, type AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
-import { DescriptorReserve } from "./descriptor-reserve.ts";
-import { RESERVED_DESCRIPTORS_MIN } from "./limits.ts";
+import { DescriptorReserve, RESERVED_DESCRIPTORS_MIN } from "./descriptor-reserve.ts";
 import { allowHalfClose, getSocketDescriptor, stopParsing } from "./node-internals.ts";
 
 const REQUEST = "GET / HTTP/1.1\r\nhost: a\r\n\r\n";

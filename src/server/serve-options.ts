@@ -13,19 +13,25 @@ import { usableMemory } from "../host/node-memory.ts";
 import { HTTP2_LIMITS } from "../rpc/index.ts";
 import { validateAdvertisedUrls } from "./advertised-urls.ts";
 import { isLocalListenAddress, parseListenAddress, type ListenAddress } from "./listen-addresses.ts";
-import {
-  SERVER_REQUEST_BYTES_CEILING,
-  SERVER_CONNECTIONS_DEFAULT,
-  SERVER_CONNECTIONS_CEILING,
-  SERVER_STREAMS_DEFAULT,
-  WIRE_REQUEST_BYTES_MAX,
-  LISTEN_ADDRESSES_MAX,
-  CONCURRENT_STREAMS_CEILING,
-  SERVER_THREADS_MAX,
-  SERVER_THREADS_DEFAULT_MAX,
-  WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
-} from "./limits.ts";
+import { CONCURRENT_STREAMS_CEILING, SERVER_THREADS_MAX } from "./limits.ts";
 import { findTracing } from "../host/node-tracing.ts";
+
+/** Idle time after which a watch that requested progress notifications gets one. Same default as etcd. */
+const WATCH_PROGRESS_NOTIFY_MS_DEFAULT = 600_000;
+/** Largest `maxRequestBytes`. A request is buffered completely before it is decoded. */
+const SERVER_REQUEST_BYTES_CEILING = 64 << 20;
+/** Default maximum number of client connections, each of which holds a file descriptor and buffers. */
+const SERVER_CONNECTIONS_DEFAULT = 20_000;
+/** Largest `maxConnections`, about the most file descriptors that Linux allows a process by default. */
+const SERVER_CONNECTIONS_CEILING = 1_000_000;
+/** Default maximum number of streams per connection. A client multiplexes all its calls on one connection. */
+const SERVER_STREAMS_DEFAULT = 10_000;
+/** Default of `maxRequestBytes`: etcd's maximum request size of 1.5 MiB plus 512 KiB of overhead. */
+const WIRE_REQUEST_BYTES_MAX = 2_097_152;
+/** Maximum number of listen addresses, the same as the number of client URLs that a member can advertise. */
+const LISTEN_ADDRESSES_MAX = 16;
+/** Maximum number of server threads when `serverThreads` is not set, however many CPU cores there are. */
+const SERVER_THREADS_DEFAULT_MAX = 8;
 
 /** A server's TLS configuration. */
 export interface ServerTlsOptions {

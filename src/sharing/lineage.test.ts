@@ -3,8 +3,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
-import { LINEAGE_NODES_MAX } from "./limits.ts";
-import { extendLineage, readLineage } from "./lineage.ts";
+import { LINEAGE_NODES_MAX, extendLineage, readLineage } from "./lineage.ts";
 
 test("the lineage survives a torn line, and keeps its newer half when it is full", () => {
   const directory = temporaryDirectory();

@@ -6,7 +6,9 @@ import { join } from "node:path";
 import { readFileSync, renameSync, writeFileSync } from "../host/node-files.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { randomId } from "../host/random.ts";
-import { LINEAGE_NODES_MAX } from "./limits.ts";
+
+/** Nodes in the lineage file, after which its older half is dropped. An engine that sleeps through that many takeovers fails. */
+export const LINEAGE_NODES_MAX = 2_000;
 
 const fileOf = (dataDir: string): string => join(dataDir, "lineage");
 

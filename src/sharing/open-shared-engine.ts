@@ -23,11 +23,24 @@ import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
-import { ENGINES_PER_PROCESS_MAX, OWNER_DENIALS_MAX, OWNER_POLL_MS, OWNER_WAIT_MS } from "./limits.ts";
+import { OWNER_POLL_MS } from "./limits.ts";
 import { acquireLocalEngines, type LocalEngine, type LocalEngines } from "./local-engines.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
 import { isOwnDirectory, openOwner, removeIfEmpty, tryBecomeOwner } from "./ownership.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
+
+/**
+ * How long Engine.open waits for a process that is starting or stopping the node, unless
+ * `waitForDirMs` is longer. It covers the recovery of the largest data directory.
+ */
+const OWNER_WAIT_MS = 120_000;
+/** Consecutive denials after which the owner counts as another user's. A race to create the user's secret can cause a few. */
+const OWNER_DENIALS_MAX = 20;
+/**
+ * Maximum number of separate engines that one process has on one directory. Hot reloading opens one
+ * per edit and closes none, so further calls of Engine.open return the newest again.
+ */
+export const ENGINES_PER_PROCESS_MAX = 16;
 
 /** Adds the environment and the signals of the process to openSharedEngine(). */
 export async function openApplicationEngine(input?: OpenOptions): Promise<Engine> {

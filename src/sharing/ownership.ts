@@ -21,9 +21,17 @@ import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
 import { Succession } from "../protocol/processes/succession.ts";
 import { lockOnThisHost, type DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { VERSION } from "../version.ts";
-import { DEAD_OWNER_WAIT_MS, ELECTION_ATTEMPTS_MAX, OWNER_POLL_MS } from "./limits.ts";
+import { OWNER_POLL_MS } from "./limits.ts";
 import type { NodeOptionValues } from "./node-options.ts";
 import { LeaseReaper } from "./process-leases.ts";
+
+/** Attempts at an election on Windows, which denies access to a directory or file while another process deletes or scans it. */
+const ELECTION_ATTEMPTS_MAX = 100;
+/**
+ * How long a new owner waits for the data directory's lock after a crash. The kernel closes the
+ * sockets of a killed process one at a time.
+ */
+const DEAD_OWNER_WAIT_MS = 1_000;
 
 /**
  * Creates the directory if its parent exists. Resolves with undefined if another process has won.

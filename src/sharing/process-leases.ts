@@ -21,9 +21,19 @@ import { checkLivenessSocket, openLivenessSocket, type LivenessSocket } from "..
 import { checkProcess, ownProcessIdentity, type ProcessIdentity, type ProcessState } from "../host/node-process-identity.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
 import { randomSecret, type Random } from "../host/random.ts";
-import { EXIT_CHECK_MS_MAX, EXIT_CHECK_MS_MIN, LEASE_IDS_PER_SECRET, REVOCATIONS_IN_FLIGHT_MAX } from "./limits.ts";
 import { readFileSync, rmSync, writeFileSync } from "../host/node-files.ts";
 
+/** First interval between checks for dead processes after a connection has closed, which precedes the exit only slightly. */
+const EXIT_CHECK_MS_MIN = 5;
+/** The interval doubles up to this. It applies to a process that outlives its connection. */
+const EXIT_CHECK_MS_MAX = 1_000;
+/**
+ * Counter values that a process encrypts under one secret. An unrelated lease ID decrypts to one of
+ * them with probability 2^-40.
+ */
+const LEASE_IDS_PER_SECRET = 2 ** 24;
+/** Maximum number of concurrent revocations, so that they leave capacity for the application's calls. */
+const REVOCATIONS_IN_FLIGHT_MAX = 256;
 const RECORD_NAME = /^leases-([\da-f]{32})\.json$/;
 
 const recordPath = (directory: string, secret: string): string => `${directory}/leases-${secret}.json`;

@@ -23,7 +23,16 @@ import type { ProcessConnection } from "../remote/local/process-connection.ts";
 import type { Router } from "../remote/routing/router.ts";
 import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { AttachedData } from "./attached-data.ts";
-import { LEASE_THREAD_IDLE_MS, STANDBY_HEAD_START_MS, TAKEOVER_RETRY_MS } from "./limits.ts";
+
+/**
+ * How long the other processes leave a takeover to the standby, which needs about 20 ms to win the
+ * election. It adds to the pause if the standby is blocked or has died too.
+ */
+const STANDBY_HEAD_START_MS = 50;
+/** Delay after a failed takeover, during which another process may succeed, for example one with a newer version. */
+const TAKEOVER_RETRY_MS = 1_000;
+/** An attached engine stops its lease renewal thread after this long without leases. */
+const LEASE_THREAD_IDLE_MS = 30_000;
 
 export interface Successor {
   /** Starts the node in this process, or resolves with undefined if another is doing so. `onElected` may throw to prevent it. */

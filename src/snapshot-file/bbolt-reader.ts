@@ -18,13 +18,16 @@ import {
   DEVELOPMENT_MAGIC,
   SNAPSHOT_FILE_VERSION,
 } from "./format.ts";
-import {
-  BBOLT_DEPTH_MAX,
-  BBOLT_FILE_BYTES_MAX,
-  BBOLT_NODE_BYTES_MAX,
-  BBOLT_PAGE_BYTES_MAX,
-  BBOLT_PAGE_BYTES_MIN,
-} from "./limits.ts";
+import { BBOLT_PAGE_BYTES_MAX } from "./limits.ts";
+
+/** The range of page sizes that are read. bbolt uses the memory page size of the machine that created the file. */
+const BBOLT_PAGE_BYTES_MIN = 1_024;
+/** Maximum size of a page with its overflow. bbolt does not split a leaf of four entries, each of which may have 16 MiB. */
+const BBOLT_NODE_BYTES_MAX = 128 << 20;
+/** Maximum depth of a tree. Every branch has at least two children, so no file within the size limit is deeper. */
+const BBOLT_DEPTH_MAX = 32;
+/** Maximum size of a file, which is the address space of the table that it is loaded into. */
+const BBOLT_FILE_BYTES_MAX = 2 ** 35;
 
 export interface RandomAccessFile {
   readonly size: number;

@@ -15,7 +15,10 @@ import {
   PAGE_LEAF,
   PAGE_META,
 } from "./format.ts";
-import { BBOLT_PAGE_BYTES, SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
+import { SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
+
+/** The page size of the files that are written, which is that of etcd on Linux. */
+const BBOLT_PAGE_BYTES = 4_096;
 
 /** A computation that yields after each slice of work. */
 export type SlicedWork<T = void> = Generator<void, T>;

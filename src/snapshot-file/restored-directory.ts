@@ -8,9 +8,11 @@ import { join } from "node:path";
 import { decodeJson } from "../host/text.ts";
 import { MalformedMessage } from "../wire/codec/malformed-message.ts";
 import { forEachField } from "./auth-messages.ts";
-import { ETCD_WAL_READ_BYTES } from "./limits.ts";
 import { OpenFile } from "./snapshot-input.ts";
 import { openSync } from "../host/node-files.ts";
+
+/** Bytes read from etcd's WAL. `etcdutl snapshot restore` writes a few hundred per member. */
+const ETCD_WAL_READ_BYTES = 1 << 20;
 
 export interface EtcdMember {
   readonly name: string;

@@ -9,8 +9,11 @@ import { asEngineError, invalidArgument } from "../errors.ts";
 import { Cancellation } from "../host/cancellation.ts";
 import { readBboltMeta, type RandomAccessFile, corruptSnapshotError } from "./bbolt-reader.ts";
 import { FILE_DIGEST_BYTES } from "./format.ts";
-import { SNAPSHOT_READ_STEP_BYTES, SPOOL_MEMORY_BYTES_MAX, BBOLT_PAGE_BYTES_MAX } from "./limits.ts";
+import { SNAPSHOT_READ_STEP_BYTES, BBOLT_PAGE_BYTES_MAX } from "./limits.ts";
 import { openSync, unlinkSync, writeFileSync, createReadStream } from "../host/node-files.ts";
+
+/** A stream of up to this size is read into memory. A longer one is spooled to a temporary file. */
+export const SPOOL_MEMORY_BYTES_MAX: number = 32 << 20;
 
 /** A stream of bytes, or the path of a file. */
 export type SnapshotInput = AsyncIterable<Uint8Array> | string | URL;

@@ -48,14 +48,13 @@ import {
   UNVERSIONED_BUCKET,
   UNVERSIONED_KEYS,
 } from "./format.ts";
-import {
-  BBOLT_PAGE_BYTES_MAX,
-  ETCD_LEASE_TTL_SECONDS_MAX,
-  SNAPSHOT_READ_STEP_BYTES,
-  SNAPSHOT_WARNINGS_MAX,
-  SNAPSHOT_DESCRIPTION_BYTES_MAX,
-} from "./limits.ts";
+import { BBOLT_PAGE_BYTES_MAX, ETCD_LEASE_TTL_SECONDS_MAX, SNAPSHOT_READ_STEP_BYTES } from "./limits.ts";
 import { readUnversionedHeader } from "./unversioned-bucket.ts";
+
+/** Maximum number of warnings that are reported for one file. */
+const SNAPSHOT_WARNINGS_MAX = 20;
+/** Bytes of a description that are parsed. A valid one has about 150. */
+const SNAPSHOT_DESCRIPTION_BYTES_MAX = 65_536;
 
 export interface SnapshotFileOptions {
   readonly random: Random;

@@ -27,9 +27,11 @@ import {
   writeUint64BE,
   SNAPSHOT_FILE_VERSION,
 } from "./format.ts";
-import { ETCD_LEASE_TTL_SECONDS_MAX, EXTRA_CHUNK_BYTES, SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
+import { ETCD_LEASE_TTL_SECONDS_MAX, SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
 import { unversionedBucket } from "./unversioned-bucket.ts";
 
+/** Size of the values into which the extra bucket's byte strings are split. */
+const EXTRA_CHUNK_BYTES = 65_536;
 const RADIX = 2_048;
 /** A pass of the sort does far less work per entry than the other steps. */
 const SORT_STEP_ENTRIES = 8 * SNAPSHOT_PLAN_STEP_ENTRIES;

@@ -14,9 +14,12 @@ import { EngineError } from "../errors.ts";
 import { HAS_EXCLUSIVE_OPEN, openExclusively, type ExclusiveFile } from "../host/node-exclusive-open.ts";
 import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/node-process-identity.ts";
 import type { Random } from "../host/random.ts";
-import { DIRECTORY_LOCK_CANDIDATE_POLL_MS, DIRECTORY_LOCK_CANDIDATE_WAIT_MS, DIRECTORY_LOCK_HOLDER_POLL_MS } from "./limits.ts";
+import { DIRECTORY_LOCK_CANDIDATE_POLL_MS, DIRECTORY_LOCK_CANDIDATE_WAIT_MS } from "./limits.ts";
 import { findSocketHolder, inUseError, lockPipe, lockSocket, removeLockFile } from "./socket-lock.ts";
 import { readFileSync, writeFileSync } from "../host/node-files.ts";
+
+/** How often the holder is polled while waiting for the data directory to be released. */
+const DIRECTORY_LOCK_HOLDER_POLL_MS = 100;
 
 export interface DataDirectoryLock {
   /** Set if the platform's exclusive open does not work here, so that a weaker lock is in use. */

@@ -21,14 +21,13 @@ import { connectTcp, createHash, createTcpServer } from "../host/node-builtins.t
 import { EngineError } from "../errors.ts";
 import { checkLockHost, isOnNetworkFileSystem, recordLockHost } from "./lock-host.ts";
 import { randomId, type Random } from "../host/random.ts";
-import {
-  DIRECTORY_LOCK_PROBE_TIMEOUT_MS,
-  DIRECTORY_LOCK_CANDIDATE_WAIT_MS,
-  DIRECTORY_LOCK_CANDIDATE_POLL_MS,
-  DIRECTORY_LOCK_RESPONSE_BYTES_MAX,
-} from "./limits.ts";
+import { DIRECTORY_LOCK_CANDIDATE_WAIT_MS, DIRECTORY_LOCK_CANDIDATE_POLL_MS } from "./limits.ts";
 import { openSocketAddress } from "../host/node-socket-directory.ts";
 
+/** Timeout for a lock holder to send its PID. One that does not respond is still alive and counts as the holder. */
+const DIRECTORY_LOCK_PROBE_TIMEOUT_MS = 1000;
+/** Maximum size of a lock holder's response, which is a line of JSON with its PID and state. */
+const DIRECTORY_LOCK_RESPONSE_BYTES_MAX = 256;
 const SOCKET_NAME = /^lock-([0-9a-f]{16})\.sock$/;
 
 interface Holder {

@@ -17,13 +17,22 @@ import { HEALTHY_LINK } from "./simulated/sim-network.ts";
 import { WALL_EPOCH_MS } from "./simulated/sim-process.ts";
 import { decodeRaftMessage } from "../transport/message-codec.ts";
 import { TimeDriver } from "./simulated/time-driver.ts";
-import {
-  TEST_CLUSTER_LOG_TERMS_MAX,
-  TEST_CLUSTER_NODES_MAX,
-  TEST_CLUSTER_WAIT_MS_MIN,
-  TEST_CLUSTER_WAIT_ELECTIONS,
-} from "./limits.ts";
 import { preloadInspection } from "../engine/metrics/lazy-metrics.ts";
+
+/** Maximum number of log entries whose terms inspect() returns. */
+const TEST_CLUSTER_LOG_TERMS_MAX = 64;
+/** Maximum number of nodes in a test cluster, which are named n1 to n9. */
+const TEST_CLUSTER_NODES_MAX = 9;
+/**
+ * leader() and settle() time out after this long, or after TEST_CLUSTER_WAIT_ELECTIONS election
+ * timeouts if that is longer.
+ */
+const TEST_CLUSTER_WAIT_MS_MIN = 120_000;
+/**
+ * Number of election timeouts that leader() and settle() wait at least, so that their deadline
+ * scales with a long election timeout.
+ */
+const TEST_CLUSTER_WAIT_ELECTIONS = 30;
 
 export interface TestClusterOptions {
   /** 1 to 9 nodes, named n1, n2 and so on. Default: 3. */

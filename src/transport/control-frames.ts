@@ -10,7 +10,11 @@ import { isCount } from "../core/count.ts";
 import { isMemberId } from "../core/raft/configuration-codec.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Hello } from "./transport.ts";
-import { HELLO_TEXT_BYTES_MAX, HELLO_REJECTION_LENGTH_MAX } from "./limits.ts";
+
+/** Maximum size of each string in a handshake, which comes from an unauthenticated peer. */
+const HELLO_TEXT_BYTES_MAX = 4096;
+/** Maximum length of the reason for rejecting a handshake, which is shown to users. */
+const HELLO_REJECTION_LENGTH_MAX = 1000;
 
 /** Which of a member's two connections this is. */
 export type ConnectionPurpose = "consensus" | "snapshot";

@@ -15,7 +15,7 @@ import { networkSource } from "../host/fair-share.ts";
 import { listenAt, machineAddresses } from "../host/node-listener.ts";
 import { sniffTls } from "../host/tls-sniffer.ts";
 import { PeerConnection } from "./peer-connection.ts";
-import { PEER_TCP_KEEP_ALIVE_MS, INBOUND_SILENCE_FACTOR, REJECTED_SUBJECT_LENGTH_MAX } from "./limits.ts";
+import { PEER_TCP_KEEP_ALIVE_MS } from "./limits.ts";
 import type { FrameLane } from "./frame.ts";
 import { decodeControl, encodeControlResponse, type ControlFrame, type ConnectionPurpose } from "./control-frames.ts";
 import { checkProtocol, type PeerContext } from "./outbound-connection.ts";
@@ -32,6 +32,11 @@ import {
 import { describeSocketError } from "./socket-errors.ts";
 import type { ReturnPath } from "./return-path.ts";
 import type { Hello } from "./transport.ts";
+
+/** A rejected certificate's subject is truncated to this length in reports. */
+const REJECTED_SUBJECT_LENGTH_MAX = 200;
+/** The accepting side tolerates silence this many times longer than the dialing side, which sends the pings. */
+const INBOUND_SILENCE_FACTOR = 3;
 
 interface ListenerOwner {
   /** Called when a member's handshake is accepted. `ip` is its source address, if it has one. */

@@ -21,13 +21,19 @@ import { nextBackoff, withJitter } from "../host/backoff.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import type { FrameLane } from "./frame.ts";
 import { commonProtocol, decodeControl, type ConnectionPurpose } from "./control-frames.ts";
-import { type TransportLimits, DIAL_BACK_TIMEOUT_MS, PEER_ADVERTISED_ENDPOINTS_MAX } from "./limits.ts";
+import { PEER_ADVERTISED_ENDPOINTS_MAX, type TransportLimits } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
 import { sendScouts } from "./scouts.ts";
 import { explainClosed, isHandshakeRejection } from "./socket-errors.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import { PROVISIONAL_REJECTION, type Hello, type Lane, type TransportEvents } from "./transport.ts";
+
+/**
+ * Timeout for the first dial back to a peer that connected from an unexpected address. Short,
+ * because the address is only a guess.
+ */
+const DIAL_BACK_TIMEOUT_MS = 1_000;
 
 /** Context shared by all of a transport's connections. */
 export interface PeerContext {

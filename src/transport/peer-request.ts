@@ -10,8 +10,14 @@ import { decodeControl, encodeControlRequest } from "./control-frames.ts";
 import { toDialTargets, type PeerContext } from "./outbound-connection.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import { explainClosed } from "./socket-errors.ts";
-import { PEER_RESPONSE_BYTES_MAX, SCOUTS_MAX } from "./limits.ts";
+import { SCOUTS_MAX } from "./limits.ts";
 import { sendScouts } from "./scouts.ts";
+
+/**
+ * Maximum size of a response to a bootstrap or join request. It may list 64 members, each with a
+ * name and an address of 1,024 characters, at up to three bytes per character.
+ */
+const PEER_RESPONSE_BYTES_MAX = 1 << 20;
 
 export type RequestContext = Pick<PeerContext, "clock" | "random" | "limits" | "resolver" | "tls">;
 

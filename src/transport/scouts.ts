@@ -4,8 +4,11 @@
  */
 import type { Socket } from "node:net";
 import type { Clock } from "../host/clock.ts";
-import { SCOUT_DELAY_MS, SCOUTS_MAX } from "./limits.ts";
+import { SCOUTS_MAX } from "./limits.ts";
 import { dial, type DialTarget } from "./peer-tls.ts";
+
+/** The head start of a dial over the scouts to a peer's other addresses. Short, because a scout that loses costs only a SYN. */
+const SCOUT_DELAY_MS = 25;
 
 /** Calls `onFound` if one of the alternatives accepts a connection before `socket` has connected. Returns a function that cancels. */
 export function sendScouts(

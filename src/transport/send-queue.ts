@@ -10,14 +10,19 @@
  */
 import type { Socket } from "node:net";
 import { PEER_FRAME_HEADER_BYTES, writeFrameHeader, type FrameLane } from "./frame.ts";
-import {
-  type TransportLimits,
-  SEND_COPY_BYTES_MAX,
-  SEND_CHUNK_BYTES_MAX,
-  CONTROL_LANE_BYTES_MAX,
-  QUEUED_FRAME_OVERHEAD_BYTES,
-} from "./limits.ts";
+import type { TransportLimits } from "./limits.ts";
 
+/**
+ * Frame parts up to this size are coalesced with the headers into one buffer. Larger parts go to
+ * the socket without copying.
+ */
+const SEND_COPY_BYTES_MAX = 2048;
+/** Size of the buffers in which small parts are coalesced. */
+const SEND_CHUNK_BYTES_MAX = 16 << 10;
+/** Limit on the bytes queued in the control lane. It fits a ping and a pong. */
+const CONTROL_LANE_BYTES_MAX = 1024;
+/** Overhead charged per queued frame, so that a very large number of small frames also reaches the lane's limit. */
+const QUEUED_FRAME_OVERHEAD_BYTES = 64;
 /** The lanes, in priority order. */
 const LANE_ORDER: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
 const SETTLED = Promise.resolve();

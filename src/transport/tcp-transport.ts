@@ -18,14 +18,7 @@ import {
   type MemberEndpoint,
 } from "../host/address.ts";
 import { assert } from "../core/assert.ts";
-import {
-  TRANSPORT_LIMITS,
-  type TransportLimits,
-  LISTEN_RESOLVE_TIMEOUT_MS,
-  TRANSPORT_CLOSE_MS_MAX,
-  PEER_ADVERTISED_ENDPOINTS_MAX,
-  DIAL_ONLY_BACKOFF_MS_MAX,
-} from "./limits.ts";
+import { TRANSPORT_LIMITS, PEER_ADVERTISED_ENDPOINTS_MAX, DIAL_ONLY_BACKOFF_MS_MAX, type TransportLimits } from "./limits.ts";
 import { Listener } from "./listener.ts";
 import { OutboundConnection, type PeerContext, type InboundDial } from "./outbound-connection.ts";
 import { PeerResolver } from "./peer-resolver.ts";
@@ -34,6 +27,14 @@ import { sendPeerRequest } from "./peer-request.ts";
 import { ReturnPath } from "./return-path.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane, PeerAddress, PeerTraffic, Transport, TransportEvents } from "./transport.ts";
+
+/**
+ * Safeguard timeout for closing the listener. All sockets are destroyed first, so closing normally
+ * takes one event-loop iteration.
+ */
+const TRANSPORT_CLOSE_MS_MAX = 900;
+/** Timeout for resolving the host in the peer listen address. */
+const LISTEN_RESOLVE_TIMEOUT_MS = 5000;
 
 export interface TcpTransportOptions {
   /**

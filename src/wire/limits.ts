@@ -1,29 +1,12 @@
-/** Limits and timeouts of src/wire. */
-
-// Tokens
+/** The limits and timeouts that several files of src/wire share. */
 
 /**
  * Maximum length of a token, including a "Bearer " prefix. With the other headers it fits in the 16
  * KiB of a request head.
  */
 export const TOKEN_LENGTH_MAX = 15_360;
-
-// Codecs
-
-/**
- * Size from which a bytes field is base64-encoded directly into the JSON output, which avoids three
- * more copies as strings.
- */
-export const JSON_LARGE_FIELD_BYTES_MIN = 1_024;
-/** Maximum nesting depth of JSON objects: more than any valid message needs, yet cheap to track. */
-export const JSON_NESTING_MAX = 1_000;
 /** Maximum nesting depth of a protobuf message, in binary or JSON form. It bounds the recursion of the decoders. */
 export const MESSAGE_NESTING_MAX = 100;
-/** Maximum nesting depth of unknown protobuf groups. It bounds the recursion that skips them. */
-export const PROTO_GROUP_NESTING_MAX = 32;
-
-// Requests
-
 /** Maximum number of keys in one read. */
 export const READ_KEYS_MAX = 65_536;
 /**
@@ -31,9 +14,6 @@ export const READ_KEYS_MAX = 65_536;
  * the wire but hundreds once decoded, so a byte limit bounds neither CPU nor memory.
  */
 export const REQUEST_FIELDS_MAX = 512;
-
-// Remote clients
-
 /**
  * Maximum number of in-flight requests per connect() stream, not counting watches. Client and
  * member must agree on it.

@@ -8,14 +8,7 @@ import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { dashboard, type DashboardGrant } from "d-engine/dashboard";
-import {
-  DASHBOARD_BODY_BYTES_MAX,
-  DASHBOARD_BULK_CALLS_MAX,
-  DASHBOARD_PAGE_JOBS,
-  DASHBOARD_PAGE_ROWS,
-  DASHBOARD_SCAN_PAGES_MAX,
-  DASHBOARD_USER_CALLS_MAX,
-} from "../../src/dashboard/limits.ts";
+import { DASHBOARD_PAGE_ROWS } from "../../src/dashboard/limits.ts";
 import {
   CALL_CONTENT_TYPE,
   type DashboardCalls,
@@ -29,6 +22,9 @@ import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users
 import { startServed } from "../../src/server/test/wire.ts";
 import { APPLICATIONS, listen, openMemoryEngine } from "./applications.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { DASHBOARD_BULK_CALLS_MAX, DASHBOARD_USER_CALLS_MAX } from "../../src/dashboard/dashboard-service.ts";
+import { DASHBOARD_PAGE_JOBS, DASHBOARD_SCAN_PAGES_MAX } from "../../src/features/queues/dashboard/queue-requests.ts";
+import { DASHBOARD_BODY_BYTES_MAX } from "../../src/server/mounted-dashboard.ts";
 
 type Headers = Readonly<Record<string, string>>;
 type ParamsOf<Calls> = { readonly [Name in keyof Calls & keyof DashboardCalls]: DashboardCalls[Name][0] };

@@ -8,10 +8,10 @@ import { dEnginePlugin } from "d-engine/fastify";
 import { serve } from "d-engine/server";
 import { fastify } from "fastify";
 import { until } from "../../src/host/test/until.ts";
-import { ENGINES_PER_PROCESS_MAX } from "../../src/sharing/limits.ts";
 import { connect as connectHttp2 } from "node:http2";
 import { once } from "node:events";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { ENGINES_PER_PROCESS_MAX } from "../../src/sharing/open-shared-engine.ts";
 
 const TIMEOUT = { timeout: 120_000 };
 

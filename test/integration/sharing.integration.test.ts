@@ -27,8 +27,8 @@ import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { connectPrivately, PrivateListener } from "../../src/host/node-private-socket.ts";
 import { until } from "../../src/host/test/until.ts";
 import { encodeProcessFrame, ProcessFrameReader } from "../../src/protocol/processes/process-frames.ts";
-import { ENGINES_PER_PROCESS_MAX } from "../../src/sharing/limits.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { ENGINES_PER_PROCESS_MAX } from "../../src/sharing/open-shared-engine.ts";
 
 const root = temporaryDirectory();
 const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));

@@ -3,13 +3,13 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isKey } from "../../src/client/validation.ts";
-import { LOCK_QUEUE_PAGE_KEYS } from "../../src/client/scope/limits.ts";
 import { Servers } from "../../src/server/test/servers.ts";
 import { connectForTest, FAST_ETCD_FLAGS, TESTED_ETCDS } from "../../src/remote/test/clients.ts";
 import { ROOT_CREDENTIALS } from "../../src/remote/test/users.ts";
 import { checkFailover } from "../../src/remote/test/failover.ts";
 import { runAuthScenario } from "../../src/remote/test/auth-scenario.ts";
 import { skipWithout } from "../../src/server/test/wire.ts";
+import { LOCK_QUEUE_PAGE_KEYS } from "../../src/features/locks/limits.ts";
 
 if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() });
 

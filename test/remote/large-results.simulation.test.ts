@@ -8,8 +8,8 @@ import { until } from "../../src/host/test/until.ts";
 import { Engine, type Client } from "../../src/index.ts";
 import { startServed } from "../../src/server/test/wire.ts";
 import { connectForTest, startRelay } from "../../src/remote/test/clients.ts";
-import { SPOOL_MEMORY_BYTES_MAX } from "../../src/snapshot-file/limits.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { SPOOL_MEMORY_BYTES_MAX } from "../../src/snapshot-file/snapshot-input.ts";
 
 const TEST_TIMEOUT = { timeout: 300_000 };
 const LONG_TIMEOUTS = { timeoutMs: 120_000 };

@@ -17,11 +17,11 @@ import { fieldsOf, fieldTypeOf } from "../../src/wire/schema/messages.ts";
 import { gatewayPathsOf } from "../../src/wire/schema/services.ts";
 import { UNAUTHENTICATED_MESSAGES_MAX } from "../../src/rpc/index.ts";
 import { grpcMessage } from "../../src/rpc/test/raw-peer.ts";
-import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX } from "../../src/server/limits.ts";
 import { ROUTE_REQUESTS } from "../../src/server/test/auth/route-cases.ts";
 import { RPCS, type Call } from "../../src/server/test/auth/transports.ts";
 import type { Cost } from "../../src/server/test/measured-server.ts";
 import { compiledUrl } from "../support/paths.ts";
+import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX } from "../../src/server/admission.ts";
 
 const WITH_TIMEOUT = { timeout: 300_000 };
 const REQUEST_BYTES_MAX = 256 << 10;

@@ -1,11 +1,11 @@
 /** Crashes, bad rollouts and pairs, none of which may need an operator. Each scenario rejects if a guarantee is violated. */
 import assert from "node:assert/strict";
 import { MEMBERS_MAX } from "../../src/core/limits.ts";
-import { STALLED_VOTER_BACKOFF_MS_MAX } from "../../src/node/limits.ts";
 import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import type { DeploymentOptions, SimDeployment, SimReplica } from "./discovery-deployment.ts";
 import { deploy as deployAnywhere, expectRoles, expectWaiting, withBucket } from "./discovery-scenarios.ts";
 import type { Scenarios } from "./scenario-tests.ts";
+import { STALLED_VOTER_BACKOFF_MS_MAX } from "../../src/node/membership/peer-liveness.ts";
 
 /** A crash kills only the process, so its address refuses connections. */
 export async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {

@@ -2,12 +2,12 @@
  * Named partial plans, each of which focuses the simulation on one area. Each mutant specifies the
  * profile that catches it quickly.
  */
-import { AUTH_CACHE_STALE_MS_MAX } from "../../src/engine/limits.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
 import type { NetworkPlan, SwarmProfile } from "./fault-plan.ts";
 import type { PermissionPlan } from "./workloads/permission-workload.ts";
 import type { TxnPlan } from "./workloads/txn-workload.ts";
 import type { WorkloadOptions } from "./workloads/workload.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "../../src/engine/auth/auth-cache.ts";
 
 const CALM: NetworkPlan = { lossRate: 0, duplicateRate: 0, reorderRate: 0, delayMaxMs: 0.6 };
 

@@ -1,6 +1,8 @@
 /** An object store: S3, a directory, or the simulator's. Names are relative to the prefix of its URL. */
 import { overLimitError } from "../../errors.ts";
-import { BACKUP_OBJECTS_MAX } from "../limits.ts";
+
+/** Maximum number of objects that a restore lists, each of which takes a few hundred bytes of memory. It covers 90 days of increments. */
+const BACKUP_OBJECTS_MAX = 4_000_000;
 
 export interface ListedObject {
   readonly name: string;

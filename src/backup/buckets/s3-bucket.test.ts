@@ -9,9 +9,9 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
-import { S3_CONDITIONS_RECHECK_MS } from "../limits.ts";
 import { createCredentialsLoader, resolveBucketAddress, type Variables } from "./bucket-environment.ts";
 import { openBucket } from "./open-bucket.ts";
+import { S3_CONDITIONS_RECHECK_MS } from "./s3-bucket.ts";
 
 type Rejection = readonly [status: number, code?: string, headers?: OutgoingHttpHeaders];
 
@@ -162,6 +162,20 @@ test("a server that does not implement conditions gets plain uploads, and is ask
   rejection = [412];
   time.aheadMs = S3_CONDITIONS_RECHECK_MS;
   assert.equal(await bucket.create("a", BODY), false);
+});
+
+test("a read is repeated if the server closes its pooled connection, and a write is not", async (context) => {
+  let isClosing = false;
+  const { open, requests } = await serve(context, ({ socket }) => {
+    if (isClosing) socket.destroy();
+    return (isClosing = false);
+  });
+  const bucket = open();
+  await bucket.has("a");
+  isClosing = true;
+  assert.deepEqual([await bucket.has("a"), requests.length], [true, 3]);
+  isClosing = true;
+  await assert.rejects(bucket.create("a", BODY), { code: "UNAVAILABLE" });
 });
 
 test("a proxy's rejection is not taken for the server's response, and close() ends a tunnel that is being opened", async (context) => {

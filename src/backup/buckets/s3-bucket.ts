@@ -11,19 +11,25 @@ import { AwsV4Signer } from "aws4fetch";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Clock, raceTimer } from "../../host/clock.ts";
 import type { ProxyVariables } from "../../host/node-proxy.ts";
-import {
-  BACKUP_OBJECT_BYTES_MAX,
-  S3_CHUNK_BYTES_MIN,
-  S3_CLOCK_SKEW_MS,
-  S3_CONDITIONS_RECHECK_MS,
-  S3_CORRECTIONS_MAX,
-  S3_CREDENTIALS_REFRESH_MS,
-  S3_STALL_MS,
-  S3_WRITE_BYTES,
-} from "../limits.ts";
+import { BACKUP_OBJECT_BYTES_MAX } from "../limits.ts";
 import { isS3Region, type S3Credentials } from "../options.ts";
 import { checkListingSize, type Bucket, type ListedObject } from "./bucket.ts";
 import { S3Connections } from "./s3-connections.ts";
+
+/** A request fails once it has made no progress for this long. There is no limit on a slow one that progresses. */
+const S3_STALL_MS = 15_000;
+/** A body is written in pieces of this size, each of which counts as progress. */
+const S3_WRITE_BYTES = 64 << 10;
+/** A piece of a response counts as at least this much toward the size limit, which covers the buffer that holds it. */
+const S3_CHUNK_BYTES_MIN = 256;
+/** A rejected request is sent again at most this often: once each for the region, the time and the credentials. */
+const S3_CORRECTIONS_MAX = 3;
+/** A rejection is blamed on a clock that is off by more than this. Servers tolerate 5 to 15 minutes, and report whole seconds. */
+const S3_CLOCK_SKEW_MS = 60_000;
+/** Time until a server that does not implement conditional writes is asked again, which costs two extra uploads. */
+export const S3_CONDITIONS_RECHECK_MS = 600_000;
+/** Credentials are requested again after this long, and this long before they expire. */
+const S3_CREDENTIALS_REFRESH_MS = 300_000;
 
 /** An S3 URL, with the defaults from the environment applied. */
 export interface S3Address {
@@ -61,6 +67,9 @@ interface S3Response {
   readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
 }
+
+/** The server closed a pooled connection as it was being reused. */
+class IdleConnectionClosed extends Error {}
 
 const NO_BODY = new Uint8Array(0);
 /** The region in the host name of one of AWS's endpoints. */
@@ -199,7 +208,12 @@ export class S3Bucket implements Bucket {
       ...(sessionToken === undefined ? {} : { sessionToken }),
     }).sign();
     const length = method === "PUT" ? { "content-length": body.byteLength } : {};
-    return this.#exchange(url, { ...Object.fromEntries(headers), ...length }, request);
+    const exchange = (): Promise<S3Response> => this.#exchange(url, { ...Object.fromEntries(headers), ...length }, request);
+    // A write may have taken effect, which its caller must find out.
+    return exchange().catch((error: unknown) => {
+      if (error instanceof IdleConnectionClosed && method !== "PUT") return exchange();
+      throw error;
+    });
   }
 
   /**
@@ -246,7 +260,10 @@ export class S3Bucket implements Bucket {
         timer.cancel();
         if (!request.destroyed) timer = this.#clock.setTimer(S3_STALL_MS, onStall);
       };
-      request.on("error", fail).on("close", () => {
+      request.on("error", (error: NodeJS.ErrnoException) =>
+        fail(request.reusedSocket && error.code === "ECONNRESET" ? new IdleConnectionClosed(error.message) : error),
+      );
+      request.on("close", () => {
         timer.cancel();
         this.#inFlight.delete(fail);
       });

@@ -8,11 +8,14 @@ interface TunnelOptions extends https.RequestOptions {
   readonly tunnel: { readonly proxy: URL; readonly url: URL; readonly signal: AbortSignal };
 }
 
+/** Without a timeout, Node.js ignores a server's Keep-Alive header, and reuses a connection just as the server closes it. */
+const POOLING = { keepAlive: true, timeout: 15_000 };
+
 export class S3Connections {
   readonly #variables: ProxyVariables;
-  readonly #plain = new http.Agent({ keepAlive: true });
-  readonly #secure = new https.Agent({ keepAlive: true });
-  readonly #tunnels = Object.assign(new https.Agent({ keepAlive: true }), {
+  readonly #plain = new http.Agent(POOLING);
+  readonly #secure = new https.Agent(POOLING);
+  readonly #tunnels = Object.assign(new https.Agent(POOLING), {
     createConnection(
       { tunnel: { proxy, url, signal } }: TunnelOptions,
       callback: (error: unknown, socket?: unknown) => void,

@@ -2,8 +2,10 @@
 import { EngineError } from "../../errors.ts";
 import { randomId } from "../../host/random.ts";
 import type { ListedObject } from "../buckets/bucket.ts";
-import { BACKUP_TIMESTAMP_MARGIN_MS } from "../limits.ts";
 import type { BackupReader } from "./backup-reader.ts";
+
+/** Subtracted from the time between two timestamps of a bucket. It covers their rounding, and the skew among its servers. */
+const BACKUP_TIMESTAMP_MARGIN_MS = 5_000;
 
 /**
  * Returns a lower bound of the time since the last of `objects` was stored, which is 0 if that is unknown. `clockId` is

@@ -4,9 +4,14 @@ import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
 import { checkListingSize, type Bucket, type ListedObject } from "../buckets/bucket.ts";
-import { BACKUP_DOWNLOADS_MAX, BACKUP_READ_ATTEMPTS_MAX, BACKUP_RETRY_MS_MIN } from "../limits.ts";
+import { BACKUP_RETRY_MS_MIN } from "../limits.ts";
 import type { ObjectCodec, ObjectContents } from "../object-codec.ts";
 import type { Timeline, Upload } from "../timeline.ts";
+
+/** Concurrent downloads. Increments are small, so their latency would otherwise dominate. */
+const BACKUP_DOWNLOADS_MAX = 8;
+/** Attempts per request. An operator is waiting, so a persistent failure is reported quickly. */
+const BACKUP_READ_ATTEMPTS_MAX = 4;
 
 /** Progress of a download, in stored bytes. */
 export interface BackupProgress {

@@ -15,9 +15,12 @@ import { EngineError, invalidArgument } from "../../errors.ts";
 import { withJitter } from "../../host/backoff.ts";
 import { randomId } from "../../host/random.ts";
 import type { ListedObject } from "../buckets/bucket.ts";
-import { BACKUP_CLAIM_ATTEMPTS_MAX, BACKUP_RETRY_MS_MIN } from "../limits.ts";
+import { BACKUP_RETRY_MS_MIN } from "../limits.ts";
 import { highestBy, readTimelines } from "../timeline.ts";
 import type { BackupReader } from "./backup-reader.ts";
+
+/** Attempts to reserve a starting revision, each of which only a concurrent restore can defeat. */
+const BACKUP_CLAIM_ATTEMPTS_MAX = 8;
 
 export interface ClaimRequest {
   /** Identifies the new cluster: the restored state and the initial members. */

@@ -1,7 +1,9 @@
 /** Looks for objects of a chain that a lifecycle rule or a person has removed. */
 import type { Bucket } from "../buckets/bucket.ts";
-import { BACKUP_CHECKS_PER_INTERVAL } from "../limits.ts";
 import type { Chain, Timeline, Upload } from "../timeline.ts";
+
+/** Objects that such a check covers, besides the oldest. It limits the cost of a long chain. */
+const BACKUP_CHECKS_PER_INTERVAL = 10;
 
 /** One part of an upload. */
 export interface ChainObject {

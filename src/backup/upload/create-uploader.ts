@@ -5,7 +5,10 @@ import { ObjectCodec } from "../object-codec.ts";
 import type { BackupPolicy, S3Credentials } from "../options.ts";
 import { Uploader, type UploaderOptions } from "./uploader.ts";
 import { usableMemory } from "../../host/node-memory.ts";
-import { BACKUP_PART_BYTES, BACKUP_PART_MEMORY_DIVISOR } from "../limits.ts";
+import { BACKUP_PART_BYTES } from "../limits.ts";
+
+/** Parts are smaller in a small container, because a base and an increment each hold up to four copies of one. */
+const BACKUP_PART_MEMORY_DIVISOR = 128;
 
 export interface UploadTarget {
   readonly address: BucketAddress;

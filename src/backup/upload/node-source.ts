@@ -7,12 +7,16 @@ import type { Clock } from "../../host/clock.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
 import type { BackupReport } from "../../protocol/backup-messages.ts";
 import type { FromNode } from "../../protocol/messages.ts";
-import {
-  BACKUP_CALL_TIMEOUT_MS as timeoutMs,
-  BACKUP_CATCH_UP_AFTER_MS,
-  BACKUP_CATCH_UP_READ_BYTES,
-  BACKUP_READ_BYTES,
-} from "../limits.ts";
+import { BACKUP_CALL_TIMEOUT_MS as timeoutMs } from "../limits.ts";
+
+/** Entries are read in chunks that cost the node a few tenths of a millisecond each. */
+const BACKUP_READ_BYTES = 128 << 10;
+/**
+ * A busy node serves one chunk per iteration, and may commit more than that in each. An increment that is still
+ * being read after this long therefore switches to chunks that are larger than any iteration's writes.
+ */
+const BACKUP_CATCH_UP_AFTER_MS = 250;
+const BACKUP_CATCH_UP_READ_BYTES = 4 << 20;
 
 /** The log no longer has an entry that the backup lacks. */
 export class LogGap extends Error {}

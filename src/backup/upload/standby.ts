@@ -9,8 +9,15 @@
 import { messageOf } from "../../errors.ts";
 import { nextBackoff, withJitter } from "../../host/backoff.ts";
 import type { BackupReport } from "../../protocol/backup-messages.ts";
-import { BACKUP_PROBE_MS_MAX, BACKUP_PROBE_MS_MIN, BACKUP_PROBE_RESET_MS } from "../limits.ts";
 import type { UploadContext } from "./upload-term.ts";
+import { DAY_MS } from "../../host/time-units.ts";
+
+/** Time between a follower's probes of a bucket that the leader fails to write. It exceeds S3_STALL_MS plus BACKUP_RETRY_MS_MAX. */
+const BACKUP_PROBE_MS_MIN = 30_000;
+/** That time doubles with each takeover up to this limit, so that takeovers that do not help become rare. */
+const BACKUP_PROBE_MS_MAX = 3_600_000;
+/** It returns to the minimum after this long without a takeover. */
+const BACKUP_PROBE_RESET_MS = DAY_MS;
 
 /** A period in which one leader fails without progress. */
 interface Stall {

@@ -10,12 +10,14 @@ import type { NodePort } from "../../protocol/messages.ts";
 import { backupThreadFile, checkThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 import { createCredentialsLoader, resolveBucketAddress } from "../buckets/bucket-environment.ts";
-import { BACKUP_THREAD_RESTART_MS } from "../limits.ts";
 import type { ResolvedBackup } from "../options.ts";
 import type { BackupWorkerStart, FromBackupWorker, ToBackupWorker } from "./backup-worker.ts";
 import { threadHeapLimits } from "../../host/node-memory.ts";
 import type { UploadTarget } from "./create-uploader.ts";
 import type { FlushOptions } from "./upload-term.ts";
+
+/** Delay before a backup thread that has crashed is replaced. */
+const BACKUP_THREAD_RESTART_MS = 5_000;
 
 export interface RunningBackup {
   /** See Uploader.flush(). */

@@ -14,7 +14,7 @@
 import { assert } from "../../core/assert.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { equalBytes, wordsToHex } from "../../core/bytes.ts";
-import { messageOf } from "../../errors.ts";
+import { EngineError, messageOf } from "../../errors.ts";
 import { nextBackoff, withJitter } from "../../host/backoff.ts";
 import { dateOf, type Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
@@ -22,21 +22,7 @@ import type { BackupCursor, BackupPosition, BackupReport } from "../../protocol/
 import { VERSION } from "../../version.ts";
 import type { Bucket } from "../buckets/bucket.ts";
 import { createHedgedBucket } from "../buckets/hedged-bucket.ts";
-import {
-  BACKUP_CHAIN_BYTES_MIN,
-  BACKUP_CHAIN_FACTOR,
-  BACKUP_CHECK_INTERVAL_MS,
-  BACKUP_CHECKS_PER_INCREMENT,
-  BACKUP_DEFERRED_BYTES_MAX,
-  BACKUP_FLUSH_LISTING_MS,
-  BACKUP_FORK_CHECKS_MAX,
-  BACKUP_HEDGE_MS,
-  BACKUP_INCREMENTS_KEPT,
-  BACKUP_LOG_INTERVAL_MS,
-  BACKUP_PART_BYTES,
-  BACKUP_RETRY_MS_MAX,
-  BACKUP_RETRY_MS_MIN,
-} from "../limits.ts";
+import { BACKUP_HEDGE_MS, BACKUP_PART_BYTES, BACKUP_RETRY_MS_MIN } from "../limits.ts";
 import { NO_KEY_ID, type ObjectCodec, type ObjectMetadata } from "../object-codec.ts";
 import type { BackupPolicy } from "../options.ts";
 import {
@@ -52,6 +38,32 @@ import {
 import { Wakeup } from "../../host/wakeup.ts";
 import { ChainChecker, type ChainObject } from "./chain-checker.ts";
 import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
+
+/** The longest delay between attempts. It is short, because it adds to the exposure after an outage. */
+const BACKUP_RETRY_MS_MAX = 10_000;
+/**
+ * Entries that a restore does not need, such as lease renewals, are uploaded on their own only beyond this
+ * size. It is far below CHECKPOINT_LOG_BYTES_MAX, so that the log still has them.
+ */
+const BACKUP_DEFERRED_BYTES_MAX = 4 << 20;
+/** A base is taken early once its increments exceed both this size and this multiple of its own, which limits the time to restore. */
+const BACKUP_CHAIN_BYTES_MIN = 64 << 20;
+const BACKUP_CHAIN_FACTOR = 4;
+/**
+ * The uploader remembers this many of a timeline's oldest increments, for pruning, and as many of its newest, at
+ * about 250 bytes each. It lists the bucket again after pruning the oldest. A chain is kept shorter than this.
+ */
+const BACKUP_INCREMENTS_KEPT = 60_000;
+/** Objects whose existence is checked after each increment. With two, the check gains on a chain that grows by one. */
+const BACKUP_CHECKS_PER_INCREMENT = 2;
+/** Time between checks that do not depend on writes. An idle cluster whose base has been renewed sends 43,000 HEAD requests a month. */
+const BACKUP_CHECK_INTERVAL_MS = 60_000;
+/** A flush that has not verified the chain after this long, or some 20,000 listed objects, also starts a base. */
+const BACKUP_FLUSH_LISTING_MS = 2_000;
+/** Minimum time between log messages about routine uploads, and about a persistent failure. */
+const BACKUP_LOG_INTERVAL_MS = 600_000;
+/** Uploads that are compared with the log to detect another history. Each takes a read of one entry. */
+const BACKUP_FORK_CHECKS_MAX = 32;
 
 export interface UploadContext {
   readonly source: NodeSource;
@@ -208,6 +220,8 @@ export class UploadTerm {
         return result;
       } catch (error) {
         if (error instanceof TermEnded) throw error;
+        // A replica that leaves during a deployment is removed before its uploader is stopped.
+        if (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "removed") throw new TermEnded();
         this.#setError(loop, messageOf(error));
       }
       delayMs = nextBackoff(delayMs, BACKUP_RETRY_MS_MIN, this.#urgentFlushes > 0 ? BACKUP_HEDGE_MS : BACKUP_RETRY_MS_MAX);

@@ -4,11 +4,13 @@
  */
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import { EngineError } from "../../errors.ts";
-import { BACKUP_POLL_MS } from "../limits.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { NodeSource } from "./node-source.ts";
 import { Standby } from "./standby.ts";
 import { UploadTerm, type FlushOptions, type UploadContext } from "./upload-term.ts";
+
+/** How often a member checks whether it leads, and the leader reports its progress to the others. */
+const BACKUP_POLL_MS = 1_000;
 
 export interface UploaderOptions extends Omit<UploadContext, "source"> {
   readonly calls: CallSender;

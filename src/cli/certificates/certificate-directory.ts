@@ -16,8 +16,11 @@ import { allowsPurpose } from "../../host/der.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { writePem } from "./pem-file.ts";
 import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "../../host/node-x509.ts";
-import { CA_VALIDITY_MS } from "../limits.ts";
 import { readFileSync } from "../../host/node-files.ts";
+import { DAY_MS } from "../../host/time-units.ts";
+
+/** Validity of the CA that `d-engine cert` creates: ten years, because replacing it takes a three-step rotation. */
+const CA_VALIDITY_MS = 3650 * DAY_MS;
 
 /** A certificate in the directory. */
 export interface IssuedCertificate {

@@ -11,8 +11,13 @@ import { isWildcard } from "../../host/address.ts";
 import { machineAddresses } from "../../host/node-listener.ts";
 import { writePem } from "./pem-file.ts";
 import type { KeyPair } from "../../host/node-x509.ts";
-import { SELF_SIGNED_RENEWAL_FRACTION } from "../limits.ts";
 import { readFileSync } from "../../host/node-files.ts";
+
+/**
+ * A self-signed certificate is renewed at startup once only this fraction of its validity remains,
+ * so that it is unlikely to expire while the server runs.
+ */
+const SELF_SIGNED_RENEWAL_FRACTION = 0.25;
 
 export interface SelfSignedCertificateRequest {
   readonly use: "client" | "peer";

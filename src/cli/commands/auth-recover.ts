@@ -8,8 +8,15 @@ import { parseTimeoutMs } from "../remote.ts";
 import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest } from "../root-recovery.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
-import { AUTH_RECOVER_TIMEOUT_MS, AUTH_RECOVER_POLL_MS } from "../limits.ts";
 import { resultCommand } from "../result-command.ts";
+
+/** Default time that `auth recover` waits for a running member, which must notice the request and commit it. */
+const AUTH_RECOVER_TIMEOUT_MS = 20_000;
+/**
+ * Interval at which `auth recover` checks for the member's response file. It is short because an
+ * operator is waiting.
+ */
+const AUTH_RECOVER_POLL_MS = 50;
 
 export const authRecover: CliCommand = resultCommand("auth recover")
   .description("Reset the root password without authenticating. Requires access to one member's data directory.")

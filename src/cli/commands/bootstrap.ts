@@ -6,11 +6,14 @@ import { messageOf } from "../../errors.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { BOOTSTRAP_POLL_MS, BOOTSTRAP_TIMEOUT_MS } from "../limits.ts";
 import { parseTimeoutMs } from "../remote.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { rmSync, writeFileSync } from "../../host/node-files.ts";
 import { resultCommand } from "../result-command.ts";
+
+/** How long `bootstrap` waits for the replica, which looks for the request at least every DISCOVERY_POLL_MS_MAX, and how often it checks. */
+const BOOTSTRAP_TIMEOUT_MS = 20_000;
+const BOOTSTRAP_POLL_MS = 50;
 
 export const bootstrap: CliCommand = resultCommand("bootstrap")
   .description("Start the first cluster on a replica that is waiting for one with DNS discovery.")

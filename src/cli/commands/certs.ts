@@ -6,10 +6,13 @@ import { EXIT, ExitError, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
 import type { CertificateDirectory, IssuedCertificate } from "../certificates/certificate-directory.ts";
 import { parseAddress } from "../../host/address.ts";
-import { CERTIFICATE_DAYS_MAX, CERTIFICATE_VALIDITY_DAYS_DEFAULT } from "../limits.ts";
 import { DAY_MS } from "../../host/time-units.ts";
 import { resultCommand, type CommandResult } from "../result-command.ts";
 
+/** Maximum validity of a generated certificate: ten years, beyond which a value is probably a typo. */
+const CERTIFICATE_DAYS_MAX = 3_650;
+/** Default validity of a certificate issued by `d-engine cert`. It is due for renewal in its last third. */
+const CERTIFICATE_VALIDITY_DAYS_DEFAULT = 365;
 const DEFAULT_DIRECTORY = "certs";
 /** Hosts at which local clients reach a member. */
 const LOCAL_HOSTS: readonly string[] = ["localhost", "127.0.0.1", "::1"];

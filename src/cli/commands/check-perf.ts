@@ -5,17 +5,27 @@ import type { CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
-import {
-  CHECK_PERF_SECONDS_MAX,
-  CHECK_PERF_CLIENTS_MAX,
-  CHECK_PERF_VALUE_BYTES,
-  CHECK_PERF_P99_MS_MAX,
-  CHECK_PERF_SAMPLES_MAX,
-  CHECK_PERF_RETRY_MS,
-} from "../limits.ts";
 import { parseInteger } from "../command-line.ts";
 import { remoteCommand } from "../result-command.ts";
 
+/** Maximum duration of a performance check, which keeps every latency sample in memory. */
+const CHECK_PERF_SECONDS_MAX = 3_600;
+/** Maximum concurrency of a performance check. More would measure queueing in the CLI. */
+const CHECK_PERF_CLIENTS_MAX = 10_000;
+/**
+ * Size of the values that `check perf` writes. They are small, so that the test measures commit
+ * latency and not bandwidth.
+ */
+const CHECK_PERF_VALUE_BYTES = 256;
+/**
+ * A p99 write latency above this is reported as slow. For comparison, the election timeout is one
+ * second, and a lease is renewed after a third of its TTL.
+ */
+const CHECK_PERF_P99_MS_MAX = 100;
+/** Maximum number of latency samples. They are stored in a preallocated array of 8 bytes each. */
+const CHECK_PERF_SAMPLES_MAX = 1_000_000;
+/** Delay after a failed write, so that clients do not spin against an unavailable cluster. */
+const CHECK_PERF_RETRY_MS = 50;
 const PROGRESS_BAR_WIDTH = 30;
 
 export const checkPerf: CliCommand = remoteCommand("check perf")

@@ -4,8 +4,15 @@ import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
-import { COMPARE_CONCURRENT_CALLS, COMPARE_DIFFERENCES_SHOWN, COMPARE_PAGE_BYTES, COMPARE_PAGE_KEYS_MAX } from "../limits.ts";
 import { REQUEST_OPTIONS, splitEndpoints, withRemote, type Remote } from "../remote.ts";
+
+/** `compare` reads pages of about this size. Pages are large because etcd counts all remaining keys for each one. */
+const COMPARE_PAGE_BYTES = 8 << 20;
+const COMPARE_PAGE_KEYS_MAX = 20_000;
+/** Number of leases, users or roles that `compare` requests at once. */
+const COMPARE_CONCURRENT_CALLS = 64;
+/** `compare` prints this many differences, and only counts the rest. */
+const COMPARE_DIFFERENCES_SHOWN = 20;
 
 type Kv = ProtoMessage<"mvccpb.KeyValue">;
 type Report = (difference: string) => void;

@@ -9,12 +9,15 @@ import { type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
 import { seedDemo, startDemoReplica } from "../demo-activity.ts";
 import { EXIT, ExitError, toExitError, usageError, type ExitCode } from "../exit.ts";
 import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
-import type { Engine } from "../../index.ts";
+import { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
-import { DEMO_SLOW_REQUEST_MS, DEV_NODES_MAX } from "../limits.ts";
 import { rmSync } from "../../host/node-files.ts";
 import { promptCommands } from "./index.ts";
 
+/** Maximum number of members of a `dev` cluster, which all run in one process. */
+const DEV_NODES_MAX = 7;
+/** The slow-request threshold of `dev --demo`. It is low enough for a healthy cluster to log a few. */
+const DEMO_SLOW_REQUEST_MS = 50;
 /** The default client port, so that clients need no --endpoints. */
 const DEFAULT_PORT = 2379;
 const PORT_MAX = 65_535;

@@ -6,8 +6,10 @@ import { EXIT, usageError } from "../exit.ts";
 import { jsonBytes, jsonKey, formatBytes, formatTable, formatCell } from "../output.ts";
 import { NAMESPACE_OPTION } from "../result-command.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
-import { HISTORY_LIMIT_DEFAULT } from "../limits.ts";
 import { parseInteger, choiceOption } from "../command-line.ts";
+
+/** Default number of versions that `history` prints, so that a frequently written key does not flood the terminal. */
+const HISTORY_LIMIT_DEFAULT = 100;
 
 export const history: CliCommand = defineCommand("history <key>", REQUEST_OPTIONS)
   .description("Show the retained versions of KEY, with the time and author of each. Exits with status 1 if there are none.")

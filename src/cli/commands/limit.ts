@@ -21,9 +21,13 @@ import { jsonBytes, formatBytes, escapeControlChars, formatSize, formatTable } f
 import type { Remote } from "../remote.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { authChangeCommand, requireName } from "./role.ts";
-import { LIMIT_RESPONSE_GRACE_MS } from "../limits.ts";
 import { remoteCommand } from "../result-command.ts";
 
+/**
+ * Extra time for the response to a `limit` command to arrive. The member itself responds within the
+ * call's timeout.
+ */
+const LIMIT_RESPONSE_GRACE_MS = 500;
 /** In the order of LIMIT_NAMES. */
 const LIMIT_OPTIONS: readonly Option[] = [
   new Option("--max-bytes <n>", "Maximum total size of keys and values, in bytes"),

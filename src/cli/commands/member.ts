@@ -8,7 +8,11 @@ import { isJson, CliCommand, type ProcessIo, defineCommand } from "../command.ts
 import { EXIT, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
-import { MEMBER_WATCH_RECONNECT_TIMEOUT_MS, MEMBER_WATCH_RECONNECT_INTERVAL_MS } from "../limits.ts";
+
+/** How long `member list --watch` keeps reconnecting after the server is lost, which covers a server restart. */
+const MEMBER_WATCH_RECONNECT_TIMEOUT_MS = 30_000;
+/** Delay between the reconnection attempts of `member list --watch`. */
+const MEMBER_WATCH_RECONNECT_INTERVAL_MS = 200;
 
 type Member = ProtoMessage<"etcdserverpb.Member">;
 type MemberList = { readonly members: readonly Member[] };

@@ -1,7 +1,6 @@
 /** Offline commands that operate on a backup file. */
 import type { ReadStream } from "node:fs";
 import { Option } from "commander";
-import { BACKUP_FILE_READ_BYTES } from "../limits.ts";
 import { isBackupUrl } from "../backup-location.ts";
 import { rejectUrlOptions, RESTORE_URL_OPTIONS, restoreUrl } from "./restore-url.ts";
 import { OUTPUT_OPTION, type CliCommand } from "../command.ts";
@@ -12,6 +11,8 @@ import { createReadStream } from "../../host/node-files.ts";
 import { parseInteger } from "../command-line.ts";
 import { resultCommand } from "../result-command.ts";
 
+/** Read size for a file that is streamed and never held in memory as a whole. */
+const BACKUP_FILE_READ_BYTES = 1 << 20;
 const SKIP_HASH_CHECK_OPTION = new Option(
   "--skip-hash-check",
   "Accept a file whose trailing SHA-256 is missing or wrong, such as a copy of etcd's member/snap/db",

@@ -7,8 +7,12 @@ import { REQUEST_OPTIONS } from "../remote.ts";
 import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { escapeControlChars, formatCell, formatSize, jsonKey } from "../output.ts";
-import { TREE_ENTRIES_MAX, TREE_DEPTH_MAX } from "../limits.ts";
 import { parseInteger } from "../command-line.ts";
+
+/** Number of keys and directories after which `tree` stops, because each directory takes a round trip. */
+const TREE_ENTRIES_MAX = 20_000;
+/** Maximum depth of the tree. A key with thousands of slashes would otherwise overflow the stack. */
+const TREE_DEPTH_MAX = 100;
 
 interface TreeNode extends Child {
   /** Undefined for a key, and for a directory that is not expanded. */

@@ -6,8 +6,10 @@ import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { kvToJson, formatBytes } from "../output.ts";
 import { parseLeaseId } from "./put.ts";
-import { TXN_INPUT_LINES_MAX } from "../limits.ts";
 import { remoteCommand } from "../result-command.ts";
+
+/** Maximum number of lines that `txn` parses. The server applies its own limit on operations. */
+const TXN_INPUT_LINES_MAX = 10_000;
 
 export const txn: CliCommand = remoteCommand("txn")
   .description("Run a transaction read from standard input. Exits with status 1 if a comparison fails.")

@@ -8,9 +8,14 @@ import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
 import { parseKeyRange, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
 import { jsonBytes, jsonKeyValue, formatBytes } from "../output.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
-import { WATCH_ENV_VALUE_BYTES_MAX } from "../limits.ts";
 import { signalCommand, spawnCommand, describeSpawnError } from "../child-command.ts";
 import { parseInteger } from "../command-line.ts";
+
+/**
+ * Largest value passed in ETCD_WATCH_VALUE. Operating systems limit the size of the environment, so
+ * a larger one is passed only on the command's stdin.
+ */
+const WATCH_ENV_VALUE_BYTES_MAX = 65_536;
 
 export const watch: CliCommand = defineCommand("watch [key] [end] [command...]", REQUEST_OPTIONS)
   .description("Watch keys and print each event until interrupted. A command given after -- is run for each event.")

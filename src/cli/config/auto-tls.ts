@@ -6,8 +6,9 @@ import { parseAddress } from "../../host/address.ts";
 import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
 import type { ListenUrl } from "../../engine/settings/listen-urls.ts";
 import type { SettingsReader } from "../../engine/settings/settings-reader.ts";
-import { SELF_SIGNED_VALIDITY_YEARS_MAX } from "../limits.ts";
 
+/** Largest accepted value of self-signed-cert-validity, which keeps the expiry date in a sensible range. */
+const SELF_SIGNED_VALIDITY_YEARS_MAX = 100;
 /** Placeholder for the path of a file that has yet to be generated. */
 export const PENDING_FILE = "";
 

@@ -23,9 +23,10 @@ import { closestMatch } from "../../host/closest-match.ts";
 import type { CommandLine } from "../command-line.ts";
 import { ExitError, usageError } from "../exit.ts";
 import { environmentNames, findSetting, SETTINGS, isObsoleteVariable } from "./settings.ts";
-import { CONFIG_FILE_BYTES_MAX } from "../limits.ts";
 import { readFileSync } from "../../host/node-files.ts";
 
+/** Maximum size of a configuration file. A larger file is assumed to have been named by mistake. */
+const CONFIG_FILE_BYTES_MAX = 1 << 20;
 /** Variables with our prefix or etcd's that are not server settings. */
 const NON_SETTING_VARIABLES = new Set([
   "D_ENGINE_CONFIG_FILE",

@@ -18,7 +18,9 @@ import { usageError } from "../exit.ts";
 import { parseClientListeners } from "./client-config.ts";
 import { parseAuthOptions } from "./auth-config.ts";
 import { parsePeerOptions } from "./peer-config.ts";
-import { GRPC_OVERHEAD_BYTES } from "../limits.ts";
+
+/** Allowed message overhead on top of max-request-bytes, the same as in etcd. */
+const GRPC_OVERHEAD_BYTES = 524_288;
 
 export interface NodeConfig {
   readonly engine: EngineOptions;

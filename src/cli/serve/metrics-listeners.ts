@@ -22,15 +22,22 @@ import { subscribeToServerTls, type Server } from "../../server/serve.ts";
 import { getServerRoutes } from "../../server/server-routes.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { listenFailure } from "./port-check.ts";
-import {
-  METRICS_BODY_BYTES_MAX,
-  METRICS_BODIES_BYTES_MAX,
-  METRICS_UNSENT_BYTES_MAX,
-  METRICS_CONNECTIONS_MAX,
-  METRICS_PIPELINED_MAX,
-  METRICS_REQUEST_TIMEOUT_MS,
-} from "../limits.ts";
 
+/** Maximum size of a request body. Monitoring requests need none. */
+const METRICS_BODY_BYTES_MAX = 1_024;
+/** Limit on the total size of buffered request bodies: about METRICS_BODY_BYTES_MAX for each connection. */
+const METRICS_BODIES_BYTES_MAX = 1 << 20;
+/** Limit on the total size of responses that clients have not yet read. */
+const METRICS_UNSENT_BYTES_MAX = 8 << 20;
+/**
+ * Maximum number of connections. Beyond it an existing one is closed, because rejecting new ones
+ * would let idle connections keep health probes out.
+ */
+const METRICS_CONNECTIONS_MAX = 1_000;
+/** A connection is closed if it has more requests in flight, which bounds the work that one client can queue. */
+const METRICS_PIPELINED_MAX = 16;
+/** Time limit for receiving a request and its headers, so that slow clients cannot hold connections. */
+const METRICS_REQUEST_TIMEOUT_MS = 20_000;
 const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 const HTTP_SERVER_OPTIONS = {
   headersTimeout: METRICS_REQUEST_TIMEOUT_MS,

@@ -5,7 +5,9 @@
  */
 import type { ProcessIo } from "../command.ts";
 import type { ServerLog } from "./server-log.ts";
-import { SYSTEMD_NOTIFY_TIMEOUT_MS } from "../limits.ts";
+
+/** Timeout for systemd-notify, which only has to send one datagram. */
+const SYSTEMD_NOTIFY_TIMEOUT_MS = 10_000;
 
 /**
  * No-op unless NOTIFY_SOCKET is set. Failures are logged, because without the notification systemd

@@ -4,7 +4,12 @@
  * submits thousands of jobs delays any other source by only one job.
  */
 import { EngineError, overLimitError } from "../../errors.ts";
-import { FAIR_QUEUE_RETRY_AFTER_MS } from "../limits.ts";
+
+/**
+ * The retry delay suggested to a client whose expensive work, such as a password check, was
+ * rejected by a full queue.
+ */
+const FAIR_QUEUE_RETRY_AFTER_MS = 1_000;
 
 /** The requester of a job. */
 export interface Requester {

@@ -8,7 +8,12 @@ import type * as HashWasm from "hash-wasm";
 import { asEngineError, toWire, type WireError } from "../../errors.ts";
 import { lowerThreadPriority } from "../../host/node-thread-priority.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
-import { PASSWORD_THREAD_NICE_INCREMENT } from "../limits.ts";
+
+/**
+ * Niceness of a password thread relative to the process. On a contended core it gets about a tenth
+ * of the CPU time, so writes take priority but authentication still completes.
+ */
+const PASSWORD_THREAD_NICE_INCREMENT = 10;
 
 export type PasswordRequest =
   | { readonly kind: "hash"; readonly password: string; readonly cost: number }

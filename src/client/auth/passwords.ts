@@ -12,15 +12,27 @@ import { checkNumber } from "../validation.ts";
 import { FairQueue, type Requester } from "./fair-queue.ts";
 import type { PasswordResponse, PasswordRequest } from "./password-worker.ts";
 import { isPasswordHash } from "../../core/kv/auth/auth-change.ts";
-import {
-  PASSWORD_THREADS_MAX,
-  PASSWORD_QUEUE_MAX,
-  PASSWORD_THREAD_IDLE_MS,
-  PASSWORD_HASH_TIMEOUT_MS,
-  BCRYPT_COSTS,
-  PASSWORD_BYTES_MAX,
-} from "../limits.ts";
+import { BCRYPT_COSTS } from "../limits.ts";
 
+/**
+ * Maximum number of password hashing threads, further limited by the number of cores. A hash takes
+ * about 60 ms of CPU time at the default cost.
+ */
+const PASSWORD_THREADS_MAX = 8;
+/**
+ * Maximum number of passwords waiting to be hashed or verified. Beyond it, the newest request of
+ * the busiest source is rejected with OVERLOADED.
+ */
+const PASSWORD_QUEUE_MAX = 4_096;
+/** A password thread exits after this much idle time. It is started again on demand. */
+const PASSWORD_THREAD_IDLE_MS = 10_000;
+/**
+ * A thread that takes longer for one hash is terminated, because the maximum bcrypt cost would
+ * occupy it for days.
+ */
+const PASSWORD_HASH_TIMEOUT_MS = 60_000;
+/** bcrypt ignores any bytes beyond this length. */
+const PASSWORD_BYTES_MAX = 72;
 const APPLICATION: Requester = { source: "" };
 
 /** Returns why the string is not a valid password, or undefined if it is valid. */

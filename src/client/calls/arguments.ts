@@ -10,8 +10,12 @@ import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
 import type { Key, KeyRange, LeaseId, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";
-import { SHORT_KEY_LENGTH_MAX } from "../limits.ts";
 
+/**
+ * ASCII keys up to this length are encoded into cached buffer views, because creating a view costs
+ * as much as packing a put.
+ */
+const SHORT_KEY_LENGTH_MAX = 64;
 const EMPTY = new Uint8Array(0);
 const keyScratch = Buffer.allocUnsafeSlow(4096);
 /** Cached views of `keyScratch` for short keys, by length. Creating one costs as much as packing a put. */

@@ -12,8 +12,11 @@ import {
 } from "../../core/limits.ts";
 import type { RejectionCode } from "../../core/kv/rejections.ts";
 import { EngineError } from "../../errors.ts";
-import { ERROR_KEY_BYTES_MAX, ERROR_KEYS_MAX } from "../limits.ts";
 
+/** Maximum number of bytes of a key shown in an error, so that a long key does not swamp the message. */
+const ERROR_KEY_BYTES_MAX = 256;
+/** Maximum number of keys listed in a permission error. The rest are only counted. */
+const ERROR_KEYS_MAX = 8;
 /** Reasons used in error details. Servers map them to etcd's errors. */
 export const AUTH_REASONS = {
   noUser: "authentication is required",

@@ -14,20 +14,35 @@ import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { EngineError, fromWire, overLimitError } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
-import { isWaitingCall } from "../../protocol/call-table.ts";
+import { isWaitingCall, getUnreadBytes } from "../../protocol/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
-import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
 import { reserveForCall, reserveForWrite } from "./reserved-capacity.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
-import {
-  BATCHED_COMMAND_BYTES_MAX,
-  CALL_BATCH_BYTES_MAX,
-  CALL_TIMEOUT_GRACE_MS,
-  PIPELINED_BATCH_WORK,
-  RESPONSE_ACK_BYTES,
-  CALL_SWEEP_INTERVAL_MS,
-} from "../limits.ts";
+import { CALL_BATCH_BYTES_MAX } from "../limits.ts";
+
+/** A batch with this many jobs or locks takes longer to apply than to sync, so it is worth sending early. */
+const PIPELINED_BATCH_WORK = 50;
+/**
+ * A batch is also sealed once its commands exceed this size on average. Large commands gain nothing from
+ * sharing an entry, and on a slow link each would wait for the others at every hop.
+ */
+const BATCHED_COMMAND_BYTES_MAX = 48 << 10;
+/**
+ * How long past its deadline a call waits for the node. The node responds to every call by its
+ * deadline, so silence for this long means that its thread is hung.
+ */
+const CALL_TIMEOUT_GRACE_MS = 2_000;
+/**
+ * Consumed response bytes are acknowledged to the node in units of this size. The node's
+ * backpressure limit is several times larger.
+ */
+const RESPONSE_ACK_BYTES = 1 << 20;
+/**
+ * Interval between checks for overdue calls. One timer serves all calls, and it fires several times
+ * within CALL_TIMEOUT_GRACE_MS.
+ */
+const CALL_SWEEP_INTERVAL_MS = 500;
 
 interface PendingCall {
   readonly isWrite: boolean;

@@ -7,7 +7,12 @@ import type { LimitInspection } from "../../protocol/messages.ts";
 import type { LimitStatus } from "../auth.ts";
 import type { Key } from "../kv.ts";
 import { describeKeys } from "./auth-errors.ts";
-import { WATCH_QUOTA_RETRY_AFTER_MS } from "../limits.ts";
+
+/**
+ * The retry delay suggested when a user or prefix is at its watch limit. A guess, since there is no
+ * way to know when a watch will end.
+ */
+const WATCH_QUOTA_RETRY_AFTER_MS = 1_000;
 
 /** `of` is undefined if a session replayed the rejection without its details. */
 export function limitError({

@@ -4,8 +4,12 @@
  * one: users spamming lease keep-alives cannot lock out the administrator trying to stop them.
  */
 import type { ToNode } from "../../protocol/messages.ts";
-import { RESERVED_CALLS_PER_PRIORITY } from "../limits.ts";
 
+/**
+ * Each priority class may exceed maxPendingCalls by this many more calls than the class below it,
+ * so a flood in one class never starves a higher one.
+ */
+const RESERVED_CALLS_PER_PRIORITY = 1_024;
 /** Number of calls allowed beyond `maxPendingCalls`, by class. */
 export const RESERVED_CALLS: Readonly<Record<"none" | "status" | "renewal" | "admin" | "authCache", number>> = {
   none: 0,

@@ -9,16 +9,38 @@ import { withoutKvs } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
-import {
-  VALUE_FETCH_KEYS_MAX,
-  VALUE_FETCH_KEY_BYTES_MAX,
-  VALUE_FETCH_TIMEOUT_MS_MIN,
-  VALUE_FETCH_CONGESTION_POLL_MS,
-  VALUE_FETCH_CONGESTION_MS_MAX,
-  VALUE_FETCH_RETRY_MS_MAX,
-  VALUE_FETCH_RETRY_DELAY_MS,
-  VALUE_FETCH_LARGE_RESULTS_MAX,
-} from "../limits.ts";
+
+/**
+ * Maximum number of keys in one read of omitted values. The request must fit into the smallest
+ * message that a server accepts.
+ */
+const VALUE_FETCH_KEYS_MAX = 256;
+/**
+ * Maximum total key size of one read of omitted values. The request must fit into the smallest
+ * message that a server accepts.
+ */
+const VALUE_FETCH_KEY_BYTES_MAX = 16_384;
+/**
+ * Minimum timeout for reading omitted values. The write has been applied, so its values get at
+ * least this long, whatever its own timeout was.
+ */
+const VALUE_FETCH_TIMEOUT_MS_MIN = 5_000;
+/** Interval at which a congested consumer is polled before the values of its result are read. */
+const VALUE_FETCH_CONGESTION_POLL_MS = 10;
+/**
+ * How long a congested consumer may delay its result before the values are read anyway. The node
+ * retains them for a minute.
+ */
+const VALUE_FETCH_CONGESTION_MS_MAX = 30_000;
+/** How long a read that times out or is throttled is retried. The node retains the values for a minute. */
+const VALUE_FETCH_RETRY_MS_MAX = 30_000;
+/** Delay before retrying a read of omitted values that timed out or was throttled. */
+const VALUE_FETCH_RETRY_DELAY_MS = 100;
+/**
+ * The keys of waiting results may occupy this multiple of the size limit of one result. Further
+ * results are truncated, which bounds memory.
+ */
+const VALUE_FETCH_LARGE_RESULTS_MAX = 2;
 
 /** The result of an applied write. */
 export interface IncompleteResult {

@@ -12,7 +12,12 @@ import type { Members, EngineState, LeaderInfo } from "../cluster.ts";
 import { type LogRecord, callLogger } from "../settings.ts";
 import type { Timer } from "../../host/clock.ts";
 import { LatestValue } from "./latest-value.ts";
-import { TRANSFER_ELECTION_WARNING_MS } from "../limits.ts";
+
+/**
+ * The election after a leadership transfer normally takes milliseconds, so a warning is logged if
+ * it takes this long.
+ */
+const TRANSFER_ELECTION_WARNING_MS = 1_000;
 
 /** One per client. A remote client tracks the member that it is connected to. */
 export class StatusTracker {

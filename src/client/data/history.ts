@@ -6,12 +6,15 @@ import { toTargetInterval } from "../calls/arguments.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import type { Primitives } from "../client.ts";
 import type { Bytes, CallOptions, KeyRange, Revision, Scan, Target } from "../kv.ts";
-import { HISTORY_BUFFER_BYTES_MAX, HISTORY_OPEN_ATTEMPTS_MAX } from "../limits.ts";
 import type { KeyHistoryOptions, KeyVersion } from "../../features/undo/api.ts";
 import { CALL_OPTIONS, checkNumber, checkOptions, isKey } from "../validation.ts";
 import type { Watch } from "../watch.ts";
 import { describeRevisions } from "./timestamps.ts";
 
+/** Size of the versions that history() buffers before it looks up their timestamps. It keeps the request small. */
+const HISTORY_BUFFER_BYTES_MAX = 256 << 10;
+/** Attempts of history() to get ahead of a moving compaction. Its lead at least doubles each time. */
+const HISTORY_OPEN_ATTEMPTS_MAX = 12;
 const HISTORY_OPTIONS: ReadonlySet<string> = new Set([...CALL_OPTIONS, "fromRevision"]);
 
 type Reader = Pick<Primitives, "range" | "scan" | "watch">;

@@ -5,7 +5,9 @@ import { withUnrefTimers } from "../../host/clock.ts";
 import { encodeJson } from "../../host/text.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
-import { LOOKUP_POLL_INTERVAL_MS } from "../limits.ts";
+
+/** Interval at which a caller polls for a change while its member has no capacity for another long poll. */
+const LOOKUP_POLL_INTERVAL_MS = 1_000;
 
 /**
  * Sends a linearizable lookup for the owner `key`. With `waitMs`, the node may wait that long for the query's condition.

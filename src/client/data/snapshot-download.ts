@@ -10,8 +10,15 @@ import { removeSharedAbortListener, addSharedAbortListener } from "../../host/ab
 import { abortedError, type SenderContext } from "../calls/client-context.ts";
 import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
-import { SNAPSHOT_EXPORT_PREFETCH_CHUNKS, SNAPSHOT_EXPORT_CHUNK_TIMEOUT_MS } from "../limits.ts";
 import { alreadyIteratedError } from "../validation.ts";
+
+/**
+ * Number of snapshot chunks to prefetch: enough that the consumer does not wait for the node, while
+ * using little memory.
+ */
+const SNAPSHOT_EXPORT_PREFETCH_CHUNKS = 2;
+/** Timeout for one chunk of a snapshot. The whole snapshot may take longer, and is unlimited by default. */
+const SNAPSHOT_EXPORT_CHUNK_TIMEOUT_MS = 30_000;
 
 export interface SnapshotDownloadOptions {
   readonly context: SenderContext;

@@ -10,7 +10,12 @@ import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
 import { LocalLease, type LocalLeaseDependencies } from "./local-lease.ts";
 import type { RecipeLeases } from "./recipe-leases.ts";
-import { APP_PULSE_INTERVAL_MS_MAX } from "../limits.ts";
+
+/**
+ * Maximum interval between the application thread's liveness pulses. It is shortened to a quarter
+ * of the smallest maxAppLagMs of any held lease.
+ */
+const APP_PULSE_INTERVAL_MS_MAX = 1_000;
 
 interface GrantedLease extends Omit<LocalLeaseDependencies, "clock" | "stopKeepAlive"> {
   readonly sentAt: ClockReading;

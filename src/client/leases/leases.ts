@@ -14,8 +14,16 @@ import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
 import { IS_RECIPE_LEASE } from "../internal-calls.ts";
 import type { RecipeLease } from "./recipe-leases.ts";
-import { KEEP_ALIVE_LEASES_MAX, APP_LAG_MS_DEFAULT, CLIENT_LEASE_ID_ATTEMPTS_MAX } from "../limits.ts";
 
+/** Maximum number of leases that one engine keeps alive. Each has a timer and a slot in shared memory. */
+const KEEP_ALIVE_LEASES_MAX = 100_000;
+/**
+ * Default for maxAppLagMs: keep-alives stop once the application's thread has been blocked for this
+ * long, since it is presumed hung.
+ */
+const APP_LAG_MS_DEFAULT = 30_000;
+/** Number of random IDs tried when granting a lease. They practically never collide, so a few attempts suffice. */
+const CLIENT_LEASE_ID_ATTEMPTS_MAX = 4;
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
 const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "maxAppLagMs"]);
 

@@ -13,8 +13,15 @@ import type { LeaseDeadline } from "../../protocol/leases/lease-deadline.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
-import { EXIT_LINGER_MS, EXIT_WAIT_MS_MAX } from "../limits.ts";
 import type { LocalLease } from "./local-lease.ts";
+
+/** Maximum delay of an exit while its leases are revoked. That takes one write, so only an outage uses it up. */
+const EXIT_WAIT_MS_MAX = 500;
+/**
+ * How long an exiting member then stays in its cluster. Its successors need a few more writes, such as the claim of a job,
+ * which would otherwise wait for an election or for a pair's tiebreaker.
+ */
+const EXIT_LINGER_MS = 200;
 
 export interface RecipeLease {
   readonly id: LeaseId;

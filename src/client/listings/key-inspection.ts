@@ -8,9 +8,11 @@ import { checkChoice, checkFlag, checkNumber, checkOptions } from "../validation
 import { invalidArgument } from "../../errors.ts";
 import { SEARCH_TEXT_BYTES_MAX, LISTING_ITEMS_MAX } from "../../core/limits.ts";
 import { checkNonEmptyString } from "../namespaces/key-prefix.ts";
-import { INSPECT_CHILDREN_DEFAULT, INSPECT_MATCHES_DEFAULT } from "../scope/limits.ts";
 import { cursorOf, positionOf, type Lister } from "./lister.ts";
 
+/** Default page sizes of `inspect`: about what fits on a few screens. */
+const INSPECT_CHILDREN_DEFAULT = 1_000;
+const INSPECT_MATCHES_DEFAULT = 100;
 const PAGE_OPTIONS = ["signal", "timeoutMs", "revision", "cursor", "limit"];
 const CHILDREN_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "sizes", "delimiter"]);
 const SEARCH_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "in", "ignoreCase"]);

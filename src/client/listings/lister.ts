@@ -11,10 +11,12 @@ import { checkNumber, checkOptions, describeValue } from "../validation.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { decodeText } from "../../host/text.ts";
 import type { ListingQuery, ListingResult } from "../../core/listings.ts";
-import { INSPECT_LISTING_DEFAULT } from "../scope/limits.ts";
 import { closedError } from "../scope/recipe-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { scanListing } from "./scanned-listing.ts";
+
+/** Default page size: about what fits on a few screens. */
+const INSPECT_LISTING_DEFAULT = 500;
 
 type WithoutBounds<Query> = Query extends unknown ? Omit<Query, "start" | "end" | "revision"> & { revision?: number } : never;
 

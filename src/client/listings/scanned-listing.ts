@@ -8,7 +8,9 @@ import { isLockPrefix, isNamedAfterLease } from "../../core/recipe-keys.ts";
 import type { ListedCandidate, ListingItems, ListingQuery, ListingResult } from "../../core/listings.ts";
 import type { Primitives } from "../client.ts";
 import type { CallOptions, KeyRange } from "../kv.ts";
-import { INSPECT_SCANNED_KEYS_MAX } from "../scope/limits.ts";
+
+/** Keys that are scanned for locks if the server cannot find them itself. */
+const INSPECT_SCANNED_KEYS_MAX = 100_000;
 
 /** `client` addresses the whole store. Resolves with undefined for the other kinds of listing. */
 export async function scanListing(

@@ -7,8 +7,12 @@ import { createKeyMeta, createKeyValueWithKey, createDeleteEvent } from "../deco
 import type { DeleteResult, Key, KeyMeta, KeyRange, KeyValue, PutResult, RangeResult, Target } from "../kv.ts";
 import type { Op, Txn, TxnResult } from "../transaction.ts";
 import type { WatchBatch, WatchEvent } from "../watch.ts";
-import { NAMESPACE_TXN_DEPTH_MAX } from "../scope/limits.ts";
 
+/**
+ * Maximum nesting depth of a transaction that a namespace rewrites. It is deeper than any client
+ * accepts, and only guards against cyclic transactions.
+ */
+const NAMESPACE_TXN_DEPTH_MAX = 64;
 const EMPTY = new Uint8Array(0);
 
 export class KeyPrefix {

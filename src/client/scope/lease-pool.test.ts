@@ -3,8 +3,9 @@ import { test } from "node:test";
 import type { Client } from "../client.ts";
 import type { LockOptions } from "../../features/locks/api.ts";
 import { hasErrorCode } from "../test/error-code.ts";
-import { LEASE_POOL_REUSE_MS, LOCK_WATCH_DELAY_MS } from "./limits.ts";
 import { openCluster, until } from "../../features/queues/test/queue-fixture.ts";
+import { LEASE_POOL_REUSE_MS } from "./lease-pool.ts";
+import { LOCK_WATCH_DELAY_MS } from "../../features/locks/client/candidate.ts";
 
 /** Holds a lock briefly, and returns the lease that it used. */
 function leaseOfHold(client: Client, name: string, options: LockOptions = {}): Promise<string> {

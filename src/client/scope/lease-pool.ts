@@ -9,7 +9,14 @@
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { Primitives } from "../client.ts";
 import type { Lease } from "../lease.ts";
-import { LEASE_POOL_IDLE_MAX, LEASE_POOL_REUSE_MS } from "./limits.ts";
+
+/**
+ * withLock() reuses a lease for this long after its grant, and revokes an idle one within this time.
+ * That amortizes the grant, but soon removes any key that someone else attached to the lease.
+ */
+export const LEASE_POOL_REUSE_MS = 1_000;
+/** Maximum number of idle leases per client. Further ones are revoked immediately. */
+const LEASE_POOL_IDLE_MAX = 1_024;
 
 /** Leases are interchangeable only if these match. */
 export interface LeaseSettings {

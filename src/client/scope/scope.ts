@@ -9,7 +9,6 @@ import type { Primitives } from "../client.ts";
 import type { LeaseId } from "../kv.ts";
 import type { WorkerStats } from "../../features/queues/api.ts";
 import { LeasePool } from "./lease-pool.ts";
-import { CLIENT_RESOURCES_MAX } from "./limits.ts";
 import type { InternalCalls } from "../internal-calls.ts";
 import type { LockTimes } from "../../features/locks/client/lock-times.ts";
 import type { CloseOptions, ShutdownHandler } from "../background-work.ts";
@@ -20,6 +19,12 @@ import { declare, type Declarations, type Declared } from "./declarations.ts";
 import { Shutdown } from "../shutdown.ts";
 import { workControlOf, type SignalHandling, type WorkControl } from "../work-control.ts";
 import type { Tracing } from "../../host/tracing.ts";
+
+/**
+ * Maximum number of locks, tasks, views and similar resources that one client has open. Further ones
+ * are rejected with OVERLOADED.
+ */
+const CLIENT_RESOURCES_MAX = 100_000;
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
 export interface RecipeHost {

@@ -2,7 +2,9 @@
 import { inspect } from "node:util";
 import { serializeError } from "serialize-error";
 import type { StoredError } from "../stored-error.ts";
-import { STORED_ERROR } from "../scope/limits.ts";
+
+/** Limits on a stored error with all that are nested in it, which keep it near a kilobyte. Names and codes are labels. */
+const STORED_ERROR = { maxDepth: 6, maxErrors: 8, maxCharacters: 1_000, maxLabelLength: 64, maxStackLength: 2_000 };
 
 /** What remains of the limits for one error and all that are nested in it. */
 interface Budget {

@@ -10,14 +10,17 @@ import { EngineError } from "../../errors.ts";
 import { isInExitHandler } from "../../host/node-exit.ts";
 import { isDevelopment } from "../../host/node-process.ts";
 import { nextBackoff } from "../../host/backoff.ts";
-import { ABORT_WAIT_MS } from "../limits.ts";
-import { OUTAGE_REPORT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS, RESTART_DELAY_MS_MAX } from "../scope/limits.ts";
+import { ABORT_WAIT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../limits.ts";
 import { checkCallback } from "../../features/locks/client/lock-request.ts";
 import { closedError, invokeCallback, isOutage } from "../scope/recipe-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { describeSubject, FailureLog } from "./failure-log.ts";
 import { checkCloseOptions, Shutdown } from "../shutdown.ts";
 
+/** Maximum backoff after repeated failures. Running for this long resets it. */
+const RESTART_DELAY_MS_MAX = 60_000;
+/** An outage is reported at this interval, which no failover or rolling restart reaches. */
+const OUTAGE_REPORT_MS = 60_000;
 export const BACKGROUND_OPTIONS: readonly string[] = ["onError", "signal"];
 
 /** Set if the user's function failed. The step has reported that, and has already waited for its restart delay. */

@@ -14,8 +14,12 @@ import { createKeyValueWithKey } from "../decoded-kv.ts";
 import type { CallOptions, Key, KeyValue, LeaseId, PutOptions, PutResult } from "../kv.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import type { Scope } from "../scope/scope.ts";
-import { PENDING_UPDATES_MAX } from "../scope/limits.ts";
 
+/**
+ * Maximum number of in-flight update() calls per client, across all keys. It equals the default of
+ * maxPendingCalls.
+ */
+const PENDING_UPDATES_MAX = 100_000;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "lease", "ttlMs", "ignoreLease", "prevKv"]);
 
 type Change = Parameters<Recipes["update"]>[1];

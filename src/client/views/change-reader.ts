@@ -4,7 +4,12 @@ import type { ViewChange } from "../view.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { closedError } from "../scope/recipe-errors.ts";
-import { VIEW_BUFFERED_EVENTS_MAX } from "../scope/limits.ts";
+
+/**
+ * Maximum number of events buffered for one consumer of watchChanges(). Beyond it they are dropped and
+ * the consumer gets a reset, so a slow consumer never blocks the view.
+ */
+const VIEW_BUFFERED_EVENTS_MAX = 10_000;
 
 export class ChangeReader implements AsyncIterable<ViewChange> {
   /** Ends the iteration, which throws the reason unless it is CLOSED. */

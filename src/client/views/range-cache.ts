@@ -19,8 +19,22 @@ import { closedError } from "../scope/recipe-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { ChangeReader } from "./change-reader.ts";
 import { freezeKeyValue, SortedKeyValues } from "./sorted-key-values.ts";
-import { VIEW_STALENESS_CHECK_MS, VIEW_PROGRESS_INTERVAL_MS, VIEW_READERS_MAX } from "../scope/limits.ts";
 
+/**
+ * Interval between a view's linearizable reads of the cluster's revision. In a healthy cluster,
+ * stalenessMs() stays near or below this value.
+ */
+const VIEW_STALENESS_CHECK_MS = 1_000;
+/**
+ * Interval between progress requests while a caller waits for a view to reach a revision. It is
+ * short because a revision that touches only other keys produces no event.
+ */
+const VIEW_PROGRESS_INTERVAL_MS = 20;
+/**
+ * Maximum combined number of watchChanges() consumers and pending waitForRevision() calls per view. Further ones are
+ * rejected with OVERLOADED.
+ */
+const VIEW_READERS_MAX = 100_000;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 /** Awaited for each key-value before it becomes visible in the copy. */

@@ -7,7 +7,12 @@ import type { WatchUpdate } from "../../protocol/messages.ts";
 import { decodeWatchEvent, type UnpackedEvent } from "../../core/kv/watches/event.ts";
 import type { WatchBatch, WatchEvent } from "../watch.ts";
 import { createKeyValueWithKey, createDeleteEvent } from "../decoded-kv.ts";
-import { FEED_ENTRY_OVERHEAD_BYTES } from "../limits.ts";
+
+/**
+ * Estimated memory overhead of one entry in a feed's log, charged against the log's budget in
+ * addition to its payload.
+ */
+const FEED_ENTRY_OVERHEAD_BYTES = 200;
 
 /** A response that a server thread encoded from a run of entries, shared by all its clients. */
 export interface SharedResponse {

@@ -16,15 +16,30 @@ import type { WatchUpdate, ToNode } from "../../protocol/messages.ts";
 import type { Clock } from "../../host/clock.ts";
 import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
-import {
-  FEED_LOG_BYTES_MAX,
-  FEED_LOG_BYTES_PER_READER,
-  WATCH_CHUNK_REVISIONS_MAX,
-  WATCH_CHUNK_BYTES_MAX,
-  WATCH_WHOLE_REVISION_BYTES_MAX,
-  FEED_PAUSE_FACTOR,
-  FEED_PAUSE_MS_MAX,
-} from "../limits.ts";
+import { WATCH_CHUNK_REVISIONS_MAX, WATCH_WHOLE_REVISION_BYTES_MAX } from "../limits.ts";
+
+/**
+ * Maximum size of a shared feed's log. A feed with a batching reader always gets this size. A watch that
+ * needs an evicted entry falls back to history.
+ */
+const FEED_LOG_BYTES_MAX = 16 << 20;
+/**
+ * Log budget that each reader adds to a shared feed in which no reader batches. It equals
+ * WATCH_WINDOW_BYTES, the credit that the reader would have alone.
+ */
+const FEED_LOG_BYTES_PER_READER = 256 << 10;
+/**
+ * Approximate size of one chunk of history delivered to a batching reader. It shrinks so that one
+ * chunk per watch fits in the thread's budget.
+ */
+const WATCH_CHUNK_BYTES_MAX = 2_097_152;
+/**
+ * If any reader batches, a long delivery pass is followed by a pause of this multiple of its
+ * duration, which frees the thread for other calls and lets more revisions be batched.
+ */
+const FEED_PAUSE_FACTOR = 3;
+/** Maximum pause between a feed's delivery passes, which bounds the latency that batching adds. */
+const FEED_PAUSE_MS_MAX = 20;
 
 /** Which events a watch wants, and where it starts. */
 export type WatchSpec = Omit<ToNode & { readonly kind: "watch" }, "kind" | "call" | "creditBytes">;

@@ -21,19 +21,41 @@ import type { FeedEntry } from "./feed-entry.ts";
 import { FeedSubscription, type WatchRegistry } from "./feed-subscriber.ts";
 import { LocalWatch } from "./local-watch.ts";
 import type { WatchPermissions } from "./watch-authorization.ts";
-import {
-  WATCH_PROGRESS_INTERVAL_MS_DEFAULT,
-  THREAD_WATCH_BYTES_MAX,
-  FEED_CREDIT_BYTES_MIN,
-  WATCH_DELIVERY_SLICE_BYTES,
-  WATCH_DELIVERY_FIRST_SLICE_BYTES,
-  WATCH_DELIVERY_COST_BYTES,
-  WATCH_DELIVERIES_PER_FEED,
-  WATCH_CREDIT_PLAIN_ARRAY_MAX,
-  WATCH_CREDIT_DELAY_MS,
-  WATCH_LIMIT_RETRY_AFTER_MS,
-} from "../limits.ts";
 
+/**
+ * Default interval of progress notifications, which keep the resume revision of an idle watch ahead
+ * of compaction.
+ */
+const WATCH_PROGRESS_INTERVAL_MS_DEFAULT = 10_000;
+/** Limit on the total credit of one thread's feeds, and on what their logs buffer beyond it. */
+const THREAD_WATCH_BYTES_MAX = 8 << 20;
+/**
+ * Credit that every feed gets, even if the total then exceeds THREAD_WATCH_BYTES_MAX, so that each
+ * can make progress.
+ */
+const FEED_CREDIT_BYTES_MIN = 1_024;
+/** Bytes delivered to watches before yielding to other calls, which takes a few hundred microseconds. */
+const WATCH_DELIVERY_SLICE_BYTES = 256 << 10;
+/**
+ * Bytes delivered to watches immediately. The rest waits until the application has handled the
+ * responses that arrived along with them.
+ */
+const WATCH_DELIVERY_FIRST_SLICE_BYTES = 32 << 10;
+/** Fixed cost of a delivery to one watch, expressed in bytes, so that many small deliveries also use up a slice. */
+const WATCH_DELIVERY_COST_BYTES = 1_024;
+/** Watches served per feed before moving on to the next feed, so that a large feed does not starve the others. */
+const WATCH_DELIVERIES_PER_FEED = 64;
+/**
+ * If more feeds than this return credit at once, the list is sent to the node as typed arrays, which are much cheaper to post.
+ */
+const WATCH_CREDIT_PLAIN_ARRAY_MAX = 16;
+/**
+ * Maximum delay before credit is returned to the node. A feed that has consumed half of its credit
+ * returns it at once.
+ */
+const WATCH_CREDIT_DELAY_MS = 20;
+/** The retry delay suggested when a thread has reached maxWatches. */
+const WATCH_LIMIT_RETRY_AFTER_MS = 1_000;
 const KNOWN_WATCH: ReadonlySet<string> = new Set([
   "fromRevision",
   "initial",

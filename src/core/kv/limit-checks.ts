@@ -1,6 +1,11 @@
 /** Checks values against the replicated limits in core/limits.ts. */
 import type { KeyInterval } from "../bytes.ts";
-import { KEY_BYTES_MAX, TTL_MS_MAX, SESSION_WINDOW_MAX, SESSION_LIFE_MS_MIN, SESSION_LIFE_MS_MAX } from "../limits.ts";
+import { KEY_BYTES_MAX, TTL_MS_MAX, SESSION_WINDOW_MAX } from "../limits.ts";
+
+/** Minimum idle timeout of a session. Replicated. */
+const SESSION_LIFE_MS_MIN = 1_000;
+/** Maximum idle timeout of a session: 30 days. After that, the window of a client that never returns is reclaimed. Replicated. */
+const SESSION_LIFE_MS_MAX = 2_592_000_000;
 
 /**
  * Returns an equivalent interval whose bounds have at most KEY_BYTES_MAX + 1 bytes. Truncation is

@@ -1,8 +1,10 @@
-import { CLUSTER_LEASE_WAIT_TIMEOUTS } from "../limits.ts";
 import { becomeFollower } from "./roles.ts";
 import { quorumHeardAt } from "./leader-lease.ts";
 import type { RaftState } from "./state.ts";
 import { transferOnStepDown } from "./transfer.ts";
+
+/** A leader steps down after this many election timeouts without the cluster lease, which takes three requests to a bucket. */
+const CLUSTER_LEASE_WAIT_TIMEOUTS = 3;
 
 /**
  * CheckQuorum: a leader steps down if it has not heard from a quorum for an election timeout

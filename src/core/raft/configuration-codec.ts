@@ -7,8 +7,13 @@ import { mapKeyToBytes } from "../bytes.ts";
 import { assert } from "../assert.ts";
 import type { Configuration, MemberId, MemberRecord, Win } from "./configuration.ts";
 import { isCount } from "../count.ts";
-import { MEMBER_NAME_LENGTH_MAX, MEMBERS_MAX, CLIENT_ADDRESSES_MAX, MEMBER_TEXT_LENGTH_MAX, WINS_MAX } from "../limits.ts";
+import { MEMBER_NAME_LENGTH_MAX, MEMBERS_MAX, CLIENT_ADDRESSES_MAX, WINS_MAX } from "../limits.ts";
 
+/**
+ * Maximum length of each string in a member's record, in UTF-16 code units. It bounds the size of a
+ * configuration.
+ */
+const MEMBER_TEXT_LENGTH_MAX = 1_024;
 const FEATURE_LEVEL_MAX = 256;
 const OPTIONAL_FIELDS = ["isSealed", "tiebreaker", "outgoingTiebreaker", "wins", "needsClusterLease"] as const;
 

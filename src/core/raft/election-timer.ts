@@ -6,9 +6,19 @@
  * ID order, far enough apart for one member's vote request to arrive before the next member
  * campaigns.
  */
-import { CAMPAIGN_STAGGER_HEARTBEATS, CAMPAIGN_STAGGER_ROUND_TRIPS, SLOW_VOTE_TIMEOUTS_MAX } from "../limits.ts";
 import type { MemberId } from "./configuration.ts";
 import type { RaftState } from "./state.ts";
+
+/** The part of the interval between staggered campaigns that covers scheduling delays, in heartbeat intervals. */
+const CAMPAIGN_STAGGER_HEARTBEATS = 0.25;
+/**
+ * The part of the interval between staggered campaigns that covers network delay, in round trips. A vote
+ * request arrives 1.5 round trips after a campaign starts, and members may detect a failure up to half a
+ * round trip apart.
+ */
+const CAMPAIGN_STAGGER_ROUND_TRIPS = 2;
+/** Maximum election timeouts to wait for votes after a slow sync, so that a disk that once hung does not delay the next campaign. */
+const SLOW_VOTE_TIMEOUTS_MAX = 4;
 
 /**
  * Picks a new random election timeout between T and 2T (Raft 5.2). Doing so for every campaign and

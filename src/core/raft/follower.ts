@@ -10,7 +10,9 @@ import type { Entry } from "./entry.ts";
 import { configurationOf } from "./membership.ts";
 import type { AppendEntries, Heartbeat } from "./message.ts";
 import type { RaftState } from "./state.ts";
-import { CATCH_UP_ROUNDS_MAX } from "../limits.ts";
+
+/** After this many catch-up rounds (thesis 4.2.1) a member counts as caught up, even if it keeps lagging. */
+const CATCH_UP_ROUNDS_MAX = 5;
 
 /** Accepts or rejects the entries in an AppendEntries message. */
 export function onAppendEntries(state: RaftState, message: AppendEntries): void {

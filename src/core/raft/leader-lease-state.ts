@@ -1,5 +1,17 @@
 /** The state behind the leader lease. The rules that change it are in leader-lease.ts. */
-import { VOTE_PROMISE_FRACTION, VOTE_PROMISE_MS_MIN } from "../limits.ts";
+
+/**
+ * A follower promises not to vote for this fraction of its election timeout
+ * after it hears from the leader. The promise bounds both the leader lease and the fastest failover.
+ * A leader computes it for its followers, so it must be the same on all members.
+ */
+const VOTE_PROMISE_FRACTION = 0.25;
+/**
+ * Minimum duration of a follower's promise not to vote, unless the election timeout is shorter. After
+ * subtracting the default drift margin, it leaves a lease of 1.5 default heartbeat intervals. It must be the
+ * same on all members.
+ */
+const VOTE_PROMISE_MS_MIN = 250;
 
 /** Returns how long a member with this election timeout does not vote after hearing from a leader. */
 export function promiseMs(electionTimeoutMs: number): number {

@@ -8,8 +8,10 @@
  * in every heartbeat so that a restarted member learns it too.
  */
 import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
-import { CLOCK_ORIGIN_BYTES_MAX, WALL_MS_MAX } from "../limits.ts";
+import { WALL_MS_MAX } from "../limits.ts";
 
+/** Limit on the name of a clock origin that is read from a log entry. Every real name is shorter. */
+const CLOCK_ORIGIN_BYTES_MAX = 1_024;
 /** Size of the two timestamps in the payload of a term's first entry. */
 const TIMES_BYTES = 16;
 /** Size of the payload of a time mark. */

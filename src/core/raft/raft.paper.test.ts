@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Configuration } from "./configuration.ts";
 import type { AppendEntries, AppendEntriesReply, Message, RequestVoteReply, SnapshotMeta } from "./message.ts";
-import { COMMIT_DELAY_MS } from "../limits.ts";
 import {
   commandEntry,
   createConfiguration,
@@ -16,6 +15,7 @@ import {
 import { Invariants } from "./test/invariants.ts";
 import * as stories from "./test/scripted-scenarios.ts";
 import { changeTo, diskWithTerms } from "./test/scripted-scenarios.ts";
+import { COMMIT_DELAY_MS } from "./replication.ts";
 
 const T = 1_000;
 

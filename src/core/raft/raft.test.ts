@@ -4,9 +4,9 @@ import fc from "fast-check";
 import { ENTRY_HEADER_BYTES, sealEntry } from "./entry.ts";
 import { LeaseClock, decodeClockMark, readingSince, termStartRecord } from "./lease-clock.ts";
 import type { AppendEntries, Message } from "./message.ts";
-import { RAFT_PENDING_READS_MAX } from "../limits.ts";
 import { commandEntry, commandRecord, createConfiguration, memberIdOf, TestCluster } from "./test/cluster.ts";
 import { Invariants } from "./test/invariants.ts";
+import { RAFT_PENDING_READS_MAX } from "./read-index.ts";
 
 const involving = (letter: string) => (message: Message) =>
   message.from === memberIdOf(letter) || message.to === memberIdOf(letter);

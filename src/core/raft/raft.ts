@@ -39,7 +39,7 @@ import {
   type ConfigurationChange,
 } from "./membership.ts";
 import type { Message, SnapshotMeta } from "./message.ts";
-import { TERM_MAX, MATCHED_ENTRIES_BYTES_MAX } from "../limits.ts";
+import { TERM_MAX } from "../limits.ts";
 import type { RaftOptions } from "./options.ts";
 import type { MemberProgress } from "./progress.ts";
 import { isSoleVoter, isVoter, type Voters } from "./quorum.ts";
@@ -63,6 +63,13 @@ import { RaftState } from "./state.ts";
 import { canClaim, neededTiebreak, nextTiebreaker, onTiebreak, pruneTiebreaks, type Tiebreak } from "./tiebreak.ts";
 import { winsOf } from "./tiebreak-state.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
+
+/**
+ * How many bytes of applied entries stay in memory even if no peer needs them, so that a new leader
+ * can send recent entries without reading the disk. With a higher limit, entries would be promoted out of
+ * V8's young generation, which makes them more expensive to collect.
+ */
+const MATCHED_ENTRIES_BYTES_MAX = 512 << 10;
 
 export type { RaftLimits } from "../limits.ts";
 export type { RaftOptions, RaftTiming } from "./options.ts";

@@ -14,11 +14,15 @@
 import { leaseUntil, onRoundConfirmed } from "./leader-lease.ts";
 import type { MemberId } from "./configuration.ts";
 import type { ReadIndex, ReadIndexReply } from "./message.ts";
-import { RAFT_PENDING_READS_MAX } from "../limits.ts";
 import { quorumValue } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
 import type { ReadIndexBatch, Round } from "./read-queue.ts";
 
+/**
+ * Maximum number of pending ReadIndex requests at one member, including those forwarded by peers.
+ * It bounds the queue while there is no leader or quorum.
+ */
+export const RAFT_PENDING_READS_MAX = 65_536;
 const NO_BATCHES: readonly ReadIndexBatch[] = [];
 
 /** Enqueues a local read. If too many reads are pending, it completes with undefined. */

@@ -3,7 +3,6 @@
  * handle the responses. Entries proposed during an iteration are sent together at its end. The
  * follower side is in follower.ts, and commitment is in commit.ts.
  */
-import { COMMIT_DELAY_MS, PEER_SILENT_MS, REPLICATION_IDLE_MS } from "../limits.ts";
 import { advanceCommit } from "./commit.ts";
 import type { MemberId } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
@@ -14,6 +13,21 @@ import type { RaftState } from "./state.ts";
 import { continueTransfer } from "./transfer.ts";
 import { isJoint } from "./membership.ts";
 
+/**
+ * How long the leader may delay notifying a follower of a commit, so that the notification can
+ * piggyback on an append.
+ */
+export const COMMIT_DELAY_MS = 2;
+/**
+ * A member that has not responded for this long is probably down, so the leader probes it with
+ * empty appends only. A shorter silence may be just a stalled disk.
+ */
+const PEER_SILENT_MS = 30_000;
+/**
+ * Entries that follow this much idle time count as an isolated write rather than part of a stream,
+ * so their commit is announced immediately.
+ */
+const REPLICATION_IDLE_MS = 20;
 const NO_ENTRIES: readonly Entry[] = [];
 
 /** Sends every member the entries that it lacks, subject to flow control. */

@@ -9,9 +9,11 @@ import type { Engine } from "../../engine/engine.ts";
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { encodeText } from "../../host/text.ts";
 import { parseJson } from "../../wire/codec/json-codec.ts";
-import { DASHBOARD_BODY_FIELDS_MAX } from "../limits.ts";
 import type { Base64, ByteString, DashboardCalls } from "../protocol.ts";
 import type { Viewer } from "../viewer.ts";
+
+/** Maximum number of JSON values in a call, which bounds the cost of parsing it. */
+const DASHBOARD_BODY_FIELDS_MAX = 16;
 
 export interface HandlerContext {
   readonly engine: Engine;

@@ -6,9 +6,19 @@ import { clipSpan, prefixSpan } from "../../core/key-spans.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { findSkipReason } from "../../features/undo/client/guarded-writes.ts";
 import { formatExportLine } from "../../features/undo/client/json-lines.ts";
-import { DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CHUNK_BYTES, DASHBOARD_PAGE_ROWS, DASHBOARD_SUMMARY_KEYS_MAX } from "../limits.ts";
-import { encodeBase64, spanToKeyRange, staleViewError, toByteString } from "./handler.ts";
-import type { CallParams, DashboardHandlers, HandlerContext } from "./handler.ts";
+import { DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CHUNK_BYTES, DASHBOARD_PAGE_ROWS } from "../limits.ts";
+import {
+  encodeBase64,
+  spanToKeyRange,
+  staleViewError,
+  toByteString,
+  type CallParams,
+  type DashboardHandlers,
+  type HandlerContext,
+} from "./handler.ts";
+
+/** Keys that the preview of a deletion examines for leases and the state of recipes. */
+const DASHBOARD_SUMMARY_KEYS_MAX = 50_000;
 
 const toPageOptions = (params: CallParams<"revision" | "cursor">, signal: AbortSignal): SearchOptions => ({
   revision: params.optional("number", "revision"),

@@ -2,13 +2,15 @@
 import { render } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { Loaded } from "./components/layout.tsx";
-import { SESSION_POLL_MS } from "./limits.ts";
 import { Login } from "./login.tsx";
 import { Logo, Shell } from "./shell.tsx";
 import { hasCode } from "./state/api.ts";
 import { useQuery } from "./state/query.ts";
 import { loadSession, SessionContext } from "./state/session.ts";
 import { restoreTheme } from "./theme.ts";
+
+/** The same for the user's permissions, which also reveals a lost connection on screens that do not poll. */
+const SESSION_POLL_MS = 5_000;
 
 function App() {
   // The login form does not poll, because every denied call is audited.

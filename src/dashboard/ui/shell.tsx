@@ -11,7 +11,6 @@ import { SchedulesScreen } from "../../features/tasks/ui/schedules-screen.tsx";
 import { toSentence } from "./formats/units.ts";
 import { ChangesScreen } from "./keys/changes-screen.tsx";
 import { KeysScreen } from "./keys/keys-screen.tsx";
-import { TOAST_MS } from "./limits.ts";
 import { logOut } from "./login.tsx";
 import { QueuesScreen } from "../../features/queues/ui/queues-screen.tsx";
 import { toast, useCall } from "./state/query.ts";
@@ -19,6 +18,8 @@ import { linkTo, navigate, route } from "./state/route.ts";
 import { useSession } from "./state/session.ts";
 import { toggleTheme } from "./theme.ts";
 
+/** How long a confirmation stays on screen. */
+const TOAST_MS = 6_000;
 const SCREENS = [
   { id: "cluster", group: "Health", title: "Cluster", icon: "cluster", shortcut: "c", Screen: ClusterScreen },
   { id: "slow", group: "Health", title: "Slow requests", icon: "clock", shortcut: "r", Screen: SlowScreen },

@@ -5,7 +5,12 @@
 import { dateOf } from "../../host/clock.ts";
 import { decodeText } from "../../host/text.ts";
 import type { AuditOutcome, AuditRule } from "./audit-options.ts";
-import { AUDIT_LINE_KEYS_MAX, AUDIT_KEY_BYTES_MAX, AUDIT_NAME_LENGTH_MAX } from "../limits.ts";
+import { AUDIT_KEY_BYTES_MAX } from "../limits.ts";
+
+/** Maximum number of keys listed in one line, which bounds its size. The rest are only counted. */
+const AUDIT_LINE_KEYS_MAX = 16;
+/** Text fields such as user names and addresses are truncated to this length, because they may be untrusted input. */
+const AUDIT_NAME_LENGTH_MAX = 256;
 
 /**
  * A key, or the range from `key` up to `end`. An `end` of a single zero byte means unbounded. Both

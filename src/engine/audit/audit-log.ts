@@ -13,8 +13,12 @@
 import type { Clock, Timer } from "../../host/clock.ts";
 import { createOmitFilter, formatAuditPrefix, formatAuditLine, type AuditEvent } from "./audit-line.ts";
 import type { AuditSettings } from "./audit-options.ts";
-import { AUDIT_BATCH_MS } from "../limits.ts";
 
+/**
+ * Batching window before a thread forwards its lines to the writer. Lines of this window are lost
+ * if the process is killed.
+ */
+const AUDIT_BATCH_MS = 10;
 /** Slots of the counters shared by all threads: buffered bytes and dropped lines. */
 export const AUDIT_COUNT = { waitingBytes: 0, droppedLines: 1 } as const;
 

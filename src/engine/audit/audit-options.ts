@@ -8,8 +8,10 @@ import {
   AUDIT_BUFFER_BYTES_MIN,
   AUDIT_BUFFER_BYTES_MAX,
   AUDIT_REJECTIONS_PER_SECOND_DEFAULT,
-  AUDIT_OMIT_RULES_MAX,
 } from "../limits.ts";
+
+/** Maximum number of omit rules, each of which is tested against every event. */
+const AUDIT_OMIT_RULES_MAX = 100;
 
 /**
  * The outcome of a call:

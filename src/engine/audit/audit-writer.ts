@@ -11,7 +11,9 @@ import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import { formatAuditPrefix } from "./audit-line.ts";
 import { AUDIT_COUNT, AuditLog, type AuditSink, type SharedAudit } from "./audit-log.ts";
 import type { AuditSettings } from "./audit-options.ts";
-import { AUDIT_DROP_REPORT_MS } from "../limits.ts";
+
+/** Lines dropped within this window are reported together, so that the reports do not add to the backlog. */
+const AUDIT_DROP_REPORT_MS = 1_000;
 
 /** Connects another thread to the writer. The port must be transferred. */
 export interface AuditChannel {

@@ -26,14 +26,29 @@ import { RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
 import type { UsageMeters } from "./usage-meters.ts";
 import { UserRateLimiter } from "./rate-limiter.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
-import {
-  AUTH_CACHE_STALE_MS_MAX,
-  AUTH_CACHE_REFRESH_MS,
-  AUTH_CACHE_CATCH_UP_TIMEOUT_MS,
-  AUTH_CACHE_WAITING_MAX,
-} from "../limits.ts";
 import { randomSecret, type Random } from "../../host/random.ts";
 
+/**
+ * Maximum time for which a member may honor a revoked permission. A member that is cut off from the
+ * quorum for longer rejects all users.
+ */
+export const AUTH_CACHE_STALE_MS_MAX = 10_000;
+/**
+ * Interval at which the auth cache catches up with the leader while authorization is in effect.
+ * Several attempts fit within AUTH_CACHE_STALE_MS_MAX.
+ */
+const AUTH_CACHE_REFRESH_MS = 1_000;
+/**
+ * How long a call waits for the auth cache to catch up with the leader; the same as the timeout of
+ * any server call.
+ */
+const AUTH_CACHE_CATCH_UP_TIMEOUT_MS = 7_000;
+/**
+ * Maximum number of calls that wait for the auth cache to catch up. Every denied call waits once.
+ * Each class has its own limit, so that unauthenticated clients and regular users cannot starve
+ * authentication or administrators.
+ */
+const AUTH_CACHE_WAITING_MAX = { unauthenticated: 4_096, users: 16_384, admins: 16_384, logins: 16_384 } as const;
 /** Changes that never revoke a permission. */
 const NON_REVOKING_CHANGES: ReadonlySet<string> = new Set(["addUser", "addRole", "grantRole", "logIn", "requestLogOut"]);
 

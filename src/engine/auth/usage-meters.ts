@@ -17,7 +17,12 @@ import type { UsageLimit } from "../../core/kv/auth/usage-limits.ts";
 import { USAGE_LIMITS_MAX } from "../../core/limits.ts";
 import type { LimitUsage } from "../../protocol/messages.ts";
 import { ATTACHMENTS_MAX } from "../../protocol/limits.ts";
-import { RATE_LIMIT_BURST_MS } from "../limits.ts";
+
+/**
+ * Burst window of maxOperationsPerSecond: after this much idle time, a full second's worth of
+ * operations may arrive together.
+ */
+const RATE_LIMIT_BURST_MS = 1_000;
 
 /** Word offsets within a slot. SINCE identifies the limit that the other words belong to. */
 const [SINCE, PAID_AT_NS, OPERATIONS, REJECTED, WORDS] = [0, 1, 2, 3, 4];

@@ -9,7 +9,14 @@ import type { Clock, Timer } from "../../host/clock.ts";
 import type { EncodedCertificateStatus, ToNode } from "../../protocol/messages.ts";
 import { getPeerPortWarning, type PeerAdmission } from "./peer-port-warning.ts";
 import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";
-import { CERTIFICATE_POLL_INTERVAL_MS, CERTIFICATE_SETTLE_MS } from "../limits.ts";
+
+/** Interval at which certificate files are polled for renewals. The documentation of peer.tls promises this value. */
+const CERTIFICATE_POLL_INTERVAL_MS = 5_000;
+/**
+ * Shorter polling interval used after a change, because new files are loaded only once two
+ * consecutive polls see the same contents.
+ */
+const CERTIFICATE_SETTLE_MS = 1_000;
 
 export interface CertificateManagerOptions {
   readonly clock: Clock;

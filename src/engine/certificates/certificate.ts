@@ -8,7 +8,9 @@ import { allowsPurpose } from "../../host/der.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { parseRevokedSerials } from "./crl.ts";
 import { readPem } from "../../host/node-pem.ts";
-import { CERTIFICATE_CHAIN_LENGTH_MAX } from "../limits.ts";
+
+/** Maximum length of a certificate chain, so that CAs that sign each other cannot cause an endless walk. */
+const CERTIFICATE_CHAIN_LENGTH_MAX = 10;
 
 /** Extended key usages (RFC 5280, 4.2.1.12). A certificate that lists none is valid for both. */
 export type CertificatePurpose = "server" | "client";

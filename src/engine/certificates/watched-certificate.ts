@@ -18,8 +18,18 @@ import {
   type CertificatePems,
 } from "./certificate.ts";
 import { isPem } from "../../host/node-pem.ts";
-import { CERTIFICATE_EXPIRY_WARNING_MS, CERTIFICATE_EXPIRY_WARNING_FRACTION } from "../limits.ts";
 import { DAY_MS, HOUR_MS } from "../../host/time-units.ts";
+
+/**
+ * Warnings start three weeks before a certificate expires, or later if
+ * CERTIFICATE_EXPIRY_WARNING_FRACTION of its lifetime is shorter.
+ */
+const CERTIFICATE_EXPIRY_WARNING_MS = 21 * DAY_MS;
+/**
+ * A certificate with a lifetime under twelve weeks causes warnings only in this final fraction of
+ * it, so that short-lived ones do not warn constantly.
+ */
+const CERTIFICATE_EXPIRY_WARNING_FRACTION = 0.25;
 
 export interface WatchedCertificateOptions {
   readonly use: EncodedCertificateStatus["use"];

@@ -18,13 +18,10 @@ import { copyError, isCopyError } from "../../node/membership/twins.ts";
 import { describeRecovery } from "../../protocol/status-warnings.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import {
-  ADMISSION_POLL_MS,
   DISCOVERY_CHECK_MS,
   DISCOVERY_LOG_INTERVAL_MS,
   DISCOVERY_POLL_MS_MAX,
   DISCOVERY_POLL_MS_MIN,
-  DISCOVERY_REPAIR_INTERVAL_MS,
-  FENCE_COPY_WAIT_MS,
   LEADER_SILENCE_MS,
 } from "../limits.ts";
 import { LeaderWatch, type ClusterPhase } from "./leader-watch.ts";
@@ -52,6 +49,13 @@ import { isBucketMisconfigured, remote, toWait, Wait } from "./wait.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { internalsOf } from "../engine-internals.ts";
 import { Cancellation } from "../../host/cancellation.ts";
+
+/** How often a starting replica asks its node whether a peer has admitted it. Far less than a request to the bucket takes. */
+const ADMISSION_POLL_MS = 10;
+/** It waits up to this long after the fence for the upload of a copy that was offered. */
+const FENCE_COPY_WAIT_MS = 120_000;
+/** Minimum time between repairs of a sealed backup, each of which uploads a base, in case they do not help. */
+const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
 
 export interface DiscoveryHost extends WaitReporterHost, Pick<PredecessorReaderOptions, "random"> {
   readonly backup: (PredecessorReaderOptions["backup"] & ReplicaContext["backup"]) | undefined;

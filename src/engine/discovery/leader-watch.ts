@@ -5,8 +5,18 @@
  */
 import type { LogRecord } from "../../client/settings.ts";
 import type { Clock } from "../../host/clock.ts";
-import { FENCE_LOCK_WAIT_MS, FENCE_SURVIVOR_WAIT_MS, LEADER_SILENCE_MS, LEADER_WATCH_GAP_MS_MAX } from "../limits.ts";
+import { LEADER_SILENCE_MS } from "../limits.ts";
 import type { HeartbeatRecord, Ledger } from "./ledger.ts";
+
+/** At most this much of the time between two polls of the heartbeats counts as silence. Polls are two seconds apart. */
+const LEADER_WATCH_GAP_MS_MAX = 5_000;
+/** A successor waits this long after the fence, so that leaderless survivors notice it and offer their copies. */
+const FENCE_SURVIVOR_WAIT_MS = 5_000;
+/**
+ * After a cluster lease, it waits this long instead, for the holders of locks that it knows nothing of. That is three
+ * times the default TTL. The locks that it does know of stay held for their full TTL.
+ */
+const FENCE_LOCK_WAIT_MS = 30_000;
 
 export type ClusterPhase =
   /** There is recent evidence of a leader, or the watch has only begun. */

@@ -12,23 +12,24 @@ import { Wakeup } from "../../host/wakeup.ts";
 import type { LedgerReport } from "../../protocol/ledger-messages.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import type { EngineInternals } from "../engine-internals.ts";
-import {
-  CLAIM_RACE_MS_MAX,
-  CLUSTER_LEASE_MS,
-  DISCOVERY_CHECK_MS,
-  DISCOVERY_POLL_MS_MAX,
-  DISCOVERY_POLL_MS_MIN,
-  HEARTBEAT_RECORD_INTERVAL_MS,
-  LEADER_SILENCE_MS,
-  LEDGER_ATTEMPTS_MAX,
-  LEDGER_RETRY_MS,
-  RIVAL_HEARTBEATS_MAX,
-} from "../limits.ts";
+import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, LEADER_SILENCE_MS } from "../limits.ts";
 import { LeaderWatch } from "./leader-watch.ts";
 import { withoutSocketPaths, type Generation, type HeartbeatRecord, type Ledger, type MemberRun } from "./ledger.ts";
 import { isSuperseded } from "./run-claim.ts";
 import type { StoreVerifier } from "./store-verifier.ts";
 
+/** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
+const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
+/** The cluster lease ends before a successor can have seen that silence, even if their clocks' rates differ by a tenth. */
+const CLUSTER_LEASE_MS = 0.9 * LEADER_SILENCE_MS;
+/** A leader gives way after this many heartbeats of a rival. They span more than a rival with a false claim takes to stop. */
+const RIVAL_HEARTBEATS_MAX = 4;
+/** Two claims of a generation that are further apart were no race. The bucket was emptied, and the older cluster may be the real one. */
+const CLAIM_RACE_MS_MAX = 600_000;
+/** A heartbeat or a tiebreak that has failed, or has not finished, is attempted again after this long. */
+const LEDGER_RETRY_MS = 1_000;
+/** Maximum heartbeats, or tiebreaks, in flight. Requests to S3 time out before that, but those to a hung mount never do. */
+const LEDGER_ATTEMPTS_MAX = 30;
 const BUCKET_ADVICE = "Use a bucket that checks conditional writes across all regions, and never delete or restore its objects";
 
 const SHARE = "confirm that the replicas share the discovery bucket";

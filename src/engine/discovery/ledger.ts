@@ -17,7 +17,9 @@ import { areDialable, formatMemberEndpoints, parseAddress, parseMemberEndpoints 
 import { encodeJson } from "../../host/text.ts";
 import { decodeFields } from "../../node/frames/join-frames.ts";
 import type { Recovery } from "../../protocol/ledger-messages.ts";
-import { LEDGER_ENTRY_BYTES_MAX } from "../limits.ts";
+
+/** A ledger entry takes a few hundred bytes. A larger one is not parsed, because that could exhaust the application's heap. */
+export const LEDGER_ENTRY_BYTES_MAX: number = 16 << 10;
 
 export interface GenerationClaim {
   readonly clusterId: string;

@@ -6,8 +6,7 @@ import type { Variables } from "../../backup/buckets/bucket-environment.ts";
 import { SimMachine, SimProcess } from "../../testing/simulated/sim-process.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { SimScheduler } from "../../testing/simulated/sim-scheduler.ts";
-import { DISCOVERY_REGION_PERIOD_MS } from "../limits.ts";
-import { watchRegions } from "./region-watch.ts";
+import { DISCOVERY_REGION_PERIOD_MS, watchRegions } from "./region-watch.ts";
 
 function create() {
   const scheduler = new SimScheduler();

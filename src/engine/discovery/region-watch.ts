@@ -12,8 +12,13 @@ import { Wakeup } from "../../host/wakeup.ts";
 import { describeUnsafeRegions } from "../../protocol/status-warnings.ts";
 import type { Engine } from "../engine.ts";
 import { internalsOf } from "../engine-internals.ts";
-import { DISCOVERY_CHECK_MS, DISCOVERY_REGION_MARKS_MAX, DISCOVERY_REGION_PERIOD_MS } from "../limits.ts";
+import { DISCOVERY_CHECK_MS } from "../limits.ts";
 import { logOrWarn } from "../urgent-log.ts";
+
+/** A replica marks its region in each period of this length, and a mark counts until the next has ended. */
+export const DISCOVERY_REGION_PERIOD_MS = 600_000;
+/** Far more regions than any platform has. */
+const DISCOVERY_REGION_MARKS_MAX = 200;
 
 export interface RegionWatchOptions {
   readonly bucket: Bucket;

@@ -14,18 +14,19 @@ import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine-internals.ts";
-import {
-  DISCOVERY_CHECK_MS,
-  DISCOVERY_FIRST_BASE_WAIT_MS,
-  DISCOVERY_POLL_MS_MIN,
-  DISCOVERY_PRUNE_INTERVAL_MS,
-  DISCOVERY_RESIGN_MS_MAX,
-} from "../limits.ts";
+import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
 import type { Generation, Ledger, MemberRun } from "./ledger.ts";
 import { reportSealFailure } from "./seal-failure.ts";
 import { pruneSealedTimelines } from "./sealed-timelines.ts";
 import type { StoreVerifier } from "./store-verifier.ts";
+
+/** How often the leader looks for expired timelines of sealed clusters, at two requests for each that is retained. */
+const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
+/** How long a successor waits for its first base before it serves. A larger base takes longer, but has been started by then. */
+const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
+/** How long an uncaught exception may wait for the replica to hand over its vote or seal. The application runs on meanwhile. */
+const DISCOVERY_RESIGN_MS_MAX = 5_000;
 
 export interface ReplicaContext {
   readonly node: NodeOptions;

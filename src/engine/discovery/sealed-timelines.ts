@@ -1,8 +1,10 @@
 /** Applies the backup's retention period to the timelines that scaling to zero leaves behind. */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { isPartName } from "../../backup/timeline.ts";
-import { DISCOVERY_PRUNE_NAMES_MAX } from "../limits.ts";
 import type { Ledger } from "./ledger.ts";
+
+/** Maximum number of object names that it holds in memory while it deletes one. */
+const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
 
 /**
  * Deletes the timelines of the sealed generations that precede the last one sealed by `horizonMs`. That one

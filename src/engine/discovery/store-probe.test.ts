@@ -10,8 +10,7 @@ import { openBucket } from "../../backup/buckets/open-bucket.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { until } from "../../host/test/until.ts";
-import { DISCOVERY_PROBE_ROUNDS } from "../limits.ts";
-import { StoreProbe } from "./store-probe.ts";
+import { DISCOVERY_PROBE_ROUNDS, StoreProbe } from "./store-probe.ts";
 
 interface Upload {
   /** Settles when the previous upload of this name has been handled. Undefined if none is in flight. */

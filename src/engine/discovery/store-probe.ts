@@ -6,7 +6,11 @@
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import type { Clock } from "../../host/clock.ts";
 import { randomId, type Random } from "../../host/random.ts";
-import { DISCOVERY_PROBE_HOLD_MS, DISCOVERY_PROBE_ROUNDS } from "../limits.ts";
+
+/** Concurrent races in the probe of a bucket. Behind a proxy that buffers requests, each exposes a flaw only by chance. */
+export const DISCOVERY_PROBE_ROUNDS = 8;
+/** How long the probe keeps both writes of a race incomplete, so that the server has begun to handle both. */
+const DISCOVERY_PROBE_HOLD_MS = 50;
 
 export interface StoreProbeOptions {
   readonly bucket: Bucket;

@@ -7,9 +7,8 @@ import { SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
 import { SimMachine, SimProcess } from "../../testing/simulated/sim-process.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { SimScheduler } from "../../testing/simulated/sim-scheduler.ts";
-import { DISCOVERY_PROBE_INTERVAL_MS, DISCOVERY_PROBE_RETRY_MS } from "../limits.ts";
 import type { Generation } from "./ledger.ts";
-import { StoreVerifier } from "./store-verifier.ts";
+import { DISCOVERY_PROBE_INTERVAL_MS, DISCOVERY_PROBE_RETRY_MS, StoreVerifier } from "./store-verifier.ts";
 
 const GENERATION: Generation = {
   number: 1,

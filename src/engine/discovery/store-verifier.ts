@@ -7,10 +7,14 @@ import { FileError } from "../../host/file-system.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
 import { IDENTITY_BYTES_MAX } from "../../storage/limits.ts";
 import { loadSmallFile, saveSmallFile, type SmallFile } from "../../storage/small-file.ts";
-import { DISCOVERY_PROBE_INTERVAL_MS, DISCOVERY_PROBE_RETRY_MS } from "../limits.ts";
 import type { Generation } from "./ledger.ts";
 import type { ReplicaDisk } from "./replica-directory.ts";
 import { StoreProbe, type StoreProbeOptions } from "./store-probe.ts";
+
+/** How often a running replica probes again, at 32 requests, in case the server has been replaced behind its name. */
+export const DISCOVERY_PROBE_INTERVAL_MS = 3_600_000;
+/** How soon it repeats a probe whose requests failed. Longer than a stalled request takes to fail, so that probes rarely overlap. */
+export const DISCOVERY_PROBE_RETRY_MS = 60_000;
 
 export interface StoreVerifierOptions extends StoreProbeOptions {
   readonly disk: Pick<ReplicaDisk, "path" | "fileSystem">;

@@ -1,6 +1,8 @@
 /** Finds the settings of a hosting platform under which a routine stop loses the cluster. */
 import { describeMissingNetwork, type HostingPlatform } from "../../host/hosting-platform.ts";
-import { DISCOVERY_GRACE_MS_MIN } from "../limits.ts";
+
+/** A replica needs a few round trips to its peer and to the bucket to leave or seal. A shorter grace period gets a warning. */
+const DISCOVERY_GRACE_MS_MIN = 3_000;
 
 /** Returns a warning for each. A volume outlives the replica, so its next start continues the cluster. */
 export function findUnsafeSettings(

@@ -13,16 +13,17 @@ import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { JOIN_REJECTION } from "../../protocol/peer-problems.ts";
 import { isHandshakeRejection, isJoinKeyMismatch } from "../../transport/socket-errors.ts";
-import {
-  DISCOVERY_CAUSE_MS_MIN,
-  DISCOVERY_CAUSES_MAX,
-  DISCOVERY_DIAGNOSIS_INTERVAL_MS,
-  DISCOVERY_LOG_INTERVAL_MS,
-  DISCOVERY_PATIENCE_MS,
-  DISCOVERY_POLL_MS_MAX,
-  LEADER_SILENCE_MS,
-} from "../limits.ts";
+import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS } from "../limits.ts";
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
+
+/** After this long, a starting replica warns of what keeps it waiting. The next look at the ledger comes within the promised ten seconds. */
+const DISCOVERY_PATIENCE_MS = 7_000;
+/** How long a cause must have lasted by then. A slow start passes through the same states, but only briefly. */
+const DISCOVERY_CAUSE_MS_MIN = 1_500;
+/** How often a starting replica examines its node's status, which costs no I/O. */
+const DISCOVERY_DIAGNOSIS_INTERVAL_MS = 250;
+/** Maximum number of causes that it remembers, so as not to repeat them. */
+const DISCOVERY_CAUSES_MAX = 32;
 
 export interface WaitReporterHost {
   readonly clock: Clock;

@@ -1,9 +1,10 @@
 /** Metrics of the distributions and semaphores that this engine's application is using. */
 import type { RecipeHost } from "../../client/scope/scope.ts";
 import { usageSourcesOf, type UsageSample } from "../../client/scope/usage.ts";
-import { USAGE_METRICS_NAMES_MAX } from "../../client/scope/limits.ts";
 import { escapeLabel, metric } from "./prometheus-format.ts";
 
+/** Maximum number of distributions, and of semaphores, in the metrics. It bounds their cardinality. */
+const USAGE_METRICS_NAMES_MAX = 100;
 const METRICS: readonly (readonly [kind: UsageSample["kind"], field: string, name: string, help: string])[] = [
   ["distribution", "items", "items", "The number of items."],
   ["distribution", "unowned", "unowned_items", "The number of items without an owner."],

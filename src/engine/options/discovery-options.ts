@@ -7,7 +7,12 @@ import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
 import { formatMemberEndpoints, isWildcard, parseAddress } from "../../host/address.ts";
 import type { HostingPlatform } from "../../host/hosting-platform.ts";
-import { DISCOVERY_FAMILY_ADDRESSES_MAX, DISCOVERY_PEER_PORT, DISCOVERY_REMOVE_AFTER_MS_DEFAULT } from "../limits.ts";
+import { DISCOVERY_PEER_PORT } from "../limits.ts";
+
+/** How many of its machine's addresses a replica advertises per IP family. The list must fit in the name of a file. */
+const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;
+/** Likewise, so that dead replicas do not use up MEMBERS_MAX. A replica that is removed while it runs must be restarted. */
+const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
 
 export interface ResolvedDiscovery {
   /** Exactly one of the two is set. `dnsAddress` is "name:port". */

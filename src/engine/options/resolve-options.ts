@@ -1,5 +1,5 @@
 /** Validates the options of Engine.open, and applies their defaults. */
-import { SNAPSHOT_LOG_BYTES, LEADER_PRIORITY_MAX } from "../../node/limits.ts";
+import { LEADER_PRIORITY_MAX } from "../../node/limits.ts";
 import { existsSync, statSync } from "node:fs";
 import { hostname } from "node:os";
 import { dirname, resolve } from "node:path";
@@ -40,28 +40,7 @@ import type { StandbyThread } from "../../host/node-standby-thread.ts";
 import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
 import type { RecipeHost } from "../../client/scope/scope.ts";
 import { computeMemoryLimits } from "./memory-budget.ts";
-import {
-  WATCHERS_CEILING,
-  ELECTION_TIMEOUT_MS_DEFAULT,
-  ELECTION_TIMEOUT_MS_MIN,
-  ELECTION_TIMEOUT_MS_MAX,
-  HEARTBEAT_MS_DEFAULT,
-  HEARTBEAT_MS_MAX,
-  WAIT_FOR_DIR_MS_MAX,
-  SEALING_CLOSE_TIMEOUT_MS_DEFAULT,
-  REQUEST_BYTES_LIMIT_MIN,
-  PENDING_CALLS_CEILING,
-  PEER_AUTOPILOT_DELAY_MS_MIN,
-  FINISH_UPGRADE_AFTER_MS_DEFAULT,
-  WAL_SEGMENT_BYTES_DEFAULT,
-  HISTORY_MS_DEFAULT,
-  HISTORY_REVISIONS_MIN_DEFAULT,
-  HISTORY_REVISIONS_MAX_DEFAULT,
-  REPLACE_AFTER_MS_DEFAULT,
-  DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT,
-  REMOVE_AFTER_MS_DEFAULT,
-  JOIN_KEY_LENGTH_MIN,
-} from "../limits.ts";
+import { WATCHERS_CEILING, HISTORY_REVISIONS_MIN_DEFAULT } from "../limits.ts";
 import { resolveStore } from "./store-option.ts";
 import type { Engine } from "../engine.ts";
 import type { ClientSettings } from "../../client/settings.ts";
@@ -77,6 +56,57 @@ import {
 import type { CertificateSettings } from "../certificates/certificate-watcher.ts";
 import { readFileSync } from "../../host/node-files.ts";
 import type { EngineOptions, HistoryOptions, PeerOptions } from "./engine-options.ts";
+
+/** Minimum length of a join key. A shorter key could be brute-forced from a recorded handshake. */
+const JOIN_KEY_LENGTH_MIN = 32;
+/** Default election timeout, as in etcd. */
+const ELECTION_TIMEOUT_MS_DEFAULT = 1_000;
+/** Shortest election timeout. Timers are not precise enough for less. */
+const ELECTION_TIMEOUT_MS_MIN = 10;
+/** Longest election timeout. A larger value is probably in the wrong unit. */
+const ELECTION_TIMEOUT_MS_MAX = 600_000;
+/** Default heartbeat interval, as in etcd. */
+const HEARTBEAT_MS_DEFAULT = 100;
+/** Longest heartbeat interval. A larger value is probably in the wrong unit. */
+const HEARTBEAT_MS_MAX = 60_000;
+/** Upper limit of `waitForDirMs`, so that opening always ends. */
+const WAIT_FOR_DIR_MS_MAX = 3_600_000;
+/** Smallest `limits.maxRequestBytes`. Ordinary requests would not fit in less. */
+const REQUEST_BYTES_LIMIT_MIN = 1_024;
+/** Largest `limits.maxPendingCalls`. Each pending call holds memory. */
+const PENDING_CALLS_CEILING = 10_000_000;
+/** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
+const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
+/** Default for finishUpgradeAfterMs. It leaves one day in which any member can still be downgraded. */
+const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
+/** Largest size at which the WAL rolls over to a new segment. */
+const WAL_SEGMENT_BYTES_DEFAULT = 64 << 20;
+/**
+ * Default for history.maxAgeMs: automatic compaction retains revisions newer than this, subject to the
+ * hard limits on count and size.
+ */
+const HISTORY_MS_DEFAULT = 3_600_000;
+/** Default for history.maxRevisions: the hard limit on retained revisions, however recent they are. */
+const HISTORY_REVISIONS_MAX_DEFAULT = 1_000_000;
+/**
+ * Default for peer.replaceAfterMs: a voter that is unreachable for this long is demoted and
+ * replaced by a caught-up learner.
+ */
+const REPLACE_AFTER_MS_DEFAULT = 600_000;
+/**
+ * Default for peer.removeAfterMs: a learner that is unreachable for this long is removed. Removal
+ * is permanent, so this is much longer than REPLACE_AFTER_MS_DEFAULT.
+ */
+const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
+/** Default for peer.replaceAfterMs, in election timeouts. Replicas that crash rarely return, and moving a vote is cheap. */
+const DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT = 5;
+/** Default of `closeTimeoutMs` on an unknown platform, for a replica that may have to seal. Giving up sooner would save nothing. */
+const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
+/**
+ * Log size that triggers the next snapshot. Only `store: "memory"` and custom state machines take
+ * snapshots; without a directory, the log is compacted sooner.
+ */
+const SNAPSHOT_LOG_BYTES = 256 << 20;
 
 /** The settings for the caller's thread. */
 export interface EngineSettings extends ClientSettings, CertificateSettings {

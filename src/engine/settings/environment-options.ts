@@ -2,7 +2,6 @@
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { closestMatch } from "../../host/closest-match.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
-import { VARIABLE_TYPOS_MAX } from "../limits.ts";
 import { resolveDirectory } from "../options/resolve-options.ts";
 import type { OpenOptions } from "../options/open-options.ts";
 import { parseMemberOptions } from "./member-options.ts";
@@ -12,6 +11,8 @@ import { isServiceLink, parseBooleanFlag, parseSettingValue, SettingError, varia
 import { SettingsReader } from "./settings-reader.ts";
 import { callLogger } from "../../client/settings.ts";
 
+/** The edit distance up to which an unknown variable counts as mistyped. The server's own variables are further away. */
+const VARIABLE_TYPOS_MAX = 2;
 /** Settings that only `serve` implements. Ignoring one could start a separate cluster, or an unencrypted one. */
 const SERVER_ONLY: readonly string[] = ["config-file", "discovery-srv", "force-new-cluster", "peer-auto-tls"];
 

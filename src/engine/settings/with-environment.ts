@@ -4,9 +4,13 @@ import { describeValue } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
 import { detectHostingPlatform, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
-import { DATA_DIR_DEFAULT, OPTION_DEPTH_MAX } from "../limits.ts";
 import type { EngineOptions } from "../options/engine-options.ts";
 import type { OpenOptions } from "../options/open-options.ts";
+
+/** Not "data", which many applications have for their own files. Relative to the working directory. */
+const DATA_DIR_DEFAULT = "d-engine-data";
+/** Nesting of the deepest option, `audit.omit[0].users`. */
+const OPTION_DEPTH_MAX = 5;
 
 /** Calls `open` with the completed options, which it must validate. Rejects with INVALID_ARGUMENT. */
 export async function withEnvironment<T>(

@@ -1,11 +1,11 @@
 /** Metrics of the cluster's rate limiters, and of the requests that this engine has made to them. */
 import { Lister } from "../../client/listings/lister.ts";
 import { readRateLimiters } from "./client/limiter-inspection.ts";
-import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "../../client/scope/limits.ts";
 import { limiterMemoryOf } from "./client/limiter-memory.ts";
 import type { Scope } from "../../client/scope/scope.ts";
 import { localReadOptions } from "../../engine/metrics/local-read-options.ts";
 import { escapeLabel, metric } from "../../engine/metrics/prometheus-format.ts";
+import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "./limits.ts";
 
 /** Never rejects. Returns nothing if there are no limiters, and omits the gauge if it cannot be read. */
 export async function rateLimitMetrics(scope: Scope): Promise<string> {

@@ -14,8 +14,13 @@ import type { CallId } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { CheckpointLag } from "../persistence/checkpoint-lag.ts";
 import type { ReplicatedState, ResultDelivery, StateEntry } from "../context/replicated-state.ts";
-import { APPLY_SLICE_RECORDS, APPLY_ITERATION_MS_MAX, APPLY_READ_BYTES_MAX } from "../limits.ts";
 
+/** Records applied per slice, about a millisecond of work. */
+const APPLY_SLICE_RECORDS = 1_000;
+/** Approximate time spent applying entries per iteration, short enough that heartbeats are never late. */
+const APPLY_ITERATION_MS_MAX = 5;
+/** Maximum size of the committed entries that the applier fetches at once, from memory or from disk. */
+const APPLY_READ_BYTES_MAX = 4 << 20;
 const NO_ENTRIES: readonly Entry[] = [];
 
 export interface ApplierOptions {

@@ -11,7 +11,19 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { decodeForward, decodeForwardAck, encodeForwardAck, type ForwardFrame } from "../frames/peer-frames.ts";
 import type { Quota } from "../persistence/quota.ts";
-import { FORWARDED_BYTES_MAX, FORWARD_STREAMS_MAX, FORWARDED_RECORD_BYTES_MAX } from "../limits.ts";
+import { FORWARDED_BYTES_MAX } from "../limits.ts";
+import { COMMAND_BYTES_MAX } from "../../core/limits.ts";
+
+/**
+ * Maximum number of forwarding streams that the leader remembers per member and term. Streams of
+ * earlier boots are retained to deduplicate late batches.
+ */
+const FORWARD_STREAMS_MAX = 128;
+/**
+ * Largest forwarded record that a leader accepts: a batch is sealed after 256 KiB, and its last
+ * command may be 16 MiB. The same on all members, regardless of their own request limits.
+ */
+const FORWARDED_RECORD_BYTES_MAX = COMMAND_BYTES_MAX + (2 << 20);
 
 /**
  * What the leader of `term` has received from one boot of another member. Urgent batches have a

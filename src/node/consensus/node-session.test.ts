@@ -9,8 +9,7 @@ import { entryPayload } from "../../core/raft/entry.ts";
 import { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
 import { createInitialBase } from "../membership/bootstrap.ts";
-import { NODE_SESSION_TTL_MS, NODE_SESSION_WINDOW } from "../limits.ts";
-import { NodeSession } from "./node-session.ts";
+import { NODE_SESSION_TTL_MS, NODE_SESSION_WINDOW, NodeSession } from "./node-session.ts";
 import { InternalWrites } from "./internal-writes.ts";
 import { Proposals } from "./proposals.ts";
 

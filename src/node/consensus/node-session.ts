@@ -13,8 +13,18 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { REJECTION_CODES } from "../../core/kv/rejections.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
-import { NODE_SESSION_WINDOW, NODE_SESSION_TTL_MS, NODE_SESSION_RETRY_MS, NODE_SESSION_OPEN_TIMEOUT_MS } from "../limits.ts";
 
+/** Maximum number of outstanding numbered writes per node. The cluster has capacity for 256 such sessions. */
+export const NODE_SESSION_WINDOW = 16_384;
+/**
+ * How long the cluster retains the session of a stopped node. The node itself relies on an idle
+ * session for only half as long.
+ */
+export const NODE_SESSION_TTL_MS = 120_000;
+/** Retry delay after a failure to open a session. Writes go unnumbered in the meantime. */
+const NODE_SESSION_RETRY_MS = 1_000;
+/** Timeout of the internal write that opens a node's session. */
+const NODE_SESSION_OPEN_TIMEOUT_MS = 10_000;
 const SESSION_EXPIRED_CODE: number = REJECTION_CODES.indexOf("sessionNotFound") + 1;
 
 /** The sequence numbers of a batch's commands. */

@@ -30,17 +30,25 @@ import type { PendingCalls, PolledComponent } from "../context/node-component.ts
 import type { NodeSession, SequenceRange } from "./node-session.ts";
 import type { Quota } from "../persistence/quota.ts";
 import { decodeForwardAck, encodeForward, encodeForwardAck, FRAME_FORWARD_PROBE } from "../frames/peer-frames.ts";
-import {
-  FORWARDED_BYTES_MAX,
-  PROPOSAL_PENDING_BYTES_DEFAULT,
-  PROPOSAL_RESERVED_BYTES,
-  PROPOSAL_BATCH_DELAY_MS_MAX,
-} from "../limits.ts";
+import { FORWARDED_BYTES_MAX } from "../limits.ts";
 import { ForwardedWrites } from "./forwarded-writes.ts";
 import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { WriteBackpressure } from "./write-backpressure.ts";
 import type { ResultDelivery } from "../context/replicated-state.ts";
 import type { Call } from "../../protocol/call-table.ts";
+
+/** Default limit on the bytes of queued and in-flight batches. Calls beyond it are rejected immediately. */
+const PROPOSAL_PENDING_BYTES_DEFAULT = 256 << 20;
+/**
+ * Lease renewals may exceed the pending-bytes limit by this much, and auth changes by twice as
+ * much, so that other writes can neither expire leases nor lock out an administrator.
+ */
+const PROPOSAL_RESERVED_BYTES = 4 << 20;
+/**
+ * Maximum time for which a leader accumulates writes while a replication round is in flight, since
+ * a group costs about as much as one write. The cap lets distant members pipeline several rounds.
+ */
+const PROPOSAL_BATCH_DELAY_MS_MAX = 1;
 
 interface Batch extends ResultDelivery {
   readonly call: CallId;

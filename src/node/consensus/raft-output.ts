@@ -14,8 +14,19 @@ import type { PolledComponent } from "../context/node-component.ts";
 import type { Monitor } from "../diagnostics/monitor.ts";
 import type { Reads } from "./reads.ts";
 import type { RaftSnapshots } from "../persistence/raft-snapshots.ts";
-import { SLOW_SYNC_WARNING_MS, INLINE_APPEND_TTL_MS_MIN, HELD_ENTRIES_RESERVE_FRACTION } from "../limits.ts";
 
+/** Threshold for logging a slow log sync, which also limits the warnings to one per second. */
+const SLOW_SYNC_WARNING_MS = 1_000;
+/**
+ * The node does not sync on its own thread while any lease or key has less TTL remaining than this,
+ * because a renewal stuck behind a stalled sync would be too late.
+ */
+const INLINE_APPEND_TTL_MS_MIN = 5_000;
+/**
+ * Fraction of the log's reserve that entries held back for a follower may occupy. If all disks fill
+ * up, the follower must still have space for them to reach the deletions that follow.
+ */
+const HELD_ENTRIES_RESERVE_FRACTION = 1 / 16;
 const URGENT_KINDS: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
   "RequestVote",
   "RequestVoteReply",

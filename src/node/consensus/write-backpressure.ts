@@ -9,7 +9,13 @@ import { assert } from "../../core/assert.ts";
 import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
-import { WIDE_WRITES_GUARANTEED_MAX } from "../limits.ts";
+
+/**
+ * Number of wide writes per thread whose results are never truncated, however large. The other writes in
+ * the window are admitted because earlier results were small, and their results are truncated if
+ * the thread falls far behind.
+ */
+const WIDE_WRITES_GUARANTEED_MAX = 4;
 
 interface ThreadWrites {
   /** By sequence, in order. */

@@ -5,7 +5,12 @@
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Lane } from "../../transport/transport.ts";
 import type { ToNode } from "../../protocol/messages.ts";
-import { ITERATION_INPUTS_MAX } from "../limits.ts";
+
+/**
+ * Maximum number of frames, and of calls, per iteration. The rest wait for the next one, which
+ * keeps iterations short.
+ */
+const ITERATION_INPUTS_MAX = 10_000;
 
 export interface PeerFrame {
   readonly from: MemberId;

@@ -1,6 +1,11 @@
 /** The node's only timer, which starts the next iteration unless something else does first. */
 import type { Clock, Timer } from "../../host/clock.ts";
-import { TIMER_POSTPONE_MS_MIN } from "../limits.ts";
+
+/**
+ * A postponed timer still wakes the thread at its original time, so a timer due sooner than this is
+ * replaced instead.
+ */
+const TIMER_POSTPONE_MS_MIN = 20;
 
 export class IterationTimer {
   readonly #clock: Clock;

@@ -1,7 +1,9 @@
 /** Logs progress while a node is slow to open. A fast open logs nothing. */
 import type { Clock } from "../../host/clock.ts";
 import type { FromNode } from "../../protocol/messages.ts";
-import { OPEN_PROGRESS_INTERVAL_MS } from "../limits.ts";
+
+/** Interval between progress messages while a node opens. A faster open logs nothing. */
+const OPEN_PROGRESS_INTERVAL_MS = 1_000;
 
 /** "replaying" reads and verifies the files, and "loading" builds the data from them. */
 export type OpeningPhase = "replaying" | "loading";

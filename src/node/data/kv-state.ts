@@ -54,15 +54,26 @@ import type {
 import { LimitWarning } from "../../host/limit-warning.ts";
 import { NodeWatches } from "./watches.ts";
 import { AuthSubscribers } from "./auth-subscribers.ts";
-import {
-  MAINTENANCE_CATCH_UP_MS_MAX,
-  MAINTENANCE_SLICE_RECORDS,
-  PUSHED_VALUE_BYTES_MAX,
-  WATCH_KEY_BYTES_PER_WATCH,
-  WATCH_KEY_BYTES_MIN,
-  KEY_INDEX_BYTES,
-  LEASE_INDEX_BYTES,
-} from "../limits.ts";
+
+/** Records visited per slice of memory maintenance between entries. */
+const MAINTENANCE_SLICE_RECORDS = 1_000;
+/** How long a hash or an export, whose own timeout is long, waits for a restarted node to catch up. */
+const MAINTENANCE_CATCH_UP_MS_MAX = 5_000;
+/**
+ * Write results are sent complete until a thread has this many unread bytes. Beyond that, the
+ * caller fetches their long values itself.
+ */
+const PUSHED_VALUE_BYTES_MAX = 3 << 20;
+/**
+ * Budget for watch interval keys per allowed watch. Ordinary keys never reach it, but
+ * maximum-length keys would otherwise use many times a watch's expected memory.
+ */
+const WATCH_KEY_BYTES_PER_WATCH = 1_024;
+/** Minimum total budget for watch interval keys, however few watches are allowed. */
+const WATCH_KEY_BYTES_MIN = 1 << 20;
+/** Measured memory per key and per lease beyond their logical size, including the copies made for a checkpoint. */
+export const KEY_INDEX_BYTES = 80;
+export const LEASE_INDEX_BYTES = 320;
 
 export interface KvStateOptions {
   readonly machine: NodeMachine;

@@ -12,8 +12,14 @@ import { EngineError, toWire } from "../../errors.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
 import type { UnreadResponses } from "./unread-responses.ts";
-import { LEASE_QUERY_SLICE_RECORDS, LEASE_LIST_SLICE_COMPARISONS, LEASE_QUERY_ITERATION_MS_MAX } from "../limits.ts";
 import { queueTimeoutError } from "../shutdown.ts";
+
+/** Keys of a lease read per slice, so that a large lease does not prolong an iteration. */
+const LEASE_QUERY_SLICE_RECORDS = 500;
+/** Comparisons per slice of listing leases, which take under a millisecond. */
+const LEASE_LIST_SLICE_COMPARISONS = 20_000;
+/** Time budget for lease queries in one iteration. */
+const LEASE_QUERY_ITERATION_MS_MAX = 2;
 
 export type LeaseCall = ToNode & { readonly kind: "lease" | "leases" };
 

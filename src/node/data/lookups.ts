@@ -30,10 +30,16 @@ import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { CallId, FromNode } from "../../protocol/messages.ts";
-import { LOOKUP_ITERATION_MS_MAX, LOOKUP_WAIT_MARGIN_MS, LOOKUP_WAITS_MAX } from "../limits.ts";
 import { queueTimeoutError } from "../shutdown.ts";
 import type { UnreadResponses } from "./unread-responses.ts";
 import { hasWorkerChanged, QueueWaits } from "../../features/queues/node/queue-waits.ts";
+
+/** Time per iteration for reading unversioned records. One page of jobs may take a few milliseconds more. */
+const LOOKUP_ITERATION_MS_MAX = 2;
+/** Maximum number of lookups that wait for a change. Further ones are rejected, and their callers poll. */
+const LOOKUP_WAITS_MAX = 50_000;
+/** A wait responds this long before its call would time out. */
+const LOOKUP_WAIT_MARGIN_MS = 1_000;
 
 type Lookup = QueueLookup | LimiterLookup | WebSessionLookup;
 

@@ -6,8 +6,7 @@ import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
 import { EngineError } from "../../errors.ts";
 import type { FromNode } from "../../protocol/messages.ts";
-import { SNAPSHOT_EXPORT_IDLE_MS, SNAPSHOT_EXPORTS_MAX } from "../limits.ts";
-import { MaintenanceCalls } from "./maintenance-calls.ts";
+import { SNAPSHOT_EXPORT_IDLE_MS, SNAPSHOT_EXPORTS_MAX, MaintenanceCalls } from "./maintenance-calls.ts";
 import { VERSION } from "../../version.ts";
 
 const emptyTable = (): ReturnType<typeof createTable> => createTable({ hashSeed: { low: 1, high: 2 } });

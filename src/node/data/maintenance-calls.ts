@@ -20,18 +20,35 @@ import { VERSION } from "../../version.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { readRejectionError } from "./range-reads.ts";
-import {
-  SNAPSHOT_EXPORTS_MAX,
-  SNAPSHOT_EXPORT_IDLE_MS,
-  HASHES_MAX,
-  SNAPSHOT_EXPORT_CHUNK_BYTES,
-  HASH_SLICE_RECORDS,
-  SNAPSHOT_EXPORT_PAUSE_FACTOR,
-  SNAPSHOT_EXPORT_PAUSE_MS_MAX,
-  SNAPSHOT_EXPORT_BUSY_WINDOW_MS,
-  SNAPSHOT_EXPORT_CHUNK_BYTES_MAX,
-} from "../limits.ts";
 import { queueTimeoutError } from "../shutdown.ts";
+
+/** Maximum number of concurrent exports per node, each of which pins a revision. Further ones are rejected. */
+export const SNAPSHOT_EXPORTS_MAX = 4;
+/**
+ * An export is aborted if its next chunk is not requested within this time, because its pinned
+ * revision costs memory.
+ */
+export const SNAPSHOT_EXPORT_IDLE_MS = 300_000;
+/** Maximum number of queued and running hashes. Further ones are rejected. */
+const HASHES_MAX = 64;
+/**
+ * Size of the chunk read per iteration, a few tenths of a millisecond of work. Each chunk
+ * crosses two threads, at a fixed cost equivalent to a few tens of kilobytes.
+ */
+const SNAPSHOT_EXPORT_CHUNK_BYTES = 128 << 10;
+/** A chunk ends with a whole record unless it would exceed this size, which bounds the messages that carry it. */
+const SNAPSHOT_EXPORT_CHUNK_BYTES_MAX = 256 << 10;
+/** Records hashed per iteration for an operator's request, so that writes continue meanwhile. */
+const HASH_SLICE_RECORDS = 1_000;
+/**
+ * Under write load, an export pauses this many milliseconds per millisecond spent on a chunk, which
+ * limits it to a tenth of the thread's time.
+ */
+const SNAPSHOT_EXPORT_PAUSE_FACTOR = 9;
+/** Maximum pause between two chunks under write load. */
+const SNAPSHOT_EXPORT_PAUSE_MS_MAX = 5;
+/** Exports are throttled if the node applied an entry this recently. */
+const SNAPSHOT_EXPORT_BUSY_WINDOW_MS = 100;
 
 type HashCall = ToNode & { readonly kind: "hash" };
 type SnapshotCall = ToNode & { readonly kind: "snapshot" };

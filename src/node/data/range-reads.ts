@@ -15,19 +15,28 @@ import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { CallId, FromNode } from "../../protocol/messages.ts";
 import { ScanPins } from "./scan-pins.ts";
 import { UnreadResponses } from "./unread-responses.ts";
-import {
-  READ_BACKPRESSURE_RECHECK_MS,
-  RANGE_SLICE_RECORDS,
-  RANGE_ITERATION_RECORDS_MAX,
-  RANGE_ITERATION_MS_MAX,
-  POINT_READ_BYTES_MIN,
-  OMITTED_VALUES_READ_BYTES_MAX,
-  VALUE_PINS_MAX,
-} from "../limits.ts";
 import { parseListingQuery } from "./listings/listing-query.ts";
 import { ListingReader } from "./listings/listing-reader.ts";
 import { queueTimeoutError } from "../shutdown.ts";
 import type { Call } from "../../protocol/call-table.ts";
+
+/** Recheck interval for reads held back by backpressure, which do not time out meanwhile. */
+const READ_BACKPRESSURE_RECHECK_MS = 1_000;
+/** Records read from one range before moving on to the next, so that concurrent ranges share an iteration. */
+const RANGE_SLICE_RECORDS = 500;
+/** Records read for all ranges in one iteration, so that they do not prolong it. */
+const RANGE_ITERATION_RECORDS_MAX = 10_000;
+/** Time budget for all ranges in one iteration. The record limit also applies. */
+const RANGE_ITERATION_MS_MAX = 4;
+/** Minimum response budget for point reads, however little of its budget the thread has left. */
+const POINT_READ_BYTES_MIN = 65_536;
+/** One read of the values that a write's result omitted stops after this many bytes. */
+const OMITTED_VALUES_READ_BYTES_MAX = 1 << 20;
+/**
+ * Maximum number of pins for omitted values. Beyond it, results are not pinned, although their
+ * history is still retained as long as an older pin exists.
+ */
+const VALUE_PINS_MAX = 4_096;
 
 type SlicedCall = Call<"range" | "readTxn" | "listing">;
 type SlicedReader = RangeReader | ReadOnlyTxn | ListingReader;

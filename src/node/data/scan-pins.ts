@@ -10,7 +10,12 @@ import { EngineError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { userQuotaError } from "../../protocol/user-quota-error.ts";
-import { SCAN_PIN_IDLE_MS } from "../limits.ts";
+
+/**
+ * Idle time after which a scan loses its pin, so that an abandoned scan does not retain history. It
+ * ends with COMPACTED if its revision is then freed.
+ */
+const SCAN_PIN_IDLE_MS = 60_000;
 
 interface ScanPin {
   readonly pin: Pin;

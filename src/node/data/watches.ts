@@ -6,7 +6,11 @@ import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { REVISION_PART_EVENTS, WatchHub } from "../../core/kv/watches/hub.ts";
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { DeadlineHeap } from "../../core/deadline-heap.ts";
-import { WATCH_ITERATION_RECORDS_MAX, WATCH_PROGRESS_GRANULARITY_MS } from "../limits.ts";
+
+/** Records that the watch hub may examine in one iteration. */
+const WATCH_ITERATION_RECORDS_MAX = 2_000;
+/** Progress notifications may be this late, so that thousands of watches are checked infrequently. */
+const WATCH_PROGRESS_GRANULARITY_MS = 20;
 
 /** A watch that wants periodic progress notifications while it has no events. */
 interface ProgressTimer {

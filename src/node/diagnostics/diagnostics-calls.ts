@@ -15,9 +15,13 @@ import {
   encodeDiagnosticsResponse,
   type OwnReport,
 } from "../frames/diagnostics-frames.ts";
-import { DIAGNOSTICS_PENDING_MAX, DIAGNOSTICS_WAIT_MS } from "../limits.ts";
 import type { Monitor } from "./monitor.ts";
 import { roundMs } from "./sampler.ts";
+
+/** How long a member waits for its peers' reports. */
+const DIAGNOSTICS_WAIT_MS = 900;
+/** Maximum number of calls that wait for those reports. */
+export const DIAGNOSTICS_PENDING_MAX = 32;
 
 export interface DiagnosticsSources {
   readonly monitor: Monitor;

@@ -4,7 +4,9 @@ import type { SlowRequest } from "../../client/diagnostics.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { createTestCluster, type TestClusterOptions } from "../../testing/test-cluster.ts";
-import { DIAGNOSTICS_PENDING_MAX, SAMPLES_MAX, SLOW_REQUESTS_PER_WINDOW } from "../limits.ts";
+import { DIAGNOSTICS_PENDING_MAX } from "./diagnostics-calls.ts";
+import { SAMPLES_MAX } from "./sampler.ts";
+import { SLOW_REQUESTS_PER_WINDOW } from "./slow-request-log.ts";
 
 async function start(context: TestContext, engine: TestClusterOptions["engine"] = {}, nodes = 3) {
   const logs: LogRecord[] = [];

@@ -3,9 +3,11 @@ import type { Clock } from "../../host/clock.ts";
 import type { EncodedMemberEvent } from "../../protocol/diagnostics-messages.ts";
 import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-names.ts";
 import type { FromNode, NodeStatus } from "../../protocol/messages.ts";
-import { EVENT_LENGTH_MAX, EVENTS_MAX } from "../limits.ts";
 import { SLOW_REQUEST_MESSAGE } from "./slow-request-log.ts";
 
+/** Events that a member retains, and their length. They keep a full report under 500 KB. */
+const EVENTS_MAX = 200;
+const EVENT_LENGTH_MAX = 500;
 /** Messages that repeat what other events or the samples show, and would displace the rest. */
 const SKIPPED_MESSAGES: ReadonlySet<string> = new Set([
   SLOW_REQUEST_MESSAGE,

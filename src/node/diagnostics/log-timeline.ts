@@ -2,7 +2,9 @@
  * Records when recent log entries were written and committed. Recording allocates nothing, and the records are searched only
  * for a request that turns out to be slow.
  */
-import { TIMELINE_RECORDS } from "../limits.ts";
+
+/** Log writes and commits whose times are retained. A request older than that many has its wait counted as replication. */
+const TIMELINE_RECORDS = 4_096;
 
 /** A period on the node's clock. `to` is Infinity until it ends. */
 export interface Period {

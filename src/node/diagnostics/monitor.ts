@@ -18,12 +18,16 @@ import { ATTACHMENTS_MAX } from "../../protocol/limits.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { NODE_STALL_MS_MIN, SLOW_REQUEST_MS_DEFAULT } from "../limits.ts";
 import { EventLog } from "./event-log.ts";
 import { LogTimeline, type Period } from "./log-timeline.ts";
 import { countCalls, describeBatch, type TracedCall } from "./request-description.ts";
 import { DISK_THREAD, roundMs, Sampler } from "./sampler.ts";
 import { SlowRequestLog } from "./slow-request-log.ts";
+
+/** Default for slowRequestMs. The same as etcd's --warning-unary-request-duration. */
+const SLOW_REQUEST_MS_DEFAULT = 300;
+/** A timer that is this late shows that the node's thread was blocked. */
+const NODE_STALL_MS_MIN = 20;
 
 /** Times are on the node's clock, and Infinity until the request gets that far. */
 interface Trace {

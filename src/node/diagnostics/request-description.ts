@@ -11,7 +11,9 @@ import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import { decodeText } from "../../host/text.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { EncodedSlowRequest } from "../../protocol/diagnostics-messages.ts";
-import { SLOW_REQUEST_KEY_BYTES_MAX } from "../limits.ts";
+
+/** A longer key is truncated, which bounds the size of a report. */
+const SLOW_REQUEST_KEY_BYTES_MAX = 200;
 
 export type TracedCall = Call<"write" | "read" | "range" | "readTxn" | "query">;
 

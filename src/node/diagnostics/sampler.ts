@@ -5,9 +5,15 @@
 import type { Clock } from "../../host/clock.ts";
 import type { EncodedMemberReport, EncodedMemberSample, ThreadDelay } from "../../protocol/diagnostics-messages.ts";
 import type { ReplicatedState } from "../context/replicated-state.ts";
-import { RECENT_SYNC_MINUTES, SAMPLE_INTERVAL_MS, SAMPLES_MAX, THREAD_DELAY_SAMPLES } from "../limits.ts";
 import { Percentiles } from "./percentiles.ts";
 
+/** One hour of samples. */
+const SAMPLE_INTERVAL_MS = 5_000;
+export const SAMPLES_MAX = 720;
+/** Samples over which a thread's longest delay is reported: one minute, so that no scrape interval misses a blockage. */
+const THREAD_DELAY_SAMPLES = 12;
+/** Minutes of WAL syncs from which a disk is judged. */
+const RECENT_SYNC_MINUTES = 5;
 export const DISK_THREAD = "disk";
 
 export class Sampler {

@@ -1,8 +1,12 @@
 /** Logs slow requests at a limited rate, and retains the latest. */
 import type { EncodedSlowRequest } from "../../protocol/diagnostics-messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { SLOW_REQUEST_WINDOW_MS, SLOW_REQUESTS_MAX, SLOW_REQUESTS_PER_WINDOW } from "../limits.ts";
 
+/** Slow requests logged per window. One that is twice as slow as all of those is logged too, so the worst are never hidden. */
+export const SLOW_REQUESTS_PER_WINDOW = 5;
+const SLOW_REQUEST_WINDOW_MS = 10_000;
+/** Slow requests that a member retains. A full report stays under 500 KB. */
+const SLOW_REQUESTS_MAX = 100;
 export const SLOW_REQUEST_MESSAGE = "slow request";
 
 export class SlowRequestLog {

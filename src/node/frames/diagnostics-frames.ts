@@ -2,8 +2,9 @@
 import { encodeJsonFrame } from "./json-frame.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { EncodedMemberDiagnostics, EncodedMemberReport } from "../../protocol/diagnostics-messages.ts";
-import { DIAGNOSTICS_REPORT_BYTES_MAX } from "../limits.ts";
 
+/** A larger report is ignored. */
+const DIAGNOSTICS_REPORT_BYTES_MAX = 2 << 20;
 export const FRAME_DIAGNOSTICS_REQUEST = 51;
 export const FRAME_DIAGNOSTICS_RESPONSE = 52;
 

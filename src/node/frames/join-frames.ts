@@ -11,8 +11,10 @@ import { areDialable, parseMemberEndpoints } from "../../host/address.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { PeerAddress } from "../../transport/transport.ts";
 import { parseSnapshotMeta, PEER_PROTOCOL } from "./peer-frames.ts";
-import { JOIN_TEXT_LENGTH_MAX } from "../limits.ts";
 import { parsedFields, isListOf } from "../../core/ascii-json.ts";
+
+/** Maximum length of a string in a bootstrap or join message, which may come from an unknown peer. */
+const JOIN_TEXT_LENGTH_MAX = 1_000;
 
 export interface JoinRequest {
   /** The node's record for the configuration. */

@@ -11,8 +11,9 @@ import { isFeatureLevel, isMemberId, isMemberName, isTiebreaker } from "../../co
 import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { areDialable } from "../../host/address.ts";
-import { CHANGE_REJECTION_LENGTH_MAX } from "../limits.ts";
 
+/** Maximum length of the reason with which a leader rejects a membership change. Longer ones are truncated. */
+const CHANGE_REJECTION_LENGTH_MAX = 1_000;
 export const FRAME_CHANGE_MEMBER = 38;
 export const FRAME_CHANGE_REJECTED = 39;
 export const FRAME_REPAIRED = 43;

@@ -8,8 +8,9 @@ import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
 import { parseConfiguration } from "../../core/raft/configuration-codec.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { PEER_JSON_BYTES_MAX } from "../limits.ts";
 
+/** Maximum size of a JSON message from a peer, which is parsed synchronously on the node's thread. */
+const PEER_JSON_BYTES_MAX = 1 << 20;
 /** The version of the peer protocol. Handshakes and join requests carry it. */
 export const PEER_PROTOCOL = 5;
 

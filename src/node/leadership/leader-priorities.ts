@@ -15,12 +15,21 @@ import type { PolledComponent } from "../context/node-component.ts";
 import { decodePriority, encodePriority } from "../frames/cluster-frames.ts";
 import { hasCaughtUp } from "../membership/member-activity.ts";
 import { isConfigurationSettled } from "../membership/member-changes.ts";
-import {
-  PRIORITY_REPORT_TIMEOUTS,
-  PRIORITY_STEADY_TIMEOUTS,
-  PRIORITY_BACKOFF_TIMEOUTS_MIN,
-  PRIORITY_BACKOFF_TIMEOUTS_MAX,
-} from "../limits.ts";
+
+/** Interval, in election timeouts, at which a follower reports its priority. A report is valid for twice as long. */
+const PRIORITY_REPORT_TIMEOUTS = 1;
+/**
+ * Election timeouts for which a member must have reported its priority without interruption before
+ * leadership moves to it.
+ */
+const PRIORITY_STEADY_TIMEOUTS = 10;
+/**
+ * Initial backoff, in election timeouts, after a transfer by priority, because the target may
+ * transfer leadership back.
+ */
+const PRIORITY_BACKOFF_TIMEOUTS_MIN = 20;
+/** Maximum backoff, in election timeouts, between transfers by priority. A stable period this long resets it. */
+const PRIORITY_BACKOFF_TIMEOUTS_MAX = 1_280;
 
 interface PriorityReport {
   readonly priority: number;

@@ -22,7 +22,13 @@ import {
 } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
-import { LEADER_TRANSFERS_MAX, LEADER_TRANSFER_LAG_ENTRIES_MAX, LEADER_TRANSFER_WAIT_TIMEOUTS } from "../limits.ts";
+
+/** Maximum number of pending leadership transfer requests from local callers. */
+export const LEADER_TRANSFERS_MAX = 64;
+/** Maximum lag of a transfer target, because the leader accepts no writes until the target has caught up. */
+const LEADER_TRANSFER_LAG_ENTRIES_MAX = 1_000;
+/** Election timeouts to wait for a started transfer to become visible. Raft aborts it after one. */
+const LEADER_TRANSFER_WAIT_TIMEOUTS = 2;
 
 interface Transfer {
   readonly to: MemberId | undefined;

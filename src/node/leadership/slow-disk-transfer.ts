@@ -18,7 +18,22 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { RaftOutput } from "../consensus/raft-output.ts";
 import type { SpaceAlarms } from "../membership/space-alarms.ts";
-import { SLOW_DISK_BACKOFF_TIMEOUTS_MIN, SLOW_DISK_BACKOFF_TIMEOUTS_MAX, SLOW_DISK_PEER_FACTOR } from "../limits.ts";
+
+/**
+ * A leader's disk is slow if a write takes an election timeout, and this many times as long as on another voter.
+ * Equal disks differ by less: a write that waits for a new segment and a store commit takes about six syncs.
+ */
+const SLOW_DISK_PEER_FACTOR = 8;
+/**
+ * Initial backoff, in election timeouts, after a leader with a slow or full disk transfers
+ * leadership, because the other disks may be no better.
+ */
+const SLOW_DISK_BACKOFF_TIMEOUTS_MIN = 2;
+/**
+ * Maximum backoff, in election timeouts, between transfers caused by a slow or full disk. A healthy
+ * period this long resets it.
+ */
+const SLOW_DISK_BACKOFF_TIMEOUTS_MAX = 64;
 
 export class SlowDiskTransfer implements PolledComponent {
   readonly #context: NodeContext;

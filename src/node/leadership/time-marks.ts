@@ -14,7 +14,13 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeWallClock, encodeWallClock } from "../frames/member-frames.ts";
-import { WALL_CLOCK_DRIFT_MS_MAX, WALL_CLOCK_REPORT_INTERVAL_MS, WALL_CLOCK_SKEW_MS_MAX } from "../limits.ts";
+
+/** How far timestamps may drift from the leader's wall clock. A lower value would react to scheduling delays. */
+const WALL_CLOCK_DRIFT_MS_MAX = 50;
+/** How far a leader's wall clock may be from the majority's and still be used. It exceeds any message delay. */
+const WALL_CLOCK_SKEW_MS_MAX = 5_000;
+/** How often a follower reports an unchanged clock, in case the last report was lost or delayed. */
+const WALL_CLOCK_REPORT_INTERVAL_MS = 10_000;
 
 /** A wall clock in a term, as its offset from this node's monotonic clock. */
 interface ClockOffset {

@@ -20,7 +20,15 @@ import { TwinGuard } from "./twins.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { isDialOnly } from "../context/node-options.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import { PEER_REJECTION_VALID_MS, UNKNOWN_PEERS_MAX } from "../limits.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
+
+/**
+ * How long a peer's claim that this member was removed stays valid. Must exceed the transport's 5 s
+ * backoff after a rejection, when the peer rejects again.
+ */
+const PEER_REJECTION_VALID_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
+/** Maximum number of admitted peers that are not in the configuration. Above it, the oldest is evicted. */
+const UNKNOWN_PEERS_MAX = 64;
 
 export class Admission implements PolledComponent {
   readonly twins: TwinGuard;

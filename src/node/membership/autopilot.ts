@@ -27,9 +27,16 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
 import { isMemberActive, isPromotable } from "./member-activity.ts";
-import { AUTOPILOT_FREE_SLOTS_MIN, AUTOPILOT_VOTERS_MIN } from "../limits.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
+
+/**
+ * Unreachable voters are demoted without a replacement only if this many voters remain, the fewest
+ * that tolerate a failure.
+ */
+const AUTOPILOT_VOTERS_MIN = 3;
+/** With discovery, unreachable learners are removed early to keep this many slots free, so that a crash loop cannot block joining. */
+const AUTOPILOT_FREE_SLOTS_MIN = 8;
 
 /** One per node. */
 export class Autopilot implements PolledComponent {

@@ -4,7 +4,9 @@
  */
 import { encodeText } from "../../host/text.ts";
 import type { Identity } from "../context/node-context.ts";
-import { BOOTSTRAP_LIST_TEXT_LENGTH_MAX } from "../limits.ts";
+
+/** A bootstrap list is truncated to this length in messages, which must fit the string limit of bootstrap frames. */
+const BOOTSTRAP_LIST_TEXT_LENGTH_MAX = 400;
 
 type BootstrapList = Readonly<Record<string, string>>;
 

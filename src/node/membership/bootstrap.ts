@@ -54,7 +54,17 @@ import { sortedInitialMembers, formatBootstrapList, listDigest, tokenDigest } fr
 import { hasJoined } from "./identity.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { withStartRevision } from "./start-revision.ts";
-import { BOOTSTRAP_POLL_MS_MIN, BOOTSTRAP_POLL_MS_MAX, BOOTSTRAP_LEADER_PROOF_TIMEOUTS } from "../limits.ts";
+
+/** Initial delay between polls of another initial member. Any change resets the backoff to this value. */
+const BOOTSTRAP_POLL_MS_MIN = 20;
+/** Maximum delay between polls of another initial member. */
+const BOOTSTRAP_POLL_MS_MAX = 1_000;
+/**
+ * Election timeouts for which a peer must keep reporting a leader before its rejection alone
+ * counts. A leader that lost quorum steps down after one, and its followers wait for up to two
+ * more.
+ */
+const BOOTSTRAP_LEADER_PROOF_TIMEOUTS = 4;
 
 export interface ClusterBootstrapOptions {
   readonly identity: Identity;

@@ -20,15 +20,26 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { decodeDataHash, encodeDataHash, encodeSnapshotRequest, type DataHashFrame } from "../frames/member-frames.ts";
-import {
-  CORRUPTION_CHECK_INTERVAL_MS,
-  CORRUPTION_CHECK_FIRST_FRACTION,
-  CORRUPTION_CHECK_SLICE_RECORDS,
-  CORRUPTION_CHECK_PAUSE_FACTOR,
-  CORRUPTION_CHECK_PAUSE_MS_MAX,
-  PINNED_HISTORY_BYTES_MIN,
-  REPAIR_REQUEST_TIMEOUTS,
-} from "../limits.ts";
+import { PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
+
+/** Default interval at which the leader has all members compare hashes of their data. */
+const CORRUPTION_CHECK_INTERVAL_MS = 600_000;
+/** Delay before a new leader's first corruption check, as a fraction of the check interval. */
+const CORRUPTION_CHECK_FIRST_FRACTION = 0.1;
+/** Records hashed per slice, a few tenths of a millisecond of work. */
+const CORRUPTION_CHECK_SLICE_RECORDS = 1_000;
+/**
+ * Each slice is followed by a pause this many times as long, which limits the check to a tenth of
+ * the thread's time.
+ */
+const CORRUPTION_CHECK_PAUSE_FACTOR = 9;
+/** Maximum pause between two slices. */
+const CORRUPTION_CHECK_PAUSE_MS_MAX = 5;
+/**
+ * Election timeouts for which a diverged member keeps requesting the leader's state. Bounded
+ * because it applies nothing meanwhile, while its log grows.
+ */
+const REPAIR_REQUEST_TIMEOUTS = 30;
 
 export interface CorruptionCheckOptions {
   /** Called with the outcome of each comparison. */

@@ -5,10 +5,14 @@
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { LEAVE_TRANSFER_HEARTBEATS, SEAL_DELAY_ELECTION_TIMEOUTS } from "../limits.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { LivenessCheck } from "./liveness-check.ts";
 import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
+
+/** A leaving leader keeps the leadership until no other voter has asked to leave for this many heartbeats. They ask in each. */
+const LEAVE_TRANSFER_HEARTBEATS = 3;
+/** The last voter waits this many election timeouts for learners to catch up or leave, but at most a third of the time that it has to seal. */
+const SEAL_DELAY_ELECTION_TIMEOUTS = 3;
 
 export class Departures {
   readonly #context: NodeContext;

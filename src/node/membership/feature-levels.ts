@@ -24,8 +24,13 @@ import type { FeatureLevelState } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { isMemberActive } from "./member-activity.ts";
-import { LEVEL_REJECTION_VALID_MS } from "../limits.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 
+/**
+ * How long a peer's rejection for an unsupported feature level stays valid. Must exceed the
+ * transport's 5 s backoff after a rejection.
+ */
+const LEVEL_REJECTION_VALID_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
 /** Prefix of the rejection reason. */
 const REJECTION_PREFIX = "level: ";
 

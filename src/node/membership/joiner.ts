@@ -8,8 +8,15 @@ import type { Timer } from "../../host/clock.ts";
 import { JOIN_REJECTION } from "../../protocol/peer-problems.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeJoinResponse, encodeJoinRequest, type JoinRequest, type JoinResponse } from "../frames/join-frames.ts";
-import { JOIN_REJECTED_RETRY_MS, JOIN_RETRY_MS } from "../limits.ts";
+import { JOIN_RETRY_MS } from "../limits.ts";
 import type { PeerProblems } from "./peer-health.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
+
+/**
+ * Retry delay after a join request is rejected. A joining node also waits this long before logging
+ * that there is no leader.
+ */
+const JOIN_REJECTED_RETRY_MS = REJECTED_PEER_BACKOFF_MS;
 
 export type JoinedResponse = JoinResponse & { readonly kind: "joined" };
 

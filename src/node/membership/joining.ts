@@ -41,9 +41,13 @@ import {
   type JoinRequest,
   decodeFields,
 } from "../frames/join-frames.ts";
-import { JOIN_REQUEST_TTL_MS } from "../limits.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
 
+/**
+ * The leader drops a join request that is not repeated within this time, and reserves a new
+ * member's address for as long.
+ */
+const JOIN_REQUEST_TTL_MS = 10_000;
 const NO_LEADER = "no leader: a majority of voters must be up with their disks intact";
 const RECOVER_ADVICE = ". If the disks are lost, use `d-engine recover`";
 

@@ -5,7 +5,9 @@
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import { LEARNER_LAG_MS } from "../limits.ts";
+
+/** A learner is reported as lagging if it lacks entries that were committed this long ago. */
+const LEARNER_LAG_MS = 60_000;
 
 /** One per node. Only the leader knows the learners' progress. */
 export class LaggingLearners implements PolledComponent {

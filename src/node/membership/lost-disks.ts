@@ -6,7 +6,13 @@
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { LOST_DISK_VALID_MS } from "../limits.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
+
+/**
+ * How long a member's disk counts as lost after the member connects with a different one. A running
+ * member redials within 5 s.
+ */
+const LOST_DISK_VALID_MS = 3 * REJECTED_PEER_BACKOFF_MS;
 
 export class LostDisks {
   readonly #context: NodeContext;

@@ -1,8 +1,10 @@
 /** Member liveness, as seen by the leader. */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { PROMOTION_LAG_ENTRIES_MAX } from "../limits.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
+
+/** Maximum lag of a learner being promoted. Writes would otherwise wait for it. */
+const PROMOTION_LAG_ENTRIES_MAX = 1_000;
 
 /** Returns whether the member is the leader or has recently been heard from by it. */
 export function isMemberActive(raft: Raft, id: MemberId): boolean {

@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createTestCluster } from "../../testing/test-cluster.ts";
-import { LEADER_TRANSFERS_MAX, MEMBER_CHANGES_MAX } from "../limits.ts";
+import { LEADER_TRANSFERS_MAX } from "../leadership/leadership-transfers.ts";
+import { MEMBER_CHANGES_MAX } from "./member-changes.ts";
 
 test("a new leader does not count its dead predecessor when asked to remove a voter", async (t) => {
   const cluster = await createTestCluster({ seed: 1 });

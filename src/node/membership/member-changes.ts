@@ -43,8 +43,11 @@ import type { LedgerLink } from "./ledger-link.ts";
 import { hasCaughtUp, isMemberActive, isPromotable } from "./member-activity.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
 import type { Probation } from "./probation.ts";
-import { MEMBER_CHANGES_MAX, INTERNAL_CHANGE_RETRY_MS } from "../limits.ts";
 
+/** Maximum number of pending membership changes from local callers. */
+export const MEMBER_CHANGES_MAX = 64;
+/** Retry delay after a change that the node requested for itself is rejected, since the cause may be temporary. */
+const INTERNAL_CHANGE_RETRY_MS = 5_000;
 /** An ID that no caller uses. */
 const INTERNAL_CALL: CallId = 0;
 

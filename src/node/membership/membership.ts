@@ -25,7 +25,6 @@ import {
   FRAME_REPAIRED,
 } from "../frames/member-frames.ts";
 import { NEEDS_DISCOVERY } from "../../protocol/status-warnings.ts";
-import { TWIN_CLAIM_DELAY_MS } from "../limits.ts";
 import { Admission } from "./admission.ts";
 import { MemberAddresses } from "./client-addresses.ts";
 import type { Corruption } from "./corrupt-member.ts";
@@ -53,6 +52,9 @@ import { Autopilot } from "./autopilot.ts";
 import { StrayMember } from "./stray-member.ts";
 import { TimeoutRecord } from "./timeout-record.ts";
 import { FailureDomains } from "./failure-domains.ts";
+
+/** A run that may have a twin, and has never had a leader, claims no tiebreaker for this long. By then the twin has read of it and stopped. */
+const TWIN_CLAIM_DELAY_MS = 15_000;
 
 export interface MembershipOptions {
   readonly identity: Identity;

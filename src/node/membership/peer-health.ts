@@ -10,7 +10,11 @@ import type { FromNode } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { sortedInitialMembers } from "./bootstrap-list.ts";
 import { withPeerProblems } from "../../protocol/peer-problems.ts";
-import { PEER_PROBLEM_LOG_DELAY_MS, PEER_PROBLEMS_LOGGED_MAX } from "../limits.ts";
+
+/** A connection problem is logged only after this delay, so that short ones, such as a member restarting, are not. */
+const PEER_PROBLEM_LOG_DELAY_MS = 3_000;
+/** Maximum number of problems logged per member until it reconnects. */
+const PEER_PROBLEMS_LOGGED_MAX = 4;
 
 /** Members are keyed by ID, or by name until the cluster is bootstrapped, or by address until this node has joined. */
 export class PeerProblems {

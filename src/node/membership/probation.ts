@@ -12,9 +12,15 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { AUTO_PROMOTE_VOTERS_MAX, PROBATION_TIMEOUTS, VACANCY_MS } from "../limits.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
+
+/** A newcomer enlarges the quorum after this many election timeouts. By default that is ten seconds, as in Consul. */
+const PROBATION_TIMEOUTS = 10;
+/** A newcomer counts as a lost voter's replacement for this long, which covers rescheduling it on a new machine. */
+const VACANCY_MS = 600_000;
+/** Learners are promoted automatically up to this many voters. More would increase write latency. */
+const AUTO_PROMOTE_VOTERS_MAX = 5;
 
 /** One per node. */
 export class Probation implements PolledComponent {

@@ -1,10 +1,15 @@
 /** Decides when a member that has a leader and has caught up is nevertheless not ready. */
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { PAIR_READY_WAIT_TIMEOUTS, READY_STALL_TIMEOUTS, RELEASE_READY_WAIT_TIMEOUTS } from "../limits.ts";
+import { RELEASE_READY_WAIT_TIMEOUTS } from "../limits.ts";
 import type { FailureDomains } from "./failure-domains.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { OneWayLinks } from "./one-way-links.ts";
+
+/** A replica delays its readiness by at most this many election timeouts until its pair is complete. That takes a few round trips. */
+const PAIR_READY_WAIT_TIMEOUTS = 2;
+/** A member is not ready if an entry takes this many election timeouts to be applied. A call times out after five, by default. */
+const READY_STALL_TIMEOUTS = 4;
 
 /** One per node. */
 export class Readiness {

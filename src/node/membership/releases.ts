@@ -1,6 +1,14 @@
 /** Recognizes that a deployment is in progress (docs/decisions/149-treat-a-release-as-a-failure-domain.md). */
 import type { MemberId } from "../../core/raft/configuration.ts";
-import { RELEASE_OVERLAP_TIMEOUTS_MAX, RELEASE_OVERLAP_TIMEOUTS_MIN, RELEASE_START_SPREAD } from "../limits.ts";
+
+/**
+ * If the platform names no releases, a newcomer counts as a new one for this many election timeouts, plus the time by which it is
+ * younger than the oldest replica. The maximum covers a minute of overlap and half a minute of grace.
+ */
+const RELEASE_OVERLAP_TIMEOUTS_MIN = 20;
+const RELEASE_OVERLAP_TIMEOUTS_MAX = 120;
+/** Replicas that have started within this fraction of that difference belong to the newcomer's release. */
+const RELEASE_START_SPREAD = 0.1;
 
 export interface ReleaseMember {
   readonly id: MemberId;

@@ -21,7 +21,10 @@ import { createInitialBase, withClusterLease } from "./bootstrap.ts";
 import { encodeIdentity, createIdentity } from "./identity.ts";
 import { indexBump } from "./start-revision.ts";
 import type { RestoredBackup } from "../context/node-context.ts";
-import { RECOVERY_REVISION_BUMP, RESTORE_INDEX_BUMP_MAX } from "../limits.ts";
+import { RECOVERY_REVISION_BUMP } from "../limits.ts";
+
+/** Limits how far a restore without a start revision advances the log index. */
+const RESTORE_INDEX_BUMP_MAX = 2 ** 40;
 
 /** A new member's initial state, from a backup or a survivor (disaster-recovery.ts). */
 export interface InitialState extends StateOrigin {

@@ -17,7 +17,14 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { decodeFullDisk, encodeFullDisk, type FullDiskFrame } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import { FULL_DISK_REPORT_INTERVAL_MS, FULL_DISK_REPORT_VALID_MS } from "../limits.ts";
+
+/** Interval at which a member that is out of space notifies the others. */
+const FULL_DISK_REPORT_INTERVAL_MS = 500;
+/**
+ * A report of a full disk expires after this time, four reporting intervals, because the message
+ * that space is available again may be lost.
+ */
+const FULL_DISK_REPORT_VALID_MS = 2_000;
 
 /** A member's report about its own space. */
 interface SpaceReport extends FullDiskFrame {

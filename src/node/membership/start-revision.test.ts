@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SEQUENCE_BUMPED_MAX } from "../../core/limits.ts";
-import { RECOVERY_REVISION_BUMP, START_REVISION_MIN } from "../limits.ts";
-import { chooseRevisionBump, indexBump } from "./start-revision.ts";
+import { RECOVERY_REVISION_BUMP } from "../limits.ts";
+import { START_REVISION_MIN, chooseRevisionBump, indexBump } from "./start-revision.ts";
+import { SEQUENCE_BUMPED_MAX } from "../../core/kv/snapshots/bootstrap-state.ts";
 
 const NOW = Date.UTC(2027, 0, 1);
 

@@ -12,7 +12,14 @@ import { isStartRevision } from "../../core/kv/snapshots/bootstrap-state.ts";
 import { readRaisedSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { SnapshotStreamWriter } from "../../storage/snapshot-stream.ts";
 import type { Identity, NodeContext, RestoredBackup } from "../context/node-context.ts";
-import { RECOVERY_REVISION_BUMP, START_REVISION_MIN, START_REVISIONS_PER_INDEX, START_REVISIONS_PER_MS } from "../limits.ts";
+import { RECOVERY_REVISION_BUMP } from "../limits.ts";
+
+/** Above the highest sustained rate of writes. Start revisions stay below SEQUENCE_BUMPED_MAX until the year 2248. */
+const START_REVISIONS_PER_MS = 1_000;
+/** The start revision of September 2001. An earlier clock has not been set. */
+export const START_REVISION_MIN = 1e15;
+/** Allows for 15,000 log entries per second, and keeps the index within the 47 bits that a lease ID has for it. */
+const START_REVISIONS_PER_INDEX = 64;
 
 /** Returns the start revision for a wall-clock time, or the lowest one if the clock is obviously wrong. */
 export function revisionAtTime(wallMs: number): number {

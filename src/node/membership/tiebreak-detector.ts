@@ -7,9 +7,15 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Tiebreak } from "../../core/raft/tiebreak.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { TIEBREAK_LEADERLESS_TIMEOUTS, TIEBREAK_STALL_TIMEOUTS, TIEBREAK_YIELD_TIMEOUTS } from "../limits.ts";
 import type { OneWayLinks } from "./one-way-links.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
+
+/** Without a leader, a voter of a pair is silent after this many election timeouts. A live one campaigns within two. */
+const TIEBREAK_LEADERLESS_TIMEOUTS = 3;
+/** A pair's leader goes on alone after this many election timeouts in which its peer has persisted nothing. */
+const TIEBREAK_STALL_TIMEOUTS = 5;
+/** A voter that may itself be the unreachable one lets its peer claim first, for this many election timeouts. The peer needs one. */
+const TIEBREAK_YIELD_TIMEOUTS = 3;
 
 export function hasTiebreaker({ configuration }: Raft): boolean {
   return configuration.tiebreaker !== undefined || configuration.outgoingTiebreaker !== undefined;

@@ -7,7 +7,12 @@
  */
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import { UNRECORDED_ELECTION_TIMEOUT_MS } from "../limits.ts";
+
+/**
+ * The election timeout of a member whose identity records none. Part of the on-disk format, so it
+ * does not follow the option's default.
+ */
+const UNRECORDED_ELECTION_TIMEOUT_MS = 1_000;
 
 export class TimeoutRecord implements PolledComponent {
   readonly #context: NodeContext;

@@ -15,9 +15,15 @@ import type { Environment } from "../context/environment.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { decodeTwinQuery, decodeTwinResponse, encodeTwinQuery, encodeTwinResponse } from "../frames/join-frames.ts";
-import { TWIN_CONNECT_HEARTBEATS, TWIN_RESPONSE_TIMEOUTS } from "../limits.ts";
 import { lastConfiguration, toAdvertised } from "./member-recovery.ts";
 
+/**
+ * How long a starting member waits for its former address to accept a connection, in heartbeat intervals, each of which exceeds a
+ * round trip. Only a silent address takes that long. Other voters would notice a twin too, so they allow a shorter wait.
+ */
+const TWIN_CONNECT_HEARTBEATS = { alone: 2, withVoters: 0.5 } as const;
+/** How long it then waits for the response, in election timeouts. A member that is slower than that loses its role anyway. */
+const TWIN_RESPONSE_TIMEOUTS = 2;
 /** Starts the rejection of a copy's handshake. */
 export const TWIN_REJECTION = "twin: ";
 

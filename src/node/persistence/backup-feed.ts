@@ -13,8 +13,10 @@ import type { CallId } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeBackupReport, encodeBackupReport } from "../frames/backup-frames.ts";
-import { BACKUP_REPORT_STALE_MS } from "../limits.ts";
 import type { EncodedBackupStatus } from "../../protocol/diagnostics-messages.ts";
+
+/** The uploader reports every second. After this long without a report, no member is running the continuous backup. */
+const BACKUP_REPORT_STALE_MS = 30_000;
 
 export class BackupFeed implements PolledComponent {
   readonly #context: NodeContext;

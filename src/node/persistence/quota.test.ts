@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SimCluster } from "../../testing/simulated/sim-cluster.ts";
-import { KEY_INDEX_BYTES, LEASE_INDEX_BYTES } from "../limits.ts";
+import { KEY_INDEX_BYTES, LEASE_INDEX_BYTES } from "../data/kv-state.ts";
 
 test("leases without keys do not use up the quota, and leases with keys do", async () => {
   const count = 200;

@@ -18,14 +18,17 @@ import { writeBatchHeader } from "../../core/batch.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import {
-  QUOTA_RESUME_FRACTION,
-  QUOTA_COMPACT_ABOVE_FRACTION,
-  QUOTA_COMPACT_TARGET_FRACTION,
-  QUOTA_COMPACT_FRACTION_MIN,
-} from "../limits.ts";
 import type { SpaceAlarms } from "../membership/space-alarms.ts";
 import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
+
+/** Fraction of a limit below which growth is allowed again. The hysteresis prevents flapping. */
+const QUOTA_RESUME_FRACTION = 0.95;
+/** Fraction of the quota above which a leader compacts history early, before rejecting any write. */
+const QUOTA_COMPACT_ABOVE_FRACTION = 0.9;
+/** Fraction of the quota that early compaction aims for. */
+const QUOTA_COMPACT_TARGET_FRACTION = 0.8;
+/** Early compaction is skipped if it would free less than this fraction of the quota. */
+const QUOTA_COMPACT_FRACTION_MIN = 1 / 64;
 
 /** The growth that an in-flight entry in this leader's log will cause. A compaction has negative bytes. */
 interface ProposedGrowth {

@@ -27,10 +27,15 @@ import { StateStream } from "./state-stream.ts";
 import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { usesStore, type StoreProgress } from "./stored-state.ts";
-import { CHECKPOINT_LOG_BYTES_MAX, PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
+import { PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import { EngineError } from "../../errors.ts";
 
+/**
+ * Maximum size of the log after the last checkpoint of a record store. A restart reads all of it,
+ * although it applies only the end.
+ */
+const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
 

@@ -2,7 +2,19 @@
  * Throttles a large snapshot while clients are writing. Unthrottled, it would take two thirds of a
  * small machine away from them. At this rate, 1 GB takes half a minute.
  */
-import { SNAPSHOT_UNTHROTTLED_BYTES, SNAPSHOT_THROTTLE_BYTES_PER_MS, SNAPSHOT_BUSY_WINDOW_MS } from "../limits.ts";
+
+/** Snapshots up to this size finish too quickly to need throttling. */
+const SNAPSHOT_UNTHROTTLED_BYTES = 64 << 20;
+/**
+ * Rate at which a large snapshot is sent while clients are writing, so 1 GB takes half a minute.
+ * Unthrottled, it would take two thirds of a small machine.
+ */
+const SNAPSHOT_THROTTLE_BYTES_PER_MS = 32_000;
+/**
+ * Snapshots are throttled for this long after the log last grew. Also caps the credit that a
+ * stalled stream accumulates.
+ */
+const SNAPSHOT_BUSY_WINDOW_MS = 100;
 
 export class SnapshotThrottle {
   /** No further chunk may be sent once the stream has reached this many bytes. */

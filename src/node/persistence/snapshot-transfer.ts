@@ -24,7 +24,12 @@ import {
 } from "../frames/peer-frames.ts";
 import { SnapshotThrottle } from "./snapshot-throttle.ts";
 import type { StateStream } from "./state-stream.ts";
-import { SNAPSHOT_WINDOW_BYTES_MAX, SNAPSHOT_WINDOW_BYTES_MIN, SNAPSHOT_WINDOW_GAIN } from "../limits.ts";
+import { SNAPSHOT_WINDOW_BYTES_MAX } from "../limits.ts";
+
+/** Unacknowledged bytes of a snapshot that may always be in flight. */
+const SNAPSHOT_WINDOW_BYTES_MIN = 2 << 20;
+/** Window growth per recently acknowledged byte. The window quadruples each round trip while the link keeps up. */
+const SNAPSHOT_WINDOW_GAIN = 3;
 
 export interface SnapshotSenderOptions {
   readonly to: MemberId;

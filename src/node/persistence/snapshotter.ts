@@ -9,7 +9,9 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError } from "../../errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { CheckpointLag } from "./checkpoint-lag.ts";
-import { SNAPSHOT_WRITE_RETRY_MS } from "../limits.ts";
+
+/** Retry delay after a snapshot could not be written, for example on a full disk. */
+const SNAPSHOT_WRITE_RETRY_MS = 5_000;
 
 export interface SnapshotterOptions {
   readonly storage: Storage;

@@ -37,16 +37,30 @@ import { STORE_PAGE_BYTES, RECORD_TAG, type StoreProgress } from "./stored-state
 import type { CheckpointLag } from "./checkpoint-lag.ts";
 import { SubRevisions } from "./sub-revisions.ts";
 import { unversionedPositionOf, writeUnversioned, type UnversionedPosition } from "./unversioned-batch.ts";
-import {
-  CHECKPOINT_LOG_BYTES_MIN,
-  STORE_BATCH_LOG_BYTES,
-  STORE_BATCHES_PER_CHECKPOINT,
-  STORE_PREAMBLE_COST_FACTOR,
-  STORE_PREAMBLE_SLICE_BYTES,
-  STORE_SUPERSEDED_FACTOR,
-  STORE_ITERATION_RECORDS_MAX,
-  STORE_ITERATION_PAGES_MAX,
-} from "../limits.ts";
+
+/**
+ * Minimum log size that triggers a checkpoint; every batch exceeds it. Between this and the
+ * maximum, a checkpoint is due once the log is as large as the state, because a snapshot is then
+ * the cheaper way to catch up a follower.
+ */
+const CHECKPOINT_LOG_BYTES_MIN = 4 << 20;
+/** A batch is written to the record store once the log has grown by this much since the last one. */
+const STORE_BATCH_LOG_BYTES = 4 << 20;
+/** If the checkpoint threshold is small, batches start sooner, so that about this many are written per checkpoint. */
+const STORE_BATCHES_PER_CHECKPOINT = 16;
+/**
+ * Every batch reads the entire preamble, so a batch starts only after the log has grown by this
+ * many times the preamble's size.
+ */
+const STORE_PREAMBLE_COST_FACTOR = 4;
+/** A batch is also due once superseded unversioned records take this multiple of its log bytes. A typical job has about as much. */
+const STORE_SUPERSEDED_FACTOR = 4;
+/** Bytes of the preamble read before yielding to the node's other work. */
+const STORE_PREAMBLE_SLICE_BYTES = 256 << 10;
+/** Records examined per iteration, whether or not they are written. */
+const STORE_ITERATION_RECORDS_MAX = 4_096;
+/** Preamble pages compared per iteration, whether or not they are written. */
+const STORE_ITERATION_PAGES_MAX = 64;
 
 export interface StoreWriterOptions {
   readonly storage: Storage;

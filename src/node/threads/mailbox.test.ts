@@ -1,8 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { MessageChannel } from "node:worker_threads";
-import { createMailboxMemory, Mailbox, MAILBOX_FILLED, createWriteReceiver } from "./mailbox.ts";
-import { MAILBOX_BYTES_MAX } from "../limits.ts";
+import { createMailboxMemory, Mailbox, MAILBOX_FILLED, createWriteReceiver, MAILBOX_BYTES_MAX } from "./mailbox.ts";
 
 function createPair(): readonly [sender: Mailbox, receiver: Mailbox] {
   const memory = createMailboxMemory();

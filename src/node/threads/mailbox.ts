@@ -13,8 +13,12 @@
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { Node } from "../node.ts";
-import { MAILBOX_BYTES_MAX } from "../limits.ts";
 
+/**
+ * Largest write or response passed through the shared-memory mailbox. Above this size, two copies
+ * cost more than transferring the buffer.
+ */
+export const MAILBOX_BYTES_MAX = 2_048;
 /** Signals that the mailbox holds a payload. */
 export const MAILBOX_FILLED = 0;
 

@@ -8,7 +8,7 @@ import { EngineError, messageOf, toWire } from "../../errors.ts";
 import { PrivateListener } from "../../host/node-private-socket.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
-import { PROCESS_ATTACHMENTS_MAX, PROCESS_CALL_BYTES_MAX, PROCESS_UNSENT_BYTES_MAX } from "../../protocol/limits.ts";
+import { PROCESS_ATTACHMENTS_MAX, PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { digestOption } from "../../protocol/processes/option-digest.ts";
 import { encodeProcessFrame, ProcessFrameReader, type ProcessFrame } from "../../protocol/processes/process-frames.ts";
@@ -23,6 +23,12 @@ import {
 } from "../../protocol/processes/process-messages.ts";
 import { Succession } from "../../protocol/processes/succession.ts";
 import type { Attachment, AttachmentPort, Attachments } from "./attachments.ts";
+
+/**
+ * A process that leaves this much unread is disconnected, and resumes when it runs again. Responses
+ * and watches have much lower limits of their own, so this only catches notifications.
+ */
+const PROCESS_UNSENT_BYTES_MAX = 1 << 30;
 
 /** Plain data, passed to the node's thread. */
 export interface ProcessListenerOptions {

@@ -10,9 +10,11 @@
  * of the batch's entry.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
-import { OPAQUE_RESULTS_BYTES_MAX, OPAQUE_BATCH_INITIAL_BYTES } from "../limits.ts";
+import { OPAQUE_RESULTS_BYTES_MAX } from "../limits.ts";
 import type { ByteWriter } from "../../core/bytes.ts";
 
+/** Initial size of a command buffer, which doubles as needed. */
+const OPAQUE_BATCH_INITIAL_BYTES = 4_096;
 const LENGTH_BYTES = 4;
 const RESULT_HEADER_BYTES = 5;
 

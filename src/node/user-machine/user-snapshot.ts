@@ -6,8 +6,9 @@
  */
 import { crc32 } from "../../core/checksum.ts";
 import type { SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
-import { USER_SNAPSHOT_SLICE_MS_MAX } from "../limits.ts";
 
+/** After this long, reading a snapshot returns what it has so far, to yield to the node's other work. */
+const USER_SNAPSHOT_SLICE_MS_MAX = 2;
 export const USER_SNAPSHOT_HEADER_BYTES = 8;
 export const USER_SNAPSHOT_FOOTER_BYTES = 4;
 export const USER_SNAPSHOT_VERSION = 1;

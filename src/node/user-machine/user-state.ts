@@ -25,13 +25,7 @@ import type {
   SnapshotSource,
   StateRestorer,
 } from "../context/replicated-state.ts";
-import {
-  OPAQUE_COMMANDS_MAX,
-  APPLY_COMMANDS_MAX,
-  QUERY_ITERATION_MS_MAX,
-  USER_SNAPSHOT_RETRY_MS,
-  USER_SNAPSHOT_CHUNK_TIMEOUT_MS,
-} from "../limits.ts";
+import { OPAQUE_COMMANDS_MAX } from "../limits.ts";
 import { OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
 import type { Command } from "../context/state-machine.ts";
 import { describeThrown, type UserMachine } from "./user-machine.ts";
@@ -39,6 +33,14 @@ import { UserRestorer } from "./user-snapshot.ts";
 import { queueTimeoutError } from "../shutdown.ts";
 import { encodeText } from "../../host/text.ts";
 
+/** Maximum number of commands per apply() call, as documented on StateMachine. */
+const APPLY_COMMANDS_MAX = 256;
+/** Approximate time budget for queries in one iteration. */
+const QUERY_ITERATION_MS_MAX = 4;
+/** Retry delay after the machine fails to produce a snapshot. The log is retained meanwhile. */
+const USER_SNAPSHOT_RETRY_MS = 10_000;
+/** A snapshot is aborted if the machine produces no slice for this long. */
+const USER_SNAPSHOT_CHUNK_TIMEOUT_MS = 60_000;
 const EMPTY: Uint8Array = new Uint8Array(0);
 
 export interface UserStateOptions {

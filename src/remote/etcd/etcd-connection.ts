@@ -11,7 +11,7 @@ import { COMMAND_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
-import { REMOTE_RESPONSE_BYTES_MAX, ETCD_KEEP_ALIVE_TTL_MS_MIN, ETCD_DRAIN_MS_MAX } from "../limits.ts";
+import { REMOTE_RESPONSE_BYTES_MAX } from "../limits.ts";
 import { ConnectionEmitter, noEndpointError, type DialOptions, type MemberConnection } from "../routing/member-connection.ts";
 import { readEtcdAuth } from "./etcd-auth.ts";
 import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
@@ -22,6 +22,13 @@ import { changeEtcdMember, readEtcdStatus, type EtcdMembers, type EtcdStatus } f
 import { EtcdWatch } from "./etcd-watch.ts";
 import { readSingleCommand, writeToEtcd } from "./etcd-writes.ts";
 
+/**
+ * Minimum TTL of a kept-alive lease on etcd, which does not report its own minimum. It is three
+ * times etcd's default heartbeat interval.
+ */
+const ETCD_KEEP_ALIVE_TTL_MS_MIN = 300;
+/** After a graceful GOAWAY, writes in flight have this long to complete. New calls wait meanwhile. */
+const ETCD_DRAIN_MS_MAX = 2_000;
 /** etcd does not advertise its limits, and itself rejects whatever exceeds them. */
 const LIMITS: MemberLimits = {
   maxMessageBytes: 2 * COMMAND_BYTES_MAX,

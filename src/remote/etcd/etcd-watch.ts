@@ -14,10 +14,21 @@ import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
 import { isEtcdBusy } from "./etcd-errors.ts";
-import { ETCD_PAGE_KEYS, ETCD_WATCH_FRAGMENT_EVENTS, ETCD_WATCH_FRAGMENT_BYTES, ETCD_WATCH_SETTLE_MS } from "../limits.ts";
+import { ETCD_PAGE_KEYS } from "../limits.ts";
 import { toEtcdKeys } from "./etcd-requests.ts";
 import { packEtcdEvents, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
+
+/** A large revision is delivered in fragments of at most this many events, as a node does. */
+const ETCD_WATCH_FRAGMENT_EVENTS = 8_192;
+/** A large revision is delivered in fragments of at most this many bytes, as a node does. */
+const ETCD_WATCH_FRAGMENT_BYTES = 2 << 20;
+/**
+ * On servers that do not support progress requests, the delay before a new watch reports its last
+ * known revision. etcd reports compaction shortly after creating a watch, and reporting progress
+ * before that would make the watch reopen forever.
+ */
+const ETCD_WATCH_SETTLE_MS = 2_000;
 
 type Response = ProtoMessage<"etcdserverpb.WatchResponse">;
 

@@ -16,8 +16,18 @@ import type { Method } from "../../rpc/grpc/method.ts";
 import type { RpcError } from "../../rpc/grpc/status.ts";
 import type { ConnectSettings, ConnectTlsOptions } from "../options.ts";
 import type { Credentials, LogIn } from "./credentials.ts";
-import { REMOTE_RESPONSE_BYTES_MAX, REMOTE_UNREAD_BYTES_MAX, TOKEN_ATTEMPTS_MAX } from "../limits.ts";
+import { REMOTE_RESPONSE_BYTES_MAX } from "../limits.ts";
 
+/**
+ * Limit on the total size of incomplete or unread responses on one connection: four responses of
+ * the maximum size.
+ */
+const REMOTE_UNREAD_BYTES_MAX = 512 << 20;
+/**
+ * Maximum number of tokens tried per call. Users and roles may change again after reauthentication,
+ * so one retry is not always enough.
+ */
+const TOKEN_ATTEMPTS_MAX = 3;
 const AUTHENTICATE = clientMethod("etcdserverpb.Auth", "Authenticate");
 
 export class GrpcChannel {

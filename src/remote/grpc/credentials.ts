@@ -3,12 +3,24 @@ import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { isToken, TOKEN_FORMAT, type ConnectSettings } from "../options.ts";
-import {
-  TOKEN_REFRESH_INTERVAL_MS,
-  TOKEN_REFRESH_INTERVAL_MS_MIN,
-  LOGIN_BACKOFF_MS_MIN,
-  LOGIN_BACKOFF_MS_MAX,
-} from "../limits.ts";
+
+/**
+ * How often the application's token function is called if the token has no known expiry. A JWT is
+ * refreshed halfway through its remaining lifetime instead.
+ */
+const TOKEN_REFRESH_INTERVAL_MS = 60_000;
+/**
+ * Minimum interval between calls to the token function, unless a server rejects the token. It is
+ * also the retry delay after the function fails.
+ */
+const TOKEN_REFRESH_INTERVAL_MS_MIN = 500;
+/**
+ * Initial backoff before a rejected password is retried, because the server throttles an address
+ * that keeps sending a wrong password.
+ */
+const LOGIN_BACKOFF_MS_MIN = 1_000;
+/** Maximum backoff before a rejected password is retried. The backoff doubles from LOGIN_BACKOFF_MS_MIN. */
+const LOGIN_BACKOFF_MS_MAX = 30_000;
 
 /** Returns a token for the user, or undefined if the server does not require one. */
 export type LogIn = (user: { readonly username: string; readonly password: string }) => Promise<string | undefined>;

@@ -1,10 +1,14 @@
 /** Routes calls to whichever process currently runs the node of a data directory. */
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
-import { LOCAL_RECONNECT_MS_MAX, LOCAL_RECONNECT_MS_MIN } from "../limits.ts";
 import { noEndpointError } from "../routing/member-connection.ts";
 import { Router, type RouterListener } from "../routing/router.ts";
 import { openProcessConnection, type ProcessConnection, type ProcessConnectionOptions } from "./process-connection.ts";
+
+/** Shortest interval at which an attached engine looks for the next node. It adds to the pause of a takeover. */
+const LOCAL_RECONNECT_MS_MIN = 5;
+/** Longest such interval, reached while no process can start the node. */
+const LOCAL_RECONNECT_MS_MAX = 250;
 
 export interface ReconnectOptions extends ProcessConnectionOptions {
   readonly clock: Clock;

@@ -13,7 +13,12 @@ import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import { readClocks } from "../../protocol/leases/lease-deadline.ts";
-import { SESSION_OPEN_RETRY_MS } from "../limits.ts";
+
+/**
+ * How long a client waits before it tries to open a session again if the cluster's session table is
+ * full. Until then, it writes without deduplication.
+ */
+const SESSION_OPEN_RETRY_MS = 10_000;
 
 type PackedWrite = Pick<InternalWrite, "record" | "commands">;
 

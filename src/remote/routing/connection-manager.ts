@@ -13,12 +13,24 @@ import type { EndpointList } from "./endpoint-list.ts";
 import { ConnectionRace } from "./connection-race.ts";
 import { noEndpointError, type Dial, type MemberConnection } from "./member-connection.ts";
 import { monitorLiveness, type LivenessOptions } from "./liveness-monitor.ts";
-import {
-  RECONNECT_BACKOFF_MS_MIN,
-  RECONNECT_BACKOFF_MS_MAX,
-  LEADER_SEARCH_BACKOFF_MS_MAX,
-  LEADER_SWITCH_DRAIN_MS_MAX,
-} from "../limits.ts";
+
+/** First step of the exponential backoff between attempts to find a member. The first attempt starts immediately. */
+const RECONNECT_BACKOFF_MS_MIN = 20;
+/**
+ * Maximum backoff between searches while the client has no member with a leader. It is short
+ * because calls are waiting.
+ */
+const RECONNECT_BACKOFF_MS_MAX = 500;
+/**
+ * Maximum backoff when searching for the leader while a follower still serves calls. It can be long
+ * because the leader only saves a hop.
+ */
+const LEADER_SEARCH_BACKOFF_MS_MAX = 30_000;
+/**
+ * How long a switch to the leader waits for writes on the old connection to drain before it is
+ * postponed. New writes are held back meanwhile.
+ */
+const LEADER_SWITCH_DRAIN_MS_MAX = 250;
 
 export interface ConnectionManagerOptions extends LivenessOptions {
   readonly random: Random;

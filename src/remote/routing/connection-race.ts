@@ -2,7 +2,12 @@
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { noEndpointError, type Dial, type MemberConnection } from "./member-connection.ts";
-import { DIAL_STAGGER_MS } from "../limits.ts";
+
+/**
+ * Delay before the next address is dialed in parallel, so that a hung endpoint does not hold up the
+ * others. It shrinks so that all are dialed within an eighth of the timeout.
+ */
+const DIAL_STAGGER_MS = 100;
 
 export interface RaceOptions {
   readonly clock: Clock;

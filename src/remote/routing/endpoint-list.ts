@@ -2,7 +2,9 @@
 import { isLoopback, isWildcard } from "../../host/address.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { parseEndpoint, type EndpointAddress } from "../../rpc/grpc/address.ts";
-import { DISCOVERED_ENDPOINTS_MAX } from "../limits.ts";
+
+/** Maximum number of endpoints discovered from the membership; the same as the number that may be configured. */
+const DISCOVERED_ENDPOINTS_MAX = 64;
 
 export class EndpointList {
   readonly #configured: readonly string[];

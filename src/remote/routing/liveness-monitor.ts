@@ -5,7 +5,17 @@
  */
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { MemberConnection } from "./member-connection.ts";
-import { LIVENESS_CHECKS_PER_TIMEOUT, LIVENESS_PING_TIMEOUT_FRACTION } from "../limits.ts";
+
+/**
+ * Number of liveness checks per `pingTimeoutMs` or `connectTimeoutMs`, whichever is shorter.
+ * Silence is counted in checks so that a blocked application does not count against the member.
+ */
+const LIVENESS_CHECKS_PER_TIMEOUT = 10;
+/**
+ * Fraction of the connect timeout that a ping may take while calls are waiting. The rest is left
+ * for the next connection.
+ */
+const LIVENESS_PING_TIMEOUT_FRACTION = 0.6;
 
 export interface LivenessOptions {
   readonly clock: Clock;

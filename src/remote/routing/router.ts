@@ -10,7 +10,7 @@
  */
 import { assert, InvariantError } from "../../core/assert.ts";
 import { isWaitingCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
-import { REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/limits.ts";
+import { REMOTE_REQUEST_WAIT_MS_MAX, REMOTE_STREAM_CALLS_MAX } from "../../wire/limits.ts";
 import { EngineError, fromWire, toWire, asEngineError } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
@@ -23,14 +23,29 @@ import { noEndpointError, type MemberConnection } from "./member-connection.ts";
 import { ResumableWatch } from "./resumable-watch.ts";
 import { isTokenRejection, RoutedCall } from "./routed-call.ts";
 import { StreamResetRecovery } from "./stream-reset-recovery.ts";
-import {
-  ROUTER_TIMEOUT_GRACE_MS,
-  ROUTER_PENDING_WRITE_BYTES_MAX,
-  ROUTER_IN_FLIGHT_CALLS_MAX,
-  ROUTER_IN_FLIGHT_BYTES_MAX,
-  ROUTER_WATCH_RETRY_MS,
-} from "../limits.ts";
 
+/**
+ * Extra time for a member's timeout response to arrive before the client times the call out itself,
+ * since the member knows best why the call took too long.
+ */
+const ROUTER_TIMEOUT_GRACE_MS = 100;
+/**
+ * Maximum bytes of queued and in-flight writes of a remote client. Further writes are rejected with
+ * OVERLOADED, which bounds memory while the cluster is unreachable.
+ */
+const ROUTER_PENDING_WRITE_BYTES_MAX = 256 << 20;
+/**
+ * Maximum number of calls in flight, applied separately to changes and to other calls. Each gets
+ * half of the stream's limit so that neither starves the other.
+ */
+const ROUTER_IN_FLIGHT_CALLS_MAX = REMOTE_STREAM_CALLS_MAX / 2;
+/**
+ * No more writes are sent while this many write bytes are in flight. The rest stay queued, where
+ * they can still fail with the guarantee that they were not applied.
+ */
+const ROUTER_IN_FLIGHT_BYTES_MAX = 8 << 20;
+/** Delay before reopening a watch that a member could not serve. A new connection reopens it sooner. */
+const ROUTER_WATCH_RETRY_MS = 500;
 /** First ID for the router's own writes, far above those of its callers. */
 export const INTERNAL_CALL_ID_FIRST: number = 2 ** 52;
 

@@ -4,7 +4,7 @@
  * the request, the call is retried transparently, on another connection if there is one.
  */
 import { checkEncodedMessage, MessageReader, writeMessage, type MessageSink } from "./message-framing.ts";
-import { QUEUED_MESSAGE_OVERHEAD_BYTES, GRPC_CALL_ATTEMPTS_MAX } from "../limits.ts";
+import { QUEUED_MESSAGE_OVERHEAD_BYTES } from "../limits.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
@@ -17,6 +17,12 @@ import type { Method } from "./method.ts";
 import { errorFromHead, parseResponseHead } from "./response-head.ts";
 import { errorFromReset, RpcError, GrpcStatus, statusFromHttp } from "./status.ts";
 import { formatTimeout } from "./timeout.ts";
+
+/**
+ * Maximum number of attempts per call. A call is retried only if the server guarantees that it did
+ * not process the request.
+ */
+const GRPC_CALL_ATTEMPTS_MAX = 4;
 
 /** A call's interface to its client. */
 export interface CallOwner {

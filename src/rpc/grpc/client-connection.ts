@@ -4,7 +4,7 @@ import { connect as connectTls, type ConnectionOptions, type TLSSocket } from "n
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
-import { type Http2Limits, GRPC_HEADER_TEMPLATES_MAX } from "../limits.ts";
+import type { Http2Limits } from "../limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
@@ -12,6 +12,11 @@ import type { EndpointAddress } from "./address.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { authenticatePipe, isPrivatePipe } from "../../host/node-private-pipe.ts";
 
+/**
+ * Maximum number of cached request header templates per connection: one per method, and more than
+ * any service has.
+ */
+const GRPC_HEADER_TEMPLATES_MAX = 1024;
 const USER_AGENT = "grpc-typescript/1.0";
 
 /** Settings shared by all connections of a client. */

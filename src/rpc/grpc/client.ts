@@ -5,15 +5,11 @@
 import { sweepIntervalMs } from "../http2/connection-timeouts.ts";
 import type { ConnectionOptions } from "node:tls";
 import {
-  type Http2Limits,
   GRPC_MESSAGE_BYTES_DEFAULT,
   GRPC_SEND_MEMORY_BYTES_DEFAULT,
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
-  GRPC_CLIENT_CONNECTION_BYTES_DEFAULT,
-  GRPC_CONNECT_TIMEOUT_MS_DEFAULT,
-  GRPC_QUEUED_CALLS_MAX,
-  GRPC_DIAL_STAGGER_MS,
   HTTP2_LIMITS,
+  type Http2Limits,
 } from "../limits.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { parseEndpoint } from "./address.ts";
@@ -25,6 +21,21 @@ import { Endpoint } from "./endpoint.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
+
+/**
+ * Maximum number of calls waiting for a connection with capacity. It bounds the queue when requests
+ * are too small to exhaust the send memory budget.
+ */
+const GRPC_QUEUED_CALLS_MAX = 100_000;
+/**
+ * Delay before the next endpoint is dialed in parallel, so that an unresponsive endpoint does not
+ * cost a whole connect timeout.
+ */
+const GRPC_DIAL_STAGGER_MS = 300;
+/** Default receive budget of one client connection, so that one server cannot exhaust the client's. */
+const GRPC_CLIENT_CONNECTION_BYTES_DEFAULT = 64 << 20;
+/** Default timeout for DNS lookup, the TLS handshake and the server's SETTINGS together. */
+const GRPC_CONNECT_TIMEOUT_MS_DEFAULT = 10_000;
 
 export interface RpcClientOptions {
   /**

@@ -4,7 +4,7 @@
  */
 import { TLSSocket } from "node:tls";
 import { assert } from "../../core/assert.ts";
-import { STREAM_SEND_BYTES_HIGH, HTTP2_BODY_BUFFER_BYTES_MIN } from "../limits.ts";
+import { STREAM_SEND_BYTES_HIGH } from "../limits.ts";
 import {
   type HeaderBlock,
   HeaderName,
@@ -19,6 +19,11 @@ import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { RequestBudget, Ticket } from "./admission.ts";
 import { getCallPeer, type CallPeer } from "./peer.ts";
 
+/**
+ * Initial size of the buffer for a plain HTTP/2 request body. The buffer doubles as bytes arrive,
+ * so a small body costs little.
+ */
+const HTTP2_BODY_BUFFER_BYTES_MIN = 1024;
 const NO_BODY: Buffer = Buffer.alloc(0);
 
 /** Receives plain requests with their complete bodies. */

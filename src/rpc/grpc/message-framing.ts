@@ -7,12 +7,22 @@
  * to a memory budget.
  */
 import type { Stream } from "../http2/stream.ts";
-import { HTTP2_COPIED_PAYLOAD_BYTES_MAX, ZERO_COPY_MESSAGE_BYTES_MIN, REASSEMBLY_BUFFER_BYTES_MIN } from "../limits.ts";
+import { HTTP2_COPIED_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { FRAME_BYTES_DEFAULT } from "../http2/protocol.ts";
 import { decompress } from "./compression.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 
+/**
+ * From this size, a message sent to many clients is referenced rather than copied for each, so that
+ * the single copy stays hot in the CPU cache.
+ */
+const ZERO_COPY_MESSAGE_BYTES_MIN = 3_072;
+/**
+ * Initial size of the buffer for a message that spans frames. It grows with the bytes received, not
+ * with the declared length.
+ */
+const REASSEMBLY_BUFFER_BYTES_MIN = 4096;
 /** The largest length that a message prefix can encode. */
 export const GRPC_PREFIX_LENGTH_MAX = 4_294_967_295;
 

@@ -14,7 +14,6 @@ import {
   STREAM_WRITABLE_BYTES,
   TICKET_ITEM_BYTES,
   UNAUTHENTICATED_MESSAGES_MAX,
-  GRPC_CONGESTED_BYTES,
 } from "../limits.ts";
 import { checkEncodedMessage, MessageReader, writeMessage, writeMessageParts, type MessageSink } from "./message-framing.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
@@ -32,6 +31,11 @@ import { parseRequestHead } from "./request-head.ts";
 import { errorFromReset, RpcError, GrpcStatus, errorFromHandlerFailure } from "./status.ts";
 import { statusFields } from "./status-fields.ts";
 
+/**
+ * Queued bytes on a connection above which long responses should wait. Far below
+ * `maxSendQueueBytes`, at which its streams are reset.
+ */
+const GRPC_CONGESTED_BYTES = 1 << 20;
 const UNDECODABLE = Symbol("undecodable");
 
 /** A call's interface to the session of its connection. */

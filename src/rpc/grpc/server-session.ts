@@ -9,7 +9,7 @@ import type { Stream, StreamListener } from "../http2/stream.ts";
 import { parseMessageHead } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { PendingRequest, type AdmissionControl, type RequestHeaders, type Ticket } from "./admission.ts";
-import { TICKET_REQUEST_BYTES, GRPC_CALL_OVERHEAD_BYTES, CONNECTION_QUEUED_TICKETS_MAX } from "../limits.ts";
+import { TICKET_REQUEST_BYTES } from "../limits.ts";
 import type { Deadlines } from "./deadlines.ts";
 import { HttpExchange, getHttpHeader, type HttpRequestListener } from "./http-exchange.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
@@ -19,6 +19,16 @@ import type { Registration } from "./handler.ts";
 import { ServerCall, type CallSession } from "./server-call.ts";
 import { encodeStatusMessage, GrpcStatus } from "./status.ts";
 
+/**
+ * A connection is not read while this many of its admission tickets wait. One read could otherwise
+ * open a thousand requests.
+ */
+const CONNECTION_QUEUED_TICKETS_MAX = 4;
+/**
+ * Approximate memory overhead per call, excluding headers and messages. It is charged from the
+ * call's headers until its handler ends.
+ */
+const GRPC_CALL_OVERHEAD_BYTES = 1024;
 const HEAD: readonly string[] = [":status", "200", "content-type", "application/grpc"];
 const OK_TRAILERS: readonly string[] = ["grpc-status", "0"];
 

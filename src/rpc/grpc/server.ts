@@ -13,11 +13,8 @@ import {
   GRPC_MESSAGE_BYTES_DEFAULT,
   GRPC_SEND_MEMORY_BYTES_DEFAULT,
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
-  GRPC_SERVER_CONNECTION_BYTES_DEFAULT,
-  GRPC_SERVER_CALLS_DEFAULT,
-  GRPC_REQUEST_TIMEOUT_MS_DEFAULT,
-  type Http2Limits,
   HTTP2_LIMITS,
+  type Http2Limits,
 } from "../limits.ts";
 import type { Http2ConnectionEvents } from "../http2/connection-events.ts";
 import { ConnectionTimeouts, sweepIntervalMs } from "../http2/connection-timeouts.ts";
@@ -33,6 +30,13 @@ import { getCallPeer } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
 import { ServerSession, type SessionOwner } from "./server-session.ts";
+
+/** Default receive budget of one server connection, so that one client cannot exhaust the server's. */
+const GRPC_SERVER_CONNECTION_BYTES_DEFAULT = 32 << 20;
+/** Default maximum number of running handlers, each of which holds memory. */
+const GRPC_SERVER_CALLS_DEFAULT = 100_000;
+/** Default time for a request to arrive completely, so that a stalled one does not hold memory forever. */
+const GRPC_REQUEST_TIMEOUT_MS_DEFAULT = 60_000;
 
 export interface RpcServerOptions {
   /** Per-connection limits. */

@@ -8,8 +8,7 @@ import { isGrpcContentType, parseRequestHead } from "./request-head.ts";
 import { errorFromHead, parseResponseHead } from "./response-head.ts";
 import { decodeStatusMessage, encodeStatusMessage, errorFromReset, RpcError, GrpcStatus, statusFromHttp } from "./status.ts";
 import { formatTimeout, parseTimeout } from "./timeout.ts";
-import { statusFields } from "./status-fields.ts";
-import { GRPC_STATUS_ENCODED_LENGTH_MAX } from "../limits.ts";
+import { statusFields, GRPC_STATUS_ENCODED_LENGTH_MAX } from "./status-fields.ts";
 
 function block(...fields: [string, string][]): HeaderBlock {
   const headerBlock = new HeaderBlock();

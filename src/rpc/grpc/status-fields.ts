@@ -1,6 +1,13 @@
 /** The header fields that carry a failed call's status. */
 import { encodeStatusMessage, GrpcStatus, type RpcError } from "./status.ts";
-import { GRPC_STATUS_MESSAGE_LENGTH_MAX, GRPC_STATUS_ENCODED_LENGTH_MAX } from "../limits.ts";
+
+/** Maximum length of an error message before percent-encoding, to stay within the peer's header size limit. */
+const GRPC_STATUS_MESSAGE_LENGTH_MAX = 2048;
+/**
+ * Maximum length of `grpc-message` after percent-encoding, which can expand a character to nine
+ * bytes. It keeps trailers within the peer's header size limit.
+ */
+export const GRPC_STATUS_ENCODED_LENGTH_MAX = 4096;
 
 /** Returns alternating names and values. */
 export function statusFields(error: RpcError): string[] {

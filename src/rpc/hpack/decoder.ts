@@ -18,13 +18,20 @@ import {
 } from "./header-field.ts";
 import { huffmanDecode, maxHuffmanDecodedBytes } from "./huffman.ts";
 import { STATIC_TABLE, STATIC_TABLE_LENGTH } from "./static-table.ts";
-import {
-  HPACK_CACHED_BLOCKS_MAX,
-  HPACK_CACHED_BLOCK_BYTES_MAX,
-  HPACK_LOOP_COMPARE_BYTES_MAX,
-  HPACK_CACHED_CREDENTIAL_BYTES_MIN,
-  HPACK_CACHED_CREDENTIAL_BYTES_MAX,
-} from "../limits.ts";
+
+/**
+ * Number of decoded header blocks cached per connection. The cache is searched linearly, and a busy
+ * connection repeats only a few blocks.
+ */
+const HPACK_CACHED_BLOCKS_MAX = 4;
+/** Maximum size of a cached header block. A block with an RSA-signed token is about 600 bytes. */
+const HPACK_CACHED_BLOCK_BYTES_MAX = 1_024;
+/** Up to this length, a loop compares bytes faster than a call to `Buffer.compare`. */
+const HPACK_LOOP_COMPARE_BYTES_MAX = 64;
+/** Minimum encoded size at which the last credential is cached, so that a recurring token is not decoded again. */
+const HPACK_CACHED_CREDENTIAL_BYTES_MIN = 48;
+/** Maximum encoded size of the cached credential, which bounds the memory that each connection retains for it. */
+const HPACK_CACHED_CREDENTIAL_BYTES_MAX = 4_096;
 
 interface CachedBlock {
   readonly bytes: Uint8Array;

@@ -10,8 +10,16 @@
 import { CREDENTIAL_NAMES, headerFieldBytes } from "./header-field.ts";
 import { huffmanEncode, huffmanEncodedBytes } from "./huffman.ts";
 import { staticIndexOf, staticNameIndexOf, STATIC_TABLE_LENGTH } from "./static-table.ts";
-import { HPACK_ENCODER_TABLE_BYTES_MAX, HPACK_INDEXED_FIELD_BYTES_MAX, HPACK_RECENT_NAMES_MAX } from "../limits.ts";
 
+/**
+ * Maximum dynamic table size that the encoder uses, even if the peer offers more. It is also the
+ * initial size, so it must equal HTTP/2's default.
+ */
+const HPACK_ENCODER_TABLE_BYTES_MAX = 4096;
+/** Maximum size of a field that is added to the dynamic table, so that one field cannot evict most of the others. */
+const HPACK_INDEXED_FIELD_BYTES_MAX = 512;
+/** Number of header names whose last value is tracked to detect repetition. The set is cleared when it is full. */
+const HPACK_RECENT_NAMES_MAX = 64;
 const NEVER_REPEATS: ReadonlySet<string> = new Set([
   "grpc-timeout",
   "grpc-message",

@@ -1,4 +1,8 @@
-import { HTTP2_CLOSED_STREAMS_MAX } from "../limits.ts";
+/**
+ * Number of recently closed streams tracked per connection, to tell late frames from protocol
+ * errors. Older streams are reported as "forgotten".
+ */
+const HTTP2_CLOSED_STREAMS_MAX = 256;
 
 /** The state of a stream that is not open. */
 export type ClosedStream = "ended" | "reset" | "skipped" | "forgotten";

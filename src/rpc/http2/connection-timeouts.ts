@@ -5,7 +5,13 @@
  */
 import type { Http2Connection } from "./connection.ts";
 import { Http2ErrorCode } from "./protocol.ts";
-import { HTTP2_DRAIN_PING_TIMEOUT_MS, type Http2Limits } from "../limits.ts";
+import type { Http2Limits } from "../limits.ts";
+
+/**
+ * How long a draining server waits for its PING to be acknowledged before it sends the second
+ * GOAWAY anyway (RFC 9113, section 6.8).
+ */
+const HTTP2_DRAIN_PING_TIMEOUT_MS = 2000;
 
 /** Checks the timeouts of one connection. */
 export class ConnectionTimeouts {

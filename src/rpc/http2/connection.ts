@@ -15,13 +15,7 @@ import { TokenBucket } from "./token-bucket.ts";
 import { ClosedStreams } from "./closed-streams.ts";
 import { Http2Error } from "./errors.ts";
 import { Http2FrameReader, type FrameSink } from "./frame-reader.ts";
-import {
-  type Http2Limits,
-  HTTP2_PINGS_IN_FLIGHT_MAX,
-  INFLATION_FREE_RATIO,
-  INFLATION_BYTES_PER_CHARGE,
-  HTTP2_LINGER_MS,
-} from "../limits.ts";
+import { HTTP2_LINGER_MS, type Http2Limits } from "../limits.ts";
 import {
   CLIENT_PREFACE,
   Http2ErrorCode,
@@ -37,6 +31,13 @@ import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-even
 import { Stream, type StreamListener, type StreamConnection } from "./stream.ts";
 import type { WriteBatcher } from "./write-batcher.ts";
 import { StreamTable } from "./stream-table.ts";
+
+/** Maximum number of unacknowledged PINGs, which a silent peer would otherwise accumulate. */
+const HTTP2_PINGS_IN_FLIGHT_MAX = 16;
+/** Decompression up to this ratio is not charged, because ordinary data stays below it. */
+const INFLATION_FREE_RATIO = 64;
+/** Decompressed bytes beyond the free ratio that count as one overhead frame. */
+const INFLATION_BYTES_PER_CHARGE = 256 << 10;
 
 /**
  * Created once the socket is connected or, on a server, once the preface has been read. Sends its

@@ -5,7 +5,16 @@
  */
 import type { Socket } from "node:net";
 import { FRAME_BYTES_DEFAULT, HTTP2_FRAME_HEADER_BYTES, FrameType } from "./protocol.ts";
-import { HTTP2_OUTPUT_CHUNK_BYTES, HTTP2_POOLED_CHUNKS_MAX, HTTP2_EARLY_FLUSH_BYTES } from "../limits.ts";
+
+/** Size of the pooled chunks in which frames are built. One holds a maximum-size frame with its header. */
+const HTTP2_OUTPUT_CHUNK_BYTES = 32_768;
+/** Maximum number of free chunks pooled per server or client, 2 MiB in total. */
+const HTTP2_POOLED_CHUNKS_MAX = 64;
+/**
+ * Pending size at which output is flushed before the end of the event-loop iteration. Half of the
+ * default `outputBytesHigh`.
+ */
+const HTTP2_EARLY_FLUSH_BYTES = 65_536;
 
 interface Chunk {
   readonly buffer: Buffer;

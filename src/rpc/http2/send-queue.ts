@@ -5,7 +5,19 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { HeaderTemplate } from "../hpack/encoder.ts";
-import { SEND_QUEUE_COALESCED_BYTES_MAX, SEND_QUEUE_BUFFER_BYTES_MIN, SEND_QUEUE_BUFFER_BYTES_MAX } from "../limits.ts";
+
+/**
+ * Queued writes up to this size are copied together so that they go out in few frames. Larger ones
+ * are retained without copying.
+ */
+const SEND_QUEUE_COALESCED_BYTES_MAX = 4096;
+/**
+ * Initial size of a stream's coalescing buffer. Each further one doubles, so a stream with little
+ * queued data holds little memory.
+ */
+const SEND_QUEUE_BUFFER_BYTES_MIN = 512;
+/** Maximum size of a stream's coalescing buffer: one full DATA frame. */
+const SEND_QUEUE_BUFFER_BYTES_MAX = 16_384;
 
 /** Trailers queued behind the data. */
 export interface Trailers {

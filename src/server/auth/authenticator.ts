@@ -25,14 +25,31 @@ import { SignatureQueue } from "./signature-queue.ts";
 import { SignedTokens } from "./signed-tokens.ts";
 import { isSimpleToken, SimpleTokens } from "./simple-tokens.ts";
 import { invalidTokenError, type VerifiedToken, type AuthWarningLogger, type TokenProvider } from "./tokens.ts";
-import {
-  TOKEN_CACHE_BYTES_MAX,
-  IGNORED_TOKEN_CACHE_BYTES_MAX,
-  AUTH_DISABLED_CHECK_TIMEOUT_MS,
-  AUTH_DISABLED_RECHECK_MS,
-  PENDING_AUTHENTICATIONS_SOFT_MAX,
-  PENDING_AUTHENTICATIONS_PER_ADDRESS,
-} from "../limits.ts";
+
+/**
+ * Size of a server thread's cache of verified tokens: enough for about 20,000 RSA-signed tokens.
+ * Evicted tokens are verified again.
+ */
+const TOKEN_CACHE_BYTES_MAX = 16 << 20;
+/**
+ * Size of the cache of tokens seen while auth is disabled. An evicted token costs one more catch-up
+ * with the leader.
+ */
+const IGNORED_TOKEN_CACHE_BYTES_MAX = 1 << 20;
+/** While auth is disabled, the maximum time that a new token waits for a quorum to confirm that it still is. */
+const AUTH_DISABLED_CHECK_TIMEOUT_MS = 1_000;
+/** Retry interval if no quorum confirmed that auth is disabled, so that not every call waits during a quorum loss. */
+const AUTH_DISABLED_RECHECK_MS = 10_000;
+/**
+ * Admission control for calls awaiting authentication. Beyond this many, only addresses with few
+ * pending calls are admitted, up to twice this number.
+ */
+const PENDING_AUTHENTICATIONS_SOFT_MAX = 5_000;
+/**
+ * An address with fewer pending calls than this is admitted beyond
+ * PENDING_AUTHENTICATIONS_SOFT_MAX, so that a flood does not lock out other clients.
+ */
+const PENDING_AUTHENTICATIONS_PER_ADDRESS = 16;
 
 /** The authenticated identity of a call. */
 export interface Login {

@@ -12,16 +12,33 @@ import { fetchDocument, resolveSecureUrl, readDocument, type JsonDocument } from
 import type { ResolvedOidcOptions } from "./auth-options.ts";
 import { loadJose } from "./signature-queue.ts";
 import type { AuthWarningLogger } from "./tokens.ts";
-import {
-  JWKS_REFRESH_MS,
-  JWKS_RETRY_MS,
-  JWKS_STALE_MS_MAX,
-  JWKS_FETCH_INTERVAL_MS_MIN,
-  JWKS_FETCH_TIMEOUT_MS,
-  JWKS_WAIT_MS_MAX,
-  JWKS_KEYS_MAX,
-} from "../limits.ts";
+import { JWKS_REFRESH_MS } from "../limits.ts";
 import { createReadStream } from "../../host/node-files.ts";
+
+/**
+ * Interval after a failed refresh of the key set. Shorter than JWKS_REFRESH_MS, so that the cache
+ * recovers soon after an outage.
+ */
+const JWKS_RETRY_MS = 30_000;
+/**
+ * How long the last key set stays in use while the issuer is unreachable, so that an outage does
+ * not lock clients out.
+ */
+const JWKS_STALE_MS_MAX = 86_400_000;
+/**
+ * Minimum interval between fetches, so that unauthenticated clients cannot flood the issuer by
+ * sending unknown keys.
+ */
+const JWKS_FETCH_INTERVAL_MS_MIN = 5_000;
+/** Timeout of one refresh of the key set, including discovery. */
+const JWKS_FETCH_TIMEOUT_MS = 30_000;
+/**
+ * How long a request waits for a refresh. Shorter than JWKS_FETCH_TIMEOUT_MS: the refresh continues
+ * without the request.
+ */
+const JWKS_WAIT_MS_MAX = 5_000;
+/** Maximum number of keys in an issuer's key set. A larger set fails the refresh. */
+const JWKS_KEYS_MAX = 100;
 
 interface Refresh {
   /** Resolves with true when the refresh has ended, or with false after JWKS_WAIT_MS_MAX. */

@@ -9,8 +9,14 @@ import { pipeline, type Readable } from "node:stream";
 import { messageOf } from "../../errors.ts";
 import { createProxyRequest, createRequest, openTunnel, proxyFor } from "../../host/node-proxy.ts";
 import { isSafeUrl, type ResolvedOidcOptions } from "./auth-options.ts";
-import { OIDC_DOCUMENT_BYTES_MAX, OIDC_REDIRECTS_MAX } from "../limits.ts";
 
+/**
+ * Maximum size of a discovery document or key set, after decompression. It bounds the memory that
+ * an issuer can make a server use.
+ */
+const OIDC_DOCUMENT_BYTES_MAX = 262_144;
+/** Maximum number of redirects followed for one document, which ends redirect loops. */
+const OIDC_REDIRECTS_MAX = 5;
 const REDIRECT_STATUSES: ReadonlySet<number | undefined> = new Set([301, 302, 303, 307, 308]);
 /** Web application firewalls commonly block requests without a user agent. */
 const HEADERS = { accept: "application/json, application/jwk-set+json", "accept-encoding": "gzip", "user-agent": "d-engine" };

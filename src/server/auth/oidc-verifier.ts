@@ -9,13 +9,19 @@ import { messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
-import { JWKS_REFRESH_MS, OIDC_CLOCK_SKEW_SECONDS, OIDC_CANDIDATE_KEYS_MAX, OIDC_LOGGED_CLAIM_LENGTH_MAX } from "../limits.ts";
+import { JWKS_REFRESH_MS } from "../limits.ts";
 import { JwksCache } from "./jwks-cache.ts";
 import type { ResolvedOidcOptions } from "./auth-options.ts";
 import { loadJose, type SignatureQueue } from "./signature-queue.ts";
 import { TOKEN_ALGORITHMS } from "./token-keys.ts";
 import { invalidTokenError, digestOfJwt, type VerifiedToken, type AuthWarningLogger } from "./tokens.ts";
 
+/** Tolerated clock skew when the issuer is ahead. It never extends a token's lifetime. */
+const OIDC_CLOCK_SKEW_SECONDS = 60;
+/** Maximum number of keys tried for a token without a key ID, which bounds the cost of a forged token. */
+const OIDC_CANDIDATE_KEYS_MAX = 4;
+/** Number of characters of a token's claim that are logged. Claims are untrusted input. */
+const OIDC_LOGGED_CLAIM_LENGTH_MAX = 200;
 /** HMAC is excluded because a published key is not secret. */
 const ALGORITHMS = [...TOKEN_ALGORITHMS.filter((name) => !name.startsWith("HS")), "Ed25519"];
 /** Prefix for identities with no local user, so that logs cannot confuse the two. */

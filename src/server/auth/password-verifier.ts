@@ -19,14 +19,26 @@ import type { Clock } from "../../host/clock.ts";
 import { networkSource } from "../../host/fair-share.ts";
 import { BoundedMap } from "./bounded-map.ts";
 import { SingleFlight } from "./single-flight.ts";
-import {
-  PASSWORD_ATTEMPT_BURST,
-  PASSWORD_ATTEMPT_INTERVAL_MS,
-  PASSWORD_ATTEMPT_WAIT_MS_MAX,
-  PASSWORD_CACHE_BYTES_MAX,
-  BACKLOG_FAILURE_MS,
-} from "../limits.ts";
 
+/**
+ * Number of password attempts per address and user that are not delayed. Later ones get one per
+ * PASSWORD_ATTEMPT_INTERVAL_MS.
+ */
+const PASSWORD_ATTEMPT_BURST = 5;
+/** Interval between password attempts per address and user once the burst is used up, which slows down guessing. */
+const PASSWORD_ATTEMPT_INTERVAL_MS = 1_000;
+/** Maximum delay of a rate-limited password attempt. One that would have to wait longer is rejected. */
+const PASSWORD_ATTEMPT_WAIT_MS_MAX = 5_000;
+/**
+ * Size of the password cache and of the rate limiter's table: enough for about 30,000 passwords,
+ * and as many user-address pairs.
+ */
+const PASSWORD_CACHE_BYTES_MAX = 8 << 20;
+/**
+ * Delay of a failed login after the checks queued ahead of it finish. It exceeds the duration of a
+ * password check, which hides whether one was run.
+ */
+const BACKLOG_FAILURE_MS = 1_000;
 /** A queue with this many pending checks has a backlog. */
 const BACKLOG_CHECKS = 8;
 

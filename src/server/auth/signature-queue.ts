@@ -4,7 +4,17 @@
  */
 import type * as Jose from "jose";
 import { FairQueue, type Requester } from "../../client/auth/fair-queue.ts";
-import { SIGNATURE_CONCURRENCY_MAX, SIGNATURE_QUEUE_MAX } from "../limits.ts";
+
+/**
+ * Maximum number of concurrent signature operations. They run in libuv's thread pool, which belongs
+ * to the application, so they may occupy only half of its default four threads.
+ */
+const SIGNATURE_CONCURRENCY_MAX = 2;
+/**
+ * Maximum number of queued signature operations, which unauthenticated clients can cause. Further
+ * ones are rejected with OVERLOADED.
+ */
+const SIGNATURE_QUEUE_MAX = 4_096;
 
 let josePromise: Promise<typeof Jose> | undefined;
 

@@ -12,15 +12,31 @@ import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Clock } from "../../host/clock.ts";
 import { invalidTokenError, hashToken, withToken, type VerifiedToken, type TokenProvider } from "./tokens.ts";
-import {
-  SIMPLE_TOKEN_GRACE_MS,
-  SIMPLE_TOKEN_REANNOUNCE_FRACTION,
-  SIMPLE_TOKENS_MAX,
-  SIMPLE_TOKENS_PER_USER_MAX,
-  UNKNOWN_LOGOUT_INTERVAL_MS,
-  UNKNOWN_LOGOUTS_WAITING_MAX,
-} from "../limits.ts";
 
+/**
+ * How long a simple token outlives its TTL. etcd sweeps idle tokens once per second, so its tokens
+ * also last a fraction of a second longer.
+ */
+const SIMPLE_TOKEN_GRACE_MS = 750;
+/**
+ * Fraction of the TTL after which a simple token in use is reannounced, so that it stays valid on
+ * other members and threads.
+ */
+const SIMPLE_TOKEN_REANNOUNCE_FRACTION = 0.25;
+/**
+ * Maximum number of simple tokens in memory. Beyond it, the least recently announced token is
+ * evicted and its client must reauthenticate.
+ */
+const SIMPLE_TOKENS_MAX = 100_000;
+/**
+ * Maximum number of simple tokens of one user. It is below SIMPLE_TOKENS_MAX, so that one user
+ * cannot evict all the others.
+ */
+const SIMPLE_TOKENS_PER_USER_MAX = 10_000;
+/** Minimum interval between logouts with an unknown token, per thread. Any client can send one, and each causes a write. */
+const UNKNOWN_LOGOUT_INTERVAL_MS = 100;
+/** Maximum number of queued logouts with an unknown token, which bounds their delay to a few seconds. */
+const UNKNOWN_LOGOUTS_WAITING_MAX = 32;
 const LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LETTER_COUNT = 16;
 const TOKEN_PATTERN = /^[a-zA-Z]{16}\.\d{1,20}$/;

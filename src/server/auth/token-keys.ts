@@ -8,9 +8,19 @@ import path from "node:path";
 import { isPem } from "../../host/node-pem.ts";
 import { checkChoice, checkOptions } from "../../client/validation.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
-import { TOKEN_KEY_FILE_BYTES_MAX, TOKEN_KEYS_MAX, TOKEN_SECRET_BYTES_MIN, TOKEN_RSA_BITS_MIN } from "../limits.ts";
 import { readFileSync } from "../../host/node-files.ts";
 
+/** Maximum size of a key file for signed tokens. The file is read synchronously at every reload. */
+const TOKEN_KEY_FILE_BYTES_MAX = 65_536;
+/**
+ * Maximum number of verification keys, and separately of retired keys. It limits the cost of an
+ * invalid token, which is tried against every key.
+ */
+const TOKEN_KEYS_MAX = 8;
+/** Minimum HMAC secret size, from RFC 7518. A short secret could be brute-forced from a single token. */
+const TOKEN_SECRET_BYTES_MIN = 32;
+/** The minimum RSA key size of RFC 7518. */
+const TOKEN_RSA_BITS_MIN = 2_048;
 /** The key type that each algorithm requires. For ECDSA, the curve name. */
 const KEY_TYPES = {
   RS256: "rsa",

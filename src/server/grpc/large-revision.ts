@@ -10,7 +10,9 @@ import type { Backend, BackendWatch, WatchSelection, PackedEvents, WatchSink } f
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import { etcdError } from "./etcd-errors.ts";
 import { encodedBytes, encodeEvents } from "./watch-responses.ts";
-import { LARGE_REVISIONS_IN_FLIGHT_MAX } from "../limits.ts";
+
+/** Maximum number of large revisions that a server sends concurrently. Each holds one part in memory. */
+const LARGE_REVISIONS_IN_FLIGHT_MAX = 8;
 
 /**
  * The second pass over a large revision. Its encoded events can be iterated once, after all have

@@ -7,7 +7,11 @@
 import type { CallContext } from "../../rpc/index.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { etcdError } from "./etcd-errors.ts";
-import { PENDING_REQUEST_ELEMENT_BYTES, PENDING_REQUEST_EXEMPT_BYTES } from "../limits.ts";
+
+/** Estimated memory per list element of a request that awaits authentication, including its required permission. */
+const PENDING_REQUEST_ELEMENT_BYTES = 256;
+/** Pending requests up to this size are limited only by count, so that large ones cannot starve authentication. */
+const PENDING_REQUEST_EXEMPT_BYTES = 4_096;
 
 /** One per server thread. */
 export class PendingRequestBudget {

@@ -7,7 +7,13 @@ import { isPageTruncated, type RangeRequest } from "../../core/kv/commands/range
 import { keyAfter, prefixEnd } from "../../core/bytes.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { PackedRange } from "./kv-responses.ts";
-import { SORTED_RANGE_PAGE_BYTES, RANGE_PAGE_INITIAL_BYTES, SERVER_RANGE_PAGE_BYTES } from "../limits.ts";
+import { RANGE_PAGE_INITIAL_BYTES, SERVER_RANGE_PAGE_BYTES } from "../limits.ts";
+
+/**
+ * Page size for ranges that are not sorted by key. It is large because the node sorts the whole
+ * range for every page.
+ */
+const SORTED_RANGE_PAGE_BYTES = 8 << 20;
 
 /** The request for one page. */
 export interface PageRequest {

@@ -10,7 +10,19 @@
 import { EngineError } from "../../errors.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { ConcurrencyLimiter } from "./concurrency-limiter.ts";
-import { FIRST_PAGE_BUDGET_DIVISOR, FIRST_PAGE_BYTES_MIN, BUFFERED_RESPONSE_INITIAL_BYTES } from "../limits.ts";
+
+/**
+ * The first page of a range may use the free response budget divided by this, so a lone range gets
+ * a large first page and concurrent ranges get small ones.
+ */
+const FIRST_PAGE_BUDGET_DIVISOR = 8;
+/** Minimum allowance for the first page of a range. Responses this small cannot exhaust memory. */
+const FIRST_PAGE_BYTES_MIN = 65_536;
+/**
+ * Initial allowance for a response that cannot be streamed. A larger response is read again,
+ * serialized with other large ones.
+ */
+const BUFFERED_RESPONSE_INITIAL_BYTES = 262_144;
 
 /** The response budget of one server thread. */
 export class ResponseBudget {

@@ -15,7 +15,12 @@ import type { MessageInit } from "../../wire/schema/messages.ts";
 import { ConcurrencyLimiter } from "./concurrency-limiter.ts";
 import { LargeRevisionLimiter } from "./large-revision.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
-import { RANGE_SIZING_CONCURRENCY_MAX } from "../limits.ts";
+
+/**
+ * Maximum number of concurrent passes that only compute the size of a range. Each holds a page in memory, so
+ * too many at once would exhaust it.
+ */
+const RANGE_SIZING_CONCURRENCY_MAX = 4;
 
 export class ServiceContext {
   readonly backend: Backend;

@@ -10,10 +10,15 @@ import { FLAG_EVENT_DELETE, FLAG_EVENT_PREV_KV } from "../../core/kv/watches/eve
 import type { PackedEvents } from "./backend.ts";
 import { packedEnd, protoKvBytes, writePackedKv } from "./kv-responses.ts";
 import { varintBytes, writeVarint } from "../../core/varint.ts";
-import { WATCH_FRAGMENT_BYTES_MAX, WATCH_COALESCE_BYTES_MAX } from "../limits.ts";
+import { WATCH_FRAGMENT_BYTES_MAX } from "../limits.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
 import { ProtoReader } from "../../wire/codec/proto-reader.ts";
 
+/**
+ * Size limit for coalescing revisions into one response to a caught-up watch. With the other
+ * fields, it fits in one HTTP/2 frame.
+ */
+const WATCH_COALESCE_BYTES_MAX = 16_200;
 /** The encoded `fragment` field, which indicates that the revision continues in the next response. */
 export const FRAGMENT_FIELD: Uint8Array = Uint8Array.of(0x38, 1);
 

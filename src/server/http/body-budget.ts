@@ -4,7 +4,12 @@
  * budget, so an attacker who sends large bodies slowly cannot starve small ones.
  */
 import { ByteBudget } from "../../host/byte-budget.ts";
-import { HTTP_BODY_PREFIX_BYTES } from "../limits.ts";
+
+/**
+ * Size of the prefix of each HTTP/1.1 request body that is budgeted separately, so that large
+ * bodies sent slowly cannot starve small ones.
+ */
+const HTTP_BODY_PREFIX_BYTES = 16_384;
 
 /** Accounts for the bodies of requests that have not been responded to yet. */
 export class BodyBudget {

@@ -10,7 +10,9 @@ import type { CallContext } from "../../rpc/index.ts";
 import { formatTokenCookie } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { isSameOrigin } from "./origin-guard.ts";
-import { LOGIN_BODY_BYTES_MAX } from "../limits.ts";
+
+/** Maximum body size of POST /login. It fits the longest user name and password with every character escaped. */
+const LOGIN_BODY_BYTES_MAX = 4_096;
 
 /** Authenticates with etcd's Authenticate method, and rejects with its errors. */
 export async function logIn(call: HttpCall, context: CallContext, authenticate: ServedMethod): Promise<void> {

@@ -8,8 +8,12 @@ import { MessageQueue, LongMessage, parseTimeout, RpcError, GrpcStatus, type Mes
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { HttpCredentials } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
-import { GATEWAY_LARGE_LINE_LENGTH } from "../limits.ts";
 
+/**
+ * Length in characters from which a JSON line and its newline are written separately, because
+ * concatenating them would copy a large string.
+ */
+const GATEWAY_LARGE_LINE_LENGTH = 65_536;
 /** Reasons for ending a call early. */
 const DEADLINE = { code: GrpcStatus.DEADLINE_EXCEEDED, message: "context deadline exceeded" };
 const HALF_CLOSED = {

@@ -29,11 +29,16 @@ import {
 } from "./gateway-call.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { WebSocketCall } from "./web-socket.ts";
-import {
-  GATEWAY_REQUESTS_PER_BODY_MAX,
-  WEB_SOCKET_QUEUED_REQUEST_BYTES_HIGH,
-  WEB_SOCKET_REQUEST_OVERHEAD_BYTES,
-} from "../limits.ts";
+
+/** Maximum number of requests in one gateway body or WebSocket message, all of which are parsed at once. */
+const GATEWAY_REQUESTS_PER_BODY_MAX = 1_000;
+/**
+ * Backpressure threshold: a WebSocket is paused while its queued requests exceed this size, for
+ * example while its token is being verified.
+ */
+const WEB_SOCKET_QUEUED_REQUEST_BYTES_HIGH = 32_768;
+/** Memory overhead charged per queued request on top of its text, so that tiny requests count too. */
+const WEB_SOCKET_REQUEST_OVERHEAD_BYTES = 256;
 
 /** Dispatches requests to methods by path. */
 export class Gateway {

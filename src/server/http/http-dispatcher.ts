@@ -32,12 +32,21 @@ import { ResponseBacklogBudget } from "./response-backlog.ts";
 import type { ResolvedServeOptions } from "../serve-options.ts";
 import { declineUpgrade, isWebSocket, acceptWebSocket, WebSocketCall } from "./web-socket.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
-import {
-  HTTP_HEADER_OVERHEAD_BYTES,
-  HTTP_PIPELINED_TICKETS_MAX,
-  JSON_EXPANSION_FACTOR,
-  JSON_RESPONSE_BUDGET_FRACTION,
-} from "../limits.ts";
+import { JSON_EXPANSION_FACTOR } from "../limits.ts";
+
+/** Memory charged to an unauthenticated request per header name or value, besides its characters. */
+const HTTP_HEADER_OVERHEAD_BYTES = 32;
+/**
+ * An HTTP/1.1 connection is closed if it pipelines more unauthenticated requests than this, because
+ * one read can hold thousands.
+ */
+const HTTP_PIPELINED_TICKETS_MAX = 8;
+/**
+ * Fraction of the unread-response budget available to JSON responses, which also leave behind
+ * strings that V8 has not collected yet. The largest response still fits: half of the budget, plus
+ * a third as JSON.
+ */
+const JSON_RESPONSE_BUDGET_FRACTION = 3 / 4;
 
 /** The plain HTTP handling of one server thread. */
 export class HttpDispatcher {

@@ -5,8 +5,20 @@
 import type { RequestListener, Server } from "node:http";
 import { nodeHttp } from "../../host/node-http.ts";
 import type { Duplex } from "node:stream";
-import { HTTP1_IDLE_TIMEOUT_MS, HTTP1_HEADER_BYTES_MAX, HTTP1_LINGER_MS } from "../limits.ts";
 import { allowHalfClose } from "../node-internals.ts";
+
+/**
+ * Idle timeout between requests on an HTTP/1.1 connection. For an idle unauthenticated connection, it expires
+ * between the drain and close deadlines of unauthenticated-connections.ts.
+ */
+const HTTP1_IDLE_TIMEOUT_MS = 60_000;
+/** Maximum size of an HTTP/1.1 request's headers, the same as the default header list limit of HTTP/2. */
+const HTTP1_HEADER_BYTES_MAX = 16_384;
+/**
+ * Time allowed for sending the response to an invalid request before the socket is destroyed, in
+ * case the client does not read it.
+ */
+const HTTP1_LINGER_MS = 1_000;
 
 /** Client timeouts, in milliseconds. */
 export interface Http1Timeouts {

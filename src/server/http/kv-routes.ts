@@ -16,8 +16,10 @@ import type { Backend } from "../grpc/backend.ts";
 import type { ConcurrencyLimiter } from "../grpc/concurrency-limiter.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
-import { HTTP_LIST_KEYS_MAX, HTTP_WATCH_PROGRESS_MS } from "../limits.ts";
+import { HTTP_WATCH_PROGRESS_MS } from "../limits.ts";
 
+/** Default and maximum number of keys that one GET of a prefix under /kv returns. */
+const HTTP_LIST_KEYS_MAX = 1_000;
 const PREFIX = "/kv/";
 const ANY_KEY = Uint8Array.of(0);
 

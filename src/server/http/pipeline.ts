@@ -8,7 +8,19 @@ import type { Socket } from "node:net";
 import { assert } from "../../core/assert.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
-import { HTTP_PIPELINE_RUNNING_MAX, HTTP_PIPELINE_QUEUED_REQUEST_BYTES, HTTP_PIPELINE_STALL_MS_MAX } from "../limits.ts";
+
+/**
+ * Maximum number of concurrent pipelined requests per HTTP/1.1 connection. node:http would start
+ * them all, however slowly the client reads.
+ */
+const HTTP_PIPELINE_RUNNING_MAX = 64;
+/** Estimated memory cost of a queued pipelined request. */
+const HTTP_PIPELINE_QUEUED_REQUEST_BYTES = 4_096;
+/**
+ * A disconnect goes unnoticed while pipelined requests are queued, so the connection is closed if
+ * no response completes within this time.
+ */
+const HTTP_PIPELINE_STALL_MS_MAX = 60_000;
 
 /** The request pipeline of one connection. */
 export class Pipeline {

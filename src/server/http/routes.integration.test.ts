@@ -11,7 +11,7 @@ import { WebSocket } from "ws";
 import { getServerRoutes } from "../server-routes.ts";
 import { certificateFor, startWithUsers, fetchAuthToken } from "../test/http-users.ts";
 import { startServed } from "../test/wire.ts";
-import { WEB_SOCKET_PING_INTERVAL_MS } from "../limits.ts";
+import { WEB_SOCKET_PING_INTERVAL_MS } from "./web-socket.ts";
 
 type Headers = Readonly<Record<string, string>>;
 

@@ -23,8 +23,13 @@ import { deleteKeys, getKey, isList, isWatch, listKeys, requiredKeyPermissions, 
 import { serveChecks, serveHealth, serveVersion } from "./probes.ts";
 import type { Route } from "./route.ts";
 import { createQueueRoutes } from "../../features/queues/server/queue-routes.ts";
-import { HTTP_LIST_CONCURRENT_PAGES_MAX } from "../limits.ts";
 import { Total } from "../call-counters.ts";
+
+/**
+ * Maximum number of /kv list pages being read and written concurrently. It is small because a page
+ * can be six times larger as JSON.
+ */
+const HTTP_LIST_CONCURRENT_PAGES_MAX = 4;
 
 /** Dependencies of the routes. */
 export interface RouteDependencies {

@@ -29,16 +29,22 @@ import { omitsValues, splitResults } from "../../core/kv/results/omitted-values.
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { UserCalls } from "../../engine/auth/user-calls.ts";
 import { reserveForCall, RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
-import {
-  RELAYED_CALLS_MAX,
-  RELAYED_WAITS_MAX,
-  RELAYED_CALL_OVERHEAD_BYTES,
-  QUEUED_RESPONSE_BYTES_MAX,
-  REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES,
-} from "../limits.ts";
 import type { TraceSpan } from "../../host/tracing.ts";
 import { startRpcSpan } from "../rpc-spans.ts";
 
+/** Maximum number of calls per stream: those in flight, plus as many scans and snapshots that are between pages. */
+const RELAYED_CALLS_MAX = 2 * REMOTE_STREAM_CALLS_MAX;
+/** Maximum number of long polls per stream, which have a limit of their own. Beyond it, the client polls. */
+export const RELAYED_WAITS_MAX = 8_192;
+/** Memory charged to the budget for each relayed call, excluding its payload. */
+const RELAYED_CALL_OVERHEAD_BYTES = 1_024;
+/** Largest read response that is queued on a congested stream. A larger one is dropped and read again later. */
+const QUEUED_RESPONSE_BYTES_MAX = 16 << 10;
+/**
+ * A stream is not read while more than this many bytes of its writes are queued. Pings and renewals
+ * pass until then.
+ */
+const REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES = 256 << 10;
 /** States in which a member no longer serves, so that its clients fail over. */
 const TERMINAL_STATES: ReadonlySet<string> = new Set(["failed", "removed", "corrupt", "closed"]);
 

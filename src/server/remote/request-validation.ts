@@ -24,8 +24,6 @@ import {
   POINT_READS_MAX,
   REVISION_LOOKUPS_MAX,
   WALL_MS_MAX,
-  LISTING_QUERY_BYTES_MAX,
-  LOOKUP_QUERY_BYTES_MAX,
 } from "../../core/limits.ts";
 import { equalBytes, prefixEnd } from "../../core/bytes.ts";
 import { isSingleKey } from "../../core/kv/table/interval-index.ts";
@@ -42,7 +40,18 @@ import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import { CLIENT_SESSION, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "../../wire/remote-protocol.ts";
 import { REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/limits.ts";
 import { isTokenChange, readAuthChange } from "../../core/kv/auth/auth-change.ts";
-import { REMOTE_WATCH_PROGRESS_MS_MIN, REMOTE_PAGE_BYTES_MAX } from "../limits.ts";
+
+/** Maximum size of an encoded listing query: two bounds, a position and a text, with every byte escaped. */
+const LISTING_QUERY_BYTES_MAX = 768 * 1024;
+/** Maximum size of an encoded lookup query: WEB_SESSION_LOOKUP_MAX IDs with every byte escaped. */
+const LOOKUP_QUERY_BYTES_MAX = 25_600;
+/**
+ * Minimum progress interval, per thousand open watches, so that progress notifications cannot
+ * saturate a thread.
+ */
+const REMOTE_WATCH_PROGRESS_MS_MIN = 100;
+/** Maximum page size that a remote client may request for a range. Larger requests are clamped to it. */
+const REMOTE_PAGE_BYTES_MAX = 1 << 20;
 
 export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
 

@@ -9,7 +9,7 @@ import type { Members } from "../../client/cluster.ts";
 import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
 import { EngineError, type AnyEngineError } from "../../errors.ts";
 import { type LongMessage, type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
-import { SERVER_REQUEST_TIMEOUT_MS, NATIVE_WATCH_PROGRESS_MS, NATIVE_RETRY_AFTER_MS } from "../limits.ts";
+import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
 import type { BackendWatch, PackedEvents } from "../grpc/backend.ts";
 import { prefixRange, unpackRange } from "../grpc/range-pages.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
@@ -22,6 +22,14 @@ import { READ_KEYS_MAX } from "../../wire/limits.ts";
 import { requireMember } from "./cluster.ts";
 import { createPagedMessage } from "./large-range.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
+
+/**
+ * Interval of progress notifications on an idle watch of the native client protocol, whose requests
+ * cannot choose one.
+ */
+const NATIVE_WATCH_PROGRESS_MS = 30_000;
+/** Retry delay suggested to clients after a timeout or when there is no leader. */
+const NATIVE_RETRY_AFTER_MS = 100;
 
 type ClientResponse = MessageInit<"d_engine.client.ClientResponse">;
 type WriteRequest = ProtoMessage<"d_engine.client.ClientWriteRequest">;

@@ -6,8 +6,9 @@ import type { Timer } from "../../host/clock.ts";
 import { type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
 import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
-import { HEALTH_WATCH_POLL_MS } from "../limits.ts";
 
+/** Interval at which a gRPC health watch polls the node, and so the longest delay before it reports a change. */
+const HEALTH_WATCH_POLL_MS = 1_000;
 const SERVING = 1;
 const NOT_SERVING = 2;
 const SERVICE_UNKNOWN = 3;

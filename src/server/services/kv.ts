@@ -32,7 +32,9 @@ import {
 import { headerRevision, largeDeleteResponse, largeRangeResponse, rangeStream } from "./large-range.ts";
 import { txn } from "./txn.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
-import { BUFFERED_RANGE_BYTES_MAX } from "../limits.ts";
+
+/** A Range response up to about this size is read once and buffered. A larger one is read twice, page by page. */
+const BUFFERED_RANGE_BYTES_MAX = 16 << 20;
 
 type RangeMessage = ProtoMessage<"etcdserverpb.RangeRequest">;
 type PutMessage = ProtoMessage<"etcdserverpb.PutRequest">;

@@ -1,13 +1,5 @@
 /** The Lease service. Renewals go through the log like any other command, batched per event-loop tick. */
-import {
-  CANDIDATE_LEASE_TTL_SECONDS,
-  SERVER_REQUEST_TIMEOUT_MS,
-  LEASE_TTL_SECONDS_MIN,
-  LEASE_TTL_SECONDS_MAX,
-  KEEP_ALIVE_IN_FLIGHT_MAX,
-  LEASE_ID_ATTEMPTS_MAX,
-  NON_ADMIN_LEASE_LIST_MAX,
-} from "../limits.ts";
+import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
 import { randomLeaseId } from "../../host/random.ts";
 import { EngineError } from "../../errors.ts";
 import { type DuplexStream, RpcError } from "../../rpc/index.ts";
@@ -19,6 +11,31 @@ import type { ServiceContext } from "../grpc/service-context.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { REQUIRES_ADMIN } from "../../core/kv/auth/authorizer.ts";
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
+
+/**
+ * Minimum TTL of a lease, to which shorter TTLs are raised: 1.5 election timeouts with etcd's
+ * defaults, rounded up.
+ */
+const LEASE_TTL_SECONDS_MIN = 2;
+/** Maximum TTL of a lease, as in etcd. Longer TTLs are rejected. */
+const LEASE_TTL_SECONDS_MAX = 9_000_000_000;
+/**
+ * Maximum number of in-flight renewals per stream, so that a client that sends without reading
+ * cannot take more than its share of the server.
+ */
+const KEEP_ALIVE_IN_FLIGHT_MAX = 256;
+/** Maximum attempts to generate an unused lease ID. IDs have 63 random bits, so collisions are rare. */
+const LEASE_ID_ATTEMPTS_MAX = 8;
+/**
+ * Only administrators may list more leases than this. For other users, authorizing each lease costs
+ * a read of its keys.
+ */
+const NON_ADMIN_LEASE_LIST_MAX = 256;
+/**
+ * TTL of the lease granted to a lock or election candidate that has none, as for an etcd session.
+ * That lease is never renewed.
+ */
+const CANDIDATE_LEASE_TTL_SECONDS = 60;
 
 export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Lease"> {
   return {

@@ -6,8 +6,10 @@ import type { ServiceResponse } from "../grpc/handlers.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { ETCD_VERSION } from "../grpc/versions.ts";
-import { HASH_RPC_TIMEOUT_MS } from "../limits.ts";
 import { fieldPrefix } from "../grpc/kv-responses.ts";
+
+/** Timeout of Hash and HashKV. Hashing the whole store may take longer than SERVER_REQUEST_TIMEOUT_MS. */
+const HASH_RPC_TIMEOUT_MS = 60_000;
 
 /** Returns the hash at a revision. 0 means this member's latest applied revision. */
 export async function hashKv(

@@ -15,13 +15,7 @@ import { Total, CallCounters, createCallCounters } from "../call-counters.ts";
 import { createBufferCollector } from "../../host/buffer-collector.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import { HttpDispatcher } from "../http/http-dispatcher.ts";
-import {
-  JSON_EXPANSION_FACTOR,
-  SERVER_RESETS_BURST_MIN,
-  UNAUTHENTICATED_MEMORY_BYTES_MAX,
-  UNAUTHENTICATED_CONNECTION_BYTES,
-  LOGGED_ERROR_LENGTH_MAX,
-} from "../limits.ts";
+import { JSON_EXPANSION_FACTOR } from "../limits.ts";
 import { createHttp1Server } from "../http/http1-server.ts";
 import { Routes } from "../http/routes.ts";
 import { UnauthenticatedConnections } from "../unauthenticated-connections.ts";
@@ -33,6 +27,21 @@ import type { ListenAddress } from "../listen-addresses.ts";
 import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
 import { traceMethod } from "../rpc-spans.ts";
 import { ServiceContext } from "../grpc/service-context.ts";
+
+/** Maximum memory per server thread for unauthenticated requests. It holds about 3,500 logins. */
+const UNAUTHENTICATED_MEMORY_BYTES_MAX = 16 << 20;
+/**
+ * One unauthenticated connection is allowed per this many bytes of the request memory budget, so
+ * that their number scales with available memory.
+ */
+const UNAUTHENTICATED_CONNECTION_BYTES = 16_384;
+/**
+ * Minimum burst of stream resets allowed per connection. It is raised to `maxConcurrentStreams`,
+ * because a client may cancel all of its in-flight calls at once.
+ */
+const SERVER_RESETS_BURST_MIN = 1_000;
+/** Internal errors, including their stack traces, are truncated to this length in the log. */
+const LOGGED_ERROR_LENGTH_MAX = 2_000;
 
 /** Identifies one of a server's threads. */
 export interface ServerThreadInfo {

@@ -15,8 +15,12 @@ import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
 import { serverThreadFile } from "../../thread-files.ts";
 import type { ServerThreadLog } from "./server-stack.ts";
 import { VERSION } from "../../version.ts";
-import { SERVER_THREAD_RESTART_MS, SERVER_THREAD_TERMINATE_MS } from "../limits.ts";
 import { resolverEnvironment } from "../../host/node-package-resolver.ts";
+
+/** Delay before restarting a server thread that exited unexpectedly, so that one that keeps failing does not spin. */
+const SERVER_THREAD_RESTART_MS = 1_000;
+/** A server thread that is still running this long after the grace period of close() is terminated. */
+const SERVER_THREAD_TERMINATE_MS = 2_000;
 
 /** Startup data for a thread. */
 export interface ServerWorkerData extends Omit<ServerWorkerPoolOptions, "engine" | "log" | "entry"> {

@@ -17,14 +17,34 @@ import type { LargeRevision } from "../grpc/large-revision.ts";
 import { StreamWatch, type CreateRequest, type Creation, type StreamWatchOwner } from "./stream-watch.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
-import {
-  STREAM_WATCHES_MAX,
-  WATCH_QUEUED_RESPONSES_MAX,
-  WATCH_CHUNK_TIMEOUT_MS,
-  WATCH_NO_LEADER_TIMEOUT_MS,
-  WATCH_LEADER_CHECK_MS,
-  WATCH_QUEUE_TRIM_THRESHOLD,
-} from "../limits.ts";
+
+/**
+ * Maximum number of watches per stream. Watches that the server has canceled count until the client
+ * cancels them too.
+ */
+const STREAM_WATCHES_MAX = 65_536;
+/**
+ * Maximum number of responses queued behind a large or still unresolved one. A client that exceeds
+ * it is not reading its responses.
+ */
+const WATCH_QUEUED_RESPONSES_MAX = 100_000;
+/**
+ * Time limit for a client to read one chunk of a large response. The node can retain the revision
+ * only for so long, and other watches may be waiting for the slot.
+ */
+const WATCH_CHUNK_TIMEOUT_MS = 60_000;
+/** A watch stream that requires a leader fails after this long without one: three election timeouts. */
+const WATCH_NO_LEADER_TIMEOUT_MS = 3_000;
+/**
+ * Interval at which a stream that requires a leader checks for one. It is the resolution of
+ * WATCH_NO_LEADER_TIMEOUT_MS.
+ */
+const WATCH_LEADER_CHECK_MS = 500;
+/**
+ * Number of sent entries that may accumulate in a stream's response queue before it is trimmed,
+ * which amortizes the copy.
+ */
+const WATCH_QUEUE_TRIM_THRESHOLD = 1_024;
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
 type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;

@@ -10,12 +10,13 @@
 import { GROUP_HEADER_BYTES, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES } from "./log-format.ts";
 import { voteRecordBytes, writeVoteRecord } from "./log-state.ts";
 import type { LogWrite } from "../storage.ts";
-import {
-  APPEND_BATCH_BYTES_MAX,
-  APPEND_BUFFER_BYTES_MIN,
-  APPEND_BUFFERS_POOLED_MAX,
-  APPEND_POOLED_BUFFER_BYTES_MAX,
-} from "../limits.ts";
+import { APPEND_BATCH_BYTES_MAX, APPEND_BUFFERS_POOLED_MAX, APPEND_POOLED_BUFFER_BYTES_MAX } from "../limits.ts";
+
+/**
+ * Minimum size of a batch buffer. Larger ones are rounded up to a power of two, so that a slightly
+ * larger write can reuse them.
+ */
+const APPEND_BUFFER_BYTES_MIN = 64 * 1024;
 
 /** Settles the promise of one write. */
 export interface AppendWaiter {

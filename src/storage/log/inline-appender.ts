@@ -29,16 +29,31 @@ import {
   writeRecordHeader,
 } from "./log-format.ts";
 import { checkFileExists } from "./segment.ts";
-import {
-  INLINE_APPEND_GROUP_BYTES_MAX,
-  INLINE_APPEND_REPORT_BYTES,
-  FAST_DISK_SYNC_MS,
-  SYNC_LATENCY_EWMA_WEIGHT,
-  SYNC_LATENCY_SAMPLE_MS_MAX,
-  INLINE_APPEND_STALL_MS,
-  INLINE_APPEND_BACKOFF_MS,
-} from "../limits.ts";
 import { withPatience } from "../../host/node-busy-files.ts";
+
+/** Larger groups go to the disk thread, so that the node can work while they are written. */
+const INLINE_APPEND_GROUP_BYTES_MAX = 32 << 10;
+/** Bytes appended inline between reports to the disk thread, which reads 256 small groups per millisecond. */
+const INLINE_APPEND_REPORT_BYTES = 128 << 10;
+/**
+ * A disk counts as fast while its mean sync latency is below this. With slower syncs, the two
+ * wakeups that inline append saves are negligible.
+ */
+const FAST_DISK_SYNC_MS = 1;
+/**
+ * Weight of each sync in the moving average of sync latency. The average starts at 2 ms, so a disk
+ * needs at least eleven syncs to count as fast.
+ */
+const SYNC_LATENCY_EWMA_WEIGHT = 1 / 16;
+/**
+ * Sync latency samples are capped at this value, because a thread that was preempted once says
+ * little about the disk.
+ */
+const SYNC_LATENCY_SAMPLE_MS_MAX = 4;
+/** A sync slower than this suspends inline appends for INLINE_APPEND_BACKOFF_MS, because it would block the node. */
+const INLINE_APPEND_STALL_MS = 250;
+/** How long the disk thread performs all syncs after a stalled sync or a failed inline append. */
+const INLINE_APPEND_BACKOFF_MS = 60_000;
 
 /** The space granted for inline appends: from `offset` to `end` in the active segment. */
 export interface InlineGrant {

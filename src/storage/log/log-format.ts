@@ -31,8 +31,9 @@
  */
 import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { encodeJson } from "../../host/text.ts";
-import { GROUP_BUFFER_RETAINED_BYTES_MAX } from "../limits.ts";
 
+/** Larger group buffers are not retained for reuse. The disk thread joins appends into groups of about 4 MiB. */
+const GROUP_BUFFER_RETAINED_BYTES_MAX = 5 * 1024 * 1024;
 export const SECTOR_BYTES = 512;
 export const LOG_FORMAT_VERSION = 2;
 /** The groups of a record store have no stamps, because their parts record what was synced. */

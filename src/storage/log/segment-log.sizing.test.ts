@@ -1,8 +1,9 @@
 /** Tests how segments and spares follow the load, at their real sizes. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SEGMENT_BYTES, SEGMENT_BYTES_LIGHT_LOAD, SPARE_BYTES_MIN } from "../limits.ts";
 import { commitTestSnapshot, createSimFileSystem, entry, meta, openSim, readAll } from "../test/fixture.ts";
+import { SEGMENT_BYTES_LIGHT_LOAD, SPARE_BYTES_MIN } from "./segment-log.ts";
+import { SEGMENT_BYTES } from "../thread/disk-server.ts";
 
 const MIB = 1 << 20;
 

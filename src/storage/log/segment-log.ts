@@ -50,20 +50,38 @@ import { HEAD_TEMP_NAME, createSegment, type NewSegment, type SegmentLogOptions 
 import type { InlineGrant, InlineReport } from "./inline-appender.ts";
 import { checkFileExists, truncateSegment, markReplacedSegments, type Segment } from "./segment.ts";
 import { corruptFileError, isNoSpace } from "../storage-errors.ts";
-import {
-  WAL_SLICE_BYTES,
-  SEGMENT_BYTES_MIN,
-  SEGMENT_BYTES_LIGHT_LOAD,
-  SEGMENT_GROUPS_MIN,
-  SEGMENTS_BEFORE_GROWTH,
-  SPARE_BYTES_MIN,
-  SPARE_BYTES_PER_STORED_BYTE,
-  WAL_ZERO_AHEAD_BYTES,
-  WAL_ZERO_AHEAD_URGENT_BYTES,
-  WAL_RESERVE_RETAINED_FRACTION,
-} from "../limits.ts";
+import { WAL_SLICE_BYTES, SEGMENT_BYTES_MIN } from "../limits.ts";
 import { unlessBusy } from "../../host/node-busy-files.ts";
 
+/**
+ * Size of a log segment and of the spare under light load, and thus the usual reserve for a full
+ * disk. It holds two of the largest group commits.
+ */
+export const SEGMENT_BYTES_LIGHT_LOAD: number = 8 * 1024 * 1024;
+/** Minimum segment size, as a multiple of the largest recent group, so that the reserve covers the writes in flight. */
+const SEGMENT_GROUPS_MIN = 16;
+/** Segments grow once the log is this many times their size, which keeps the number of files small. */
+const SEGMENTS_BEFORE_GROWTH = 4;
+/** Size of the spare in an empty data directory. It fits the largest value that the engine accepts by default. */
+export const SPARE_BYTES_MIN: number = 2 * 1024 * 1024;
+/**
+ * Size of the spare as a multiple of the stored data, capped at SEGMENT_BYTES_LIGHT_LOAD. The spare
+ * reaches that cap after the first MiB of data.
+ */
+const SPARE_BYTES_PER_STORED_BYTE = 8;
+/**
+ * The active segment is zero-filled up to this many bytes past its last group, so that appends
+ * write to allocated space. If the directory holds less data than this, its data size is used
+ * instead.
+ */
+const WAL_ZERO_AHEAD_BYTES = 2 * 1024 * 1024;
+/** Zero-filling becomes urgent when less than this is left past the last group. A quarter of WAL_ZERO_AHEAD_BYTES. */
+const WAL_ZERO_AHEAD_URGENT_BYTES = 512 * 1024;
+/**
+ * Fraction of its reserved space that the log keeps on a full disk. The rest is released so that
+ * the record store can be written and old segments removed.
+ */
+const WAL_RESERVE_RETAINED_FRACTION = 0.75;
 const ZEROS = new Uint8Array(WAL_SLICE_BYTES);
 
 /**

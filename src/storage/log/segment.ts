@@ -22,7 +22,9 @@ import {
 } from "./log-format.ts";
 import { readSegmentHead, type SegmentHead } from "./log-state.ts";
 import { corruptFileError, isNoSpace, formatVersionError } from "../storage-errors.ts";
-import { SEGMENT_READ_BUFFER_BYTES } from "../limits.ts";
+
+/** Size of the chunks in which a segment is scanned, so that small groups do not each cost a system call. */
+const SEGMENT_READ_BUFFER_BYTES = 1024 * 1024;
 
 export interface Segment {
   readonly number: number;

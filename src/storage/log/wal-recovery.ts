@@ -38,7 +38,7 @@ import {
 } from "./log-format.ts";
 import { LogState, type RecordObserver, type SegmentHead } from "./log-state.ts";
 import { createSegment, type SegmentLogOptions } from "./segment-creation.ts";
-import { WAL_SLICE_BYTES, WAL_RECOVERY_COPY_BYTES_MAX } from "../limits.ts";
+import { WAL_SLICE_BYTES } from "../limits.ts";
 import { SPARE_NAME, SPARE_NEXT_NAME, SegmentLog } from "./segment-log.ts";
 import {
   ReadWindow,
@@ -54,6 +54,12 @@ import {
 } from "./segment.ts";
 import { loadShutdownRecord, saveShutdownRecord } from "./shutdown-record.ts";
 import { corruptFileError, isNoSpace, newerFeatureLevelError, type DiscardedTail } from "../storage-errors.ts";
+
+/**
+ * At recovery, a last segment up to this size is copied whole, so that frequent restarts do not
+ * leave many small files. For a larger one, only the last group is copied.
+ */
+const WAL_RECOVERY_COPY_BYTES_MAX = 1 << 20;
 
 export interface LogRecovery {
   /** The opened log, or undefined if the directory has none yet. */

@@ -3,7 +3,9 @@ import { mapKey, compareBytes, contains } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
 import { checkBatch, checkKey } from "./record-validation.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
-import { MEMORY_STORE_PAGE_RECORDS } from "../limits.ts";
+
+/** Number of records that the in-memory store's entries() yields at a time. */
+const MEMORY_STORE_PAGE_RECORDS = 256;
 
 export async function openMemoryRecordStore(): Promise<RecordStore> {
   return new MemoryRecordStore();

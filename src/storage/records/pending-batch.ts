@@ -4,9 +4,12 @@
  */
 import { grown } from "../../core/bytes.ts";
 import { NUMBER_KEY_BYTES, OFFSET_SPAN, type IndexEntry, type RecordIndex } from "./record-index.ts";
-import { PENDING_BATCH_RECORDS_MIN, PENDING_BATCH_RETAINED_RECORDS } from "../limits.ts";
 import type { StoreSegment } from "./segment-store-file.ts";
 
+/** Initial capacity of a pending batch, which doubles as needed. */
+const PENDING_BATCH_RECORDS_MIN = 256;
+/** Capacity retained between batches, at about thirty bytes per record. A larger batch's memory is released. */
+export const PENDING_BATCH_RETAINED_RECORDS = 32_768;
 const RETAINED_KEY_BYTES: number = PENDING_BATCH_RETAINED_RECORDS * (1 + NUMBER_KEY_BYTES);
 
 export class PendingBatch {

@@ -10,9 +10,10 @@
  */
 import { mapKey, compareBytes, contains } from "../../core/bytes.ts";
 import { assert } from "../../core/assert.ts";
-import { RECORD_INDEX_CHUNK_ENTRIES } from "../limits.ts";
 import type { RecordRange } from "./record-store.ts";
 
+/** Number of entries per index chunk. A change shifts, and copy-on-write copies, only one chunk. */
+const RECORD_INDEX_CHUNK_ENTRIES = 512;
 export const NUMBER_KEY_BYTES = 13;
 
 /**

@@ -1,7 +1,9 @@
 /** Validation that every store performs before changing anything. */
 import { invalidArgument } from "../../errors.ts";
 import { RECORD_KEY_BYTES_MAX, type RecordBatch } from "./record-store.ts";
-import { RECORD_VALUE_BYTES_MAX } from "../limits.ts";
+
+/** Maximum size of a record's value, which every store must support. A record is written and read in one piece. */
+const RECORD_VALUE_BYTES_MAX = 64 * 1024 * 1024;
 
 export function checkKey(key: Uint8Array): void {
   if (key.byteLength === 0 || key.byteLength > RECORD_KEY_BYTES_MAX) {

@@ -1,12 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { STORE_SEGMENT_BYTES, PENDING_BATCH_RETAINED_RECORDS } from "../limits.ts";
+import { STORE_SEGMENT_BYTES } from "../limits.ts";
 import { createSimFileSystem, seededRandom } from "../test/fixture.ts";
 import { numberKey } from "./record-index.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
 import { SegmentStore } from "./segment-store.ts";
 import { packBatch } from "./store-format.ts";
 import { storeSegmentPath } from "./segment-store-file.ts";
+import { PENDING_BATCH_RETAINED_RECORDS } from "./pending-batch.ts";
 
 test("overwritten segments are reclaimed, so the files stay proportional to the live records", () => {
   const fileSystem = createSimFileSystem();

@@ -19,20 +19,7 @@ import { ReadWindow, type SegmentReader, describeBytes } from "../log/segment.ts
 import { corruptFileError } from "../storage-errors.ts";
 import { countLive, PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex, type FrozenIndex } from "./record-index.ts";
-import {
-  STORE_OTHER_KEYS_MAX,
-  BATCH_PART_BYTES_MAX,
-  STORE_UNSYNCED_BYTES_MAX,
-  STORE_REWRITE_PACE,
-  STORE_SEGMENT_BYTES_SMALL,
-  STORE_SEGMENT_LIVE_FRACTION,
-  STORE_OPEN_FILES_MAX,
-  STORE_READ_AHEAD_BYTES,
-  STORE_PAGE_HEADROOM_BYTES,
-  STORE_READ_AHEAD_WINDOWS_MAX,
-  STORE_REWRITE_BUFFER_RETAINED_BYTES,
-  STORE_READ_AHEAD_GAP_BYTES,
-} from "../limits.ts";
+import { BATCH_PART_BYTES_MAX } from "../limits.ts";
 import type { RecordRange } from "./record-store.ts";
 import {
   PART_LAST,
@@ -46,6 +33,34 @@ import {
 } from "./store-format.ts";
 import { createStoreSegment, openStoreReader, type SegmentStoreOptions, type StoreSegment } from "./segment-store-file.ts";
 
+/**
+ * Maximum number of keys per store that are not number keys. They are kept in a map, which costs
+ * far more memory per key.
+ */
+const STORE_OTHER_KEYS_MAX = 65_536;
+/** Size of a small store's segments. Each segment costs a few syncs to create and remove. */
+const STORE_SEGMENT_BYTES_SMALL = 1024 * 1024;
+/** Between those sizes, a segment is this fraction of the live records, so that unreclaimed space is proportional to the data. */
+const STORE_SEGMENT_LIVE_FRACTION = 0.25;
+/** The store syncs automatically at about this many unsynced bytes, which keeps every sync short. */
+const STORE_UNSYNCED_BYTES_MAX = 1024 * 1024;
+/** Bytes that segment rewriting may read per byte written. This is more than it needs to keep up. */
+const STORE_REWRITE_PACE = 4;
+/** Maximum number of store segments with an open file, which bounds the descriptors that a large store uses. */
+const STORE_OPEN_FILES_MAX = 8;
+/** Size of a read-ahead window, so that sequential reads of small records do not each cost a system call. */
+const STORE_READ_AHEAD_BYTES = 256 * 1024;
+/** Headroom added when a page has to grow to fit its last record, so that the buffer also fits the next page. */
+const STORE_PAGE_HEADROOM_BYTES = 16 * 1024;
+/** Maximum number of segments with a read-ahead window. The least recently used window is evicted. */
+const STORE_READ_AHEAD_WINDOWS_MAX = 8;
+/** The buffer for rewritten records is retained up to this size, because V8 is slow to collect such garbage. */
+const STORE_REWRITE_BUFFER_RETAINED_BYTES = 2 * 1024 * 1024;
+/**
+ * A record that starts within this distance of the last one read counts as sequential access and
+ * triggers read-ahead.
+ */
+const STORE_READ_AHEAD_GAP_BYTES = 64 * 1024;
 const EMPTY = new Uint8Array(0);
 
 export class SegmentStore {

@@ -12,13 +12,14 @@ import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { crc32Between } from "../../core/checksum.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, writeRecordHeader } from "../log/log-format.ts";
 import type { RecordBatch } from "./record-store.ts";
-import {
-  BATCH_PART_BYTES_MAX,
-  BATCH_PART_BUFFER_BYTES_MAX,
-  BATCH_PART_BUFFER_BYTES_MIN,
-  PUT_INLINE_CRC_BYTES_MAX,
-} from "../limits.ts";
+import { BATCH_PART_BYTES_MAX } from "../limits.ts";
 
+/** A part's buffer is reused up to this size, which fits the largest value that the engine accepts by default. */
+const BATCH_PART_BUFFER_BYTES_MAX = 2 * 1024 * 1024;
+/** Initial size of a part's buffer, which grows in powers of two. */
+const BATCH_PART_BUFFER_BYTES_MIN = 4096;
+/** Up to this size, computing a put's checksum in JavaScript is faster than calling zlib. */
+const PUT_INLINE_CRC_BYTES_MAX = 512;
 /** Record kinds in a store, distinct from those of the log. */
 export const RECORD_STORE_HEAD = 32;
 export const RECORD_PART = 33;

@@ -11,14 +11,7 @@ import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, fromWire, invalidArgument } from "../../errors.ts";
 import { assert } from "../../core/assert.ts";
 import { AppendBatcher, logWriteBytes, type AppendBatch } from "../log/append-batcher.ts";
-import {
-  APPENDS_IN_FLIGHT_MAX,
-  IDENTITY_BYTES_MAX,
-  SNAPSHOT_SLICE_BYTES,
-  LOG_WRITE_BYTES_MAX,
-  LOG_UNSYNCED_BYTES_MAX,
-  LOG_RECOVERED_TAIL_BYTES_MAX,
-} from "../limits.ts";
+import { APPENDS_IN_FLIGHT_MAX, IDENTITY_BYTES_MAX, SNAPSHOT_SLICE_BYTES } from "../limits.ts";
 import { LatencyHistogram } from "../../core/latency-histogram.ts";
 import type { DiskGauges, DiskPort, DiskProgress, DiskReply, DiskRequest, DiskValue, RecoveredWire } from "./disk-protocol.ts";
 import { checkLogRange, LogBounds } from "../log/log-bounds.ts";
@@ -29,6 +22,16 @@ import { corruptFileError, type DiscardedTail } from "../storage-errors.ts";
 import type { LogWrite, Recovered, StateStore, Storage, StoreHeader } from "../storage.ts";
 import { TermRuns } from "../log/term-runs.ts";
 import { InlineAppender, type InlineGrant, type InlineAppendHost, type InlineReport } from "../log/inline-appender.ts";
+
+/** Maximum size of one log write. Half of the largest group, which must fit in memory. */
+const LOG_WRITE_BYTES_MAX = 512 * 1024 * 1024;
+/**
+ * Default limit on the bytes batched while appends are in flight. Beyond it, append() rejects with
+ * OVERLOADED, so that a slow disk cannot exhaust memory.
+ */
+const LOG_UNSYNCED_BYTES_MAX = 256 * 1024 * 1024;
+/** Default bytes of trailing log entries loaded into memory on open. Earlier entries are read from disk on demand. */
+const LOG_RECOVERED_TAIL_BYTES_MAX = 64 * 1024 * 1024;
 
 export interface OpenStorageOptions {
   readonly port: DiskPort;

@@ -19,7 +19,12 @@ import {
   type OtherRequest,
 } from "./disk-protocol.ts";
 import type { DiskServer } from "./disk-server.ts";
-import { GROUP_COMMIT_BYTES_MAX } from "../limits.ts";
+
+/**
+ * Queued appends are merged into one group up to this many bytes of records. It stays below
+ * GROUP_BUFFER_RETAINED_BYTES_MAX, so that the buffer is reused.
+ */
+const GROUP_COMMIT_BYTES_MAX = 4 * 1024 * 1024;
 
 export class DiskQueue {
   readonly #server: DiskServer;

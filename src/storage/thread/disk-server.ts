@@ -23,7 +23,7 @@ import type {
 } from "./disk-protocol.ts";
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
 import { SegmentLog } from "../log/segment-log.ts";
-import { SEGMENT_BYTES, SEGMENT_BYTES_MIN, WAL_SLICE_BYTES, RECOVERY_PROGRESS_BYTES } from "../limits.ts";
+import { SEGMENT_BYTES_MIN, WAL_SLICE_BYTES } from "../limits.ts";
 import type { SegmentLogOptions } from "../log/segment-creation.ts";
 import { checkLogRange } from "../log/log-bounds.ts";
 import { recoverLog } from "../log/wal-recovery.ts";
@@ -33,6 +33,11 @@ import { diskError, isNoSpace, type DiscardedTail } from "../storage-errors.ts";
 import { StoreManager } from "../records/store-manager.ts";
 import type { RecordStore } from "../records/record-store.ts";
 import { retryWhileBusy, withPatience } from "../../host/node-busy-files.ts";
+
+/** Default for the largest size of a log segment, the unit in which the log is preallocated, recycled and removed. */
+export const SEGMENT_BYTES: number = 64 * 1024 * 1024;
+/** Bytes read between progress reports while a directory is opened. Each report wakes the node's thread. */
+const RECOVERY_PROGRESS_BYTES = 4 << 20;
 
 export interface DiskServerOptions {
   /** Generates segment nonces and file names. They are not secret, but must be unpredictable to callers. */

@@ -12,18 +12,26 @@ import type { DataDirectoryLock } from "../data-directory-lock.ts";
 import { createChannelMemory, RequestSender, unpackReply, type DiskMessage, type PackedReply } from "./disk-channel.ts";
 import type { DiskPort, DiskReply, DiskRequest } from "./disk-protocol.ts";
 import { DiskQueue } from "./disk-queue.ts";
-import {
-  DISK_IDLE_CHECK_MS,
-  DISK_THREAD_CLOSE_TIMEOUT_MS,
-  INLINE_DISK_IDLE_MS,
-  DISK_THREAD_YOUNG_GENERATION_MB,
-} from "../limits.ts";
+import { DISK_IDLE_CHECK_MS } from "../limits.ts";
 import type { DiskServer } from "./disk-server.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import type { DiskWorkerData, DiskWorkerStartup } from "./disk-worker.ts";
 import { checkThreadFile, diskThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 import { resolverEnvironment } from "../../host/node-package-resolver.ts";
+
+/** How long close() waits for the disk thread, which may be stuck in a system call, before abandoning it. */
+const DISK_THREAD_CLOSE_TIMEOUT_MS = 5000;
+/**
+ * Idle time after which a disk in the caller's thread starts background work, and the pause between
+ * slices, in which the application runs.
+ */
+const INLINE_DISK_IDLE_MS = 5;
+/**
+ * Size of the disk thread's young generation. The thread has few live objects, and V8 would
+ * otherwise let it grow to 48 MB.
+ */
+const DISK_THREAD_YOUNG_GENERATION_MB = 3;
 
 /**
  * Starts the disk thread and locks the directory, creating it if needed. Rejects with IN_USE,

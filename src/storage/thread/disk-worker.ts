@@ -15,18 +15,35 @@ import { assert, InvariantError } from "../../core/assert.ts";
 import { packReply, RequestReceiver, type DiskMessage } from "./disk-channel.ts";
 import type { DiskReply, DiskRequest, DiskValue } from "./disk-protocol.ts";
 import { DiskQueue } from "./disk-queue.ts";
-import {
-  DISK_IDLE_CHECK_MS,
-  DISK_FUTEX_WAIT_MS,
-  DISK_THREAD_BUSY_MS_MAX,
-  DISK_DESCRIPTOR_WAIT_MS,
-  DISK_THREAD_IDLE_MS,
-  DISK_THREAD_IDLE_RECHECK_MS,
-  DISK_BUSY_FILE_WAIT_MS,
-} from "../limits.ts";
+import { DISK_IDLE_CHECK_MS } from "../limits.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 import { withPatience } from "../../host/node-busy-files.ts";
+
+/**
+ * How long the idle disk thread waits on the futex word, which wakes it sooner than a message,
+ * before it returns to its event loop.
+ */
+const DISK_FUTEX_WAIT_MS = 20;
+/**
+ * The disk thread yields to its event loop at least this often, so that it can respond to processes
+ * that probe the directory lock.
+ */
+const DISK_THREAD_BUSY_MS_MAX = 100;
+/**
+ * How long the disk waits for a free file descriptor. To the node this looks like a slow disk, and
+ * everything resumes once a descriptor is free.
+ */
+const DISK_DESCRIPTOR_WAIT_MS = 60_000;
+/** How long the disk thread retries a file that another program holds. That suffices to scan or upload a whole segment. */
+const DISK_BUSY_FILE_WAIT_MS = 60_000;
+/** Idle time after which the disk thread starts background work. */
+const DISK_THREAD_IDLE_MS = 2;
+/**
+ * Delay before checking for background work again, if there was none and only appends have arrived
+ * since. Otherwise each write on a quiet node would wake the thread twice.
+ */
+const DISK_THREAD_IDLE_RECHECK_MS = 50;
 
 export interface DiskWorkerData extends DiskOptions {
   /** The version of the package that starts the thread. */

@@ -17,12 +17,21 @@ import type { SimCluster, SimNode } from "./sim-cluster.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import { ANONYMOUS, type Caller } from "../../core/kv/auth/caller.ts";
-import {
-  SIM_CLIENT_RETRANSMIT_MS,
-  SIM_CLIENT_LOSSES_MAX,
-  SIM_CLIENT_MESSAGE_BYTES_MAX,
-  SIM_CLIENT_CALLS_BYTES_MAX,
-} from "../limits.ts";
+
+/** Delay before lost bytes on a simulated client stream are retransmitted, as in TCP. */
+const SIM_CLIENT_RETRANSMIT_MS = 200;
+/**
+ * A simulated client stream breaks after the same message is lost this many times, which takes a
+ * minute at SIM_CLIENT_RETRANSMIT_MS.
+ */
+const SIM_CLIENT_LOSSES_MAX = 300;
+/** Maximum size of a message from a simulated client. The same limit as a real server's. */
+const SIM_CLIENT_MESSAGE_BYTES_MAX = 2 << 20;
+/**
+ * Budget for the responses and the writes in flight on one simulated client stream. The same limit
+ * as a real server's.
+ */
+const SIM_CLIENT_CALLS_BYTES_MAX = 64 << 20;
 
 const clientUrl = ({ name }: SimNode): string => `http://${name}:2379`;
 

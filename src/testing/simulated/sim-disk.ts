@@ -11,7 +11,17 @@ import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 import type { InlineAppendHost } from "../../storage/log/inline-appender.ts";
-import { SIM_CRASH_OPERATIONS_MAX, SIM_DISK_BACKGROUND_MS } from "../limits.ts";
+
+/**
+ * A crash interrupts the current disk request after a random number of file operations below this,
+ * so that it can fall in the middle of the request.
+ */
+const SIM_CRASH_OPERATIONS_MAX = 12;
+/**
+ * Delay before an idle simulated disk runs its next step of background work. Longer than a request
+ * on a healthy disk.
+ */
+const SIM_DISK_BACKGROUND_MS = 2;
 
 /** Request latency. */
 export interface DiskSpeed {

@@ -26,15 +26,27 @@ import { nextBackoff } from "../../host/backoff.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
-import {
-  SIM_REDIAL_MS_MIN,
-  SIM_REDIAL_MS_MAX,
-  SIM_REDIAL_REJECTED_MS,
-  SIM_RESET_DELAY_MS,
-  SIM_REQUEST_TIMEOUT_MS,
-  SIM_SILENCE_MS,
-  SIM_LANE_BYTES_MAX,
-} from "../limits.ts";
+
+/** Initial backoff between dials of a simulated peer connection. Mirrors the real transport. */
+const SIM_REDIAL_MS_MIN = 50;
+/** Maximum backoff between dials of a simulated peer connection. Mirrors the real transport. */
+const SIM_REDIAL_MS_MAX = 2_000;
+/** Delay before redialing a peer after a rejected handshake. Mirrors the real transport. */
+const SIM_REDIAL_REJECTED_MS = 5_000;
+/**
+ * Maximum delay before a sender learns that the peer's process is gone or that its connection was
+ * reset. Short, because the peer's machine still responds.
+ */
+const SIM_RESET_DELAY_MS = 5;
+/** Timeout for a one-off request to a peer, whose process may be paused or may exit before it responds. */
+const SIM_REQUEST_TIMEOUT_MS = 5_000;
+/** Delay before a sender learns that the peer's machine has vanished. Long, because only its silence reveals that. */
+const SIM_SILENCE_MS = 10_000;
+/**
+ * Bytes that can be in flight on a lane before send() rejects more. The real transport has the same
+ * limits.
+ */
+const SIM_LANE_BYTES_MAX: Readonly<Record<Lane, number>> = { urgent: 1 << 20, bulk: 40 << 20, snapshot: 34 << 20 };
 
 /** Faults for the frames in one direction between two members. */
 export interface LinkFaults {

@@ -11,8 +11,20 @@
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 import type { SimRandom } from "./sim-random.ts";
-import { SIM_BACKLOG_EVENTS_MAX, SIM_CATCH_UP_MS_MAX, SIM_TIMER_LATENESS_MS } from "../limits.ts";
 
+/**
+ * Maximum number of events queued for a stopped process, beyond which input is lost as if the
+ * kernel's buffers had overflowed. The backlog runs in one instant, so this must stay below
+ * SIM_INSTANT_EVENTS_MAX.
+ */
+const SIM_BACKLOG_EVENTS_MAX = 40_000;
+/** Maximum time spent per queued event while a resumed process catches up in random order. */
+const SIM_CATCH_UP_MS_MAX = 0.2;
+/**
+ * How late a simulated timer fires. Real timers are never early and never exact, and this keeps
+ * rounding from firing one early.
+ */
+const SIM_TIMER_LATENESS_MS = 0.001;
 /** The wall clocks of all simulations start at 2025-01-01. */
 export const WALL_EPOCH_MS = 1_735_689_600_000;
 

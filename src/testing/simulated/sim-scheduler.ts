@@ -12,8 +12,12 @@
 // Test runners replace the global with a fake, under which no event would ever run.
 import { setImmediate } from "node:timers";
 import type { Timer } from "../../host/clock.ts";
-import { SIM_INSTANT_EVENTS_MAX, SIM_BATCH_EVENTS } from "../limits.ts";
 import { DeadlineHeap, type DeadlineItem } from "../../core/deadline-heap.ts";
+
+/** Maximum number of events at one virtual instant. More indicate a livelock. Must exceed SIM_BACKLOG_EVENTS_MAX. */
+const SIM_INSTANT_EVENTS_MAX = 50_000;
+/** Number of events that the scheduler runs per batch. The real event loop runs between batches. */
+const SIM_BATCH_EVENTS = 64;
 
 interface QueuedEvent extends DeadlineItem {
   readonly label: number;

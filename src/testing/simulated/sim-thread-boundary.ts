@@ -6,7 +6,12 @@
 import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
-import { SIM_THREAD_DELAY_MS_MAX } from "../limits.ts";
+
+/**
+ * Maximum delay of a message between the simulated application thread and node thread. Short, but
+ * long enough for messages to arrive together and for the process to be paused in between.
+ */
+const SIM_THREAD_DELAY_MS_MAX = 0.1;
 
 /** Wraps a port to delay its messages in both directions. All pending messages arrive together. */
 export function delayPort(port: NodePort, process: SimProcess, random: SimRandom): NodePort {

@@ -9,7 +9,12 @@ import { performance } from "node:perf_hooks";
 import { setTimeout } from "node:timers";
 import { invalidArgument } from "../../errors.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
-import { SIM_REAL_TIME_POLL_MS_MAX } from "../limits.ts";
+
+/**
+ * With real time, the maximum sleep between checks for due events, which bounds how late a newly
+ * scheduled event runs.
+ */
+const SIM_REAL_TIME_POLL_MS_MAX = 20;
 
 export class TimeDriver {
   readonly #scheduler: SimScheduler;

@@ -9,10 +9,17 @@
 import { toJsonName } from "./file-descriptors.ts";
 import { MalformedMessage } from "./malformed-message.ts";
 import { decodeProto } from "./message-codec.ts";
-import { MESSAGE_NESTING_MAX, REQUEST_FIELDS_MAX, JSON_LARGE_FIELD_BYTES_MIN, JSON_NESTING_MAX } from "../limits.ts";
+import { MESSAGE_NESTING_MAX, REQUEST_FIELDS_MAX } from "../limits.ts";
 import { TooManyFields } from "./request-limits.ts";
 import { ENUMS, fieldsOf, fieldTypeOf, NO_ID, type FieldType, type ProtoMessage, type MessageName } from "../schema/messages.ts";
 
+/**
+ * Size from which a bytes field is base64-encoded directly into the JSON output, which avoids three
+ * more copies as strings.
+ */
+const JSON_LARGE_FIELD_BYTES_MIN = 1_024;
+/** Maximum nesting depth of JSON objects: more than any valid message needs, yet cheap to track. */
+const JSON_NESTING_MAX = 1_000;
 /** Placeholder for a large field in the JSON text. Not in the base64 alphabet. */
 const LARGE_FIELD_PLACEHOLDER = "~";
 

@@ -7,8 +7,9 @@ import { wordsToHex } from "../../core/bytes.ts";
 import { decodeText } from "../../host/text.ts";
 import { MalformedMessage } from "./malformed-message.ts";
 import { NO_ID } from "../schema/messages.ts";
-import { PROTO_GROUP_NESTING_MAX } from "../limits.ts";
 
+/** Maximum nesting depth of unknown protobuf groups. It bounds the recursion that skips them. */
+const PROTO_GROUP_NESTING_MAX = 32;
 export const WIRE_VARINT = 0;
 export const WIRE_FIXED64 = 1;
 export const WIRE_BYTES = 2;

@@ -10,8 +10,8 @@
  *     revocation.
  *   - No call is denied between the grant and the revocation.
  */
-import { AUTH_CACHE_STALE_MS_MAX } from "../../../src/engine/limits.ts";
 import { CheckFailure, type DataModel } from "./history.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "../../../src/engine/auth/auth-cache.ts";
 
 /** All keys that users read and write have this prefix. */
 export const PERMISSION_KEY_PREFIX = "right/";

@@ -1,12 +1,15 @@
 /** Changes to users and roles. Each is encoded as the JSON value of one command. */
 import { mapKeyToBytes } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { ROLE_GRANTS_MAX, USER_ROLES_MAX, TOKEN_DIGEST_LENGTH_MAX } from "../../limits.ts";
+import { ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../../limits.ts";
 import { asciiJson, parsedFields, isListOf, parseAsciiJson } from "../../ascii-json.ts";
 import { isAuthName, isIssuerToken, isTokenId, type IssuerToken } from "./caller.ts";
 import { isKeyBound, isGrant, type Grant } from "./grants.ts";
 import type { LimitSubject } from "../rejections.ts";
 import { readLimitValues, readLimitSubject, type LimitValues } from "./usage-limits.ts";
+
+/** Maximum length of the token digest in a login command, which bounds what a login adds to the log. */
+const TOKEN_DIGEST_LENGTH_MAX = 128;
 
 export type AuthChange =
   /** The first `secret` becomes the key that obfuscates lease IDs (AuthStore.leaseCipher). */

@@ -7,9 +7,12 @@
  */
 import { ByteWriter, mapKeyToBytes, mapKey } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { AUTH_NAME_LENGTH_MAX, USER_ROLES_MAX, CALLER_CACHE_ENTRIES_MAX } from "../../limits.ts";
+import { AUTH_NAME_LENGTH_MAX, USER_ROLES_MAX } from "../../limits.ts";
 import { TOKEN_ID_LENGTH } from "../limit-checks.ts";
 import { asciiJson, isListOf, parseAsciiJson } from "../../ascii-json.ts";
+
+/** Maximum number of decoded callers that the state machine caches. The cache is cleared when it is full. */
+const CALLER_CACHE_ENTRIES_MAX = 4_096;
 
 /** Identifies a token of an external issuer. Both times are in seconds since 1970. */
 export type IssuerToken = readonly [id: string, issuedAt: number, expiresAt: number];

@@ -7,9 +7,15 @@
  * are both at or before it, so newly issued tokens are unaffected.
  */
 import { isCount } from "../../count.ts";
-import { ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX } from "../../limits.ts";
+import { USER_REVOCATIONS_MAX } from "../../limits.ts";
 import { asciiJson, isListOf, parsedFields } from "../../ascii-json.ts";
 import { isAuthName, isIssuerToken, type IssuerToken } from "./caller.ts";
+
+/**
+ * Maximum number of revoked OpenID Connect tokens. An evicted token stays invalid, because eviction
+ * raises a cutoff. Replicated.
+ */
+export const ISSUER_REVOCATIONS_MAX = 8_192;
 
 type Cutoff = readonly [issuedAt: number, expiresAt: number];
 

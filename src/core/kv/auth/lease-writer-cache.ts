@@ -7,7 +7,19 @@
 import type { AuthStore } from "./auth-store.ts";
 import type { Caller } from "./caller.ts";
 import { authorize } from "./authorizer.ts";
-import { LEASE_WRITER_CACHE_KEYS_MIN, LEASE_WRITER_CACHE_ENTRIES_MAX, LEASE_DENIED_KEYS_MAX } from "../../limits.ts";
+
+/**
+ * Authorization results are cached only for leases with at least this many keys. Smaller leases are
+ * cheap to recheck.
+ */
+const LEASE_WRITER_CACHE_KEYS_MIN = 8;
+/** Maximum number of leases for which an authorized writer is cached. The cache is cleared when it is full. */
+const LEASE_WRITER_CACHE_ENTRIES_MAX = 4_096;
+/**
+ * Maximum number of leases for which the last denied key is cached. Lower than
+ * LEASE_WRITER_CACHE_ENTRIES_MAX because a key can be as large as 32 KiB.
+ */
+const LEASE_DENIED_KEYS_MAX = 256;
 
 export class LeaseWriterCache {
   readonly #authStore: AuthStore;

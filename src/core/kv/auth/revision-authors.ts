@@ -6,8 +6,12 @@
 import { isCount } from "../../count.ts";
 import { asciiJson, parsedFields, isListOf } from "../../ascii-json.ts";
 import { isAuthName } from "./caller.ts";
-import { AUTHORS_BYTES_MAX } from "../../limits.ts";
 
+/**
+ * Memory budget for recording which user wrote each revision. With few users, it covers the last
+ * 500,000 revisions that they wrote.
+ */
+export const AUTHORS_BYTES_MAX: number = 1 << 20;
 const PAGE_REVISIONS = 1_024;
 const PAGE_BYTES = 2 * PAGE_REVISIONS;
 /** A serialized page has two digits in this base per revision. */

@@ -2,19 +2,27 @@
  * A command is wide if its result can be long even without its values, typically because it returns a
  * range of keys. Wide commands end their batch, and a node limits how many are in flight (node/consensus/write-backpressure.ts).
  */
-import {
-  JOB_ID_BYTES_MAX,
-  NARROW_RESULT_BYTES,
-  VALUE_INLINE_BYTES,
-  RANGE_KEY_SUFFIX_BYTES,
-  WIDE_WINDOW_WRITES_MAX,
-  WIDE_WINDOW_BYTES,
-} from "../../limits.ts";
+import { JOB_ID_BYTES_MAX, NARROW_RESULT_BYTES, VALUE_INLINE_BYTES } from "../../limits.ts";
 import { EXCHANGE_FIXED_BYTES } from "../../../features/queues/commands/exchange-result.ts";
 import type { QueueCommand } from "../../../features/queues/commands/queue-command.ts";
 import { KV_HEADER_BYTES } from "../table/packed-kv.ts";
 import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 
+/**
+ * When the size of a range's result is estimated, its keys are assumed to be at most this much
+ * longer than the start of the range.
+ */
+const RANGE_KEY_SUFFIX_BYTES = 128;
+/**
+ * Maximum number of wide writes in flight. Most have small results and need group commit like any
+ * other write, so the window grows to this size while results stay small.
+ */
+const WIDE_WINDOW_WRITES_MAX = 256;
+/**
+ * Target for the total result size of the wide writes in flight. One result of this size shrinks
+ * the window to its minimum.
+ */
+const WIDE_WINDOW_BYTES = 1 << 20;
 /** Sizes of an operation's result header, and of a key-value header plus the largest value that is never omitted. */
 const OP_BYTES = 24;
 const KV_BYTES = KV_HEADER_BYTES + VALUE_INLINE_BYTES;

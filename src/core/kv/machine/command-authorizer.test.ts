@@ -8,7 +8,7 @@ import type { AuthChange } from "../auth/auth-change.ts";
 import { ANONYMOUS, createCaller, type Caller } from "../auth/caller.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import { CLIENT_SESSION_POSITION } from "../limit-checks.ts";
-import { ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX, USER_SESSIONS_MAX } from "../../limits.ts";
+import { USER_REVOCATIONS_MAX, USER_SESSIONS_MAX } from "../../limits.ts";
 import { ResultReader } from "../results/result.ts";
 import { implicitLeaseId, commandIdWords } from "../table/lease-id.ts";
 import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
@@ -16,6 +16,7 @@ import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { apply, packBatch, newMachine, type Build } from "../test/apply-helpers.ts";
 import type { KvMachine } from "./machine.ts";
+import { ISSUER_REVOCATIONS_MAX } from "../auth/issuer-revocations.ts";
 
 const LEASE = "00000000000000aa";
 const ANN = createCaller({ user: "ann" });

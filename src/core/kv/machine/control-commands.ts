@@ -13,12 +13,18 @@ import {
 } from "../commands/command.ts";
 import { readNoSpace } from "../commands/no-space.ts";
 import { areValidSessionParams, CLIENT_SESSION_POSITION } from "../limit-checks.ts";
-import { CLIENT_SESSIONS_SHARE } from "../../limits.ts";
 import { leaseDeadline, LEASE_GRANTED } from "../state/lease-table.ts";
 import { areValidHistoryLimits } from "../table/history-ledger.ts";
 import { commandIdWords } from "../table/lease-id.ts";
 import type { CommandContext } from "./command-context.ts";
 import { checkNewLease } from "./lease-changes.ts";
+
+/**
+ * The fraction of SESSIONS_MAX and SESSION_SLOTS_MAX that client sessions may use. The rest is
+ * reserved for members.
+ * Replicated.
+ */
+const CLIENT_SESSIONS_SHARE = 0.75;
 
 /** Called on each auth store change, before any later revision becomes readable. */
 export type AuthChangeListener = (change: AuthChange, caller: Caller | undefined) => void;

@@ -37,14 +37,7 @@ import {
 import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { TxnReader } from "../commands/txn-codec.ts";
-import {
-  COMMANDS_MAX,
-  EXPIRED_KEYS_MAX,
-  KEPT_BYTES_MAX,
-  TXN_OPS_CEILING,
-  TXN_COPY_BYTES_PER_RECORD_LOG2,
-  UPKEEP_WRITES_MAX,
-} from "../../limits.ts";
+import { COMMANDS_MAX, KEPT_BYTES_MAX, TXN_OPS_CEILING, TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import type { Pins } from "../table/pins.ts";
 import type { CommandContext } from "./command-context.ts";
 import { CommandAuthorizer } from "./command-authorizer.ts";
@@ -73,6 +66,15 @@ import {
   setStorageQuota,
   unversionedCost,
 } from "./unversioned-commands.ts";
+
+/**
+ * Once an entry has expired this many keys, it expires no more leases, which bounds the delay to
+ * its commands. The remaining due leases expire with the next entry.
+ * Replicated.
+ */
+export const EXPIRED_KEYS_MAX = 1_000;
+/** An entry starts no further step of upkeep after this many writes, which take a few milliseconds. Replicated. */
+export const UPKEEP_WRITES_MAX = 1_000;
 
 /**
  * A committed entry. `commands` is undefined if it has none, in which case it still advances the

@@ -5,13 +5,14 @@ import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { CommandError } from "../rejections.ts";
-import { TTL_MS_MAX, RENEWED_LEASES_MAX, EXPIRED_KEYS_MAX } from "../../limits.ts";
+import { TTL_MS_MAX, RENEWED_LEASES_MAX } from "../../limits.ts";
 import { LeaseReader, unpackLeaseKeys, type LeaseReadResult } from "../reads/lease-reads.ts";
 import { KvMachine } from "./machine.ts";
 import { ResultReader } from "../results/result.ts";
 import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
+import { EXPIRED_KEYS_MAX } from "./entry-applier.ts";
 
 const LEASE = "00000000000000ab";
 const OTHER = "8000000000000001";

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
 import { ByteWriter, mapKeyToBytes as bytes } from "../../bytes.ts";
 import type { AuthChange } from "../auth/auth-change.ts";
-import { AUTHORS_BYTES_MAX, AUTH_NAME_LENGTH_MAX } from "../../limits.ts";
+import { AUTH_NAME_LENGTH_MAX } from "../../limits.ts";
 import { ANONYMOUS, createCaller, type Caller } from "../auth/caller.ts";
 import { COMMAND_HEADER_BYTES, OP_AUTH, withCaller, type CommandBatch } from "../commands/command.ts";
 import { rejectGrowth } from "../commands/no-space.ts";
@@ -15,6 +15,7 @@ import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { apply, packBatch, nextEntry, newMachine, type Build, type PackedBatch } from "../test/apply-helpers.ts";
 import { KvMachine } from "./machine.ts";
+import { AUTHORS_BYTES_MAX } from "../auth/revision-authors.ts";
 
 const HASH = `$2b$04$${"a".repeat(53)}`;
 const [ANN, BOB, ROOT] = ["ann", "bob", "root"].map((user) => createCaller({ user })) as [Caller, Caller, Caller];

@@ -3,13 +3,14 @@ import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CommandBatch } from "../commands/command.ts";
-import { EXPIRED_KEYS_MAX, PINS_MAX } from "../../limits.ts";
+import { PINS_MAX } from "../../limits.ts";
 import { KvMachine } from "./machine.ts";
 import { PointResultReader, ReadBatch, type PackedRangeResult, type ReadRejection } from "../reads/point-reads.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { ResultReader, ResultWriter } from "../results/result.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
+import { EXPIRED_KEYS_MAX } from "./entry-applier.ts";
 
 function create(history?: { maxRevisions: number; maxBytes: number }): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history });

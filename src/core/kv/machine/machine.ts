@@ -23,7 +23,7 @@ import type { RangeRequest } from "../commands/range-request.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { readTxn } from "../commands/txn-codec.ts";
 import { isReadOnly, oldestReadRevision } from "../commands/txn-command.ts";
-import { RESULT_BYTES_MAX, TXN_OPS_CEILING, DEFAULT_HISTORY_LIMITS, type HistoryLimits } from "../../limits.ts";
+import { RESULT_BYTES_MAX, TXN_OPS_CEILING, type HistoryLimits } from "../../limits.ts";
 import { KvHasher } from "../reads/kv-hasher.ts";
 import { LeaseReader } from "../reads/lease-reads.ts";
 import { lookUpPoints, recordAt } from "../reads/point-lookup.ts";
@@ -47,6 +47,9 @@ import type { LimiterMachine } from "../../../features/rate-limits/state/limiter
 import type { WebSessionMachine } from "../../../features/web-sessions/state/web-session-machine.ts";
 import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
 import type { ReservedPrefixes } from "../state/reserved-prefixes.ts";
+
+/** The history limits until a command sets others. Replicated. */
+const DEFAULT_HISTORY_LIMITS: HistoryLimits = { maxRevisions: 100_000, maxBytes: 67_108_864 };
 
 export type { Pin } from "../table/pins.ts";
 export type { MachineEntry } from "./entry-applier.ts";

@@ -7,7 +7,12 @@ import { compareBytes, commonPrefixLength } from "../../bytes.ts";
 import { leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { isOneKey, type CompareResult, type TxnCommand, type TxnCompare, type TxnCommandOp } from "../commands/txn-command.ts";
-import { TXN_COMPARE_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
+
+/**
+ * In a transaction's comparisons, comparing this many bytes (2 ** 10) costs about as much as
+ * handling one record. The cost counts toward TXN_KEYS_MAX, so it must be the same on all members.
+ */
+const TXN_COMPARE_BYTES_PER_RECORD_LOG2 = 10;
 
 /** A transaction and the branch that it takes. */
 export interface PlannedTxn {

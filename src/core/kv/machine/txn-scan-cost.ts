@@ -6,10 +6,22 @@
  * local caller is waiting for the results.
  */
 import type { RangeRequest } from "../commands/range-request.ts";
-import { TXN_KEYS_MAX, TXN_SORT_BYTES_PER_KEY_LOG2, TXN_SORT_COMPARISONS_PER_KEY_LOG2 } from "../../limits.ts";
+import { TXN_KEYS_MAX } from "../../limits.ts";
 import { isFiltered } from "../reads/range-reader.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { TableCursor } from "../table/table.ts";
+
+/**
+ * When a transaction sorts by value, comparing this many bytes (2 ** 10) costs about as much as
+ * scanning one more key. The cost counts toward TXN_KEYS_MAX, so it must be the same on all
+ * members.
+ */
+const TXN_SORT_BYTES_PER_KEY_LOG2 = 10;
+/**
+ * When a transaction sorts by a number, a comparison costs a quarter (2 ** -2) of advancing to the
+ * next key. The cost counts toward TXN_KEYS_MAX, so it must be the same on all members.
+ */
+const TXN_SORT_COMPARISONS_PER_KEY_LOG2 = 2;
 
 /** For each range, call add() and then step() until `isDone` is true. */
 export class TxnScanCost {

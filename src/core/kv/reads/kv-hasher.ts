@@ -11,7 +11,9 @@ import { crc32 } from "../../checksum.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import type { Pin } from "../table/pins.ts";
 import type { Table, TableCursor } from "../table/table.ts";
-import { KV_HASH_BUFFER_BYTES } from "../../limits.ts";
+
+/** The number of bytes buffered before each checksum update when the key-value data is hashed. */
+const KV_HASH_BUFFER_BYTES = 16_384;
 
 /** Created by KvMachine.hash(). Call step() until it returns true and then read `hash`, or cancel(). */
 export class KvHasher {

@@ -12,11 +12,14 @@ import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
 import { isOmitted, writeKv, writeResultKv } from "../table/packed-kv.ts";
 import type { Pin } from "../table/pins.ts";
-import { RESULT_BYTES_MAX, RANGE_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
+import { RESULT_BYTES_MAX } from "../../limits.ts";
 import type { PackedRangeResult, ReadRejection } from "./point-reads.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { SortedRecords } from "./sorted-records.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
+
+/** In a range read, copying this many bytes (2 ** 12) costs about as much as handling one record. */
+const RANGE_COPY_BYTES_PER_RECORD_LOG2 = 12;
 
 /** Options that affect how a range is read and returned, but not which key-value pairs match. */
 export interface RangeReaderOptions {

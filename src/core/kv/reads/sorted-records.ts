@@ -7,7 +7,12 @@ import { compareBytes, commonPrefixLength } from "../../bytes.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { IncrementalSort } from "../table/incremental-sort.ts";
 import type { RecordRef, Table } from "../table/table.ts";
-import { SORT_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
+
+/**
+ * When a range is sorted by value, comparing this many bytes (2 ** 10) costs about as much as
+ * handling one record.
+ */
+const SORT_BYTES_PER_RECORD_LOG2 = 10;
 
 /** Call add() for every record, then step() until it returns true. at() then returns them in order. */
 export class SortedRecords {

@@ -27,7 +27,7 @@
  * The revision is the store's revision after the command. If a batch could not be decoded to its
  * end, there are fewer results than commands, and the commands without a result were not applied.
  */
-import { RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES, RESULT_SLACK_BYTES_MAX } from "../../limits.ts";
+import { RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES } from "../../limits.ts";
 import { isLimitRejection, limitForCode, REJECTION_CODES, type Rejection, type RejectionCode } from "../rejections.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import {
@@ -48,6 +48,12 @@ import type { RecordRef, Table } from "../table/table.ts";
 import { OpResultReader } from "./txn-result.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
+
+/**
+ * Unused space in a result buffer that is not worth a copy to reclaim, because a ByteWriter can
+ * start out this large.
+ */
+const RESULT_SLACK_BYTES_MAX = 65_536;
 
 export { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 

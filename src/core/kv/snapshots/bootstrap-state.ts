@@ -17,9 +17,14 @@
  */
 import { AuthStore, RESTORE_REVISION_STEP } from "../auth/auth-store.ts";
 import { parseAsciiJson } from "../../ascii-json.ts";
-import { SEQUENCE_BUMP_MIN, SEQUENCE_BUMP_PER_REVISION, SEQUENCE_BUMPED_MAX } from "../../limits.ts";
+import { SEQUENCE_BUMP_PER_REVISION } from "../../limits.ts";
 import { leaseDeadline } from "../state/lease-table.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
+
+/** A restore advances the sequence by at least this much, which is months of writes at the highest throughput. Replicated. */
+const SEQUENCE_BUMP_MIN = 1e12;
+/** A restore never advances the sequence beyond this, which leaves a safe integer for 10^14 more writes. Replicated. */
+export const SEQUENCE_BUMPED_MAX = 8.8e15;
 
 /** The first string from AuthStore.copy() holds the auth revision. */
 function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {

@@ -25,7 +25,12 @@ import {
 import type { RecordRef, TableCursor } from "../table/table.ts";
 import { recordsOf } from "../unversioned/unversioned-store.ts";
 import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./auth-records.ts";
-import { SNAPSHOT_SLICE_RECORDS_MAX } from "../../limits.ts";
+
+/**
+ * Maximum number of records visited per slice of a snapshot stream, which bounds the pause. A slice
+ * can therefore be smaller than requested, or even empty.
+ */
+const SNAPSHOT_SLICE_RECORDS_MAX = 1_024;
 
 type Phase = "header" | "leases" | "sessions" | "results" | "auth" | "base" | "events" | "unversioned" | "end" | "done";
 

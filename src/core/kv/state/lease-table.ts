@@ -9,12 +9,17 @@
  * client lasts until it expires or is revoked.
  */
 import { grown } from "../../bytes.ts";
-import { LEASES_MAX, LEASE_TABLE_SHARDS } from "../../limits.ts";
+import { LEASES_MAX } from "../../limits.ts";
 import { assert } from "../../assert.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { RecordSet } from "../table/record-set.ts";
 import type { RecordRef } from "../table/table.ts";
 
+/**
+ * Number of shards in the lease lookup map, because a single large map would cause a long pause on
+ * every resize. Must be a power of two.
+ */
+const LEASE_TABLE_SHARDS = 64;
 const NO_SLOT = 0xffff_ffff;
 const NO_REFS: readonly RecordRef[] = [];
 

@@ -4,10 +4,13 @@
  * visit every key. It is derived from the keys, is not replicated, and may contain prefixes that no longer have any.
  */
 import { mapKey, mapKeyToBytes, prefixEnd } from "../../bytes.ts";
-import { RESERVED_PREFIX_BYTES_MAX, RESERVED_PREFIXES_MAX } from "../../limits.ts";
 import type { Table } from "../table/table.ts";
 import { RESERVED_SEGMENT } from "../../recipe-keys.ts";
 
+/** Maximum number of schedules, and of namespaces with queues, that a member can list. Their index is on the JavaScript heap. */
+const RESERVED_PREFIXES_MAX = 65_536;
+/** Longer prefixes are not indexed, so that the index stays below 32 MiB and creating a key inspects only its start. */
+const RESERVED_PREFIX_BYTES_MAX = 512;
 const SEGMENT_BYTES = mapKeyToBytes(RESERVED_SEGMENT);
 const UNDERSCORE = 0x5f;
 

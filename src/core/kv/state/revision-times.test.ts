@@ -1,12 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { TIME_PAGE_RUNS, TIME_PAGES_MAX, TIMESTAMP_AHEAD_MS_MAX } from "../../limits.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import { SnapshotFault, SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { SnapshotSerializer, readBootstrapSnapshot, readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { apply, begin, newMachine, nextEntry } from "../test/apply-helpers.ts";
-import { RevisionTimes } from "./revision-times.ts";
+import { TIME_PAGE_RUNS, TIME_PAGES_MAX, TIMESTAMP_AHEAD_MS_MAX, RevisionTimes } from "./revision-times.ts";
 
 const KEY = Uint8Array.of(107);
 const T0 = 1_800_000_000_000;

@@ -7,8 +7,21 @@
  * millisecond, however many writes there are.
  */
 import { isCount } from "../../count.ts";
-import { TIME_PAGE_RUNS, TIME_PAGES_MAX, TIMESTAMP_AHEAD_MS_MAX, WALL_MS_MAX } from "../../limits.ts";
+import { WALL_MS_MAX } from "../../limits.ts";
 import { isListOf, parsedFields } from "../../ascii-json.ts";
+
+/** Number of distinct timestamps in a page, the unit in which they are encoded and discarded. Replicated. */
+export const TIME_PAGE_RUNS = 1_024;
+/**
+ * Maximum number of timestamp pages, of 4 to 10 KiB each. They cover an engine's default history of
+ * 1,000,000 revisions. Beyond that, the oldest revisions may lose their timestamps. Replicated.
+ */
+export const TIME_PAGES_MAX = 1_024;
+/**
+ * Timestamps that are further than this ahead of the cluster's clock are dropped after a compaction, instead
+ * of being waited out. It exceeds any time zone error. Replicated.
+ */
+export const TIMESTAMP_AHEAD_MS_MAX = 86_400_000;
 
 /** The timestamp of `revision` and of those after it, up to the next run. */
 interface Run {

@@ -1,13 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { SESSION_SLOTS_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../../limits.ts";
 import {
   CACHED_RESULT_OVERHEAD_BYTES,
   RESULT_CACHE_BYTES_MAX,
-  SESSION_SLOTS_MAX,
-  SESSION_WINDOW_MAX,
-  SESSIONS_MAX,
-} from "../../limits.ts";
-import {
   FLAG_BODY_CACHED,
   FLAG_BODY_DROPPED,
   SESSION_DUPLICATE,

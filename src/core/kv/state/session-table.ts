@@ -21,15 +21,18 @@
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
 import { leaseDeadline } from "./lease-table.ts";
-import {
-  CACHED_RESULT_OVERHEAD_BYTES,
-  RESULT_CACHE_BYTES_MAX,
-  SESSION_SLOTS_MAX,
-  SESSIONS_MAX,
-  COMMANDS_MAX,
-  SESSION_RING_SLOTS_MIN,
-} from "../../limits.ts";
+import { SESSION_SLOTS_MAX, SESSIONS_MAX, COMMANDS_MAX } from "../../limits.ts";
 
+/** The overhead that each cached result is charged against RESULT_CACHE_BYTES_MAX, in addition to its size. Replicated. */
+export const CACHED_RESULT_OVERHEAD_BYTES = 256;
+/**
+ * Limit on the cached results of all sessions combined. Beyond it, the oldest results are reduced
+ * to their outcome and revision.
+ * Replicated.
+ */
+export const RESULT_CACHE_BYTES_MAX = 67_108_864;
+/** Initial length of a session's ring buffer, which doubles as needed to fit its window. Must be a power of two. */
+const SESSION_RING_SLOTS_MIN = 64;
 /** The possible verdicts on a command. */
 export const SESSION_APPLY = 0;
 export const SESSION_DUPLICATE = 1;

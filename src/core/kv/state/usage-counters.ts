@@ -13,8 +13,12 @@ import { KeyRangeSet } from "../auth/key-range-set.ts";
 import type { LimitExcess } from "../rejections.ts";
 import { IntervalIndex } from "../table/interval-index.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
-import { USAGE_COUNTER_SPANS_MAX } from "../../limits.ts";
 
+/**
+ * A user with more writable ranges than this is indexed by a single span that encloses them all,
+ * which bounds the size of the interval index.
+ */
+const USAGE_COUNTER_SPANS_MAX = 16;
 const ALL_KEYS: readonly KeyRangeSet[] = [new KeyRangeSet([["write", "\0", "\0"]], "write")];
 
 /** A key count, and the total size of those keys and their values. */

@@ -6,7 +6,13 @@
  * and must be identical on all members. So must the two limits, which is why snapshots carry them.
  */
 import { assert } from "../../assert.ts";
-import { HISTORY_BUCKET_REVISIONS, type HistoryLimits } from "../../limits.ts";
+import type { HistoryLimits } from "../../limits.ts";
+
+/**
+ * The number of revisions per bucket of the history ledger, small enough to scan a bucket without a
+ * noticeable pause.
+ */
+const HISTORY_BUCKET_REVISIONS = 4_096;
 
 /** Returns whether these are valid history limits. */
 export function areValidHistoryLimits({ maxRevisions, maxBytes }: HistoryLimits): boolean {

@@ -8,7 +8,12 @@
  * interval and share one value.
  */
 import { compareBytes, mapKey, type KeyInterval } from "../../bytes.ts";
-import { INTERVAL_FILTER_KEYS_MIN } from "../../limits.ts";
+
+/**
+ * The number of single-key intervals at which an interval index enables its counting filter, which
+ * avoids allocating a string for most lookups.
+ */
+const INTERVAL_FILTER_KEYS_MIN = 16;
 
 interface TreeNode<T> {
   readonly interval: KeyInterval;

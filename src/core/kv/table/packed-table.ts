@@ -23,7 +23,6 @@ import type { DeletionCause, HashSeed, NewRecord, RecordRef, RestoredRecord, Tab
 import type { KeyInterval } from "../../bytes.ts";
 import { EventQueue, CAUSES } from "./event-queue.ts";
 import { hashKey } from "./key-hash.ts";
-import { INDEX_KEYS_MAX, TABLE_UNLINKED_MAX, COMPACTION_PREFETCH_EVENTS } from "../../limits.ts";
 import { KeyIndex } from "./key-index.ts";
 import { KeyTree } from "./key-tree.ts";
 import {
@@ -63,6 +62,21 @@ import { SharedControl } from "./shared-control.ts";
 import { SlabAllocator } from "./slab-allocator.ts";
 import { PackedCursor } from "./table-cursor.ts";
 
+/**
+ * Maximum number of keys in the hash index. With a uniform hash, no segment is then more than
+ * two-thirds full at the largest directory size.
+ */
+const INDEX_KEYS_MAX = 1 << 26;
+/**
+ * Maximum number of unlinked allocations that can wait for readers to be notified. Each
+ * notification makes concurrent reads retry, so frees are batched.
+ */
+const TABLE_UNLINKED_MAX = 4096;
+/**
+ * The number of events that compaction prefetches, so that the CPU overlaps the cache misses. This
+ * halves compaction time.
+ */
+const COMPACTION_PREFETCH_EVENTS = 32;
 const NO_VALUE = new Uint8Array(0);
 /** Compacting one event frees at most the previous record, the event's own record, and its key. */
 const UNLINKED_PER_EVENT = 3;

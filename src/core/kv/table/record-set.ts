@@ -4,7 +4,17 @@
  * are small and use a single Set.
  */
 import type { RecordRef } from "./table.ts";
-import { RECORD_SET_SHARD_THRESHOLD, RECORD_SET_SHARDS } from "../../limits.ts";
+
+/**
+ * The size at which a record set is split into RECORD_SET_SHARDS shards. This happens once and
+ * takes a few milliseconds.
+ */
+const RECORD_SET_SHARD_THRESHOLD = 16_384;
+/**
+ * Number of shards in a large record set, because a single Set copies its entire contents when it
+ * resizes. Must be a power of two.
+ */
+const RECORD_SET_SHARDS = 64;
 
 /** A set of references to records. */
 export class RecordSet {

@@ -47,12 +47,24 @@ import {
   type SharedTableGrowth,
   type SharedTableHandle,
 } from "./layout.ts";
-import {
-  SHARED_READ_ATTEMPTS_MAX,
-  SHARED_READ_UNPUBLISHED_MAX,
-  SHARED_READ_POOLED_BYTES_MAX,
-  SHARED_READ_POOL_BYTES,
-} from "../../limits.ts";
+
+/**
+ * Maximum number of attempts at a read while the writer keeps reclaiming memory. After that, the
+ * read goes to the table's own thread.
+ */
+const SHARED_READ_ATTEMPTS_MAX = 8;
+/**
+ * Maximum number of a key's unpublished records to skip before abandoning the read. It bounds the
+ * loop, since the reader may be looking at reused memory.
+ */
+const SHARED_READ_UNPUBLISHED_MAX = 4096;
+/**
+ * Values up to this size are copied into pooled buffers, since a separate ArrayBuffer would cost
+ * more than the rest of the read.
+ */
+const SHARED_READ_POOLED_BYTES_MAX = 1024;
+/** Size of one pooled buffer. A small value retains its whole buffer, so this is kept small. */
+const SHARED_READ_POOL_BYTES = 16_384;
 
 export type { SharedTableGrowth, SharedTableHandle } from "./layout.ts";
 

@@ -27,8 +27,12 @@ import {
   VALUE_BYTES_MAX,
   type SharedTableGrowth,
 } from "./layout.ts";
-import { SLAB_REUSE_SLACK } from "../../limits.ts";
 
+/**
+ * The fraction by which a pooled slab may exceed the requested size and still be reused. It limits
+ * the memory wasted per large value.
+ */
+const SLAB_REUSE_SLACK = 1 / 4;
 /** Larger allocations get a dedicated slab. */
 const SLOT_UNITS_MAX = SLAB_UNITS / 4;
 const SIZE_CLASSES = 104;

@@ -2,8 +2,14 @@
  * Copies bytes into and out of slabs, a word at a time. V8 copies shared memory byte by byte unless
  * both source and destination are aligned, which keys and values rarely are.
  */
-import { SLAB_COPY_SHORT_BYTES_MAX, SLAB_COPY_LONG_BYTES_MIN } from "../../limits.ts";
 
+/**
+ * Up to this length, bytes are copied into a slab one at a time, because a call to set() costs as
+ * much as a loop over this many bytes.
+ */
+const SLAB_COPY_SHORT_BYTES_MAX = 48;
+/** At this length and above, a copy through an aligned buffer is worth creating views for. */
+const SLAB_COPY_LONG_BYTES_MIN = 1_024;
 const IS_LITTLE_ENDIAN = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1;
 const alignedWords = new Uint32Array(4_096);
 const alignedBytes = new Uint8Array(alignedWords.buffer);

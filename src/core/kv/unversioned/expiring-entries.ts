@@ -5,10 +5,14 @@
  * An entry past its deadline counts as absent, so the timer may be late. It removes many entries at a time.
  */
 import { isCount } from "../../count.ts";
-import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES } from "../../limits.ts";
 import type { RecordRef } from "../table/table.ts";
 import * as format from "./record-format.ts";
 import type { UnversionedStore } from "./unversioned-store.ts";
+
+/** An idle owner removes its expired entries this much later, so that one log entry removes many. Replicated. */
+export const EXPIRY_SLACK_MS = 1_000;
+/** The number of entries that one step of upkeep removes, before other owners get their turn. Replicated. */
+export const EXPIRY_STEP_ENTRIES = 128;
 
 /** The tags and types of one kind of owner and entry, and the list of timers whose clock their deadlines refer to. */
 export interface ExpiringKind {

@@ -1,8 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { LIST_INDEX_CHUNK_ENTRIES } from "../../limits.ts";
-import { ListIndex, type ListPosition } from "./list-index.ts";
+import { LIST_INDEX_CHUNK_ENTRIES, ListIndex, type ListPosition } from "./list-index.ts";
 
 /** A run of neighboring positions, long enough to split and merge chunks. */
 const run = fc.record({

@@ -4,8 +4,10 @@
  * JavaScript object. It is derived from the records' headers, and rebuilt when they are loaded.
  */
 import { assert } from "../../assert.ts";
-import { LIST_INDEX_CHUNK_ENTRIES } from "../../limits.ts";
 import type { RecordRef } from "../table/table.ts";
+
+/** Entries per chunk of the list index. Inserting moves up to a chunk of 2 KiB. Not replicated. */
+export const LIST_INDEX_CHUNK_ENTRIES = 64;
 
 /** Positions are ordered by their three fields, in this order. No two records have the same one. */
 export interface ListPosition {

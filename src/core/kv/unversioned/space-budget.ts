@@ -2,9 +2,20 @@
  * Divides the storage quota, so that no queue or rate limiter can take the space of keys, locks or its neighbors
  * (decision 139). Every member computes the same budgets, from the leader's quota.
  */
-import { QUEUE_WORKERS_GUARANTEED_SHARE, QUOTA_SHARES, WEB_SESSION_STORE_SHARES } from "../../limits.ts";
+import { QUOTA_SHARES } from "../../limits.ts";
 import * as format from "./record-format.ts";
 import type { UnversionedStore } from "./unversioned-store.ts";
+
+/**
+ * That guarantee ends once all workers together take this fraction of the quota, because anyone can create many queues.
+ * Replicated.
+ */
+const QUEUE_WORKERS_GUARANTEED_SHARE = 1 / 64;
+/**
+ * The part of the space available to a store up to which it accepts new sessions, and up to which existing ones may grow.
+ * Replicated.
+ */
+const WEB_SESSION_STORE_SHARES: Readonly<Record<"new" | "existing", number>> = { new: 2 / 3, existing: 7 / 8 };
 
 /** What the budgets need to know about the keys. */
 export interface LiveKeys {

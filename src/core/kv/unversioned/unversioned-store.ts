@@ -10,13 +10,18 @@ import { assert } from "../../assert.ts";
 import { ByteReader } from "../../byte-reader.ts";
 import { prefixEnd } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { DATA_BYTES_MAX, QUOTA_BYTES_ASSUMED, SEQUENCE_MAX, WALL_MS_MAX } from "../../limits.ts";
+import { DATA_BYTES_MAX, WALL_MS_MAX } from "../../limits.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
 import { createTable, type PackedTable, type TableOptions } from "../table/packed-table.ts";
 import { Pins, type Pin } from "../table/pins.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { ListIndex } from "./list-index.ts";
 import { LISTS_PER_OWNER, LIVE_WORKERS, NO_LIST, readHeader, recordBytes, headerOf, type RecordHeader } from "./record-format.ts";
+
+/** The storage quota until a leader has set its own: the default with 4 GiB of memory. Replicated. */
+const QUOTA_BYTES_ASSUMED = 2 ** 30;
+/** The highest valid sequence number, which is a safe integer. Replicated. */
+const SEQUENCE_MAX = 9e15;
 
 /** The state besides the records. */
 export interface UnversionedScalars {

@@ -17,23 +17,55 @@ import { assert } from "../../assert.ts";
 import { boundBytes } from "../../bytes.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import {
-  PART_LIMITS,
-  type PartLimits,
   RETAINED_HISTORY_LIMITS,
   RESET_BYTES_MAX,
-  RESET_BYTES_MIN,
   WATCH_MESSAGE_OVERHEAD_BYTES,
-  WATCH_RESET_SLICE_RECORDS,
-  COHORTS_MAX,
-  COHORT_JOIN_EVENTS_MAX,
-  WATCHES_OUTSTANDING_BYTES_MAX,
-  WATCH_OUTSTANDING_BYTES_MIN,
-  REVISION_PART_WAIT_MS_MAX,
-  REVISION_PART_RESUME_MS,
+  REVISION_PART_EVENTS,
+  type PartLimits,
 } from "../../limits.ts";
 import { WatchCohort, type CohortSink } from "./cohort.ts";
 import { watchForcedFreeRevision, WatchResets } from "./resets.ts";
 import { Watcher, type WatchOutput, type WatchRequest } from "./watcher.ts";
+
+/**
+ * The number of records read for one reset before moving on to the next watcher, so that resets
+ * share the budget fairly.
+ */
+const WATCH_RESET_SLICE_RECORDS = 256;
+/**
+ * Maximum number of cohorts catching up at once. It is small because each reads every event from
+ * its position to the end of history.
+ */
+export const COHORTS_MAX = 4;
+/**
+ * A watcher joins a cohort that is within this many events of its position. Otherwise it gets a new
+ * cohort, if COHORTS_MAX allows.
+ */
+const COHORT_JOIN_EVENTS_MAX = 1_024;
+/**
+ * Limit on the bytes sent to all watchers and not yet returned as credit. Above it, each watcher
+ * may still receive WATCH_OUTSTANDING_BYTES_MIN.
+ */
+export const WATCHES_OUTSTANDING_BYTES_MAX: number = 16 << 20;
+/**
+ * The bytes that a watcher may have outstanding even above WATCHES_OUTSTANDING_BYTES_MAX, so that
+ * slow consumers cannot block the others.
+ */
+const WATCH_OUTSTANDING_BYTES_MIN = 1_024;
+/**
+ * A revision that is sent in parts stays in memory, even if it is very large, as long as its
+ * consumer takes each part within this time.
+ */
+const REVISION_PART_WAIT_MS_MAX = 30_000;
+/**
+ * How long a revision that was sent in parts is retained after its last consumer, so that a client
+ * that disconnects in the middle of it can start it again.
+ */
+export const REVISION_PART_RESUME_MS = 10_000;
+/** The part size of a watch reset while WATCHES_OUTSTANDING_BYTES_MAX is reached. */
+const RESET_BYTES_MIN = 4_096;
+/** Keeps each part of a large revision, and all buffered parts together, to a bounded amount of memory. */
+const PART_LIMITS: PartLimits = { events: REVISION_PART_EVENTS, bytes: 2 << 20, totalBytes: 32 << 20, minBytes: 4_096 };
 
 export { REVISION_PART_EVENTS } from "../../limits.ts";
 export { RESET_BYTES_MAX } from "../../limits.ts";

@@ -7,9 +7,20 @@
 import { assert } from "../../assert.ts";
 import { keyAfter } from "../../bytes.ts";
 import type { KvMachine } from "../machine/machine.ts";
-import { RESET_READS_MAX, RESET_PINS_MAX, RETAINED_HISTORY_LIMITS } from "../../limits.ts";
+import { RETAINED_HISTORY_LIMITS } from "../../limits.ts";
 import { decodeKvs } from "../table/packed-kv.ts";
 import type { ResetReason, Watcher } from "./watcher.ts";
+
+/**
+ * Maximum number of reset parts being read concurrently. Together with RESET_BYTES_MAX, it bounds
+ * the memory that resets use.
+ */
+const RESET_READS_MAX = 32;
+/**
+ * Maximum number of pins held by resets, which leaves most of PINS_MAX for other reads. At the
+ * limit, the reset that has waited longest for its consumer loses its pin and restarts.
+ */
+const RESET_PINS_MAX = 1_000;
 
 /** A part of a reset, or all of it. */
 export interface ResetPart {

@@ -15,7 +15,7 @@ import {
   LinkButton,
 } from "../components/layout.tsx";
 import { formatBytes, formatCount, formatDuration, formatRate, formatTime, plural, toSentence } from "../formats/units.ts";
-import { CHART_HISTORY_MS, TASKS_POLL_MS, LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
+import { CHART_HISTORY_MS, LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
 import { useCall } from "../state/query.ts";
 import { linkTo, route } from "../state/route.ts";
 import { useSession } from "../state/session.ts";
@@ -23,6 +23,8 @@ import { Chart, WINDOWS_MS } from "./chart.tsx";
 import { listEntries, useCluster, type ClusterState } from "./diagnostics.ts";
 import { timeOf, toSeries, type MemberReport } from "./series.ts";
 
+/** The same for the failing schedules on the cluster screen, which take several reads each. */
+const TASKS_POLL_MS = 30_000;
 const POWERS_OF_TWO = Array.from({ length: 36 }, (_, power) => 2 ** power);
 const ERROR_LABELS = {
   unreachable: "unreachable",

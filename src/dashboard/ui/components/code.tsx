@@ -4,10 +4,18 @@ import type { ComponentChildren } from "preact";
 import type { Base64 } from "../../protocol.ts";
 import { fromBase64, withoutStackedMarks } from "../formats/bytes.ts";
 import { renderValue, type Format } from "../formats/values.ts";
-import { DIFF_CONTEXT_LINES, DIFF_EDITS_MAX, HIGHLIGHT_LENGTH_MAX, SHOWN_LENGTH_MAX, SHOWN_LINES_MAX } from "../limits.ts";
+import { SHOWN_LENGTH_MAX } from "../limits.ts";
 import { useQuery } from "../state/query.ts";
 import { Footnote, Loaded } from "./layout.tsx";
 
+/** Lines and characters of a value that are shown. */
+const SHOWN_LINES_MAX = 5_000;
+/** Longer text is not highlighted, which takes an element per token. */
+const HIGHLIGHT_LENGTH_MAX = 60_000;
+/** Changed lines beyond which no diff is computed, because that takes quadratic time. */
+const DIFF_EDITS_MAX = 2_000;
+/** Unchanged lines around each change in a diff. */
+const DIFF_CONTEXT_LINES = 4;
 /** A line of indented JSON or of YAML: its indentation, the name of a member, if any, and the value. */
 const LINE = /^([ -]*)(?:("[^"]*"|[^\s"]+)(:(?: |$)))?(.*)$/s;
 

@@ -1,17 +1,20 @@
 /** Export, import, deletion and revert of many keys, each with a preview. */
 import { useState } from "preact/hooks";
-import { DASHBOARD_CHUNK_BYTES, DASHBOARD_FILE_BYTES_MAX } from "../../limits.ts";
+import { DASHBOARD_CHUNK_BYTES } from "../../limits.ts";
 import type { ByteString, PrefixSummary, RevertPreview } from "../../protocol.ts";
 import { Diff } from "../components/code.tsx";
 import { Dialog, download } from "../components/controls.tsx";
 import { Badge, Facts, Footnote, Loaded, Notice, Table } from "../components/layout.tsx";
 import { showKey, toBase64 } from "../formats/bytes.ts";
 import { formatBytes, formatCount, plural } from "../formats/units.ts";
-import { PREVIEW_OPEN_DIFFS } from "../limits.ts";
 import { call } from "../state/api.ts";
 import { useCall, useQuery } from "../state/query.ts";
 import { linkWith, navigate } from "../state/route.ts";
 
+/** Maximum size of an export or import, which the browser holds in memory. */
+const DASHBOARD_FILE_BYTES_MAX = 256 << 20;
+/** Diffs that the preview of a revert shows at first. The others are computed when they are opened. */
+const PREVIEW_OPEN_DIFFS = 5;
 const NEWLINE = 10;
 const REVERT_TONES = { create: "good", update: "info", delete: "bad" } as const;
 

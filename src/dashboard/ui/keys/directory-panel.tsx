@@ -4,13 +4,15 @@ import { DialogButton } from "../components/controls.tsx";
 import { Card, Empty, Facts, Footnote, Loaded, Meter, Table, LinkButton } from "../components/layout.tsx";
 import { showKey } from "../formats/bytes.ts";
 import { formatBytes, formatCount } from "../formats/units.ts";
-import { LARGEST_ENTRIES_SHOWN } from "../limits.ts";
 import type { Query } from "../state/query.ts";
 import { linkTo } from "../state/route.ts";
 import { coversPrefix, useSession } from "../state/session.ts";
 import { DeletePrefixDialog, ExportDialog, RevertDialog } from "./bulk-dialogs.tsx";
 import { Breadcrumbs, linkToChild, nameIn } from "./links.tsx";
 import type { Listing } from "./listings.ts";
+
+/** Entries in the breakdown of a directory by size. */
+const LARGEST_ENTRIES_SHOWN = 15;
 
 export function DirectoryPanel({
   prefix,

@@ -1,8 +1,10 @@
 /** Links into the key browser. They keep the revision at which it is open. */
 import type { ByteString } from "../../protocol.ts";
 import { showKey } from "../formats/bytes.ts";
-import { TREE_REVEAL_DEPTH_MAX } from "../limits.ts";
 import { linkTo, route, type RouteParams } from "../state/route.ts";
+
+/** Levels of the tree that a deep link expands. Each takes a request. */
+const TREE_REVEAL_DEPTH_MAX = 12;
 
 export const linkToKey = (key: ByteString, params?: RouteParams) =>
   linkTo("keys", { key: showKey(key), rev: route.value.params.rev, ...params });

@@ -1,8 +1,10 @@
 /** Hooks that load data and perform actions. */
 import { useEffect, useRef, useState } from "preact/hooks";
-import { POLL_TIMEOUT_MS } from "../limits.ts";
 import { call, CallError, type CallName, type Params, type Result } from "./api.ts";
 import { Store } from "./store.ts";
+
+/** A poll that takes longer is abandoned. It exceeds the engine's default timeout, whose error is more specific. */
+const POLL_TIMEOUT_MS = 15_000;
 
 /** Both are undefined while loading. After a failed poll, `data` is the last result. */
 export interface Query<T> {

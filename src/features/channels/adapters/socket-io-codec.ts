@@ -7,7 +7,7 @@
 import { types } from "node:util";
 import { invalidArgument } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
-import { SOCKET_IO_MESSAGE_BYTES_MAX } from "../../../adapters/limits.ts";
+import { SOCKET_IO_MESSAGE_BYTES_MAX } from "../limits.ts";
 
 type Path = readonly string[];
 /** A date, or with a length, binary data. */

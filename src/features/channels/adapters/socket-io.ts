@@ -22,8 +22,15 @@ import { createNodeClock } from "../../../host/node-clock.ts";
 import { emitProcessWarning } from "../../../host/node-process.ts";
 import { invokeCallback } from "../../../client/scope/recipe-errors.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
-import { SOCKET_IO_PART_BYTES, SOCKET_IO_PARTIAL_BYTES_MAX, SOCKET_IO_ROLL_CALL_MS } from "../../../adapters/limits.ts";
 import { decodeClusterMessage, encodeClusterMessage } from "./socket-io-codec.ts";
+import { SOCKET_IO_MESSAGE_BYTES_MAX } from "../limits.ts";
+
+/** A Socket.IO message is published in parts of this size, because the result of fetchSockets() can exceed any limit. */
+const SOCKET_IO_PART_BYTES = 64 << 10;
+/** Limit on the incomplete messages of all other servers, which holds eight of the largest. */
+const SOCKET_IO_PARTIAL_BYTES_MAX = 8 * SOCKET_IO_MESSAGE_BYTES_MAX;
+/** After a gap, a server that does not respond within this time no longer counts. Socket.IO's requests time out after 5 s. */
+const SOCKET_IO_ROLL_CALL_MS = 2_000;
 
 export interface SocketIoAdapterOptions {
   /** The name of the channel. Defaults to "socket.io". Applications that share a cluster need different names. */

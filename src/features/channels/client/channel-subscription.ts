@@ -8,17 +8,23 @@ import type { CallOptions } from "../../../client/kv.ts";
 import { alreadyIteratedError, CALL_OPTIONS, checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
 import type { KeyInterval } from "../../../core/bytes.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
-import { CHANNEL_RECEIVE_BYTES_MAX, FLOW_WINDOW_BYTES_MIN } from "../../../core/limits.ts";
+import { CHANNEL_RECEIVE_BYTES_MAX } from "../../../core/limits.ts";
 import { fieldEnd } from "../../../core/message-batch.ts";
 import { asEngineError, EngineError } from "../../../errors.ts";
 import { nextBackoff } from "../../../host/backoff.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { withUnrefTimers } from "../../../host/clock.ts";
 import { closingIterator } from "../../../client/views/closing-iterator.ts";
-import { OVERLOADED_POLL_RETRY_MS, RESUBSCRIBE_MS_MAX, RESUBSCRIBE_MS_MIN } from "../../../client/scope/limits.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import type { ChannelCodec } from "./channel-codec.ts";
+import { FLOW_WINDOW_BYTES_MIN } from "../limits.ts";
+
+/** How long a subscriber waits before it repeats a poll that was rejected with OVERLOADED. */
+const OVERLOADED_POLL_RETRY_MS = 250;
+/** Backoff between attempts to subscribe again. */
+const RESUBSCRIBE_MS_MIN = 50;
+const RESUBSCRIBE_MS_MAX = 1_000;
 
 interface SubscriptionSpec<T> {
   readonly interval: KeyInterval;

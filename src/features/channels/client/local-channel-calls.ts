@@ -1,8 +1,8 @@
 /** Sends the calls of channels. See the ChannelCalls interface. */
 import type { KeyInterval } from "../../../core/bytes.ts";
-import { CHANNEL_POLL_MS } from "../../../core/limits.ts";
 import type { CallSender } from "../../../client/calls/call-sender.ts";
 import type { ChannelCalls, MemberSubscription } from "./channel-calls.ts";
+import { CHANNEL_POLL_MS } from "../limits.ts";
 
 /** A subscriber retries after a timeout, so its calls need not follow the client's, which could be shorter than their waits. */
 const SUBSCRIBER_TIMEOUT_MS = 1.5 * CHANNEL_POLL_MS;

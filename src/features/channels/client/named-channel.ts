@@ -9,13 +9,14 @@ import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
 import { EngineError, invalidArgument, invalidValue, messageOf } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { encodeText } from "../../../host/text.ts";
-import { CHANNEL_NAME_BYTES_MAX } from "../../../client/scope/limits.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { ChannelCodec } from "./channel-codec.ts";
 import { ChannelSubscription } from "./channel-subscription.ts";
 import { publisherOf, type Publisher } from "./publisher.ts";
 
+/** Maximum size of a channel's name together with its namespace. With the reserved segment, it fits CHANNEL_KEY_BYTES_MAX. */
+const CHANNEL_NAME_BYTES_MAX = 256;
 const CHANNELS_PREFIX = `${RESERVED_SEGMENT}channels/`;
 const CHANNEL_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec"]);
 const SUBSCRIPTION_OPTIONS: ReadonlySet<string> = new Set(["prefix", "signal"]);

@@ -4,17 +4,21 @@
  */
 import type { InternalCalls } from "../../../client/internal-calls.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
-import { CHANNEL_BATCH_MESSAGES_MAX, FLOW_WINDOW_BYTES_MIN } from "../../../core/limits.ts";
+import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../core/limits.ts";
 import { EngineError, overLimitError, withOverallTimeout } from "../../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
-import {
-  PUBLISHER_BATCH_BYTES_MAX,
-  PUBLISHER_BATCH_OVERHEAD_BYTES,
-  PUBLISHER_CALLS_MAX,
-  PUBLISHER_PENDING_BYTES_MAX,
-  PUBLISHER_WINDOW_BYTES_MAX,
-} from "../../../client/scope/limits.ts";
 import type { Scope, ScopedResource } from "../../../client/scope/scope.ts";
+import { FLOW_WINDOW_BYTES_MIN } from "../limits.ts";
+
+/** Limit on a client's messages that its member has not accepted yet. It holds a burst of 40,000 typical messages. */
+const PUBLISHER_PENDING_BYTES_MAX = 8 << 20;
+/** Charged for the objects around each pending batch. */
+const PUBLISHER_BATCH_OVERHEAD_BYTES = 256;
+/** A batch is closed at this size, at which the cost per batch no longer matters. */
+const PUBLISHER_BATCH_BYTES_MAX = 64 << 10;
+/** Limits on what a publisher has in flight. The calls are a fraction of those that a connection admits. */
+const PUBLISHER_WINDOW_BYTES_MAX = 256 << 10;
+const PUBLISHER_CALLS_MAX = 256;
 
 /** Messages to one channel. They share a promise. */
 class PendingBatch {

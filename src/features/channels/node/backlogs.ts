@@ -1,11 +1,11 @@
 /** The batches that wait for this member's subscribers. A backlog that exceeds a limit is replaced by a gap. */
 import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../core/limits.ts";
-import {
-  CHANNEL_BACKLOG_BYTES_MAX,
-  CHANNEL_BACKLOGS_BYTES_MAX,
-  CHANNEL_BATCH_OVERHEAD_BYTES,
-  CHANNEL_REFERENCE_BYTES,
-} from "../../../node/limits.ts";
+import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_BATCH_OVERHEAD_BYTES } from "../limits.ts";
+
+/** Limit on the backlogs of all subscribers, in which a shared batch counts once. The longest are dropped first. */
+export const CHANNEL_BACKLOGS_BYTES_MAX: number = 64 << 20;
+/** Charged for each further reference to a queued batch. */
+const CHANNEL_REFERENCE_BYTES = 16;
 
 /** A batch, shared by the backlogs that it is in. An empty one is a gap. */
 export interface SharedBatch {

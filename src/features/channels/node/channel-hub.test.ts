@@ -4,9 +4,10 @@ import { test, type TestContext } from "node:test";
 import type { Subscription } from "../api.ts";
 import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../core/limits.ts";
 import type { EngineError } from "../../../errors.ts";
-import { RELAYED_WAITS_MAX } from "../../../server/limits.ts";
 import { createTestCluster, type TestCluster, type TestClusterOptions } from "../../../testing/test-cluster.ts";
-import { CHANNEL_BACKLOGS_BYTES_MAX, CHANNEL_SUBSCRIPTIONS_MAX } from "../../../node/limits.ts";
+import { CHANNEL_BACKLOGS_BYTES_MAX } from "./backlogs.ts";
+import { CHANNEL_SUBSCRIPTIONS_MAX } from "./channel-hub.ts";
+import { RELAYED_WAITS_MAX } from "../../../server/remote/remote-stream.ts";
 
 async function open(context: TestContext, options: TestClusterOptions = {}): Promise<TestCluster> {
   const cluster = await createTestCluster({ seed: 1, ...options });

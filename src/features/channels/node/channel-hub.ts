@@ -11,7 +11,6 @@
  * Subscribers fetch their messages with long polls, so nothing is pushed to one that is not reading.
  */
 import type { KeyInterval } from "../../../core/bytes.ts";
-import { CHANNEL_POLL_MS } from "../../../core/limits.ts";
 import { channelKeyOf, countMessages } from "../../../core/message-batch.ts";
 import type { Configuration, MemberId } from "../../../core/raft/configuration.ts";
 import { invalidArgument, overLimitError, toWire, type EngineError } from "../../../errors.ts";
@@ -30,18 +29,20 @@ import {
   RECORD_UNSUBSCRIBE,
   type StreamRecord,
 } from "./channel-frames.ts";
-import {
-  CHANNEL_BATCH_OVERHEAD_BYTES,
-  CHANNEL_FLUSH_BYTES_MAX,
-  CHANNEL_PUBLISHERS_MAX,
-  CHANNEL_SUBSCRIPTIONS_MAX,
-  CHANNEL_TICK_MS,
-  CHANNEL_WAIT_TICKS,
-} from "../../../node/limits.ts";
 import { Backlogs, type Backlog } from "./backlogs.ts";
 import { FanOutQueue } from "./fan-out-queue.ts";
 import { PeerStream } from "./peer-stream.ts";
 import { SubscriptionIndex } from "./subscription-index.ts";
+import { CHANNEL_POLL_MS, CHANNEL_BATCH_OVERHEAD_BYTES, CHANNEL_WAIT_TICKS } from "../limits.ts";
+
+/** Maximum number of subscriptions on one member. Their announcements together fit into CHANNEL_BACKLOG_BYTES_MAX. */
+export const CHANNEL_SUBSCRIPTIONS_MAX = 16_384;
+/** Limit on the responses to subscribers in one iteration, which then takes milliseconds. */
+const CHANNEL_FLUSH_BYTES_MAX = 16 << 20;
+/** Interval of the probes between members while either has subscribers. They reveal the loss of the last messages. */
+const CHANNEL_TICK_MS = 500;
+/** Number of remote publishers whose last batch is remembered, to keep their messages in order across a failover. */
+const CHANNEL_PUBLISHERS_MAX = 16_384;
 
 interface LocalSubscription extends Backlog {
   /** Increases with each subscription, so peers confirm them in this order. */

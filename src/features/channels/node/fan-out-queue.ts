@@ -2,7 +2,10 @@
  * Spreads deliveries over iterations, in order. One frame can hold thousands of batches, each for thousands of subscriptions,
  * and Raft shares the thread.
  */
-import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_BATCH_OVERHEAD_BYTES, CHANNEL_FLUSH_DELIVERIES_MAX } from "../../../node/limits.ts";
+import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_BATCH_OVERHEAD_BYTES } from "../limits.ts";
+
+/** Limit on the batches added to backlogs in one iteration, which then takes milliseconds. */
+const CHANNEL_FLUSH_DELIVERIES_MAX = 65_536;
 
 export class FanOutQueue {
   readonly #onOverflow: () => void;

@@ -2,11 +2,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { singleKeyInterval } from "../../../core/bytes.ts";
-import { CHANNEL_MESSAGE_BYTES_MAX, CHANNEL_POLL_MS, CHANNEL_RECEIVE_BYTES_MAX } from "../../../core/limits.ts";
+import { CHANNEL_MESSAGE_BYTES_MAX, CHANNEL_RECEIVE_BYTES_MAX } from "../../../core/limits.ts";
 import type { FromNode } from "../../../protocol/messages.ts";
 import type { NodeContext } from "../../../node/context/node-context.ts";
 import { UnreadResponses } from "../../../node/data/unread-responses.ts";
 import { ChannelHub } from "./channel-hub.ts";
+import { CHANNEL_POLL_MS } from "../limits.ts";
 
 const MIB = 1 << 20;
 

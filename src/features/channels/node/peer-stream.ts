@@ -8,7 +8,7 @@
  * Records are cut into frames to fit the window, so that even a large one does not delay Raft's heartbeats.
  */
 import { FlowWindow } from "../../../core/flow-window.ts";
-import { CHANNEL_BATCH_BYTES_MAX, FLOW_WINDOW_BYTES_MIN } from "../../../core/limits.ts";
+import { CHANNEL_BATCH_BYTES_MAX } from "../../../core/limits.ts";
 import {
   decodeChannelFrame,
   decodeRecord,
@@ -17,7 +17,12 @@ import {
   STREAM_RECORD_HEADER_BYTES,
   type StreamRecord,
 } from "./channel-frames.ts";
-import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_SILENT_TICKS_MAX, CHANNEL_WAIT_TICKS, CHANNEL_WINDOW_BYTES_MAX } from "../../../node/limits.ts";
+import { FLOW_WINDOW_BYTES_MIN, CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_WAIT_TICKS } from "../limits.ts";
+
+/** The most that is in flight to a peer, and so the most that a heartbeat waits for if the link suddenly slows down. */
+const CHANNEL_WINDOW_BYTES_MAX = 256 << 10;
+/** After this many silent ticks, subscribers are notified of a gap. It is well beyond a pause for garbage collection. */
+const CHANNEL_SILENT_TICKS_MAX = 6;
 
 export interface PeerStreamHost {
   /** Returns a positive integer that this member has not used before. */

@@ -15,8 +15,9 @@ import { RangeCache } from "../../../client/views/range-cache.ts";
 import { checkNonEmptyString, KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
 import { checkChange, versionAfterPut } from "../../../client/updates/updates.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
-import { COLLECTION_PAGE_ITEMS_DEFAULT } from "../../../client/scope/limits.ts";
 
+/** Default page size of a collection. Each document is validated, so it is about what one screen shows. */
+const COLLECTION_PAGE_ITEMS_DEFAULT = 100;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec", "prefix"]);
 const KNOWN_OP: ReadonlySet<string> = new Set(["lease", "ttlMs", "ignoreLease", "prevKv"]);
 const READ_OPTIONS = ["signal", "timeoutMs", "consistency", "revision", "minRevision", "maxStalenessMs"];

@@ -7,7 +7,12 @@
 import { inspect } from "node:util";
 import type { ValueIssue } from "../../../errors.ts";
 import { isPlainContainer, isSameDocument } from "./document-equality.ts";
-import { UNKNOWN_FIELD_PROBES_MAX } from "../../../client/scope/limits.ts";
+
+/**
+ * Maximum number of validations per update spent probing fields that a schema transform may have
+ * consumed. Each probe validates the whole document.
+ */
+const UNKNOWN_FIELD_PROBES_MAX = 256;
 
 type Path = readonly (string | number)[];
 

@@ -1,7 +1,7 @@
 /** A distribution's key layout (docs/formats.md), and the state that its keys describe. */
 import { decodeText } from "../../../host/text.ts";
 import type { KeyMeta, KeyValue, LeaseId } from "../../../client/kv.ts";
-import { QUEUE_NAME_LENGTH_MAX } from "../../../client/scope/limits.ts";
+import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
 
 export const DISTRIBUTIONS_PREFIX = "__d-engine/distributions/";
 

@@ -5,7 +5,6 @@ import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, I
 import type { CallOptions } from "../../../client/kv.ts";
 import type { LeaseOptions } from "../../../client/lease.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { RESTART_DELAY_MS } from "../../../client/scope/limits.ts";
 import { checkCallback, toLockRequest } from "../../locks/client/lock-request.ts";
 import { toWaitOptions } from "../../locks/client/locks.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
@@ -14,6 +13,7 @@ import type { Scope } from "../../../client/scope/scope.ts";
 import { usageSourcesOf, type UsageSample } from "../../../client/scope/usage.ts";
 import { applyList, ItemSet, toItems } from "./item-set.ts";
 import { ReplicaSession, type ReplicaSettings } from "./replica-session.ts";
+import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "ttlMs",

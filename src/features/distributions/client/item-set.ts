@@ -4,11 +4,15 @@ import { CALL_OPTIONS, checkOptions, describeValue } from "../../../client/valid
 import type { Distribution, DistributionStatus, ItemOwner } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Op } from "../../../client/transaction.ts";
-import { DISTRIBUTION_BATCH_ITEMS_MAX, DISTRIBUTION_ITEMS_MAX } from "../../../client/scope/limits.ts";
 import { checkName } from "../../queues/client/queue-options.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { itemsByReplica } from "./assignment.ts";
 import { DistributionKeys, itemOf } from "./distribution-keys.ts";
+
+/** Maximum number of items. Each replica keeps a copy of their keys, and scans it on every change. */
+const DISTRIBUTION_ITEMS_MAX = 10_000;
+/** Number of items per transaction, which keeps it within etcd's default of 128 operations. */
+const DISTRIBUTION_BATCH_ITEMS_MAX = 60;
 
 export class ItemSet implements Distribution {
   readonly name: string;

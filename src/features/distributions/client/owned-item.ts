@@ -7,10 +7,10 @@ import type { Lease } from "../../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../../client/transaction.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { RunGroup, type RunHolder } from "../../tasks/client/run-group.ts";
-import { OUTAGE_RETRY_DELAY_MS } from "../../../client/scope/limits.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
 /** What the items of one replica share. */
 export interface ItemHost {

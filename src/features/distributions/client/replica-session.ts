@@ -12,7 +12,6 @@ import type { Lease } from "../../../client/lease.ts";
 import type { Txn } from "../../../client/transaction.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { RangeCache } from "../../../client/views/range-cache.ts";
-import { RESTART_DELAY_MS, OUTAGE_RETRY_DELAY_MS } from "../../../client/scope/limits.ts";
 import { Wakeup } from "../../../host/wakeup.ts";
 import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
@@ -22,6 +21,7 @@ import { DistributionKeys, type DistributionState } from "./distribution-keys.ts
 import { RebalanceWindow } from "./rebalance-window.ts";
 import { toBatches } from "./item-set.ts";
 import { OwnedItem, type ItemHost } from "./owned-item.ts";
+import { RESTART_DELAY_MS, OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
 export interface ReplicaSettings extends Pick<ItemHost, "restartDelayMs" | "work" | "report"> {
   readonly name: string;

@@ -10,8 +10,13 @@ import { toGrpcError, withClient } from "../../../cli/client.ts";
 import { type CommandLine, parseInteger } from "../../../cli/command-line.ts";
 import type { ProcessIo } from "../../../cli/command.ts";
 import { EXIT, ExitError, usageError, withAuthHint, type ExitCode } from "../../../cli/exit.ts";
-import { CLI_LEASE_TTL_SECONDS_DEFAULT, LOST_LOCK_CALL_TIMEOUT_MS } from "../../../cli/limits.ts";
+import { CLI_LEASE_TTL_SECONDS_DEFAULT } from "../../../cli/limits.ts";
 
+/**
+ * Timeout for the calls that `lock` and `elect` make after losing the lock. The servers are
+ * probably unreachable by then, so the CLI does not wait for a full --timeout.
+ */
+const LOST_LOCK_CALL_TIMEOUT_MS = 500;
 export const TTL_OPTION: Option = new Option(
   "--ttl <seconds>",
   "Lease TTL: how long after this process dies another can take over. Default: 10",

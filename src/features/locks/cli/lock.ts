@@ -4,9 +4,10 @@ import { printResult, type CliCommand, type ProcessIo, defineCommand } from "../
 import { EXIT, usageError, type ExitCode } from "../../../cli/exit.ts";
 import { holdUntilAborted, TTL_OPTION, withLockHold, type LockHold } from "./holding.ts";
 import { REQUEST_OPTIONS } from "../../../cli/remote.ts";
-import { LOCK_MARGIN_MS_MAX } from "../../../cli/limits.ts";
 import { signalCommand, spawnCommand, describeSpawnError } from "../../../cli/child-command.ts";
 
+/** Largest accepted safety margin of `lock`: a day, beyond which a value is probably a typo. */
+const LOCK_MARGIN_MS_MAX = 86_400_000;
 /** The client considers a lock lost when this fraction of its TTL remains. */
 const MARGIN_SHARE = 0.1;
 

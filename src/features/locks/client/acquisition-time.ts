@@ -3,11 +3,13 @@ import type { LockHolder, LockInfo } from "../../../client/inspection.ts";
 import type { CallOptions, Revision } from "../../../client/kv.ts";
 import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { INSPECT_BLOCKERS_MAX } from "../../../client/scope/limits.ts";
 import { candidateSuffix, departedSuffix, isCandidate } from "./lock-keys.ts";
 import { parseLockValue } from "./lock-values.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
+
+/** Older candidates that are traced through history to find when a holder acquired its lock. */
+const INSPECT_BLOCKERS_MAX = 1_000;
 
 interface Holding {
   readonly lock: LockInfo;

@@ -8,7 +8,6 @@ import { decodeText } from "../../../host/text.ts";
 import type { KeyValue, Revision } from "../../../client/kv.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
-import { OUTAGE_RETRY_DELAY_MS, LOCK_HOLDER_LOOKUP_TIMEOUT_MS, LOCK_OWNER_BYTES_MAX } from "../../../client/scope/limits.ts";
 import { newRecipeLeaseId } from "../../../client/scope/recipe-lease.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import type { Candidate } from "./candidate.ts";
@@ -17,6 +16,13 @@ import { describeRequest, type LockRequest } from "./lock-request.ts";
 import { parseLockValue } from "./lock-values.ts";
 import { enqueue, enqueueWithLease } from "./queue.ts";
 import { checkTurn, waitForTurn } from "./queue-follower.ts";
+import { OUTAGE_RETRY_DELAY_MS, LOCK_OWNER_BYTES_MAX } from "../../../client/limits.ts";
+
+/**
+ * Timeout for looking up the holder after a waiter has timed out. It is short because the lookup
+ * only improves the error message.
+ */
+const LOCK_HOLDER_LOOKUP_TIMEOUT_MS = 1_000;
 
 export interface WaitOptions {
   /** May be Infinity. */

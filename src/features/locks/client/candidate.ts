@@ -11,7 +11,6 @@ import type { WatchBatch } from "../../../client/watch.ts";
 import { withoutStack } from "../../../host/caller-stack.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import type { ObservedLease } from "../../../client/scope/lease-pool.ts";
-import { LOCK_STAMP_DELAY_MS, LOCK_WATCH_DELAY_MS } from "../../../client/scope/limits.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
@@ -19,6 +18,13 @@ import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import { formatStamp } from "./lock-stamp.ts";
 
+/**
+ * A holder starts watching its key after this delay, so that a short hold needs no watch. The watch starts at the
+ * acquisition's revision and therefore misses nothing.
+ */
+export const LOCK_WATCH_DELAY_MS = 10;
+/** How long a lock is held before its holder records when it acquired it. Shorter holds cost no extra write. */
+const LOCK_STAMP_DELAY_MS = 2_000;
 export const KEY_LOST_REASON = "its key was deleted or overwritten, or its lease expired or was revoked";
 const LEASE_LOST_REASON = "its lease was not renewed in time or was revoked";
 const RELEASED_REASON = "released by its holder";

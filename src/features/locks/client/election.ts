@@ -7,12 +7,12 @@ import type { CampaignOptions, Election, Leadership } from "../api.ts";
 import type { WatchEvent } from "../../../client/watch.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
-import { OUTAGE_RETRY_DELAY_MS } from "../../../client/scope/limits.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { isCandidate, readHolder } from "./lock-keys.ts";
 import { HeldLeadership } from "./held-lock.ts";
 import { requireNonEmptyString, toLockRequest } from "./lock-request.ts";
 import { acquire, ACQUIRE_OPTIONS, toWaitOptions } from "./locks.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
 const KNOWN_CAMPAIGN: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, "value"]);
 const KNOWN_LEADER: ReadonlySet<string> = new Set([

@@ -5,7 +5,6 @@ import type { Revision } from "../../../client/kv.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { dateOf } from "../../../host/clock.ts";
 import type { ListedCandidate, ListingItems } from "../../../core/listings.ts";
-import { INSPECT_CANDIDATES_LISTED, INSPECT_CONCURRENT_READS, LOCK_OWNER_BYTES_MAX } from "../../../client/scope/limits.ts";
 import { requireNonEmptyString } from "./lock-request.ts";
 import { parseStamp } from "./lock-stamp.ts";
 import { countHolders, parseLockValue } from "./lock-values.ts";
@@ -14,7 +13,10 @@ import { findAcquisitionTime } from "./acquisition-time.ts";
 import { readRunLogs, toTaskRun, type NamedRunLog, type RunLogPage } from "../../tasks/client/run-logs.ts";
 import { cursorOf, mapInBatches, parseListOptions, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
 import { EngineError } from "../../../errors.ts";
+import { INSPECT_CONCURRENT_READS, LOCK_OWNER_BYTES_MAX } from "../../../client/limits.ts";
 
+/** Holders, and waiters, that are listed for one lock. */
+const INSPECT_CANDIDATES_LISTED = 100;
 const LEASES_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "limit", "cursor"]);
 const RELEASE_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "token"]);
 

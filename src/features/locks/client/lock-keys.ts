@@ -6,8 +6,8 @@
 import type { Primitives } from "../../../client/client.ts";
 import type { KeyMeta, KeyValue, LeaseId, ReadOptions, Revision } from "../../../client/kv.ts";
 import type { WatchEvent } from "../../../client/watch.ts";
-import { LOCK_QUEUE_PAGE_KEYS } from "../../../client/scope/limits.ts";
 import { isNamedAfterLease, STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
+import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
 
 /** Returns the key for a positive lease ID, without leading zeros, as Go formats it. */
 export function formatCandidateKey(name: string, lease: LeaseId): string {

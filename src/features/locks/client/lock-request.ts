@@ -4,11 +4,12 @@ import { processName } from "../../../host/node-process.ts";
 import { checkChoice, checkNumber, describeValue } from "../../../client/validation.ts";
 import type { Value } from "../../../client/kv.ts";
 import type { HoldOptions, LockOptions } from "../api.ts";
-import { LOCK_NAMES_MAX } from "../../../client/scope/limits.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
 import { formatSharedValue } from "./lock-values.ts";
 import type { LockKind } from "../../../client/inspection.ts";
 
+/** Maximum number of names in one lock. Each is a comparison in its holder's transactions, and a watch. */
+const LOCK_NAMES_MAX = 32;
 export const HOLD_OPTIONS: readonly string[] = ["ttlMs", "owner", "maxAppLagMs", "maxHoldMs"];
 
 export interface LockRequest {

@@ -1,12 +1,12 @@
 /** Tests locks under faults, in virtual time. Some titles cite a known pitfall of another library. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { COMMIT_DELAY_MS } from "../../../core/limits.ts";
 import { Engine } from "../../../index.ts";
 import { HEALTHY_LINK } from "../../../testing/simulated/sim-network.ts";
 import { hasErrorCode } from "../../../client/test/error-code.ts";
 import { countQueueKeys, whenAborted, createLatch } from "../../../client/test/wait-helpers.ts";
 import { Replicas } from "../../../client/test/replicas.ts";
+import { COMMIT_DELAY_MS } from "../../../core/raft/replication.ts";
 
 test("acquiring a free lock and releasing it cost one round trip each, and a waiter needs no extra one", async (context) => {
   const sim = await Replicas.open(context);

@@ -9,9 +9,13 @@ import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
 import { checkCallback, HOLD_OPTIONS, toGeneralLockRequest, type LockRequest } from "./lock-request.ts";
-import { LOCK_WAIT_MARGIN_MS } from "../../../client/scope/limits.ts";
 import { inSpan } from "../../../host/tracing.ts";
 
+/**
+ * By default, a waiter waits for the lock's TTL plus this margin, so that it outlasts the lease of
+ * a crashed holder.
+ */
+const LOCK_WAIT_MARGIN_MS = 5_000;
 export const ACQUIRE_OPTIONS: ReadonlySet<string> = new Set([...HOLD_OPTIONS, "signal", "timeoutMs"]);
 const LOCK_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, "mode"]);
 

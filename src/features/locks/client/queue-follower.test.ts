@@ -4,10 +4,11 @@ import type { Client } from "../../../client/client.ts";
 import { hasErrorCode } from "../../../client/test/error-code.ts";
 import { isKey } from "../../../client/validation.ts";
 import type { Engine } from "../../../index.ts";
-import { LOCK_QUEUE_PAGE_KEYS, LOCK_WATCH_DELAY_MS } from "../../../client/scope/limits.ts";
 import { openCluster, until } from "../../queues/test/queue-fixture.ts";
 import { countQueueKeys } from "../../../client/test/wait-helpers.ts";
 import { isCandidate } from "./lock-keys.ts";
+import { LOCK_WATCH_DELAY_MS } from "./candidate.ts";
+import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
 
 const WAITERS = 60;
 

@@ -12,12 +12,13 @@ import { EngineError, fromWire, toWire } from "../../../errors.ts";
 import type { KeyValue, Revision } from "../../../client/kv.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { LOCK_QUEUE_PAGE_KEYS, OUTAGE_RETRY_DELAY_MS } from "../../../client/scope/limits.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { KEY_LOST_REASON, type Candidate } from "./candidate.ts";
 import { candidateSuffix, departedSuffix, isCandidate } from "./lock-keys.ts";
 import { parseLockValue } from "./lock-values.ts";
+import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
 interface Waiter {
   readonly candidate: Candidate;

@@ -3,12 +3,13 @@ import { invalidArgument } from "../../../errors.ts";
 import { checkNumber, checkOptions, optionsOrCallback } from "../../../client/validation.ts";
 import type { Lock, PermitOptions, Semaphore, SemaphoreOptions } from "../api.ts";
 import { withOptions, type CallbackLast } from "../../../client/scope/callback-last.ts";
-import { SEMAPHORE_PERMITS_MAX } from "../../../client/scope/limits.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
 import { requireNonEmptyString, toLockRequest, type LockRequest } from "./lock-request.ts";
 import { formatPermitValue } from "./lock-values.ts";
 import { ACQUIRE_OPTIONS, acquireLock, tryLock, withLock } from "./locks.ts";
 
+/** Maximum permits of a semaphore. An acquisition reads up to this many keys. */
+const SEMAPHORE_PERMITS_MAX = 10_000;
 export const SEMAPHORES_PREFIX = "__d-engine/semaphores/";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["permits"]);

@@ -5,7 +5,9 @@ import { messageOf } from "../../../errors.ts";
 import { EncodedValue } from "../client/job-records.ts";
 import type { CommandLine } from "../../../cli/command-line.ts";
 import { usageError } from "../../../cli/exit.ts";
-import { PRINTED_JSON_DEPTH_MAX } from "../../../cli/limits.ts";
+
+/** Maximum nesting of a job's value that is printed. JSON.stringify() overflows the stack at a few thousand levels. */
+const PRINTED_JSON_DEPTH_MAX = 1_000;
 
 export function queueOf(client: Client, line: CommandLine): Queue {
   return client.queue(line.positional("queue"));

@@ -2,7 +2,6 @@
 import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import type { QueueJob, QueueJobContext } from "../api.ts";
-import { JOB_RESULT_BYTES_MAX } from "../../../core/limits.ts";
 import { parseDurationMs } from "../../../engine/settings/setting.ts";
 import { messageOf } from "../../../errors.ts";
 import { onAbort } from "../../../host/cancellation.ts";
@@ -13,12 +12,17 @@ import { parseInteger } from "../../../cli/command-line.ts";
 import { defineCommand, type CliCommand, type ProcessIo } from "../../../cli/command.ts";
 import { EXIT, usageError } from "../../../cli/exit.ts";
 import { TTL_OPTION } from "../../locks/cli/holding.ts";
-import { CLI_LEASE_TTL_SECONDS_DEFAULT, JOB_KILL_DELAY_MS, JOB_STDERR_TAIL_BYTES } from "../../../cli/limits.ts";
+import { CLI_LEASE_TTL_SECONDS_DEFAULT } from "../../../cli/limits.ts";
 import { escapeControlChars, formatCell } from "../../../cli/output.ts";
 import { REQUEST_OPTIONS } from "../../../cli/remote.ts";
 import { NAMESPACE_OPTION } from "../../../cli/result-command.ts";
 import { queueOf } from "./queue-arguments.ts";
+import { JOB_RESULT_BYTES_MAX } from "../limits.ts";
 
+/** The time between SIGTERM and SIGKILL for a job's program. By default, a lost job may run elsewhere after a second. */
+const JOB_KILL_DELAY_MS = 500;
+/** How much of a failed program's stderr is stored. It fits into the message of a stored error. */
+const JOB_STDERR_TAIL_BYTES = 400;
 /** EX_DATAERR of sysexits.h. */
 const NO_RETRY_STATUS = 65;
 /** In a group of its own, a program is spared the terminal's Ctrl-C, and can be stopped with its descendants. */

@@ -1,6 +1,5 @@
 /** Runs a handler for one claimed job and records the outcome. */
 import { EngineError, invalidArgument, invalidValue, messageOf } from "../../../errors.ts";
-import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../../../core/limits.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { dateOf, withUnrefTimers } from "../../../host/clock.ts";
 import { inSpan } from "../../../host/tracing.ts";
@@ -9,7 +8,6 @@ import type { Claim, RunOutcome, Settlement, SettlementResult } from "./queue-ca
 import type { QueueHandler, QueueJobContext, WorkerStats } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
-import { OUTAGE_RETRY_DELAY_MS, QUEUE_DEFERRAL_BACKOFF, QUEUE_DEFERRALS_MAX } from "../../../client/scope/limits.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { maxSettlementBytes } from "./dispatcher.ts";
@@ -17,7 +15,13 @@ import * as records from "./job-records.ts";
 import { ProgressReporter } from "./progress-reporter.ts";
 import { JOB_DELAY_RANGE, type QueueContext } from "./queue-options.ts";
 import { startProcessSpan } from "./queue-spans.ts";
+import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
+/** The delays before a job that a worker's schema has rejected is offered again. */
+const QUEUE_DEFERRAL_BACKOFF = { delayMs: 1_000, factor: 2, maxDelayMs: 60_000, jitter: 0.25 };
+/** Such a job fails after this many delays, which take about an hour: longer than a rolling deployment. */
+const QUEUE_DEFERRALS_MAX = 72;
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success"]);
 
 const CANCELLATION = Symbol("cancellation");

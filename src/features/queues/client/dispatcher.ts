@@ -3,34 +3,29 @@
  * jobs for the free slots. Few are in flight at a time, so a busy worker batches by itself.
  */
 import { EngineError } from "../../../errors.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { processName } from "../../../host/node-process.ts";
+import { CLAIM_FIXED_BYTES, type Claim, type ExchangeResult, type Settlement, type SettlementResult } from "./queue-calls.ts";
+import type { WorkerStats } from "../api.ts";
+import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
+import { encodeValue } from "./job-records.ts";
+import type { QueueContext } from "./queue-options.ts";
+import { SuspectIsolation } from "./suspect-isolation.ts";
 import {
   QUEUE_CLAIM_BYTES_MAX,
   QUEUE_CLAIM_BYTES_MIN,
   QUEUE_EXCHANGE_JOBS_MAX,
   QUEUE_EXCHANGES_IN_FLIGHT_MAX,
-} from "../../../core/limits.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
-import { processName } from "../../../host/node-process.ts";
-import {
-  CLAIM_FIXED_BYTES,
-  type Claim,
-  type ExchangeResult,
-  type Settlement,
-  type SettlementResult,
-} from "./queue-calls.ts";
-import type { WorkerStats } from "../api.ts";
-import {
-  QUEUE_PIPELINE_CONCURRENCY_MIN,
-  QUEUE_REQUEST_MARGIN_BYTES,
-  QUEUE_SETTLEMENT_BYTES_MAX,
   QUEUE_WAIT_MS,
   WORKER_OWNER_LENGTH_MAX,
-} from "../../../client/scope/limits.ts";
-import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
-import { encodeValue } from "./job-records.ts";
-import type { QueueContext } from "./queue-options.ts";
-import { SuspectIsolation } from "./suspect-isolation.ts";
+} from "../limits.ts";
 
+/** From this concurrency on, a worker pipelines its exchanges. Smaller batches would gain less than their extra syncs cost. */
+export const QUEUE_PIPELINE_CONCURRENCY_MIN = 32;
+/** Maximum size of the results and errors in one exchange, unless a single job's are larger. */
+const QUEUE_SETTLEMENT_BYTES_MAX = 256 << 10;
+/** The part of `limits.maxRequestBytes` that is left for the queue's prefix and the headers of an exchange. */
+const QUEUE_REQUEST_MARGIN_BYTES = 4_096;
 /** The size of a settlement without its byte arrays. */
 const SETTLEMENT_FIXED_BYTES = 29;
 

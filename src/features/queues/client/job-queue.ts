@@ -2,7 +2,6 @@
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { crc32 } from "../../../core/checksum.ts";
-import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../../../core/limits.ts";
 import { inSpan } from "../../../host/tracing.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
@@ -31,7 +30,6 @@ import type { Recurrence } from "../../tasks/api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
 import { withOptions, type CallbackLast } from "../../../client/scope/callback-last.ts";
-import { QUEUE_NAME_LENGTH_MAX } from "../../../client/scope/limits.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/scope/recurrence.ts";
 import { encodeValue, toJobInfo } from "./job-records.ts";
@@ -51,6 +49,8 @@ import {
 import { readQueuePage, toGroupInfo, toJobScheduleInfo, toWorkerInfo } from "./queue-pages.ts";
 import { startSendSpan } from "./queue-spans.ts";
 import { Worker } from "./worker.ts";
+import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../limits.ts";
+import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
 const KNOWN_REMOVE: ReadonlySet<string> = new Set(["state", ...CALL_OPTIONS]);

@@ -11,9 +11,11 @@ import { decodeJson, decodeText } from "../../../host/text.ts";
 import type { SchemaResult } from "../../collections/api.ts";
 import { CANCELING, decodeErrors, listOf, STATES_OF_LISTS, type FoundJob } from "./queue-calls.ts";
 import type { Backoff, JobError, JobInfo, JobPolicy } from "../api.ts";
-import { QUEUE_BACKOFF_DEFAULT } from "../../../client/scope/limits.ts";
 import { parseStoredError, stackOf, toStoredError } from "../../../client/supervision/error-serializer.ts";
 import { checkPolicy, KEY_GROUP_SEPARATOR } from "./queue-options.ts";
+
+/** The jitter keeps jobs that failed together from being retried together. */
+const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_600_000, jitter: 0.25 };
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
   /** The W3C trace context of the producer. */

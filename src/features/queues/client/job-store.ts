@@ -1,15 +1,14 @@
 /** Lists stored jobs, and changes them in bulk. See the Queue interface. */
 import { EngineError } from "../../../errors.ts";
-import { JOB_PAGE_JOBS_MAX } from "../../../core/limits.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import { invalidCursor } from "../../../client/cursor.ts";
 import { listOf, STATES_OF_LISTS, type JobPosition, type QueueCommand } from "./queue-calls.ts";
 import type { BulkOptions, JobInfo, JobPage, JobState, ListJobsOptions } from "../api.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
-import { QUEUE_LIST_JOBS_DEFAULT } from "../../../client/scope/limits.ts";
 import { checkCallback } from "../../locks/client/lock-request.ts";
 import { toJobInfo } from "./job-records.ts";
 import { checkName, type QueueContext } from "./queue-options.ts";
+import { JOB_PAGE_JOBS_MAX, QUEUE_LIST_JOBS_DEFAULT } from "../limits.ts";
 
 export const JOB_STATES: readonly JobState[] = [...new Set(STATES_OF_LISTS)];
 

@@ -6,11 +6,12 @@ import { CANCELING, listOf, type FoundJob } from "./queue-calls.ts";
 import type { JobInfo } from "../api.ts";
 import { describeStoredError } from "../../../client/stored-error.ts";
 import { CALL_OPTIONS, checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
-import { OUTAGE_RETRY_DELAY_MS, QUEUE_WAIT_MS } from "../../../client/scope/limits.ts";
 import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
 import { toJobInfo } from "./job-records.ts";
 import { toJobId } from "./job-store.ts";
 import type { QueueContext } from "./queue-options.ts";
+import { QUEUE_WAIT_MS } from "../limits.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
 export async function waitForResult(queue: QueueContext, id: string, options: CallOptions): Promise<unknown> {
   checkOptions(options, CALL_OPTIONS, "options");

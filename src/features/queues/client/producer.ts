@@ -1,6 +1,5 @@
 /** Validates new jobs and adds them. */
 import { EngineError, invalidArgument, invalidValue, messageOf, withOverallTimeout } from "../../../errors.ts";
-import { JOB_PAYLOAD_BYTES_MAX } from "../../../core/limits.ts";
 import { randomId } from "../../../host/random.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { CallOptions } from "../../../client/kv.ts";
@@ -9,11 +8,17 @@ import type { SchemaResult } from "../../collections/api.ts";
 import type { JobTemplate, NewJob, QueueCommand } from "./queue-calls.ts";
 import type { AddOptions, JobPolicy } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
-import { QUEUE_ATTEMPTS_DEFAULT, QUEUE_BULK, QUEUE_STALLS_MAX_DEFAULT } from "../../../client/scope/limits.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
 import { decodeValue, encodeOptions, encodeValue, issuesOf, NO_BYTES, type JobOptions } from "./job-records.ts";
 import { checkAddOptions, checkNotNamed, KNOWN_ADD, toKeyArguments, type QueueContext } from "./queue-options.ts";
+import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
 
+/** Default number of attempts, enough to outlast a brief failure of a dependency. */
+const QUEUE_ATTEMPTS_DEFAULT = 3;
+/** Default number of requeues after worker deaths. It exceeds 1 because replicas are killed for reasons other than their jobs. */
+const QUEUE_STALLS_MAX_DEFAULT = 3;
+/** Limits on the jobs that addBulk() has in flight. */
+const QUEUE_BULK = { maxJobs: 1_000, maxBytes: 1_048_576 };
 /** Counts are stored as u32, and no job reaches more. */
 const COUNT_MAX = 0xffff_ffff;
 

@@ -1,28 +1,19 @@
 /** Validates the options of queues, jobs and workers, and applies defaults. All functions throw INVALID_ARGUMENT. */
 import { invalidArgument } from "../../../errors.ts";
-import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX, OWNER_KEY_BYTES_MAX } from "../../../core/limits.ts";
+import { OWNER_KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions, describeValue } from "../../../client/validation.ts";
 import type { DocumentSchema } from "../../collections/api.ts";
-import {
-  DEFAULT_SETTINGS,
-  KEY_MODES,
-  type QueueAddress,
-  type QueueCalls,
-  type StoredSettings,
-} from "./queue-calls.ts";
-import type {
-  AddOptions,
-  JobPolicy,
-  JobRateLimit,
-  QueueOptions,
-  QueueSettings,
-  Retention,
-  WorkOptions,
-} from "../api.ts";
-import { DEBOUNCE_WAIT_FACTOR_DEFAULT, QUEUE_CONCURRENCY_MAX, QUEUE_NAME_LENGTH_MAX } from "../../../client/scope/limits.ts";
+import { DEFAULT_SETTINGS, KEY_MODES, type QueueAddress, type QueueCalls, type StoredSettings } from "./queue-calls.ts";
+import type { AddOptions, JobPolicy, JobRateLimit, QueueOptions, QueueSettings, Retention, WorkOptions } from "../api.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
+import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
 
+/** A debounced job waits at most this many times its delay by default, so that steady adds cannot keep it from running. */
+const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
+/** Upper limit of a worker's `concurrency`. */
+const QUEUE_CONCURRENCY_MAX = 100_000;
 export const QUEUES_PREFIX = "__d-engine/queues/";
 
 const KNOWN_SETTINGS: ReadonlySet<string> = new Set([

@@ -1,6 +1,6 @@
 /** Lists a queue's groups, schedules and workers. See the Queue interface. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { JOB_ID_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../../../core/limits.ts";
+import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { parseTimetableOrEmpty, type StoredTimetable } from "../../../host/timetable.ts";
@@ -9,9 +9,9 @@ import { invalidCursor } from "../../../client/cursor.ts";
 import type { QueueListingItems } from "./queue-calls.ts";
 import type { GroupInfo, JobScheduleInfo, WorkerInfo } from "../api.ts";
 import { CALL_OPTIONS, checkNumber, checkOptions } from "../../../client/validation.ts";
-import { QUEUE_LIST_JOBS_DEFAULT } from "../../../client/scope/limits.ts";
 import { decodeName, decodeValue } from "./job-records.ts";
 import type { QueueContext } from "./queue-options.ts";
+import { JOB_PAGE_JOBS_MAX, QUEUE_LIST_JOBS_DEFAULT } from "../limits.ts";
 
 export async function readQueuePage<Kind extends keyof QueueListingItems>(
   queue: QueueContext,

@@ -9,8 +9,15 @@
  * turns, and a suspect that has no stall left keeps the turn until it ends.
  */
 import type { Claim } from "./queue-calls.ts";
-import { QUEUE_ISOLATION_MS, QUEUE_ISOLATION_POLL_MS } from "../../../client/scope/limits.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
+
+/**
+ * How long a worker claims nothing else so that a suspect can run alone: once for its running jobs to end, and once more
+ * for the suspect. The limit keeps long jobs from stopping the queue.
+ */
+const QUEUE_ISOLATION_MS = 30_000;
+/** Interval at which a worker checks whether another worker of its client has finished with a suspect. */
+const QUEUE_ISOLATION_POLL_MS = 1_000;
 
 /** Which worker of each client has the turn. */
 const turns = new WeakMap<RecipeHost, SuspectIsolation>();

@@ -1,19 +1,21 @@
 /** A worker session, which lasts as long as one lease. The lease owns the session's claims. */
 import { EngineError } from "../../../errors.ts";
 import { assert } from "../../../core/assert.ts";
-import { QUEUE_EXCHANGE_JOBS_MAX } from "../../../core/limits.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import type { Clock } from "../../../host/clock.ts";
 import { Wakeup } from "../../../host/wakeup.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Claim, Settlement, SettlementResult } from "./queue-calls.ts";
 import type { WorkerStats } from "../api.ts";
-import { QUEUE_START_SLICE_MS, QUEUE_WAIT_MS } from "../../../client/scope/limits.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { Attempt, type AttemptSession, type AttemptWorker } from "./attempt.ts";
 import { Dispatcher, type DispatcherHost } from "./dispatcher.ts";
 import type { QueueContext } from "./queue-options.ts";
+import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_WAIT_MS } from "../limits.ts";
+
+/** A worker returns to the event loop after starting handlers for this long, so that finished jobs are recorded. */
+const QUEUE_START_SLICE_MS = 20;
 
 export interface SessionHost extends AttemptWorker, Pick<Supervisor, "repeat"> {
   readonly concurrency: number;

@@ -1,8 +1,7 @@
 /** Runs one worker session after another until it is closed. See the QueueWorker interface. */
 import type { QueueHandler, QueueWorker, WorkerStats, WorkOptions } from "../api.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { ABORT_WAIT_MS } from "../../../client/limits.ts";
-import { QUEUE_METRICS_QUEUES_MAX } from "../../../client/scope/limits.ts";
+import { ABORT_WAIT_MS, QUEUE_METRICS_QUEUES_MAX } from "../../../client/limits.ts";
 import { checkCallback } from "../../locks/client/lock-request.ts";
 import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";

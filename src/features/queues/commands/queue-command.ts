@@ -24,24 +24,7 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
-import {
-  JOB_DELAY_MS_MAX,
-  JOB_ERROR_BYTES_MAX,
-  JOB_ID_BYTES_MAX,
-  JOB_KEY_BYTES_MAX,
-  JOB_OPTIONS_BYTES_MAX,
-  JOB_PAYLOAD_BYTES_MAX,
-  JOB_PRIORITY_MAX,
-  JOB_PROGRESS_BYTES_MAX,
-  JOB_RESULT_BYTES_MAX,
-  QUEUE_CLAIM_BYTES_MAX,
-  QUEUE_CLAIM_BYTES_MIN,
-  QUEUE_EXCHANGE_JOBS_MAX,
-  SCHEDULE_NAME_BYTES_MAX,
-  SCHEDULE_PAYLOAD_BYTES_MAX,
-  SCHEDULE_TIMETABLE_BYTES_MAX,
-  WORKER_INFO_BYTES_MAX,
-} from "../../../core/limits.ts";
+import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import {
   readGroupLimits,
@@ -51,7 +34,25 @@ import {
   type GroupLimits,
   type StoredSettings,
 } from "./queue-settings.ts";
+import {
+  JOB_DELAY_MS_MAX,
+  JOB_ERROR_BYTES_MAX,
+  JOB_KEY_BYTES_MAX,
+  JOB_OPTIONS_BYTES_MAX,
+  JOB_PAYLOAD_BYTES_MAX,
+  JOB_PRIORITY_MAX,
+  JOB_PROGRESS_BYTES_MAX,
+  JOB_RESULT_BYTES_MAX,
+  QUEUE_CLAIM_BYTES_MAX,
+  QUEUE_CLAIM_BYTES_MIN,
+  QUEUE_EXCHANGE_JOBS_MAX,
+  SCHEDULE_PAYLOAD_BYTES_MAX,
+  SCHEDULE_TIMETABLE_BYTES_MAX,
+  WORKER_INFO_BYTES_MAX,
+} from "../limits.ts";
 
+/** A job's ID is the name of its schedule followed by an at sign and a time. Replicated. */
+const SCHEDULE_NAME_BYTES_MAX = JOB_ID_BYTES_MAX - 32;
 /** A mode's position is the first byte of the names of its deduplication keys. */
 export const KEY_MODES = ["unique", "throttle", "debounce"] as const;
 export type KeyMode = (typeof KEY_MODES)[number];

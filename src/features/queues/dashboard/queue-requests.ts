@@ -6,11 +6,23 @@ import { describeStoredError } from "../../../client/stored-error.ts";
 import { checkChoice } from "../../../client/validation.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { encodeText } from "../../../host/text.ts";
-import { QUEUE_NAME_LENGTH_MAX } from "../../../client/scope/limits.ts";
 import * as limits from "../../../dashboard/limits.ts";
 import type { FailureGroup, JobAction, JobFilter, JobScan, JobSummary, QueueName } from "../../../dashboard/protocol.ts";
-import { encodeBase64, staleViewError, type CallParams, type DashboardHandlers, type HandlerContext } from "../../../dashboard/calls/handler.ts";
+import {
+  encodeBase64,
+  staleViewError,
+  type CallParams,
+  type DashboardHandlers,
+  type HandlerContext,
+} from "../../../dashboard/calls/handler.ts";
+import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
 
+/** Jobs in one page, and in the preview of a bulk action. A search stops once it has at least as many. */
+export const DASHBOARD_PAGE_JOBS = 20;
+/** Pages of DASHBOARD_PAGE_ROWS jobs that one call examines. That covers the failed jobs that a queue retains by default. */
+export const DASHBOARD_SCAN_PAGES_MAX = 50;
+/** Characters of an error by which failures are grouped. */
+const DASHBOARD_ERROR_PATTERN_LENGTH_MAX = 200;
 /** A multiple of three, so that fingerprints can be concatenated in base64. */
 const FINGERPRINT_BYTES = 12;
 
@@ -30,10 +42,10 @@ export const QUEUE_READS: DashboardHandlers<
     const queue = queueOf(params, context);
     const { state, text, isMatch, isFiltered } = readFilter(params);
     const jobs: JobSummary[] = [];
-    const options = { ...pageOf(params, context), state, ...(!isFiltered && { limit: limits.DASHBOARD_PAGE_JOBS }) };
+    const options = { ...pageOf(params, context), state, ...(!isFiltered && { limit: DASHBOARD_PAGE_JOBS }) };
     const scan = await scanJobs(queue, options, (page) => {
       jobs.push(...page.filter(isMatch).map(toJobSummary));
-      return !isFiltered || jobs.length >= limits.DASHBOARD_PAGE_JOBS;
+      return !isFiltered || jobs.length >= DASHBOARD_PAGE_JOBS;
     });
     const exact = text && text.length <= QUEUE_NAME_LENGTH_MAX ? await queue.get(text, { signal: context.signal }) : undefined;
     return { ...scan, jobs, exact: exact && toJobSummary(exact) };
@@ -71,7 +83,7 @@ export const QUEUE_READS: DashboardHandlers<
     const fingerprints: string[] = [];
     const scan = await scanJobs(queueOf(params, context), { ...pageOf(params, context), state }, (page) => {
       for (const job of page.filter(isMatch))
-        if (fingerprints.push(fingerprintOf(job)) <= limits.DASHBOARD_PAGE_JOBS) sample.push(toJobSummary(job));
+        if (fingerprints.push(fingerprintOf(job)) <= DASHBOARD_PAGE_JOBS) sample.push(toJobSummary(job));
       return false;
     });
     return { ...scan, count: fingerprints.length, sample, selection: fingerprints.join("") };
@@ -126,13 +138,13 @@ export const QUEUE_WRITES: DashboardHandlers<
   async changeJobs(params, context) {
     const [queue, action, state] = [queueOf(params, context), readAction(params), params.text("state") as JobState];
     const selection = Buffer.from(params.base64("selection"));
-    const maxBytes = FINGERPRINT_BYTES * limits.DASHBOARD_SCAN_PAGES_MAX * limits.DASHBOARD_PAGE_ROWS;
+    const maxBytes = FINGERPRINT_BYTES * DASHBOARD_SCAN_PAGES_MAX * limits.DASHBOARD_PAGE_ROWS;
     const selected = new Set<string>();
     for (let at = 0; at < Math.min(selection.length, maxBytes); at += FINGERPRINT_BYTES)
       selected.add(selection.toString("base64", at, at + FINGERPRINT_BYTES));
     const ids: string[] = [];
     // Jobs that have arrived since the preview come first, so this scan may have to go further.
-    const options = { ...pageOf(params, context), state, maxPages: 2 * limits.DASHBOARD_SCAN_PAGES_MAX };
+    const options = { ...pageOf(params, context), state, maxPages: 2 * DASHBOARD_SCAN_PAGES_MAX };
     await scanJobs(queue, options, (page) => {
       for (const job of page) if (selected.delete(fingerprintOf(job))) ids.push(job.id);
       return selected.size === 0;
@@ -172,7 +184,7 @@ async function scanJobs(
   scan: PageOptions & { state: JobState | undefined; maxPages?: number },
   visit: (page: readonly JobInfo[]) => boolean,
 ): Promise<JobScan> {
-  const { maxPages = limits.DASHBOARD_SCAN_PAGES_MAX, ...options } = scan;
+  const { maxPages = DASHBOARD_SCAN_PAGES_MAX, ...options } = scan;
   let [examined, cursor] = [0, options.cursor];
   for (let pages = 0; pages < maxPages; pages++) {
     const page = await queue.list({ ...options, order: "newest", cursor });
@@ -212,7 +224,7 @@ function applyAction(queue: Queue, action: JobAction, job: Pick<JobInfo, "id" | 
 function errorPatternOf({ id, errors }: JobInfo): string {
   return describeStoredError(errors.at(-1))
     .replaceAll(/[\w@]+(?:[.:+-][\w@]+)*/g, (word) => (word === id || /[\d@]/.test(word) ? "*" : word))
-    .slice(0, limits.DASHBOARD_ERROR_PATTERN_LENGTH_MAX)
+    .slice(0, DASHBOARD_ERROR_PATTERN_LENGTH_MAX)
     .replace(/\p{Surrogate}/gu, "\uFFFD");
 }
 

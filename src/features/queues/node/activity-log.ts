@@ -3,7 +3,11 @@
  * not replicated, and start again with the entries that a member replays.
  */
 import type { RunCounts } from "../state/queue-store.ts";
-import { ACTIVITY_INTERVAL_MS, ACTIVITY_INTERVALS_MAX, ACTIVITY_QUEUES_MAX } from "../../../node/limits.ts";
+
+/** A member counts the runs of the most recently active queues, for the last hour of their activity. That takes up to 5 MB. */
+const ACTIVITY_INTERVAL_MS = 10_000;
+const ACTIVITY_INTERVALS_MAX = 360;
+const ACTIVITY_QUEUES_MAX = 200;
 
 export interface ActivityInterval extends RunCounts {
   readonly startedAt: number;

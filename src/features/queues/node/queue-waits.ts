@@ -12,8 +12,15 @@ import { READY, SUSPECT, type JobRecord } from "../state/queue-records.ts";
 import type { RunCounts, QueueListener } from "../state/queue-store.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
-import { LOOKUP_WAIT_SCAN_MS, WORKER_WAKE_MS } from "../../../node/limits.ts";
 import { ActivityLog } from "./activity-log.ts";
+
+/** Minimum interval between two scans for waits that have ended. */
+const LOOKUP_WAIT_SCAN_MS = 250;
+/**
+ * How long a woken worker has to claim its jobs before the next one is woken too. It exceeds normal commit latency, and
+ * is the delay that a hung worker adds.
+ */
+const WORKER_WAKE_MS = 100;
 
 export interface QueueWait {
   readonly call: Call<"lookup">;

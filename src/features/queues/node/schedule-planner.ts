@@ -9,7 +9,12 @@ import { dateOf, type Clock } from "../../../host/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { occurrenceToRun, parseTimetableOrEmpty, toMisfirePolicy, type StoredTimetable } from "../../../host/timetable.ts";
 import type { StateBatch } from "../../../node/context/replicated-state.ts";
-import { SCHEDULE_PLANNING_MS_MAX, SCHEDULE_REPLAN_MS, SCHEDULE_STEPS_MAX } from "../../../node/limits.ts";
+
+/** Limits on the stored schedules that a leader advances with one entry. Parsing a cron expression takes up to a millisecond. */
+const SCHEDULE_STEPS_MAX = 128;
+const SCHEDULE_PLANNING_MS_MAX = 2;
+/** When a leader tries again to parse a timetable that it does not understand, as a later leader may. */
+const SCHEDULE_REPLAN_MS = 600_000;
 
 /** Returns the lease clock reading at which a schedule is next due, or Infinity. */
 export function schedulesDueAt({ unversioned, queues: { store } }: KvMachine): number {

@@ -7,7 +7,9 @@
 import { invalidArgument } from "../../../errors.ts";
 import { checkChoice, checkFlag, checkNumber, describeValue } from "../../../client/validation.ts";
 import { checkName } from "../client/queue-options.ts";
-import { QUEUE_API_JSON_DEPTH_MAX } from "../../../server/limits.ts";
+
+/** Maximum nesting of JSON in a request. Parsing deeper values is slow, and JSON.stringify() overflows the stack on them. */
+const QUEUE_API_JSON_DEPTH_MAX = 1_000;
 
 export interface Schema {
   /** Undefined for any JSON value. */

@@ -1,16 +1,27 @@
 /** The operations on queues and rate limiters. Their fields match wire/proto/d_engine_queues.proto, which a test checks. */
+import { JOB_STATES } from "../client/job-store.ts";
+import type { SERVICES } from "../../../wire/schema/tables.ts";
+import type { Schema } from "./api-schema.ts";
 import {
   JOB_DELAY_MS_MAX,
   JOB_PAYLOAD_BYTES_MAX,
   JOB_PRIORITY_MAX,
   JOB_PROGRESS_BYTES_MAX,
   JOB_RESULT_BYTES_MAX,
-} from "../../../core/limits.ts";
-import { QUEUE_NAME_LENGTH_MAX, QUEUE_WAIT_MS, WORKER_OWNER_LENGTH_MAX } from "../../../client/scope/limits.ts";
-import { JOB_STATES } from "../client/job-store.ts";
-import type { SERVICES } from "../../../wire/schema/tables.ts";
-import { CLAIM_TTL_MS, CLAIM_WAIT_MS_MAX, QUEUE_API_TEXT_LENGTH_MAX } from "../../../server/limits.ts";
-import type { Schema } from "./api-schema.ts";
+  QUEUE_WAIT_MS,
+  WORKER_OWNER_LENGTH_MAX,
+} from "../limits.ts";
+import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
+
+/** The longest poll for a job. Proxies commonly close a connection that has been idle for a minute. */
+const CLAIM_WAIT_MS_MAX = 55_000;
+/**
+ * The TTL of a claim. The default lets short jobs do without heartbeats. The maximum limits how long a job waits after
+ * its worker has died.
+ */
+const CLAIM_TTL_MS = { min: 1_000, default: 30_000, max: 3_600_000 };
+/** Maximum length of a rate limiter's key, and of an error's message or stack trace, of which only the start is stored. */
+const QUEUE_API_TEXT_LENGTH_MAX = 65_536;
 
 export type OperationName = keyof (typeof SERVICES)["d_engine.queues.Queues"] | "Consume";
 

@@ -3,7 +3,7 @@
  * requests need, so any member can serve them. If a response is lost, the lease expires and the job is requeued.
  */
 import { mapKey } from "../../../core/bytes.ts";
-import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, QUEUE_CLAIM_BYTES_MAX } from "../../../core/limits.ts";
+import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
@@ -15,7 +15,12 @@ import type { Claim, Settlement, SettlementResult } from "../client/queue-calls.
 import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
 import * as records from "../client/job-records.ts";
 import type { QueueContext } from "../client/queue-options.ts";
-import { CLAIM_TRIES_MAX, SUSPECT_QUEUES_MAX } from "../../../server/limits.ts";
+import { JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
+
+/** How many times in a row a poll tries to claim, if it loses races or finds jobs that must fail, before it checks its deadline. */
+const CLAIM_TRIES_MAX = 8;
+/** Maximum number of queues that a thread remembers as having suspects. Forgetting one delays its suspects by one claim. */
+const SUSPECT_QUEUES_MAX = 1_000;
 
 export interface ClaimOptions {
   readonly waitMs: number;

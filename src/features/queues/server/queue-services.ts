@@ -19,10 +19,12 @@ import type { Rule } from "../../../server/auth/rule.ts";
 import { toWireError } from "../../../server/grpc/etcd-errors.ts";
 import type { ServiceHandlers } from "../../../server/grpc/handlers.ts";
 import type { ServiceContext } from "../../../server/grpc/service-context.ts";
-import { CLAIM_POLL_BYTES } from "../../../server/limits.ts";
 import { readRequest, toMessage, type Fields } from "./api-schema.ts";
 import { OPERATIONS, type OperationName } from "./api-table.ts";
 import { ClaimPolls, heartbeat, parseHandle, settle, toFailure, toJsonField, type ClaimOptions } from "./claims.ts";
+
+/** The memory charged for a poll: its call, its client and its names. */
+const CLAIM_POLL_BYTES = 16_384;
 
 type Recipes = Pick<Client, "queue" | "rateLimiter">;
 /** The fields of all requests. A handler reads only those that its schema requires or allows. */

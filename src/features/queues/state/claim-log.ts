@@ -2,13 +2,15 @@
  * Enforces the rate limit of a queue or a group with a sliding log of its claims. Claims that are close in time share a
  * bucket, which expires with the last of them. That bounds the log, and errs only toward fewer claims.
  */
-import { CLAIM_LOG_BUCKETS_MAX } from "../../../core/limits.ts";
 import { leaseDeadline } from "../../../core/kv/state/lease-table.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { decodeClaimLog, encodeClaimLog, TAG_CLAIM_LOG, type ClaimBucket } from "./queue-records.ts";
 import type { RateSettings } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+
+/** Buckets per window of a queue's rate limit. Merging claims costs at most one bucket's share of the rate. Replicated. */
+const CLAIM_LOG_BUCKETS_MAX = 64;
 
 /** Adds claims to a log that has no expired buckets. */
 export function appendClaims(buckets: ClaimBucket[], claims: number, rateWindowMs: number, nowMs: number): void {

@@ -10,12 +10,13 @@
  */
 import type { ByteReader } from "../../../core/byte-reader.ts";
 import { equalBytes } from "../../../core/bytes.ts";
-import { JOB_ID_BYTES_MAX, QUEUE_UPKEEP_STEP_JOBS } from "../../../core/limits.ts";
+import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { HEADER_BYTES, openRecord, recordKey, TYPE_QUEUE_METADATA } from "../../../core/kv/unversioned/record-format.ts";
 import { KEY_MODES, type KeyMode } from "../commands/queue-command.ts";
 import { beginPlain, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
 
 /** The size of a key's value without its IDs. */
 export const DEDUPLICATION_KEY_BYTES: number = HEADER_BYTES + 2 * 4;

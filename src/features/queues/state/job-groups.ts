@@ -10,13 +10,19 @@
  */
 import type { ByteReader } from "../../../core/byte-reader.ts";
 import { isCount } from "../../../core/count.ts";
-import { QUEUE_UPKEEP_STEP_JOBS } from "../../../core/limits.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { HEADER_BYTES, openRecord, recordKey, TYPE_QUEUE_METADATA, WINDOW_TIMERS } from "../../../core/kv/unversioned/record-format.ts";
+import {
+  HEADER_BYTES,
+  openRecord,
+  recordKey,
+  TYPE_QUEUE_METADATA,
+  WINDOW_TIMERS,
+} from "../../../core/kv/unversioned/record-format.ts";
 import { adaptBuckets, appendClaims, countClaims } from "./claim-log.ts";
 import * as records from "./queue-records.ts";
 import { readGroupLimits, writeGroupLimits, type GroupLimits } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
 
 /** The size of a group's value with one bucket. */
 export const GROUP_BYTES: number = HEADER_BYTES + 4 + 8 * 8;

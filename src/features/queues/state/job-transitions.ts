@@ -3,7 +3,6 @@
  * in the same step, so that neither a slot nor a key can leak.
  */
 import { equalBytes } from "../../../core/bytes.ts";
-import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../../../core/limits.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { DeduplicationKeys, modeOf } from "./deduplication-keys.ts";
@@ -12,6 +11,7 @@ import type { NewJob } from "../commands/queue-command.ts";
 import * as records from "./queue-records.ts";
 import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
 
 const EMPTY = new Uint8Array(0);
 

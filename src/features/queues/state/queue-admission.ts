@@ -4,7 +4,6 @@
  * Only what creates a record can be rejected for lack of space. Claims and settlements are always admitted, so that a full
  * store can be drained. They drop what does not fit instead.
  */
-import { ENTRY_SUPERSEDED_BYTES_MAX, JOB_INLINE_PAYLOAD_BYTES_MAX, QUEUE_WORKERS_GUARANTEED } from "../../../core/limits.ts";
 import type { LimitExcess, RejectionCode } from "../../../core/kv/rejections.ts";
 import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
 import { HEADER_BYTES, recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
@@ -16,6 +15,16 @@ import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { SCHEDULE_BYTES, type StoredSchedules } from "./stored-schedules.ts";
+import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
+
+/**
+ * An entry claims no further job once it has superseded this many bytes of records, which stay in memory until it ends. It
+ * also rejects reports of progress and administrative commands once it has written as much. Otherwise, short commands that
+ * claim and release the same large jobs could exhaust the memory./ Replicated.
+ */
+export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
+/** An existing queue admits this many workers even if the store is full, so that it can be drained. Replicated. */
+const QUEUE_WORKERS_GUARANTEED = 64;
 
 export interface QueueRejection {
   readonly code: RejectionCode;

@@ -1,7 +1,6 @@
 /** Pages of a queue's groups, schedules and workers, as JSON. Bytes are strings with one character each, and null is Infinity. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { crc32 } from "../../../core/checksum.ts";
-import { JOB_PAGE_BYTES_MAX } from "../../../core/limits.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { LIVE_WORKERS } from "../../../core/kv/unversioned/record-format.ts";
 import { limitsOf } from "./job-groups.ts";
@@ -10,6 +9,7 @@ import type { QueueMachine } from "./queue-machine.ts";
 import * as records from "./queue-records.ts";
 import type { StoredQueue } from "./queue-store.ts";
 import { decodeDefinition, decodeSchedule, type SkipReason } from "./stored-schedules.ts";
+import { JOB_PAGE_BYTES_MAX } from "../limits.ts";
 
 export interface QueueListingItems {
   readonly groups: {

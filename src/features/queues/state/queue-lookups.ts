@@ -8,19 +8,19 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
-import {
-  CANCELED_RUNS_REPORTED_MAX,
-  JOB_ID_BYTES_MAX,
-  JOB_PAGE_BYTES_MAX,
-  JOB_PAGE_JOBS_MAX,
-  OLDEST_JOB_SEEKS_MAX,
-} from "../../../core/limits.ts";
+import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import type { JobCounts } from "../../../core/listings.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import * as records from "./queue-records.ts";
 import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
+
+/** The number of priorities, and of groups, that are searched for the oldest waiting job. Not replicated. */
+const OLDEST_JOB_SEEKS_MAX = 200;
+/** Maximum number of canceled runs in the report to one worker. It exceeds what a worker of the highest concurrency has. Not replicated. */
+const CANCELED_RUNS_REPORTED_MAX = 20_000;
 
 /** One of a queue's lists, with the rank and the tiebreak of a job in it. */
 export type JobPosition = readonly [list: number, rank: number, tiebreak: number];

@@ -2,13 +2,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import {
-  ENTRY_SUPERSEDED_BYTES_MAX,
-  JOB_ERROR_BYTES_MAX,
-  JOB_ERRORS_MAX,
-  QUEUE_CLAIM_BYTES_MAX,
-  UPKEEP_WRITES_MAX,
-} from "../../../core/limits.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
@@ -19,6 +12,10 @@ import { countJobs } from "./queue-lookups.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import { addCommand, registerCommand } from "../test/queue-commands.ts";
 import { restoreEdited } from "../test/queue-fuzzer.ts";
+import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
+import { JOB_ERROR_BYTES_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
+import { ENTRY_SUPERSEDED_BYTES_MAX } from "./queue-admission.ts";
+import { JOB_ERRORS_MAX } from "./queue-records.ts";
 
 const PREFIX = "q/";
 const LEASE = "0000000000000001";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
-import { QUEUE_EXCHANGE_JOBS_MAX, QUOTA_SHARES, UPKEEP_WRITES_MAX } from "../../../core/limits.ts";
+import { QUOTA_SHARES } from "../../../core/limits.ts";
 import type { JobCounts } from "../../../core/listings.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { ResultReader } from "../../../core/kv/results/result.ts";
@@ -11,6 +11,8 @@ import { packQueueCommand, type QueueCommand } from "../commands/queue-command.t
 import { countJobs } from "./queue-lookups.ts";
 import { addCommand, exchangeCommand, registerCommand, settlementOf } from "../test/queue-commands.ts";
 import { simulate } from "../test/queue-simulation.ts";
+import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
+import { QUEUE_EXCHANGE_JOBS_MAX } from "../limits.ts";
 
 const MIB = 1 << 20;
 const leaseOf = (number: number): string => number.toString(16).padStart(16, "0");

@@ -1,11 +1,5 @@
 /** Applies the commands of queues (queue-command.ts). One that has passed its checks (queue-admission.ts) cannot fail. */
 import { ByteWriter } from "../../../core/bytes.ts";
-import {
-  QUEUE_EXCHANGE_JOBS_MAX,
-  QUEUE_EXCHANGES_IN_FLIGHT_MAX,
-  QUEUE_UPKEEP_STEP_JOBS,
-  RETENTION_SLACK_MS,
-} from "../../../core/limits.ts";
 import { leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { LIVE_WORKERS, splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
@@ -37,6 +31,7 @@ import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "../comm
 import { QueueStore, type RunCounts, type QueueEnvironment, type StoredQueue } from "./queue-store.ts";
 import { QueueUpkeep } from "./queue-upkeep.ts";
 import { decodeDefinition, StoredSchedules, type SkipReason } from "./stored-schedules.ts";
+import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_EXCHANGES_IN_FLIGHT_MAX, QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 
 const EMPTY = new Uint8Array(0);
 

@@ -26,19 +26,21 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
+import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
+import * as format from "../../../core/kv/unversioned/record-format.ts";
+import { DEFAULT_SETTINGS, readSettings, writeSettings, type StoredSettings } from "../commands/queue-settings.ts";
 import {
-  JOB_ERRORS_MAX,
-  JOB_ID_BYTES_MAX,
   JOB_INLINE_PAYLOAD_BYTES_MAX,
   JOB_KEY_BYTES_MAX,
   JOB_OPTIONS_BYTES_MAX,
   JOB_PROGRESS_BYTES_MAX,
-  SUSPECT_STALLS,
   WORKER_INFO_BYTES_MAX,
-} from "../../../core/limits.ts";
-import * as format from "../../../core/kv/unversioned/record-format.ts";
-import { DEFAULT_SETTINGS, readSettings, writeSettings, type StoredSettings } from "../commands/queue-settings.ts";
+} from "../limits.ts";
 
+/** The number of errors that are stored with a job. Its record is rewritten for each claim. Replicated. */
+export const JOB_ERRORS_MAX = 5;
+/** A job runs alone once this many workers have died while running it. Replicated. */
+const SUSPECT_STALLS = 2;
 export const TAG_QUEUE = 0x71;
 export const TAG_JOB = 0x6a;
 export const TAG_PAYLOAD = 0x70;

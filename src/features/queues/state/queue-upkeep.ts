@@ -3,7 +3,7 @@
  * dead workers. Each step is bounded by a replicated count, so all members do the same work at the same entry.
  */
 import { mapKey } from "../../../core/bytes.ts";
-import { QUEUE_UPKEEP_STEP_JOBS, QUOTA_SHARES, RETENTION_SLACK_MS } from "../../../core/limits.ts";
+import { QUOTA_SHARES } from "../../../core/limits.ts";
 import { limitAppliesTo } from "../../../core/kv/state/usage-counters.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
@@ -11,6 +11,7 @@ import { maxAgeMs, maxRetained, type JobTransitions } from "./job-transitions.ts
 import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 
 const EMPTY = new Uint8Array(0);
 

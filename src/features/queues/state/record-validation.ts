@@ -2,7 +2,7 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
-import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX } from "../../../core/limits.ts";
+import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import { canonicalLease, leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
@@ -10,6 +10,7 @@ import { decodeKey } from "./deduplication-keys.ts";
 import { decodeJobGroup } from "./job-groups.ts";
 import * as records from "./queue-records.ts";
 import { decodeSchedule } from "./stored-schedules.ts";
+import { JOB_KEY_BYTES_MAX } from "../limits.ts";
 
 /** Returns whether the record is a queue's, and has the type, the list and the body that its tag calls for. */
 export function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {

@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { QUEUE_CLAIM_BYTES_MAX, QUEUE_CLAIM_BYTES_MIN } from "../../../core/limits.ts";
 import { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { SnapshotRestorer } from "../../../core/kv/snapshots/snapshot-restorer.ts";
 import { readSnapshot, stateHash, type SnapshotSerializer } from "../../../core/kv/snapshots/snapshot-serializer.ts";
@@ -22,6 +21,7 @@ import {
 } from "../commands/queue-command.ts";
 import { SCHEDULES } from "../state/queue-records.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
+import { QUEUE_CLAIM_BYTES_MAX, QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 
 const EMPTY = new Uint8Array(0);
 const NONE = Number.POSITIVE_INFINITY;

@@ -1,16 +1,24 @@
 /** Compares one queue of a state machine with its reference model, and adopts the choices that the model leaves open. */
 import assert from "node:assert/strict";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { JOB_ERRORS_MAX, JOB_INLINE_PAYLOAD_BYTES_MAX, RETENTION_SLACK_MS } from "../../../core/limits.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { SCHEDULE_TIMERS, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../state/queue-lookups.ts";
-import { decodeErrors, DEDUPLICATION_KEYS, READY, SCHEDULES, SUSPECT, TAG_SCHEDULE_TIMER } from "../state/queue-records.ts";
+import {
+  JOB_ERRORS_MAX,
+  decodeErrors,
+  DEDUPLICATION_KEYS,
+  READY,
+  SCHEDULES,
+  SUSPECT,
+  TAG_SCHEDULE_TIMER,
+} from "../state/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import { decodeSchedule, type StoredSchedule } from "../state/stored-schedules.ts";
 import { namedRecords } from "./queue-commands.ts";
 import { isFinished, keyOf, MODEL_STATES, type ModelJob, type ModelState, type QueueModel } from "./queue-model.ts";
+import { JOB_INLINE_PAYLOAD_BYTES_MAX, RETENTION_SLACK_MS } from "../limits.ts";
 
 export class QueueComparison {
   /** What the machine's listener has reported since the last comparison. */

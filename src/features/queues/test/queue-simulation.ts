@@ -10,7 +10,7 @@ import assert from "node:assert/strict";
 import { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import type { BatchSession } from "../../../core/batch.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { QUEUE_CLAIM_BYTES_MIN, QUOTA_SHARES } from "../../../core/limits.ts";
+import { QUOTA_SHARES } from "../../../core/limits.ts";
 import { createCaller } from "../../../core/kv/auth/caller.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../../core/kv/commands/txn-command.ts";
@@ -34,6 +34,7 @@ import {
 } from "./queue-commands.ts";
 import { QueueComparison, readSchedules } from "./queue-comparison.ts";
 import { isFinished, MODEL_STATES, QueueModel } from "./queue-model.ts";
+import { QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 
 export interface QueueSimulationOptions {
   readonly seed: number;

@@ -4,11 +4,11 @@
  */
 import type { Client } from "../../../client/client.ts";
 import { EngineError } from "../../../errors.ts";
-import { QUEUE_PIPELINE_CONCURRENCY_MIN } from "../../../client/scope/limits.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import type { SoakChecker } from "../../test/soak-checker.ts";
 import { NEVER_GIVE_UP, type QueueReplica } from "./soak-queue.ts";
 import { SOAK_SCHEDULE_INTERVAL_MS } from "../../test/soak-replica.ts";
+import { QUEUE_PIPELINE_CONCURRENCY_MIN } from "../client/dispatcher.ts";
 
 const COMPLETIONS = "burst-completions/";
 const BURST_JOBS_MAX = 80;

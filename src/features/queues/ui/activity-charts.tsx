@@ -3,9 +3,12 @@ import type { QueueName } from "../../../dashboard/protocol.ts";
 import { Chart, WINDOWS_MS } from "../../../dashboard/ui/cluster/chart.tsx";
 import { Loaded } from "../../../dashboard/ui/components/layout.tsx";
 import { formatCompact, formatDuration } from "../../../dashboard/ui/formats/units.ts";
-import { CHART_HISTORY_MS, POLL_MS, QUEUE_CHART_POINTS_MAX } from "../../../dashboard/ui/limits.ts";
+import { CHART_HISTORY_MS, POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { serverNowMs } from "../../../dashboard/ui/state/session.ts";
+
+/** A queue's intervals are merged into at most this many points, which smooths the longer ranges. */
+const QUEUE_CHART_POINTS_MAX = 60;
 
 export function ActivityCharts({ queue, last }: { queue: QueueName; last: string }) {
   const windowMs = WINDOWS_MS.get(last) ?? CHART_HISTORY_MS;

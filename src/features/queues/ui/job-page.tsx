@@ -4,11 +4,20 @@ import { describeStoredError } from "../../../client/stored-error.ts";
 import type { Base64, JobDetails } from "../../../dashboard/protocol.ts";
 import { Value } from "../../../dashboard/ui/components/code.tsx";
 import { download } from "../../../dashboard/ui/components/controls.tsx";
-import { Button, Card, Empty, Facts, Footnote, Header, Loaded, RelativeTime } from "../../../dashboard/ui/components/layout.tsx";
-import type { Children, Tone } from "../../../dashboard/ui/components/layout.tsx";
+import {
+  Button,
+  Card,
+  Empty,
+  Facts,
+  Footnote,
+  Header,
+  Loaded,
+  RelativeTime,
+  type Children,
+  type Tone,
+} from "../../../dashboard/ui/components/layout.tsx";
 import { fromBase64, withoutStackedMarks } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatDuration, formatTime } from "../../../dashboard/ui/formats/units.ts";
-import { JOB_POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useQuery } from "../../../dashboard/ui/state/query.ts";
 import { linkTo } from "../../../dashboard/ui/state/route.ts";
@@ -23,6 +32,9 @@ import {
   type QueueProps,
 } from "./parts.tsx";
 import { JobButtons } from "./queue-dialogs.tsx";
+
+/** The same for the page of a job, which shows its progress. */
+const JOB_POLL_MS = 1_000;
 
 type Props = { job: Json<JobDetails> };
 

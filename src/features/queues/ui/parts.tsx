@@ -5,9 +5,11 @@ import { ActionButton } from "../../../dashboard/ui/components/controls.tsx";
 import { Badge, Meter, type Tone } from "../../../dashboard/ui/components/layout.tsx";
 import { showKey, textToKey, withoutStackedMarks } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatCount, formatDuration } from "../../../dashboard/ui/formats/units.ts";
-import { NAME_LENGTH_MAX } from "../../../dashboard/ui/limits.ts";
 import { call, type Json, type Result } from "../../../dashboard/ui/state/api.ts";
 import { linkTo, type RouteParams } from "../../../dashboard/ui/state/route.ts";
+
+/** Characters of the name of a queue, job or group, beyond which its middle is left out. */
+const NAME_LENGTH_MAX = 64;
 
 export type Job = Json<JobSummary>;
 export type QueueProps = { queue: QueueName; canWrite: boolean } & Omit<Result<"queue">, "prefix">;

@@ -2,9 +2,11 @@
 import type { ClientRateLimitInfo, Options, Store } from "express-rate-limit";
 import type { Client } from "../../../client/client.ts";
 import type { RateLimitWindow } from "../api.ts";
-import { UNKNOWN_LIMIT_EXACT_HITS } from "../../../client/scope/limits.ts";
 import { describeLimit, HitCounters, type Hit } from "./hit-counter.ts";
 import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
+
+/** A store that cannot know its limit writes this many hits per key and window, and counts further ones in batches. */
+export const UNKNOWN_LIMIT_EXACT_HITS = 1_000;
 
 export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 

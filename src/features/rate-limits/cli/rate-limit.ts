@@ -5,9 +5,11 @@ import type { WindowLimiter } from "../client/window-limiter.ts";
 import { type CommandLine, parseInteger } from "../../../cli/command-line.ts";
 import type { CliCommand } from "../../../cli/command.ts";
 import { EXIT, ExitError, usageError } from "../../../cli/exit.ts";
-import { CLI_RATE_LIMIT_KEYS_DEFAULT } from "../../../cli/limits.ts";
 import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
 import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+
+/** Default number of keys that `rate-limit top` shows: about one screen. */
+const CLI_RATE_LIMIT_KEYS_DEFAULT = 20;
 
 /** The limit itself is not stored, and these commands do not depend on it. */
 function limiterOf(client: Client, line: CommandLine): WindowLimiter {

@@ -5,15 +5,19 @@ import type { Consume, CounterPosition, LimiterCalls, LimiterResult, Take } from
 import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "../api.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, describeValue } from "../../../client/validation.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
-import { OWNER_KEY_BYTES_MAX, RATE_LIMIT_WINDOW_MS_MAX } from "../../../core/limits.ts";
+import { OWNER_KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { invalidArgument, overLimitError, type EngineError } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
-import { RATE_LIMIT_NAME_LENGTH_MAX, RATE_LIMIT_RECHECK_MS } from "../../../client/scope/limits.ts";
 import { checkName } from "../../queues/client/queue-options.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { encodeKey, RATE_LIMITS_PREFIX } from "./limiter-keys.ts";
 import { limiterMemoryOf, type LimiterMemory, type LimiterTotals, type RequestOutcome } from "./limiter-memory.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
+/** Maximum length of a limiter's name. It has space for a store's name and a route. */
+const RATE_LIMIT_NAME_LENGTH_MAX = 512;
+/** How long a client checks with a read before it writes, after it has found a limiter full or a key exhausted. */
+const RATE_LIMIT_RECHECK_MS = 1_000;
 export const LIMITER_OPTIONS: ReadonlySet<string> = new Set(["algorithm", "max", "windowMs", "maxKeys", "ifFull"]);
 export const DURATION: { readonly min: number; readonly max: number } = { min: 1, max: RATE_LIMIT_WINDOW_MS_MAX };
 export const NO_OPTIONS: ConsumeOptions = {};

@@ -5,7 +5,7 @@ import type { LimiterResult } from "../commands/limiter-result.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 
 export { extensionMs } from "../state/counter-rules.ts";
-export { RATE_LIMIT_WINDOW_MS_MAX } from "../../../core/limits.ts";
+export { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 export type { Consume, Count, Penalty, Take } from "../commands/limiter-command.ts";
 export type { CounterPosition, LimiterResult };
 

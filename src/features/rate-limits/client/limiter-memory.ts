@@ -4,9 +4,12 @@
  */
 import { RATE_LIMIT_KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
-import { RATE_LIMIT_METRICS_LIMITERS_MAX, RATE_LIMIT_REMEMBERED_KEYS_MAX } from "../../../client/scope/limits.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
 import { shortened } from "./limiter-keys.ts";
+import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "../limits.ts";
+
+/** Maximum number of exhausted keys, and of keys with unwritten hits, that a client remembers. Forgetting one costs a write. */
+const RATE_LIMIT_REMEMBERED_KEYS_MAX = 100_000;
 
 export type RequestOutcome = "allowed" | "denied" | "full";
 

@@ -8,13 +8,18 @@ import type { CallOptions } from "../../../client/kv.ts";
 import { extensionMs, type Consume, type Count, type LimiterResult } from "./limiter-calls.ts";
 import type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitWindow } from "../api.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
-import { RATE_LIMIT_WINDOW_MS_MAX } from "../../../core/limits.ts";
 import { invalidArgument } from "../../../errors.ts";
-import { DENIED_HITS_BATCH_FRACTION, DENIED_HITS_BATCH_MIN, DENIED_HITS_EXTENSION_LAG } from "../../../client/scope/limits.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { BaseLimiter, DURATION, LIMITER_OPTIONS } from "./base-limiter.ts";
 import { encodeKey } from "./limiter-keys.ts";
 import type { UnwrittenHits } from "./limiter-memory.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+
+/** A store writes its denied hits once they reach this number, and that fraction of the stored count. */
+const DENIED_HITS_BATCH_MIN = 32;
+const DENIED_HITS_BATCH_FRACTION = 1 / 32;
+/** If denied hits extend a window, a store writes once the stored end is early by this fraction of the extension. */
+const DENIED_HITS_EXTENSION_LAG = 1 / 8;
 
 /** Its numbers must be valid for a Count. */
 export interface CountedHit extends Pick<Count, "cost" | "max" | "windowMs" | "penalty" | "blockMs" | "restartsIfUnused"> {

@@ -15,7 +15,8 @@
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
-import { RATE_LIMIT_KEY_BYTES_MAX, RATE_LIMIT_WINDOW_MS_MAX } from "../../../core/limits.ts";
+import { RATE_LIMIT_KEY_BYTES_MAX } from "../../../core/limits.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
 interface Keyed {
   readonly key: Uint8Array;

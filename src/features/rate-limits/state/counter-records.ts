@@ -9,9 +9,10 @@
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { isCount } from "../../../core/count.ts";
-import { RATE_LIMIT_KEY_BYTES_MAX, RATE_LIMIT_WINDOW_MS_MAX } from "../../../core/limits.ts";
+import { RATE_LIMIT_KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { classifyRecord, type ExpiringKind } from "../../../core/kv/unversioned/expiring-entries.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
 export const COUNTERS: ExpiringKind = {
   ownerTag: 0x6c,

@@ -1,8 +1,8 @@
 /** What each command does to one key's counter. These functions are pure, so a member can also preview a command. */
-import { RATE_LIMIT_WINDOW_MS_MAX } from "../../../core/limits.ts";
 import { DEBT_MAX, deadlineOf, type BucketCounter, type Counter, type WindowCounter } from "./counter-records.ts";
 import type { Consume, Count, CounterCommand, Take } from "../commands/limiter-command.ts";
 import type { LimiterOutcome, LimiterResult } from "../commands/limiter-result.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
 export interface Decision {
   readonly outcome: LimiterOutcome;

@@ -1,11 +1,11 @@
 /** The reads of a rate limiter. Queries are JSON, in which bytes are strings with one character per byte. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { RATE_LIMIT_PAGE_KEYS } from "../../../core/limits.ts";
 import { splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
 import { toResult } from "./counter-rules.ts";
 import { readLimiterCommandAt, type CounterCommand } from "../commands/limiter-command.ts";
 import type { LimiterMachine } from "./limiter-machine.ts";
+import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
 
 /** A counter's deadline and ID. */
 export type CounterPosition = readonly [rank: number, tiebreak: number];

@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES, UPKEEP_WRITES_MAX } from "../../../core/limits.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { apply, newMachine, restore, serialize } from "../../../core/kv/test/apply-helpers.ts";
 import { LimiterModel } from "../test/limiter-model.ts";
@@ -10,6 +9,8 @@ import { WINDOW_TIMERS } from "../../../core/kv/unversioned/record-format.ts";
 import { packLimiterCommand, readLimiterCommandAt, type LimiterCommand } from "../commands/limiter-command.ts";
 import { isLimiterLookup } from "./limiter-lookups.ts";
 import { packLimiterResult, readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
+import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
+import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES } from "../../../core/kv/unversioned/expiring-entries.ts";
 
 type Step = { readonly owner: string; readonly command: LimiterCommand; readonly afterMs: number } | "restore";
 

@@ -4,7 +4,6 @@
  * No command is rejected for lack of space. A key that would exceed `maxKeys`, the limiter's budget, or a user or prefix
  * limit gets the outcome "full" instead. Nothing is evicted, because a flood could then reset its own counters.
  */
-import { RATE_LIMIT_FULL_RETRY_MS, RATE_LIMIT_PAGE_KEYS } from "../../../core/limits.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { ExpiringEntries } from "../../../core/kv/unversioned/expiring-entries.ts";
@@ -21,6 +20,10 @@ import {
 import { decide, toResult } from "./counter-rules.ts";
 import type { CounterCommand, LimiterCommand } from "../commands/limiter-command.ts";
 import type { LimiterOutcome, LimiterResult } from "../commands/limiter-result.ts";
+import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
+
+/** When a new key should be retried if other data, and not its limiter's own keys, has taken the space. Replicated. */
+const RATE_LIMIT_FULL_RETRY_MS = 1_000;
 
 /** One per state machine. In its methods, `nowMs` is on the window clock, and `user` is one of the auth store. */
 export class LimiterMachine {

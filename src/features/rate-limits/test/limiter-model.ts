@@ -1,8 +1,8 @@
 /** A reference model of rate limiters. It keeps plain objects, and drains its buckets one millisecond at a time. */
-import { RATE_LIMIT_WINDOW_MS_MAX } from "../../../core/limits.ts";
 import type { CounterCommand, Count, LimiterCommand, Take } from "../commands/limiter-command.ts";
 import type { LimiterOutcome, LimiterResult } from "../commands/limiter-result.ts";
 import { textOf } from "../../../core/kv/test/model.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
 interface ModelWindow {
   used: number;

@@ -4,8 +4,14 @@ import type { TaskRun, ScheduleInfo } from "../../../client/inspection.ts";
 import type { StoredError } from "../../../client/stored-error.ts";
 import { parseStoredError } from "../../../client/supervision/error-serializer.ts";
 import { decodeJson } from "../../../host/text.ts";
-import { TASK_LOG_BYTES_MAX, TASK_LOGGED_CRON_LENGTH_MAX, TASK_LOGGED_RUNS } from "../../../client/scope/limits.ts";
 import type { Timetable } from "../../../host/timetable.ts";
+
+/** Runs in a task's log. The whole log is rewritten for each run, so it is kept to about a kilobyte. */
+export const TASK_LOGGED_RUNS = 10;
+/** A larger value is not parsed as a log. It allows for the longest errors and owners with every character escaped. */
+export const TASK_LOG_BYTES_MAX: number = 256 << 10;
+/** A longer cron expression in a log is ignored. One that lists every value of every field has about half this length. */
+export const TASK_LOGGED_CRON_LENGTH_MAX = 1_024;
 
 export interface LoggedRun {
   readonly scheduledAt: number;

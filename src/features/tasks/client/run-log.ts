@@ -6,7 +6,6 @@
 import type { SkippedRun } from "../api.ts";
 import type { PutOp } from "../../../client/transaction.ts";
 import type { Clock } from "../../../host/clock.ts";
-import { LOCK_OWNER_BYTES_MAX, OUTAGE_RETRY_DELAY_MS, SINGLETON_RUN_LOG_TTL_MS } from "../../../client/scope/limits.ts";
 import type { Candidate } from "../../locks/client/candidate.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import { toStoredError } from "../../../client/supervision/error-serializer.ts";
@@ -14,7 +13,10 @@ import { runLogKey } from "./task-keys.ts";
 import type { RunResult } from "./run-group.ts";
 import { createRunLogState, parseRunLog, withLostRuns, withRun, type LoggedRun, type RunLogState } from "./run-log-state.ts";
 import type { Timetable } from "../../../host/timetable.ts";
+import { LOCK_OWNER_BYTES_MAX, OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
+/** How long a singleton's last failure stays visible. Several times RESTART_DELAY_MS_MAX, so that repeated failures add up. */
+const SINGLETON_RUN_LOG_TTL_MS = 300_000;
 const SKIP_REASONS: Readonly<Record<SkippedRun["reason"], string>> = {
   missed: "missed: no replica could start it in time",
   overlap: "overlap: the previous run had not finished",

@@ -5,8 +5,8 @@ import { EngineError } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { RUN_LOG_NAME, runLogKey } from "./task-keys.ts";
 import { parseRunLog, type LoggedRun, type RunLogState } from "./run-log-state.ts";
-import { INSPECT_CONCURRENT_READS } from "../../../client/scope/limits.ts";
 import { mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
+import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
 
 export interface NamedRunLog {
   readonly name: string;

@@ -7,12 +7,14 @@ import { dateOf } from "../../../host/clock.ts";
 import { pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
 import { parseRunLog, withLostRuns } from "./run-log-state.ts";
 import { parseTimetableOrEmpty } from "../../../host/timetable.ts";
-import { INSPECT_CONCURRENT_READS, SCHEDULE_RUN_REQUEST_TTL_MS } from "../../../client/scope/limits.ts";
 import { requireNonEmptyString } from "../../locks/client/lock-request.ts";
 import { readLock } from "../../locks/client/lock-inspection.ts";
 import { getIfReadable, readRunLogs, toTaskRun, type NamedRunLog } from "./run-logs.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
+import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
 
+/** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */
+const SCHEDULE_RUN_REQUEST_TTL_MS = 60_000;
 const ACTION_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 export async function readSchedules(lister: Lister, listing: ListRequest): ReturnType<Inspection["schedules"]> {

@@ -7,12 +7,12 @@ import { EngineError } from "../../../errors.ts";
 import { decodeJson } from "../../../host/text.ts";
 import type { KeyValue } from "../../../client/kv.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
-import { OUTAGE_RETRY_DELAY_MS } from "../../../client/scope/limits.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
 import type { RunGroup } from "./run-group.ts";
 import type { Timetable } from "../../../host/timetable.ts";
 import { pausedKey } from "./task-keys.ts";
 import { RunLog } from "./run-log.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
 /** Both are timestamps, and confirmed <= claimed. */
 export interface ScheduleMarks {

@@ -20,8 +20,20 @@ import {
   type Timetable,
 } from "../../../host/timetable.ts";
 import { pollWallClock } from "./wall-clock-poller.ts";
-import { RESTART_DELAY_MS, SCHEDULE_CLOCK_POLL_MS, SCHEDULE_SKIP_REPORTS_MAX, SCHEDULE_CLOCK_SKEW_MS_MAX } from "../../../client/scope/limits.ts";
 import { runRequestKey } from "./task-keys.ts";
+import { SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
+import { RESTART_DELAY_MS } from "../../../client/limits.ts";
+
+/**
+ * Skipped occurrences beyond this count are reported as one span, so that a long outage does not
+ * block the thread.
+ */
+const SCHEDULE_SKIP_REPORTS_MAX = 3_000;
+/**
+ * A schedule reports an error if its last occurrence is further than this ahead of the local clock,
+ * which means that a clock is or was wrong.
+ */
+const SCHEDULE_CLOCK_SKEW_MS_MAX = 60_000;
 
 export interface SchedulePlan extends ScheduleOrigin, MisfirePolicy {
   readonly nextOccurrence: NextOccurrence;

@@ -5,12 +5,18 @@ import type { Recurrence, Schedule, ScheduleOptions } from "../api.ts";
 import { checkCallback } from "../../locks/client/lock-request.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
 import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
-import { SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_MOVE_LEAD_MS } from "../../../client/scope/limits.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { toMisfirePolicy, type NextOccurrence } from "../../../host/timetable.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/scope/recurrence.ts";
 import { traceRuns } from "./run-span.ts";
 
+/** A schedule does not move if its next occurrence is sooner than this, or than half of its interval. */
+const SCHEDULE_MOVE_LEAD_MS = 1_000;
+/**
+ * Maximum number of concurrent runs with ifOverlapping: "allow". Further occurrences are skipped, so hung
+ * runs cannot pile up.
+ */
+const SCHEDULE_CONCURRENT_RUNS_MAX = 100;
 const SCHEDULE_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, ...RECURRENCE_OPTIONS, "onSkipped"]);
 
 export class ScheduledTask extends ExclusiveTask implements Schedule {

@@ -5,10 +5,10 @@ import type { LockContext } from "../../locks/api.ts";
 import { checkCallback } from "../../locks/client/lock-request.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
-import { RESTART_DELAY_MS } from "../../../client/scope/limits.ts";
 import type { RunGroup, RunResult } from "./run-group.ts";
 import { RunLog } from "./run-log.ts";
 import { traceRuns } from "./run-span.ts";
+import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, "ifReturned", "restartDelayMs"]);
 

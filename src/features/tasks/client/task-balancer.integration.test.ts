@@ -3,10 +3,10 @@ import { test } from "node:test";
 import type { Client } from "../../../client/client.ts";
 import type { SingletonOptions } from "../api.ts";
 import { countQueueKeys, whenAborted } from "../../../client/test/wait-helpers.ts";
-import { TASK_WATCHES_MAX } from "../../../client/scope/limits.ts";
 import { fillStore } from "../../../client/test/full-store.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
 import { Replicas } from "../../../client/test/replicas.ts";
+import { TASK_WATCHES_MAX } from "./task-balancer.ts";
 
 const TTL_MS = 3_000;
 const SETTLE_MS = 6_000;

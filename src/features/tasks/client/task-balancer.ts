@@ -10,10 +10,17 @@ import { withJitter } from "../../../host/backoff.ts";
 import type { Timer } from "../../../host/clock.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { TASK_REBALANCE_MARGIN_MS, TASK_WATCHES_MAX } from "../../../client/scope/limits.ts";
 import { candidateSuffix, isCandidate } from "../../locks/client/lock-keys.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+
+/**
+ * A replica yields its surplus tasks after their TTL plus up to this margin, which covers the expiry
+ * of a crashed replica's leases. It is also the retry interval while no task can move.
+ */
+const TASK_REBALANCE_MARGIN_MS = 2_000;
+/** Maximum number of singletons, and of schedules, whose queues a client watches to balance them. A watch takes kilobytes. */
+export const TASK_WATCHES_MAX = 128;
 
 export interface BalancedTask {
   readonly scope: Scope;

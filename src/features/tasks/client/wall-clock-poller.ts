@@ -4,7 +4,7 @@
  */
 import type { Clock, Timer } from "../../../host/clock.ts";
 import type { Cancellation } from "../../../host/cancellation.ts";
-import { SCHEDULE_CLOCK_POLL_MS } from "../../../client/scope/limits.ts";
+import { SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
 
 interface Poller {
   readonly waiters: Set<(wallTime: number) => void>;

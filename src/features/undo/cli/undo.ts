@@ -14,13 +14,16 @@ import { withClient, type CommandClient } from "../../../cli/client.ts";
 import { type CommandLine, parseInteger } from "../../../cli/command-line.ts";
 import { isJson, printResult, type CliCommand, type ProcessIo, defineCommand } from "../../../cli/command.ts";
 import { EXIT, ExitError, toExitError, usageError, type ExitCode } from "../../../cli/exit.ts";
-import { REVERT_PREVIEW_ROWS_MAX, REVERT_PREVIEW_VALUE_LENGTH_MAX } from "../../../cli/limits.ts";
 import { formatBytes, formatCell, formatTable, jsonBytes, jsonKey } from "../../../cli/output.ts";
 import { NAMESPACE_OPTION } from "../../../cli/result-command.ts";
 import { REQUEST_OPTIONS } from "../../../cli/remote.ts";
 import { withFile } from "../../../cli/commands/snapshot-file.ts";
 import { open, rm } from "../../../host/node-files.ts";
 
+/** Number of changes, and of skipped keys, that the preview of `revert` lists. More would scroll the summary out of sight. */
+const REVERT_PREVIEW_ROWS_MAX = 100;
+/** Length at which the preview of `revert` truncates a value, so that two fit on a line. */
+const REVERT_PREVIEW_VALUE_LENGTH_MAX = 40;
 const RANGE_OPTIONS: readonly Option[] = [
   new Option("-p, --prefix <prefix>", "Match all keys with this prefix"),
   new Option("--all", "Match all keys"),

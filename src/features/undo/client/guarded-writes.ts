@@ -4,8 +4,8 @@ import type { SourceKeyValue } from "../api.ts";
 import { describeValue } from "../../../client/validation.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
-import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../../../client/scope/limits.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
+import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
 
 export interface GuardedWrite {
   readonly key: Key;

@@ -6,10 +6,14 @@ import { ByteWriter, equalBytes, mapKey } from "../../../core/bytes.ts";
 import { KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { invalidArgument } from "../../../errors.ts";
 import { decodeJson, decodeText, encodeText } from "../../../host/text.ts";
-import { IMPORT_LINE_BYTES_MAX, IMPORT_LINE_ELEMENTS_MAX, UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../../../client/scope/limits.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
+import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
 
+/** Maximum size of an imported line: a value of 16 MiB in which JSON escapes every byte, and its key. */
+const IMPORT_LINE_BYTES_MAX = 100 << 20;
+/** Maximum number of JSON values in an imported line. A valid one has five, and millions of them would exhaust the heap when parsed. */
+const IMPORT_LINE_ELEMENTS_MAX = 1_000;
 const KNOWN_EXPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "revision"]);
 const KNOWN_IMPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "ifExists", "dryRun"]);
 const [NEWLINE, SPACE, QUOTE, BACKSLASH] = [10, 32, 34, 92];

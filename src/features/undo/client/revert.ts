@@ -10,10 +10,12 @@ import { dateOf } from "../../../host/clock.ts";
 import { decodeText } from "../../../host/text.ts";
 import { parseTime } from "../../../host/time-text.ts";
 import { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
-import { REVERT_CHANGE_OVERHEAD_BYTES, REVERT_PLAN_BYTES_MAX } from "../../../client/scope/limits.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
+import { REVERT_CHANGE_OVERHEAD_BYTES } from "../limits.ts";
 
+/** Memory for the changes of a revert, which are held from the preview until they are applied. */
+const REVERT_PLAN_BYTES_MAX = 1 << 30;
 const KNOWN_APPLY: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 const KNOWN_REVERT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "to", "from", "timeline"]);
 

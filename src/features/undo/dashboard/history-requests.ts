@@ -6,20 +6,41 @@ import { clipSpan, prefixSpan } from "../../../core/key-spans.ts";
 import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
 import { invalidArgument } from "../../../errors.ts";
 import { parsePastTime } from "../../../host/time-text.ts";
-import { REVERT_CHANGE_OVERHEAD_BYTES } from "../../../client/scope/limits.ts";
 import { findSkipReason } from "../client/guarded-writes.ts";
 import * as limits from "../../../dashboard/limits.ts";
 import type { KeyChange } from "../../../dashboard/protocol.ts";
 import { findViewerSpans } from "../../../dashboard/viewer.ts";
-import { encodeBase64, spanToKeyRange, staleViewError, toByteString } from "../../../dashboard/calls/handler.ts";
-import type { CallParams, DashboardHandlers, HandlerContext } from "../../../dashboard/calls/handler.ts";
+import {
+  encodeBase64,
+  spanToKeyRange,
+  staleViewError,
+  toByteString,
+  type CallParams,
+  type DashboardHandlers,
+  type HandlerContext,
+} from "../../../dashboard/calls/handler.ts";
+import { REVERT_CHANGE_OVERHEAD_BYTES } from "../limits.ts";
 
+/** Maximum size of the two values for which the preview of a revert shows a diff. */
+const DASHBOARD_PREVIEW_DIFF_BYTES_MAX = 8 << 10;
+/** Total size of the values in a key's history. The two newest versions are returned regardless. */
+const DASHBOARD_HISTORY_BYTES_MAX = 2 << 20;
+/** History can be read only forward, so the newest versions are sought in ever longer windows of revisions. */
+const DASHBOARD_HISTORY_WINDOWS: readonly number[] = [1_000, 30_000, Infinity];
+/** Maximum size of a prefix to revert, before and after combined. The plan is held in the server's memory. */
+const DASHBOARD_REVERT_BYTES_MAX = 16 << 20;
+/** Revisions that the live feed shows when it opens. */
+const DASHBOARD_FEED_INITIAL_REVISIONS = 50;
+/** Internal changes that one poll of the live feed skips before it marks a gap. */
+const DASHBOARD_FEED_HIDDEN_MAX = 2_000;
+/** Key ranges that the live feed follows for a user who may read only parts of a prefix. Each takes a watch. */
+const DASHBOARD_FEED_SPANS_MAX = 32;
 export const HISTORY_READS: DashboardHandlers<"history" | "revisionAt" | "timeOf" | "changes" | "previewRevert"> = {
   async history(params, { client, signal }) {
     const key = params.key("key");
     const { revision } = await client.txn({ success: [{ get: key }] }, { signal });
     let newest = { versions: [] as KeyChange[], more: false };
-    for (const window of limits.DASHBOARD_HISTORY_WINDOWS) {
+    for (const window of DASHBOARD_HISTORY_WINDOWS) {
       const fromRevision = window < revision ? revision - window : undefined;
       newest = await keepNewest(client.history(key, { fromRevision, signal }));
       if (newest.more || fromRevision === undefined) break;
@@ -42,16 +63,15 @@ export const HISTORY_READS: DashboardHandlers<"history" | "revisionAt" | "timeOf
     // The status is local, so a member without a quorum would appear idle. This linearizable read fails instead.
     await client.members({ signal });
     const { revision, compactRevision } = await client.maintenance.status({ signal });
-    const after =
-      params.optional("number", "after") ?? Math.max(compactRevision, revision - limits.DASHBOARD_FEED_INITIAL_REVISIONS);
+    const after = params.optional("number", "after") ?? Math.max(compactRevision, revision - DASHBOARD_FEED_INITIAL_REVISIONS);
     const showsInternal = params.flag("internal");
     const changes: KeyChange[] = [];
     let hidden = 0;
-    let isPartial = spans.length > limits.DASHBOARD_FEED_SPANS_MAX;
-    for (const span of after < revision ? spans.slice(0, limits.DASHBOARD_FEED_SPANS_MAX) : []) {
+    let isPartial = spans.length > DASHBOARD_FEED_SPANS_MAX;
+    for (const span of after < revision ? spans.slice(0, DASHBOARD_FEED_SPANS_MAX) : []) {
       for await (const version of client.history(spanToKeyRange(span), { fromRevision: after + 1, signal })) {
         if (version.revision > revision) break;
-        if (changes.length === limits.DASHBOARD_PAGE_ROWS || hidden === limits.DASHBOARD_FEED_HIDDEN_MAX) {
+        if (changes.length === limits.DASHBOARD_PAGE_ROWS || hidden === DASHBOARD_FEED_HIDDEN_MAX) {
           isPartial = true;
           break;
         }
@@ -76,7 +96,7 @@ export const HISTORY_READS: DashboardHandlers<"history" | "revisionAt" | "timeOf
       key: toByteString(key),
       kind,
       values:
-        (current?.length ?? 0) + (value?.length ?? 0) > limits.DASHBOARD_PREVIEW_DIFF_BYTES_MAX
+        (current?.length ?? 0) + (value?.length ?? 0) > DASHBOARD_PREVIEW_DIFF_BYTES_MAX
           ? undefined
           : [encodeBase64(current), encodeBase64(value)],
     }));
@@ -115,7 +135,7 @@ async function keepNewest(history: AsyncIterable<KeyVersion>): Promise<{ version
   for await (const version of history) {
     versions.unshift(toKeyChange(version));
     bytes += versions[0]!.bytes;
-    while (versions.length > limits.DASHBOARD_PAGE_ROWS || (versions.length > 2 && bytes > limits.DASHBOARD_HISTORY_BYTES_MAX)) {
+    while (versions.length > limits.DASHBOARD_PAGE_ROWS || (versions.length > 2 && bytes > DASHBOARD_HISTORY_BYTES_MAX)) {
       bytes -= versions.pop()!.bytes;
       more = true;
     }
@@ -133,7 +153,7 @@ async function planSmallRevert(
   for (const revision of [to, undefined]) {
     for await (const { keyBytes, value } of client.scan(range, { revision, signal })) {
       bytes += REVERT_CHANGE_OVERHEAD_BYTES + keyBytes.length + value.length;
-      if (bytes > limits.DASHBOARD_REVERT_BYTES_MAX)
+      if (bytes > DASHBOARD_REVERT_BYTES_MAX)
         throw invalidArgument("prefix", "too large to revert in the dashboard; choose a subdirectory, or run d-engine revert");
     }
   }

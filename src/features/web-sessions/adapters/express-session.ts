@@ -2,9 +2,11 @@
 /* oxlint-disable typescript/no-misused-promises -- as with connect-redis, a call without a callback can be awaited */
 import expressSession, { type Session, type SessionData, type Store } from "express-session";
 import type { Client } from "../../../client/client.ts";
-import { SESSION_IDS_PER_OBJECT_MAX } from "../../../adapters/limits.ts";
 import { CREATED, SessionBackend, type Callback, type SessionOrigin } from "./session-backend.ts";
 import type { SessionStoreOptions } from "../api.ts";
+
+/** Number of IDs under which the Express store recognizes one object. An application may reuse a cookie for all sessions. */
+const SESSION_IDS_PER_OBJECT_MAX = 8;
 
 export type { SessionStoreOptions } from "../api.ts";
 

@@ -5,8 +5,10 @@ import { EngineError } from "../../../errors.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import { WebSessionStore, type WebSession } from "../client/web-session-store.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
-import { SESSION_TTL_MS_DEFAULT } from "../../../adapters/limits.ts";
 import type { SessionStoreOptions } from "../api.ts";
+
+/** The TTL of a session whose cookie has no expiry. It is that of connect-redis. */
+const SESSION_TTL_MS_DEFAULT = 86_400_000;
 
 export type Callback<T = void> = (error: unknown, result?: T) => void;
 

@@ -6,12 +6,13 @@ import fastifySession from "@fastify/session";
 import type { SessionData } from "express-session";
 import { fastify } from "fastify";
 import type { Client } from "../../../client/client.ts";
-import { WEB_SESSION_BYTES_MAX, WEB_SESSION_CLEAR_MAX } from "../../../core/limits.ts";
 import { EngineError } from "../../../errors.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
 import type { TestCluster } from "../../../testing/test-cluster.ts";
 import { createExpressSessionStore, type SessionStoreOptions } from "./express-session.ts";
 import { createFastifySessionStore } from "./fastify-session.ts";
+import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
+import { WEB_SESSION_CLEAR_MAX } from "../state/web-session-machine.ts";
 
 const TTL_MS = 100_000;
 

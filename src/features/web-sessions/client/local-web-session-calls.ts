@@ -3,7 +3,6 @@ import { ByteReader } from "../../../core/byte-reader.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { webSessionPermissions } from "../../../core/kv/commands/command-permissions.ts";
 import * as codec from "../commands/web-session-command.ts";
-import { WEB_SESSION_LOOKUP_MAX } from "../../../core/limits.ts";
 import { overLimitError, type EngineError } from "../../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import { withDeniedKeys } from "../../../client/calls/auth-errors.ts";
@@ -11,6 +10,7 @@ import type { SenderContext } from "../../../client/calls/client-context.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { WebSessionCalls, WebSessionRecord } from "./web-session-calls.ts";
 import { lookUp, malformedLookupError, missingResultError } from "../../../client/data/lookups.ts";
+import { WEB_SESSION_LOOKUP_MAX } from "../limits.ts";
 
 type Records = ReadonlyMap<string, WebSessionRecord>;
 

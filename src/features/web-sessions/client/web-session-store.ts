@@ -1,20 +1,16 @@
 /** What the session stores of all frameworks, and the CLI, share. */
 import { toBytes } from "../../../client/calls/arguments.ts";
-import {
-  isTouchDue,
-  type WebSessionCalls,
-  type WebSessionCommand,
-  type WebSessionRecord,
-} from "./web-session-calls.ts";
+import { isTouchDue, type WebSessionCalls, type WebSessionCommand, type WebSessionRecord } from "./web-session-calls.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { OWNER_KEY_BYTES_MAX, WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX } from "../../../core/limits.ts";
+import { OWNER_KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { invalidArgument } from "../../../errors.ts";
 import { decodeJson, decodeText, encodeJson } from "../../../host/text.ts";
 import { cursorOf, type Lister, type ListRequest } from "../../../client/listings/lister.ts";
 import { checkName } from "../../queues/client/queue-options.ts";
 import { encodeKey } from "../../rate-limits/client/limiter-keys.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
+import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX } from "../limits.ts";
 
 const PREFIX = "__d-engine/web-sessions/";
 const EMPTY = new Uint8Array(0);

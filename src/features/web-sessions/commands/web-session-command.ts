@@ -8,12 +8,14 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
-import {
-  RATE_LIMIT_KEY_BYTES_MAX,
-  WEB_SESSION_BYTES_MAX,
-  WEB_SESSION_TOUCHES_PER_TTL,
-  WEB_SESSION_TTL_MS_MAX,
-} from "../../../core/limits.ts";
+import { RATE_LIMIT_KEY_BYTES_MAX } from "../../../core/limits.ts";
+import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX } from "../limits.ts";
+
+/**
+ * A touch writes only if it moves the deadline by the TTL divided by this. An idle session can end that much early.
+ * Replicated.
+ */
+const WEB_SESSION_TOUCHES_PER_TTL = 10;
 
 export interface WebSessionBody {
   /** Distinguishes the sessions that have had this ID. */

@@ -3,7 +3,6 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { mapKey } from "../../../core/bytes.ts";
-import { ENTRY_SUPERSEDED_BYTES_MAX, EXPIRY_SLACK_MS, WEB_SESSION_BYTES_MAX } from "../../../core/limits.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { apply, newMachine, restore, serialize } from "../../../core/kv/test/apply-helpers.ts";
 import { bytesOf } from "../../../core/kv/test/model.ts";
@@ -14,6 +13,9 @@ import {
   type WebSessionCommand,
 } from "../commands/web-session-command.ts";
 import { isWebSessionLookup } from "./web-session-machine.ts";
+import { EXPIRY_SLACK_MS } from "../../../core/kv/unversioned/expiring-entries.ts";
+import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../queues/state/queue-admission.ts";
+import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
 
 const OWNERS = ["s/", "s/t/"];
 const text = (...values: string[]): fc.Arbitrary<Uint8Array> => fc.constantFrom(...values).map(bytesOf);

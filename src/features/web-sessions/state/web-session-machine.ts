@@ -7,7 +7,7 @@
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter, equalBytes, mapKeyToBytes } from "../../../core/bytes.ts";
-import { RATE_LIMIT_KEY_BYTES_MAX, WEB_SESSION_CLEAR_MAX, WEB_SESSION_LOOKUP_MAX } from "../../../core/limits.ts";
+import { RATE_LIMIT_KEY_BYTES_MAX } from "../../../core/limits.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { classifyRecord, ExpiringEntries, type ExpiringKind } from "../../../core/kv/unversioned/expiring-entries.ts";
@@ -19,7 +19,10 @@ import {
   type WebSessionBody,
   type WebSessionCommand,
 } from "../commands/web-session-command.ts";
+import { WEB_SESSION_LOOKUP_MAX } from "../limits.ts";
 
+/** Maximum number of sessions that one command removes, which takes about a millisecond. Replicated. */
+export const WEB_SESSION_CLEAR_MAX = 1_000;
 export const WEB_SESSIONS: ExpiringKind = {
   ownerTag: 0x6f,
   ownerType: format.TYPE_WEB_SESSION_STORE,

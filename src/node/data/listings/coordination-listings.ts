@@ -6,15 +6,18 @@ import { isLockPrefix, isNamedAfterLease, RESERVED_SEGMENT, STAMP_SUFFIX } from 
 import type { ReservedPrefixes } from "../../../core/kv/state/reserved-prefixes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { ListedCandidate, ListingItems, ListingQuery } from "../../../core/listings.ts";
-import {
-  LISTING_LEASE_KEYS_LISTED,
-  LISTING_LEASE_KEYS_MAX,
-  LISTING_LOCK_CANDIDATES_MAX,
-  LISTING_LOCK_VALUE_BYTES_MAX,
-} from "../../limits.ts";
 import { SEEK_COST } from "./key-listings.ts";
 import { ITEM_OVERHEAD_BYTES, SmallestStrings, ListingPage } from "./listing-page.ts";
 import { ABSENT, type Sliced, type VisibleKeys } from "./visible-keys.ts";
+
+/** Keys of one lease that a listing examines. They are read in one slice, because the set may change in between. */
+const LISTING_LEASE_KEYS_MAX = 10_000;
+/** Keys that are listed for each lease. */
+const LISTING_LEASE_KEYS_LISTED = 5;
+/** Candidates that are listed for each lock. Further ones are only counted. */
+const LISTING_LOCK_CANDIDATES_MAX = 1_000;
+/** Bytes of a candidate's value that are listed: its mode and its owner. */
+const LISTING_LOCK_VALUE_BYTES_MAX = 288;
 
 export interface CoordinationState {
   readonly keys: VisibleKeys;

@@ -1,10 +1,15 @@
 /** The listings of ordinary keys: the children of a prefix, and a substring search. */
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { ListingItems, ListingQuery } from "../../../core/listings.ts";
-import { LISTING_BYTES_PER_RECORD, LISTING_EXCERPT_MARGIN, LISTING_LOOP_SEARCH_BYTES_MAX } from "../../limits.ts";
 import { ListingPage } from "./listing-page.ts";
 import { ABSENT, type Sliced, type VisibleKeys } from "./visible-keys.ts";
 
+/** Up to this length, a loop finds a match sooner than a call into native code does. */
+const LISTING_LOOP_SEARCH_BYTES_MAX = 128;
+/** Searching this many bytes costs about as much as visiting a record. */
+const LISTING_BYTES_PER_RECORD = 256;
+/** Characters on either side of a match in an excerpt. */
+const LISTING_EXCERPT_MARGIN = 40;
 /** The cost of descending the key tree, in records. */
 export const SEEK_COST = 8;
 /** Summing sizes is so cheap that yielding after every record would double its cost. */

@@ -1,7 +1,8 @@
 /** The result of a listing while it is collected. */
-import { LISTING_RESULT_BYTES_MAX } from "../../limits.ts";
 import type { ListingQuery } from "../../../core/listings.ts";
 
+/** A listing's result ends at the first item beyond this size, which keeps encoding it to a few milliseconds. */
+const LISTING_RESULT_BYTES_MAX = 1024 * 1024;
 /** Approximate size of an item's field names and numbers. */
 export const ITEM_OVERHEAD_BYTES = 80;
 

@@ -11,12 +11,19 @@ import type { ReadRejection } from "../../../core/kv/reads/point-reads.ts";
 import type { ReadView } from "../../../core/kv/reads/range-reader.ts";
 import { encodeJson } from "../../../host/text.ts";
 import type { ListingQuery } from "../../../core/listings.ts";
-import { LISTING_QUIET_SLICES, LISTING_SLICE_RECORDS } from "../../limits.ts";
 import { listLeases, listLocks, listReserved } from "./coordination-listings.ts";
 import { listChildren, searchKeys } from "./key-listings.ts";
 import type { ListingPage } from "./listing-page.ts";
 import { listLimiters, listQueues, listWebSessionStores } from "./owner-listings.ts";
 import { VisibleKeys, type Sliced } from "./visible-keys.ts";
+
+/**
+ * Records that a listing visits in one iteration. A write takes several iterations and waits for a slice in each, so a
+ * slice is kept to some tens of microseconds.
+ */
+const LISTING_SLICE_RECORDS = 128;
+/** After this many slices without a write, a listing takes slices as long as those of a range, to save iterations. */
+const LISTING_QUIET_SLICES = 256;
 
 export interface ListingReaderOptions {
   readonly machine: KvMachine;

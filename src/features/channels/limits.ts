@@ -1,0 +1,14 @@
+/** The limits and timeouts that several files of this feature share. */
+
+/** Maximum size of a Socket.IO message. Its parts are published at once, and a client can have no more pending. */
+export const SOCKET_IO_MESSAGE_BYTES_MAX: number = 8 << 20;
+/** A subscriber's long poll returns empty after this long. It must be below the limit on a remote call's timeout. */
+export const CHANNEL_POLL_MS = 30_000;
+/** The smallest flow control window on a network. It takes a quarter of a second at 128 kbit/s. */
+export const FLOW_WINDOW_BYTES_MIN = 4_096;
+/** A subscriber or peer that falls this far behind loses its backlog. It is twice what one publisher can have pending. */
+export const CHANNEL_BACKLOG_BYTES_MAX: number = 16 << 20;
+/** Charged for the objects around each queued batch. */
+export const CHANNEL_BATCH_OVERHEAD_BYTES = 256;
+/** A new subscription waits this many ticks for a peer, and not at all for one that has been silent for as long. */
+export const CHANNEL_WAIT_TICKS = 3;

@@ -1,0 +1,54 @@
+/** The limits and timeouts that several files of this feature share. */
+import { JOB_ID_BYTES_MAX } from "../../core/limits.ts";
+
+/** The part of a process's name that its workers register, which fits their description even if JSON escapes all of it. */
+export const WORKER_OWNER_LENGTH_MAX = 75;
+/** Default page size of list(). */
+export const QUEUE_LIST_JOBS_DEFAULT = 100;
+/** Duration of a long poll. It is well below the idle timeouts of proxies, and an idle worker sends little else. */
+export const QUEUE_WAIT_MS = 20_000;
+/** A deduplication key with its mode, a separator and its group. Replicated. */
+export const JOB_KEY_BYTES_MAX: number = 2 * JOB_ID_BYTES_MAX + 2;
+/** It leaves space for the rest of the command within the default request size. Replicated. */
+export const JOB_PAYLOAD_BYTES_MAX: number = 1 << 20;
+/**
+ * A larger payload has a record of its own, so that a claim does not rewrite it. It is dropped when its job completes.
+ * Replicated.
+ */
+export const JOB_INLINE_PAYLOAD_BYTES_MAX = 1_024;
+/** Maximum size of the options that only workers interpret, such as the backoff and the trace context. Replicated. */
+export const JOB_OPTIONS_BYTES_MAX = 512;
+export const JOB_RESULT_BYTES_MAX = 65_536;
+/** Maximum size of an error, and of a stack trace. It allows for 2,000 characters that JSON must escape. Replicated. */
+export const JOB_ERROR_BYTES_MAX = 16_384;
+/** Maximum size of a job's progress. Each report rewrites the job's record. Replicated. */
+export const JOB_PROGRESS_BYTES_MAX = 4_096;
+/** Maximum size of a schedule's payload, which is rewritten for each occurrence, and of its timetable. Replicated. */
+export const SCHEDULE_PAYLOAD_BYTES_MAX = 65_536;
+export const SCHEDULE_TIMETABLE_BYTES_MAX = 1_024;
+/** Maximum size of a worker's description of itself. Its record is rewritten for each claim. Replicated. */
+export const WORKER_INFO_BYTES_MAX = 512;
+/** Maximum magnitude of a priority. Replicated. */
+export const JOB_PRIORITY_MAX = 8_000_000;
+/** Maximum delay, backoff and rate limit window: about ten years. Replicated. */
+export const JOB_DELAY_MS_MAX: number = 3_660 * 86_400_000;
+/** Limits on a page of jobs, which is read in one step. It ends with the first job beyond the size. Not replicated. */
+export const JOB_PAGE_JOBS_MAX = 1_000;
+export const JOB_PAGE_BYTES_MAX: number = 2 << 20;
+/** Maximum number of jobs that one command settles, claims or deletes, which takes a few milliseconds. Replicated. */
+export const QUEUE_EXCHANGE_JOBS_MAX = 256;
+/**
+ * A worker's exchanges in flight, and thus those whose claims it can miss. With two, it runs one batch while the next commits.
+ * Replicated.
+ */
+export const QUEUE_EXCHANGES_IN_FLIGHT_MAX = 2;
+/**
+ * The size of the claims in one result. The minimum holds any job without its payload and progress. Sessions cache these
+ * results. Replicated.
+ */
+export const QUEUE_CLAIM_BYTES_MIN = 2_400;
+export const QUEUE_CLAIM_BYTES_MAX = 131_072;
+/** The number of jobs that one step of upkeep promotes, removes or requeues, before other queues get their turn. Replicated. */
+export const QUEUE_UPKEEP_STEP_JOBS = 128;
+/** An idle queue removes expired jobs this much later, so that one log entry removes many. Replicated. */
+export const RETENTION_SLACK_MS = 1_000;
