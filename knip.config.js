@@ -10,7 +10,7 @@ export default {
     "test/**/*-process.ts",
     "test/support/faulty/*.ts",
     "test/{chaos,evidence,fixtures,chaos/soak}/main.ts",
-    "scripts/{bundle,check-layers,check-mutants,kubernetes-schema,schema,test-group}.mjs",
+    "scripts/{bundle,check-layers,check-mutants,codecs,kubernetes-schema,schema,test-group}.mjs",
     "examples/*.ts",
     "examples/{bank,bundle}/*.ts",
     "examples/service/{main,replica}.ts",
@@ -25,7 +25,7 @@ export default {
   ],
   project: ["{src,test,bench,examples}/**/*.{ts,tsx}", "scripts/**/*.mjs", "!examples/two-replicas/**"],
   ignoreExportsUsedInFile: true,
-  ignoreDependencies: ["@arethetypeswrong/cli", "@grpc/proto-loader", "oxfmt", "oxlint", "oxlint-tsgolint", "publint"],
+  ignoreDependencies: ["@arethetypeswrong/cli", "@grpc/proto-loader", "oxlint", "oxlint-tsgolint", "publint"],
   ignoreBinaries: [
     "taskset",
     "h2load",

@@ -1,5 +1,5 @@
 /**
- * Measures sequential embedded writes for the `npm run bench:etcd` table, alternating between this
+ * Measures sequential embedded writes for the `npm run bench -- etcd` table, alternating between this
  * build and an earlier one in short slices. Prints the rows as JSON.
  *
  *   node sequential-writes.js '{ "directory": "/tmp", "quick": true, "against": "../before" }'

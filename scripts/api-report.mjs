@@ -1,5 +1,5 @@
 // Describes the public API: what each entry point exports, and every declaration that those exports
-// reach, without comments. `npm run check` compares it with the committed report, and `npm run api`
+// reach, without comments. `npm run check` compares it with the committed report, and `npm run build -- api`
 // rewrites that report. API Extractor does the same, but would bring a second TypeScript compiler.
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -111,6 +111,6 @@ export function checkApiReport(root) {
   const changes = diffLines(read(path.join(root, REPORT)), report)
     .filter(({ added, removed }) => added || removed)
     .map(({ added, value }) => value.trimEnd().replace(/^/gm, added ? "+ " : "- "));
-  if (changes.length > 0) changes.push(`The public API differs from ${REPORT}. If that is intended, run: npm run api`);
+  if (changes.length > 0) changes.push(`The public API differs from ${REPORT}. If that is intended, run: npm run build -- api`);
   return { passed: changes.length + violations.length === 0, output: [...violations, ...changes].join("\n") };
 }

@@ -1,8 +1,9 @@
-// Checks the structure of src/ (see ARCHITECTURE.md): the imports between top-level directories, the
+// Checks the structure of src/ (see ARCHITECTURE.md): the imports between layers, features and their roles, the
 // absence of import cycles between files and between directories, that exported names are unique,
 // and that comments name only files that exist. Type-only imports count like any other.
 import { readFileSync } from "node:fs";
 import path from "node:path";
+import { ENTRY_POINTS as BUNDLES } from "../rolldown.config.mjs";
 import { filesUnder, root } from "./prepare.mjs";
 
 /** The layers that each layer may import, lowest first. A nested path must precede its parent. */
@@ -11,37 +12,58 @@ const LAYERS = {
   "version.ts": "",
   "thread-files.ts": "errors.ts version.ts",
   "core/raft": "core",
-  "core/kv": "core",
+  "core/kv": "core features/commands.ts features/state.ts",
   core: "core/raft",
   host: "errors.ts core",
   rpc: "errors.ts core host",
   storage: "errors.ts version.ts thread-files.ts core core/raft host",
   transport: "errors.ts core core/raft host",
   protocol: "errors.ts core core/raft core/kv host storage transport",
-  client: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol",
-  recipes: "errors.ts core host client",
-  "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire",
-  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol",
+  client: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol features/api.ts features/commands.ts",
+  "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
+  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol node client",
   doctor: "client",
   engine:
-    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup recipes",
+    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup features/client.ts features/metrics.ts",
   wire: "errors.ts core core/kv host rpc protocol",
-  remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup recipes wire",
-  "dashboard/ui": "core host client dashboard",
-  dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor recipes engine wire",
+  remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
+  "dashboard/ui": "core host client dashboard features/ui.tsx",
+  dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor engine wire features/dashboard.ts",
   server:
-    "dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client recipes engine wire",
-  sharing: "errors.ts version.ts thread-files.ts core core/kv host storage protocol node client recipes engine wire remote",
+    "dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts",
+  sharing: "errors.ts version.ts thread-files.ts core core/kv host storage protocol node client engine wire remote",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",
-  adapters: "errors.ts host client recipes engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc client backup doctor recipes engine wire remote sharing server",
+  adapters: "errors.ts host client engine",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc client backup doctor engine wire remote sharing server features/cli.ts",
   testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server",
 };
 
-/** Recipes use the public client API. Of the client's subdirectories, only these helpers are theirs too. */
-const RECIPE_HELPERS = ["client/calls/arguments.ts"];
+/**
+ * A feature's roles, each a file or a directory of that name. For each: the feature's other roles, and the kernel's layers, that
+ * it may import. The registry features/ROLE.ts may import the same.
+ */
+const ROLES = {
+  limits: ["", "core"],
+  api: ["", "errors.ts client"],
+  commands: ["limits", "core core/kv"],
+  state: ["limits commands", "core core/kv features/commands.ts"],
+  node: ["limits commands state", "errors.ts core core/raft core/kv host protocol node"],
+  client: ["limits api commands state", "errors.ts core core/kv host protocol client"],
+  metrics: ["limits api state client", "core client engine"],
+  server: ["limits api commands state client", "errors.ts version.ts core core/kv host rpc protocol client engine wire server"],
+  dashboard: ["limits api client", "errors.ts core core/kv host client engine dashboard"],
+  ui: ["limits api dashboard", "core host client dashboard dashboard/ui"],
+  cli: ["limits api commands state client", "errors.ts core core/kv host rpc client backup engine wire remote cli"],
+  adapters: ["limits api commands state client", "errors.ts core host client engine adapters"],
+};
+/** The registries that list parts of another role. */
+const REGISTRY_ROLES = { inspection: "client" };
+/** The features that each feature builds on. */
+const DEPENDENCIES = { tasks: ["locks"], distributions: ["locks", "tasks"], queues: ["locks"], channels: ["collections"] };
+/** The package's entry points, which alone may import a feature directly. */
+const ENTRY_POINTS = new Set(Object.values(BUNDLES.library).map((source) => source.slice("src/".length)));
 
 const IMPORT = /^\s*(?:import|export)\s[^;'"]*?from\s*["'](\.[^"']+)["']|\bimport\s*\(?\s*["'](\.[^"']+)["']/gm;
 const EXPORT = /^export (?:declare )?(?:abstract )?(?:async )?(?:interface|type|class|const|function\*?) (\w+)/gm;
@@ -51,7 +73,20 @@ const listFiles = (top) =>
     .filter((file) => /\.tsx?$/.test(file))
     .map((file) => path.relative(root, file).replaceAll(path.sep, "/"));
 const isTest = (file) => file.endsWith(".test.ts") || file.includes("/test/");
-const layerOf = (file) => Object.keys(LAYERS).find((layer) => file === layer || file.startsWith(`${layer}/`));
+
+/** Returns undefined for a file of the kernel. A registry has no `feature`. */
+function placeOf(file) {
+  const [, feature, name] = /^features\/(?:([^/]+)\/)?([\w-]+)/.exec(file) ?? [];
+  return name && { feature, role: feature === undefined ? (REGISTRY_ROLES[name] ?? name) : name };
+}
+
+/** A registry is a layer of its own. */
+function layerOf(file) {
+  const place = placeOf(file);
+  if (place === undefined) return Object.keys(LAYERS).find((layer) => file === layer || file.startsWith(`${layer}/`));
+  if (!isTest(file) && !Object.hasOwn(ROLES, place.role)) return undefined;
+  return place.feature === undefined ? file : `features/${place.feature}`;
+}
 
 /** Returns the subdirectory of its layer that contains the file, or the file itself if there is none. */
 function partOf(file) {
@@ -65,8 +100,17 @@ function checkImport(file, target) {
   // Tests may import higher layers, but core/raft and core/kv stay independent even there.
   if (isTest(file)) return from.startsWith("core/") && to?.startsWith("core/") && to !== from ? from : undefined;
   if (isTest(target) || to === undefined) return "shipped code";
-  if (from === "recipes" && /^client\/.*\//.test(target) && !RECIPE_HELPERS.includes(target)) return from;
-  return to === from || LAYERS[from].split(" ").includes(to) ? undefined : from;
+  const [importer, imported] = [placeOf(file), placeOf(target)];
+  const allows = (list, name) => list.split(" ").includes(name);
+  if (importer === undefined) {
+    if (imported !== undefined && ENTRY_POINTS.has(file)) return undefined;
+    return to === from || allows(LAYERS[from], to) ? undefined : imported?.feature === undefined ? from : "the kernel";
+  }
+  const [roles, layers] = ROLES[importer.role];
+  if (allows(layers, to)) return undefined;
+  if (imported === undefined || (imported.role !== importer.role && !allows(roles, imported.role))) return `role ${importer.role}`;
+  if (importer.feature === undefined || importer.feature === imported.feature) return undefined;
+  return DEPENDENCIES[importer.feature]?.includes(imported.feature) ? undefined : `feature ${importer.feature}`;
 }
 
 /** Returns the cycles that a depth-first search finds, each as a list of vertices. */
@@ -94,7 +138,7 @@ for (const source of listFiles("src")) {
   const file = source.slice("src/".length);
   const text = readFileSync(path.join(root, source), "utf8");
   if (layerOf(file) === undefined) {
-    problems.push(`${source}: not in any layer of scripts/check-layers.mjs`);
+    problems.push(`${source}: not in any layer or role of scripts/check-layers.mjs`);
     continue;
   }
   for (const match of text.matchAll(IMPORT)) {
@@ -113,7 +157,7 @@ for (const source of listFiles("src")) {
     }
   }
   // CLI commands are named as users type them, such as "get" and "put", and so may clash. The dashboard's page is a separate program.
-  if (isTest(file) || /^(?:cli\/commands|dashboard\/ui)\//.test(file) || file === "index.ts" || file === "raft.ts") continue;
+  if (isTest(file) || /^(?:cli\/commands|dashboard\/ui|features\/[^/]+\/(?:cli|ui))\//.test(file) || file === "index.ts" || file === "raft.ts") continue;
   for (const [, name] of text.matchAll(EXPORT)) {
     const other = exporters.get(name) ?? source;
     if (other !== source) problems.push(`${source}: exports ${name}, as does ${other}; rename one of them`);

@@ -28,7 +28,7 @@ export function testOnOtherNodes(args) {
         failed += 1;
         continue;
       }
-      const { status } = spawn.sync(binary, [path.join(root, "scripts/run.mjs"), "test", "quick", ...filters], {
+      const { status } = spawn.sync(binary, [path.join(root, "scripts/run.mjs"), "test", ...filters], {
         cwd: root,
         stdio: "inherit",
         // Some tests spawn node or npm via PATH.

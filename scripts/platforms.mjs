@@ -9,7 +9,7 @@ import { SOURCE_DIRECTORIES, filesUnder, onNpmExit, root } from "./prepare.mjs";
 
 const PLATFORMS = ["macos", "windows", "musl", "arm64"];
 
-const USAGE = `usage: npm run test:platforms -- [PLATFORM...] [--quick] [WORD...] [OPTIONS]
+const USAGE = `usage: npm test -- --platforms [PLATFORM...] [--quick] [WORD...] [OPTIONS]
 
   PLATFORM   ${PLATFORMS.join(", ")}: all by default. They need Debian 12 or later on x86-64, and are installed into .platforms/.
              "host" runs the same tests on this machine, without emulation.
@@ -79,7 +79,7 @@ async function run(platform, [command, ...args], cwd = root) {
 }
 
 async function runTests(platform, args) {
-  const script = ["scripts/run.mjs", "test", ...args];
+  const script = ["scripts/run.mjs", "test", "--tier", ...args];
   if (platform === "host") return run(platform, [process.execPath, ...script]);
   const installed = await run(platform, [path.join(root, "scripts/platforms/install.sh"), platform]);
   if (installed.status !== 0) return installed;
@@ -112,7 +112,7 @@ export async function testOnPlatforms(args) {
     const [counts = "did not finish", passed = 0, failed = 1] = /^(\d+) passed, (\d+) failed$/.exec(lastLine) ?? [];
     total.passed += Number(passed);
     total.failed += Math.max(Number(failed), status === 0 ? 0 : 1);
-    summary += `${platform}: ${counts}${status === 0 ? "" : `. To rerun a file: npm run test:platforms -- ${platform} FILE`}\n`;
+    summary += `${platform}: ${counts}${status === 0 ? "" : `. To rerun a file: npm test -- --platforms ${platform} FILE`}\n`;
   }
   process.stdout.write(`\n${summary}${total.passed} passed, ${total.failed} failed\n`);
   return total.failed === 0 ? 0 : 1;

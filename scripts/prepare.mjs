@@ -152,11 +152,14 @@ export async function build(instrument) {
   const last = readJson(STAMP_FILE) ?? {};
   if (hasBackdatedSource(last)) removeBuildInfo();
   else if (instrument === undefined && last.stamp === buildStamp()) return true;
+  // It precedes the start, or its output would count as a source that was saved during the build.
+  const isGenerated = await step("Generating codecs", () => runCommand(process.execPath, ["scripts/codecs.mjs"]));
   const startedMs = Date.now();
   removeStale(last);
   const tsc = (...args) => runCommand(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), ...args]);
   // Whatever imports the package by name is compiled last, against the declarations that ship.
   const isBuilt =
+    isGenerated &&
     (await step("Compiling", () => tsc("-b", "src", "src/dashboard/ui"))) &&
     (instrument === undefined || (await step("Instrumenting", instrument))) &&
     (await step("Bundling", () => runCommand(process.execPath, ["scripts/bundle.mjs"]))) &&

@@ -12,25 +12,26 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   dev [OPTIONS]         runs d-engine dev, a temporary cluster; --demo fills its dashboard
   demo                  runs three nodes, kills the leader, and shows that no write is lost
   service               runs an example web application on three replicas
-  build                 compiles into build/ and bundles the package into dist/
+  build [PRODUCT]       compiles into build/ and bundles the package into dist/, and then creates one of:
+      api                 the report of the public API
+      site                the documentation site, in site/dist
+      fixtures            this version's data directory, snapshot file and backup, in test/fixtures
   site [OPTIONS]        builds the documentation site and serves it: --port N
-  site:build            builds the documentation site into site/dist
-  test TIER [WORD...]   the tests of a tier: quick, integration, simulation, interop, a comma-separated list, or all
-  coverage [WORD...]    the tests of all tiers, and a list of the code that they do not reach
+  test [WORD...]        the quick tests, or those that the first option selects:
+      --tier TIER         quick, integration, simulation, interop, a comma-separated list, or all
+      --coverage          all tiers, and a list of the code that they do not reach
+      --nodes [VERSION]   the quick tests on other versions of Node.js (default 22 24 26)
+      --platforms         emulated macOS, Windows, musl and ARM64: see --help
   check [NAME...]       static checks: types, lint, layers, format, dead code, api, package
-  api                   regenerates the report of the public API
-  fixtures              adds the data directory, snapshot file and backup of this version to test/fixtures
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
   soak [ARGUMENTS]      three replicas in 512 MiB each, under load and killed every three minutes: --minutes N
   evidence [ARGUMENTS]  the correctness campaign, which writes docs/evidence.md: --only PARTS, --minutes N
-  bench [ARGUMENTS]     the benchmark: --quick, --json FILE, ...
-  bench:rpc [N] [S]     the gRPC layer compared with grpc-js and node:http2: N rounds of S seconds
-  bench:etcd [ARGUMENTS] the server compared with a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
-  bench:page [OPTIONS]  records the benchmarks of docs/performance.md, and renders it: --reset, --render
-  trials [ARGUMENTS]    power cuts and paused leaders: --writes N, --pauses N
-  nodes [VERSION...]    the quick tests on other versions of Node.js (default 22 24 26)
-  platforms [ARGUMENTS] tests on emulated macOS, Windows, musl and ARM64: see --help
+  bench [ARGUMENTS]     the benchmark (--quick, --json FILE, ...), or one of:
+      rpc [N] [S]         the gRPC layer compared with grpc-js and node:http2: N rounds of S seconds
+      etcd                the server compared with a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
+      page                records the benchmarks of docs/performance.md, and renders it: --reset, --render
+      trials              power cuts and paused leaders: --writes N, --pauses N
 `;
 
 /** Commands that just run a compiled program. */
@@ -39,45 +40,55 @@ const programs = {
   dev: "dist/cli/main.js",
   demo: "build/examples/demo/main.js",
   service: "build/examples/service/main.js",
-  fixtures: "build/test/fixtures/main.js",
+  "build fixtures": "build/test/fixtures/main.js",
   sim: "build/test/simulation/cli.js",
   chaos: "build/test/chaos/main.js",
   soak: "build/test/chaos/soak/main.js",
   evidence: "build/test/evidence/main.js",
   bench: "build/bench/main.js",
-  "bench:rpc": "build/bench/rpc/bench.js",
-  "bench:etcd": "build/bench/server/etcd.js",
-  "bench:page": "build/bench/page/main.js",
-  trials: "build/bench/server/trials.js",
+  "bench rpc": "build/bench/rpc/bench.js",
+  "bench etcd": "build/bench/server/etcd.js",
+  "bench page": "build/bench/page/main.js",
+  "bench trials": "build/bench/server/trials.js",
 };
 const cliCommands = { start: ["serve"], dev: ["dev"] };
 
-async function main(command, args) {
-  const tiers = Object.keys(TIERS).filter((tier) => args[0]?.split(",").includes(tier) || args[0] === "all");
-  if (
-    !["build", "test", "coverage", "check", "api", "nodes", "platforms", "site", "site:build", ...Object.keys(programs)].includes(
-      command,
-    ) ||
-    (command === "test" && tiers.length === 0)
-  ) {
-    process.stderr.write(usage);
-    return 2;
-  }
-  await install();
-  if (command === "check") return (await import("./check.mjs")).check(args);
-  const built = await build();
-  // Test results mean little after a failed build, but a previously compiled program may still be
-  // useful.
-  if (!built && command !== "start" && command !== "demo") return 1;
-  if (command === "api") (await import("./api-report.mjs")).writeApiReport(root);
-  if (command === "build" || command === "api") return 0;
-  if (command === "test") return (await import("./test.mjs")).test(tiers, args.slice(1));
-  if (command === "coverage")
-    return (await import("./coverage.mjs")).withCoverage(async () => (await import("./test.mjs")).test(Object.keys(TIERS), args));
-  if (command.startsWith("site")) return (await import("./site.mjs")).site(command === "site" ? args : undefined);
-  if (command === "platforms") return (await import("./platforms.mjs")).testOnPlatforms(args);
-  if (command === "nodes") return (await import("./nodes.mjs")).testOnOtherNodes(args);
-  return runNode(path.join(root, programs[command]), [...(cliCommands[command] ?? []), ...args]);
+/** The other commands. Each resolves to its exit status. */
+const actions = {
+  build: (args) => (args.length === 0 ? 0 : printUsage()),
+  "build api": async () => (await import("./api-report.mjs")).writeApiReport(root) ?? 0,
+  "build site": async () => (await import("./site.mjs")).site(undefined),
+  site: async (args) => (await import("./site.mjs")).site(args),
+  test: (args) => test("quick", args),
+  "test --tier": ([tiers = "", ...args]) => test(tiers, args),
+  "test --coverage": async (args) => (await import("./coverage.mjs")).withCoverage(() => test("all", args)),
+  "test --nodes": async (args) => (await import("./nodes.mjs")).testOnOtherNodes(args),
+  "test --platforms": async (args) => (await import("./platforms.mjs")).testOnPlatforms(args),
+  check: async (args) => (await import("./check.mjs")).check(args),
+};
+
+function printUsage() {
+  process.stderr.write(usage);
+  return 2;
 }
 
-process.exitCode = await main(process.argv[2], process.argv.slice(3));
+async function test(list, args) {
+  const names = list === "all" ? Object.keys(TIERS) : list.split(",");
+  if (!names.every((name) => Object.hasOwn(TIERS, name))) return printUsage();
+  const tiers = Object.keys(TIERS).filter((tier) => names.includes(tier));
+  return (await import("./test.mjs")).test(tiers, args);
+}
+
+async function main(words) {
+  const isKnown = (name) => Object.hasOwn(actions, name) || Object.hasOwn(programs, name);
+  const command = [words.slice(0, 2).join(" "), words[0]].find(isKnown);
+  if (command === undefined) return printUsage();
+  const args = words.slice(command.split(" ").length);
+  await install();
+  // The checks report a failed build themselves. Test results mean little after one, but a previously compiled program may
+  // still be useful.
+  if (command !== "check" && !(await build()) && command !== "start" && command !== "demo") return 1;
+  return await (actions[command]?.(args) ?? runNode(path.join(root, programs[command]), [...(cliCommands[command] ?? []), ...args]));
+}
+
+process.exitCode = await main(process.argv.slice(2));

@@ -11,8 +11,9 @@ import { hangSecondsOf, recordDuration } from "./test-durations.mjs";
 import { MARKER } from "./test-reporter.mjs";
 import { TIERS, groupByDirectory, peerEnvironment, testFiles } from "./tiers.mjs";
 
-const USAGE = `usage: npm test -- [WORD...] [OPTIONS]     likewise test:integration, test:simulation, test:interop and test:all
+const USAGE = `usage: npm test -- [--tier TIER] [WORD...] [OPTIONS]
 
+  --tier TIER      quick (the default), integration, simulation, interop, a comma-separated list, or all. It comes first.
   WORD             Runs only the files whose path contains one of the words, in the order of the words.
   --name TEXT      Runs only the top-level tests whose name contains the text.
   --verbose        Prints every test, with its duration and diagnostics.
@@ -112,7 +113,7 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
     result.failures.push({
       what: `${source}: ${what}`,
       error,
-      rerun: `${TIERS[file.tier].command} -- ${source}${only}`,
+      rerun: `${TIERS[file.tier].command}${file.tier === "quick" ? " --" : ""} ${source}${only}`,
     });
     print(`\nFAILED ${source}: ${what}\n${error.trimEnd()}\n`);
   };

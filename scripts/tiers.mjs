@@ -10,9 +10,9 @@ import { filesUnder, root } from "./prepare.mjs";
  */
 export const TIERS = {
   quick: { command: "npm test", filesPerCore: 1.5, maxFileMinutes: 10 },
-  integration: { command: "npm run test:integration", filesPerCore: 2, maxFileMinutes: 15 },
-  simulation: { command: "npm run test:simulation", filesPerCore: 1, maxFileMinutes: 60 },
-  interop: { command: "npm run test:interop", filesPerCore: 1.5, maxFileMinutes: 20 },
+  integration: { command: "npm test -- --tier integration", filesPerCore: 2, maxFileMinutes: 15 },
+  simulation: { command: "npm test -- --tier simulation", filesPerCore: 1, maxFileMinutes: 60 },
+  interop: { command: "npm test -- --tier interop", filesPerCore: 1.5, maxFileMinutes: 20 },
 };
 
 /** Returns a test file's tier, and whether it must run with no other file in parallel. */

@@ -168,8 +168,6 @@ export type {
 export type {
   Presence,
   RegisterOptions,
-  Recurrence,
-  RecurrenceOptions,
   Schedule,
   ScheduleContext,
   ScheduleOptions,
@@ -177,6 +175,7 @@ export type {
   SingletonOptions,
   SkippedRun,
 } from "./features/tasks/api.ts";
+export type { Recurrence, RecurrenceOptions } from "./client/recurrence.ts";
 export type {
   AddOptions,
   Backoff,
@@ -211,13 +210,12 @@ export type {
   ExportOptions,
   ImportOptions,
   ImportResult,
-  KeyHistoryOptions,
-  KeyVersion,
   RevertChange,
   RevertOptions,
   RevertPlan,
   RevertSource,
 } from "./features/undo/api.ts";
+export type { KeyHistoryOptions, KeyVersion } from "./client/kv.ts";
 export type {
   ConsumeOptions,
   RateLimiter,
@@ -237,38 +235,32 @@ export type {
   ItemHandler,
   ItemOwner,
 } from "./features/distributions/api.ts";
+export type { Admin, Inspection } from "./features/api.ts";
 export type {
-  Admin,
   Child,
   ChildrenOptions,
   ChildrenResult,
-  ForceReleaseOptions,
-  Inspection,
   InspectionPage,
-  TaskRun,
   LeaseSummary,
   ListingOptions,
-  LockHolder,
-  LockInfo,
-  LockKind,
-  LockWaiter,
-  QueueInfo,
-  RateLimiterInfo,
-  ScheduleInfo,
   SearchMatch,
   SearchOptions,
   SearchResult,
 } from "./client/inspection.ts";
+export type { ForceReleaseOptions, TaskRun, LockHolder, LockInfo, LockKind, LockWaiter } from "./features/locks/api.ts";
+export type { QueueInfo } from "./features/queues/api.ts";
+export type { RateLimiterInfo } from "./features/rate-limits/api.ts";
+export type { ScheduleInfo } from "./features/tasks/api.ts";
 export type { BaseView, View, ViewChange } from "./client/view.ts";
 export type {
   Collection,
   CollectionOptions,
   CollectionView,
-  DocumentSchema,
   Item,
   ItemEvent,
   ItemPage,
   ItemWatch,
 } from "./features/collections/api.ts";
+export type { DocumentSchema } from "./client/schema.ts";
 export { EngineError } from "./errors.ts";
 export type { AnyEngineError, ErrorCode, ErrorDetails, ValueIssue } from "./errors.ts";

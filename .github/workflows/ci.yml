@@ -46,7 +46,7 @@ jobs:
           node-version: 24
           cache: npm
       - run: npm test
-      - run: npm run test:platforms host
+      - run: npm test -- --platforms host
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -55,19 +55,19 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        script: ["test:simulation", "test:interop", "test:nodes"]
+        tests: ["--tier simulation", "--tier interop", "--nodes"]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
           node-version: 20
           cache: npm
-      - if: matrix.script == 'test:interop'
+      - if: matrix.tests == '--tier interop'
         uses: actions/setup-go@v6
         with:
           go-version-file: test/interop/peers/etcd/go.mod
           cache: false
-      - if: matrix.script == 'test:interop'
+      - if: matrix.tests == '--tier interop'
         uses: actions/cache@v4
         with:
           path: |
@@ -75,4 +75,4 @@ jobs:
             !.peers/.*
           key: peers-${{ hashFiles('scripts/install-peers.sh', 'test/interop/peers/**', 'test/interop/robustness/driver/**') }}
           restore-keys: peers-
-      - run: npm run ${{ matrix.script }}
+      - run: npm test -- ${{ matrix.tests }}

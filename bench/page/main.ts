@@ -1,5 +1,5 @@
 /**
- * Entry point of `npm run bench:page`. Runs the benchmarks that docs/performance.json lacks, and renders docs/performance.md and its charts.
+ * Entry point of `npm run bench -- page`. Runs the benchmarks that docs/performance.json lacks, and renders docs/performance.md and its charts.
  * `--reset` starts over, which a change to the shipped code requires. `--render` runs nothing.
  */
 import { execFileSync } from "node:child_process";

@@ -277,7 +277,7 @@ In the charts, a bar to the right means that d-engine is that many times as fast
 * The products alternate in short runs, which can differ from their median by half. Tables have the medians, and charts the median ratio of adjacent runs,
   which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.
 
-\`npm run bench:page\` measured everything here on ${date}, with version ${version} as of commit \`${commit}\`. It ran on ${machine},
+\`npm run bench -- page\` measured everything here on ${date}, with version ${version} as of commit \`${commit}\`. It ran on ${machine},
 beside Redis ${peers.Redis}, BullMQ ${peers.BullMQ} and etcd ${peers.etcd}. \`d-engine check perf\` measures your own cluster.
 
 ${sections.join("\n\n")}

@@ -31,5 +31,5 @@ export const PARTS: readonly string[] = [
     "logins",
   ].map((names) => `bench --only ${names}`),
   "bench --quick --only thin,distant,fetch",
-  ...["put1,put3,paced,puts,gets,watchers", "start,new,memory,kubernetes", "snapshot"].map((rows) => `bench:etcd --only ${rows}`),
+  ...["put1,put3,paced,puts,gets,watchers", "start,new,memory,kubernetes", "snapshot"].map((rows) => `bench etcd --only ${rows}`),
 ];

@@ -1,4 +1,4 @@
-/** The results table of `npm run bench:etcd`, and the interleaving of its measurements. */
+/** The results table of `npm run bench -- etcd`, and the interleaving of its measurements. */
 import { readFileSync } from "node:fs";
 import type { Side } from "./bench-cluster.ts";
 

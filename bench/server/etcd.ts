@@ -1,7 +1,7 @@
 /**
  * Benchmarks this build against a real etcd and, optionally, an earlier build:
  *
- *   npm run bench:etcd -- [--quick] [--against DIRECTORY] [--only ROW[,ROW]] [--json FILE]
+ *   npm run bench -- etcd [--quick] [--against DIRECTORY] [--only ROW[,ROW]] [--json FILE]
  *
  * All servers start with the same flags and sync to disk before acknowledging a write. Their
  * measurements are interleaved. The result is a Markdown table, printed row by row.

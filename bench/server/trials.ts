@@ -1,6 +1,6 @@
 /**
  * Tests whether acknowledged writes survive power loss on all members, and whether a paused and
- * replaced leader serves stale reads: `npm run trials`. Runs against our server first, then against
+ * replaced leader serves stale reads: `npm run bench -- trials`. Runs against our server first, then against
  * d-engine (Rust), which Cargo takes a few minutes to compile the first time. Requires root on
  * Linux, because it mounts file systems.
  *

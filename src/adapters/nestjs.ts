@@ -3,7 +3,7 @@ import { Inject, Logger, type DynamicModule, type FactoryProvider, type ModuleMe
 import { ContextIdFactory, DiscoveryModule, DiscoveryService, ModuleRef } from "@nestjs/core";
 import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
-import type { Recurrence, ScheduleOptions, SingletonOptions } from "../features/tasks/api.ts";
+import type { ScheduleOptions, SingletonOptions } from "../features/tasks/api.ts";
 import type { Queue, QueueOptions, WorkOptions } from "../features/queues/api.ts";
 import type { BackgroundOptions } from "../client/background-work.ts";
 import { checkOptions } from "../client/validation.ts";
@@ -12,6 +12,7 @@ import { FailureLog } from "../client/supervision/failure-log.ts";
 import { workControlOf } from "../client/work-control.ts";
 import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work-settings.ts";
 import { checkClientHealth } from "./client-health.ts";
+import type { Recurrence } from "../client/recurrence.ts";
 
 export interface DEngineModuleOptions extends WorkSettings {
   /** Opens the client, with Engine.open() or connect(). It receives the providers in `inject`. The module closes the client. */

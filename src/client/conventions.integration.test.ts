@@ -1,11 +1,13 @@
 /** Tests the conventions that all calls share, across recipes. See docs/reference.md. */
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { scanListing } from "./listings/scanned-listing.ts";
+import { scanChildren } from "./listings/scanned-listing.ts";
 import { createTestCluster } from "../testing/index.ts";
 import type { Client } from "./client.ts";
 import type { CallOptions, Page, PageOptions } from "./common-types.ts";
 import { encodeCursor } from "./cursor.ts";
+import type { ListingResult } from "../core/listings.ts";
+import { scanLocks } from "../features/locks/client/scanned-locks.ts";
 
 const cluster = await createTestCluster({ seed: 1 });
 after(() => cluster.close());
@@ -77,9 +79,14 @@ test("the scans that list children and locks on etcd continue where they stopped
     { ...bounds, kind: "children", prefixBytes: bounds.start.length, delimiter: "/", sizes: true },
     { ...bounds, kind: "children", prefixBytes: bounds.start.length, delimiter: "/", sizes: false },
   ] as const) {
-    const first = (await scanListing(engine, { ...query, limit: 2 }, {}))!;
-    const rest = (await scanListing(engine, { ...query, from: first.next }, {}))!;
-    assert.deepEqual([...first.items, ...rest.items], (await scanListing(engine, query, {}))!.items);
+    const scan = (query.kind === "locks" ? scanLocks : scanChildren) as (
+      client: Client,
+      query: object,
+      options: object,
+    ) => Promise<ListingResult<unknown>>;
+    const first = await scan(engine, { ...query, limit: 2 }, {});
+    const rest = await scan(engine, { ...query, from: first.next }, {});
+    assert.deepEqual([...first.items, ...rest.items], (await scan(engine, query, {})).items);
   }
 });
 

@@ -1,10 +1,23 @@
 /** The calls behind recipes that the public primitives cannot express. Not part of the public API. */
 import type { ListingQuery, ListingResult } from "../core/listings.ts";
 import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
-import type { ChannelCalls } from "../features/channels/client/channel-calls.ts";
-import type { LimiterCalls } from "../features/rate-limits/client/limiter-calls.ts";
-import type { QueueCalls } from "../features/queues/client/queue-calls.ts";
-import type { WebSessionCalls } from "../features/web-sessions/client/web-session-calls.ts";
+import { toKey, toValue } from "./calls/arguments.ts";
+import { withDeniedKeys } from "./calls/auth-errors.ts";
+import type { SenderContext } from "./calls/client-context.ts";
+import { withPrefixNames } from "./calls/rejection-errors.ts";
+import { traceCall, type Propagate } from "./traced-operations.ts";
+import { recordPermissions, countingPutPermissions } from "../core/kv/commands/command-permissions.ts";
+import type { RecordCommand, ResultsOf, CommandFamily } from "../core/kv/declarations/command-family.ts";
+import type { ResultReader } from "../core/kv/results/result.ts";
+import { EngineError } from "../errors.ts";
+import { Cancellation } from "../host/cancellation.ts";
+import { withUnrefTimers } from "../host/clock.ts";
+import { encodeJson, decodeJson } from "../host/text.ts";
+import type { Tracing } from "../host/tracing.ts";
+import { ANY_STALENESS } from "../protocol/messages.ts";
+
+/** Interval at which a caller polls for a change while its member has no capacity for another long poll. */
+const LOOKUP_POLL_INTERVAL_MS = 1_000;
 
 /** An internal option of lease(): the lease ends with its process. The application's own leases may be meant to outlive it. */
 export const IS_RECIPE_LEASE: unique symbol = Symbol.for("d-engine.isRecipeLease");
@@ -28,16 +41,143 @@ export interface Placement {
   readonly keysAhead: number;
 }
 
-export interface InternalCalls {
-  readonly queues: QueueCalls;
-  readonly limiters: LimiterCalls;
-  readonly webSessions: WebSessionCalls;
-  readonly channels: ChannelCalls;
-  list<Query extends ListingQuery>(query: Query, options: ListingReadOptions): Promise<ListingResult<Query["kind"]>>;
+/** A long poll times out `waitMs` later than other calls. */
+export interface LookupOptions extends CallOptions {
+  readonly waitMs?: number;
+}
+
+function readWasDeleted({ deleted }: ResultReader): boolean {
+  return deleted > 0;
+}
+
+function readPlacement({ revision, counter }: ResultReader): Placement {
+  return { revision, keysAhead: counter };
+}
+
+/** One per identity. Keys and prefixes address the whole store, even in a namespace. */
+export class InternalCalls {
+  readonly context: SenderContext;
   /** Puts a key, and counts the others that have the same prefix up to its last slash. */
-  putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement>;
+  readonly putCandidate: (key: string, value: Value, lease: LeaseId, timeoutMs: number) => Promise<Placement>;
   /** Deletes a key if it has this create revision and lease, and resolves with whether it did. */
-  deleteCandidate(key: string, createRevision: Revision, lease: LeaseId, timeoutMs: number): Promise<boolean>;
+  readonly deleteCandidate: (key: string, createRevision: Revision, lease: LeaseId, timeoutMs: number) => Promise<boolean>;
+
+  constructor(context: SenderContext, tracing?: Tracing, propagate?: Propagate) {
+    this.context = context;
+    this.putCandidate = traceCall("put", this.#putCandidate.bind(this), tracing, propagate);
+    this.deleteCandidate = traceCall("delete", this.#deleteCandidate.bind(this), tracing, propagate);
+  }
+
+  /**
+   * Sends a feature's command. Resolves with what `read` returns, which saves the most frequent calls a promise. May throw
+   * instead of rejecting.
+   */
+  run<Command extends RecordCommand, Results extends ResultsOf<Command>, Kind extends Command["kind"], T>(
+    family: CommandFamily<Command, Results>,
+    prefix: Uint8Array,
+    command: NoInfer<Command> & { readonly kind: Kind },
+    options: CallOptions | undefined,
+    read: (result: Results[Kind]) => T,
+  ): Promise<T> {
+    const { context } = this;
+    const signal = options?.signal;
+    const enrichError = (error: EngineError): EngineError =>
+      withDeniedKeys(withPrefixNames(error, [prefix]), () => recordPermissions(family, prefix, command));
+    return context.command(
+      { signal, timeoutMs: context.timeout(options?.timeoutMs, signal), enrichError },
+      (batch) => batch.record(family, prefix, command),
+      (body) => {
+        const result = family.declarationOf<Kind>(command.kind).result(body);
+        if (result !== undefined) return read(result);
+        const details = { limit: "responseBytes", max: 0, retryAfterMs: 0 };
+        const message = `the ${family.declaration.noun}'s result could not be returned`;
+        throw new EngineError("OVERLOADED", message, details, { mayHaveApplied: true });
+      },
+    );
+  }
+
+  /**
+   * Reads the records under `key`, linearizably. With `waitMs`, the node may wait that long for the query's condition. If it
+   * has no capacity for another long poll, the lookup is made after a short delay instead.
+   */
+  async lookUp(key: Uint8Array, query: object, options: LookupOptions = {}): Promise<Uint8Array> {
+    const { context } = this;
+    const { signal, waitMs = 0 } = options;
+    const timeoutMs = Math.min(Number.MAX_SAFE_INTEGER, context.timeout(options.timeoutMs, signal) + waitMs);
+    const { call, reply } = context.calls.request<"listing">(timeoutMs, (id) => {
+      return {
+        kind: "lookup",
+        call: id,
+        key,
+        query: encodeJson(query),
+        waitMs,
+        consistency: "linearizable",
+        minRevision: 0,
+        timeoutMs,
+      };
+    });
+    try {
+      return (await context.cancellable(signal, call, reply)).result;
+    } catch (error) {
+      if (waitMs === 0 || !EngineError.is(error, "OVERLOADED")) throw error;
+    }
+    const delay = new Cancellation();
+    const undo = delay.cancelOnAbort(signal);
+    await delay.sleep(withUnrefTimers(context.clock), LOOKUP_POLL_INTERVAL_MS);
+    undo();
+    return await this.lookUp(key, query, { signal, timeoutMs: options.timeoutMs });
+  }
+
+  async list<Item>(query: ListingQuery, options: ListingReadOptions): Promise<ListingResult<Item>> {
+    const { context } = this;
+    const { signal, consistency = "linearizable" } = options;
+    const timeoutMs = context.timeout(options.timeoutMs, signal);
+    const freshness = { consistency, minRevision: 0, maxStalenessMs: options.consistency && ANY_STALENESS } as const;
+    const { call, reply } = context.calls.request<"listing">(timeoutMs, (id) => {
+      return { kind: "listing", call: id, query: encodeJson(query), ...freshness, timeoutMs };
+    });
+    const result = decodeJson((await context.cancellable(signal, call, reply)).result) as ListingResult<Item> | undefined;
+    if (Array.isArray(result?.items)) return result;
+    throw new EngineError("UNSUPPORTED", "the member returned a malformed listing", { feature: "inspect", server: "member" });
+  }
+
+  #putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement> {
+    const enrichError = (error: EngineError): EngineError =>
+      withDeniedKeys(error, () => countingPutPermissions(Buffer.from(key), lease));
+    const placement = this.context.command(
+      { signal: undefined, timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER), enrichError },
+      (batch) => batch.countingPut(toKey(key), toValue(value), lease),
+      readPlacement,
+    );
+    this.context.calls.onCostlyWork(1);
+    return placement;
+  }
+
+  #deleteCandidate(key: string, createRevision: Revision, lease: LeaseId, timeoutMs: number): Promise<boolean> {
+    const wasHeld = this.context.command(
+      { signal: undefined, timeoutMs },
+      (batch) => batch.deleteIfHeld(toKey(key), createRevision, lease),
+      readWasDeleted,
+    );
+    this.context.calls.onCostlyWork(1);
+    return wasHeld;
+  }
+
   /** Stops all renewals of the key's lease. Resolves with false, and does nothing, if the key has been deleted since. */
-  drainLease(key: LeasedKey, options: CallOptions): Promise<boolean>;
+  async drainLease({ key, createRevision, lease }: LeasedKey, options: CallOptions): Promise<boolean> {
+    const { context } = this;
+    const { signal } = options;
+    const timeoutMs = context.timeout(options.timeoutMs, signal);
+    try {
+      await context.command({ signal, timeoutMs }, (batch) => batch.drainLease(lease, key, createRevision));
+      return true;
+    } catch (error) {
+      if (EngineError.is(error, "NOT_FOUND")) return false;
+      throw error;
+    }
+  }
+}
+
+export function malformedLookupError(): never {
+  throw new EngineError("UNSUPPORTED", "the member returned a malformed result", { feature: "lookup", server: "member" });
 }

@@ -171,3 +171,23 @@ export interface DeleteResult {
   readonly revision: Revision;
   readonly prevKvs: readonly KeyValue[];
 }
+
+/** One version of a key. `key` is a string unless it is not valid UTF-8. */
+export interface KeyVersion {
+  readonly key: Key;
+  readonly revision: Revision;
+  /** "expiry" and "revocation" are deletions caused by the key's lease. */
+  readonly kind: "put" | "delete" | "expiry" | "revocation";
+  /** Undefined for a deletion. */
+  readonly value: Bytes | undefined;
+  /** Undefined if the revision has no timestamp. */
+  readonly writtenAt: Date | undefined;
+  /** Undefined if no user made the change, or the author is no longer known. */
+  readonly author: string | undefined;
+}
+
+/** `timeoutMs` applies to each request. */
+export interface KeyHistoryOptions extends CallOptions {
+  /** Streams only the changes from this revision on, or from the start of the retained history if that is later. */
+  readonly fromRevision?: Revision | undefined;
+}

@@ -49,10 +49,8 @@ export const RESTART_DELAY_MS = 1_000;
 export const LOCK_OWNER_BYTES_MAX = 256;
 /** Delay before a lock, election, presence key or schedule retries a step that failed in an outage. */
 export const OUTAGE_RETRY_DELAY_MS = 250;
-/** Maximum length of a queue's name or a job's ID, in UTF-16 code units. Both are part of each job's key. */
-export const QUEUE_NAME_LENGTH_MAX = 256;
-/** Maximum number of queues in the metrics, which bounds the cost and the cardinality of a scrape. */
-export const QUEUE_METRICS_QUEUES_MAX = 100;
+/** Maximum length of a name or an ID that is part of keys, such as a queue's, in UTF-16 code units. */
+export const NAME_LENGTH_MAX = 256;
 
 /** Reads that one listing has in flight. Some pin a revision, of which a member has a limited number. */
 export const INSPECT_CONCURRENT_READS = 32;

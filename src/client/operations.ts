@@ -4,7 +4,6 @@ import type { Caller } from "../core/kv/auth/caller.ts";
 import type { Random } from "../host/random.ts";
 import { AuthCalls } from "./auth/auth-calls.ts";
 import type { SenderContext } from "./calls/client-context.ts";
-import type { Primitives } from "./client.ts";
 import { ClusterCalls } from "./cluster/cluster-calls.ts";
 import { LocalMaintenance } from "./cluster/maintenance.ts";
 import { revisionAt, timeOf } from "./data/timestamps.ts";
@@ -14,6 +13,7 @@ import type { CallOptions, Key, PutOptions, Value } from "./kv.ts";
 import { LocalLeases } from "./leases/leases.ts";
 import type { WatchPermissions } from "./watches/watch-authorization.ts";
 import type { ClientCore } from "./client-core.ts";
+import type { Primitives } from "./primitives.ts";
 
 /** The primitives except for closing, which differs between kinds of clients. */
 export type Operations = Omit<Primitives, "close" | typeof Symbol.asyncDispose>;

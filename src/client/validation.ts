@@ -3,6 +3,7 @@ import { types } from "node:util";
 import { TTL_MS_MAX } from "../core/limits.ts";
 import { invalidArgument, rejectUnknownOptions, EngineError } from "../errors.ts";
 import type { Key, Target } from "./kv.ts";
+import { NAME_LENGTH_MAX } from "./limits.ts";
 
 /** Smallest allowed maxAppLagMs. The application's thread must pulse four times within that interval. */
 const APP_LAG_MS_MIN = 10;
@@ -119,3 +120,20 @@ export function alreadyIteratedError(argument: "scan" | "snapshot" | "subscripti
 
 /** Options accepted by every call. */
 export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+
+export function checkCallback(callback: unknown, argument: string): void {
+  if (typeof callback === "function") return;
+  const advice = argument.startsWith("on") ? "" : "; pass it last, after any options";
+  throw invalidArgument(argument, `must be a function, got ${describeValue(callback)}${advice}`);
+}
+
+export function checkName(name: string, argument: string, maxLength: number = NAME_LENGTH_MAX): void {
+  const isValid = typeof name === "string" && name !== "" && name.length <= maxLength && !/\p{Surrogate}/u.test(name);
+  if (!isValid) throw invalidArgument(argument, `must be a string of 1 to ${maxLength} characters, got ${describeValue(name)}`);
+}
+
+/** Returns `text`, or throws INVALID_ARGUMENT unless it is a non-empty string. */
+export function checkNonEmptyString(text: string, argument: string): string {
+  if (typeof text === "string" && text !== "") return text;
+  throw invalidArgument(argument, `must be a non-empty string, got ${describeValue(text)}`);
+}

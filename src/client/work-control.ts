@@ -1,7 +1,7 @@
 /** Lets a framework adapter confine a client's background work to the time in which the application is fully started. */
 import type { CloseOptions, ShutdownHandler } from "./background-work.ts";
-import type { Primitives } from "./client.ts";
 import { invalidArgument } from "../errors.ts";
+import type { Primitives } from "./primitives.ts";
 
 export interface SignalHandling {
   /** Whether a signal has arrived. The client then closes by itself, once the cleanup has finished. */

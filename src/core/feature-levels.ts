@@ -10,21 +10,19 @@
  *   2. A level check wherever the feature takes effect: `if (featureLevel >= 2)`.
  *
  * Code that applies an entry checks the entry's level (Entry.featureLevel), and code that writes or
- * sends checks the configuration's. Neither may check the level that this build supports. New
- * command operations need no check, because `maxOperation` covers them. A client call that needs a
- * level confirms it first with `withFeatureLevel()`. mutants/next-version.ts is a worked example.
+ * sends checks the configuration's. Neither may check the level that this build supports. A new
+ * command needs no check, because it declares its level. A client call that needs a level confirms
+ * it first with `withFeatureLevel()`. mutants/next-version.ts is a worked example.
  */
 export interface FeatureLevel {
   /** The first version of this package that supports the level. */
   readonly since: string;
-  /** The highest command operation code. Higher ones are rejected (kv/commands/command.ts). */
-  readonly maxOperation: number;
 }
 
 /** The first item is level 1. Released levels never change. */
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is the baseline: everything that the first release writes and sends.
-  { since: "1.0.0-rc.1", maxOperation: 21 },
+  { since: "1.0.0-rc.1" },
 ];
 
 /** The highest level that this build supports. */

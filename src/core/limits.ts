@@ -161,38 +161,16 @@ export const CACHED_RESULT_BYTES_MAX: number = 4 << 20;
  * Maximum size of the prefix of a queue or a rate limiter, with its namespace. It is part of the key of each of its records.
  * Replicated.
  */
-export const OWNER_KEY_BYTES_MAX = 2_048;
+export const RECORD_PREFIX_BYTES_MAX = 2_048;
 /** The logical size of a record besides its key and value. It covers the table's headers and three indexes. Replicated. */
 export const UNVERSIONED_RECORD_OVERHEAD_BYTES = 160;
-/**
- * Fractions of the storage quota. Unversioned records grow the live data only up to `total`, so the last eighth is always left
- * to keys and locks. At 1 GiB, completed jobs have space for the default of 1,000 with results of the largest size./
- * Replicated.
- */
-export const QUOTA_SHARES: Readonly<
-  Record<"total" | "unfinishedJobs" | "completedJobs" | "failedJobs" | "counters" | "webSessions", number>
-> = {
-  total: 7 / 8,
-  unfinishedJobs: 5 / 8,
-  completedJobs: 1 / 16,
-  failedJobs: 1 / 8,
-  counters: 1 / 8,
-  webSessions: 1 / 8,
-};
 /**
  * A restore advances the sequence by this much per revision that it skips. A queue writes several records per job. Replicated.
  */
 export const SEQUENCE_BUMP_PER_REVISION = 1_000;
 
-// Queues
-
-/** 256 UTF-16 code units, as UTF-8. Replicated. */
-export const JOB_ID_BYTES_MAX = 768;
-
-// Rate limiters
-
-/** Clients store a longer key as its hash, so that whoever chooses the keys cannot choose their size. Replicated. */
-export const RATE_LIMIT_KEY_BYTES_MAX = 128;
+/** Clients store a longer name of a record, such as a limiter's key, as its hash, so that whoever chooses the keys cannot choose their size. Replicated. */
+export const RECORD_NAME_BYTES_MAX = 128;
 
 // Usage limits
 

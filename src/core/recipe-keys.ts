@@ -1,4 +1,5 @@
-/** How recipes name their keys, as far as the node must know in order to find them (node/data/listings). */
+/** How recipes name their keys, as far as the node must know in order to find them (node/listings). */
+import { mapKey } from "./bytes.ts";
 
 /** Recipes keep their state under this segment, which may follow a namespace or the name of a task. */
 export const RESERVED_SEGMENT = "__d-engine/";
@@ -19,7 +20,9 @@ export function isNamedAfterLease(suffix: string, lease: string | undefined): bo
   return suffix === id.toString(16) || suffix === id.toString(10);
 }
 
-/** Returns false for the replicas of distributions, whose keys are also named after their leases. */
-export function isLockPrefix(prefix: string): boolean {
-  return !prefix.includes(`${RESERVED_SEGMENT}distributions/`);
+/** Returns whether a key is a candidate for any lock, or the stamp of one. */
+export function isLockKey(kv: { readonly keyBytes: Uint8Array; readonly lease: string | undefined }): boolean {
+  if (kv.lease === undefined) return false;
+  const suffix = mapKey(kv.keyBytes).split("/").at(-1)!;
+  return isNamedAfterLease(suffix.endsWith(STAMP_SUFFIX) ? suffix.slice(0, -STAMP_SUFFIX.length) : suffix, kv.lease);
 }

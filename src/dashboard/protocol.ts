@@ -6,11 +6,21 @@
  */
 import type { Members } from "../client/cluster.ts";
 import type { Diagnostics } from "../client/diagnostics.ts";
-import type { Child, Inspection, LeaseSummary, SearchMatch } from "../client/inspection.ts";
-import type { JobInfo, JobScheduleInfo, JobState, Queue, QueueActivity, QueueCounts, QueueSettings } from "../features/queues/api.ts";
-import type { ImportResult, KeyVersion, RevertChange } from "../features/undo/api.ts";
+import type { Child, LeaseSummary, SearchMatch } from "../client/inspection.ts";
+import type {
+  JobInfo,
+  JobScheduleInfo,
+  JobState,
+  Queue,
+  QueueActivity,
+  QueueCounts,
+  QueueSettings,
+} from "../features/queues/api.ts";
+import type { ImportResult, RevertChange } from "../features/undo/api.ts";
 import type { Span } from "../core/key-spans.ts";
 import type { Finding } from "../doctor/diagnose.ts";
+import type { KeyVersion } from "../client/kv.ts";
+import type { Inspection } from "../features/api.ts";
 
 /** No form can send this type, no other origin can without a preflight, and an application's body parsers ignore it. */
 export const CALL_CONTENT_TYPE = "application/x-d-engine-call";

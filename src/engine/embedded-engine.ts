@@ -17,7 +17,6 @@ import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals, internalsOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { gauge } from "./metrics/prometheus-format.ts";
-import { usageMetrics } from "./metrics/usage-metrics.ts";
 import { NodeClient } from "./node-client.ts";
 import { openNodeClient } from "./node-opening.ts";
 import type { Client, Recipes } from "../client/client.ts";
@@ -40,11 +39,10 @@ import { watchCertificates } from "./certificates/certificate-watcher.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import type { ShutdownHandler } from "../client/background-work.ts";
 import { CloseDeadline } from "../client/close-deadline.ts";
-import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
-import { LockTimes } from "../features/locks/client/lock-times.ts";
-import { lazyCoordinationMetrics } from "./metrics/lazy-metrics.ts";
+import { featureMetrics } from "./feature-metrics.ts";
 import { traceOperations } from "../client/traced-operations.ts";
 import { findTracing } from "../host/node-tracing.ts";
+import { InternalCalls } from "../client/internal-calls.ts";
 
 /**
  * Time allowed for flushing the audit log when the engine closes, so that a blocked destination
@@ -182,13 +180,12 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       minKeepAliveTtlMs: settings.minKeepAliveTtlMs,
       cheapestConsistency: settings.allowConsistencyOverride ? "eventual" : undefined,
       tracing,
-      queueStats: new Map(),
-      lockTimes: new LockTimes(),
+      metrics: new Map(),
       clusterId: () => this.clusterId,
       deadline: new CloseDeadline(clock, settings),
       ...settings.sharing?.recipes,
     };
-    this.#scope = addRecipes(this, host, { internalCalls: new LocalInternalCalls(context, tracing) });
+    this.#scope = addRecipes(this, host, { internalCalls: new InternalCalls(context, tracing) });
     exposeInternals(this, {
       settings,
       context,
@@ -245,9 +242,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const runsNode = this.#sharing?.runsNode?.();
     const parts = await Promise.all([
       engineMetrics(context.calls, status, reads, this.#authCache.audit),
-      lazyCoordinationMetrics(this.#scope),
+      featureMetrics(this.#scope),
     ]);
-    parts.push(usageMetrics(this.#scope.host));
     if (runsNode !== undefined)
       parts.push(gauge("d_engine_runs_node", "1 if this process runs the node, 0 if it is attached.", runsNode));
     return parts.join("");

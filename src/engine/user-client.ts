@@ -5,7 +5,7 @@
  */
 import type { Caller } from "../core/kv/auth/caller.ts";
 import { createUserContext } from "./auth/user-calls.ts";
-import type { Client, Primitives } from "../client/client.ts";
+import type { Client } from "../client/client.ts";
 import { LocalReads } from "../client/data/reads.ts";
 import type { CloseOptions } from "../client/background-work.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
@@ -16,8 +16,9 @@ import { addRecipes } from "../features/client.ts";
 import type { Engine } from "./engine.ts";
 import { internalsOf } from "./engine-internals.ts";
 import { createOperations } from "../client/operations.ts";
-import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
 import { traceOperations } from "../client/traced-operations.ts";
+import { InternalCalls } from "../client/internal-calls.ts";
+import type { Primitives } from "../client/primitives.ts";
 
 export function createUserClient(engine: Engine, caller: Caller): Client {
   const { context: engineContext, authCache, status, watches, scope: parent, heldLeases } = internalsOf(engine)!;
@@ -45,7 +46,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
   };
   // This client may serve only a single request, so it keeps no idle leases, which would count against the user's limit.
   const scope = addRecipes(client, parent.host, {
-    internalCalls: new LocalInternalCalls(context, tracing),
+    internalCalls: new InternalCalls(context, tracing),
     parent,
     user: caller.text,
     leasePool: new LeasePool(client, parent.host.clock, () => false),

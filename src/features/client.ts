@@ -1,11 +1,8 @@
-/**
- * Adds the recipes to a client: operations built only on the primitives and a clock. Every kind of
- * client gets them from here, so they behave identically.
- */
+/** Adds the features' methods to a client. Every kind of client gets them from here, so they behave identically. */
 import { optionsOrCallback } from "../client/validation.ts";
-import type { Client, Primitives, Recipes } from "../client/client.ts";
+import type { Client, Recipes } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "./distributions/api.ts";
-import type { Recurrence, ScheduleContext, ScheduleOptions, SingletonOptions } from "./tasks/api.ts";
+import type { ScheduleContext, ScheduleOptions, SingletonOptions } from "./tasks/api.ts";
 import type { LockContext, Lock, LockOptions } from "./locks/api.ts";
 import type { RateLimiterOptions, TokenBucketOptions } from "./rate-limits/api.ts";
 import { withOptions, type CallbackLast } from "../client/scope/callback-last.ts";
@@ -29,7 +26,9 @@ import { WindowLimiter } from "./rate-limits/client/window-limiter.ts";
 import { Scope, type RecipeHost, type ScopeOptions } from "../client/scope/scope.ts";
 import { WORK_CONTROL } from "../client/work-control.ts";
 import { defineMethods } from "../client/define-methods.ts";
-import { createLazyInspection } from "./lazy-inspection.ts";
+import type { Primitives } from "../client/primitives.ts";
+import type { Recurrence } from "../client/recurrence.ts";
+import type { Inspection, Admin } from "./api.ts";
 
 /**
  * Adds the methods of Recipes to `client`, which must close the returned scope before shutting down
@@ -92,4 +91,32 @@ function createRecipes(scope: Scope): Recipes {
     channel: (name, ...rest) => new NamedChannel(scope, name, optionsOrCallback(...rest)),
     register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
   };
+}
+
+let loading: Promise<typeof import("./inspection.ts")> | undefined;
+
+/** Only the first call takes real time, during which virtual time would pass, so test clusters make it in advance. */
+export function loadInspector(): NonNullable<typeof loading> {
+  return (loading ??= import("./inspection.ts"));
+}
+
+/** Most applications never use `client.inspect` and `client.admin`, so their implementation is loaded on demand. */
+function createLazyInspection(scope: Scope, namespace: string): { readonly inspect: Inspection; readonly admin: Admin } {
+  const load = async (): Promise<Inspection & Admin> => (await loadInspector()).createInspector(scope, namespace);
+  const inspect: Inspection = {
+    children: async (...args) => (await load()).children(...args),
+    search: async (...args) => (await load()).search(...args),
+    locks: async (...args) => (await load()).locks(...args),
+    leases: async (...args) => (await load()).leases(...args),
+    schedules: async (...args) => (await load()).schedules(...args),
+    queues: async (...args) => (await load()).queues(...args),
+    rateLimiters: async (...args) => (await load()).rateLimiters(...args),
+  };
+  const admin: Admin = {
+    forceRelease: async (...args) => (await load()).forceRelease(...args),
+    runSchedule: async (...args) => (await load()).runSchedule(...args),
+    pauseSchedule: async (...args) => (await load()).pauseSchedule(...args),
+    resumeSchedule: async (...args) => (await load()).resumeSchedule(...args),
+  };
+  return { inspect, admin };
 }

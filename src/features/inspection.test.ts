@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ScheduleInfo } from "../client/inspection.ts";
 import { KEY_BYTES_MAX } from "../core/limits.ts";
 import { toStoredError } from "../client/supervision/error-serializer.ts";
 import { runLogKey } from "./tasks/client/task-keys.ts";
@@ -12,7 +11,8 @@ import {
 } from "./tasks/client/run-log-state.ts";
 import type { Replicas } from "../client/test/replicas.ts";
 import { createReader, openInspectedReplicas } from "../client/test/inspected-replicas.ts";
-import { QUEUE_NAME_LENGTH_MAX, LOCK_OWNER_BYTES_MAX } from "../client/limits.ts";
+import { NAME_LENGTH_MAX, LOCK_OWNER_BYTES_MAX } from "../client/limits.ts";
+import type { ScheduleInfo } from "./tasks/api.ts";
 
 const ignore = (): void => {};
 
@@ -173,7 +173,7 @@ test("locks() does not wait for the deletion of a candidate that was detached fr
 test("listings ignore oversized queue names, run logs and cron expressions, which any user can store", async (context) => {
   const sim = await openInspectedReplicas(context);
   const [engine] = sim.engines;
-  const longestName = "q".repeat(QUEUE_NAME_LENGTH_MAX);
+  const longestName = "q".repeat(NAME_LENGTH_MAX);
   await sim.wait(engine.queue(longestName).add(1));
   await sim.wait(engine.put(`${"team/__d-engine/queues/".padEnd(KEY_BYTES_MAX - 1, "q")}/`, ""));
   assert.deepEqual(

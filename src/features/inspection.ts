@@ -1,19 +1,23 @@
 /** Assembles the implementation of `client.inspect` and `client.admin`, which is loaded on first use. */
-import type { Admin, Inspection } from "../client/inspection.ts";
 import type { Scope } from "../client/scope/scope.ts";
-import { readChildren, search } from "../client/listings/key-inspection.ts";
-import { forceRelease, readLeases, readLocks } from "./locks/client/lock-inspection.ts";
+import { readChildren, search, readLeases } from "../client/listings/key-inspection.ts";
+import { forceRelease, readLocks } from "./locks/client/lock-inspection.ts";
 import { readQueues } from "./queues/client/queue-inspection.ts";
 import { readRateLimiters } from "./rate-limits/client/limiter-inspection.ts";
 import { readSchedules, runSchedule, setPaused } from "./tasks/client/schedule-inspection.ts";
 import { parseListOptions, Lister } from "../client/listings/lister.ts";
+import type { Admin, Inspection } from "./api.ts";
+import { readTaskSummaries } from "./tasks/client/run-logs.ts";
 
 export function createInspector(scope: Scope, namespace: string): Inspection & Admin {
   const lister = new Lister(scope, namespace);
   return {
     children: (prefix, options) => readChildren(lister, prefix, options),
     search: (range, text, options) => search(lister, range, text, options),
-    locks: (options) => readLocks(lister, parseListOptions("locks", options)),
+    async locks(options) {
+      const request = parseListOptions("locks", options);
+      return await readLocks(lister, request, await readTaskSummaries(lister, request));
+    },
     leases: (options) => readLeases(lister, options),
     schedules: (options) => readSchedules(lister, parseListOptions("schedules", options)),
     queues: (options) => readQueues(lister, parseListOptions("queues", options)),

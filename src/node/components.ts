@@ -2,9 +2,7 @@
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { EngineError } from "../errors.ts";
 import { CallRouter } from "./call-router.ts";
-import { ChannelHub } from "../features/channels/node/channel-hub.ts";
-import { FRAME_RELAY } from "./frames/member-frames.ts";
-import { FRAME_CHANNELS } from "../features/channels/node/channel-frames.ts";
+import { FRAME_RELAY, decodeSnapshotRequest, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK } from "./frames/member-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
 import { RaftOutput } from "./consensus/raft-output.ts";
@@ -15,7 +13,6 @@ import { isPolled, type FrameHandlers, type NodeComponent, type PolledComponent 
 import type { InternalWrite } from "../protocol/internal-write.ts";
 import type { StateRestorer } from "./context/replicated-state.ts";
 import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_RESPONSE, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
-import { decodeSnapshotRequest, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK } from "./frames/member-frames.ts";
 import {
   FRAME_FORWARD,
   FRAME_FORWARD_ACK,
@@ -41,6 +38,8 @@ import { FullDisk } from "./persistence/full-disk.ts";
 import { Quota } from "./persistence/quota.ts";
 import { RaftSnapshots } from "./persistence/raft-snapshots.ts";
 import type { StoreProgress } from "./persistence/stored-state.ts";
+import { createMessageRouter } from "../features/node.ts";
+import type { MessageRouter } from "./feature-hooks.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
@@ -65,7 +64,7 @@ export interface Components {
   readonly spaceAlarms: SpaceAlarms;
   readonly status: StatusReporter;
   readonly monitor: Monitor;
-  readonly channels: ChannelHub;
+  readonly channels: MessageRouter;
   /** Unknown frames are ignored, because a newer member may send them. */
   readonly frameHandlers: FrameHandlers;
   /** All components except the applier, which exists only once Raft has started. */
@@ -82,7 +81,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const isHeld = (): boolean => state.holdsCalls === true;
 
   const monitor = new Monitor(context);
-  const channels = new ChannelHub(context);
+  const channels = createMessageRouter(context);
   const spaceAlarms = new SpaceAlarms(context);
   const quota = new Quota(context, spaceAlarms);
   const backup = new BackupFeed(context, host.isBetweenEntries);
@@ -198,7 +197,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_DIAGNOSTICS_REQUEST]: (from, bytes) => diagnostics.onRequest(from, bytes),
     [FRAME_DIAGNOSTICS_RESPONSE]: (from, bytes, _raft, at) => diagnostics.onResponse(from, bytes, at),
     [FRAME_FULL_DISK]: (from, bytes, _raft, at) => spaceAlarms.onFullDisk(from, bytes, at),
-    [FRAME_CHANNELS]: (from, bytes, _raft, at) => channels.onFrame(from, bytes, at),
+    [channels.frameType]: (from, bytes, _raft, at) => channels.onFrame(from, bytes, at),
     [FRAME_RELAY]: (from, bytes, raft, at) => {
       const { member, payload } = membership.relay.onFrame(from, bytes) ?? {};
       if (member === undefined || payload === undefined) return;

@@ -10,7 +10,7 @@ import type { KvMachine } from "../core/kv/machine/machine.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { BackupFeed } from "./persistence/backup-feed.ts";
 import type { Monitor } from "./diagnostics/monitor.ts";
-import type { ChannelHub } from "../features/channels/node/channel-hub.ts";
+import type { MessageRouter } from "./feature-hooks.ts";
 
 export interface InspectionSources {
   readonly membership: Membership;
@@ -19,7 +19,7 @@ export interface InspectionSources {
   readonly proposals: Proposals;
   readonly backup: BackupFeed;
   readonly monitor: Monitor;
-  readonly channels: ChannelHub;
+  readonly channels: MessageRouter;
 }
 
 /** Needs neither a leader nor a quorum. All numbers are 0 before the cluster is bootstrapped. */

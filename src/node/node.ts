@@ -32,7 +32,6 @@ import { createOpenProgressLogger } from "./context/open-progress.ts";
 import type { ReplicatedState, StateHost, StateRestorer } from "./context/replicated-state.ts";
 import { IterationTimer } from "./context/iteration-timer.ts";
 import { closeStateWithTimeout, divergedError } from "./shutdown.ts";
-import { FRAME_CHANNELS } from "../features/channels/node/channel-frames.ts";
 import { FRAME_FORWARD } from "./frames/peer-frames.ts";
 import { GracefulShutdown } from "./graceful-shutdown.ts";
 import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption } from "./membership/corrupt-member.ts";
@@ -263,7 +262,7 @@ export class Node {
     if (options.peer !== undefined) {
       this.#transport = await this.#membership.openTransport({
         onFrame: (from, lane, bytes) => {
-          if (bytes[0] === FRAME_CHANNELS && this.#canBypassIteration())
+          if (bytes[0] === this.#components.channels.frameType && this.#canBypassIteration())
             return this.#serveChannels((now) => this.#components.channels.onFrame(from, bytes, now), false);
           this.#inbox.addFrame({ from, lane, bytes });
           this.#wake();

@@ -13,7 +13,6 @@ import {
   WATCH_WINDOW_BYTES,
   SCAN_PAGE_BYTES,
 } from "../client/limits.ts";
-import type { Primitives } from "../client/client.ts";
 import type { CloseOptions } from "../client/background-work.ts";
 import { CloseDeadline } from "../client/close-deadline.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
@@ -33,10 +32,11 @@ import { createOperations } from "../client/operations.ts";
 import type { ClientSettings } from "../client/settings.ts";
 import { REMOTE_CLOSE_DRAIN_MS } from "./limits.ts";
 import type { RecipeHost } from "../client/scope/scope.ts";
-import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
 import type { Calls } from "../client/calls/calls.ts";
 import { traceOperations, type Propagate } from "../client/traced-operations.ts";
 import type { Tracing } from "../host/tracing.ts";
+import { InternalCalls } from "../client/internal-calls.ts";
+import type { Primitives } from "../client/primitives.ts";
 
 /**
  * How long the first DNS lookups may take before connectTimeoutMs starts anyway, so that a slow
@@ -250,7 +250,7 @@ class RemotePort implements NodePort, RouterListener {
       deadline,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),
     };
-    const scope = addRecipes(client, host, { internalCalls: new LocalInternalCalls(context, tracing, propagate) });
+    const scope = addRecipes(client, host, { internalCalls: new InternalCalls(context, tracing, propagate) });
     return client as RemoteClient;
   }
 

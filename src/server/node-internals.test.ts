@@ -1,4 +1,4 @@
-/** Detects a version of Node.js that changes an undocumented field. `npm run test:nodes` runs it on each one. */
+/** Detects a version of Node.js that changes an undocumented field. `npm test -- --nodes` runs it on each one. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { fstatSync } from "node:fs";

@@ -17,7 +17,7 @@ import { CAUSES } from "../core/kv/table/event-queue.ts";
 import { decodeKv, packedKvBytes, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
 import { createTable, type PackedTable } from "../core/kv/table/packed-table.ts";
 import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
-import { headerOf, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB } from "../core/kv/unversioned/record-format.ts";
+import { headerOf } from "../core/kv/unversioned/record-format.ts";
 import { AUTH_STORE_BYTES_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX } from "../core/limits.ts";
 import { EngineError } from "../errors.ts";
 import { createHash } from "../host/node-builtins.ts";
@@ -50,6 +50,7 @@ import {
 } from "./format.ts";
 import { BBOLT_PAGE_BYTES_MAX, ETCD_LEASE_TTL_SECONDS_MAX, SNAPSHOT_READ_STEP_BYTES } from "./limits.ts";
 import { readUnversionedHeader } from "./unversioned-bucket.ts";
+import { JOB_RECORD_TYPES } from "../features/state.ts";
 
 /** Maximum number of warnings that are reported for one file. */
 const SNAPSHOT_WARNINGS_MAX = 20;
@@ -84,7 +85,6 @@ export interface LoadedSnapshotFile {
 
 type StoredDescription = SnapshotDescription & { readonly version: number };
 
-const JOB_TYPES: readonly number[] = [TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB];
 const EMPTY = new Uint8Array(0);
 /** Above any real log index, even that of a restored cluster, and well within the 48 bits that lease IDs have for it. */
 const INHERITED_INDEX_MAX = 2 ** 46;
@@ -403,7 +403,7 @@ class SnapshotLoader {
       const record = packed.length > 0 && packedKvBytes(packed, 0) === packed.length ? decodeKv(packed, 0) : undefined;
       if (record === undefined || restorer.addUnversioned(record) !== undefined)
         throw this.#corrupt("a record of a queue or rate limiter", "an invalid one");
-      if (JOB_TYPES.includes(headerOf(record.value).type)) this.#jobs++;
+      if (JOB_RECORD_TYPES.includes(headerOf(record.value).type)) this.#jobs++;
     });
   }
 

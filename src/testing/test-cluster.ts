@@ -17,7 +17,7 @@ import { HEALTHY_LINK } from "./simulated/sim-network.ts";
 import { WALL_EPOCH_MS } from "./simulated/sim-process.ts";
 import { decodeRaftMessage } from "../transport/message-codec.ts";
 import { TimeDriver } from "./simulated/time-driver.ts";
-import { preloadInspection } from "../engine/metrics/lazy-metrics.ts";
+import { preloadInspection } from "../engine/feature-metrics.ts";
 
 /** Maximum number of log entries whose terms inspect() returns. */
 const TEST_CLUSTER_LOG_TERMS_MAX = 64;

@@ -10,7 +10,7 @@ test("the performance page and its charts show exactly the recorded results", ()
   const { markdown, charts } = renderPage(RECORDING);
   const files = [["performance.md", markdown], ...[...charts].map(([name, render]) => [`charts/${name}.svg`, render()])] as const;
   const outdated = files.filter(([file, text]) => readText(`docs/${file}`) !== text).map(([file]) => file);
-  assert.deepEqual(outdated, [], "run npm run bench:page -- --render");
+  assert.deepEqual(outdated, [], "run npm run bench -- page --render");
 });
 
 test("a chart shows a higher throughput as a win, and a higher cost as a loss", () => {

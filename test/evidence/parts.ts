@@ -36,17 +36,17 @@ const ETCD_SHARDS = 16;
 const SEEDS_PER_PROFILE = 20;
 const SEEDS_PER_SCENARIO = 10;
 const PROFILE_NAMES = Object.keys(PROFILES);
-/** The label, and the arguments of scripts/run.mjs. */
+/** The label, and the arguments of `npm test`. */
 const PLATFORM_RUNS = [
-  ["macOS, imitated: core and process tests", "platforms", "macos"],
-  ["macOS, imitated: quick tier", "platforms", "macos", "--quick"],
-  ["Windows, on Wine: core and process tests", "platforms", "windows"],
-  ["Windows, on Wine: quick tier", "platforms", "windows", "--quick"],
-  ["musl: core and process tests", "platforms", "musl"],
-  ["ARM64, on QEMU: core tests", "platforms", "arm64"],
-  ["Node.js 22: quick tier", "nodes", "22"],
-  ["Node.js 24: quick tier", "nodes", "24"],
-  ["Node.js 26: quick tier", "nodes", "26"],
+  ["macOS, imitated: core and process tests", "--platforms", "macos"],
+  ["macOS, imitated: quick tier", "--platforms", "macos", "--quick"],
+  ["Windows, on Wine: core and process tests", "--platforms", "windows"],
+  ["Windows, on Wine: quick tier", "--platforms", "windows", "--quick"],
+  ["musl: core and process tests", "--platforms", "musl"],
+  ["ARM64, on QEMU: core tests", "--platforms", "arm64"],
+  ["Node.js 22: quick tier", "--nodes", "22"],
+  ["Node.js 24: quick tier", "--nodes", "24"],
+  ["Node.js 26: quick tier", "--nodes", "26"],
 ] as const;
 
 /** Returns the first version number after a dependency's name in the file that pins it. */
@@ -79,7 +79,7 @@ function testFiles(
     size: files.length,
     // All files get the same seeds, so that one command repeats several.
     command: ({ from, count, seed }) =>
-      `${hasScenarios ? `D_ENGINE_SEEDS=${seedsOf(seed - from)} ` : ""}npm run test:all -- ${files.slice(from, from + count).join(" ")}`,
+      `${hasScenarios ? `D_ENGINE_SEEDS=${seedsOf(seed - from)} ` : ""}npm test -- --tier all ${files.slice(from, from + count).join(" ")}`,
     run: ({ from, seed }, options) =>
       runTests(
         { file: files[from]!, environment: hasScenarios ? { D_ENGINE_SEEDS: seedsOf(seed - from) } : {}, ...counting },
@@ -178,7 +178,7 @@ serving clusters, lack an acknowledged write, or need an operator without cause.
     units: "seeds",
     size: 1_000,
     batchSize: 100,
-    command: ({ seed, count }) => `D_ENGINE_SEEDS=${seed}-${seed + count - 1} npm run test:simulation -- orchestrator`,
+    command: ({ seed, count }) => `D_ENGINE_SEEDS=${seed}-${seed + count - 1} npm test -- --tier simulation orchestrator`,
     run: ({ seed, count }, options) =>
       runTests({ file: "orchestrator.simulation", environment: { D_ENGINE_SEEDS: `${seed}-${seed + count - 1}` } }, options),
   },
@@ -228,7 +228,11 @@ ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("
     peers: ["etcd-3.7", "etcdutl", "etcd-tests"],
     versions: () => [`etcd ${pinned("test/interop/peers/etcd/go.mod", "etcd/server/v3 ")}`],
     command: ({ from, count }) =>
-      forEach(from + 1, count, `D_ENGINE_ETCD_TESTS=. D_ENGINE_ETCD_SHARD=$i/${ETCD_SHARDS} npm run test:interop -- etcd-tests`),
+      forEach(
+        from + 1,
+        count,
+        `D_ENGINE_ETCD_TESTS=. D_ENGINE_ETCD_SHARD=$i/${ETCD_SHARDS} npm test -- --tier interop etcd-tests`,
+      ),
     run: ({ from }, options) =>
       runTests(
         {
@@ -290,7 +294,7 @@ supplies the persisted requests. To shorten the search, failed writes are first 
     peers: ["robustness"],
     versions: () => [`etcd ${pinned("test/interop/robustness/driver/go.mod", "etcd/tests/v3 ")}`],
     command: ({ from, count }) =>
-      forEach(from + 1, count, "D_ENGINE_ROBUSTNESS_FROM=$i D_ENGINE_ROBUSTNESS_ROUNDS=1 npm run test:interop -- robustness"),
+      forEach(from + 1, count, "D_ENGINE_ROBUSTNESS_FROM=$i D_ENGINE_ROBUSTNESS_ROUNDS=1 npm test -- --tier interop robustness"),
     run: ({ from }, options) =>
       runTests(
         {
@@ -312,7 +316,7 @@ A seed reproduces the faults, but not the timing.`,
     size: 50,
     peers: ["tools", "porcupine"],
     versions: () => [`Porcupine ${pinned("test/interop/porcupine/checker/go.mod", "/porcupine ")}`],
-    command: ({ seed, count }) => forEach(seed, count, "D_ENGINE_CHAOS_SEED=$i npm run test:interop -- porcupine"),
+    command: ({ seed, count }) => forEach(seed, count, "D_ENGINE_CHAOS_SEED=$i npm test -- --tier interop porcupine"),
     run: ({ seed }, options) => runTests({ file: "porcupine.interop", environment: { D_ENGINE_CHAOS_SEED: seed } }, options),
   },
   {
@@ -325,8 +329,8 @@ those that do not apply to a platform. Windows, musl and ARM64 use Node.js 24; t
     runsAlone: true,
     command: ({ from, count }) =>
       PLATFORM_RUNS.slice(from, from + count)
-        .map(([, script, ...args]) => `npm run test:${script} -- ${args.join(" ")}`)
+        .map(([, ...args]) => `npm test -- ${args.join(" ")}`)
         .join(" && "),
-    run: ({ from }, options) => runTestCommand(PLATFORM_RUNS[from]!.slice(1), PLATFORM_RUNS[from]![0], options),
+    run: ({ from }, options) => runTestCommand(["test", ...PLATFORM_RUNS[from]!.slice(1)], PLATFORM_RUNS[from]![0], options),
   },
 ];

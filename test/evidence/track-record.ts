@@ -557,7 +557,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Queues and rate limits",
     bug: "A rate limiter could overwrite the deduplication keys of a queue with the same prefix.",
-    file: "src/core/kv/machine/unversioned-commands.test.ts",
+    file: "src/core/kv/machine/feature-dispatcher.test.ts",
     test: "no two kinds of records share a tag",
   },
   {

@@ -16,10 +16,11 @@ const options = { skip: NO_POSIX_SHELL, timeout: 120_000 };
 function createProject(files: Readonly<Record<string, string>>): string {
   const directory = temporaryDirectory();
   cpSync(repoPath("scripts"), path.join(directory, "scripts"), { recursive: true });
-  const run = "node run.mjs";
   write(directory, {
-    "package.json": JSON.stringify({ type: "module", scripts: { test: `${run} quick`, "test:simulation": `${run} simulation` } }),
-    "run.mjs": `import { test } from "./scripts/test.mjs"; process.exitCode = await test([process.argv[2]], process.argv.slice(3));`,
+    "package.json": JSON.stringify({ type: "module", scripts: { test: "node run.mjs" } }),
+    "run.mjs": `import { test } from "./scripts/test.mjs"; 
+      const args = process.argv.slice(2);
+      process.exitCode = await test([args[0] === "--tier" ? args.splice(0, 2)[1] : "quick"], args);`,
   });
   for (const [name, code] of Object.entries(files))
     write(directory, { [`src/${name}.test.ts`]: "", [`build/src/${name}.test.js`]: `import { test } from "node:test"; ${code}` });
@@ -36,7 +37,7 @@ test("each file runs in exactly one tier", options, async (context) => {
   const cwd = createProject(Object.fromEntries(names.map((name) => [name, `test("in ${name}", () => {});`])));
   const ran: string[][] = [];
   for (const tier of ["quick", "integration", "simulation", "interop"]) {
-    const { output } = await shell(context, cwd, `node run.mjs ${tier} --verbose --no-install`);
+    const { output } = await shell(context, cwd, `node run.mjs --tier ${tier} --verbose --no-install`);
     ran.push([...output.matchAll(/✔ in (\S+)/g)].map(([, name]) => name!).toSorted());
   }
   assert.deepEqual(ran, [names.slice(0, 2), names.slice(2, 4), [names[4]], [names[5]]]);
@@ -46,7 +47,7 @@ test("a failure prints a command that reruns only that test", options, async (co
   const cwd = createProject({
     "a.simulation": `test("passes", () => {}); test("it's (nested)", (t) => t.test("inner", () => { throw new Error("the reason", { cause: "its cause" }); }));`,
   });
-  const first = await shell(context, cwd, "npm run test:simulation");
+  const first = await shell(context, cwd, "npm test -- --tier simulation");
   assert.equal(first.status, 1);
   assert.match(first.output, /inner\nError: the reason[^]*its cause[^]*\n1 passed, 1 failed\n$/);
   const rerun = await shell(context, cwd, /Run: (.*)/.exec(first.output)![1]!);
@@ -73,7 +74,7 @@ test("a skipped test fails unless it states its reason", options, async (context
   const cwd = createProject({
     a: 'test("a", { skip: "no printer" }); test("b", { skip: true }); test("c", (t) => t.skip()); test("d", { skip: false }, () => {});',
   });
-  const { output } = await shell(context, cwd, "node run.mjs quick");
+  const { output } = await shell(context, cwd, "node run.mjs --tier quick");
   assert.match(output, /without a reason[^]*Skipped 1 in src\/a\.test\.ts: no printer\n[^]*\n1 passed, 2 failed\n$/);
 });
 
@@ -86,7 +87,7 @@ test("the quick files of a directory share a process, and each failure names its
     "y/a": 'test("is isolated", () => { if (globalThis.mark) throw new Error("shared"); });',
     "y/late": 'test("t", () => void setTimeout(() => { throw new Error("too late"); }, 100));',
   });
-  const { output } = await shell(context, cwd, "node run.mjs quick");
+  const { output } = await shell(context, cwd, "node run.mjs --tier quick");
   assert.deepEqual([...output.matchAll(/Run: npm test -- src\/(.*)/g)].map(([, rest]) => rest!).toSorted(), [
     "x/b.test.ts --name 'fails'",
     "x/empty.test.ts",
@@ -119,7 +120,7 @@ function createTimedProject(files: Readonly<Record<string, readonly [seconds: nu
   return cwd;
 }
 
-const RUN_INTEROP = "node run.mjs interop --no-install";
+const RUN_INTEROP = "node run.mjs --tier interop --no-install";
 const PASSES = 'test("t", () => {});';
 const sleeps = (ms: number): string => `await new Promise((resolve) => setTimeout(resolve, ${ms}));`;
 
@@ -207,7 +208,7 @@ test("a process that is still writing to a temporary directory fails neither its
         child.unref();
       });`,
   });
-  const { status, output } = await shell(context, cwd, "node run.mjs quick");
+  const { status, output } = await shell(context, cwd, "node run.mjs --tier quick");
   write(cwd, { stop: "" });
   assert.match(output, /\n1 passed, 0 failed\n$/);
   assert.equal(status, 0);

@@ -16,7 +16,7 @@ import { hasLibraries, loadLibrary, startPostgres, type PostgresSession } from "
 import { redisVersion, startRedis } from "../../bench/redis.ts";
 import { DAY_MS, HOUR_MS } from "../../src/host/time-units.ts";
 import { parseTimetable } from "../../src/host/timetable.ts";
-import { describeAmbiguity } from "../../src/client/scope/recurrence.ts";
+import { describeAmbiguity } from "../../src/client/supervision/recurrence-parser.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const skip = (!hasLibraries || redisVersion() === undefined) && "Redis or the libraries are not installed";

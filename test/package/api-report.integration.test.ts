@@ -29,7 +29,7 @@ test("the API check fails on a changed type or a broken convention, but not on c
 
   declare("maxBytes: string");
   assert.equal(checkApiReport(root).passed, false);
-  assert.match(checkApiReport(root).output, /^- +maxBytes: number;\n\+ +maxBytes: string;\n.*npm run api$/);
+  assert.match(checkApiReport(root).output, /^- +maxBytes: number;\n\+ +maxBytes: string;\n.*npm run build -- api$/);
 
   for (const member of [
     "bytesMax: number",

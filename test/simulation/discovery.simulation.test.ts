@@ -110,7 +110,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "leaders that leave together pass the leadership around",
     "the survivors of a crash scale to zero",
     /no progress|failed to leave/,
-    ["node/membership/departures.ts", "if (raft.configuration.incoming.includes(id)) this.#postponeTransfer();", ""],
+    ["node/membership/departures.ts", "if (isVoter) this.#postponeTransfer();", ""],
   ],
   [
     "a member that restarts at a new address does not publish it",

@@ -47,7 +47,7 @@ testMutants("test/simulation/network-scenarios.ts", [
     "a cause becomes a warning only after the cluster has vanished",
     "a replica warns if the network",
     /waits in silence/,
-    ["engine/limits.ts", "DISCOVERY_PATIENCE_MS = 7_000", "DISCOVERY_PATIENCE_MS = 30_000"],
+    ["engine/discovery/wait-reporter.ts", "DISCOVERY_PATIENCE_MS = 7_000", "DISCOVERY_PATIENCE_MS = 30_000"],
   ],
   [
     "a cause becomes a warning although it has not lasted",

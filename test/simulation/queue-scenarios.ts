@@ -62,7 +62,7 @@ async function restore(deployment: SimDeployment, target: BackupTarget): Promise
 
 /** Returns the number of waiting jobs in the queue of addJob(). */
 async function restoreJobs(deployment: SimDeployment, target: BackupTarget): Promise<number> {
-  const { store } = (await restore(deployment, target)).queues;
+  const { store } = (await restore(deployment, target)).features.queues;
   const queue = store.findQueue(Buffer.from(QUEUE_PREFIX));
   return queue === undefined ? 0 : countJobs(store, queue).waiting;
 }

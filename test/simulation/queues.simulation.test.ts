@@ -48,8 +48,8 @@ for (const [name, profile, violation, file, find, replace] of [
     { ...QUEUES, faults: {} },
     /a snapshot rebuilds/,
     "core/kv/unversioned/unversioned-store.ts",
-    "totals[LISTS_PER_OWNER + list - id]! += sign * (bytes + extraBytes);",
-    "totals[LISTS_PER_OWNER + list - id]! += sign > 0 ? 1 : 0;",
+    "totals[LISTS_PER_PREFIX + list - id]! += sign * (bytes + extraBytes);",
+    "totals[LISTS_PER_PREFIX + list - id]! += sign > 0 ? 1 : 0;",
   ],
 ] as const) {
   test(`the queue checks detect the mutant: ${name}`, async (context) => {

@@ -80,7 +80,7 @@ const MUTANTS = [
     "sealing gives up after ten seconds",
     "a seal outlasts",
     /seal failed/,
-    "engine/limits.ts",
+    "engine/options/resolve-options.ts",
     "DEFAULT = 28_000",
     "DEFAULT = 10_000",
   ],

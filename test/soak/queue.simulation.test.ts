@@ -67,7 +67,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "features/queues/state/queue-machine.ts",
-        find: "store.listener?.onQueueChanged(queue.prefix, undefined);",
+        find: "store.listener?.onQueueChanged(queue.prefixText, undefined);",
         replace: "return succeeded;",
       },
     ],
@@ -124,7 +124,9 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
   {
     name: "the cancellation of a running job is not stored",
     violates: "cancellation",
-    edits: [{ file: "features/queues/state/queue-machine.ts", find: "{ ...job, list: queue.id + records.CANCELING }", replace: "job" }],
+    edits: [
+      { file: "features/queues/state/queue-machine.ts", find: "{ ...job, list: queue.id + records.CANCELING }", replace: "job" },
+    ],
   },
   {
     name: "a job's progress is not stored",

@@ -1,13 +1,14 @@
 /** Reads what the uploader needs from the local node (node/persistence/backup-feed.ts). */
 import { assert } from "../../core/assert.ts";
 import type { CallSender } from "../../client/calls/call-sender.ts";
-import { CommandReader, OP_AUTH, OP_LEASE_GRANT, OP_LEASE_REVOKE } from "../../core/kv/commands/command.ts";
+import { CommandReader } from "../../core/kv/commands/command.ts";
 import { decodeEntry } from "../../core/raft/entry.ts";
 import type { Clock } from "../../host/clock.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
 import type { BackupReport } from "../../protocol/backup-messages.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import { BACKUP_CALL_TIMEOUT_MS as timeoutMs } from "../limits.ts";
+import { OP_AUTH, OP_LEASE_GRANT, OP_LEASE_REVOKE } from "../../core/kv/commands/command-header.ts";
 
 /** Entries are read in chunks that cost the node a few tenths of a millisecond each. */
 const BACKUP_READ_BYTES = 128 << 10;

@@ -1,5 +1,4 @@
 /** `history` shows the versions of keys, with their timestamps and authors. */
-import type { KeyVersion } from "../../features/undo/api.ts";
 import { withClient } from "../client.ts";
 import { printResult, type CliCommand, defineCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
@@ -7,6 +6,7 @@ import { jsonBytes, jsonKey, formatBytes, formatTable, formatCell } from "../out
 import { NAMESPACE_OPTION } from "../result-command.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
 import { parseInteger, choiceOption } from "../command-line.ts";
+import type { KeyVersion } from "../../client/kv.ts";
 
 /** Default number of versions that `history` prints, so that a frequently written key does not flood the terminal. */
 const HISTORY_LIMIT_DEFAULT = 100;

@@ -1,12 +1,12 @@
 /** Maps command rejections to the errors and messages that callers see. */
 import { userQuotaError } from "../../protocol/user-quota-error.ts";
 import { RESULT_BYTES_MAX, CACHED_RESULT_BYTES_MAX } from "../../core/limits.ts";
-import { CommandError, type Rejection } from "../../core/kv/rejections.ts";
+import { CommandError, isFeatureRejection, FEATURE_REJECTIONS, type Rejection } from "../../core/kv/rejections.ts";
 import { EngineError, invalidArgument, invalidValue, noSpaceError, overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { authError, isAuthRejection } from "./auth-errors.ts";
 import { limitError } from "./limit-errors.ts";
-import { queueError } from "../../features/queues/client/queue-errors.ts";
+import { decodeText } from "../../host/text.ts";
 
 /** Translates an error thrown while packing a command. */
 export function packingError(error: unknown): unknown {
@@ -35,6 +35,7 @@ export function readResultsTooLargeError(): EngineError {
 export function rejectionError(rejection: Rejection): EngineError {
   const { code, max, lease } = rejection;
   if (isAuthRejection(code)) return authError(code);
+  if (isFeatureRejection(code)) return featureError(rejection, undefined);
   switch (code) {
     case "keyBytes":
       return invalidArgument("key", `must be 1 to ${max} bytes`);
@@ -100,16 +101,6 @@ export function rejectionError(rejection: Rejection): EngineError {
       return invalidArgument("txn", `transactions can be nested at most ${max} levels deep`);
     case "duplicateKey":
       return invalidArgument("txn", "duplicate key: a transaction may write each key only once");
-    case "maxBacklog":
-    case "queueShare":
-    case "storeCrowded":
-    case "claimLost":
-    case "jobActive":
-    case "queueHasWorkers":
-    case "jobCanceled":
-    case "jobSuperseded":
-    case "entryFull":
-      return queueError(code, rejection);
     case "quotaFull":
       return noSpaceError("quota", rejection.used ?? max, max);
     case "keysFull":
@@ -156,6 +147,27 @@ export function rejectionError(rejection: Rejection): EngineError {
         { feature: code, server: "member" },
       );
   }
+}
+
+/** The rejection behind each error of featureError(), so that a caller can add the names that the rejection lacks. */
+const featureRejections = new WeakMap<EngineError, Rejection>();
+
+function featureError(rejection: Rejection, names: string | undefined): EngineError {
+  const { noun, describe, ...declared } = FEATURE_REJECTIONS.get(rejection.code)!;
+  const message = describe(names === undefined ? `the ${noun}` : `${noun} ${names}`, rejection.max);
+  const error =
+    "reason" in declared
+      ? new EngineError("REJECTED", message, { reason: declared.reason })
+      : overLimitError(message, declared.limit, rejection.max, declared.isTransient ? 0 : RETRY_AFTER_RESOURCE_MS);
+  featureRejections.set(error, rejection);
+  return error;
+}
+
+/** If the error is a feature's rejection, names what the call addressed: the last segments of these prefixes. */
+export function withPrefixNames(error: EngineError, prefixes: readonly Uint8Array[]): EngineError {
+  const rejection = featureRejections.get(error);
+  if (rejection === undefined || prefixes.length === 0) return error;
+  return featureError(rejection, [...new Set(prefixes.map((prefix) => decodeText(prefix)?.split("/").at(-2)))].join(" or "));
 }
 
 /** `compactRevision` is the oldest readable revision. */

@@ -5,7 +5,6 @@
 import { types } from "node:util";
 import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
-import { readQueueCommand } from "../../features/queues/commands/queue-command.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { CompareResult, CompareTarget, TxnCommand, TxnCompare, TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
@@ -15,6 +14,7 @@ import { toLeaseId, toBytes, toInterval } from "./arguments.ts";
 import type { Key, KeyRange, LeaseId, RangeOptions, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";
 import { createRangeRequest } from "./range-request.ts";
+import { TXN_FAMILY } from "../../features/commands.ts";
 
 const EMPTY = new Uint8Array(0);
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success", "failure"]);
@@ -162,7 +162,7 @@ function toOp(input: unknown, depth: number): TxnCommandOp {
     case "increment":
       return toIncrement(op);
     case "job":
-      return toQueueOp(op["job"]);
+      return toRecordOp(op["job"]);
     case "delete": {
       const target = op["delete"] as Target;
       const prevKv = parseFlag(op, "prevKv");
@@ -197,12 +197,12 @@ function toIncrement(op: Readonly<Record<string, unknown>>): TxnCommandOp {
   return { kind: "increment", key: toOwnKey(op["increment"]), by: by ?? 1, lease, ttlMs: parseTtl(op) };
 }
 
-function toQueueOp(job: unknown): TxnCommandOp {
+function toRecordOp(job: unknown): TxnCommandOp {
   const { key, command: packed } = (job ?? {}) as { readonly key?: unknown; readonly command?: unknown };
-  const command = types.isUint8Array(packed) ? readQueueCommand(packed) : undefined;
+  const command = types.isUint8Array(packed) ? TXN_FAMILY.read(packed) : undefined;
   if (command === undefined || !types.isUint8Array(key))
     throw invalidArgument("op", "must be passed as Queue.addOp() returned it");
-  return { kind: "queue", key, command };
+  return { kind: "record", key, command };
 }
 
 function toPut(op: Readonly<Record<string, unknown>>): TxnCommandOp {

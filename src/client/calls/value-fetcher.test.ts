@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ByteWriter } from "../../core/bytes.ts";
-import { OP_PUT } from "../../core/kv/commands/command.ts";
 import { FLAG_RESULT_TRUNCATED, FLAG_RESULT_OMITS, RESULT_HEADER_BYTES } from "../../core/kv/results/result.ts";
 import { writeUnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import { EngineError } from "../../errors.ts";
 import { SimMachine, SimProcess } from "../../testing/simulated/sim-process.ts";
 import { SimScheduler } from "../../testing/simulated/sim-scheduler.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
+import { OP_PUT } from "../../core/kv/commands/command-header.ts";
 
 /** The result of a put whose previous value was omitted. */
 function incompleteResult(): Uint8Array {

@@ -4,12 +4,11 @@ import { EngineError } from "../../errors.ts";
 import { decodeText } from "../../host/text.ts";
 import { toTargetInterval } from "../calls/arguments.ts";
 import type { SenderContext } from "../calls/client-context.ts";
-import type { Primitives } from "../client.ts";
-import type { Bytes, CallOptions, KeyRange, Revision, Scan, Target } from "../kv.ts";
-import type { KeyHistoryOptions, KeyVersion } from "../../features/undo/api.ts";
+import type { Bytes, CallOptions, KeyRange, Revision, Scan, Target, KeyHistoryOptions, KeyVersion } from "../kv.ts";
 import { CALL_OPTIONS, checkNumber, checkOptions, isKey } from "../validation.ts";
 import type { Watch } from "../watch.ts";
 import { describeRevisions } from "./timestamps.ts";
+import type { Primitives } from "../primitives.ts";
 
 /** Size of the versions that history() buffers before it looks up their timestamps. It keeps the request small. */
 const HISTORY_BUFFER_BYTES_MAX = 256 << 10;

@@ -8,10 +8,9 @@ import type { EngineError } from "../../errors.ts";
 import { txnPermissions } from "../../core/kv/commands/command-permissions.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
-import { withQueueName } from "../../features/queues/client/queue-errors.ts";
 import { decodeText } from "../../host/text.ts";
 import type { SenderContext } from "../calls/client-context.ts";
-import { writeResultTooLargeError, packingError } from "../calls/rejection-errors.ts";
+import { writeResultTooLargeError, packingError, withPrefixNames } from "../calls/rejection-errors.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { CallOptions } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
@@ -85,12 +84,12 @@ class TxnWaiter implements WriteWaiter {
 }
 
 function enrichTxnError(error: EngineError, txn: TxnCommand): EngineError {
-  return withDeniedKeys(withQueueName(error, queuesAddedTo(txn)), () => txnPermissions(txn));
+  return withDeniedKeys(withPrefixNames(error, prefixesAddedTo(txn)), () => txnPermissions(txn));
 }
 
-function queuesAddedTo({ success, failure }: TxnCommand): Uint8Array[] {
+function prefixesAddedTo({ success, failure }: TxnCommand): Uint8Array[] {
   return [...success, ...failure].flatMap((op) =>
-    op.kind === "txn" ? queuesAddedTo(op.txn) : op.kind === "queue" && op.command.kind === "add" ? [op.key] : [],
+    op.kind === "txn" ? prefixesAddedTo(op.txn) : op.kind === "record" && "id" in op.command ? [op.key] : [],
   );
 }
 
@@ -135,9 +134,9 @@ function readOpResults(ops: readonly TxnCommandOp[], reader: OpResultReader): re
         return reader.number;
       case "delete":
         return { deleted: reader.number, revision, prevKvs: reader.kvs().map(createKeyValue) };
-      case "queue":
+      case "record":
         return {
-          id: op.command.kind === "add" ? decodeText(reader.kv()?.key ?? op.command.id) : undefined,
+          id: "id" in op.command ? decodeText(reader.kv()?.key ?? op.command.id) : undefined,
           added: reader.succeeded,
         };
       case "range": {

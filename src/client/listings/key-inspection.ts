@@ -1,19 +1,22 @@
-/** Implements inspect.children() and inspect.search(). */
+/** Implements inspect.children(), inspect.search() and inspect.leases(). */
 import { mapKey } from "../../core/bytes.ts";
 import type { Span } from "../../core/key-spans.ts";
 import { toBytes, toInterval } from "../calls/arguments.ts";
-import type { ChildrenOptions, ChildrenResult, SearchOptions, SearchResult } from "../inspection.ts";
+import type { ChildrenOptions, ChildrenResult, SearchOptions, SearchResult, LeaseSummary } from "../inspection.ts";
 import type { Key, KeyRange } from "../kv.ts";
-import { checkChoice, checkFlag, checkNumber, checkOptions } from "../validation.ts";
+import { checkChoice, checkFlag, checkNumber, checkOptions, checkNonEmptyString } from "../validation.ts";
 import { invalidArgument } from "../../errors.ts";
 import { SEARCH_TEXT_BYTES_MAX, LISTING_ITEMS_MAX } from "../../core/limits.ts";
-import { checkNonEmptyString } from "../namespaces/key-prefix.ts";
-import { cursorOf, positionOf, type Lister } from "./lister.ts";
+import { cursorOf, positionOf, parseListOptions, type Lister } from "./lister.ts";
+import type { PageOptions, Page } from "../common-types.ts";
+import { scanChildren } from "./scanned-listing.ts";
+import type { ListingResult, ListedMatch, ListedLease } from "../../core/listings.ts";
 
 /** Default page sizes of `inspect`: about what fits on a few screens. */
 const INSPECT_CHILDREN_DEFAULT = 1_000;
 const INSPECT_MATCHES_DEFAULT = 100;
 const PAGE_OPTIONS = ["signal", "timeoutMs", "revision", "cursor", "limit"];
+const LEASES_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "limit", "cursor"]);
 const CHILDREN_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "sizes", "delimiter"]);
 const SEARCH_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "in", "ignoreCase"]);
 
@@ -26,7 +29,7 @@ export async function readChildren(lister: Lister, prefix: Key, options: Childre
   const prefixBytes = span[0].length;
   const from = positionOf("children", options.cursor);
   const query = { kind: "children", prefixBytes, delimiter, sizes, from, limit, revision } as const;
-  const page = await lister.list(span, query, { signal, timeoutMs });
+  const page = await lister.list(span, query, { signal, timeoutMs }, scanChildren);
   const children = page.items.map(({ key, isDirectory, keys, bytes }) => {
     return { key: lister.decode(key), kind: isDirectory ? "directory" : "key", keys, bytes } as const;
   });
@@ -51,7 +54,10 @@ export async function search(lister: Lister, range: KeyRange, text: string, opti
     limit,
     revision,
   } as const;
-  const page = await lister.list(span, query, { signal: options.signal, timeoutMs: options.timeoutMs });
+  const page: ListingResult<ListedMatch> = await lister.list(span, query, {
+    signal: options.signal,
+    timeoutMs: options.timeoutMs,
+  });
   const matches = page.items.map(({ key, modRevision, bytes, excerpt }) => ({
     key: lister.decode(key),
     modRevision,
@@ -59,6 +65,16 @@ export async function search(lister: Lister, range: KeyRange, text: string, opti
     excerpt,
   }));
   return { matches, cursor: cursorOf("search", page.next), revision: page.revision };
+}
+
+export async function readLeases(
+  lister: Lister,
+  options?: PageOptions,
+): Promise<Page & { readonly leases: readonly LeaseSummary[] }> {
+  const { from, limit, read } = parseListOptions("leases", options, LEASES_OPTIONS);
+  const { items, next }: ListingResult<ListedLease> = await lister.list(lister.spanOf(""), { kind: "leases", from, limit }, read);
+  const leases = items.map((lease) => ({ ...lease, keys: lease.keys.map((key) => lister.decode(key)) }));
+  return { leases, cursor: cursorOf("leases", next) };
 }
 
 function checkPageOptions(options: ChildrenOptions | SearchOptions, known: ReadonlySet<string>): void {

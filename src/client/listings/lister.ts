@@ -13,12 +13,11 @@ import { decodeText } from "../../host/text.ts";
 import type { ListingQuery, ListingResult } from "../../core/listings.ts";
 import { closedError } from "../scope/recipe-errors.ts";
 import type { Scope } from "../scope/scope.ts";
-import { scanListing } from "./scanned-listing.ts";
+import type { CallOptions } from "../common-types.ts";
+import type { Primitives } from "../primitives.ts";
 
 /** Default page size: about what fits on a few screens. */
 const INSPECT_LISTING_DEFAULT = 500;
-
-type WithoutBounds<Query> = Query extends unknown ? Omit<Query, "start" | "end" | "revision"> & { revision?: number } : never;
 
 const LISTING_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "prefix", "limit", "cursor"]);
 
@@ -83,24 +82,46 @@ export class Lister {
     return prefixSpan(this.encode(prefix, "prefix"));
   }
 
-  async list<Query extends WithoutBounds<ListingQuery>>(
+  /** `scan` emulates the listing with ordinary reads of the whole store, for etcd, which does not know the call. */
+  async list<Item, Query extends Pick<ListingQuery, "kind" | "from" | "limit"> & { readonly revision?: number }>(
     [start, end]: Span,
     query: Query,
     options: ListingReadOptions,
-  ): Promise<ListingResult<Query["kind"]>> {
+    scan?: (client: Primitives, query: Query & ListingQuery, options: CallOptions) => Promise<ListingResult<Item>>,
+  ): Promise<ListingResult<Item>> {
     if (this.scope.isClosed) throw closedError("client");
     // A namespace excludes its bare prefix, which would map to the empty key.
     const first = start === this.root && start !== "" ? `${start}\0` : start;
     const bounds = { start: first, end: end === AFTER_ALL_KEYS ? undefined : end, revision: query.revision ?? 0 };
-    const bounded = { ...query, ...bounds } as ListingQuery;
-    const result = await this.scope.internalCalls.list(bounded, options).catch(async (error: unknown) => {
-      const { signal, timeoutMs } = options;
-      const scanned =
-        EngineError.is(error, "UNSUPPORTED") && (await scanListing(this.scope.rootClient, bounded, { signal, timeoutMs }));
-      if (!scanned) throw error;
-      return scanned;
+    const bounded = { ...query, ...bounds };
+    return await this.scope.internalCalls.list<Item>(bounded, options).catch((error: unknown) => {
+      if (scan === undefined || !EngineError.is(error, "UNSUPPORTED")) throw error;
+      return scan(this.scope.rootClient, bounded, { signal: options.signal, timeoutMs: options.timeoutMs });
     });
-    return result as ListingResult<Query["kind"]>;
+  }
+
+  /**
+   * Lists a feature's prefixes, each of which is a namespace, `marker`, a name and a slash. Only a client that bypasses the
+   * feature's API can have created any other.
+   */
+  async listPrefixes<Item>(
+    kind: string,
+    marker: string,
+    { prefix, from, limit, read }: ListRequest,
+    findMarker = (path: string): number => path.indexOf(marker),
+  ): Promise<{ readonly items: (Item & Record<"name" | "namespace", string>)[]; readonly cursor: string | undefined }> {
+    const page: ListingResult<Item & { readonly prefix: string }> = await this.list(
+      this.spanOf(prefix),
+      { kind, from, limit },
+      read,
+    );
+    const items = page.items.flatMap(({ prefix: listed, ...item }) => {
+      const path = this.decodeName(listed) ?? "";
+      const at = findMarker(path);
+      const name = path.slice(at + marker.length, -1);
+      return at < 0 || name === "" ? [] : [{ name, namespace: path.slice(0, at), ...(item as Item) }];
+    });
+    return { items, cursor: cursorOf(kind, page.next) };
   }
 }
 

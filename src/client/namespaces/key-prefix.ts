@@ -2,7 +2,7 @@
 import { prefixEnd } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
 import { toBytes, toInterval, toKey } from "../calls/arguments.ts";
-import { describeValue, isKey } from "../validation.ts";
+import { isKey, checkNonEmptyString } from "../validation.ts";
 import { createKeyMeta, createKeyValueWithKey, createDeleteEvent } from "../decoded-kv.ts";
 import type { DeleteResult, Key, KeyMeta, KeyRange, KeyValue, PutResult, RangeResult, Target } from "../kv.ts";
 import type { Op, Txn, TxnResult } from "../transaction.ts";
@@ -110,10 +110,4 @@ export class KeyPrefix {
     if (event.kind === "put") return { ...event, kv: this.kv(event.kv), prevKv };
     return createDeleteEvent(this.strip(event.keyBytes), event.cause, prevKv);
   }
-}
-
-/** Returns `text`, or throws INVALID_ARGUMENT unless it is a non-empty string. */
-export function checkNonEmptyString(text: string, argument: string): string {
-  if (typeof text === "string" && text !== "") return text;
-  throw invalidArgument(argument, `must be a non-empty string, got ${describeValue(text)}`);
 }

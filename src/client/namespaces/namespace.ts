@@ -6,7 +6,7 @@
 import { EngineError } from "../../errors.ts";
 import { withKeyName } from "../calls/arguments.ts";
 import { checkSubscribeOptions, optionsOrCallback } from "../validation.ts";
-import type { Client, Primitives, Recipes } from "../client.ts";
+import type { Client, Recipes } from "../client.ts";
 import type { Cluster, Maintenance, Members } from "../cluster.ts";
 import type {
   CallOptions,
@@ -25,10 +25,11 @@ import type {
   Scan,
   Target,
   Value,
+  KeyHistoryOptions,
+  KeyVersion,
 } from "../kv.ts";
 import type { Lease, LeaseOptions, Leases } from "../lease.ts";
 import type { Op, Txn, TxnResult } from "../transaction.ts";
-import type { KeyHistoryOptions, KeyVersion } from "../../features/undo/api.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
 import type { CloseOptions } from "../background-work.ts";
@@ -40,6 +41,7 @@ import { closingIterator } from "../views/closing-iterator.ts";
 import { KeyPrefix } from "./key-prefix.ts";
 import type { Auth } from "../auth.ts";
 import type { Page, PageOptions } from "../common-types.ts";
+import type { Primitives } from "../primitives.ts";
 
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
 export interface Namespace extends Recipes {}

@@ -7,8 +7,8 @@
  * shorter TTL, and the next lock would expire before its holder's deadline. With auth, no lease is reused.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
-import type { Primitives } from "../client.ts";
 import type { Lease } from "../lease.ts";
+import type { Primitives } from "../primitives.ts";
 
 /**
  * withLock() reuses a lease for this long after its grant, and revokes an idle one within this time.

@@ -1,6 +1,6 @@
 /** Finds the instances of a recipe that keeps its keys under PREFIX/NAME/. */
-import type { Primitives } from "../client.ts";
 import type { ReadOptions } from "../kv.ts";
+import type { Primitives } from "../primitives.ts";
 
 /** Returns the first `limit` names that have any keys. `prefix` ends with a slash. Takes one read per name. */
 export async function readRecipeNames(

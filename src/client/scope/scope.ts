@@ -5,12 +5,9 @@ import type { Clock } from "../../host/clock.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
 import type { Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
-import type { Primitives } from "../client.ts";
 import type { LeaseId } from "../kv.ts";
-import type { WorkerStats } from "../../features/queues/api.ts";
 import { LeasePool } from "./lease-pool.ts";
 import type { InternalCalls } from "../internal-calls.ts";
-import type { LockTimes } from "../../features/locks/client/lock-times.ts";
 import type { CloseOptions, ShutdownHandler } from "../background-work.ts";
 import type { CloseDeadline } from "../close-deadline.ts";
 import type { LogRecord } from "../settings.ts";
@@ -19,6 +16,7 @@ import { declare, type Declarations, type Declared } from "./declarations.ts";
 import { Shutdown } from "../shutdown.ts";
 import { workControlOf, type SignalHandling, type WorkControl } from "../work-control.ts";
 import type { Tracing } from "../../host/tracing.ts";
+import type { Primitives } from "../primitives.ts";
 
 /**
  * Maximum number of locks, tasks, views and similar resources that one client has open. Further ones
@@ -45,12 +43,10 @@ export interface RecipeHost {
   readonly isRemote?: boolean;
   /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
   readonly cheapestConsistency: "eventual" | undefined;
-  /** Totals of the queue workers by queue name, if the client has metrics. */
-  readonly queueStats?: Map<string, Record<keyof WorkerStats, number>>;
+  /** What the features count for the client's metrics, if it has any. See metricsOf(). */
+  readonly metrics?: Map<() => unknown, unknown>;
   /** Set if the application has registered an OpenTelemetry SDK. */
   readonly tracing?: Tracing | undefined;
-  /** Set if the client has metrics. */
-  readonly lockTimes?: LockTimes;
   /** Loads the backup reader. The client supplies it, so that the adapters, which use only recipes, do not depend on the engine. */
   loadBackupReader(): Promise<{ readonly readBackupAt: ReadBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
@@ -85,6 +81,12 @@ export interface ScopeOptions {
   readonly namespace?: string;
   /** Set for a client with another identity than its parent, whose background work it must not replace. */
   readonly user?: string;
+}
+
+/** Returns what `create` has created for this client, or undefined if the client has no metrics. */
+export function metricsOf<T>({ metrics }: RecipeHost, create: () => T): T | undefined {
+  if (metrics?.has(create) === false) metrics.set(create, create());
+  return metrics?.get(create) as T | undefined;
 }
 
 /** Returns a client's scope, for the recipes that only an adapter or the CLI exposes. */

@@ -1,8 +1,8 @@
-/** Lets open distributions and semaphores report their state to the metrics of their client. */
+/** Lets open resources, such as semaphores, report their state to the metrics of their client. */
 import type { RecipeHost } from "./scope.ts";
 
 export interface UsageSample {
-  readonly kind: "distribution" | "semaphore";
+  readonly kind: string;
   readonly name: string;
   readonly values: Readonly<Record<string, number>>;
 }

@@ -4,14 +4,13 @@
  */
 import type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext } from "../background-work.ts";
 import { onAbort, type Cancellation } from "../../host/cancellation.ts";
-import { checkSignal } from "../validation.ts";
+import { checkSignal, checkCallback } from "../validation.ts";
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
 import { isInExitHandler } from "../../host/node-exit.ts";
 import { isDevelopment } from "../../host/node-process.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { ABORT_WAIT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../limits.ts";
-import { checkCallback } from "../../features/locks/client/lock-request.ts";
 import { closedError, invokeCallback, isOutage } from "../scope/recipe-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { describeSubject, FailureLog } from "./failure-log.ts";

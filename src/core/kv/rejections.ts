@@ -13,9 +13,11 @@ import {
   SESSIONS_MAX,
   SESSION_SLOTS_MAX,
 } from "../limits.ts";
+import type { RejectionDeclaration } from "./declarations/command-family.ts";
+import { FAMILIES, type FeatureRejectionCode } from "../../features/commands.ts";
 
-/** Rejection codes. Each is encoded as its 1-based position, so the list is append-only. */
-export const REJECTION_CODES = [
+/** Each is encoded as its 1-based position among the numbers that no feature has taken, so the list is append-only. */
+const KERNEL_CODES = [
   "malformed",
   "unsupported",
   "keyBytes",
@@ -68,24 +70,31 @@ export const REJECTION_CODES = [
   "operationsLimit",
   "maxUserLeases",
   "maxUserSessions",
-  "maxBacklog",
-  "queueShare",
-  "storeCrowded",
-  "claimLost",
-  "jobActive",
-  "queueHasWorkers",
-  "jobCanceled",
-  "jobSuperseded",
-  "entryFull",
 ] as const;
 
-export type RejectionCode = (typeof REJECTION_CODES)[number];
+export type RejectionCode = (typeof KERNEL_CODES)[number] | FeatureRejectionCode;
+
+/** The features' rejections, by code. */
+export const FEATURE_REJECTIONS: ReadonlyMap<string, RejectionDeclaration & { readonly noun: string }> = new Map(
+  Object.values(FAMILIES).flatMap(({ declaration: { rejections, noun } }) =>
+    Object.entries<RejectionDeclaration>(rejections).map(([code, rejection]) => [code, { ...rejection, noun }] as const),
+  ),
+);
+
+/** All codes, in the order of their numbers. */
+export const REJECTION_CODES: readonly RejectionCode[] = [...FEATURE_REJECTIONS]
+  .toSorted(([, a], [, b]) => a.number - b.number)
+  .reduce<RejectionCode[]>(
+    (codes, [code, { number }]) => codes.toSpliced(number - 1, 0, code as RejectionCode),
+    [...KERNEL_CODES],
+  );
+
 /**
  * Why a command was rejected.
  *
  * `max` is the limit that was exceeded, or 0 if the code has none. It is the oldest readable
  * revision for "compacted", the current revision for "future", and the revision at which the
- * command was first applied for "resultNotCached". For "queueShare" and "storeCrowded", it is the size that the queue may have.
+ * command was first applied for "resultNotCached".
  * `lease` is the lease that was not found or already exists.
  */
 export interface Rejection {
@@ -107,6 +116,10 @@ export interface LimitExcess {
   readonly used: number;
   readonly max: number;
   readonly of: LimitSubject;
+}
+
+export function isFeatureRejection(code: RejectionCode): code is FeatureRejectionCode {
+  return FEATURE_REJECTIONS.has(code);
 }
 
 export function isLimitRejection(code: RejectionCode): code is LimitExcess["code"] {

@@ -9,10 +9,7 @@ import { prefixInterval } from "../../core/kv/auth/usage-limits.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import * as command from "../../core/kv/commands/command.ts";
-import { commandPermissions, txnPermissions } from "../../core/kv/commands/command-permissions.ts";
-import { limiterCommandKind, type LimiterCommand } from "../../features/rate-limits/commands/limiter-command.ts";
-import { webSessionCommandKind } from "../../features/web-sessions/commands/web-session-command.ts";
-import { readQueueCommand, type QueueCommand } from "../../features/queues/commands/queue-command.ts";
+import { txnPermissions } from "../../core/kv/commands/command-permissions.ts";
 import { decodeText } from "../../host/text.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
@@ -25,6 +22,8 @@ import type { AuditEvent, AuditKey } from "./audit-line.ts";
 import type { AuditLog } from "./audit-log.ts";
 import type { WriteWaiter } from "../../client/calls/call-sender.ts";
 import { rejectionError } from "../../client/calls/rejection-errors.ts";
+import { OP_AUTH, OP_COMPACT, OP_TXN, FLAG_COMMAND_LEASE, OP_COMPARE_AND_SWAP } from "../../core/kv/commands/command-header.ts";
+import { familyOf } from "../../core/kv/commands/command-table.ts";
 
 /** Description of a call, captured before it completes. */
 interface CallDescription extends Pick<AuditEvent, "operation" | "keys" | "about"> {
@@ -35,19 +34,6 @@ interface CallDescription extends Pick<AuditEvent, "operation" | "keys" | "about
 }
 
 /** Operations use etcd's method names where one exists. */
-const COMMAND_NAMES: Readonly<Record<number, string>> = {
-  [command.OP_PUT]: "Put",
-  [command.OP_DELETE_KEY]: "DeleteRange",
-  [command.OP_DELETE_RANGE]: "DeleteRange",
-  [command.OP_COMPARE_AND_SWAP]: "CompareAndSwap",
-  [command.OP_INCREMENT]: "Increment",
-  [command.OP_TXN]: "Txn",
-  [command.OP_COMPACT]: "Compact",
-  [command.OP_LEASE_GRANT]: "LeaseGrant",
-  [command.OP_LEASE_REVOKE]: "LeaseRevoke",
-  [command.OP_LEASE_DRAIN]: "ForceRelease",
-};
-
 const AUTH_CHANGE_NAMES: Readonly<Record<AuthChange["kind"], string>> = {
   enable: "AuthEnable",
   initSecret: "AuthInitSecret",
@@ -66,35 +52,6 @@ const AUTH_CHANGE_NAMES: Readonly<Record<AuthChange["kind"], string>> = {
   logOut: "LogOut",
   requestLogOut: "LogOut",
   revokeIssuerToken: "LogOut",
-};
-
-const QUEUE_NAMES: Readonly<Record<QueueCommand["kind"], string>> = {
-  add: "JobAdd",
-  retry: "JobRetry",
-  remove: "JobRemove",
-  register: "WorkerRegister",
-  exchange: "WorkerExchange",
-  configure: "QueueConfigure",
-  delete: "QueueDelete",
-  progress: "JobProgress",
-  cancel: "JobCancel",
-  promote: "JobPromote",
-  configureGroup: "GroupConfigure",
-  pauseGroup: "GroupPause",
-  upsertSchedule: "ScheduleUpsert",
-  removeSchedule: "ScheduleRemove",
-  advanceSchedule: "ScheduleAdvance",
-};
-
-const LIMITER_NAMES: Readonly<Record<LimiterCommand["kind"], string>> = {
-  consume: "RateLimitConsume",
-  take: "RateLimitConsume",
-  count: "RateLimitConsume",
-  refund: "RateLimitRefund",
-  get: "RateLimitGet",
-  set: "RateLimitSet",
-  reset: "RateLimitReset",
-  resetAll: "RateLimitResetAll",
 };
 
 const CLUSTER_NAMES: Readonly<Record<ClusterChange["what"], string>> = {
@@ -145,7 +102,7 @@ export function auditDenial(
  * commands, only auth changes are recorded.
  */
 export function auditedWaiter(audit: AuditLog, batch: command.CommandBatch, waiter: WriteWaiter, caller?: Caller): WriteWaiter {
-  if (caller === undefined && batch.lastOp !== command.OP_AUTH) return waiter;
+  if (caller === undefined && batch.lastOp !== OP_AUTH) return waiter;
   const [description] = describeCommands(batch.lastCommand());
   let isRecorded = false;
   return {
@@ -247,16 +204,17 @@ function describeCommands(commands: Uint8Array): readonly CallDescription[] {
 
 function describeCommand(reader: command.CommandReader): CallDescription {
   const { op } = reader;
-  const change = op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
+  const change = op === OP_AUTH ? readAuthChange(reader.value()) : undefined;
   if (change !== undefined) return describeChange(change);
-  if (op === command.OP_QUEUE) return describeQueueCommand(reader);
-  if (op === command.OP_RATE_LIMIT) return describeLimiterCommand(reader);
-  if (op === command.OP_WEB_SESSION) return describeWebSessionCommand(reader);
-  const operation = COMMAND_NAMES[op];
-  if (operation === undefined)
-    return { operation: op === command.OP_LEASE_RENEW ? "LeaseKeepAlive" : "Session", isRoutine: true };
-  if (op === command.OP_COMPACT) return { operation, about: { before: String(reader.number(0)) } };
-  const txn = op === command.OP_TXN ? readTxn(reader.value()) : undefined;
+  const { operation, isRoutine, fields = {} } = reader.declaration.audit;
+  if (isRoutine) return { operation, isRoutine };
+  const family = familyOf(op);
+  if (family !== undefined) {
+    const about = describeFields(reader.record(family), fields);
+    return { operation, keys: toAuditKeys(reader.declaration.permissions(reader)), about };
+  }
+  if (op === OP_COMPACT) return { operation, about: { before: String(reader.number(0)) } };
+  const txn = op === OP_TXN ? readTxn(reader.value()) : undefined;
   if (typeof txn === "object") {
     const [success, failure] = [txn.success, txn.failure].map((ops) =>
       toAuditKeys(txnPermissions({ ...txn, compare: [], success: ops, failure: [] }).filter(({ kind }) => kind === "write")),
@@ -264,41 +222,19 @@ function describeCommand(reader: command.CommandReader): CallDescription {
     return { operation, keys: toAuditKeys(txnPermissions(txn)), writtenKeys: { success: success!, failure: failure! } };
   }
   // A lock's put also reads its whole queue, which it does not change.
-  const keys = toAuditKeys(commandPermissions(reader).filter(({ kind }) => kind === "write"));
-  const about = (reader.flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : { lease: reader.lease! };
-  if (op === command.OP_COMPARE_AND_SWAP) return { operation, keys, about, writtenKeys: { success: keys, failure: [] } };
+  const keys = toAuditKeys(reader.declaration.permissions(reader).filter(({ kind }) => kind === "write"));
+  const about = (reader.flags & FLAG_COMMAND_LEASE) === 0 ? undefined : { lease: reader.lease! };
+  if (op === OP_COMPARE_AND_SWAP) return { operation, keys, about, writtenKeys: { success: keys, failure: [] } };
   return { operation, keys, about };
 }
 
-/** Records which jobs a command names, but never their payloads, results or errors. */
-function describeQueueCommand(reader: command.CommandReader): CallDescription {
-  const queueCommand = readQueueCommand(reader.value());
-  const keys = toAuditKeys(commandPermissions(reader));
-  if (queueCommand === undefined) return { operation: "Queue", keys };
-  const about =
-    "id" in queueCommand
-      ? { job: decodeText(queueCommand.id) ?? "" }
-      : "lease" in queueCommand
-        ? { lease: queueCommand.lease }
-        : "name" in queueCommand
-          ? { name: decodeText(queueCommand.name) ?? "" }
-          : undefined;
-  return { operation: QUEUE_NAMES[queueCommand.kind], keys, about };
-}
-
-/** Records the limiter but not its key, which is often an address or an API token. */
-function describeLimiterCommand(reader: command.CommandReader): CallDescription {
-  const kind = limiterCommandKind(reader.value());
-  return { operation: kind === undefined ? "RateLimit" : LIMITER_NAMES[kind], keys: toAuditKeys(commandPermissions(reader)) };
-}
-
-/** Records the store, but never a session's ID or contents. */
-function describeWebSessionCommand(reader: command.CommandReader): CallDescription {
-  const kind = webSessionCommandKind(reader.value()) ?? "";
-  return {
-    operation: `WebSession${kind.replace(/^./, (first) => first.toUpperCase())}`,
-    keys: toAuditKeys(commandPermissions(reader)),
-  };
+/** Records only the fields that the command's declaration names. */
+function describeFields(decoded: object | undefined, labels: Readonly<Record<string, string>>): CallDescription["about"] {
+  const entries = Object.entries(decoded === undefined ? {} : labels).map(([field, label]) => {
+    const value = (decoded as Record<string, string | Uint8Array>)[field]!;
+    return [label, typeof value === "string" ? value : (decodeText(value) ?? "")] as const;
+  });
+  return entries.length === 0 ? undefined : Object.fromEntries(entries);
 }
 
 /** Copies fields explicitly so that no hash or digest can leak. */

@@ -6,7 +6,6 @@
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
-import { isRateLimitedCommand, commandPermissions } from "../../core/kv/commands/command-permissions.ts";
 import { CommandReader } from "../../core/kv/commands/command.ts";
 import { withRejections } from "../../core/kv/commands/no-space.ts";
 import type { LimitExcess } from "../../core/kv/rejections.ts";
@@ -17,6 +16,11 @@ import type { ToNode } from "../../protocol/messages.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
 import type { UserRateLimiter } from "./rate-limiter.ts";
 
+function countsTowardRate(command: CommandReader): boolean {
+  const counts = command.declaration.countsTowardRate;
+  return typeof counts === "boolean" ? counts : counts(command);
+}
+
 /** Returns, for each packed command, the limit it exceeds, or undefined. */
 export function chargeCommands(rateLimiter: UserRateLimiter, caller: Caller, commands: Uint8Array): (LimitExcess | undefined)[] {
   const reader = new CommandReader();
@@ -24,7 +28,9 @@ export function chargeCommands(rateLimiter: UserRateLimiter, caller: Caller, com
   const excesses = [];
   for (let fault = reader.next(); fault !== "end"; fault = reader.next())
     excesses.push(
-      fault === undefined && isRateLimitedCommand(reader) ? rateLimiter.charge(caller, commandPermissions(reader)) : undefined,
+      fault === undefined && countsTowardRate(reader)
+        ? rateLimiter.charge(caller, reader.declaration.permissions(reader))
+        : undefined,
     );
   return excesses;
 }

@@ -1,7 +1,8 @@
 /** Types for channels. See docs/guides/channels.md. */
 import type { ValueIssue } from "../../errors.ts";
-import type { CollectionOptions, DocumentSchema } from "../collections/api.ts";
+import type { CollectionOptions } from "../collections/api.ts";
 import type { CallOptions } from "../../client/kv.ts";
+import type { DocumentSchema } from "../../client/schema.ts";
 
 export interface ChannelOptions<In = unknown, Out = In> {
   /** Validates messages when they are published and when they are received. Any Standard Schema. */

@@ -5,26 +5,7 @@ import type { DeleteOp, PutOp } from "../../client/transaction.ts";
 import type { BaseView } from "../../client/view.ts";
 import type { Watch, WatchOptions } from "../../client/watch.ts";
 import type { Page, PageOptions } from "../../client/common-types.ts";
-
-/** The subset of Standard Schema v1 (standardschema.dev) that collections use. */
-export interface DocumentSchema<In = unknown, Out = In> {
-  readonly "~standard": {
-    readonly version: 1;
-    readonly validate: (value: unknown) => SchemaResult | Promise<SchemaResult>;
-    readonly types?: { readonly input: In; readonly output: Out } | undefined;
-  };
-}
-
-/** The value is valid if `issues` is undefined. */
-export interface SchemaResult {
-  readonly value?: unknown;
-  readonly issues?: readonly SchemaIssue[] | undefined;
-}
-
-interface SchemaIssue {
-  readonly message: string;
-  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
-}
+import type { DocumentSchema } from "../../client/schema.ts";
 
 export interface CollectionOptions<In = unknown, Out = In> {
   /** A schema from zod, valibot, arktype or any other Standard Schema library. */

@@ -2,6 +2,8 @@
 import type { CallOptions, KeyValue, ReadOptions, Value } from "../../client/kv.ts";
 import type { HeldResource } from "../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../client/transaction.ts";
+import type { LeaseId } from "../../client/common-types.ts";
+import type { StoredError } from "../../client/stored-error.ts";
 
 /** Options for holding a lock, leadership or task. */
 export interface HoldOptions {
@@ -116,4 +118,66 @@ export interface Leadership extends Omit<Lock, "release"> {
   proclaim(value: Value, options?: CallOptions): Promise<void>;
   /** Equivalent to Lock.release(). */
   resign(options?: CallOptions): Promise<void>;
+}
+
+export interface ForceReleaseOptions extends CallOptions {
+  /** Releases only the holder with this fencing token. */
+  readonly token?: number | undefined;
+}
+
+export type LockKind = "lock" | "election" | "semaphore" | "singleton" | "schedule";
+
+export interface LockWaiter {
+  readonly key: string;
+  readonly lease: LeaseId;
+  /** The `owner` option or an election's value, up to 256 bytes. Empty for etcd's lock clients. */
+  readonly owner: string;
+  readonly mode: "exclusive" | "shared";
+  /** When it joined the queue. Undefined if that revision has been compacted. */
+  readonly queuedAt: Date | undefined;
+}
+
+export interface LockHolder extends LockWaiter {
+  readonly token: number;
+  /** When it acquired the lock. For etcd's clients, undefined once that revision has been compacted. */
+  readonly acquiredAt: Date | undefined;
+  /** Whether it has been told to release the lock by forceRelease(). */
+  readonly isReleasing: boolean;
+}
+
+export interface LockInfo {
+  /** The prefix of its keys, without the final slash. For a semaphore, that starts with `__d-engine/semaphores/`. */
+  readonly name: string;
+  /** The name as the application wrote it. It differs from `name` only for a semaphore. */
+  readonly displayName: string;
+  /** An election or singleton appears as a "lock" in its holder's first two seconds, and if the holder is an etcd client. */
+  readonly kind: LockKind;
+  /** Set for a semaphore. */
+  readonly permits: number | undefined;
+  /** Oldest first, up to 100. Empty for a failing singleton that is waiting to be restarted. */
+  readonly holders: readonly LockHolder[];
+  /** The number of holders. */
+  readonly holding: number;
+  /** Oldest first, up to 100. */
+  readonly waiters: readonly LockWaiter[];
+  /** The number of waiters. */
+  readonly waiting: number;
+  /** Set for a singleton whose function has thrown in the last five minutes. */
+  readonly lastFailure: TaskRun | undefined;
+  /** How often that singleton has failed since it last went five minutes without failing. */
+  readonly failures: number;
+}
+
+export interface TaskRun {
+  readonly scheduledAt: Date;
+  readonly startedAt: Date;
+  /** Undefined while it runs, and if it was skipped or its replica never reported back. */
+  readonly durationMs: number | undefined;
+  /** "lost" means that its replica died, lost the lock or was closed before the function finished. */
+  readonly outcome: "running" | "succeeded" | "failed" | "lost" | "skipped";
+  /** What the function threw, or why the run was lost or skipped. */
+  readonly error: StoredError | undefined;
+  readonly owner: string;
+  /** Whether runSchedule() started it. */
+  readonly isManual: boolean;
 }

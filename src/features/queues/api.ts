@@ -1,12 +1,12 @@
 /** Public types for durable job queues. docs/queues.md is the guide. */
 import type { BackgroundOptions, BackgroundWork } from "../../client/background-work.ts";
 import type { StoredError } from "../../client/stored-error.ts";
-import type { DocumentSchema } from "../collections/api.ts";
-import type { Recurrence, RecurrenceOptions } from "../tasks/api.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type { HoldOptions } from "../locks/api.ts";
 import type { AddResult, Comparison, JobOp, Op } from "../../client/transaction.ts";
 import type { Page, PageOptions } from "../../client/common-types.ts";
+import type { Recurrence, RecurrenceOptions } from "../../client/recurrence.ts";
+import type { DocumentSchema } from "../../client/schema.ts";
 
 /** The delay before retry number n is `delayMs * factor ** (n - 1)`, at most `maxDelayMs`, minus jitter. */
 export interface Backoff {
@@ -451,4 +451,12 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   getSchedule(name: string, options?: CallOptions): Promise<JobScheduleInfo | undefined>;
   /** Returns a page of schedules, by name. */
   listSchedules(options?: PageOptions): Promise<Page & { readonly schedules: readonly JobScheduleInfo[] }>;
+}
+
+export interface QueueInfo extends QueueCounts {
+  readonly name: string;
+  /** The prefix of its keys, including the namespace. */
+  readonly prefix: string;
+  /** The namespace that it lives in, or "". */
+  readonly namespace: string;
 }

@@ -1,6 +1,7 @@
 /** The limits and timeouts that several files of this feature share. */
-import { JOB_ID_BYTES_MAX } from "../../core/limits.ts";
 
+/** 256 UTF-16 code units, as UTF-8. Replicated. */
+export const JOB_ID_BYTES_MAX = 768;
 /** The part of a process's name that its workers register, which fits their description even if JSON escapes all of it. */
 export const WORKER_OWNER_LENGTH_MAX = 75;
 /** Default page size of list(). */
@@ -52,3 +53,5 @@ export const QUEUE_CLAIM_BYTES_MAX = 131_072;
 export const QUEUE_UPKEEP_STEP_JOBS = 128;
 /** An idle queue removes expired jobs this much later, so that one log entry removes many. Replicated. */
 export const RETENTION_SLACK_MS = 1_000;
+/** Maximum number of queues in the metrics, which bounds the cost and the cardinality of a scrape. */
+export const QUEUE_METRICS_QUEUES_MAX = 100;

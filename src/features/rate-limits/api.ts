@@ -97,3 +97,11 @@ export interface TokenBucketLimiter extends Omit<RateLimiter, "set"> {
    */
   wait(key: string, options?: ConsumeOptions): Promise<void>;
 }
+
+export interface RateLimiterInfo {
+  readonly name: string;
+  /** The namespace that it lives in, or "". */
+  readonly namespace: string;
+  /** The number of keys that it is counting. An expired key is included for up to two seconds. */
+  readonly keys: number;
+}

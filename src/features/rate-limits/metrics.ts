@@ -2,19 +2,17 @@
 import { Lister } from "../../client/listings/lister.ts";
 import { readRateLimiters } from "./client/limiter-inspection.ts";
 import { limiterMemoryOf } from "./client/limiter-memory.ts";
-import type { Scope } from "../../client/scope/scope.ts";
-import { localReadOptions } from "../../engine/metrics/local-read-options.ts";
-import { escapeLabel, metric } from "../../engine/metrics/prometheus-format.ts";
+import { scrapeRequest, labelsOf } from "../../engine/metrics/scrape.ts";
+import { metric } from "../../engine/metrics/prometheus-format.ts";
 import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "./limits.ts";
 
 /** Never rejects. Returns nothing if there are no limiters, and omits the gauge if it cannot be read. */
-export async function rateLimitMetrics(scope: Scope): Promise<string> {
-  const listing = { prefix: "", limit: RATE_LIMIT_METRICS_LIMITERS_MAX, read: localReadOptions(scope.host) };
-  const page = await readRateLimiters(new Lister(scope, ""), listing).catch(() => undefined);
-  const keys = (page?.limiters ?? []).map((limiter) => ({ labels: labelsOf(limiter), value: limiter.keys }));
-  const requests = [...limiterMemoryOf(scope.host).totals.values()].flatMap((totals) =>
+export async function rateLimitMetrics(lister: Lister): Promise<string> {
+  const page = await readRateLimiters(lister, scrapeRequest(lister, RATE_LIMIT_METRICS_LIMITERS_MAX)).catch(() => undefined);
+  const keys = (page?.limiters ?? []).map((limiter) => ({ labels: labelsOf("limiter", limiter), value: limiter.keys }));
+  const requests = [...limiterMemoryOf(lister.scope.host).totals.values()].flatMap((totals) =>
     (["allowed", "denied", "full"] as const).map((outcome) => ({
-      labels: { ...labelsOf(totals), outcome },
+      labels: { ...labelsOf("limiter", totals), outcome },
       value: totals[outcome],
     })),
   );
@@ -23,8 +21,4 @@ export async function rateLimitMetrics(scope: Scope): Promise<string> {
     metric("gauge", "d_engine_rate_limit_keys", "The number of keys that a limiter is counting.", keys) +
     metric("counter", "d_engine_rate_limit_requests_total", "Total number of requests that this engine has decided.", requests)
   );
-}
-
-function labelsOf({ name, namespace }: { readonly name: string; readonly namespace: string }): Record<string, string> {
-  return { limiter: escapeLabel(name), ...(namespace === "" ? {} : { prefix: escapeLabel(namespace) }) };
 }

@@ -4,7 +4,8 @@
  */
 import type { BackgroundOptions, BackgroundWork } from "../../client/background-work.ts";
 import type { CallOptions, Value } from "../../client/kv.ts";
-import type { LockContext, HoldOptions } from "../locks/api.ts";
+import type { LockContext, HoldOptions, TaskRun } from "../locks/api.ts";
+import type { RecurrenceOptions } from "../../client/recurrence.ts";
 
 /**
  * `maxHoldMs` limits each run of the function. A run that exceeds it loses the lock, and its replica requeues
@@ -54,36 +55,6 @@ export interface SkippedRun {
   readonly reason: "missed" | "overlap" | "unconfirmed";
 }
 
-/**
- * When a schedule runs:
- *
- *   - A cron expression with five fields, or six with leading seconds. The syntax is that of the croner package, and a
- *     field can be a start with a step, such as `5/15`. If both the day of the month and the weekday are given, either
- *     may match, unless the weekday starts with `+`. An expression that other libraries read differently causes a warning.
- *   - `{ everyMs }`: at every multiple of this interval since the Unix epoch. At least 10.
- */
-export type Recurrence = string | { readonly everyMs: number };
-
-export interface RecurrenceOptions {
-  /** The time zone of a cron expression, such as "Europe/Berlin". Defaults to "UTC", regardless of the system time zone. */
-  readonly timeZone?: string | undefined;
-  /**
-   * Misfire policy after an outage: run only the "latest" occurrence (the default), or "all" of
-   * them in order. "skip" is "latest" with a `misfireGraceMs` of one second.
-   */
-  readonly ifMissed?: "latest" | "skip" | "all" | undefined;
-  /**
-   * An occurrence that cannot start within this time is skipped as "missed". Defaults to no limit,
-   * or to 1,000 with `ifMissed: "skip"`.
-   */
-  readonly misfireGraceMs?: number | undefined;
-  /**
-   * Policy for an occurrence that falls due during a run. Defaults to "skip"; "allow" permits up to
-   * 100 concurrent runs. For a queue's schedule, a run lasts from when its job is added until it finishes, and "allow" has no limit.
-   */
-  readonly ifOverlapping?: "skip" | "allow" | undefined;
-}
-
 export interface ScheduleOptions extends TaskOptions, RecurrenceOptions {
   /** Called for each skipped occurrence, on the replica that owns the schedule at the time. */
   readonly onSkipped?: ((skipped: SkippedRun) => unknown) | undefined;
@@ -114,4 +85,28 @@ export interface Presence extends BackgroundWork {
   readonly key: string;
   /** Changes the value. While the key is absent, the value is saved for when it is restored. */
   update(value: Value, options?: CallOptions): Promise<void>;
+}
+
+export interface ScheduleInfo {
+  readonly name: string;
+  readonly cron?: string | undefined;
+  readonly everyMs?: number | undefined;
+  readonly timeZone?: string | undefined;
+  /** Undefined if it is paused, has no replicas, or has no further occurrence. */
+  readonly nextAt: Date | undefined;
+  readonly isPaused: boolean;
+  /** The replica that will run the next occurrence. */
+  readonly owner: string | undefined;
+  readonly replicas: number;
+  readonly isRunning: boolean;
+  /** The last ten, newest first, followed by `lastFailure` if it is older. */
+  readonly runs: readonly TaskRun[];
+  /** The last run that failed or was lost, however long ago. */
+  readonly lastFailure: TaskRun | undefined;
+  /** When the last successful run finished. */
+  readonly lastSuccessAt: Date | undefined;
+  /** The number of runs that have failed or were lost since then. */
+  readonly consecutiveFailures: number;
+  /** The number of runs by outcome since the schedule was created. */
+  readonly totals: Readonly<Record<Exclude<TaskRun["outcome"], "running">, number>>;
 }

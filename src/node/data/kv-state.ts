@@ -31,7 +31,6 @@ import {
 import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
 import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
-import { planSchedules, schedulesDueAt } from "../../features/queues/node/schedule-planner.ts";
 import { AutoCompactor } from "./auto-compaction.ts";
 import { revokeAtExit } from "../../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
@@ -54,6 +53,9 @@ import type {
 import { LimitWarning } from "../../host/limit-warning.ts";
 import { NodeWatches } from "./watches.ts";
 import { AuthSubscribers } from "./auth-subscribers.ts";
+import { NODE_FEATURES } from "../../features/node.ts";
+
+const LEADER_TASKS = NODE_FEATURES.flatMap(({ leaderTask }) => leaderTask ?? []);
 
 /** Records visited per slice of memory maintenance between entries. */
 const MAINTENANCE_SLICE_RECORDS = 1_000;
@@ -316,7 +318,9 @@ export class KvState implements ReplicatedState {
 
   leaderBatch(clockMs: number, isDiskFull: boolean): StateBatch | undefined {
     const { kv } = this.#machine;
-    return this.#compactor.nextBatch(kv, clockMs) ?? (isDiskFull ? undefined : planSchedules(kv, clockMs, this.#clock));
+    let batch = this.#compactor.nextBatch(kv, clockMs);
+    if (!isDiskFull) for (const task of LEADER_TASKS) batch ??= task.plan(kv, clockMs, this.#clock);
+    return batch;
   }
 
   get oldestRevisionAgeMs(): number {
@@ -325,7 +329,9 @@ export class KvState implements ReplicatedState {
 
   leaderBatchAt(isDiskFull: boolean): number {
     const { kv } = this.#machine;
-    return Math.min(this.#compactor.dueAt(kv), isDiskFull ? Number.POSITIVE_INFINITY : schedulesDueAt(kv));
+    let dueAt = this.#compactor.dueAt(kv);
+    if (!isDiskFull) for (const task of LEADER_TASKS) dueAt = Math.min(dueAt, task.dueAt(kv));
+    return dueAt;
   }
 
   compaction(bytes: number): StateBatch | undefined {

@@ -15,8 +15,7 @@ import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { CallId, FromNode } from "../../protocol/messages.ts";
 import { ScanPins } from "./scan-pins.ts";
 import { UnreadResponses } from "./unread-responses.ts";
-import { parseListingQuery } from "./listings/listing-query.ts";
-import { ListingReader } from "./listings/listing-reader.ts";
+import { parseListingQuery, ListingReader } from "./listing-reader.ts";
 import { queueTimeoutError } from "../shutdown.ts";
 import type { Call } from "../../protocol/call-table.ts";
 

@@ -11,30 +11,13 @@ import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import { decodeText } from "../../host/text.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { EncodedSlowRequest } from "../../protocol/diagnostics-messages.ts";
+import { OP_TXN } from "../../core/kv/commands/command-header.ts";
+import { declarationOf } from "../../core/kv/commands/command-table.ts";
 
 /** A longer key is truncated, which bounds the size of a report. */
 const SLOW_REQUEST_KEY_BYTES_MAX = 200;
 
 export type TracedCall = Call<"write" | "read" | "range" | "readTxn" | "query">;
-
-const OPERATIONS: Readonly<Record<number, string>> = {
-  [command.OP_PUT]: "put",
-  [command.OP_DELETE_KEY]: "delete",
-  [command.OP_DELETE_RANGE]: "deleteRange",
-  [command.OP_COMPARE_AND_SWAP]: "compareAndSwap",
-  [command.OP_INCREMENT]: "increment",
-  [command.OP_TXN]: "txn",
-  [command.OP_COMPACT]: "compact",
-  [command.OP_LEASE_GRANT]: "leaseGrant",
-  [command.OP_LEASE_RENEW]: "leaseRenew",
-  [command.OP_LEASE_REVOKE]: "leaseRevoke",
-  [command.OP_SESSION_OPEN]: "sessionOpen",
-  [command.OP_SESSION_CLOSE]: "sessionClose",
-  [command.OP_AUTH]: "auth",
-  [command.OP_QUEUE]: "queue",
-  [command.OP_RATE_LIMIT]: "rateLimit",
-  [command.OP_WEB_SESSION]: "webSession",
-};
 
 export function countCalls(call: TracedCall): number {
   return call.kind === "write" ? call.commands : call.kind === "read" || call.kind === "query" ? call.count : 1;
@@ -50,9 +33,8 @@ export function describeBatch(call: TracedCall, isKeyValue: boolean): Pick<Encod
   callers.open(readBatchCallers(call.record.subarray(ENTRY_HEADER_BYTES)));
   const reader = new command.CommandReader();
   reader.open(call.record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
-  const key =
-    reader.next() !== undefined ? undefined : reader.op === command.OP_TXN ? firstKeyOfTxn(reader.value()) : reader.key();
-  return { operation: OPERATIONS[reader.op] ?? "write", key: formatKey(key), user: callers.next()?.user || undefined };
+  const key = reader.next() !== undefined ? undefined : reader.op === OP_TXN ? firstKeyOfTxn(reader.value()) : reader.key();
+  return { operation: declarationOf(reader.op)?.name ?? "write", key: formatKey(key), user: callers.next()?.user || undefined };
 }
 
 function firstKeyOfTxn(bytes: Uint8Array): Uint8Array | undefined {

@@ -6,7 +6,6 @@ import type { UnaryNodeCall, Call } from "../../protocol/call-table.ts";
 import type { MemberLimits } from "../../wire/remote-protocol.ts";
 import { permissionsForCall } from "../../protocol/call-permissions.ts";
 import { withDeniedKeys } from "../../client/calls/auth-errors.ts";
-import { OP_LEASE_GRANT } from "../../core/kv/commands/command.ts";
 import { COMMAND_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
@@ -21,6 +20,7 @@ import { unsupportedByEtcd, unversionedUnsupported } from "./etcd-requests.ts";
 import { changeEtcdMember, readEtcdStatus, type EtcdMembers, type EtcdStatus } from "./etcd-status.ts";
 import { EtcdWatch } from "./etcd-watch.ts";
 import { readSingleCommand, writeToEtcd } from "./etcd-writes.ts";
+import { OP_LEASE_GRANT } from "../../core/kv/commands/command-header.ts";
 
 /**
  * Minimum TTL of a kept-alive lease on etcd, which does not report its own minimum. It is three

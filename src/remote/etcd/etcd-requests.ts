@@ -96,7 +96,7 @@ function toEtcdOp(op: TxnCommandOp): MessageInit<"etcdserverpb.RequestOp"> {
       return { request_txn: toEtcdTxn(op.txn) };
     case "increment":
       throw incrementUnsupported();
-    case "queue":
+    case "record":
       throw unversionedUnsupported();
   }
 }

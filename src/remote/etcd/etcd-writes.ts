@@ -18,6 +18,27 @@ import {
   unversionedUnsupported,
 } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, toUnpackedKv, type WithResponseHeader } from "./etcd-results.ts";
+import {
+  OP_PUT,
+  FLAG_COUNT_SIBLINGS,
+  OP_DELETE_KEY,
+  OP_DELETE_RANGE,
+  FLAG_EXPECTED,
+  OP_COMPARE_AND_SWAP,
+  OP_TXN,
+  OP_COMPACT,
+  OP_LEASE_GRANT,
+  OP_LEASE_REVOKE,
+  OP_LEASE_RENEW,
+  OP_AUTH,
+  FLAG_TTL,
+  FLAG_PREV_KV,
+  FLAG_IGNORE_VALUE,
+  FLAG_IGNORE_LEASE,
+  siblingsOf,
+  FLAG_NO_END,
+} from "../../core/kv/commands/command-header.ts";
+import { familyOf } from "../../core/kv/commands/command-table.ts";
 
 /** Returns the batch's only command. With etcd, each command gets its own batch. */
 export function readSingleCommand(record: Uint8Array): command.CommandReader {
@@ -29,31 +50,27 @@ export function readSingleCommand(record: Uint8Array): command.CommandReader {
 
 export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
   switch (reader.op) {
-    case command.OP_PUT:
-      return hasFlag(reader, command.FLAG_COUNT_SIBLINGS) ? countingPut(etcd, reader) : put(etcd, reader);
-    case command.OP_DELETE_KEY:
-    case command.OP_DELETE_RANGE:
-      return hasFlag(reader, command.FLAG_EXPECTED) ? deleteIfHeld(etcd, reader) : deleteKeys(etcd, reader);
-    case command.OP_COMPARE_AND_SWAP:
+    case OP_PUT:
+      return hasFlag(reader, FLAG_COUNT_SIBLINGS) ? countingPut(etcd, reader) : put(etcd, reader);
+    case OP_DELETE_KEY:
+    case OP_DELETE_RANGE:
+      return hasFlag(reader, FLAG_EXPECTED) ? deleteIfHeld(etcd, reader) : deleteKeys(etcd, reader);
+    case OP_COMPARE_AND_SWAP:
       return packEtcdTxn(await etcd.request("KV", "Txn", toEtcdTxn(toCompareAndSwapTxn(reader))));
-    case command.OP_TXN:
+    case OP_TXN:
       return packEtcdTxn(await etcd.request("KV", "Txn", toEtcdTxn(readTxn(reader.value()) as TxnCommand)));
-    case command.OP_COMPACT:
+    case OP_COMPACT:
       return packEmptyResult(reader, await etcd.request("KV", "Compact", { revision: reader.number(0) }));
-    case command.OP_LEASE_GRANT:
+    case OP_LEASE_GRANT:
       return packEmptyResult(reader, await grant(etcd, reader));
-    case command.OP_LEASE_REVOKE:
+    case OP_LEASE_REVOKE:
       return packEmptyResult(reader, await etcd.request("Lease", "LeaseRevoke", { ID: reader.lease }));
-    case command.OP_LEASE_RENEW:
+    case OP_LEASE_RENEW:
       return etcd.connection.channel.withTokenRetry(() => renew(etcd, reader.value()));
-    case command.OP_AUTH:
+    case OP_AUTH:
       return changeEtcdAuth(etcd, reader.value());
-    case command.OP_QUEUE:
-    case command.OP_RATE_LIMIT:
-    case command.OP_WEB_SESSION:
-      throw unversionedUnsupported();
     default:
-      throw incrementUnsupported();
+      throw familyOf(reader.op) === undefined ? incrementUnsupported() : unversionedUnsupported();
   }
 }
 
@@ -73,15 +90,15 @@ function toTxnPut(reader: command.CommandReader): TxnPut {
     key: reader.key(),
     value: reader.value(),
     lease: reader.lease,
-    ttlMs: hasFlag(reader, command.FLAG_TTL) ? reader.ttlMs : undefined,
-    prevKv: hasFlag(reader, command.FLAG_PREV_KV),
-    ignoreValue: hasFlag(reader, command.FLAG_IGNORE_VALUE),
-    ignoreLease: hasFlag(reader, command.FLAG_IGNORE_LEASE),
+    ttlMs: hasFlag(reader, FLAG_TTL) ? reader.ttlMs : undefined,
+    prevKv: hasFlag(reader, FLAG_PREV_KV),
+    ignoreValue: hasFlag(reader, FLAG_IGNORE_VALUE),
+    ignoreLease: hasFlag(reader, FLAG_IGNORE_LEASE),
   };
 }
 
 function toCompareAndSwapTxn(reader: command.CommandReader): TxnCommand {
-  const target = hasFlag(reader, command.FLAG_EXPECTED) ? "value" : "version";
+  const target = hasFlag(reader, FLAG_EXPECTED) ? "value" : "version";
   const compare: TxnCompare = {
     where: reader.key(),
     target,
@@ -101,7 +118,7 @@ async function put(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint
 }
 
 async function countingPut(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
-  const count = { request_range: { ...toEtcdKeys(command.siblingsOf(reader.key())), count_only: true } };
+  const count = { request_range: { ...toEtcdKeys(siblingsOf(reader.key())), count_only: true } };
   const response = await etcd.request("KV", "Txn", { success: [{ request_put: toEtcdPut(toTxnPut(reader)) }, count] });
   const results = new ResultWriter();
   results.counter(reader.op, revisionOfResponse(response), response.responses[1]!.response_range!.count - 1);
@@ -121,9 +138,9 @@ async function deleteIfHeld(etcd: EtcdCalls, reader: command.CommandReader): Pro
 }
 
 async function deleteKeys(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
-  const end = hasFlag(reader, command.FLAG_NO_END) ? undefined : reader.value();
-  const keys = toEtcdKeys(reader.op === command.OP_DELETE_KEY ? reader.key() : { start: reader.key(), end });
-  const response = await etcd.request("KV", "DeleteRange", { ...keys, prev_kv: hasFlag(reader, command.FLAG_PREV_KV) });
+  const end = hasFlag(reader, FLAG_NO_END) ? undefined : reader.value();
+  const keys = toEtcdKeys(reader.op === OP_DELETE_KEY ? reader.key() : { start: reader.key(), end });
+  const response = await etcd.request("KV", "DeleteRange", { ...keys, prev_kv: hasFlag(reader, FLAG_PREV_KV) });
   const results = new ResultWriter();
   results.beginDelete(reader.op);
   for (const kv of response.prev_kvs) results.addUnpacked(toUnpackedKv(kv));

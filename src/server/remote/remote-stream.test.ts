@@ -7,7 +7,6 @@ import { ANONYMOUS } from "../../core/kv/auth/caller.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
-import { packQueueCommand } from "../../features/queues/commands/queue-command.ts";
 import { addCommand, exchangeCommand, registerCommand, settlementOf } from "../../features/queues/test/queue-commands.ts";
 import { CHANNEL_BATCH_MESSAGES_MAX } from "../../core/limits.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
@@ -20,6 +19,7 @@ import { CLIENT_SESSION, unpackRemoteResponse, type RemoteResponse } from "../..
 import { REMOTE_STREAM_CALLS_MAX } from "../../wire/limits.ts";
 import { RemoteStream } from "./remote-stream.ts";
 import { WriteWindow } from "./write-window.ts";
+import { QUEUE_FAMILY } from "../../features/queues/commands/queue-family.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 
@@ -182,9 +182,9 @@ test("corrupted requests never crash the member", async (context) => {
         registerCommand(WORKER),
         exchangeCommand(WORKER, { serial: 1, maxJobs: 2, settlements }),
       ])
-        batch.queue(KEY, packQueueCommand(command));
+        batch.record(QUEUE_FAMILY, KEY, command);
     }),
-    write((batch) => batch.txn(txnOf({ kind: "queue", key: KEY, command: { ...addCommand("t"), settings: { rateMax: 3 } } }))),
+    write((batch) => batch.txn(txnOf({ kind: "record", key: KEY, command: { ...addCommand("t"), settings: { rateMax: 3 } } }))),
     ...[
       { kind: "job", id: "k" },
       { kind: "jobs", lists: [0, 3], after: [0, 0, 1], limit: 9 },

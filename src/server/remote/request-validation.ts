@@ -11,11 +11,8 @@ import * as command from "../../core/kv/commands/command.ts";
 import { checkTxn } from "../../core/kv/commands/txn-validation.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
-import { isWideQueueCommand, isWideTxn } from "../../core/kv/commands/wide-commands.ts";
-import { queueCommandKindAt, readQueueCommandAt } from "../../features/queues/commands/queue-command.ts";
-import { readLimiterCommandAt } from "../../features/rate-limits/commands/limiter-command.ts";
-import { readWebSessionCommandAt } from "../../features/web-sessions/commands/web-session-command.ts";
-import { isOwnerKey } from "../../core/kv/unversioned/record-format.ts";
+import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
+import { isRecordPrefix } from "../../core/kv/unversioned/record-format.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
 import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import {
@@ -40,6 +37,15 @@ import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import { CLIENT_SESSION, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "../../wire/remote-protocol.ts";
 import { REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/limits.ts";
 import { isTokenChange, readAuthChange } from "../../core/kv/auth/auth-change.ts";
+import {
+  OP_AUTH,
+  OP_SESSION_OPEN,
+  OP_SESSION_CLOSE,
+  OP_LEASE_RENEW,
+  OP_TXN,
+  isWideWrite,
+} from "../../core/kv/commands/command-header.ts";
+import { familyOf } from "../../core/kv/commands/command-table.ts";
 
 /** Maximum size of an encoded listing query: two bounds, a position and a text, with every byte escaped. */
 const LISTING_QUERY_BYTES_MAX = 768 * 1024;
@@ -55,31 +61,11 @@ const REMOTE_PAGE_BYTES_MAX = 1 << 20;
 
 export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
 
-/** Commands that clients may send. The rest are reserved for leaders. */
-const CLIENT_OPS: ReadonlySet<number> = new Set([
-  command.OP_PUT,
-  command.OP_DELETE_KEY,
-  command.OP_DELETE_RANGE,
-  command.OP_COMPARE_AND_SWAP,
-  command.OP_INCREMENT,
-  command.OP_TXN,
-  command.OP_QUEUE,
-  command.OP_RATE_LIMIT,
-  command.OP_WEB_SESSION,
-  command.OP_COMPACT,
-  command.OP_LEASE_GRANT,
-  command.OP_LEASE_RENEW,
-  command.OP_LEASE_REVOKE,
-  command.OP_LEASE_DRAIN,
-  command.OP_SESSION_OPEN,
-  command.OP_SESSION_CLOSE,
-  command.OP_AUTH,
-]);
 /**
  * The operations allowed in an auth change. They include the session commands, because a client needs a session before it can
  * change users and roles.
  */
-const AUTH_OPS: ReadonlySet<number> = new Set([command.OP_AUTH, command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE]);
+const AUTH_OPS: ReadonlySet<number> = new Set([OP_AUTH, OP_SESSION_OPEN, OP_SESSION_CLOSE]);
 
 /** Returns the validated call, which still uses the client's IDs but owns its bytes. */
 export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): UnaryNodeCall {
@@ -104,7 +90,7 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
   }
   if (request.lookup !== undefined) {
     const { key, query, wait_ms: waitMs } = request.lookup;
-    ensure(isOwnerKey(key), "lookup key is not the prefix of a queue or a rate limiter");
+    ensure(isRecordPrefix(key), "lookup key is not the prefix of a queue or a rate limiter");
     ensure(query.length <= LOOKUP_QUERY_BYTES_MAX, `lookup exceeds ${LOOKUP_QUERY_BYTES_MAX} bytes`);
     return { kind: "lookup", ...readCommon, key: new Uint8Array(key), query: new Uint8Array(query), waitMs };
   }
@@ -187,7 +173,7 @@ function parseWrite(
   for (let offset = 0; offset < bytes.length; offset += reader.length) {
     ensure(commands < CLIENT_SESSION.window, `write exceeds ${CLIENT_SESSION.window} commands`);
     isWide = checkNextCommand(reader, commands++, limits) || isWide;
-    isUrgent &&= reader.op === command.OP_LEASE_RENEW;
+    isUrgent &&= reader.op === OP_LEASE_RENEW;
     isAuthChange &&= AUTH_OPS.has(reader.op);
   }
   ensure(commands > 0, "write contains no commands");
@@ -222,30 +208,26 @@ function checkNextCommand(reader: command.CommandReader, position: number, limit
   ensure(fault !== "end", "truncated command");
   if (fault !== undefined) throw commandRejection(fault);
   if (reader.length > limits.maxRequestBytes) throw commandRejection("requestBytes", limits.maxRequestBytes);
-  ensure(CLIENT_OPS.has(reader.op), "only members may send this command");
+  ensure(reader.declaration.fromClients, "only members may send this command");
   // Only a member may announce a login or logout.
-  const change = reader.op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
+  const change = reader.op === OP_AUTH ? readAuthChange(reader.value()) : undefined;
   ensure(change === undefined || !isTokenChange(change), "only members may send this auth change");
-  if (reader.op === command.OP_TXN) return isWideTxn(parseTxn(reader.value(), limits));
-  // An add is never wide, and a malformed one costs the state machine less than a valid one.
-  if (reader.op === command.OP_QUEUE && reader.decodeValue(queueCommandKindAt) !== "add") {
-    const queueCommand = reader.decodeValue(readQueueCommandAt);
-    if (queueCommand === undefined) throw commandRejection("malformed");
-    return isWideQueueCommand(queueCommand);
+  if (reader.op === OP_TXN) return isWideTxn(parseTxn(reader.value(), limits));
+  const family = familyOf(reader.op);
+  if (family !== undefined && family.declarationAt(reader.code)?.isRelayedUnchecked !== true) {
+    const decoded = reader.record(family);
+    if (decoded === undefined) throw commandRejection("malformed");
+    return family.isWide(decoded);
   }
-  if (reader.op === command.OP_RATE_LIMIT && reader.decodeValue(readLimiterCommandAt) === undefined)
-    throw commandRejection("malformed");
-  if (reader.op === command.OP_WEB_SESSION && reader.decodeValue(readWebSessionCommandAt) === undefined)
-    throw commandRejection("malformed");
-  if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
-  if (reader.op === command.OP_SESSION_OPEN) {
+  if (reader.op === OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
+  if (reader.op === OP_SESSION_OPEN) {
     checkSessionOwner(position);
     ensure(
       reader.number(0) <= CLIENT_SESSION.window && reader.number(1) <= CLIENT_SESSION.lifeMs,
       "session window or lifetime exceeds the limit",
     );
   }
-  return command.isWideWrite(reader);
+  return isWideWrite(reader);
 }
 
 function checkSessionOwner(lowWord: number): void {

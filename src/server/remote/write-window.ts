@@ -4,11 +4,12 @@
  * result has to be dropped later.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
-import { CommandReader, FLAG_PREV_KV, OP_QUEUE, OP_TXN } from "../../core/kv/commands/command.ts";
-import { queueCommandKindAt } from "../../features/queues/commands/queue-command.ts";
+import { CommandReader } from "../../core/kv/commands/command.ts";
 import { RESULT_BYTES_GUARANTEED } from "../../core/limits.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
+import { FLAG_PREV_KV, OP_TXN } from "../../core/kv/commands/command-header.ts";
+import { familyOf } from "../../core/kv/commands/command-table.ts";
 
 /** All streams of a server thread share one window, which is granted in FIFO order. */
 export class WriteWindow {
@@ -66,11 +67,11 @@ export function estimateResultBytes(record: Uint8Array): number {
   reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
   let bytes = 0;
   while (reader.next() !== "end")
-    if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0 || isExchange()) bytes += RESULT_BYTES_GUARANTEED;
+    if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0 || hasLongResult()) bytes += RESULT_BYTES_GUARANTEED;
   reader.close();
   return bytes;
 }
 
-function isExchange(): boolean {
-  return reader.op === OP_QUEUE && reader.decodeValue(queueCommandKindAt) === "exchange";
+function hasLongResult(): boolean {
+  return familyOf(reader.op)?.declarationAt(reader.code)?.resultBytes !== undefined;
 }

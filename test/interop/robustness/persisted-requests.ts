@@ -12,14 +12,22 @@ import { readCommands } from "../../../src/node/consensus/applier.ts";
 import { text } from "../../../src/server/test/wire.ts";
 import { openStorage } from "../../../src/storage/thread/disk-client.ts";
 import { openInlineDisk } from "../../../src/storage/thread/disk-thread.ts";
+import {
+  OP_SESSION_OPEN,
+  OP_SESSION_CLOSE,
+  OP_HISTORY_LIMITS,
+  OP_STORAGE_QUOTA,
+  FLAG_COMMAND_LEASE,
+  OP_PUT,
+  OP_DELETE_KEY,
+  OP_TXN,
+  OP_COMPACT,
+  OP_LEASE_GRANT,
+  OP_LEASE_REVOKE,
+} from "../../../src/core/kv/commands/command-header.ts";
 
 /** Commands that the members propose for themselves, and that change no key. */
-const INTERNAL = new Set([
-  command.OP_SESSION_OPEN,
-  command.OP_SESSION_CLOSE,
-  command.OP_HISTORY_LIMITS,
-  command.OP_STORAGE_QUOTA,
-]);
+const INTERNAL = new Set([OP_SESSION_OPEN, OP_SESSION_CLOSE, OP_HISTORY_LIMITS, OP_STORAGE_QUOTA]);
 /** The framework stores a hash in place of a value of this length or more. */
 const HASHED_VALUE_LENGTH = 20;
 
@@ -55,13 +63,13 @@ export async function persistedRequests(directory: string): Promise<string> {
 
 function toRequest(reader: command.CommandReader): object {
   const single = (operation: object): object => ({ Type: "txn", Txn: { OperationsOnSuccess: [operation] } });
-  const lease = (reader.flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : reader.lease;
+  const lease = (reader.flags & FLAG_COMMAND_LEASE) === 0 ? undefined : reader.lease;
   switch (reader.op) {
-    case command.OP_PUT:
+    case OP_PUT:
       return single(put(reader.key(), reader.value(), lease));
-    case command.OP_DELETE_KEY:
+    case OP_DELETE_KEY:
       return single(deletion(reader.key()));
-    case command.OP_TXN: {
+    case OP_TXN: {
       const { compare, success, failure } = readTxn(reader.value()) as TxnCommand;
       const Conditions = compare.map(toCondition);
       return {
@@ -69,11 +77,11 @@ function toRequest(reader: command.CommandReader): object {
         Txn: { Conditions, OperationsOnSuccess: success.flatMap(toWrites), OperationsOnFailure: failure.flatMap(toWrites) },
       };
     }
-    case command.OP_COMPACT:
+    case OP_COMPACT:
       return { Type: "compact", Compact: { Revision: reader.number(0) } };
-    case command.OP_LEASE_GRANT:
+    case OP_LEASE_GRANT:
       return { Type: "leaseGrant", LeaseGrant: { LeaseID: leaseId(lease) } };
-    case command.OP_LEASE_REVOKE:
+    case OP_LEASE_REVOKE:
       return { Type: "leaseRevoke", LeaseRevoke: { LeaseID: leaseId(lease) } };
     default:
       return assert.fail(`the framework's traffic has no command ${reader.op}`);

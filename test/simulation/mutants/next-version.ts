@@ -1,24 +1,26 @@
 /** A hypothetical next version, for upgrade tests. */
-import { FEATURE_LEVEL, featureLevelOf } from "../../../src/core/feature-levels.ts";
+import { FEATURE_LEVEL } from "../../../src/core/feature-levels.ts";
 import type { Edit } from "./mutant-bundle.ts";
 
 export const NEXT_VERSION = "99.0.0";
 export const NEXT_LEVEL: number = FEATURE_LEVEL + 1;
-export const NEXT_PUT: number = featureLevelOf(FEATURE_LEVEL).maxOperation + 1;
+/** An opcode that no command has. */
+export const NEXT_PUT = 200;
 
 /** Edits that add a feature level at which every put is the new operation NEXT_PUT. */
 export const NEXT_EDITS: readonly Edit[] = [
-  { file: "core/feature-levels.ts", find: "},\n];", replace: `}, { since: "${NEXT_VERSION}", maxOperation: ${NEXT_PUT} }];` },
+  { file: "core/feature-levels.ts", find: "},\n];", replace: `}, { since: "${NEXT_VERSION}" }];` },
   {
-    file: "core/kv/commands/command.ts",
-    find: "KNOWN_FLAGS[op];",
-    replace: `KNOWN_FLAGS[op === ${NEXT_PUT} ? OP_PUT : op];`,
+    file: "core/kv/commands/command-table.ts",
+    find: "function leaseOf(",
+    replace: `DECLARATIONS[${NEXT_PUT}] = { ...DECLARATIONS[1], featureLevel: ${NEXT_LEVEL} };\nfunction leaseOf(`,
   },
   {
     file: "core/kv/commands/command.ts",
     find: "this.#append(OP_PUT, flags,",
     replace: `this.#append(this.#featureLevel >= ${NEXT_LEVEL} ? ${NEXT_PUT} : OP_PUT, flags,`,
   },
+  { file: "core/kv/machine/entry-applier.ts", find: "case OP_PUT:", replace: `case OP_PUT: case ${NEXT_PUT}:` },
   {
     file: "core/kv/machine/key-commands.ts",
     find: "const isPut = commands.op === OP_PUT",

@@ -3,13 +3,14 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
-import { COMMAND_HEADER_BYTES, CommandBatch, CommandReader, OP_PUT } from "./command.ts";
+import { CommandBatch, CommandReader } from "./command.ts";
 import { CommandError, type RejectionCode } from "../rejections.ts";
 import { KEY_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MS_MAX } from "../../limits.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { ResultReader } from "../results/result.ts";
 import { bytesOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
+import { COMMAND_HEADER_BYTES, OP_PUT } from "./command-header.ts";
 
 const a = bytesOf("a");
 

@@ -1,231 +1,55 @@
 /**
- * The encoding of commands, which are concatenated to form the payload of a batch. Each command has
- * its own header and its own result. A batch is not atomic.
+ * Builds and reads batches of commands (command-header.ts).
  *
- *   u32 length of the whole command | u8 op | u8 flags | u16 0
- *   u32 keyBytes | u32 valueBytes | u32 expectedBytes
- *   [f64 ttlMs] [u32 lease, high word | u32 lease, low word]  each if its flag is set
- *   key | value | expected
- *
- * For a range deletion, `value` is the exclusive end of the interval.
- *
- * The same function validates a command in the caller's thread that builds it and on every member
- * that applies it. Applying can therefore reject a command, but always produces a result. The
- * limits that it enforces are constants, because members with different settings would diverge.
+ * The same function validates a command in the caller's thread that builds it and on every member that applies it. Applying can
+ * therefore reject a command, but always produces a result.
  */
-import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, NARROW_RESULT_BYTES, OWNER_KEY_BYTES_MAX, REQUEST_BYTES_MAX } from "../../limits.ts";
-import { isTtl, areValidSessionParams } from "../limit-checks.ts";
-import { featureLevelOf } from "../../feature-levels.ts";
+import { COMMAND_BYTES_MAX, REQUEST_BYTES_MAX } from "../../limits.ts";
+import { areValidSessionParams } from "../limit-checks.ts";
 import { type RejectionCode, limitForCode, CommandError } from "../rejections.ts";
 import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";
 import { packAuthChange, type AuthChange } from "../auth/auth-change.ts";
 import { CallerRuns, type Caller } from "../auth/caller.ts";
-import { copyBytes, prefixEnd, type KeyInterval } from "../../bytes.ts";
-import { hasNoPayload, isRenewal, packLeaseIds } from "./lease-commands.ts";
+import { copyBytes, type KeyInterval } from "../../bytes.ts";
+import { packLeaseIds } from "./lease-commands.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { TxnCommand } from "./txn-command.ts";
-
-export const OP_PUT = 1;
-export const OP_DELETE_KEY = 2;
-export const OP_DELETE_RANGE = 3;
-export const OP_COMPARE_AND_SWAP = 4;
-/** `value` is an encoded transaction (txn-codec.ts). */
-export const OP_TXN = 5;
-/** `value` is the revision, as f64. */
-export const OP_COMPACT = 6;
-export const OP_LEASE_GRANT = 7;
-export const OP_LEASE_RENEW = 8;
-export const OP_LEASE_REVOKE = 9;
-/** `value` is f64 maxRevisions | f64 maxBytes: the new history limits. */
-export const OP_HISTORY_LIMITS = 10;
-/** Replaces a command that the leader rejected for lack of space (commands/no-space.ts). */
-export const OP_NO_SPACE = 11;
-/**
- * Discards history to reclaim space. The leader proposes it when the quota is nearly exhausted.
- * `value` is the last revision to discard (inclusive), as f64.
- */
-export const OP_FREE_HISTORY = 12;
-/** `value` is f64 window | f64 lifeMs. */
-export const OP_SESSION_OPEN = 13;
-/** `value` is the session ID, high word first. */
-export const OP_SESSION_CLOSE = 14;
-/**
- * Adds to a counter (machine/counter.ts). `value` is the amount, as f64. A TTL or lease applies
- * only if the command creates the key.
- */
-export const OP_INCREMENT = 15;
-/** `value` is a change to users or roles (auth/auth-change.ts). */
-export const OP_AUTH = 16;
-/**
- * Stops all renewals of a lease, so that it expires at its current deadline unless it is revoked first. Applies only
- * if `key` is attached to the lease and has the create revision in `value`, as f64.
- */
-export const OP_LEASE_DRAIN = 17;
-/** `value` is the leader's storage quota in bytes, as f64 (unversioned/space-budget.ts). */
-export const OP_STORAGE_QUOTA = 18;
-/** `key` is a queue's prefix, and `value` a command for it (features/queues/commands/queue-command.ts). */
-export const OP_QUEUE = 19;
-/** `key` is a rate limiter's prefix, and `value` a command for it (features/rate-limits/commands/limiter-command.ts). */
-export const OP_RATE_LIMIT = 20;
-/** `key` is the prefix of a store of web sessions, and `value` a command for it (features/web-sessions/commands/web-session-command.ts). */
-export const OP_WEB_SESSION = 21;
-
-export const FLAG_PREV_KV = 1;
-/**
- * Compare-and-swap: the command has an expected value. Without this flag the key must be absent.
- * Key deletion: it applies only if the key has the command's lease, and the create revision in `expected`, as f64.
- */
-export const FLAG_EXPECTED = 2;
-export const FLAG_TTL = 4;
-export const FLAG_COMMAND_LEASE = 8;
-/** Range deletion: the interval has no upper bound. */
-export const FLAG_NO_END = 16;
-/** Put: the key keeps its value, and the command carries none. */
-export const FLAG_IGNORE_VALUE = 32;
-/** Put: the key keeps its lease, if it has one. */
-export const FLAG_IGNORE_LEASE = 64;
-
-/**
- * Put: the result counts the other keys in siblingsOf(key). A lock's candidate thereby learns whether it must wait, at
- * a fraction of the cost of a transaction. Only FLAG_COMMAND_LEASE accompanies it.
- */
-export const FLAG_COUNT_SIBLINGS = 128;
-
-export const COMMAND_HEADER_BYTES = 20;
-/** Size of the numeric fields in the value of an OP_NO_SPACE. */
-export const NO_SPACE_BYTES = 24;
-/** Size of an increment's amount. */
-export const AMOUNT_BYTES = 8;
-
-const KNOWN_FLAGS: readonly number[] = [
-  0,
-  FLAG_PREV_KV | FLAG_TTL | FLAG_COMMAND_LEASE | FLAG_IGNORE_VALUE | FLAG_IGNORE_LEASE | FLAG_COUNT_SIBLINGS,
-  FLAG_PREV_KV | FLAG_EXPECTED | FLAG_COMMAND_LEASE,
-  FLAG_PREV_KV | FLAG_NO_END,
-  FLAG_EXPECTED | FLAG_TTL | FLAG_COMMAND_LEASE,
-];
-
-interface CommandShape {
-  op: number;
-  flags: number;
-  length: number;
-  keyBytes: number;
-  valueBytes: number;
-  expectedBytes: number;
-  ttlMs: number;
-  lease: string | undefined;
-}
-
-/**
- * Validates a command at the given feature level, as far as is possible without the data. Returns
- * the reason for rejecting it, or undefined.
- */
-function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): RejectionCode | undefined {
-  const { op, flags, keyBytes } = shape;
-  if (op > featureLevelOf(featureLevel).maxOperation) return "unsupported";
-  if (op >= OP_LEASE_GRANT && op <= OP_LEASE_REVOKE) return checkLeaseCommand(shape);
-  if (op === OP_SESSION_OPEN || op === OP_SESSION_CLOSE) return checkSessionCommand(shape);
-  if (op === OP_TXN || op === OP_COMPACT || op === OP_HISTORY_LIMITS || op === OP_NO_SPACE || op === OP_FREE_HISTORY)
-    return checkValueCommand(shape);
-  if (op === OP_AUTH || op === OP_STORAGE_QUOTA) return checkValueCommand(shape);
-  if (op === OP_QUEUE || op === OP_RATE_LIMIT || op === OP_WEB_SESSION) return checkOwnerCommand(shape);
-  if (op === OP_LEASE_DRAIN) return checkLeaseDrain(shape);
-  const knownFlags = op === OP_INCREMENT ? FLAG_TTL | FLAG_COMMAND_LEASE : KNOWN_FLAGS[op];
-  if (knownFlags === undefined || op === 0 || (flags & ~knownFlags) !== 0) return "unsupported";
-  if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
-  if (op === OP_DELETE_RANGE) {
-    if (keyBytes > KEY_BYTES_MAX + 1 || shape.valueBytes > KEY_BYTES_MAX + 1) return "keyBytes";
-    if ((flags & FLAG_NO_END) !== 0 && shape.valueBytes > 0) return "malformed";
-  } else {
-    if (keyBytes === 0 || keyBytes > KEY_BYTES_MAX) return "keyBytes";
-    if (op === OP_DELETE_KEY && !isValidDeletion(shape)) return "malformed";
-    if (op === OP_INCREMENT && shape.valueBytes !== AMOUNT_BYTES) return "malformed";
-  }
-  if ((flags & FLAG_EXPECTED) === 0 && shape.expectedBytes > 0) return "malformed";
-  if ((flags & FLAG_TTL) !== 0) {
-    if ((flags & FLAG_COMMAND_LEASE) !== 0) return "leaseAndTtl";
-    if (!isTtl(shape.ttlMs)) return "ttlMs";
-  }
-  if ((flags & FLAG_COMMAND_LEASE) !== 0 && shape.lease === undefined) return "leaseId";
-  if ((flags & FLAG_COUNT_SIBLINGS) !== 0 && flags !== (FLAG_COUNT_SIBLINGS | FLAG_COMMAND_LEASE)) return "malformed";
-  if ((flags & FLAG_IGNORE_VALUE) !== 0 && shape.valueBytes > 0) return "malformed";
-  if ((flags & FLAG_IGNORE_LEASE) !== 0 && (flags & (FLAG_TTL | FLAG_COMMAND_LEASE)) !== 0) return "leaseAndTtl";
-  return undefined;
-}
-
-function isValidDeletion({ flags, valueBytes, expectedBytes }: Readonly<CommandShape>): boolean {
-  const isConditional = flags === (FLAG_EXPECTED | FLAG_COMMAND_LEASE) && expectedBytes === 8;
-  return valueBytes === 0 && (isConditional || (flags & ~FLAG_PREV_KV) === 0);
-}
-
-/** Validates commands that carry only a value. A transaction's body is validated when it is decoded. */
-function checkValueCommand(shape: Readonly<CommandShape>): RejectionCode | undefined {
-  const { op, flags, keyBytes, valueBytes, expectedBytes } = shape;
-  if (flags !== 0) return "unsupported";
-  if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
-  if (keyBytes > 0 || expectedBytes > 0) return "malformed";
-  if (op === OP_TXN || op === OP_AUTH) return undefined;
-  if (op === OP_NO_SPACE) return valueBytes >= NO_SPACE_BYTES ? undefined : "malformed";
-  return valueBytes === (op === OP_HISTORY_LIMITS ? 16 : 8) ? undefined : "malformed";
-}
-
-/** Validates a command for the owner of unversioned records. Its value is validated when it is decoded. */
-function checkOwnerCommand({ flags, length, keyBytes, expectedBytes }: Readonly<CommandShape>): RejectionCode | undefined {
-  if (flags !== 0) return "unsupported";
-  if (length > COMMAND_BYTES_MAX) return "requestBytes";
-  return keyBytes === 0 || keyBytes > OWNER_KEY_BYTES_MAX || expectedBytes > 0 ? "malformed" : undefined;
-}
-
-function checkSessionCommand({
-  op,
-  flags,
-  keyBytes,
-  valueBytes,
-  expectedBytes,
-}: Readonly<CommandShape>): RejectionCode | undefined {
-  if (flags !== 0) return "unsupported";
-  if (keyBytes > 0 || expectedBytes > 0) return "malformed";
-  return valueBytes === (op === OP_SESSION_OPEN ? 16 : 8) ? undefined : "malformed";
-}
-
-/** Validates lease commands. Each must have exactly the flags defined for its operation. */
-function checkLeaseCommand(shape: Readonly<CommandShape>): RejectionCode | undefined {
-  const { op, flags } = shape;
-  const requiredFlags = op === OP_LEASE_GRANT ? FLAG_TTL | FLAG_COMMAND_LEASE : op === OP_LEASE_REVOKE ? FLAG_COMMAND_LEASE : 0;
-  if ((flags & ~requiredFlags) !== 0) return "unsupported";
-  if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
-  if (op === OP_LEASE_RENEW) return isRenewal(shape) ? undefined : "malformed";
-  if (flags !== requiredFlags || !hasNoPayload(shape)) return "malformed";
-  if (shape.lease === undefined) return "leaseId";
-  return op === OP_LEASE_GRANT && !isTtl(shape.ttlMs) ? "ttlMs" : undefined;
-}
-
-function checkLeaseDrain({
-  flags,
-  keyBytes,
-  valueBytes,
-  expectedBytes,
-  lease,
-}: Readonly<CommandShape>): RejectionCode | undefined {
-  if ((flags & ~FLAG_COMMAND_LEASE) !== 0) return "unsupported";
-  if (flags === 0 || valueBytes !== 8 || expectedBytes > 0) return "malformed";
-  if (keyBytes === 0 || keyBytes > KEY_BYTES_MAX) return "keyBytes";
-  return lease === undefined ? "leaseId" : undefined;
-}
-
-/** Returns whether a command other than a transaction is wide (wide-commands.ts). */
-export function isWideWrite({ op, flags, keyBytes }: Readonly<CommandShape>): boolean {
-  return (flags & FLAG_PREV_KV) !== 0 && (op === OP_DELETE_RANGE || keyBytes > NARROW_RESULT_BYTES);
-}
-
-/** Returns the keys that have the same prefix as `key`, up to and including its last slash. Without a slash, that is all keys. */
-export function siblingsOf(key: Uint8Array): KeyInterval {
-  let length = key.length;
-  while (length > 0 && key[length - 1] !== 0x2f) length--;
-  const start = new Uint8Array(length);
-  for (let i = 0; i < length; i++) start[i] = key[i]!;
-  return { start, end: prefixEnd(start) };
-}
+import {
+  AMOUNT_BYTES,
+  COMMAND_HEADER_BYTES,
+  FLAG_PREV_KV,
+  FLAG_IGNORE_VALUE,
+  FLAG_IGNORE_LEASE,
+  OP_PUT,
+  FLAG_COUNT_SIBLINGS,
+  FLAG_NO_END,
+  OP_DELETE_RANGE,
+  OP_DELETE_KEY,
+  FLAG_EXPECTED,
+  OP_COMPARE_AND_SWAP,
+  OP_INCREMENT,
+  OP_TXN,
+  OP_STORAGE_QUOTA,
+  OP_AUTH,
+  OP_FREE_HISTORY,
+  OP_COMPACT,
+  OP_HISTORY_LIMITS,
+  OP_LEASE_GRANT,
+  OP_LEASE_RENEW,
+  OP_LEASE_DRAIN,
+  OP_LEASE_REVOKE,
+  OP_SESSION_OPEN,
+  OP_SESSION_CLOSE,
+  FLAG_TTL,
+  FLAG_COMMAND_LEASE,
+  isWideWrite,
+  type CommandShape,
+  type KernelOpcode,
+  type CommandView,
+} from "./command-header.ts";
+import { checkCommand, declarationOf, type CommandDeclaration } from "./command-table.ts";
+import type { TxnReader } from "./txn-codec.ts";
+import type { RecordCommand, CommandFamily } from "../declarations/command-family.ts";
 
 /** Options for a put. `ttlMs` and `lease` are mutually exclusive. */
 export interface PutCommandOptions {
@@ -391,20 +215,17 @@ export class CommandBatch {
     this.isWide ||= isWide;
   }
 
-  /** Adds a command that packQueueCommand() has packed. `isWide` is the result of isWideQueueCommand(). */
-  queue(prefix: Uint8Array, packed: Uint8Array, isWide = false): void {
-    this.#append(OP_QUEUE, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
-    this.isWide ||= isWide;
+  /** Adds a feature's command for the records under `prefix`. */
+  record<Command extends RecordCommand>(family: CommandFamily<Command>, prefix: Uint8Array, command: Command): void {
+    if (family.declarationOf(command.kind).featureLevel > this.#featureLevel)
+      throw new CommandError({ code: "unsupported", max: 0, lease: undefined });
+    this.packedRecord(family, prefix, family.pack(command));
+    this.isWide ||= family.isWide(command);
   }
 
-  /** Adds a command that packLimiterCommand() has packed. */
-  rateLimit(prefix: Uint8Array, packed: Uint8Array): void {
-    this.#append(OP_RATE_LIMIT, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
-  }
-
-  /** Adds a command that packWebSessionCommand() has packed. */
-  webSession(prefix: Uint8Array, packed: Uint8Array): void {
-    this.#append(OP_WEB_SESSION, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
+  /** Like record(), for bytes that need not be a valid command. */
+  packedRecord(family: Pick<CommandFamily, "opcode">, prefix: Uint8Array, packed: Uint8Array): void {
+    this.#append(family.opcode, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
   }
 
   setStorageQuota(bytes: number): void {
@@ -443,9 +264,7 @@ export class CommandBatch {
   }
 
   drainLease(id: string, key: Uint8Array, createRevision: number): void {
-    const value = new Uint8Array(8);
-    new DataView(value.buffer).setFloat64(0, createRevision, true);
-    this.#append(OP_LEASE_DRAIN, 0, key, value, EMPTY_BYTES, undefined, id);
+    this.#append(OP_LEASE_DRAIN, 0, key, packNumbers(createRevision), EMPTY_BYTES, undefined, id);
   }
 
   revokeLease(id: string): void {
@@ -495,7 +314,7 @@ export class CommandBatch {
     this.#callers = undefined;
   }
 
-  #appendValue(op: number, value: Uint8Array): void {
+  #appendValue(op: KernelOpcode, value: Uint8Array): void {
     this.#append(op, 0, EMPTY_BYTES, value, EMPTY_BYTES, undefined, undefined);
   }
 
@@ -594,16 +413,11 @@ function packNumbers(...numbers: readonly number[]): Uint8Array {
   return packed;
 }
 
-/** The subset of TxnReader used here, declared locally to avoid an import cycle. */
-interface TxnSource {
-  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RejectionCode;
-}
-
 /**
  * Decodes commands one at a time on the member that applies them. A single instance is reused, and
  * its fields describe the most recently read command.
  */
-export class CommandReader implements CommandShape {
+export class CommandReader implements CommandView {
   op = 0;
   flags = 0;
   length = 0;
@@ -692,14 +506,24 @@ export class CommandReader implements CommandShape {
   }
 
   /** Decodes the value as a transaction that aliases the batch's bytes, or returns why it is invalid. */
-  txn(reader: TxnSource): TxnCommand | RejectionCode {
+  txn(reader: TxnReader): TxnCommand | RejectionCode {
     const at = this.#keyOffset + this.keyBytes;
-    return reader.read(this.#bytes, this.#view, at, at + this.valueBytes);
+    return reader.read(this.#bytes, this.#view, at, at + this.valueBytes, this.featureLevel);
   }
 
-  /** Decodes the value in place. */
-  decodeValue<T>(decode: (view: DataView, at: number, length: number) => T): T {
-    return decode(this.#view, this.#keyOffset + this.keyBytes, this.valueBytes);
+  /** Decodes the value as a command of this family, in place. Returns undefined if it is invalid. */
+  record<Command extends RecordCommand>(family: CommandFamily<Command>): Command | undefined {
+    return family.readAt(this.#view, this.#keyOffset + this.keyBytes, this.valueBytes, this.featureLevel);
+  }
+
+  /** The first byte of the value, which tells the commands of a family apart. */
+  get code(): number | undefined {
+    return this.valueBytes === 0 ? undefined : this.#bytes[this.#keyOffset + this.keyBytes];
+  }
+
+  /** The declaration of the command, whose opcode must be known. */
+  get declaration(): CommandDeclaration {
+    return declarationOf(this.op, this.code)!;
   }
 
   /** Returns the 32-bit word at the given 0-based position in the value. */

@@ -7,33 +7,20 @@
  * and is untrusted. Malformed bytes are charged by their length.
  */
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
-import {
-  COMMAND_HEADER_BYTES,
-  FLAG_IGNORE_VALUE,
-  FLAG_COMMAND_LEASE,
-  FLAG_TTL,
-  OP_COMPARE_AND_SWAP,
-  OP_INCREMENT,
-  OP_PUT,
-  OP_QUEUE,
-  OP_RATE_LIMIT,
-  OP_TXN,
-  OP_WEB_SESSION,
-} from "./command.ts";
-import { TXN_DEPTH_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
+import { TXN_DEPTH_MAX } from "../../limits.ts";
 import { GROWTH_OVERHEAD_BYTES } from "./no-space.ts";
 import {
   COMPARE_HEADER_BYTES,
   KIND_INCREMENT,
   KIND_PUT,
-  KIND_QUEUE,
   KIND_TXN,
   OP_HEADER_BYTES,
   TXN_HEADER_BYTES,
+  KIND_RECORD,
 } from "./txn-codec.ts";
-
-/** What a job takes beyond the length of its command. It is an estimate: the budgets of queues are enforced at apply time. */
-const JOB_OVERHEAD_BYTES = 2 * UNVERSIONED_RECORD_OVERHEAD_BYTES;
+import { COMMAND_HEADER_BYTES, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_TTL } from "./command-header.ts";
+import { declarationOf, familyOf } from "./command-table.ts";
+import { TXN_FAMILY } from "../../../features/commands.ts";
 
 /** The growth in logical bytes and in keys. */
 export interface GrowthCost {
@@ -60,21 +47,17 @@ export function growthCost(record: Uint8Array, count: number, data: ValueSizeSou
     const length = view.getUint32(at, true);
     if (length < COMMAND_HEADER_BYTES || length > record.byteLength - at) break;
     const op = view.getUint8(at + 4);
+    const growth = declarationOf(op)?.growth;
     // An increment is charged its own length, which exceeds that of the counter's text.
-    if (op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT) {
+    if (growth === "key") {
       cost.keys++;
       const flags = view.getUint8(at + 5);
       if ((flags & FLAG_IGNORE_VALUE) !== 0) {
         const key = { at: at + COMMAND_HEADER_BYTES + optionBytes(flags), bytes: view.getUint32(at + 8, true) };
         cost.bytes += keptValueBytes(context, key, at + length);
       }
-    } else if (op === OP_QUEUE) {
-      cost.bytes += JOB_OVERHEAD_BYTES;
-    } else if (op === OP_RATE_LIMIT || op === OP_WEB_SESSION) {
-      cost.bytes += UNVERSIONED_RECORD_OVERHEAD_BYTES;
-    } else if (op === OP_TXN) {
-      addTxn(context, at + COMMAND_HEADER_BYTES, at + length, 1, cost);
-    }
+    } else if (growth === "operations") addTxn(context, at + COMMAND_HEADER_BYTES, at + length, 1, cost);
+    else cost.bytes += familyOf(op)?.declaration.overheadBytes ?? 0;
     at += length;
   }
   return cost;
@@ -141,8 +124,8 @@ function addOps(context: ScanContext, from: number, end: number, count: number, 
         const key = { at: at + OP_HEADER_BYTES + 8 + optionBytes(flags), bytes: view.getUint32(at + OP_HEADER_BYTES, true) };
         cost.bytes += keptValueBytes(context, key, at + length);
       }
-    } else if (kind === KIND_QUEUE) {
-      cost.bytes += JOB_OVERHEAD_BYTES;
+    } else if (kind === KIND_RECORD) {
+      cost.bytes += TXN_FAMILY.declaration.overheadBytes;
     } else if (kind === KIND_TXN) addTxn(context, at + OP_HEADER_BYTES, at + length, depth + 1, cost);
     at += length;
   }

@@ -1,35 +1,13 @@
 /**
- * The payloads of lease commands, and the validation that does not depend on the data.
+ * The payloads of lease commands.
  *
  * A grant carries an ID and a TTL, and a revocation carries an ID, both in the same fields as a
  * put. A renewal carries a list of 8-byte IDs as its value, so one small command renews every lease
  * that a node keeps alive. machine/lease-changes.ts applies these commands.
  */
-import { RENEWED_LEASES_MAX } from "../../limits.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 
 export const LEASE_ID_BYTES = 8;
-
-/** The lengths of the parts of a command. */
-export interface LeaseCommandShape {
-  readonly keyBytes: number;
-  readonly valueBytes: number;
-  readonly expectedBytes: number;
-}
-
-/** Returns whether the command has no key and no value, as required of grants and revocations. */
-export function hasNoPayload({ keyBytes, valueBytes, expectedBytes }: LeaseCommandShape): boolean {
-  return keyBytes + valueBytes + expectedBytes === 0;
-}
-
-/**
- * Returns whether the command carries only IDs, as required of a renewal. An ID of 0 is allowed,
- * but matches no lease and renews nothing.
- */
-export function isRenewal({ keyBytes, valueBytes, expectedBytes }: LeaseCommandShape): boolean {
-  if (keyBytes > 0 || expectedBytes > 0) return false;
-  return valueBytes > 0 && valueBytes % LEASE_ID_BYTES === 0 && valueBytes <= RENEWED_LEASES_MAX * LEASE_ID_BYTES;
-}
 
 /** Encodes the IDs of a renewal. Returns undefined if any of them is invalid. */
 export function packLeaseIds(ids: readonly string[]): Uint8Array | undefined {

@@ -2,10 +2,10 @@ import { apply, packBatch, newMachine } from "../test/apply-helpers.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
-import { COMMAND_HEADER_BYTES, OP_NO_SPACE } from "./command.ts";
 import { classifyGrowth, readNoSpace, rejectGrowth } from "./no-space.ts";
 import { packTxn } from "./txn-codec.ts";
 import type { TxnCommand } from "./txn-command.ts";
+import { COMMAND_HEADER_BYTES, OP_NO_SPACE } from "./command-header.ts";
 
 const REJECTION = { of: "quota", used: 5_000_000_001, max: 5_000_000_000 } as const;
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

@@ -11,26 +11,16 @@
  *   value of OP_NO_SPACE:  f64 position in CODES, from 1 | f64 used | f64 max | [subject as JSON]
  */
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchCallers } from "../../batch.ts";
-import {
-  COMMAND_HEADER_BYTES,
-  NO_SPACE_BYTES,
-  OP_COMPARE_AND_SWAP,
-  OP_INCREMENT,
-  OP_NO_SPACE,
-  OP_PUT,
-  OP_QUEUE,
-  OP_TXN,
-  OP_WEB_SESSION,
-} from "./command.ts";
 import type { LimitExcess, LimitSubject, RejectionCode } from "../rejections.ts";
 import { readTxn } from "./txn-codec.ts";
 import { hasOp, type TxnCommandOp } from "./txn-command.ts";
-import { queueCommandKind } from "../../../features/queues/commands/queue-command.ts";
-import { webSessionCommandKind } from "../../../features/web-sessions/commands/web-session-command.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
+import { COMMAND_HEADER_BYTES, NO_SPACE_BYTES, OP_NO_SPACE } from "./command-header.ts";
+import { familyOf, declarationOf } from "./command-table.ts";
+import { TXN_FAMILY } from "../../../features/commands.ts";
 
 /** The exhausted resource: the quota on logical bytes, the key count, or disk space. */
 export type Shortage = "quota" | "keys" | "disk";
@@ -171,23 +161,17 @@ function lengthAt(view: DataView, at: number): number {
 }
 
 function canGrow(view: DataView, at: number): boolean {
+  const length = view.getUint32(at, true);
+  const valueAt = COMMAND_HEADER_BYTES + view.getUint32(at + 8, true);
   const op = view.getUint8(at + 4);
-  // OP_RATE_LIMIT is always admitted, so that a full store fails no request. The state machine denies new keys instead.
-  if (op !== OP_TXN && op !== OP_QUEUE && op !== OP_WEB_SESSION)
-    return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
-  const body = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true)).subarray(COMMAND_HEADER_BYTES);
-  // Users stay logged in, and can log out.
-  if (op === OP_WEB_SESSION)
-    return ["create", "update"].includes(webSessionCommandKind(body.subarray(view.getUint32(at + 8, true))) ?? "");
-  // The other commands of a queue are admitted, so that a full store can be drained. The state machine bounds their growth.
-  if (op === OP_QUEUE) {
-    const kind = queueCommandKind(body.subarray(view.getUint32(at + 8, true)));
-    return kind === "add" || kind === "upsertSchedule";
-  }
-  const txn = readTxn(body);
+  const code = familyOf(op) === undefined || valueAt >= length ? undefined : view.getUint8(at + valueAt);
+  const growth = declarationOf(op, code)?.growth ?? "none";
+  if (growth !== "operations") return growth !== "none";
+  const txn = readTxn(new Uint8Array(view.buffer, view.byteOffset + at, length).subarray(COMMAND_HEADER_BYTES));
   return typeof txn !== "string" && hasOp(txn, isGrowingOp);
 }
 
 function isGrowingOp(op: TxnCommandOp): boolean {
-  return op.kind === "put" || op.kind === "increment" || (op.kind === "queue" && op.command.kind === "add");
+  if (op.kind === "record") return TXN_FAMILY.declarationOf(op.command.kind).growth !== "none";
+  return op.kind === "put" || op.kind === "increment";
 }

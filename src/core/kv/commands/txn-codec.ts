@@ -16,7 +16,7 @@
  *            | f64 minMod | f64 maxMod | f64 minCreate | f64 maxCreate | start | end
  *   txn      txn
  *   increment  like put, with the amount as an f64 value
- *   queue    u32 keyBytes | key | command (features/queues/commands/queue-command.ts)
+ *   record   u32 keyBytes | prefix | command (declarations/command-family.ts)
  *
  * This file checks only that the bytes are well formed. checkTxn() decides whether the transaction
  * may be applied.
@@ -24,17 +24,7 @@
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
 import { CommandError, limitForCode, type RejectionCode } from "../rejections.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING, TXN_OPS_MAX } from "../../limits.ts";
-import {
-  AMOUNT_BYTES,
-  FLAG_IGNORE_LEASE,
-  FLAG_IGNORE_VALUE,
-  FLAG_COMMAND_LEASE,
-  FLAG_NO_END,
-  FLAG_PREV_KV,
-  FLAG_TTL,
-} from "./command.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
-import { packQueueCommand, readQueueCommandAt } from "../../../features/queues/commands/queue-command.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-validation.ts";
 import {
@@ -47,6 +37,17 @@ import {
   type TxnIncrement,
   type TxnPut,
 } from "./txn-command.ts";
+import { FEATURE_LEVEL } from "../../feature-levels.ts";
+import {
+  AMOUNT_BYTES,
+  FLAG_IGNORE_LEASE,
+  FLAG_IGNORE_VALUE,
+  FLAG_COMMAND_LEASE,
+  FLAG_NO_END,
+  FLAG_PREV_KV,
+  FLAG_TTL,
+} from "./command-header.ts";
+import { TXN_FAMILY } from "../../../features/commands.ts";
 
 /** A value's position in its list is its encoding, so these lists are append-only. */
 const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease"];
@@ -61,7 +62,7 @@ export const KIND_GET = 3;
 export const KIND_RANGE = 4;
 export const KIND_TXN = 5;
 export const KIND_INCREMENT = 6;
-export const KIND_QUEUE = 7;
+export const KIND_RECORD = 7;
 
 /** Set on comparisons, deletions and ranges that target an interval rather than a single key. */
 const FLAG_INTERVAL = 2;
@@ -166,10 +167,10 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
     case "range":
       writeRange(writer, op.request);
       break;
-    case "queue":
-      writer.u32(KIND_QUEUE);
+    case "record":
+      writer.u32(KIND_RECORD);
       writer.bytes(op.key);
-      writer.raw(packQueueCommand(op.command));
+      writer.raw(TXN_FAMILY.pack(op.command));
       break;
     case "txn":
       writer.u32(KIND_TXN);
@@ -222,9 +223,9 @@ function encodeUpperBound(revision: number | undefined): number {
  * Decodes a transaction that spans all of `bytes` and aliases them. Returns the reason if they are
  * not a valid transaction. Never throws.
  */
-export function readTxn(bytes: Uint8Array): TxnCommand | RejectionCode {
+export function readTxn(bytes: Uint8Array, featureLevel: number = FEATURE_LEVEL): TxnCommand | RejectionCode {
   const reader = new TxnReader();
-  return reader.read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length);
+  return reader.read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length, featureLevel);
 }
 
 /**
@@ -237,12 +238,14 @@ export class TxnReader {
   #view: DataView = EMPTY_VIEW;
   #at = 0;
   #itemCount = 0;
+  #featureLevel = 1;
 
   /**
    * Decodes the transaction that spans `at` to `end`. `view` must cover all of `bytes`. Returns the
    * transaction, which aliases `bytes`, or the reason that it is invalid.
    */
-  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RejectionCode {
+  read(bytes: Uint8Array, view: DataView, at: number, end: number, featureLevel: number): TxnCommand | RejectionCode {
+    this.#featureLevel = featureLevel;
     this.#bytes = bytes;
     this.#view = view;
     this.#at = at;
@@ -357,8 +360,8 @@ export class TxnReader {
       }
       case KIND_RANGE:
         return this.#range(at, bodyAt, end, flags);
-      case KIND_QUEUE:
-        return flags === 0 ? this.#queue(bodyAt, end) : undefined;
+      case KIND_RECORD:
+        return flags === 0 ? this.#record(bodyAt, end) : undefined;
       case KIND_TXN: {
         if (flags !== 0) return undefined;
         this.#at = bodyAt;
@@ -412,11 +415,11 @@ export class TxnReader {
     return where === undefined ? undefined : { kind: "delete", where, prevKv: (flags & FLAG_PREV_KV) !== 0 };
   }
 
-  #queue(bodyAt: number, end: number): TxnCommandOp | undefined {
+  #record(bodyAt: number, end: number): TxnCommandOp | undefined {
     const keyAt = bodyAt + 4;
     const commandAt = keyAt > end ? keyAt : keyAt + this.#view.getUint32(bodyAt, true);
-    const command = commandAt > end ? undefined : readQueueCommandAt(this.#view, commandAt, end - commandAt);
-    return command && { kind: "queue", key: this.#bytes.subarray(keyAt, commandAt), command };
+    const command = commandAt > end ? undefined : TXN_FAMILY.readAt(this.#view, commandAt, end - commandAt, this.#featureLevel);
+    return command && { kind: "record", key: this.#bytes.subarray(keyAt, commandAt), command };
   }
 
   #range(at: number, bodyAt: number, end: number, flags: number): TxnCommandOp | undefined {

@@ -6,7 +6,7 @@
  */
 import type { RangeRequest } from "./range-request.ts";
 import type { KeyInterval } from "../../bytes.ts";
-import type { QueueCommand } from "../../../features/queues/commands/queue-command.ts";
+import type { TXN_FAMILY } from "../../../features/commands.ts";
 
 /** The field of a key that a comparison tests, or the number of live keys. */
 export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease";
@@ -74,12 +74,12 @@ export interface TxnRange {
   readonly request: RangeRequest;
 }
 
-/** Adds or settles a job (isTxnQueueCommand). If its queue rejects it, the whole transaction is rejected. */
-export interface TxnQueueOp {
-  readonly kind: "queue";
-  /** The queue's prefix. */
+/** A command of TXN_FAMILY (features/commands.ts). If it is rejected, so is the whole transaction. */
+export interface TxnRecordOp {
+  readonly kind: "record";
+  /** The prefix of its records. */
   readonly key: Uint8Array;
-  readonly command: QueueCommand;
+  readonly command: NonNullable<ReturnType<typeof TXN_FAMILY.read>>;
 }
 
 /** A nested transaction. */
@@ -88,7 +88,7 @@ export interface TxnNested {
   readonly txn: TxnCommand;
 }
 
-export type TxnCommandOp = TxnPut | TxnIncrement | TxnDelete | TxnGet | TxnRange | TxnQueueOp | TxnNested;
+export type TxnCommandOp = TxnPut | TxnIncrement | TxnDelete | TxnGet | TxnRange | TxnRecordOp | TxnNested;
 
 /** Runs the operations of `success` if every comparison holds, else those of `failure`. */
 export interface TxnCommand {

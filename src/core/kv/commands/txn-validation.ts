@@ -14,10 +14,10 @@ import { isTtl } from "../limit-checks.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { hashKey } from "../table/key-hash.ts";
 import { canonicalLease } from "../table/lease-id.ts";
-import { isTxnQueueCommand } from "../../../features/queues/commands/queue-command.ts";
-import { isOwnerKey } from "../unversioned/record-format.ts";
+import { isRecordPrefix } from "../unversioned/record-format.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
+import { TXN_FAMILY } from "../../../features/commands.ts";
 
 /**
  * Returns the reason for rejecting a transaction, or undefined if it is valid. `maxOps` limits the
@@ -120,8 +120,10 @@ function checkOp(op: TxnCommandOp, opsRemaining: number, depth: number, counts: 
       return isValidKey(op.key) ? undefined : "keyBytes";
     case "range":
       return isValidRange(op.request) ? checkWhere(op.request.interval) : "malformed";
-    case "queue":
-      return isOwnerKey(op.key) && isTxnQueueCommand(op.command) ? undefined : "malformed";
+    case "record":
+      return isRecordPrefix(op.key) && TXN_FAMILY.declarationOf(op.command.kind).inTxn?.accepts(op.command)
+        ? undefined
+        : "malformed";
     case "txn":
       return checkBranches(op.txn, opsRemaining, depth + 1, counts);
   }

@@ -2,11 +2,10 @@
  * A command is wide if its result can be long even without its values, typically because it returns a
  * range of keys. Wide commands end their batch, and a node limits how many are in flight (node/consensus/write-backpressure.ts).
  */
-import { JOB_ID_BYTES_MAX, NARROW_RESULT_BYTES, VALUE_INLINE_BYTES } from "../../limits.ts";
-import { EXCHANGE_FIXED_BYTES } from "../../../features/queues/commands/exchange-result.ts";
-import type { QueueCommand } from "../../../features/queues/commands/queue-command.ts";
+import { NARROW_RESULT_BYTES, VALUE_INLINE_BYTES } from "../../limits.ts";
 import { KV_HEADER_BYTES } from "../table/packed-kv.ts";
 import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
+import { TXN_FAMILY } from "../../../features/commands.ts";
 
 /**
  * When the size of a range's result is estimated, its keys are assumed to be at most this much
@@ -45,11 +44,6 @@ export class WideWindow {
   }
 }
 
-export function isWideQueueCommand(command: QueueCommand): boolean {
-  if (command.kind !== "exchange") return false;
-  return EXCHANGE_FIXED_BYTES + command.settlements.length + (command.maxJobs === 0 ? 0 : command.maxBytes) > NARROW_RESULT_BYTES;
-}
-
 export function isWideTxn(txn: TxnCommand): boolean {
   return estimateTxnBytes(txn) > NARROW_RESULT_BYTES;
 }
@@ -68,8 +62,10 @@ function estimateKvBytes(op: TxnCommandOp): number {
   switch (op.kind) {
     case "increment":
       return 0;
-    case "queue":
-      return op.command.kind === "add" && op.command.key.length > 0 ? KV_BYTES + JOB_ID_BYTES_MAX : 0;
+    case "record": {
+      const idBytes = TXN_FAMILY.declarationOf(op.command.kind).inTxn?.idBytes(op.command) ?? 0;
+      return idBytes && KV_BYTES + idBytes;
+    }
     case "get":
       return KV_BYTES + op.key.length;
     case "put":

@@ -2,16 +2,16 @@
  * Authorizes commands at apply time. If only the server checked, a write could wait in a queue
  * while its permission was revoked and still be applied.
  *
- * Using a lease requires write permission on all of its keys, and on the queue of its worker. A lease can have a million keys, so
+ * Using a lease requires write permission on all of its keys, and on the records that depend on it. A lease can have a million keys, so
  * they are checked in slices.
  */
 import type { Caller } from "../auth/caller.ts";
 import { requiresAuthorization, authorize, REQUIRES_ADMIN, type Denial, type RequiredPermission } from "../auth/authorizer.ts";
-import { commandPermissions } from "../commands/command-permissions.ts";
-import { OP_LEASE_RENEW, type CommandReader } from "../commands/command.ts";
-import type { QueueMachine } from "../../../features/queues/state/queue-machine.ts";
+import type { CommandReader } from "../commands/command.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef } from "../table/table.ts";
+import { OP_LEASE_RENEW } from "../commands/command-header.ts";
+import type { FeatureDispatcher } from "./feature-dispatcher.ts";
 
 type LeasePermission = RequiredPermission & { readonly kind: "lease" };
 
@@ -29,16 +29,16 @@ export class CommandAuthorizer {
    */
   deniedLeases: ReadonlySet<string> = NONE_DENIED;
   readonly #data: MvccStore;
-  readonly #queues: QueueMachine;
+  readonly #features: FeatureDispatcher;
   #caller: Caller | undefined = undefined;
   #leases = NO_LEASES;
   #leaseIndex = 0;
   #keys: Iterator<RecordRef> | undefined = undefined;
   #denied: Set<string> | undefined = undefined;
 
-  constructor(data: MvccStore, queues: QueueMachine) {
+  constructor(data: MvccStore, features: FeatureDispatcher) {
     this.#data = data;
-    this.#queues = queues;
+    this.#features = features;
   }
 
   get isInProgress(): boolean {
@@ -51,7 +51,7 @@ export class CommandAuthorizer {
     this.denial = undefined;
     this.deniedLeases = NONE_DENIED;
     if (caller === undefined || !requiresAuthorization(authStore, caller)) return;
-    const required = commandPermissions(command);
+    const required = command.declaration.permissions(command);
     this.denial = authorize(authStore, caller, required);
     if (
       this.denial !== undefined ||
@@ -74,7 +74,7 @@ export class CommandAuthorizer {
     let remaining = budget;
     for (; remaining > 0 && this.isInProgress; remaining--) {
       const permission = this.#leases[this.#leaseIndex]!;
-      if (this.#keys === undefined && permission.id !== "" && this.#isQueueDenied(permission.id)) {
+      if (this.#keys === undefined && permission.id !== "" && this.#areRecordsDenied(permission.id)) {
         this.#deny(permission);
         this.#leaseIndex++;
         continue;
@@ -102,9 +102,9 @@ export class CommandAuthorizer {
     return remaining;
   }
 
-  #isQueueDenied(lease: string): boolean {
-    const where = this.#queues.queueOfLease(lease);
-    return where !== undefined && authorize(this.#data.authStore, this.#caller!, [{ kind: "write", where }]) !== undefined;
+  #areRecordsDenied(lease: string): boolean {
+    const required = this.#features.prefixesOfLease(lease).map((where) => ({ kind: "write", where }) as const);
+    return required.length > 0 && authorize(this.#data.authStore, this.#caller!, required) !== undefined;
   }
 
   /**

@@ -2,27 +2,25 @@
  * The state that the command handlers share. Each state machine has one instance and updates it in place, so
  * that no context is allocated per command.
  */
-import type { Caller } from "../auth/caller.ts";
+import { localUserOf, type Caller } from "../auth/caller.ts";
 import { CommandReader } from "../commands/command.ts";
-import { QueueMachine } from "../../../features/queues/state/queue-machine.ts";
-import { LimiterMachine } from "../../../features/rate-limits/state/limiter-machine.ts";
-import { WebSessionMachine } from "../../../features/web-sessions/state/web-session-machine.ts";
-import type { RejectionCode } from "../rejections.ts";
+import type { RejectionCode, LimitExcess } from "../rejections.ts";
 import { ResultWriter } from "../results/result.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import { KeyWriter, type WritePosition } from "./key-writer.ts";
 import { SessionDeduplicator } from "./session-deduplicator.ts";
+import type { ByteWriter } from "../../bytes.ts";
+import { FeatureDispatcher } from "./feature-dispatcher.ts";
+import type { RecordContext } from "../state/feature-machine.ts";
 
-export class CommandContext implements WritePosition {
+export class CommandContext implements WritePosition, RecordContext {
   readonly data: MvccStore;
   /** Positioned at the current command. */
   readonly commands: CommandReader = new CommandReader();
   readonly results: ResultWriter = new ResultWriter();
   readonly sessions: SessionDeduplicator;
   readonly writer: KeyWriter;
-  readonly queues: QueueMachine;
-  readonly limiters: LimiterMachine;
-  readonly webSessions: WebSessionMachine;
+  readonly features: FeatureDispatcher;
   /** The revision of the last completed command. */
   revision = 1;
   /** The lease clock reading. */
@@ -36,14 +34,41 @@ export class CommandContext implements WritePosition {
   wantsResult = false;
   /** Total size of the values that this entry's puts have kept. */
   keptBytes = 0;
+  /** The store's counters at the start of the entry. Only their growth is the same on all members. */
+  #supersededBefore = 0;
+  #writtenBefore = 0;
 
   constructor(data: MvccStore) {
     this.data = data;
     this.sessions = new SessionDeduplicator(data.sessions, this.results);
     this.writer = new KeyWriter(data, this);
-    this.queues = new QueueMachine(this);
-    this.limiters = new LimiterMachine(data);
-    this.webSessions = new WebSessionMachine(data);
+    this.features = new FeatureDispatcher(this);
+  }
+
+  beginEntry(): void {
+    this.keptBytes = 0;
+    this.#supersededBefore = this.data.unversioned.supersededBytes;
+    this.#writtenBefore = this.data.unversioned.writtenBytes;
+  }
+
+  get supersededBytes(): number {
+    return this.data.unversioned.supersededBytes - this.#supersededBefore;
+  }
+
+  get writtenBytes(): number {
+    return this.data.unversioned.writtenBytes - this.#writtenBefore;
+  }
+
+  get wallMs(): number {
+    return this.data.wallMsAt(this.clockMs);
+  }
+
+  get windowMs(): number {
+    return this.data.windowMsAt(this.clockMs);
+  }
+
+  get user(): string | undefined {
+    return localUserOf(this.caller);
   }
 
   /** The oldest readable revision, or 1 if nothing has been compacted. */
@@ -59,6 +84,14 @@ export class CommandContext implements WritePosition {
   /** Rejects the current command. */
   reject(code: RejectionCode, lease?: string, max?: number): void {
     if (this.wantsRejection) this.results.reject(this.commands.op, this.revision, code, lease, max);
+  }
+
+  rejectExcess(excess: LimitExcess): void {
+    if (this.wantsRejection) this.results.rejectNoSpace(this.revision, excess);
+  }
+
+  respond(succeeded: boolean, body: ByteWriter): void {
+    if (this.wantsResult) this.results.withBody(this.commands.op, this.revision, succeeded, body);
   }
 
   /** Completes a command whose result has no body. */

@@ -3,14 +3,6 @@ import type { BatchSession } from "../../batch.ts";
 import { isTokenChange, readAuthChange, type AuthChange } from "../auth/auth-change.ts";
 import { NO_OWNER, sessionOwnerOf, type Caller } from "../auth/caller.ts";
 import { getUserQuota } from "../auth/user-quota.ts";
-import {
-  OP_COMPACT,
-  OP_FREE_HISTORY,
-  OP_HISTORY_LIMITS,
-  OP_LEASE_DRAIN,
-  OP_LEASE_GRANT,
-  OP_SESSION_CLOSE,
-} from "../commands/command.ts";
 import { readNoSpace } from "../commands/no-space.ts";
 import { areValidSessionParams, CLIENT_SESSION_POSITION } from "../limit-checks.ts";
 import { leaseDeadline, LEASE_GRANTED } from "../state/lease-table.ts";
@@ -18,6 +10,16 @@ import { areValidHistoryLimits } from "../table/history-ledger.ts";
 import { commandIdWords } from "../table/lease-id.ts";
 import type { CommandContext } from "./command-context.ts";
 import { checkNewLease } from "./lease-changes.ts";
+import {
+  OP_COMPACT,
+  OP_FREE_HISTORY,
+  OP_HISTORY_LIMITS,
+  OP_LEASE_DRAIN,
+  OP_LEASE_GRANT,
+  OP_SESSION_CLOSE,
+  OP_STORAGE_QUOTA,
+} from "../commands/command-header.ts";
+import { isQuota } from "../unversioned/unversioned-store.ts";
 
 /**
  * The fraction of SESSIONS_MAX and SESSION_SLOTS_MAX that client sessions may use. The rest is
@@ -142,4 +144,11 @@ export function rejectForSpace(context: CommandContext): void {
   const rejection = readNoSpace(context.commands.value());
   if (rejection === undefined) context.reject("malformed");
   else context.results.rejectNoSpace(context.revision, rejection);
+}
+
+export function setStorageQuota(context: CommandContext): void {
+  const bytes = context.commands.number(0);
+  if (!isQuota(bytes)) return context.reject("malformed");
+  context.data.unversioned.quotaBytes = bytes;
+  context.complete(OP_STORAGE_QUOTA);
 }

@@ -8,32 +8,8 @@
  */
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
-import { localUserOf, CallerReader, type Caller } from "../auth/caller.ts";
+import { CallerReader, type Caller } from "../auth/caller.ts";
 import { denialToRejectionCode } from "../auth/authorizer.ts";
-import {
-  FLAG_COUNT_SIBLINGS,
-  FLAG_PREV_KV,
-  OP_AUTH,
-  OP_COMPACT,
-  OP_DELETE_KEY,
-  OP_DELETE_RANGE,
-  OP_FREE_HISTORY,
-  OP_HISTORY_LIMITS,
-  OP_INCREMENT,
-  OP_LEASE_DRAIN,
-  OP_LEASE_GRANT,
-  OP_LEASE_RENEW,
-  OP_LEASE_REVOKE,
-  OP_NO_SPACE,
-  OP_PUT,
-  OP_QUEUE,
-  OP_RATE_LIMIT,
-  OP_SESSION_CLOSE,
-  OP_SESSION_OPEN,
-  OP_STORAGE_QUOTA,
-  OP_TXN,
-  OP_WEB_SESSION,
-} from "../commands/command.ts";
 import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { TxnReader } from "../commands/txn-codec.ts";
@@ -52,6 +28,7 @@ import {
   limitHistory,
   openSession,
   rejectForSpace,
+  setStorageQuota,
   type AuthChangeListener,
 } from "./control-commands.ts";
 import { beginDeleteRange, continueDeleteRange, deleteKey, increment, put } from "./key-commands.ts";
@@ -59,13 +36,31 @@ import { LeaseChanges } from "./lease-changes.ts";
 import { TxnGrowth } from "./txn-growth.ts";
 import { TxnExecutor } from "./txn.ts";
 import {
-  applyLimiterCommand,
-  applyQueueCommand,
-  applyWebSessionCommand,
-  runUpkeepStep,
-  setStorageQuota,
-  unversionedCost,
-} from "./unversioned-commands.ts";
+  FLAG_COUNT_SIBLINGS,
+  FLAG_PREV_KV,
+  OP_AUTH,
+  OP_COMPACT,
+  OP_DELETE_KEY,
+  OP_DELETE_RANGE,
+  OP_FREE_HISTORY,
+  OP_HISTORY_LIMITS,
+  OP_INCREMENT,
+  OP_LEASE_DRAIN,
+  OP_LEASE_GRANT,
+  OP_LEASE_RENEW,
+  OP_LEASE_REVOKE,
+  OP_NO_SPACE,
+  OP_PUT,
+  OP_SESSION_CLOSE,
+  OP_SESSION_OPEN,
+  OP_STORAGE_QUOTA,
+  OP_TXN,
+  OP_COMPARE_AND_SWAP,
+  type KernelOpcode,
+} from "../commands/command-header.ts";
+import { familyOf } from "../commands/command-table.ts";
+import type { CommandFamily } from "../declarations/command-family.ts";
+import { txnMachineOf } from "../../../features/state.ts";
 
 /**
  * Once an entry has expired this many keys, it expires no more leases, which bounds the delay to
@@ -127,7 +122,7 @@ export class EntryApplier {
     this.#context = context;
     this.#pins = pins;
     this.#onAuthChanged = onAuthChanged;
-    this.#authorizer = new CommandAuthorizer(context.data, context.queues);
+    this.#authorizer = new CommandAuthorizer(context.data, context.features);
     this.#leaseChanges = new LeaseChanges(context.data);
   }
 
@@ -154,8 +149,7 @@ export class EntryApplier {
     context.clockMs = Math.max(context.clockMs, entry.clockMs);
     if (entry.wallMs !== undefined) context.data.times.mark(entry.wallMs, context.clockMs, context.revision);
     context.wantsResult = wantsResults;
-    context.keptBytes = 0;
-    context.queues.admission.beginEntry();
+    context.beginEntry();
     context.results.beginEntry();
     context.sessions.beginEntry(entry.session, context.clockMs, wantsResults);
     if (entry.commands !== undefined) context.commands.open(entry.commands, entry.featureLevel);
@@ -216,18 +210,17 @@ export class EntryApplier {
   }
 
   #beginExpiry(): void {
-    const context = this.#context;
-    const { data, clockMs } = context;
+    const { data, clockMs, features } = this.#context;
     const id = this.#expiredKeys < EXPIRED_KEYS_MAX ? data.leases.due(clockMs) : undefined;
     if (id !== undefined) return this.#beginRemoval(id, "expiry");
-    const cost = unversionedCost(context);
-    this.#expiryDone = data.unversioned.sequence >= this.#upkeepEnd || !runUpkeepStep(context);
-    this.#unchargedCost = unversionedCost(context) - cost;
+    const { cost } = features;
+    this.#expiryDone = data.unversioned.sequence >= this.#upkeepEnd || !features.runUpkeepStep();
+    this.#unchargedCost = features.cost - cost;
   }
 
   #beginRemoval(id: string, cause: "expiry" | "revocation"): void {
     this.#leaseChanges.beginRemoval(id, cause);
-    this.#context.queues.onLeaseRemoved(id);
+    this.#context.features.onLeaseRemoved(id);
   }
 
   /** Deletes keys of the lease being removed, all at the same revision. */
@@ -297,7 +290,14 @@ export class EntryApplier {
     const context = this.#context;
     const { denial } = this.#authorizer;
     if (denial !== undefined) return context.reject(denialToRejectionCode(denial));
-    switch (context.commands.op) {
+    const family = familyOf(context.commands.op);
+    if (family !== undefined) return this.#applyRecordCommand(family);
+    // Validation has rejected every other opcode.
+    const op = context.commands.op as KernelOpcode;
+    switch (op) {
+      case OP_PUT:
+      case OP_COMPARE_AND_SWAP:
+        return put(context);
       case OP_AUTH:
         return applyAuthChange(context, this.#onAuthChanged);
       case OP_DELETE_RANGE:
@@ -306,16 +306,6 @@ export class EntryApplier {
         return deleteKey(context);
       case OP_TXN:
         return this.#beginTxn();
-      case OP_QUEUE:
-      case OP_RATE_LIMIT:
-      case OP_WEB_SESSION: {
-        const cost = unversionedCost(context);
-        if (context.commands.op === OP_QUEUE) applyQueueCommand(context);
-        else if (context.commands.op === OP_RATE_LIMIT) applyLimiterCommand(context);
-        else applyWebSessionCommand(context);
-        this.#unchargedCost = unversionedCost(context) - cost;
-        return;
-      }
       case OP_STORAGE_QUOTA:
         return setStorageQuota(context);
       case OP_INCREMENT:
@@ -341,8 +331,15 @@ export class EntryApplier {
       case OP_SESSION_CLOSE:
         return closeSession(context);
       default:
-        return put(context);
+        assert(false, `opcode ${op satisfies never} has no applier`);
     }
+  }
+
+  #applyRecordCommand(family: CommandFamily): void {
+    const { features, commands } = this.#context;
+    const { cost } = features;
+    features.apply(family, commands);
+    this.#unchargedCost = features.cost - cost;
   }
 
   #beginRenewal(): void {
@@ -372,15 +369,14 @@ export class EntryApplier {
       revision: context.revision,
       readableFrom: context.readableFrom,
       writer: context.writer,
-      queues: context.queues,
-      user: localUserOf(context.caller),
+      records: txnMachineOf(context.features.machines),
       maxKeptBytes: KEPT_BYTES_MAX - context.keptBytes,
       results: context.wantsResult ? results.beginTxn() : undefined,
       resultsEnd: results.maxBytes,
       inlineEnd: results.inlineEnd,
       isNewest: undefined,
     };
-    this.#txn = new TxnExecutor(txnContext, txn, data.usageCounters.isActive ? new TxnGrowth(data, txnContext.user) : undefined);
+    this.#txn = new TxnExecutor(txnContext, txn, data.usageCounters.isActive ? new TxnGrowth(data, context.user) : undefined);
   }
 
   #runTxn(executor: TxnExecutor, initialBudget: number): number {

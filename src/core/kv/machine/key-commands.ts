@@ -4,7 +4,9 @@
  * session caches the rejection.
  */
 import { equalBytes } from "../../bytes.ts";
-import { localUserOf } from "../auth/caller.ts";
+import { KEPT_BYTES_MAX } from "../../limits.ts";
+import type { CommandContext } from "./command-context.ts";
+import type { PreviousSink } from "./key-writer.ts";
 import {
   FLAG_COMMAND_LEASE,
   FLAG_COUNT_SIBLINGS,
@@ -19,10 +21,7 @@ import {
   OP_INCREMENT,
   OP_PUT,
   siblingsOf,
-} from "../commands/command.ts";
-import { KEPT_BYTES_MAX } from "../../limits.ts";
-import type { CommandContext } from "./command-context.ts";
-import type { PreviousSink } from "./key-writer.ts";
+} from "../commands/command-header.ts";
 
 /** Runs a put or a compare-and-swap. */
 export function put(context: CommandContext): void {
@@ -130,11 +129,9 @@ function admitWrite(context: CommandContext): boolean {
     context.reject(capacityRejection);
     return false;
   }
-  const excess = data.usageCounters.isActive
-    ? data.checkUsageLimits(writer.key, writer.value.length, localUserOf(context.caller))
-    : undefined;
+  const excess = data.usageCounters.isActive ? data.checkUsageLimits(writer.key, writer.value.length, context.user) : undefined;
   if (excess !== undefined) {
-    if (context.wantsRejection) context.results.rejectNoSpace(context.revision, excess);
+    context.rejectExcess(excess);
     return false;
   }
   const rejection = writer.checkLease();

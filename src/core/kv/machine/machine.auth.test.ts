@@ -6,7 +6,7 @@ import { ByteWriter, mapKeyToBytes as bytes } from "../../bytes.ts";
 import type { AuthChange } from "../auth/auth-change.ts";
 import { AUTH_NAME_LENGTH_MAX } from "../../limits.ts";
 import { ANONYMOUS, createCaller, type Caller } from "../auth/caller.ts";
-import { COMMAND_HEADER_BYTES, OP_AUTH, withCaller, type CommandBatch } from "../commands/command.ts";
+import { withCaller, type CommandBatch } from "../commands/command.ts";
 import { rejectGrowth } from "../commands/no-space.ts";
 import { ResultReader } from "../results/result.ts";
 import { writeAuthRecord } from "../snapshots/auth-records.ts";
@@ -16,6 +16,7 @@ import { createTable } from "../table/packed-table.ts";
 import { apply, packBatch, nextEntry, newMachine, type Build, type PackedBatch } from "../test/apply-helpers.ts";
 import { KvMachine } from "./machine.ts";
 import { AUTHORS_BYTES_MAX } from "../auth/revision-authors.ts";
+import { COMMAND_HEADER_BYTES, OP_AUTH } from "../commands/command-header.ts";
 
 const HASH = `$2b$04$${"a".repeat(53)}`;
 const [ANN, BOB, ROOT] = ["ann", "bob", "root"].map((user) => createCaller({ user })) as [Caller, Caller, Caller];

@@ -11,7 +11,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
 import { FEATURE_LEVEL } from "../../feature-levels.ts";
-import { CommandBatch, COMMAND_HEADER_BYTES, OP_QUEUE } from "../commands/command.ts";
+import { CommandBatch } from "../commands/command.ts";
 import { classifyGrowth, rejectGrowth } from "../commands/no-space.ts";
 import { growthCost } from "../commands/growth-cost.ts";
 import { KvMachine, type MachineEntry } from "./machine.ts";
@@ -20,11 +20,13 @@ import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../commands/txn-command.ts";
-import { packQueueCommand, type QueueCommand } from "../../../features/queues/commands/queue-command.ts";
+import type { QueueCommand } from "../../../features/queues/commands/queue-command.ts";
 import { exchangeCommand, QueueCommandGenerator, registerCommand } from "../../../features/queues/test/queue-commands.ts";
 import { ACTIVE } from "../../../features/queues/state/queue-records.ts";
 import { decodeFoundJobs, listJobs } from "../../../features/queues/state/queue-lookups.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
+import { COMMAND_HEADER_BYTES } from "../commands/command-header.ts";
+import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-family.ts";
 
 const SEEDS = 150;
 const ENTRIES = 40;
@@ -79,7 +81,7 @@ class CommandGenerator {
 
   /** A transaction rejects most kinds of command, so it usually gets one that it accepts. */
   queueCommand(isInTxn: boolean): QueueCommand {
-    const { store } = this.#machine.queues;
+    const { store } = this.#machine.features.queues;
     const { jobs } = decodeFoundJobs(listJobs(store, store.findQueue(QUEUE), { kind: "jobs", lists: [ACTIVE], limit: 5 }))!;
     const claims = jobs.map(({ id, record }) => ({ id, token: record.tiebreak }));
     if (!isInTxn || this.#draw(8) === 0)
@@ -89,7 +91,7 @@ class CommandGenerator {
   }
 
   op(depth: number): TxnCommandOp {
-    if (this.#draw(5) === 0) return { kind: "queue", key: QUEUE, command: this.queueCommand(true) };
+    if (this.#draw(5) === 0) return { kind: "record", key: QUEUE, command: this.queueCommand(true) };
     const choice = this.#draw(depth > 2 ? 9 : 11);
     if (choice < 5) {
       const keep = this.#draw(6);
@@ -138,13 +140,13 @@ class CommandGenerator {
   }
 
   command(batch: CommandBatch): void {
-    if (this.#draw(3) === 0) return batch.queue(QUEUE, packQueueCommand(this.queueCommand(false)));
+    if (this.#draw(3) === 0) return batch.record(QUEUE_FAMILY, QUEUE, this.queueCommand(false));
     switch (this.#draw(18)) {
       case 16:
       case 17:
         if (this.#draw(8) === 0) return batch.setStorageQuota(this.pick([20_000, 100_000, 1e9]));
         batch.grantLease(WORKER_LEASE, 1 + this.#draw(200));
-        return batch.queue(QUEUE, packQueueCommand(registerCommand(WORKER_LEASE)));
+        return batch.record(QUEUE_FAMILY, QUEUE, registerCommand(WORKER_LEASE));
       case 0:
       case 1:
         return batch.put(this.key(), this.value(), { prevKv: this.#draw(2) === 0 });
@@ -211,7 +213,7 @@ function corrupt(record: Uint8Array, draw: Draw): Uint8Array {
       return record;
     case 2:
       // Corrupt the first command's header: its kind, flags or lengths.
-      record[BATCH_PREFIX_BYTES + draw(Math.min(length, COMMAND_HEADER_BYTES))] = draw(OP_QUEUE + 3);
+      record[BATCH_PREFIX_BYTES + draw(Math.min(length, COMMAND_HEADER_BYTES))] = draw(QUEUE_FAMILY.opcode + 3);
       return record;
     case 3:
       if (length < 16) return record;

@@ -41,12 +41,9 @@ import { CommandContext } from "./command-context.ts";
 import type { AuthChangeListener } from "./control-commands.ts";
 import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
 import { ReadOnlyTxn } from "./read-only-txn.ts";
-import { nextUpkeepAt } from "./unversioned-commands.ts";
-import type { QueueMachine } from "../../../features/queues/state/queue-machine.ts";
-import type { LimiterMachine } from "../../../features/rate-limits/state/limiter-machine.ts";
-import type { WebSessionMachine } from "../../../features/web-sessions/state/web-session-machine.ts";
 import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
 import type { ReservedPrefixes } from "../state/reserved-prefixes.ts";
+import type { FeatureMachines } from "../../../features/state.ts";
 
 /** The history limits until a command sets others. Replicated. */
 const DEFAULT_HISTORY_LIMITS: HistoryLimits = { maxRevisions: 100_000, maxBytes: 67_108_864 };
@@ -160,19 +157,9 @@ export class KvMachine {
     return this.data.unversioned;
   }
 
-  /** For reading between entries, and for setting the listener. */
-  get queues(): QueueMachine {
-    return this.#context.queues;
-  }
-
-  /** For reading between entries. */
-  get limiters(): LimiterMachine {
-    return this.#context.limiters;
-  }
-
-  /** For reading between entries. */
-  get webSessions(): WebSessionMachine {
-    return this.#context.webSessions;
+  /** For reading between entries, and for setting listeners. */
+  get features(): FeatureMachines {
+    return this.#context.features.machines;
   }
 
   /** Returns the size of the key's current value, or 0 if it has none. */
@@ -308,7 +295,7 @@ export class KvMachine {
 
   /** Like nextDue(), for the upkeep of unversioned records, such as promoting a delayed job. Infinity if there is none. */
   nextUpkeepAt(): number {
-    return nextUpkeepAt(this.#context);
+    return this.#context.features.nextUpkeepAt();
   }
 
   /** Starts applying an entry. It must follow the previous entry, which must be finished. */

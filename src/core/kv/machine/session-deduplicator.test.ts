@@ -5,7 +5,7 @@ import fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
 import { CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
 import type { RejectionCode } from "../rejections.ts";
-import { CommandBatch, OP_DELETE_KEY, OP_PUT } from "../commands/command.ts";
+import { CommandBatch } from "../commands/command.ts";
 import { rejectGrowth } from "../commands/no-space.ts";
 import { KvMachine } from "./machine.ts";
 import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
@@ -15,6 +15,7 @@ import { bytesOf, textOf } from "../test/model.ts";
 import { createTable } from "../table/packed-table.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { packTxn } from "../commands/txn-codec.ts";
+import { OP_DELETE_KEY, OP_PUT } from "../commands/command-header.ts";
 
 interface Id {
   readonly high: number;

@@ -5,7 +5,7 @@
  */
 import { FLAG_RESULT_TRUNCATED, RESULT_HEADER_BYTES, type ResultWriter } from "../results/result.ts";
 import type { BatchSession } from "../../batch.ts";
-import { OP_SESSION_CLOSE, OP_SESSION_OPEN, OP_TXN, type CommandReader } from "../commands/command.ts";
+import type { CommandReader } from "../commands/command.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { CACHED_RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED } from "../../limits.ts";
 import {
@@ -17,6 +17,7 @@ import {
   SESSION_MALFORMED,
   type SessionTable,
 } from "../state/session-table.ts";
+import { OP_SESSION_CLOSE, OP_SESSION_OPEN, OP_TXN } from "../commands/command-header.ts";
 
 /** The result flag that carries the command's outcome. The other flags describe the result's body. */
 const OUTCOME_FLAGS = 2;

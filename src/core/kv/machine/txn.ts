@@ -20,7 +20,7 @@ import { RangeReader } from "../reads/range-reader.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef, Table } from "../table/table.ts";
-import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_PUT, KIND_QUEUE, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
+import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_PUT, KIND_RANGE, KIND_TXN, KIND_RECORD } from "../commands/txn-codec.ts";
 import {
   isOneKey,
   type TxnCommand,
@@ -28,16 +28,14 @@ import {
   type TxnCommandOp,
   type TxnIncrement,
   type TxnPut,
-  type TxnQueueOp,
+  type TxnRecordOp,
 } from "../commands/txn-command.ts";
 import type { KeyWriter, PreviousSink } from "./key-writer.ts";
 import type { TxnGrowth } from "./txn-growth.ts";
-import type { QueueMachine } from "../../../features/queues/state/queue-machine.ts";
-import { TAG_QUEUE } from "../../../features/queues/state/queue-records.ts";
-import { recordKey } from "../unversioned/record-format.ts";
 import { TxnPlanner, type PlannedTxn } from "./txn-planner.ts";
 import { TxnScanCost } from "./txn-scan-cost.ts";
 import { OP_RESULT_MORE, OP_RESULT_SUCCEEDED, closeOpResult, openOpResult } from "../results/txn-result.ts";
+import type { TxnMachine } from "../state/feature-machine.ts";
 
 /** The context that a transaction runs in. */
 export interface TxnContext {
@@ -49,9 +47,8 @@ export interface TxnContext {
   readonly readableFrom: number;
   /** Performs the writes. Undefined for a read-only transaction. */
   readonly writer: KeyWriter | undefined;
-  /** Applies the operations of queues, as this user of the auth store. Undefined for a read-only transaction. */
-  readonly queues?: QueueMachine | undefined;
-  readonly user?: string | undefined;
+  /** Applies the commands of a feature. Undefined for a read-only transaction. */
+  readonly records?: TxnMachine | undefined;
   /** Limit on the total size of the values that the puts keep. */
   readonly maxKeptBytes: number;
   /**
@@ -74,7 +71,7 @@ export interface TxnRejection {
   readonly code: RejectionCode;
   /**
    * For "compacted" the first readable revision, for "future" the current one, for "maxUserLeases"
-   * the user's limit, and a queue's limit for its codes. It is undefined for all other codes, which have a fixed limit.
+   * the user's limit, and a feature's limit for its codes. It is undefined for all other codes, which have a fixed limit.
    */
   readonly max: number | undefined;
   readonly lease: string | undefined;
@@ -302,30 +299,30 @@ export class TxnExecutor implements PreviousSink {
     if (op.kind === "put" || op.kind === "increment") this.#checkWrite(op);
     else if (op.kind === "range") this.#checkRange(op.request);
     else if (op.kind === "delete") this.#growth?.delete(op.where);
-    else if (op.kind === "queue") this.#checkQueueOp(op);
+    else if (op.kind === "record") this.#checkRecordOp(op);
   }
 
-  /** Each job is checked against its queue as it was before the transaction, whose size bounds the error. */
-  #checkQueueOp({ key, command }: TxnQueueOp): void {
-    const queues = this.#context.queues!;
-    const rejection = queues.admission.checkInTxn(key, command);
+  /** Each command is checked against the records as they were before the transaction, whose size bounds the error. */
+  #checkRecordOp({ key, command }: TxnRecordOp): void {
+    const records = this.#context.records!;
+    const rejection = records.checkInTxn(key, command);
     if (rejection !== undefined) return this.#reject(rejection.code, rejection.lease, rejection.max);
-    const growth = this.#growth && queues.admission.growthOf(key, command, true);
-    if (growth !== undefined) this.#growth!.add(recordKey(key, TAG_QUEUE), growth);
+    const growth = this.#growth && records.growthInTxn(key, command);
+    if (growth !== undefined) this.#growth!.add(growth.key, growth);
   }
 
-  #runQueueOp({ key, command }: TxnQueueOp): void {
-    const { queues, user, data } = this.#context;
+  #runRecordOp({ key, command }: TxnRecordOp): void {
+    const { records, data } = this.#context;
     const { sequence } = data.unversioned;
-    const succeeded = queues!.run(key, command, user);
+    const outcome = records!.runInTxn(key, command);
     this.#extraCost += data.unversioned.sequence - sequence;
-    this.#openResult(KIND_QUEUE);
-    if (command.kind === "add" && queues!.result.length > 0 && this.#results !== undefined && !this.truncated) {
-      const kv = { key: queues!.result.written(), value: new Uint8Array(0), createRevision: 0, modRevision: 0, version: 0 };
+    this.#openResult(KIND_RECORD);
+    if (typeof outcome === "object" && this.#results !== undefined && !this.truncated) {
+      const kv = { key: outcome, value: new Uint8Array(0), createRevision: 0, modRevision: 0, version: 0 };
       writeUnpackedKv(this.#results, { ...kv, lease: undefined });
       this.#resultItems++;
     }
-    this.#closeResult(succeeded ? OP_RESULT_SUCCEEDED : 0, 0);
+    this.#closeResult(outcome === true ? OP_RESULT_SUCCEEDED : 0, 0);
   }
 
   #checkRange(request: RangeRequest): void {
@@ -378,8 +375,8 @@ export class TxnExecutor implements PreviousSink {
         return this.#get(op.key);
       case "range":
         return this.#beginRange(op.request);
-      case "queue":
-        return this.#runQueueOp(op);
+      case "record":
+        return this.#runRecordOp(op);
       case "txn":
     }
   }

@@ -6,11 +6,11 @@
  * from a session.
  */
 import { ByteWriter } from "../../bytes.ts";
-import { OP_PUT, OP_TXN } from "../commands/command.ts";
 import { KIND_TXN } from "../commands/txn-codec.ts";
 import { decodeKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import { DELETION_BYTES, FLAG_RESULT_OMITS, RESULT_HEADER_BYTES, withoutKvs } from "./result.ts";
 import { OP_RESULT_HEADER_BYTES } from "./txn-result.ts";
+import { OP_PUT, OP_TXN } from "../commands/command-header.ts";
 
 /** A key-value without its value, and its offset in its result. */
 export interface OmittedValue {

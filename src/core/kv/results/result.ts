@@ -13,10 +13,7 @@
  *   lease renewal    u32 leases | f64 ttlMs ...    in request order; 0: lease not found
  *   transaction      the results of its operations (txn-result.ts);
  *                    a flag reports whether its comparisons held
- *   queue            for an exchange, its result (features/queues/commands/exchange-result.ts);
- *                    a flag reports whether the command had an effect
- *   rate limit       its result (features/rate-limits/commands/limiter-result.ts)
- *   web session      its outcome (features/web-sessions/commands/web-session-command.ts)
+ *   of a feature     what its declaration decodes; a flag reports whether it had an effect
  *   session open     u32 id, high word | u32 id, low word
  *   rejected         f64 max | u32 lease, high word | u32 lease, low word
  *     out of space   f64 max | f64 used
@@ -30,17 +27,6 @@
 import { RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES } from "../../limits.ts";
 import { isLimitRejection, limitForCode, REJECTION_CODES, type Rejection, type RejectionCode } from "../rejections.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
-import {
-  OP_AUTH,
-  OP_DELETE_KEY,
-  OP_DELETE_RANGE,
-  OP_INCREMENT,
-  OP_LEASE_RENEW,
-  OP_NO_SPACE,
-  OP_PUT,
-  OP_SESSION_OPEN,
-  OP_TXN,
-} from "../commands/command.ts";
 import { shortageOf, type NoSpaceResult } from "../commands/no-space.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { decodeKv, decodeKvs, isOmitted, writeResultKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
@@ -48,6 +34,8 @@ import type { RecordRef, Table } from "../table/table.ts";
 import { OpResultReader } from "./txn-result.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
+import { OP_AUTH, OP_LEASE_RENEW, OP_NO_SPACE, OP_PUT, OP_SESSION_OPEN, OP_TXN } from "../commands/command-header.ts";
+import { declarationOf, type CommandDeclaration } from "../commands/command-table.ts";
 
 /**
  * Unused space in a result buffer that is not worth a copy to reclaim, because a ByteWriter can
@@ -70,7 +58,7 @@ export const FLAG_RESULT_OMITS = 8;
 
 /** Returns only the outcome of a result whose values are too large or no longer in history. */
 export function withoutKvs(result: Uint8Array): Uint8Array {
-  const isDeletion = result[5] === OP_DELETE_KEY || result[5] === OP_DELETE_RANGE;
+  const isDeletion = declarationOf(result[5]!)?.result === "deletion";
   const truncated = new Uint8Array(RESULT_HEADER_BYTES + (isDeletion ? DELETION_BYTES : 0));
   truncated.set(result.subarray(0, truncated.length));
   const view = new DataView(truncated.buffer);
@@ -442,12 +430,16 @@ export class ResultReader {
       return true;
     }
     this.rejection = undefined;
-    if (this.op === OP_DELETE_RANGE || this.op === OP_DELETE_KEY) {
+    if (this.#has("deletion")) {
       this.deleted = view.getFloat64(at + RESULT_HEADER_BYTES, true);
       this.#kvCount = view.getUint32(at + RESULT_HEADER_BYTES + 8, true);
       this.#bodyOffset += 12;
     }
     return true;
+  }
+
+  #has(body: CommandDeclaration["result"]): boolean {
+    return this.rejection === undefined && declarationOf(this.op)?.result === body;
   }
 
   /** Returns a view of the current result. */
@@ -472,24 +464,24 @@ export class ResultReader {
 
   /** The ID of the opened session, as two 32-bit words. */
   get session(): { readonly high: number; readonly low: number } | undefined {
-    if (this.op !== OP_SESSION_OPEN || this.rejection !== undefined) return undefined;
+    if (!this.#has("session")) return undefined;
     return { high: this.#view.getUint32(this.#bodyOffset, true), low: this.#view.getUint32(this.#bodyOffset + 4, true) };
   }
 
   /** The counter's value after an increment, or the siblings that a put has counted. */
   get counter(): number {
-    const hasCounter = this.op === OP_INCREMENT || (this.op === OP_PUT && this.#at - this.#bodyOffset === 8);
-    return hasCounter && this.rejection === undefined ? this.#view.getFloat64(this.#bodyOffset, true) : 0;
+    const hasCounter = this.#has("counter") || (this.#has("previous") && this.#at - this.#bodyOffset === 8);
+    return hasCounter ? this.#view.getFloat64(this.#bodyOffset, true) : 0;
   }
 
   /** The index of the entry that changed the auth store. */
   get index(): number {
-    return this.op === OP_AUTH && this.rejection === undefined ? this.#view.getFloat64(this.#bodyOffset, true) : 0;
+    return this.#has("index") ? this.#view.getFloat64(this.#bodyOffset, true) : 0;
   }
 
   /** The number of leases listed in a renewal. */
   get renewals(): number {
-    return this.op === OP_LEASE_RENEW && this.rejection === undefined ? this.#view.getUint32(this.#bodyOffset, true) : 0;
+    return this.#has("renewal") ? this.#view.getUint32(this.#bodyOffset, true) : 0;
   }
 
   /** Returns the TTL of the lease at this position in the renewal, or 0 if the lease does not exist. */

@@ -18,7 +18,7 @@ import { KIND_TXN } from "../commands/txn-codec.ts";
 export const OP_RESULT_HEADER_BYTES = 24;
 /** For a range: more key-value pairs match than the limit allows. */
 export const OP_RESULT_MORE = 1;
-/** For a nested transaction: every comparison held. For a queue's operation: it had an effect. */
+/** For a nested transaction: every comparison held. For a feature's command: it had an effect. */
 export const OP_RESULT_SUCCEEDED = 2;
 
 /** Starts a result and returns its offset. closeOpResult() fills in the header. */

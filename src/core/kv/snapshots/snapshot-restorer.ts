@@ -37,11 +37,10 @@ import {
 } from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, Table } from "../table/table.ts";
-import { isQueueRecord, QueueRecordChecker } from "../../../features/queues/state/record-validation.ts";
-import { isLimiterRecord } from "../../../features/rate-limits/state/counter-records.ts";
-import { isWebSessionRecord } from "../../../features/web-sessions/state/web-session-machine.ts";
-import { HEADER_BYTES, isOwnerKey, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
+import { HEADER_BYTES, isRecordPrefix, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
 import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
+import type { RecordValidator } from "../state/feature-machine.ts";
+import { createRecordValidators } from "../../../features/state.ts";
 
 export { SnapshotSerializer } from "./snapshot-serializer.ts";
 
@@ -80,7 +79,7 @@ const EMPTY_BYTES = new Uint8Array(0);
 export class SnapshotRestorer {
   readonly #table: Table;
   readonly #isFromRecordStore: boolean;
-  readonly #queueRecords = new QueueRecordChecker();
+  readonly #validators = createRecordValidators();
   #data: MvccStore | undefined = undefined;
   #fault: SnapshotFault | undefined = undefined;
   /** The bytes received so far of an incomplete record. */
@@ -355,8 +354,10 @@ export class SnapshotRestorer {
     this.#syncUsageCounters();
     const { key, value, createRevision, modRevision, version } = kv;
     if (![createRevision, modRevision, version].every(isCount) || createRevision > modRevision || version < 1) return "malformed";
-    if (!isUnversionedRecord(key, value)) return "malformed";
-    return this.#queueRecords.accepts(kv) && this.#data!.unversioned.restore(kv) ? undefined : "order";
+    if (!isUnversionedRecord(key, value, this.#validators)) return "malformed";
+    return this.#validators.every((each) => each.accepts?.(kv) !== false) && this.#data!.unversioned.restore(kv)
+      ? undefined
+      : "order";
   }
 
   #readDelete(at: number): SnapshotFaultReason | undefined {
@@ -416,12 +417,12 @@ export class SnapshotRestorer {
   }
 }
 
-function isUnversionedRecord(key: Uint8Array, value: Uint8Array): boolean {
-  const { owner, tag, name } = splitRecordKey(key);
-  if (!isOwnerKey(owner) || value.length < HEADER_BYTES) return false;
+function isUnversionedRecord(key: Uint8Array, value: Uint8Array, validators: readonly RecordValidator[]): boolean {
+  const { prefix, tag, name } = splitRecordKey(key);
+  if (!isRecordPrefix(prefix) || value.length < HEADER_BYTES) return false;
   const { list, rank, tiebreak } = headerOf(value);
   if (!isCount(list) || Number.isNaN(rank) || !isCount(tiebreak)) return false;
-  return isQueueRecord(tag, name, value) || isLimiterRecord(tag, name, value) || isWebSessionRecord(tag, name, value);
+  return validators.some((each) => each.isValid(tag, name, value));
 }
 
 function isValidTime(ms: number): boolean {

@@ -62,6 +62,16 @@ export class MvccStore {
     return ref !== 0 && this.table.version(ref) > 0 ? ref : 0;
   }
 
+  /** Returns the cluster's wall clock at this lease clock reading. */
+  wallMsAt(clockMs: number): number {
+    return Math.floor(clockMs) + (this.times.offsetMs ?? 0);
+  }
+
+  /** Returns the window clock, which also counts the time that the cluster has spent scaled to zero. */
+  windowMsAt(clockMs: number): number {
+    return Math.floor(clockMs) + this.unversioned.windowOffsetMs;
+  }
+
   get liveBytes(): number {
     return this.#liveByteCount;
   }

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { FEATURE_LEVEL } from "../../feature-levels.ts";
-import { CommandBatch, OP_TXN } from "../commands/command.ts";
+import { CommandBatch } from "../commands/command.ts";
 import { ByteWriter } from "../../bytes.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { unpackLeaseKeys } from "../reads/lease-reads.ts";
@@ -24,6 +24,7 @@ import { sessionId, type EntrySession, type PlainCommand } from "./model-session
 import { runTxn, type ModelTxn } from "./model-txn.ts";
 import { bytesOf, intervalOf, Model, textOf, type ModelCommand, type ModelEvent, type ModelKv } from "./model.ts";
 import { toModelResults, appendTxn, increment, readOnlyTxn, toTxnCommand, txn } from "./txn-arbitraries.ts";
+import { OP_TXN } from "../commands/command-header.ts";
 
 export interface ModelHarnessOptions {
   readonly createTable: () => Table;

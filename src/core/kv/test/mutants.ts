@@ -1,6 +1,5 @@
 /** State machine mutants with one bug each. The model-agreement property must reject all of them. */
 import { getHub } from "./hub-registry.ts";
-import { OP_DELETE_KEY } from "../commands/command.ts";
 import type { CommandContext } from "../machine/command-context.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import { SESSION_DUPLICATE, SESSION_APPLY } from "../state/session-table.ts";
@@ -10,6 +9,7 @@ import { TxnPlanner } from "../machine/txn-planner.ts";
 import type { ModelCommand } from "./model.ts";
 import { SimpleTable } from "./simple-table.ts";
 import type { Action } from "./model-harness.ts";
+import { OP_DELETE_KEY } from "../commands/command-header.ts";
 
 export interface KvMutant {
   readonly name: string;

@@ -1,6 +1,6 @@
 /**
- * Records that end at a deadline. Each owner has one record in a shared list of timers, at (when it has work, its ID), for
- * as long as it has entries. These are in the owner's own list, at (deadline, a sequence number).
+ * Records that end at a deadline. Each prefix has one record, its head, in a shared list of timers, at (when it has work, its ID), for
+ * as long as it has entries. These are in the prefix's own list, at (deadline, a sequence number).
  *
  * An entry past its deadline counts as absent, so the timer may be late. It removes many entries at a time.
  */
@@ -9,21 +9,21 @@ import type { RecordRef } from "../table/table.ts";
 import * as format from "./record-format.ts";
 import type { UnversionedStore } from "./unversioned-store.ts";
 
-/** An idle owner removes its expired entries this much later, so that one log entry removes many. Replicated. */
+/** An idle prefix removes its expired entries this much later, so that one log entry removes many. Replicated. */
 export const EXPIRY_SLACK_MS = 1_000;
-/** The number of entries that one step of upkeep removes, before other owners get their turn. Replicated. */
+/** The number of entries that one step of upkeep removes, before other prefixes get their turn. Replicated. */
 export const EXPIRY_STEP_ENTRIES = 128;
 
-/** The tags and types of one kind of owner and entry, and the list of timers whose clock their deadlines refer to. */
+/** The tags and types of one kind of head and entry, and the list of timers whose clock their deadlines refer to. */
 export interface ExpiringKind {
-  readonly ownerTag: number;
-  readonly ownerType: number;
+  readonly headTag: number;
+  readonly headType: number;
   readonly entryTag: number;
   readonly entryType: number;
   readonly timers: number;
 }
 
-/** The list of entries, relative to the owner's ID. It is none of a queue's. */
+/** The list of entries, relative to the prefix's ID. It is none of a queue's. */
 const ENTRIES = 8;
 
 export class ExpiringEntries {
@@ -36,51 +36,51 @@ export class ExpiringEntries {
   }
 
   /** Returns the entry, even if it has expired, or 0. */
-  find(owner: Uint8Array, name: Uint8Array): RecordRef {
-    return this.#records.find(format.recordKey(owner, this.#kind.entryTag, name));
+  find(prefix: Uint8Array, name: Uint8Array): RecordRef {
+    return this.#records.find(format.recordKey(prefix, this.#kind.entryTag, name));
   }
 
-  /** Returns the list of the owner's entries, or NO_LIST if it has none. */
-  listOf(owner: Uint8Array): number {
-    const ref = this.#findOwner(owner);
+  /** Returns the list of the prefix's entries, or NO_LIST if it has none. */
+  listOf(prefix: Uint8Array): number {
+    const ref = this.#findHead(prefix);
     return ref === 0 ? format.NO_LIST : this.#records.header(ref).tiebreak + ENTRIES;
   }
 
   /**
-   * Creates or updates the owner's record, so that its timer covers this deadline, and returns its list. Must be called
+   * Creates or updates the head, so that its timer covers this deadline, and returns its list. Must be called
    * before an entry is created, or its deadline is brought forward.
    */
-  schedule(owner: Uint8Array, deadline: number): number {
+  schedule(prefix: Uint8Array, deadline: number): number {
     const records = this.#records;
-    const ref = this.#findOwner(owner);
+    const ref = this.#findHead(prefix);
     const header = ref === 0 ? undefined : records.header(ref);
-    const id = header?.tiebreak ?? records.createOwnerId();
-    // Deadlines that keep coming forward, as when windows end at midnight, would otherwise rewrite the owner each time.
+    const id = header?.tiebreak ?? records.createPrefixId();
+    // Deadlines that keep coming forward, as when windows end at midnight, would otherwise rewrite the head each time.
     if (header === undefined || header.rank > deadline + 2 * EXPIRY_SLACK_MS)
-      records.put(format.recordKey(owner, this.#kind.ownerTag), this.#encodeOwner(id, deadline + EXPIRY_SLACK_MS));
+      records.put(format.recordKey(prefix, this.#kind.headTag), this.#encodeHead(id, deadline + EXPIRY_SLACK_MS));
     return id + ENTRIES;
   }
 
-  delete(owner: Uint8Array, ref: RecordRef): void {
+  delete(prefix: Uint8Array, ref: RecordRef): void {
     this.#records.delete(ref);
-    this.#deleteIfEmpty(this.#findOwner(owner));
+    this.#deleteIfEmpty(this.#findHead(prefix));
   }
 
   /** Deletes up to `maxEntries` entries whose deadlines are not after `throughMs`. Returns how many were live at `nowMs`. */
-  deleteFirst(owner: Uint8Array, maxEntries: number, throughMs: number, nowMs: number): number {
-    const live = this.#deleteFirst(this.listOf(owner), maxEntries, throughMs, nowMs);
-    this.#deleteIfEmpty(this.#findOwner(owner));
+  deleteFirst(prefix: Uint8Array, maxEntries: number, throughMs: number, nowMs: number): number {
+    const live = this.#deleteFirst(this.listOf(prefix), maxEntries, throughMs, nowMs);
+    this.#deleteIfEmpty(this.#findHead(prefix));
     return live;
   }
 
-  /** Handles an owner whose timer is due. */
+  /** Handles a head whose timer is due. */
   onTimer(ref: RecordRef, nowMs: number): void {
     const id = this.#records.header(ref).tiebreak;
     this.#deleteFirst(id + ENTRIES, EXPIRY_STEP_ENTRIES, nowMs, nowMs);
     if (this.#deleteIfEmpty(ref)) return;
     const first = this.#records.firstRank(id + ENTRIES);
-    // An owner with more work goes behind the others that are due.
-    this.#records.replace(ref, this.#encodeOwner(id, first <= nowMs ? nowMs : first + EXPIRY_SLACK_MS));
+    // A prefix with more work goes behind the others that are due.
+    this.#records.replace(ref, this.#encodeHead(id, first <= nowMs ? nowMs : first + EXPIRY_SLACK_MS));
   }
 
   #deleteFirst(list: number, maxEntries: number, throughMs: number, nowMs: number): number {
@@ -95,18 +95,18 @@ export class ExpiringEntries {
     return live;
   }
 
-  #deleteIfEmpty(ownerRef: RecordRef): boolean {
-    const isEmpty = ownerRef !== 0 && this.#records.countOf(this.#records.header(ownerRef).tiebreak + ENTRIES) === 0;
-    if (isEmpty) this.#records.delete(ownerRef);
+  #deleteIfEmpty(headRef: RecordRef): boolean {
+    const isEmpty = headRef !== 0 && this.#records.countOf(this.#records.header(headRef).tiebreak + ENTRIES) === 0;
+    if (isEmpty) this.#records.delete(headRef);
     return isEmpty;
   }
 
-  #findOwner(owner: Uint8Array): RecordRef {
-    return this.#records.find(format.recordKey(owner, this.#kind.ownerTag));
+  #findHead(prefix: Uint8Array): RecordRef {
+    return this.#records.find(format.recordKey(prefix, this.#kind.headTag));
   }
 
-  #encodeOwner(id: number, dueAt: number): Uint8Array {
-    const { ownerType: type, timers: list } = this.#kind;
+  #encodeHead(id: number, dueAt: number): Uint8Array {
+    const { headType: type, timers: list } = this.#kind;
     return format.beginRecord({ type, flags: 0, extraBytes: 0, list, rank: dueAt, tiebreak: id }).written();
   }
 }
@@ -117,11 +117,11 @@ export function classifyRecord(
   tag: number | undefined,
   name: Uint8Array,
   value: Uint8Array,
-): "owner" | "entry" | undefined {
+): "head" | "entry" | undefined {
   const { type, extraBytes, list, rank, tiebreak } = format.headerOf(value);
   if (extraBytes !== 0 || !isCount(rank) || tiebreak === 0) return undefined;
   if (tag === kind.entryTag && type === kind.entryType)
-    return list > format.LISTS_PER_OWNER && list % format.LISTS_PER_OWNER === ENTRIES ? "entry" : undefined;
-  const isBare = name.length === 0 && value.length === format.HEADER_BYTES && tiebreak % format.LISTS_PER_OWNER === 0;
-  return tag === kind.ownerTag && type === kind.ownerType && list === kind.timers && isBare ? "owner" : undefined;
+    return list > format.LISTS_PER_PREFIX && list % format.LISTS_PER_PREFIX === ENTRIES ? "entry" : undefined;
+  const isBare = name.length === 0 && value.length === format.HEADER_BYTES && tiebreak % format.LISTS_PER_PREFIX === 0;
+  return tag === kind.headTag && type === kind.headType && list === kind.timers && isBare ? "head" : undefined;
 }

@@ -1,53 +1,34 @@
 /**
  * What all unversioned records share. Numbers are little-endian.
  *
- *   key     owner | u8 0xff | u8 tag | name
+ *   key     prefix | u8 0xff | u8 tag | name
  *   value   u8 type | u8 flags | u16 0 | u32 extraBytes | f64 list | f64 rank | f64 tiebreak | body
  *
- * The owner is the prefix of a queue, a rate limiter or a session store. It is a part of the key space, so permissions and
- * quotas on a namespace cover its records. It never contains 0xff, so no name can reach another owner's records.
+ * The prefix is that of a queue, for example. It is a part of the key space, so permissions and
+ * quotas on a namespace cover its records. It never contains 0xff, so no name can reach another prefix's records.
+ *
+ * Each feature declares the types of its records, and docs/formats.md lists them all.
  *
  * A record is in at most one list, at the position in its header (list-index.ts). `extraBytes` is the size of other
  * records that are charged to its list and type.
  */
 import type { ByteReader } from "../../byte-reader.ts";
 import { ByteWriter } from "../../bytes.ts";
-import { OWNER_KEY_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
+import { RECORD_PREFIX_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
 import type { ListPosition } from "./list-index.ts";
 
 export const HEADER_BYTES = 32;
 const SEPARATOR = 0xff;
 
-export const TYPE_QUEUE = 1;
-export const TYPE_WORKER = 2;
-export const TYPE_PAYLOAD = 3;
-export const TYPE_UNFINISHED_JOB = 4;
-export const TYPE_COMPLETED_JOB = 5;
-export const TYPE_FAILED_JOB = 6;
-export const TYPE_RANKING = 7;
-export const TYPE_CLAIM_LOG = 8;
-export const TYPE_LIMITER = 9;
-export const TYPE_COUNTER = 10;
-/** A group, a deduplication key or a schedule. */
-export const TYPE_QUEUE_METADATA = 11;
-export const TYPE_WEB_SESSION_STORE = 12;
-export const TYPE_WEB_SESSION = 13;
-
-/** The lists that all owners share. */
+/** The lists that all prefixes share. */
 export const NO_LIST = 0;
-/** Ranked by when their owner has work, on the cluster's wall clock and on the window clock. */
+/** Ranked by when their prefix has work, on the cluster's wall clock and on the window clock. */
 export const WALL_TIMERS = 1;
 export const WINDOW_TIMERS = 2;
-/** Ranked by lease ID. */
-export const LIVE_WORKERS = 3;
-export const DEAD_WORKERS = 4;
-/** Queues, ranked by the size of their completed jobs, and of their failed ones. */
-export const COMPLETED_SIZES = 5;
-export const FAILED_SIZES = 6;
-/** Queues, ranked by when the first of their schedules is due. The leader acts on them, because it evaluates cron expressions. */
-export const SCHEDULE_TIMERS = 7;
-/** An owner's ID is a multiple of this, and its own lists follow that ID. The shared lists are those of ID 0. */
-export const LISTS_PER_OWNER = 16;
+/** The records that depend on a lease, at (its high word, its low word). Lists 4 to 7 belong to features. */
+export const LEASED_RECORDS = 3;
+/** A prefix's ID is a multiple of this, and its own lists follow that ID. The shared lists are those of ID 0. */
+export const LISTS_PER_PREFIX = 16;
 
 export interface RecordHeader extends ListPosition {
   readonly type: number;
@@ -58,16 +39,16 @@ export interface RecordHeader extends ListPosition {
 const keyWriter = new ByteWriter(1_024, true);
 const valueWriter = new ByteWriter(1_024, true);
 
-export function isOwnerKey(key: Uint8Array): boolean {
-  if (key.length === 0 || key.length > OWNER_KEY_BYTES_MAX) return false;
+export function isRecordPrefix(key: Uint8Array): boolean {
+  if (key.length === 0 || key.length > RECORD_PREFIX_BYTES_MAX) return false;
   for (let at = 0; at < key.length; at++) if (key[at] === SEPARATOR) return false;
   return true;
 }
 
 /** Returns a record's key, which is valid until the next call. */
-export function recordKey(owner: Uint8Array, tag: number, name?: Uint8Array): Uint8Array {
+export function recordKey(prefix: Uint8Array, tag: number, name?: Uint8Array): Uint8Array {
   keyWriter.length = 0;
-  keyWriter.raw(owner);
+  keyWriter.raw(prefix);
   keyWriter.u8(SEPARATOR);
   keyWriter.u8(tag);
   if (name !== undefined) keyWriter.raw(name);
@@ -75,10 +56,10 @@ export function recordKey(owner: Uint8Array, tag: number, name?: Uint8Array): Ui
 }
 
 /** Returns views of the parts of a record's key. */
-export function splitRecordKey(key: Uint8Array): { owner: Uint8Array; tag: number | undefined; name: Uint8Array } {
+export function splitRecordKey(key: Uint8Array): { prefix: Uint8Array; tag: number | undefined; name: Uint8Array } {
   const found = key.indexOf(SEPARATOR);
   const at = found < 0 ? key.length : found;
-  return { owner: key.subarray(0, at), tag: key[at + 1], name: key.subarray(at + 2) };
+  return { prefix: key.subarray(0, at), tag: key[at + 1], name: key.subarray(at + 2) };
 }
 
 /** Starts a record's value in a shared buffer, which the next call reuses. */

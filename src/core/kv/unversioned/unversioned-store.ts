@@ -16,7 +16,15 @@ import { createTable, type PackedTable, type TableOptions } from "../table/packe
 import { Pins, type Pin } from "../table/pins.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { ListIndex } from "./list-index.ts";
-import { LISTS_PER_OWNER, LIVE_WORKERS, NO_LIST, readHeader, recordBytes, headerOf, type RecordHeader } from "./record-format.ts";
+import {
+  LISTS_PER_PREFIX,
+  LEASED_RECORDS,
+  NO_LIST,
+  readHeader,
+  recordBytes,
+  headerOf,
+  type RecordHeader,
+} from "./record-format.ts";
 
 /** The storage quota until a leader has set its own: the default with 4 GiB of memory. Replicated. */
 const QUOTA_BYTES_ASSUMED = 2 ** 30;
@@ -25,7 +33,7 @@ const SEQUENCE_MAX = 9e15;
 
 /** The state besides the records. */
 export interface UnversionedScalars {
-  /** The number of the last write. Fencing tokens and the IDs of owners derive from it. */
+  /** The number of the last write. Fencing tokens and the IDs of prefixes derive from it. */
   readonly sequence: number;
   /** The leader's storage quota, of which queues and rate limiters get a share. */
   readonly quotaBytes: number;
@@ -49,10 +57,10 @@ export interface UsageRecorder {
   record(key: Uint8Array, keys: number, bytes: number): void;
 }
 
-/** The number of records in each of an owner's lists, then the size of each, then the number in all of them. */
+/** The number of records in each of a prefix's lists, then the size of each, then the number in all of them. */
 type ListTotals = Float64Array;
 
-const ALL_LISTS = 2 * LISTS_PER_OWNER;
+const ALL_LISTS = 2 * LISTS_PER_PREFIX;
 const NO_TOTALS: ListTotals = new Float64Array(ALL_LISTS + 1);
 
 export class UnversionedStore implements UnversionedScalars {
@@ -74,9 +82,9 @@ export class UnversionedStore implements UnversionedScalars {
   readonly #index = new ListIndex();
   readonly #pins = new Pins();
   readonly #reader = new ByteReader();
-  /** By owner ID, and only for owners that have a record in a list. */
+  /** By prefix ID, and only for prefixes that have a record in a list. */
   readonly #totals = new Map<number, ListTotals>();
-  /** All zero. Replacing an owner's only record would otherwise allocate. */
+  /** All zero. Replacing a prefix's only record would otherwise allocate. */
   #spareTotals: ListTotals | undefined = undefined;
   readonly #bytesByType = new Float64Array(256);
 
@@ -139,23 +147,23 @@ export class UnversionedStore implements UnversionedScalars {
     return ref === 0 ? Number.POSITIVE_INFINITY : this.header(ref).rank;
   }
 
-  /** countOf() and bytesOf() cover the lists from `list` to `lastList`, which must have one owner. */
+  /** countOf() and bytesOf() cover the lists from `list` to `lastList`, which must have one prefix. */
   countOf(list: number, lastList: number = list): number {
     return this.#sum(list, lastList, 0);
   }
 
   /** bytesOf() and bytesOfType() return logical sizes, including the records' `extraBytes`. */
   bytesOf(list: number, lastList: number = list): number {
-    return this.#sum(list, lastList, LISTS_PER_OWNER);
+    return this.#sum(list, lastList, LISTS_PER_PREFIX);
   }
 
   bytesOfType(type: number): number {
     return this.#bytesByType[type]!;
   }
 
-  /** Returns an ID for a new owner of lists. */
-  createOwnerId(): number {
-    this.sequence += LISTS_PER_OWNER - (this.sequence % LISTS_PER_OWNER);
+  /** Returns an ID for a new prefix of lists. */
+  createPrefixId(): number {
+    this.sequence += LISTS_PER_PREFIX - (this.sequence % LISTS_PER_PREFIX);
     return this.sequence;
   }
 
@@ -189,7 +197,7 @@ export class UnversionedStore implements UnversionedScalars {
     if (revision > this.sequence || table.find(key) !== 0) return false;
     // Later writes take their tiebreaks and list IDs from the sequence, and must not collide with this record's.
     const { list, tiebreak } = headerOf(value);
-    if (list !== LIVE_WORKERS && Math.max(ownerIdOf(list), tiebreak) > this.sequence) return false;
+    if (list !== LEASED_RECORDS && Math.max(prefixIdOf(list), tiebreak) > this.sequence) return false;
     return this.#link(table.restore({ key, value, revision, createRevision, version, lease: undefined }));
   }
 
@@ -222,7 +230,7 @@ export class UnversionedStore implements UnversionedScalars {
   }
 
   #sum(list: number, lastList: number, offset: number): number {
-    const id = ownerIdOf(list);
+    const id = prefixIdOf(list);
     const totals = this.#totals.get(id) ?? NO_TOTALS;
     let sum = 0;
     for (let at = list - id; at <= lastList - id; at++) sum += totals[offset + at]!;
@@ -265,12 +273,12 @@ export class UnversionedStore implements UnversionedScalars {
     this.#bytesByType[type]! += sign * (bytes + extraBytes);
     if (this.#usage.isActive) this.#usage.record(this.key(ref), sign, sign * (keyBytes + valueBytes));
     if (list === NO_LIST) return;
-    const id = ownerIdOf(list);
+    const id = prefixIdOf(list);
     let totals = this.#totals.get(id);
     if (totals === undefined) this.#totals.set(id, (totals = this.#spareTotals ?? new Float64Array(ALL_LISTS + 1)));
     if (totals === this.#spareTotals) this.#spareTotals = undefined;
     totals[list - id]! += sign;
-    totals[LISTS_PER_OWNER + list - id]! += sign * (bytes + extraBytes);
+    totals[LISTS_PER_PREFIX + list - id]! += sign * (bytes + extraBytes);
     if ((totals[ALL_LISTS]! += sign) > 0) return;
     this.#totals.delete(id);
     this.#spareTotals = totals;
@@ -287,8 +295,8 @@ export function* recordsOf({ table, sequence }: Pick<UnversionedView, "table" | 
   }
 }
 
-function ownerIdOf(list: number): number {
-  return Math.floor(list / LISTS_PER_OWNER) * LISTS_PER_OWNER;
+function prefixIdOf(list: number): number {
+  return Math.floor(list / LISTS_PER_PREFIX) * LISTS_PER_PREFIX;
 }
 
 export function isQuota(bytes: unknown): bytes is number {

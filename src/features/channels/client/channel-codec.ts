@@ -1,9 +1,8 @@
 /** Encodes, decodes and validates the messages of a channel. */
 import { types } from "node:util";
 import type { ChannelEvent, ChannelOptions } from "../api.ts";
-import type { SchemaResult } from "../../collections/api.ts";
 import { invalidArgument, messageOf } from "../../../errors.ts";
-import { toValueIssues } from "../../collections/client/document-codec.ts";
+import { toValueIssues, checkSchema, type SchemaResult } from "../../../client/schema.ts";
 
 /** A promise only if the schema is asynchronous. */
 export type DecodedMessage<T> = ChannelEvent<T> | Promise<ChannelEvent<T>>;
@@ -13,8 +12,7 @@ export class ChannelCodec<T> {
   readonly #codec: ChannelOptions["codec"];
 
   constructor({ schema, codec }: ChannelOptions<unknown, T>) {
-    if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
-      throw invalidArgument("schema", "must be a Standard Schema, such as one from zod, valibot or arktype");
+    if (schema !== undefined) checkSchema(schema);
     if (codec !== undefined && (typeof codec?.encode !== "function" || typeof codec.decode !== "function"))
       throw invalidArgument("codec", "must have encode and decode functions");
     this.#schema = schema;

@@ -3,7 +3,6 @@
  * the member, which bounds it. If a call fails, it reports a gap, subscribes again, and reports another.
  */
 import type { ChannelEvent, Subscription } from "../api.ts";
-import type { MemberSubscription } from "./channel-calls.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { alreadyIteratedError, CALL_OPTIONS, checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
 import type { KeyInterval } from "../../../core/bytes.ts";
@@ -19,6 +18,7 @@ import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import type { ChannelCodec } from "./channel-codec.ts";
 import { FLOW_WINDOW_BYTES_MIN } from "../limits.ts";
+import { MemberSubscription } from "./member-subscription.ts";
 
 /** How long a subscriber waits before it repeats a poll that was rejected with OVERLOADED. */
 const OVERLOADED_POLL_RETRY_MS = 250;
@@ -145,7 +145,7 @@ export class ChannelSubscription<T> implements Subscription<T> {
     for (let delayMs = RESUBSCRIBE_MS_MIN; ; delayMs = nextBackoff(delayMs, RESUBSCRIBE_MS_MIN, RESUBSCRIBE_MS_MAX)) {
       try {
         this.#end.throwIfCancelled();
-        this.#current = this.#scope.internalCalls.channels.subscribe(this.#spec.interval);
+        this.#current = new MemberSubscription(this.#scope.internalCalls.context.calls, this.#spec.interval);
         await this.#end.race(this.#current.ready);
         return;
       } catch (error) {

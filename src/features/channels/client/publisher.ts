@@ -132,7 +132,9 @@ export class Publisher implements ScopedResource {
     try {
       if (remainingMs < 0)
         throw new EngineError("TIMEOUT", `publish timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" });
-      await this.#scope.internalCalls.channels.publish(batch.pack(), Math.min(remainingMs, Number.MAX_SAFE_INTEGER));
+      const fields = { batch: batch.pack(), timeoutMs: Math.min(remainingMs, Number.MAX_SAFE_INTEGER) };
+      const { calls } = this.#scope.internalCalls.context;
+      await calls.request(fields.timeoutMs, (call) => ({ kind: "publish", call, ...fields }), true).reply;
       batch.resolve();
       return true;
     } catch (error) {

@@ -18,7 +18,6 @@ import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import { getUnreadBytes, type Call } from "../../../protocol/call-table.ts";
 import type { CallId, ChannelStats } from "../../../protocol/messages.ts";
 import { subscriptionLostError } from "../../../protocol/subscription-lost-error.ts";
-import type { NodeComponent } from "../../../node/context/node-component.ts";
 import type { NodeContext } from "../../../node/context/node-context.ts";
 import {
   decodeInterval,
@@ -27,6 +26,7 @@ import {
   RECORD_MESSAGES,
   RECORD_SUBSCRIBE,
   RECORD_UNSUBSCRIBE,
+  FRAME_CHANNELS,
   type StreamRecord,
 } from "./channel-frames.ts";
 import { Backlogs, type Backlog } from "./backlogs.ts";
@@ -34,6 +34,7 @@ import { FanOutQueue } from "./fan-out-queue.ts";
 import { PeerStream } from "./peer-stream.ts";
 import { SubscriptionIndex } from "./subscription-index.ts";
 import { CHANNEL_POLL_MS, CHANNEL_BATCH_OVERHEAD_BYTES, CHANNEL_WAIT_TICKS } from "../limits.ts";
+import type { MessageRouter } from "../../../node/feature-hooks.ts";
 
 /** Maximum number of subscriptions on one member. Their announcements together fit into CHANNEL_BACKLOG_BYTES_MAX. */
 export const CHANNEL_SUBSCRIPTIONS_MAX = 16_384;
@@ -62,7 +63,8 @@ interface Peer {
 
 const EMPTY = new Uint8Array(0);
 
-export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
+export class ChannelHub implements MessageRouter {
+  readonly frameType: number = FRAME_CHANNELS;
   readonly #context: NodeContext;
   readonly #subscriptions = new SubscriptionIndex<LocalSubscription>();
   readonly #byCall = new Map<CallId, LocalSubscription>();
@@ -95,7 +97,6 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     return { subscriptions: this.#byCall.size, publishedMessages, deliveredMessages, gaps, backlogBytes };
   }
 
-  /** Whether closing now would lose messages to a peer that is responding. */
   get isSending(): boolean {
     return [...this.#peers.values()].some(({ stream }) => stream.isSending && !stream.isSilent);
   }
@@ -172,7 +173,6 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     this.#peers.get(from)?.stream.onFrame(bytes, now);
   }
 
-  /** Sends what is due. Called after each input, and at the end of every iteration, even before Raft has started. */
   flush(now: number): void {
     if (this.#byCall.size === 0 && this.#peers.size === 0) return void (this.tickAt = Number.POSITIVE_INFINITY);
     this.#updatePeers();
@@ -296,9 +296,9 @@ export class ChannelHub implements Pick<NodeComponent, "cancel" | "failAll"> {
     const isOvertaken = publisher !== 0 && !this.#advance(publisher, sequence);
     this.#fanOut.add(body.length, () => {
       let visited = 0;
-      for (const group of this.#subscriptions.find(channelKeyOf(body))) {
-        visited += group.size;
-        for (const subscription of group) {
+      for (const matching of this.#subscriptions.find(channelKeyOf(body))) {
+        visited += matching.size;
+        for (const subscription of matching) {
           if (subscription.id > lastId) continue;
           if (isOvertaken) this.#backlogs.addGap(subscription);
           else this.#backlogs.add(subscription, batch);

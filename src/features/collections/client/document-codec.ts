@@ -2,13 +2,14 @@
 import { types } from "node:util";
 import { invalidArgument, invalidValue, messageOf, type ValueIssue } from "../../../errors.ts";
 import { decodeText, encodeText } from "../../../host/text.ts";
-import type { CollectionOptions, DocumentSchema, Item, ItemEvent, SchemaResult } from "../api.ts";
+import type { CollectionOptions, Item, ItemEvent } from "../api.ts";
 import { decodeUtf8OrThrow } from "../../../client/decoded-kv.ts";
 import type { KeyValue } from "../../../client/kv.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import type { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
 import { isPlainContainer, isSameDocument } from "./document-equality.ts";
 import { AmbiguousUpdateError, withUnknownFields, type Parse } from "./unknown-fields.ts";
+import { checkSchema, toValueIssues, type DocumentSchema } from "../../../client/schema.ts";
 
 type Codec = NonNullable<CollectionOptions["codec"]>;
 type ValidationResult<T> = { readonly value: T } | { readonly issues: readonly ValueIssue[] };
@@ -27,8 +28,7 @@ export class DocumentCodec<In, Out> {
   readonly #prefix: KeyPrefix;
 
   constructor({ schema, codec = JSON_CODEC }: CollectionOptions<In, Out>, prefix: KeyPrefix) {
-    if (typeof schema?.["~standard"]?.validate !== "function")
-      throw invalidArgument("schema", "must be a Standard Schema, such as one from zod, valibot or arktype");
+    checkSchema(schema);
     if (typeof codec?.encode !== "function" || typeof codec.decode !== "function")
       throw invalidArgument("codec", "must have encode and decode functions");
     this.#schema = schema;
@@ -142,13 +142,6 @@ export class DocumentCodec<In, Out> {
       return { issues: [{ message: messageOf(error) }] };
     }
   }
-}
-
-export function toValueIssues(issues: NonNullable<SchemaResult["issues"]>): ValueIssue[] {
-  return Array.from(issues, ({ message, path = [] }) => ({
-    message,
-    path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)),
-  }));
 }
 
 /**

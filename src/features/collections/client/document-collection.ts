@@ -1,20 +1,20 @@
 /** Implements Collection. Each method is one client call, preceded or followed by validation. */
 import { invalidArgument } from "../../../errors.ts";
-import { checkNumber, checkOptions, optionsOrCallback } from "../../../client/validation.ts";
+import { checkNumber, checkOptions, optionsOrCallback, checkNonEmptyString } from "../../../client/validation.ts";
 import type { Client } from "../../../client/client.ts";
 import type { Collection, CollectionOptions, CollectionView, Item, ItemPage, ItemWatch } from "../api.ts";
 import type { CallOptions, KeyValue, PutOptions, PutResult, ReadOptions, Scan } from "../../../client/kv.ts";
 import type { DeleteOp, PutOp } from "../../../client/transaction.ts";
 import type { WatchOptions } from "../../../client/watch.ts";
-import { isLockKey } from "../../locks/client/lock-keys.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { closingIterator } from "../../../client/views/closing-iterator.ts";
 import { DocumentView } from "./document-view.ts";
 import { DocumentCodec } from "./document-codec.ts";
 import { RangeCache } from "../../../client/views/range-cache.ts";
-import { checkNonEmptyString, KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
+import { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
 import { checkChange, versionAfterPut } from "../../../client/updates/updates.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
+import { isLockKey } from "../../../core/recipe-keys.ts";
 
 /** Default page size of a collection. Each document is validated, so it is about what one screen shows. */
 const COLLECTION_PAGE_ITEMS_DEFAULT = 100;

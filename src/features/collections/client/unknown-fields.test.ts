@@ -5,7 +5,7 @@ import { type } from "arktype";
 import * as v from "valibot";
 import { z } from "zod";
 import { Engine, EngineError } from "../../../index.ts";
-import type { DocumentSchema } from "../api.ts";
+import type { DocumentSchema } from "../../../client/schema.ts";
 
 const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
 after(() => engine.close());

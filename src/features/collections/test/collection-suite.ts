@@ -8,7 +8,7 @@ import { z } from "zod";
 import { deserialize, serialize } from "node:v8";
 import { EngineError } from "../../../errors.ts";
 import type { Client } from "../../../client/client.ts";
-import type { DocumentSchema } from "../api.ts";
+import type { DocumentSchema } from "../../../client/schema.ts";
 
 const SCHEMAS: Readonly<Record<string, DocumentSchema<{ age: number }>>> = {
   zod: z.object({ age: z.number() }),

@@ -1,7 +1,7 @@
 /** A distribution's key layout (docs/formats.md), and the state that its keys describe. */
 import { decodeText } from "../../../host/text.ts";
 import type { KeyMeta, KeyValue, LeaseId } from "../../../client/kv.ts";
-import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
+import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 
 export const DISTRIBUTIONS_PREFIX = "__d-engine/distributions/";
 
@@ -74,7 +74,7 @@ export class DistributionKeys {
 export function itemOf(kv: KeyMeta, prefix: string): string | undefined {
   const key = keyOf(kv);
   const length = key.length - prefix.length;
-  return length > 0 && length <= QUEUE_NAME_LENGTH_MAX && key.startsWith(prefix) ? key.slice(prefix.length) : undefined;
+  return length > 0 && length <= NAME_LENGTH_MAX && key.startsWith(prefix) ? key.slice(prefix.length) : undefined;
 }
 
 /** Returns "" for a key that is not valid UTF-8. */

@@ -1,11 +1,11 @@
 /** Implements distribute(): applies the list of items, then joins the distribution again whenever a session ends. */
 import { EngineError } from "../../../errors.ts";
-import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions } from "../../../client/validation.ts";
+import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions, checkCallback } from "../../../client/validation.ts";
 import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, ItemOwner } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { LeaseOptions } from "../../../client/lease.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { checkCallback, toLockRequest } from "../../locks/client/lock-request.ts";
+import { toLockRequest } from "../../locks/client/lock-request.ts";
 import { toWaitOptions } from "../../locks/client/locks.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
 import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";

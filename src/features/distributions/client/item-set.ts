@@ -1,10 +1,9 @@
 /** Reads and changes a distribution's items. See the Distribution interface. */
 import { EngineError, invalidArgument } from "../../../errors.ts";
-import { CALL_OPTIONS, checkOptions, describeValue } from "../../../client/validation.ts";
+import { CALL_OPTIONS, checkOptions, describeValue, checkName } from "../../../client/validation.ts";
 import type { Distribution, DistributionStatus, ItemOwner } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Op } from "../../../client/transaction.ts";
-import { checkName } from "../../queues/client/queue-options.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { itemsByReplica } from "./assignment.ts";
 import { DistributionKeys, itemOf } from "./distribution-keys.ts";

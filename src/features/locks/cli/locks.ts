@@ -1,6 +1,6 @@
 /** The `lock-holder` and `semaphore` commands list holders and waiters, and release a lock by force. */
 import { describeStoredError } from "../../../client/stored-error.ts";
-import type { InspectionPage, LockHolder, LockInfo } from "../../../client/inspection.ts";
+import type { InspectionPage } from "../../../client/inspection.ts";
 import { SEMAPHORES_PREFIX } from "../client/semaphore.ts";
 import type { CliCommand } from "../../../cli/command.ts";
 import { EXIT, ExitError } from "../../../cli/exit.ts";
@@ -8,6 +8,7 @@ import { formatAgeOf, formatCell } from "../../../cli/output.ts";
 import { formatRows, type CommandResult, recipeCommand } from "../../../cli/result-command.ts";
 import { parseInteger } from "../../../cli/command-line.ts";
 import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+import type { LockHolder, LockInfo } from "../api.ts";
 
 const HOLDER_COLUMNS = ["holder lease", "token", "held for", "waiting", "longest wait", "owner"];
 

@@ -1,5 +1,4 @@
 /** Finds out from history when a holder without a stamp acquired its lock: when enough older candidates had left. */
-import type { LockHolder, LockInfo } from "../../../client/inspection.ts";
 import type { CallOptions, Revision } from "../../../client/kv.ts";
 import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
@@ -7,6 +6,7 @@ import { candidateSuffix, departedSuffix, isCandidate } from "./lock-keys.ts";
 import { parseLockValue } from "./lock-values.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
+import type { LockHolder, LockInfo } from "../api.ts";
 
 /** Older candidates that are traced through history to find when a holder acquired its lock. */
 const INSPECT_BLOCKERS_MAX = 1_000;

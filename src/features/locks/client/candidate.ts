@@ -1,7 +1,6 @@
 /** One entry in a lock's queue, with its lease: first as a waiter, then as the holder. */
 import { EngineError, messageOf } from "../../../errors.ts";
 import type { Clock, Timer } from "../../../host/clock.ts";
-import type { Primitives } from "../../../client/client.ts";
 import type { Placement } from "../../../client/internal-calls.ts";
 import type { CallOptions, Revision } from "../../../client/kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../../../client/limits.ts";
@@ -17,6 +16,8 @@ import { describeRequest, type LockRequest } from "./lock-request.ts";
 import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import { formatStamp } from "./lock-stamp.ts";
+import { lockTimesOf } from "./lock-times.ts";
+import type { Primitives } from "../../../client/primitives.ts";
 
 /**
  * A holder starts watching its key after this delay, so that a short hold needs no watch. The watch starts at the
@@ -87,7 +88,7 @@ export class Candidate {
     const { maxHoldMs } = this.request;
     this.#heldAtRevision = revision;
     this.#heldAt = this.#clock.now();
-    this.#scope.host.lockTimes?.of(this.request.kind).wait.add(this.#heldAt - requestedAt);
+    lockTimesOf(this.#scope.host, this.request.kind)?.wait.add(this.#heldAt - requestedAt);
     this.#watchTimer = this.#clock.setTimer(LOCK_WATCH_DELAY_MS, () => this.#watchKeys());
     if (maxHoldMs === Number.POSITIVE_INFINITY) return;
     this.#holdDeadline = this.#clock.now() + maxHoldMs;
@@ -225,7 +226,7 @@ export class Candidate {
 
   #cancel(reason: string): void {
     if (this.#heldAtRevision > 0 && !this.cancellation.isCancelled())
-      this.#scope.host.lockTimes?.of(this.request.kind).hold.add(this.#clock.now() - this.#heldAt);
+      lockTimesOf(this.#scope.host, this.request.kind)?.hold.add(this.#clock.now() - this.#heldAt);
     this.#holdTimer?.cancel();
     this.#stampTimer?.cancel();
     this.#watchTimer?.cancel();

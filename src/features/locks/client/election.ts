@@ -1,7 +1,7 @@
 /** Leader election: a lock whose holder publishes a value. See the Election interface. */
 import { EngineError } from "../../../errors.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
-import { checkOptions, checkSubscribeOptions, optionsOrCallback } from "../../../client/validation.ts";
+import { checkOptions, checkSubscribeOptions, optionsOrCallback, checkNonEmptyString } from "../../../client/validation.ts";
 import type { KeyValue, ReadOptions, Revision } from "../../../client/kv.ts";
 import type { CampaignOptions, Election, Leadership } from "../api.ts";
 import type { WatchEvent } from "../../../client/watch.ts";
@@ -10,7 +10,7 @@ import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { isCandidate, readHolder } from "./lock-keys.ts";
 import { HeldLeadership } from "./held-lock.ts";
-import { requireNonEmptyString, toLockRequest } from "./lock-request.ts";
+import { toLockRequest } from "./lock-request.ts";
 import { acquire, ACQUIRE_OPTIONS, toWaitOptions } from "./locks.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
@@ -29,7 +29,7 @@ export class NamedElection implements Election {
   readonly #name: string;
 
   constructor(scope: Scope, name: string) {
-    requireNonEmptyString(name, "name");
+    checkNonEmptyString(name, "name");
     this.#scope = scope;
     this.#name = name;
   }

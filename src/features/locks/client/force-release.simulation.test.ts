@@ -6,7 +6,7 @@ import { simulate } from "../test/forced-release.ts";
 
 const MUTANTS: Readonly<Record<string, Edit>> = {
   "a forced release revokes the lease": {
-    file: "client/data/local-internal-calls.ts",
+    file: "client/internal-calls.ts",
     find: "batch.drainLease(lease, key, createRevision)",
     replace: "batch.revokeLease(lease)",
   },

@@ -3,11 +3,11 @@
  * puts NAME/LEASE attached to that lease, and the lowest create revision holds the lock. Unlike in
  * etcd, all other keys under NAME/ are ignored, so the locks "a" and "a/b" do not block each other.
  */
-import type { Primitives } from "../../../client/client.ts";
 import type { KeyMeta, KeyValue, LeaseId, ReadOptions, Revision } from "../../../client/kv.ts";
 import type { WatchEvent } from "../../../client/watch.ts";
-import { isNamedAfterLease, STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
+import { isNamedAfterLease } from "../../../core/recipe-keys.ts";
 import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
+import type { Primitives } from "../../../client/primitives.ts";
 
 /** Returns the key for a positive lease ID, without leading zeros, as Go formats it. */
 export function formatCandidateKey(name: string, lease: LeaseId): string {
@@ -22,13 +22,6 @@ export function candidateSuffix(name: string, { keyBytes }: Pick<KeyMeta, "keyBy
 /** Returns whether a key under NAME/ is named after its own lease. */
 export function isCandidate(name: string, kv: KeyMeta): boolean {
   return isNamedAfterLease(candidateSuffix(name, kv), kv.lease);
-}
-
-/** Returns whether a key is a candidate for any lock, or the stamp of one. */
-export function isLockKey(kv: { readonly keyBytes: Uint8Array; readonly lease: LeaseId | undefined }): boolean {
-  if (kv.lease === undefined) return false;
-  const suffix = Buffer.from(kv.keyBytes).toString("latin1").split("/").at(-1)!;
-  return isNamedAfterLease(suffix.endsWith(STAMP_SUFFIX) ? suffix.slice(0, -STAMP_SUFFIX.length) : suffix, kv.lease);
 }
 
 /** Returns the suffix of the event's key, unless the key is still a candidate after the event. */

@@ -1,12 +1,11 @@
 /** Validates the arguments of locks, elections and tasks, and applies defaults. */
 import { invalidArgument } from "../../../errors.ts";
 import { processName } from "../../../host/node-process.ts";
-import { checkChoice, checkNumber, describeValue } from "../../../client/validation.ts";
+import { checkChoice, checkNumber, checkNonEmptyString } from "../../../client/validation.ts";
 import type { Value } from "../../../client/kv.ts";
-import type { HoldOptions, LockOptions } from "../api.ts";
+import type { HoldOptions, LockOptions, LockKind } from "../api.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
 import { formatSharedValue } from "./lock-values.ts";
-import type { LockKind } from "../../../client/inspection.ts";
 
 /** Maximum number of names in one lock. Each is a comparison in its holder's transactions, and a watch. */
 const LOCK_NAMES_MAX = 32;
@@ -34,8 +33,8 @@ export interface LockRequest {
 /** Throws INVALID_ARGUMENT. Lease limits vary by kind of client, so the client checks those. */
 export function toLockRequest(name: string, options: HoldOptions, host: RecipeHost): LockRequest {
   const { ttlMs = host.ttlMs, owner = processName(), maxAppLagMs, maxHoldMs = Number.POSITIVE_INFINITY } = options;
-  requireNonEmptyString(name, "name");
-  requireNonEmptyString(owner, "owner");
+  checkNonEmptyString(name, "name");
+  checkNonEmptyString(owner, "owner");
   if (owner.startsWith("\0")) throw invalidArgument("owner", "must not start with a NUL character, which marks a lock's mode");
   checkNumber(ttlMs, "ttlMs", { min: 1 });
   checkNumber(maxAppLagMs, "maxAppLagMs", { min: 1, integer: false });
@@ -65,23 +64,11 @@ export function toGeneralLockRequest(name: string | readonly string[], options: 
 function toMultiLockRequest(list: readonly string[], options: HoldOptions, host: RecipeHost): LockRequest {
   if (list.length === 0 || list.length > LOCK_NAMES_MAX)
     throw invalidArgument("name", `must list 1 to ${LOCK_NAMES_MAX} names, got ${list.length}`);
-  for (const name of list) requireNonEmptyString(name, "name");
+  for (const name of list) checkNonEmptyString(name, "name");
   const names = [...new Set(list)];
   return { ...toLockRequest(names.join(", "), options, host), names };
 }
 
 export function describeRequest({ resource, name }: LockRequest): string {
   return resource === "permit" ? `a permit of semaphore ${name}` : `${resource} ${name}`;
-}
-
-/** Requires a non-empty string. */
-export function requireNonEmptyString(text: unknown, argument: string): void {
-  if (typeof text !== "string" || text === "")
-    throw invalidArgument(argument, `must be a non-empty string, got ${describeValue(text)}`);
-}
-
-export function checkCallback(callback: unknown, argument: string): void {
-  if (typeof callback === "function") return;
-  const advice = argument.startsWith("on") ? "" : "; pass it last, after any options";
-  throw invalidArgument(argument, `must be a function, got ${describeValue(callback)}${advice}`);
 }

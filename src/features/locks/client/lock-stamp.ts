@@ -1,5 +1,5 @@
 /** The value of a holder's stamp (core/recipe-keys.ts): the kind of lock, and when it was acquired. */
-import type { LockKind } from "../../../client/inspection.ts";
+import type { LockKind } from "../api.ts";
 
 export interface LockStamp {
   readonly kind: LockKind;

@@ -1,15 +1,15 @@
 /** How long one client's callers wait for locks and hold them. Names are not recorded, because there may be any number. */
+import { metricsOf, type RecipeHost } from "../../../client/scope/scope.ts";
 import { LatencyHistogram } from "../../../core/latency-histogram.ts";
-import type { LockKind } from "../../../client/inspection.ts";
+import type { LockKind } from "../api.ts";
 
 type Times = Readonly<Record<"wait" | "hold", LatencyHistogram>>;
 
-export class LockTimes {
-  readonly byKind: Map<LockKind, Times> = new Map();
+export const createLockTimes = (): Map<LockKind, Times> => new Map();
 
-  of(kind: LockKind): Times {
-    let times = this.byKind.get(kind);
-    if (times === undefined) this.byKind.set(kind, (times = { wait: new LatencyHistogram(), hold: new LatencyHistogram() }));
-    return times;
-  }
+/** Returns undefined if the client has no metrics. */
+export function lockTimesOf(host: RecipeHost, kind: LockKind): Times | undefined {
+  const byKind = metricsOf(host, createLockTimes);
+  if (byKind?.has(kind) === false) byKind.set(kind, { wait: new LatencyHistogram(), hold: new LatencyHistogram() });
+  return byKind?.get(kind);
 }

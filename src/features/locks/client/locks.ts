@@ -1,5 +1,5 @@
 /** Implements lock(), tryLock() and withLock(). See the Recipes interface. */
-import { checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
+import { checkOptions, checkSignal, checkTimeout, checkCallback } from "../../../client/validation.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Lock, LockOptions } from "../api.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
@@ -8,7 +8,7 @@ import { usageSourcesOf, type UsageSample } from "../../../client/scope/usage.ts
 import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
-import { checkCallback, HOLD_OPTIONS, toGeneralLockRequest, type LockRequest } from "./lock-request.ts";
+import { HOLD_OPTIONS, toGeneralLockRequest, type LockRequest } from "./lock-request.ts";
 import { inSpan } from "../../../host/tracing.ts";
 
 /**

@@ -1,6 +1,5 @@
 /** Puts a candidate's keys into the queues of its lock, and learns in the same round trip whether it must wait. */
 import { EngineError } from "../../../errors.ts";
-import type { Primitives } from "../../../client/client.ts";
 import type { Placement } from "../../../client/internal-calls.ts";
 import type { LeaseId } from "../../../client/kv.ts";
 import { ObservedLease } from "../../../client/scope/lease-pool.ts";
@@ -11,6 +10,7 @@ import { Candidate } from "./candidate.ts";
 import { formatCandidateKey } from "./lock-keys.ts";
 import type { LockRequest } from "./lock-request.ts";
 import { allSharedComparisons } from "./lock-values.ts";
+import type { Primitives } from "../../../client/primitives.ts";
 
 /** Puts a key with an idle lease. If the put fails, the lease is revoked. */
 export function enqueueWithLease(scope: Scope, request: LockRequest, idle: ObservedLease, timeoutMs: number): Promise<Candidate> {

@@ -1,10 +1,10 @@
 /** A semaphore is a lock queue in which each of the oldest `permits` candidates holds a permit. See the Semaphore interface. */
 import { invalidArgument } from "../../../errors.ts";
-import { checkNumber, checkOptions, optionsOrCallback } from "../../../client/validation.ts";
+import { checkNumber, checkOptions, optionsOrCallback, checkNonEmptyString } from "../../../client/validation.ts";
 import type { Lock, PermitOptions, Semaphore, SemaphoreOptions } from "../api.ts";
 import { withOptions, type CallbackLast } from "../../../client/scope/callback-last.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
-import { requireNonEmptyString, toLockRequest, type LockRequest } from "./lock-request.ts";
+import { toLockRequest, type LockRequest } from "./lock-request.ts";
 import { formatPermitValue } from "./lock-values.ts";
 import { ACQUIRE_OPTIONS, acquireLock, tryLock, withLock } from "./locks.ts";
 
@@ -26,7 +26,7 @@ export class NamedSemaphore implements Semaphore {
   readonly #target: Target;
 
   constructor(scope: Scope, name: string, options: SemaphoreOptions | undefined) {
-    requireNonEmptyString(name, "name");
+    checkNonEmptyString(name, "name");
     checkOptions(options, KNOWN_OPTIONS, "options");
     if (options?.permits === undefined) throw invalidArgument("permits", "is required, as in { permits: 3 }");
     checkNumber(options.permits, "permits", { min: 1, max: SEMAPHORE_PERMITS_MAX });

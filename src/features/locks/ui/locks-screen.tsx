@@ -1,6 +1,5 @@
 /** Locks, elections and semaphores, with their holders and waiters. */
 import { describeStoredError } from "../../../client/stored-error.ts";
-import type { LockHolder, LockInfo } from "../../../client/inspection.ts";
 import { Dialog, DialogButton, SearchBox } from "../../../dashboard/ui/components/controls.tsx";
 import { Badge, Card, Empty, Footnote, Header, Loaded, RelativeTime, Table } from "../../../dashboard/ui/components/layout.tsx";
 import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
@@ -10,6 +9,7 @@ import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { route } from "../../../dashboard/ui/state/route.ts";
 import { coversKey, useSession } from "../../../dashboard/ui/state/session.ts";
+import type { LockHolder, LockInfo } from "../api.ts";
 
 const ownerOf = ({ owner, lease }: { owner: string; lease: string }) => owner || `lease ${lease}`;
 

@@ -4,7 +4,6 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { dateOf, withUnrefTimers } from "../../../host/clock.ts";
 import { inSpan } from "../../../host/tracing.ts";
 import type { Lease } from "../../../client/lease.ts";
-import type { Claim, RunOutcome, Settlement, SettlementResult } from "./queue-calls.ts";
 import type { QueueHandler, QueueJobContext, WorkerStats } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
@@ -17,6 +16,9 @@ import { JOB_DELAY_RANGE, type QueueContext } from "./queue-options.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
+import { toValueIssues } from "../../../client/schema.ts";
+import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
+import type { RunOutcome, Settlement } from "../commands/queue-command.ts";
 
 /** The delays before a job that a worker's schema has rejected is offered again. */
 const QUEUE_DEFERRAL_BACKOFF = { delayMs: 1_000, factor: 2, maxDelayMs: 60_000, jitter: 0.25 };
@@ -141,7 +143,7 @@ export class Attempt {
 
   async #readInput(): Promise<RunInput> {
     const { queue } = this.#worker;
-    const found = await this.#retry(() => queue.calls.getJob(queue, this.claim.id));
+    const found = await this.#retry(() => queue.calls.getJob(this.claim.id));
     if (found?.record.tiebreak === this.claim.token) return { payload: found.payload, progress: found.record.progress };
     throw records.stallError(this.id, "its claim ended before it started", this.claim.token);
   }
@@ -156,7 +158,7 @@ export class Attempt {
       let validation = queue.schema?.["~standard"].validate(decoded.value);
       if (validation !== undefined && "then" in validation) validation = await validation;
       if (validation?.issues !== undefined)
-        return { kind: "mismatch", error: invalidValue(queue.prefix + id, records.issuesOf(validation)) };
+        return { kind: "mismatch", error: invalidValue(queue.prefix + id, toValueIssues(validation.issues)) };
       queue.scope.host.heartbeat();
       this.#throwIfLost();
       const { priority, addedAt, attemptsMade, maxAttempts } = claim;
@@ -214,7 +216,7 @@ export class Attempt {
     const settlements = [this.#toSettlement("complete", 0, result, records.NO_BYTES)];
     const exchange = { lease: this.#session.lease.id, serial: 0, settlements, maxJobs: 0, maxBytes: 0, wantsSuspect: false };
     const { compare, success } = this.#staged;
-    const txn = { compare, success: [queue.calls.toOp(queue, this.id, { kind: "exchange", ...exchange }), ...success] };
+    const txn = { compare, success: [queue.calls.toOp(this.id, { kind: "exchange", ...exchange }), ...success] };
     try {
       if ((await this.#retry(() => queue.scope.client.txn(txn))).succeeded) return this.#worker.count("completed");
       const message = "a comparison passed to stage() did not hold when the job completed";
@@ -297,8 +299,7 @@ export class Attempt {
     const { id, token } = this.claim;
     this.#throwIfLost();
     try {
-      if (await this.#retry(() => queue.calls.run(queue, { kind: "progress", lease: this.#session.lease.id, id, token, value })))
-        return;
+      if (await this.#retry(() => queue.calls.run({ kind: "progress", lease: this.#session.lease.id, id, token, value }))) return;
       this.#worker.warn("dropped its progress, because the queue is out of space", { jobId: this.id });
     } catch (error) {
       const reason = EngineError.is(error, "REJECTED") ? error.details.reason : undefined;

@@ -5,7 +5,6 @@
 import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { processName } from "../../../host/node-process.ts";
-import { CLAIM_FIXED_BYTES, type Claim, type ExchangeResult, type Settlement, type SettlementResult } from "./queue-calls.ts";
 import type { WorkerStats } from "../api.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
 import { encodeValue } from "./job-records.ts";
@@ -19,6 +18,8 @@ import {
   QUEUE_WAIT_MS,
   WORKER_OWNER_LENGTH_MAX,
 } from "../limits.ts";
+import { CLAIM_FIXED_BYTES, type Claim, type ExchangeResult, type SettlementResult } from "../commands/exchange-result.ts";
+import type { Settlement } from "../commands/queue-command.ts";
 
 /** From this concurrency on, a worker pipelines its exchanges. Smaller batches would gain less than their extra syncs cost. */
 export const QUEUE_PIPELINE_CONCURRENCY_MIN = 32;
@@ -141,7 +142,7 @@ export class Dispatcher {
     const undo = waiting.cancelWith(stopping);
     const query = { kind: "claimable", lease, capacity, wantsSuspect: !this.isolation.hasSuspects } as const;
     try {
-      if (await queue.calls.waitForJobs(queue, query, { waitMs: QUEUE_WAIT_MS, signal: waiting.signal })) this.#isWoken = true;
+      if (await queue.calls.waitForJobs(query, { waitMs: QUEUE_WAIT_MS, signal: waiting.signal })) this.#isWoken = true;
       this.#host.notify();
     } catch (error) {
       if (!waiting.isCancelled()) throw error;
@@ -157,7 +158,7 @@ export class Dispatcher {
     const info = encodeValue({ owner: processName().slice(0, WORKER_OWNER_LENGTH_MAX), concurrency });
     const registration = { lease, serial: ++this.#serial, lastToken: this.#lastToken, isClosing, info };
     try {
-      await queue.calls.run(queue, { kind: "register", settings: queue.unsavedSettings, ...registration });
+      await queue.calls.run({ kind: "register", settings: queue.unsavedSettings, ...registration });
     } catch (error) {
       this.#abandonIfExpired(error);
       throw error;
@@ -184,7 +185,7 @@ export class Dispatcher {
     this.#claiming += maxJobs;
     this.#isWoken &&= maxJobs === 0;
     try {
-      const sent = queue.calls.exchange(queue, { lease, serial: ++this.#serial, settlements, maxJobs, maxBytes, wantsSuspect });
+      const sent = queue.calls.exchange({ lease, serial: ++this.#serial, settlements, maxJobs, maxBytes, wantsSuspect });
       if (isOvertaking) await Promise.allSettled([sent, previous]);
       const result = await sent;
       for (const [at, { resolve }] of pending.entries()) resolve(result.settled[at]!);

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { DocumentSchema } from "../../collections/api.ts";
 import type { Queue } from "../api.ts";
 import { EngineError } from "../../../errors.ts";
 import { numberedJobs, openCluster, until, untilAborted, untilCount, workerLeases } from "../test/queue-fixture.ts";
+import type { DocumentSchema } from "../../../client/schema.ts";
 
 const NUMBER: DocumentSchema<number> = {
   "~standard": {

@@ -6,7 +6,6 @@ import { inSpan } from "../../../host/tracing.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
 import type { CallOptions } from "../../../client/kv.ts";
-import { packScheduleDefinition, type QueueCommand, type QueueListingItems } from "./queue-calls.ts";
 import type {
   AddOptions,
   BulkOptions,
@@ -26,18 +25,16 @@ import type {
   QueueWorker,
   WorkOptions,
 } from "../api.ts";
-import type { Recurrence } from "../../tasks/api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
-import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkName } from "../../../client/validation.ts";
 import { withOptions, type CallbackLast } from "../../../client/scope/callback-last.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/scope/recurrence.ts";
+import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
 import { encodeValue, toJobInfo } from "./job-records.ts";
 import { changeAll, JOB_STATES, listJobPage, listsOf, toJobId } from "./job-store.ts";
 import { waitForResult, watchJob } from "./job-waits.ts";
 import { Producer } from "./producer.ts";
 import {
-  checkName,
   checkRateLimit,
   createQueueContext,
   fromStoredSettings,
@@ -50,7 +47,10 @@ import { readQueuePage, toGroupInfo, toJobScheduleInfo, toWorkerInfo } from "./q
 import { startSendSpan } from "./queue-spans.ts";
 import { Worker } from "./worker.ts";
 import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../limits.ts";
-import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
+import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
+import type { Recurrence } from "../../../client/recurrence.ts";
+import { packScheduleDefinition, type QueueCommand } from "../commands/queue-command.ts";
+import type { QueueListingItems } from "../state/queue-listings.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
 const KNOWN_REMOVE: ReadonlySet<string> = new Set(["state", ...CALL_OPTIONS]);
@@ -94,7 +94,7 @@ export class JobQueue implements Queue {
   }
 
   async get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {
-    const found = await this.#queue.calls.getJob(this.#queue, toJobId(id), checkCall(options));
+    const found = await this.#queue.calls.getJob(toJobId(id), checkCall(options));
     return found && toJobInfo(found);
   }
 
@@ -107,7 +107,7 @@ export class JobQueue implements Queue {
   }
 
   async counts(options?: CallOptions): Promise<QueueCounts> {
-    return await this.#queue.calls.counts(this.#queue, checkCall(options));
+    return await this.#queue.calls.counts(checkCall(options));
   }
 
   list(options: ListJobsOptions = {}): Promise<JobPage> {
@@ -161,7 +161,7 @@ export class JobQueue implements Queue {
   }
 
   async getSettings(options?: CallOptions): Promise<QueueSettings> {
-    return fromStoredSettings(await this.#queue.calls.settings(this.#queue, checkCall(options)));
+    return fromStoredSettings(await this.#queue.calls.settings(checkCall(options)));
   }
 
   async delete(options?: CallOptions): Promise<void> {
@@ -175,7 +175,7 @@ export class JobQueue implements Queue {
   }
 
   async getActivity(options?: CallOptions): Promise<QueueActivity> {
-    return await this.#queue.calls.activity(this.#queue, checkCall(options));
+    return await this.#queue.calls.activity(checkCall(options));
   }
 
   async configureGroup(group: string, settings: GroupSettings, options?: CallOptions): Promise<void> {
@@ -207,7 +207,7 @@ export class JobQueue implements Queue {
   }
 
   async upsertSchedule(name: string, when: Recurrence, data: unknown, options: JobScheduleOptions = {}): Promise<boolean> {
-    checkName(name, "name", QUEUE_NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length);
+    checkName(name, "name", NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length);
     checkOptions(options, KNOWN_SCHEDULE, "options");
     const { timeZone, ifMissed, misfireGraceMs, ifOverlapping, signal, timeoutMs, ...policy } = options;
     const recurrence = parseRecurrence(when, { timeZone, ifMissed, misfireGraceMs, ifOverlapping });
@@ -240,7 +240,7 @@ export class JobQueue implements Queue {
 
   async #findSchedule(name: string, options: CallOptions): Promise<QueueListingItems["schedules"] | undefined> {
     const from = mapKey(toName(name, "name"));
-    const { items } = await this.#queue.calls.list(this.#queue, { kind: "schedules", from, limit: 1 }, options);
+    const { items } = await this.#queue.calls.list({ kind: "schedules", from, limit: 1 }, options);
     return items.find((item) => item.name === from);
   }
 
@@ -257,7 +257,7 @@ export class JobQueue implements Queue {
   }
 
   #run(command: QueueCommand, options: CallOptions | undefined): Promise<boolean> {
-    return this.#queue.calls.run(this.#queue, command, checkCall(options));
+    return this.#queue.calls.run(command, checkCall(options));
   }
 }
 

@@ -2,17 +2,18 @@
  * The parts of a job that only clients interpret: its options, payload, result and errors, all JSON. Whoever may write
  * to a queue can store anything, so parsing never throws.
  */
-import { EngineError, type ValueIssue } from "../../../errors.ts";
+import { EngineError } from "../../../errors.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { withJitter } from "../../../host/backoff.ts";
 import { dateOf } from "../../../host/clock.ts";
 import type { Random } from "../../../host/random.ts";
 import { decodeJson, decodeText } from "../../../host/text.ts";
-import type { SchemaResult } from "../../collections/api.ts";
-import { CANCELING, decodeErrors, listOf, STATES_OF_LISTS, type FoundJob } from "./queue-calls.ts";
+import { STATES_OF_LISTS } from "./queue-calls.ts";
 import type { Backoff, JobError, JobInfo, JobPolicy } from "../api.ts";
 import { parseStoredError, stackOf, toStoredError } from "../../../client/supervision/error-serializer.ts";
 import { checkPolicy, KEY_GROUP_SEPARATOR } from "./queue-options.ts";
+import type { FoundJob } from "../state/queue-lookups.ts";
+import { CANCELING, decodeErrors, listOf } from "../state/queue-records.ts";
 
 /** The jitter keeps jobs that failed together from being retried together. */
 const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_600_000, jitter: 0.25 };
@@ -139,13 +140,6 @@ export function retryDelayMs(failures: number, random: Random, backoff: Backoff 
   const { maxDelayMs = Math.max(delayMs, defaults.maxDelayMs) } = backoff;
   if (delayMs === 0) return 0;
   return Math.ceil(withJitter(Math.min(maxDelayMs, delayMs * factor ** (failures - 1)), random, 1 - jitter, 1));
-}
-
-export function issuesOf({ issues = [] }: SchemaResult): ValueIssue[] {
-  return Array.from(issues, ({ message, path = [] }) => ({
-    message,
-    path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)),
-  }));
 }
 
 /**

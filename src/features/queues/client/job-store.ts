@@ -2,13 +2,15 @@
 import { EngineError } from "../../../errors.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import { invalidCursor } from "../../../client/cursor.ts";
-import { listOf, STATES_OF_LISTS, type JobPosition, type QueueCommand } from "./queue-calls.ts";
+import { STATES_OF_LISTS } from "./queue-calls.ts";
 import type { BulkOptions, JobInfo, JobPage, JobState, ListJobsOptions } from "../api.ts";
-import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
-import { checkCallback } from "../../locks/client/lock-request.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkCallback, checkName } from "../../../client/validation.ts";
 import { toJobInfo } from "./job-records.ts";
-import { checkName, type QueueContext } from "./queue-options.ts";
+import type { QueueContext } from "./queue-options.ts";
 import { JOB_PAGE_JOBS_MAX, QUEUE_LIST_JOBS_DEFAULT } from "../limits.ts";
+import type { QueueCommand } from "../commands/queue-command.ts";
+import type { JobPosition } from "../state/queue-lookups.ts";
+import { listOf } from "../state/queue-records.ts";
 
 export const JOB_STATES: readonly JobState[] = [...new Set(STATES_OF_LISTS)];
 
@@ -33,7 +35,7 @@ export async function listJobPage(queue: QueueContext, options: ListJobsOptions)
   );
   const after = cursor === undefined ? undefined : parseCursor(cursor, all);
   const lists = after === undefined ? all : all.slice(all.indexOf(after[0]));
-  const { jobs, hasMore } = await queue.calls.listJobs(queue, { lists, after, limit, isReversed }, call);
+  const { jobs, hasMore } = await queue.calls.listJobs({ lists, after, limit, isReversed }, call);
   const last = hasMore ? jobs.at(-1)?.record : undefined;
   return { jobs: jobs.map(toJobInfo), cursor: last && `jobs.${listOf(last)}.${last.rank}.${last.tiebreak}` };
 }
@@ -59,7 +61,7 @@ export async function changeAll(
   if (where !== undefined) checkCallback(where, "where");
   const call = { signal, timeoutMs };
   const change = (job: JobInfo): Promise<boolean> =>
-    queue.calls.run(queue, toCommand(toBytes(job.id, "id")), call).catch((error: unknown) => {
+    queue.calls.run(toCommand(toBytes(job.id, "id")), call).catch((error: unknown) => {
       // Each entry admits its first commands, so this makes progress.
       if (EngineError.is(error, "OVERLOADED") && error.details.limit === "entryBytes") return change(job);
       if (EngineError.is(error, "REJECTED") && error.details.reason === "superseded") return false;
@@ -67,7 +69,7 @@ export async function changeAll(
     });
   let changed = 0;
   let cursor: string | undefined;
-  for (let remaining = (await queue.calls.counts(queue, call))[state]; remaining > 0;) {
+  for (let remaining = (await queue.calls.counts(call))[state]; remaining > 0;) {
     const page = await listJobPage(queue, { ...call, state, cursor, limit: Math.min(remaining, JOB_PAGE_JOBS_MAX) });
     const selected: JobInfo[] = [];
     for (const job of page.jobs) if (where === undefined || (await where(job))) selected.push(job);

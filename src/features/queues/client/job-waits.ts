@@ -2,7 +2,6 @@
 import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import type { CallOptions } from "../../../client/kv.ts";
-import { CANCELING, listOf, type FoundJob } from "./queue-calls.ts";
 import type { JobInfo } from "../api.ts";
 import { describeStoredError } from "../../../client/stored-error.ts";
 import { CALL_OPTIONS, checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
@@ -12,6 +11,8 @@ import { toJobId } from "./job-store.ts";
 import type { QueueContext } from "./queue-options.ts";
 import { QUEUE_WAIT_MS } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
+import type { FoundJob } from "../state/queue-lookups.ts";
+import { CANCELING, listOf } from "../state/queue-records.ts";
 
 export async function waitForResult(queue: QueueContext, id: string, options: CallOptions): Promise<unknown> {
   checkOptions(options, CALL_OPTIONS, "options");
@@ -127,7 +128,7 @@ class JobWait {
     const queue = this.#queue;
     for (;;) {
       try {
-        const found = await queue.calls.getJob(queue, this.#idBytes, { waitMs, signal: this.ended.signal }, version);
+        const found = await queue.calls.getJob(this.#idBytes, { waitMs, signal: this.ended.signal }, version);
         if (found !== undefined) return found;
         break;
       } catch (error) {

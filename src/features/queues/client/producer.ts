@@ -4,14 +4,14 @@ import { randomId } from "../../../host/random.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { CALL_OPTIONS, checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
-import type { SchemaResult } from "../../collections/api.ts";
-import type { JobTemplate, NewJob, QueueCommand } from "./queue-calls.ts";
 import type { AddOptions, JobPolicy } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
-import { decodeValue, encodeOptions, encodeValue, issuesOf, NO_BYTES, type JobOptions } from "./job-records.ts";
+import { decodeValue, encodeOptions, encodeValue, NO_BYTES, type JobOptions } from "./job-records.ts";
 import { checkAddOptions, checkNotNamed, KNOWN_ADD, toKeyArguments, type QueueContext } from "./queue-options.ts";
 import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
+import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
+import type { JobTemplate, AddCommand } from "../commands/queue-command.ts";
 
 /** Default number of attempts, enough to outlast a brief failure of a dependency. */
 const QUEUE_ATTEMPTS_DEFAULT = 3;
@@ -32,7 +32,7 @@ const sequences = new WeakMap<RecipeHost, IdSequence>();
 
 interface PreparedJob {
   readonly id: string;
-  readonly command: QueueCommand & NewJob;
+  readonly command: AddCommand;
   /** Set if the schema is asynchronous. Rejects with INVALID_VALUE. */
   readonly validation: Promise<void> | undefined;
 }
@@ -96,7 +96,7 @@ export class Producer {
   addOp(data: unknown, options: AddOptions): JobOp {
     const { id, command, validation } = this.#prepare(data, options);
     if (validation !== undefined) throw invalidArgument("schema", "must be synchronous for addOp(); use add() instead");
-    return this.#queue.calls.toOp(this.#queue, id, command);
+    return this.#queue.calls.toOp(id, command);
   }
 
   /** Validates the job of a schedule. It has no trace context, which would make every upsert differ. */
@@ -113,7 +113,7 @@ export class Producer {
 
   #send({ id, command }: PreparedJob, options: CallOptions): Promise<AddResult> {
     const queue = this.#queue;
-    const added = queue.calls.add(queue, id, command, options);
+    const added = queue.calls.add(id, command, options);
     if (command.settings === undefined) return added;
     return added.then((result) => {
       queue.unsavedSettings = undefined;
@@ -155,7 +155,7 @@ export class Producer {
     const { schema, prefix } = this.#queue;
     if (schema === undefined) return undefined;
     const check = (result: SchemaResult): void => {
-      if (result.issues !== undefined) throw invalidValue(prefix + id, issuesOf(result));
+      if (result.issues !== undefined) throw invalidValue(prefix + id, toValueIssues(result.issues));
     };
     const result = schema["~standard"].validate(decodeValue(payload)!.value);
     if (!("then" in result)) {

@@ -1,29 +1,25 @@
-/** The commands and lookups that the queue recipe is built on. Not part of the public API. */
-import type { ExchangeResult } from "../commands/exchange-result.ts";
-import type { Exchange, QueueCommand } from "../commands/queue-command.ts";
-import type { FoundJob, FoundJobs, QueueLookup, WorkerState } from "../state/queue-lookups.ts";
-import type { QueueListing, QueueListingItems } from "../state/queue-listings.ts";
-import type { JobCounts } from "../../../core/listings.ts";
-import type { StoredSettings } from "../commands/queue-settings.ts";
-import { dateOf } from "../../../host/clock.ts";
-import type { CallOptions } from "../../../client/kv.ts";
-import type { JobState, QueueActivity, QueueCounts } from "../api.ts";
+/** Sends the commands and lookups of one queue. Lookups are linearizable. */
+import { mapKey } from "../../../core/bytes.ts";
+import type { CallOptions } from "../../../client/common-types.ts";
+import { malformedLookupError, type InternalCalls, type LookupOptions } from "../../../client/internal-calls.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
-
-export { CLAIM_FIXED_BYTES, type Claim, type ExchangeResult, type SettlementResult } from "../commands/exchange-result.ts";
-export {
-  KEY_MODES,
-  packScheduleDefinition,
-  type JobTemplate,
-  type NewJob,
-  type QueueCommand,
-  type RunOutcome,
-  type Settlement,
-} from "../commands/queue-command.ts";
-export type { FoundJob, JobPosition } from "../state/queue-lookups.ts";
-export type { QueueListingItems } from "../state/queue-listings.ts";
-export { CANCELING, decodeErrors, listOf } from "../state/queue-records.ts";
-export { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
+import { EngineError } from "../../../errors.ts";
+import type { JobState, QueueCounts, QueueActivity } from "../api.ts";
+import type { ExchangeResult } from "../commands/exchange-result.ts";
+import type { QueueCommand, AddCommand, Exchange, QueueResults } from "../commands/queue-command.ts";
+import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import type { StoredSettings } from "../commands/queue-settings.ts";
+import type { QueueListingItems, QueueListing } from "../state/queue-listings.ts";
+import {
+  decodeFoundJobs,
+  type JobCounts,
+  type FoundJob,
+  type QueueLookup,
+  type FoundJobs,
+  type WorkerState,
+} from "../state/queue-lookups.ts";
+import { dateOf } from "../../../host/clock.ts";
+import { decodeText, decodeJson } from "../../../host/text.ts";
 
 /** The state of the jobs in each of a queue's lists (features/queues/state/queue-records.ts). */
 export const STATES_OF_LISTS: readonly JobState[] = [
@@ -43,55 +39,98 @@ export function toQueueCounts({ waitingSince, ...counts }: JobCounts): QueueCoun
   return waitingSince === undefined ? counts : { ...counts, oldestWaitingAt: dateOf(waitingSince) };
 }
 
-/** A queue, and its prefix in the whole store. */
-export interface QueueAddress {
-  readonly name: string;
-  readonly key: Uint8Array;
-}
+export class QueueCalls {
+  readonly #calls: InternalCalls;
+  /** The queue's prefix in the whole store. */
+  readonly #key: Uint8Array;
 
-/** A long poll. It times out `waitMs` later than other calls. */
-export interface LongPollOptions {
-  readonly waitMs: number;
-  readonly signal: AbortSignal;
-}
+  constructor(calls: InternalCalls, key: Uint8Array) {
+    this.#calls = calls;
+    this.#key = key;
+  }
 
-/** Lookups are linearizable. */
-export interface QueueCalls {
   /** Resolves with whether the command had an effect. */
-  run(queue: QueueAddress, command: QueueCommand, options?: CallOptions): Promise<boolean>;
-  add(queue: QueueAddress, id: string, command: QueueCommand, options?: CallOptions): Promise<AddResult>;
+  run(command: QueueCommand, options?: CallOptions): Promise<boolean> {
+    return this.#send(command, options, (result) => result === true);
+  }
+
+  add(id: string, command: AddCommand, options?: CallOptions): Promise<AddResult> {
+    return this.#send(command, options, (other) =>
+      other === true ? { id, added: true } : { id: decodeText(other) || id, added: false },
+    );
+  }
+
   /** Rejects with `mayHaveApplied` if the result is lost. */
-  exchange(queue: QueueAddress, exchange: Exchange): Promise<ExchangeResult>;
+  exchange({ lease, serial, settlements, maxJobs, maxBytes, wantsSuspect }: Exchange): Promise<ExchangeResult> {
+    return this.#send({ kind: "exchange", lease, serial, settlements, maxJobs, maxBytes, wantsSuspect }, undefined, (result) => {
+      if (result?.settled.length === settlements.length) return result;
+      const details = { limit: "responseBytes", max: maxBytes, retryAfterMs: 0 };
+      throw new EngineError("OVERLOADED", "the claimed jobs could not be returned", details, { mayHaveApplied: true });
+    });
+  }
+
   /** Returns an operation for a transaction, whose result says whether the command had an effect. */
-  toOp(queue: QueueAddress, id: string, command: QueueCommand): JobOp;
-  counts(queue: QueueAddress, options?: CallOptions): Promise<QueueCounts>;
-  settings(queue: QueueAddress, options?: CallOptions): Promise<StoredSettings>;
-  getJob(
-    queue: QueueAddress,
-    id: Uint8Array,
-    options?: CallOptions | LongPollOptions,
-    version?: number,
-  ): Promise<FoundJob | undefined>;
-  listJobs(
-    queue: QueueAddress,
-    query: Omit<QueueLookup & { readonly kind: "jobs" }, "kind">,
-    options: CallOptions,
-  ): Promise<FoundJobs>;
+  toOp(id: string, command: QueueCommand): JobOp {
+    return { id, job: { key: this.#key, command: QUEUE_FAMILY.pack(command).slice() } };
+  }
+
+  async counts(options?: CallOptions): Promise<QueueCounts> {
+    return toQueueCounts(await this.#lookUpJson({ kind: "counts" }, options));
+  }
+
+  async settings(options?: CallOptions): Promise<StoredSettings> {
+    const stored = await this.#lookUpJson<object>({ kind: "settings" }, options);
+    const settings = Object.entries(stored).map(([name, value]: [string, unknown]) => [name, value ?? Number.POSITIVE_INFINITY]);
+    return Object.fromEntries(settings) as StoredSettings;
+  }
+
+  async getJob(id: Uint8Array, options?: LookupOptions, version?: number): Promise<FoundJob | undefined> {
+    const result = await this.#calls.lookUp(this.#key, { kind: "job", id: mapKey(id), version }, options);
+    return (decodeFoundJobs(result) ?? malformedLookupError()).jobs[0];
+  }
+
+  async listJobs(query: Omit<QueueLookup & { readonly kind: "jobs" }, "kind">, options: CallOptions): Promise<FoundJobs> {
+    return decodeFoundJobs(await this.#calls.lookUp(this.#key, { kind: "jobs", ...query }, options)) ?? malformedLookupError();
+  }
+
   list<Kind extends keyof QueueListingItems>(
-    queue: QueueAddress,
     query: { readonly kind: Kind; readonly from: string; readonly limit: number },
     options: CallOptions,
-  ): Promise<QueueListing<Kind>>;
-  activity(queue: QueueAddress, options?: CallOptions): Promise<QueueActivity>;
+  ): Promise<QueueListing<Kind>> {
+    return this.#lookUpJson(query, options);
+  }
+
+  async activity(options?: CallOptions): Promise<QueueActivity> {
+    const { intervalMs, intervals } = await this.#lookUpJson<QueueActivity>({ kind: "activity" }, options);
+    return { intervalMs, intervals: intervals.map((each) => ({ ...each, startedAt: dateOf(Number(each.startedAt)) })) };
+  }
+
   /** Resolves with whether the worker should claim. */
-  waitForJobs(
-    queue: QueueAddress,
-    query: QueueLookup & { readonly kind: "claimable" },
-    options: LongPollOptions,
-  ): Promise<boolean>;
-  waitForWorker(
-    queue: QueueAddress,
-    query: QueueLookup & { readonly kind: "worker" },
-    options: CallOptions | LongPollOptions,
-  ): Promise<WorkerState>;
+  async waitForJobs(query: QueueLookup & { readonly kind: "claimable" }, options: LookupOptions): Promise<boolean> {
+    return (await this.#lookUpJson<unknown[]>(query, options))[0] === true;
+  }
+
+  waitForWorker(query: QueueLookup & { readonly kind: "worker" }, options: LookupOptions): Promise<WorkerState> {
+    return this.#lookUpJson(query, options);
+  }
+
+  async #lookUpJson<T>(query: QueueLookup, options: LookupOptions | undefined): Promise<T> {
+    return (decodeJson(await this.#calls.lookUp(this.#key, query, options)) as T | undefined) ?? malformedLookupError();
+  }
+
+  #send<Kind extends QueueCommand["kind"], T>(
+    command: QueueCommand & { readonly kind: Kind },
+    options: CallOptions | undefined,
+    read: (result: QueueResults[Kind]) => T,
+  ): Promise<T> {
+    try {
+      const result = this.#calls.run(QUEUE_FAMILY, this.#key, command, options, read);
+      const { calls } = this.#calls.context;
+      if ("settlements" in command) calls.onCostlyWork(command.settlements.length);
+      else if (command.kind === "add") calls.onCostlyWork(1);
+      return result;
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
 }

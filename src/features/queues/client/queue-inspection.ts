@@ -1,19 +1,25 @@
 /** Implements inspect.queues(). */
-import type { Inspection, QueueInfo } from "../../../client/inspection.ts";
+import type { InspectionPage } from "../../../client/inspection.ts";
+import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
+import type { QueueInfo } from "../api.ts";
 import { toQueueCounts } from "./queue-calls.ts";
 import { QUEUES_PREFIX } from "./queue-options.ts";
-import { cursorOf, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
+import type { JobCounts } from "../state/queue-lookups.ts";
 
-export async function readQueues(lister: Lister, { prefix, from, limit, read }: ListRequest): ReturnType<Inspection["queues"]> {
-  const page = await lister.list(lister.spanOf(prefix), { kind: "queues", from, limit }, read);
-  const queues = page.items.flatMap((item): QueueInfo[] => {
-    const path = lister.decodeName(item.prefix) ?? "";
-    const at = path.lastIndexOf(QUEUES_PREFIX, path.length - QUEUES_PREFIX.length - 1);
-    const name = path.slice(at + QUEUES_PREFIX.length, -1);
-    // Only a client that does not use queue() can have created a queue with any other prefix.
-    return at < 0 || !/^[^/]+$/.test(name)
-      ? []
-      : [{ name, prefix: path, namespace: path.slice(0, at), ...toQueueCounts(item.counts) }];
-  });
-  return { queues, cursor: cursorOf("queues", page.next), isIncomplete: false };
+export async function readQueues(
+  lister: Lister,
+  request: ListRequest,
+): Promise<InspectionPage & { readonly queues: QueueInfo[] }> {
+  // A queue's name has no slash, but its namespace may be below another queue's prefix.
+  const findMarker = (path: string): number => path.lastIndexOf(QUEUES_PREFIX, path.length - QUEUES_PREFIX.length - 1);
+  const { items, cursor } = await lister.listPrefixes<{ counts: JobCounts }>("queues", QUEUES_PREFIX, request, findMarker);
+  const queues = items
+    .filter(({ name }) => !name.includes("/"))
+    .map(({ name, namespace, counts }) => ({
+      name,
+      prefix: `${namespace}${QUEUES_PREFIX}${name}/`,
+      namespace,
+      ...toQueueCounts(counts),
+    }));
+  return { queues, cursor, isIncomplete: false };
 }

@@ -1,14 +1,22 @@
 /** Validates the options of queues, jobs and workers, and applies defaults. All functions throw INVALID_ARGUMENT. */
 import { invalidArgument } from "../../../errors.ts";
-import { OWNER_KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
-import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions, describeValue } from "../../../client/validation.ts";
-import type { DocumentSchema } from "../../collections/api.ts";
-import { DEFAULT_SETTINGS, KEY_MODES, type QueueAddress, type QueueCalls, type StoredSettings } from "./queue-calls.ts";
+import {
+  CALL_OPTIONS,
+  checkLeaseTiming,
+  checkNumber,
+  checkOptions,
+  describeValue,
+  checkName,
+} from "../../../client/validation.ts";
+import { QueueCalls } from "./queue-calls.ts";
 import type { AddOptions, JobPolicy, JobRateLimit, QueueOptions, QueueSettings, Retention, WorkOptions } from "../api.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
 import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
-import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
+import { checkSchema, type DocumentSchema } from "../../../client/schema.ts";
+import { toRecordPrefix } from "../../../client/scope/record-names.ts";
+import { KEY_MODES } from "../commands/queue-command.ts";
+import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
 
 /** A debounced job waits at most this many times its delay by default, so that steady adds cannot keep it from running. */
 const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
@@ -35,9 +43,12 @@ export const JOB_DELAY_RANGE: { min: number; max: number; integer: boolean } = {
 const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };
 
 /** State shared by the components of one Queue object. */
-export interface QueueContext extends QueueAddress {
+export interface QueueContext {
+  readonly name: string;
   readonly scope: Scope;
   readonly calls: QueueCalls;
+  /** The prefix in the whole store. */
+  readonly key: Uint8Array;
   /** Without the namespace. */
   readonly prefix: string;
   readonly schema: DocumentSchema | undefined;
@@ -51,17 +62,11 @@ export function createQueueContext(scope: Scope, name: string, options: QueueOpt
   if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
   checkOptions(options, KNOWN_QUEUE, "options");
   const { schema, defaults = {}, ...settings } = options;
-  if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
-    throw invalidArgument("schema", "must be a Standard Schema, such as one from zod, valibot or arktype");
+  if (schema !== undefined) checkSchema(schema);
   checkPolicyOptions(defaults, "defaults");
   const prefix = `${QUEUES_PREFIX}${name}/`;
-  const key = new Uint8Array(toBytes(scope.namespace + prefix, "name"));
-  if (key.length > OWNER_KEY_BYTES_MAX)
-    throw invalidArgument(
-      "name",
-      `must be at most ${OWNER_KEY_BYTES_MAX} bytes with its namespace and prefix, got ${key.length}`,
-    );
-  const calls = scope.internalCalls.queues;
+  const key = toRecordPrefix(scope.namespace + prefix);
+  const calls = new QueueCalls(scope.internalCalls, key);
   return { scope, calls, name, prefix, key, schema, defaults: { ...defaults }, unsavedSettings: toStoredSettings(settings) };
 }
 
@@ -124,11 +129,6 @@ function toRetention(retention: Retention | undefined, argument: string, count: 
   checkNumber(maxAgeMs, `${argument}.maxAgeMs`, UNLIMITED);
   const toCount = (value: number): number => (value > Number.MAX_SAFE_INTEGER ? Number.POSITIVE_INFINITY : Math.floor(value));
   return { maxCount: toCount(maxCount), maxAgeMs: toCount(maxAgeMs) };
-}
-
-export function checkName(name: string, argument: string, maxLength: number = QUEUE_NAME_LENGTH_MAX): void {
-  const isValid = typeof name === "string" && name !== "" && name.length <= maxLength && !/\p{Surrogate}/u.test(name);
-  if (!isValid) throw invalidArgument(argument, `must be a string of 1 to ${maxLength} characters, got ${describeValue(name)}`);
 }
 
 function checkPolicyOptions(policy: JobPolicy, argument: string): void {

@@ -1,17 +1,16 @@
 /** Lists a queue's groups, schedules and workers. See the Queue interface. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { parseTimetableOrEmpty, type StoredTimetable } from "../../../host/timetable.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
 import { invalidCursor } from "../../../client/cursor.ts";
-import type { QueueListingItems } from "./queue-calls.ts";
 import type { GroupInfo, JobScheduleInfo, WorkerInfo } from "../api.ts";
 import { CALL_OPTIONS, checkNumber, checkOptions } from "../../../client/validation.ts";
 import { decodeName, decodeValue } from "./job-records.ts";
 import type { QueueContext } from "./queue-options.ts";
-import { JOB_PAGE_JOBS_MAX, QUEUE_LIST_JOBS_DEFAULT } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_PAGE_JOBS_MAX, QUEUE_LIST_JOBS_DEFAULT } from "../limits.ts";
+import type { QueueListingItems } from "../state/queue-listings.ts";
 
 export async function readQueuePage<Kind extends keyof QueueListingItems>(
   queue: QueueContext,
@@ -24,7 +23,7 @@ export async function readQueuePage<Kind extends keyof QueueListingItems>(
   const isValid = cursor === undefined || (typeof cursor === "string" && cursor.startsWith(`${kind}.`));
   const from = isValid ? mapKey(Buffer.from(cursor?.slice(kind.length + 1) ?? "", "base64url")) : undefined;
   if (from === undefined || from.length > JOB_ID_BYTES_MAX) throw invalidCursor(cursor!);
-  const { items, next } = await queue.calls.list(queue, { kind, from, limit }, call);
+  const { items, next } = await queue.calls.list({ kind, from, limit }, call);
   return { items, cursor: next && `${kind}.${Buffer.from(mapKeyToBytes(next)).toString("base64url")}` };
 }
 

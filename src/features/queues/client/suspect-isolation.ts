@@ -8,8 +8,8 @@
  * after that are not suspects, so one more stall cannot fail them. For the same reason, the workers of one client take
  * turns, and a suspect that has no stall left keeps the turn until it ends.
  */
-import type { Claim } from "./queue-calls.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
+import type { Claim } from "../commands/exchange-result.ts";
 
 /**
  * How long a worker claims nothing else so that a suspect can run alone: once for its running jobs to end, and once more

@@ -5,7 +5,6 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import type { Clock } from "../../../host/clock.ts";
 import { Wakeup } from "../../../host/wakeup.ts";
 import type { Lease } from "../../../client/lease.ts";
-import type { Claim, Settlement, SettlementResult } from "./queue-calls.ts";
 import type { WorkerStats } from "../api.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
@@ -13,6 +12,8 @@ import { Attempt, type AttemptSession, type AttemptWorker } from "./attempt.ts";
 import { Dispatcher, type DispatcherHost } from "./dispatcher.ts";
 import type { QueueContext } from "./queue-options.ts";
 import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_WAIT_MS } from "../limits.ts";
+import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
+import type { Settlement } from "../commands/queue-command.ts";
 
 /** A worker returns to the event loop after starting handlers for this long, so that finished jobs are recorded. */
 const QUEUE_START_SLICE_MS = 20;
@@ -188,7 +189,6 @@ export class WorkerSession implements DispatcherHost, AttemptSession {
     const { queue, id: lease } = this;
     if (!this.#dispatcher.isRegistered) return Number.POSITIVE_INFINITY;
     const { isAlive, canceled, version } = await queue.calls.waitForWorker(
-      queue,
       { kind: "worker", lease, version: this.#canceled.version },
       { waitMs: QUEUE_WAIT_MS, signal: this.#ended.signal },
     );

@@ -1,18 +1,23 @@
 /** Runs one worker session after another until it is closed. See the QueueWorker interface. */
 import type { QueueHandler, QueueWorker, WorkerStats, WorkOptions } from "../api.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { ABORT_WAIT_MS, QUEUE_METRICS_QUEUES_MAX } from "../../../client/limits.ts";
-import { checkCallback } from "../../locks/client/lock-request.ts";
+import { ABORT_WAIT_MS } from "../../../client/limits.ts";
 import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { checkConcurrency, checkWorkOptions, type QueueContext } from "./queue-options.ts";
 import { WorkerSession, type SessionHost } from "./worker-session.ts";
+import { metricsOf } from "../../../client/scope/scope.ts";
+import { QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
+import { checkCallback } from "../../../client/validation.ts";
 
 type Counters = Record<keyof WorkerStats, number>;
 
 function createCounters(): Counters {
   return { completed: 0, retried: 0, failed: 0, canceled: 0, stalled: 0, claims: 0, wastedClaims: 0 };
 }
+
+/** The totals of a client's workers, by queue name. */
+export const createQueueTotals = (): Map<string, Counters> => new Map();
 
 export class Worker extends Supervisor implements QueueWorker, SessionHost {
   readonly queue: QueueContext;
@@ -31,7 +36,7 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
     checkCallback(handler, "handler");
     const { scope, name } = queue;
     super(scope, "queue", name, options);
-    const { queueStats } = scope.host;
+    const queueStats = metricsOf(scope.host, createQueueTotals);
     this.queue = queue;
     this.#options = { ...options };
     this.concurrency = options.concurrency ?? 1;
@@ -73,7 +78,7 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
     const { stopping, aborting } = this.shutdown;
     const { signal } = stopping;
     // Fails if the server cannot run queues or the user may not read this one.
-    await queue.calls.counts(queue, { signal });
+    await queue.calls.counts({ signal });
     const lease = await scope.client.lease(toRecipeLease(scope.host, { ttlMs, maxAppLagMs, signal }));
     const session = (this.#session = new WorkerSession(this, lease));
     const undoStop = session.stopping.cancelWith(stopping);

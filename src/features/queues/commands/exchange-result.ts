@@ -8,31 +8,30 @@
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import type { ByteWriter } from "../../../core/bytes.ts";
-import type { JobRecord } from "../state/queue-records.ts";
 
 /** What a settlement did to its job. "lost" means that the claim was no longer valid, so nothing changed. */
 export type SettlementResult = "lost" | "completed" | "retried" | "failed" | "released" | "canceled";
 
-export interface Claim extends Readonly<
-  Pick<
-    JobRecord,
-    | "addedAt"
-    | "priority"
-    | "attemptsMade"
-    | "maxAttempts"
-    | "stalls"
-    | "maxStalls"
-    | "deferrals"
-    | "wasStalled"
-    | "group"
-    | "options"
-  >
-> {
+/** What a claim takes from its job's record (queue-records.ts). */
+interface ClaimedJob {
+  readonly addedAt: number;
+  readonly priority: number;
+  readonly attemptsMade: number;
+  readonly maxAttempts: number;
+  readonly stalls: number;
+  readonly maxStalls: number;
+  readonly deferrals: number;
+  readonly wasStalled: boolean;
+  readonly group: Uint8Array;
+  readonly options: Uint8Array;
+  readonly progress: Uint8Array;
+}
+
+export interface Claim extends ClaimedJob {
   readonly id: Uint8Array;
   readonly token: number;
   /** Undefined if it did not fit together with the progress. Both must then be looked up. */
   readonly payload: Uint8Array | undefined;
-  readonly progress: Uint8Array;
 }
 
 export interface ExchangeResult {
@@ -61,7 +60,12 @@ export function beginExchangeResult(writer: ByteWriter, settled: readonly Settle
 }
 
 /** `job` must be active. */
-export function writeClaim(writer: ByteWriter, id: Uint8Array, job: JobRecord, payload: Uint8Array | undefined): void {
+export function writeClaim(
+  writer: ByteWriter,
+  id: Uint8Array,
+  job: ClaimedJob & { readonly tiebreak: number },
+  payload: Uint8Array | undefined,
+): void {
   writer.bytes(id);
   writer.f64(job.tiebreak);
   writer.f64(job.addedAt);

@@ -1,31 +1,10 @@
 /**
- * The commands of a queue, carried as the value of an OP_QUEUE or of a transaction's queue operation. Their key is the
- * queue's prefix. Numbers are little-endian, and `bytes` is a u32 length followed by that many bytes.
- *
- *   command     u8 kind | u8 1 if settings follow | [f64 per setting, NaN if unchanged] | body
- *   add         bytes id | bytes key | f64 keyMs | f64 delayMs | job
- *   job         bytes group | bytes options | bytes payload | f64 priority | u32 maxAttempts | u32 maxStalls
- *   register    lease | f64 serial | f64 lastToken | u8 isClosing | bytes info
- *   exchange    lease | f64 serial | u32 maxJobs | u32 maxBytes | u8 wantsSuspect | u32 settlements | settlement ...
- *   settlement  bytes id | f64 token | u8 outcome | f64 delayMs | bytes value | bytes stack
- *   progress    lease | bytes id | f64 token | bytes value
- *   retry, cancel, promote   bytes id
- *   remove           bytes id | u32 lists
- *   configureGroup   bytes name | f64 concurrency | f64 rateMax | f64 rateWindowMs, each NaN for the queue's default
- *   pauseGroup       bytes name | f64 forMs
- *   upsertSchedule   bytes name | bytes definition
- *   definition       bytes timetable | u8 allowsOverlap | job
- *   removeSchedule   bytes name
- *   advanceSchedule  bytes name | f64 version | bytes jobId | f64 handledUntil | f64 dueAt | u8 hasMissed
- *   configure, delete   no body
- *
- * The state machine does not interpret options, payloads, results or errors. Policy, such as backoff, stays in the clients.
+ * The commands of a queue. The state machine does not interpret options, payloads, results or errors. Policy, such as backoff,
+ * stays in the clients.
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
-import { isCount } from "../../../core/count.ts";
-import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
-import { leaseFromWords, leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
+import { UNVERSIONED_RECORD_OVERHEAD_BYTES, COMMAND_BYTES_MAX } from "../../../core/limits.ts";
 import {
   readGroupLimits,
   readSettings,
@@ -35,6 +14,7 @@ import {
   type StoredSettings,
 } from "./queue-settings.ts";
 import {
+  JOB_ID_BYTES_MAX,
   JOB_DELAY_MS_MAX,
   JOB_ERROR_BYTES_MAX,
   JOB_KEY_BYTES_MAX,
@@ -50,6 +30,20 @@ import {
   SCHEDULE_TIMETABLE_BYTES_MAX,
   WORKER_INFO_BYTES_MAX,
 } from "../limits.ts";
+import type { RejectionDeclaration, ResultBody, FamilyDeclaration } from "../../../core/kv/declarations/command-family.ts";
+import {
+  bytesField,
+  integerField,
+  u32Field,
+  codecOf,
+  FLAG,
+  choiceField,
+  LEASE,
+  listField,
+  type Codec,
+  type Layout,
+} from "../../../core/kv/declarations/layout.ts";
+import { readExchangeResult, EXCHANGE_FIXED_BYTES, type ExchangeResult } from "./exchange-result.ts";
 
 /** A job's ID is the name of its schedule followed by an at sign and a time. Replicated. */
 const SCHEDULE_NAME_BYTES_MAX = JOB_ID_BYTES_MAX - 32;
@@ -106,7 +100,8 @@ export interface ProgressReport {
  * How a run ends. "fail" retries the job after `delayMs` if it has attempts left, and "giveUp" never does. "release" and
  * "defer" requeue it without using an attempt, and "defer" counts how often that has happened.
  */
-export type RunOutcome = "complete" | "fail" | "giveUp" | "release" | "defer";
+export type RunOutcome = (typeof OUTCOMES)[number];
+const OUTCOMES = ["complete", "fail", "giveUp", "release", "defer"] as const;
 
 export interface Settlement {
   readonly id: Uint8Array;
@@ -150,7 +145,9 @@ export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undef
   | ({ readonly kind: "register" } & WorkerRegistration)
   | ({ readonly kind: "exchange" } & Exchange)
   | ({ readonly kind: "progress" } & ProgressReport)
-  | { readonly kind: "retry" | "cancel" | "promote"; readonly id: Uint8Array }
+  | { readonly kind: "retry"; readonly id: Uint8Array }
+  | { readonly kind: "cancel"; readonly id: Uint8Array }
+  | { readonly kind: "promote"; readonly id: Uint8Array }
   /** The job is removed only if the bit of its list is set in `lists`. */
   | { readonly kind: "remove"; readonly id: Uint8Array; readonly lists: number }
   | { readonly kind: "configureGroup"; readonly name: Uint8Array; readonly limits: Partial<GroupLimits> }
@@ -160,273 +157,295 @@ export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undef
   | { readonly kind: "upsertSchedule"; readonly name: Uint8Array; readonly definition: Uint8Array }
   | { readonly kind: "removeSchedule"; readonly name: Uint8Array }
   | ({ readonly kind: "advanceSchedule" } & ScheduleStep)
-  /** "delete" removes a bounded number of jobs, and the queue once it has none. */
-  | { readonly kind: "configure" | "delete" }
+  | { readonly kind: "configure" }
+  /** Removes a bounded number of jobs, and the queue once it has none. */
+  | { readonly kind: "delete" }
 );
 
-/** A value's position in its list is its encoding, so these lists are append-only. */
-// oxfmt-ignore
-const KINDS: readonly QueueCommand["kind"][] = [
-  "add", "register", "exchange", "retry", "remove", "configure", "delete", "progress", "cancel", "promote",
-  "configureGroup", "pauseGroup", "upsertSchedule", "removeSchedule", "advanceSchedule",
-];
-const OUTCOMES: readonly RunOutcome[] = ["complete", "fail", "giveUp", "release", "defer"];
+export type AddCommand = QueueCommand & { readonly kind: "add" };
 
-const scratch = new ByteWriter(1_024, true);
-const reader = new ByteReader();
-
-/** Returns the kind of an encoded command without decoding it. */
-export function queueCommandKind(bytes: Uint8Array): QueueCommand["kind"] | undefined {
-  return bytes.length === 0 ? undefined : KINDS[bytes[0]!];
+/** An add returns the ID of the job whose key has absorbed it, if any. An exchange returns null if its claims were too large. */
+export interface QueueResults extends Readonly<Record<Exclude<QueueCommand["kind"], "add" | "exchange">, boolean>> {
+  readonly add: true | Uint8Array;
+  readonly exchange: ExchangeResult | null;
 }
 
-export function queueCommandKindAt(view: DataView, at: number, length: number): QueueCommand["kind"] | undefined {
-  return length === 0 || at >= view.byteLength ? undefined : KINDS[view.getUint8(at)];
+/** `u8 1` and an f64 per setting, which is NaN if it is unchanged, or else `u8 0`. */
+function settingsField(isValid: (isPresent: boolean) => boolean): Codec<Partial<StoredSettings> | undefined> {
+  return {
+    read(reader) {
+      const settings = reader.flag() ? readSettings(reader) : undefined;
+      reader.check(isValid(settings !== undefined));
+      return settings;
+    },
+    write(writer, settings) {
+      writer.u8(Number(settings !== undefined));
+      if (settings !== undefined) writeSettings(writer, settings);
+    },
+  };
 }
 
-/** Encodes a command without validating it. The returned view is valid until the next call. */
-export function packQueueCommand(command: QueueCommand): Uint8Array {
-  const writer = scratch;
-  writer.length = 0;
-  writer.u8(KINDS.indexOf(command.kind));
-  writer.u8(command.settings === undefined ? 0 : 1);
-  if (command.settings !== undefined) writeSettings(writer, command.settings);
-  switch (command.kind) {
-    case "add":
-      writer.bytes(command.id);
-      writer.bytes(command.key);
-      writer.f64(command.keyMs);
-      writer.f64(command.delayMs);
-      writeTemplate(writer, command);
-      break;
-    case "register":
-      writeWorker(writer, command);
-      writer.f64(command.lastToken);
-      writer.u8(Number(command.isClosing));
-      writer.bytes(command.info);
-      break;
-    case "exchange":
-      writeExchange(writer, command);
-      break;
-    case "progress":
-      writeLease(writer, command.lease);
-      writer.bytes(command.id);
-      writer.f64(command.token);
-      writer.bytes(command.value);
-      break;
-    default:
-      if ("id" in command) writer.bytes(command.id);
-      if ("name" in command) writer.bytes(command.name);
-      writeArguments(writer, command);
-  }
-  return writer.written();
+const SETTINGS = settingsField(() => true);
+/** A full store admits the commands that cannot create a queue, so they must not change one either. */
+const NO_SETTINGS = settingsField((isPresent) => !isPresent);
+const ID = bytesField(1, JOB_ID_BYTES_MAX);
+const COUNT = integerField(0);
+const COUNT_OR_INFINITY = integerField(0, Number.POSITIVE_INFINITY);
+const DELAY = integerField(0, JOB_DELAY_MS_MAX);
+const PRIORITY = integerField(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX);
+const JOB = { settings: NO_SETTINGS, id: ID };
+
+function templateLayout(maxPayloadBytes: number): Layout<JobTemplate> {
+  return {
+    group: bytesField(0, JOB_ID_BYTES_MAX),
+    options: bytesField(0, JOB_OPTIONS_BYTES_MAX),
+    payload: bytesField(0, maxPayloadBytes),
+    // Negative zero would be stored with other bytes.
+    priority: { ...PRIORITY, read: (reader) => PRIORITY.read(reader) | 0 },
+    maxAttempts: u32Field(1),
+    maxStalls: u32Field(),
+  };
 }
 
-/** Writes what follows the ID or the name of an administrative command. */
-function writeArguments(writer: ByteWriter, command: QueueCommand): void {
-  if (command.kind === "remove") writer.u32(command.lists);
-  else if (command.kind === "configureGroup") writeGroupLimits(writer, command.limits);
-  else if (command.kind === "pauseGroup") writer.f64(command.forMs);
-  else if (command.kind === "upsertSchedule") writer.bytes(command.definition);
-  else if (command.kind === "advanceSchedule") {
-    writer.f64(command.version);
-    writer.bytes(command.jobId);
-    writer.f64(command.handledUntil);
-    writer.f64(command.dueAt);
-    writer.u8(Number(command.hasMissed));
-  }
+const DEFINITION = codecOf<ScheduleDefinition>({
+  timetable: bytesField(0, SCHEDULE_TIMETABLE_BYTES_MAX),
+  allowsOverlap: FLAG,
+  job: codecOf(templateLayout(SCHEDULE_PAYLOAD_BYTES_MAX)),
+});
+
+const SETTLEMENT: Layout<Settlement> = {
+  id: ID,
+  token: COUNT,
+  outcome: choiceField(OUTCOMES),
+  delayMs: DELAY,
+  value: bytesField(0, JOB_RESULT_BYTES_MAX),
+  stack: bytesField(0, JOB_ERROR_BYTES_MAX),
+};
+
+export type QueueRejectionCode =
+  | "maxBacklog"
+  | "queueShare"
+  | "storeCrowded"
+  | "claimLost"
+  | "jobActive"
+  | "queueHasWorkers"
+  | "jobCanceled"
+  | "jobSuperseded"
+  | "entryFull";
+
+const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration>> = {
+  maxBacklog: {
+    number: 53,
+    limit: "maxBacklog",
+    describe: (queue, max) =>
+      `the backlog of ${queue} is full: it has reached ${max} jobs; add workers, retry later or raise maxBacklog`,
+  },
+  queueShare: {
+    number: 54,
+    limit: "queueBytes",
+    describe: (queue, max) =>
+      `the backlog of ${queue} is full: its jobs may take ${max} bytes, its share of the space for all queues; add workers, retry later or raise limits.maxDataBytes`,
+  },
+  storeCrowded: {
+    number: 55,
+    limit: "storeBytes",
+    describe: (queue, max) =>
+      `the backlog of ${queue} is full: its jobs may take only ${max} bytes, because other data takes most of the storage quota; delete keys or raise limits.maxDataBytes`,
+  },
+  claimLost: { number: 56, reason: "claimLost", describe: (queue) => `this attempt no longer owns its job of ${queue}` },
+  jobActive: {
+    number: 57,
+    reason: "active",
+    describe: (queue) => `the job of ${queue} is active: cancel it, or wait until it has ended`,
+  },
+  queueHasWorkers: { number: 58, reason: "hasWorkers", describe: (queue) => `${queue} has workers: close them first` },
+  jobCanceled: { number: 59, reason: "jobCanceled", describe: (queue) => `the job of ${queue} has been canceled` },
+  jobSuperseded: {
+    number: 60,
+    reason: "superseded",
+    describe: (queue) => `a newer job of ${queue} has taken this job's key: add a new job instead`,
+  },
+  entryFull: {
+    number: 61,
+    limit: "entryBytes",
+    isTransient: true,
+    describe: () => "too many large jobs were changed at once: retry the call",
+  },
+};
+
+/** Its result is whether it had an effect. A full store admits it, so that it can be drained. */
+const CHANGE = {
+  result: ({ succeeded }: ResultBody) => succeeded,
+  permissions: "write",
+  growth: "none",
+  countsTowardRate: true,
+} as const;
+const OF_JOB = { id: "job" };
+const OF_WORKER = { lease: "lease" };
+const OF_NAME = { name: "name" };
+
+export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, QueueRejectionCode> = {
+  opcode: 19,
+  name: "queue",
+  noun: "queue",
+  overheadBytes: 2 * UNVERSIONED_RECORD_OVERHEAD_BYTES,
+  rejections: QUEUE_REJECTIONS,
+  commands: {
+    add: {
+      ...CHANGE,
+      code: 0,
+      featureLevel: 1,
+      layout: {
+        settings: SETTINGS,
+        id: ID,
+        key: bytesField(0, JOB_KEY_BYTES_MAX),
+        keyMs: DELAY,
+        delayMs: DELAY,
+        ...templateLayout(JOB_PAYLOAD_BYTES_MAX),
+      },
+      isValid: ({ key }) => key.length === 0 || (key.length > 1 && key[0]! < KEY_MODES.length),
+      result: (result) => result.succeeded || result.body(),
+      audit: { operation: "JobAdd", fields: OF_JOB },
+      growth: "record",
+      inTxn: { accepts: () => true, idBytes: ({ key }) => (key.length > 0 ? JOB_ID_BYTES_MAX : 0) },
+      isHot: true,
+      isRelayedUnchecked: true,
+    },
+    register: {
+      ...CHANGE,
+      code: 1,
+      featureLevel: 1,
+      layout: {
+        settings: SETTINGS,
+        lease: LEASE,
+        serial: COUNT,
+        lastToken: COUNT,
+        isClosing: FLAG,
+        info: bytesField(0, WORKER_INFO_BYTES_MAX),
+      },
+      audit: { operation: "WorkerRegister", fields: OF_WORKER },
+      countsTowardRate: false,
+    },
+    exchange: {
+      ...CHANGE,
+      code: 2,
+      featureLevel: 1,
+      layout: {
+        settings: NO_SETTINGS,
+        lease: LEASE,
+        serial: COUNT,
+        maxJobs: u32Field(0, QUEUE_EXCHANGE_JOBS_MAX),
+        maxBytes: u32Field(0, QUEUE_CLAIM_BYTES_MAX),
+        wantsSuspect: FLAG,
+        settlements: listField(QUEUE_EXCHANGE_JOBS_MAX, SETTLEMENT),
+      },
+      isValid: ({ maxJobs, maxBytes, settlements }) =>
+        (maxJobs === 0 || maxBytes >= QUEUE_CLAIM_BYTES_MIN) &&
+        settlements.every(({ outcome, value }) => outcome === "complete" || value.length <= JOB_ERROR_BYTES_MAX),
+      result: (result) => (result.truncated ? null : (readExchangeResult(result.body()) ?? null)),
+      resultBytes: ({ settlements, maxJobs, maxBytes }) => EXCHANGE_FIXED_BYTES + settlements.length + (maxJobs && maxBytes),
+      permissions: "readWrite",
+      audit: { operation: "WorkerExchange", fields: OF_WORKER },
+      inTxn: { accepts: ({ maxJobs, settlements }) => maxJobs === 0 && settlements.length === 1, idBytes: () => 0 },
+      isHot: true,
+    },
+    retry: { ...CHANGE, code: 3, featureLevel: 1, layout: JOB, audit: { operation: "JobRetry", fields: OF_JOB } },
+    remove: {
+      ...CHANGE,
+      code: 4,
+      featureLevel: 1,
+      layout: { ...JOB, lists: u32Field() },
+      audit: { operation: "JobRemove", fields: OF_JOB },
+      countsTowardRate: false,
+    },
+    configure: {
+      ...CHANGE,
+      code: 5,
+      featureLevel: 1,
+      layout: { settings: settingsField((isPresent) => isPresent) },
+      audit: { operation: "QueueConfigure" },
+    },
+    delete: {
+      ...CHANGE,
+      code: 6,
+      featureLevel: 1,
+      layout: { settings: NO_SETTINGS },
+      audit: { operation: "QueueDelete" },
+      countsTowardRate: false,
+    },
+    progress: {
+      ...CHANGE,
+      code: 7,
+      featureLevel: 1,
+      layout: { settings: NO_SETTINGS, lease: LEASE, id: ID, token: COUNT, value: bytesField(0, JOB_PROGRESS_BYTES_MAX) },
+      audit: { operation: "JobProgress", fields: OF_JOB },
+    },
+    cancel: { ...CHANGE, code: 8, featureLevel: 1, layout: JOB, audit: { operation: "JobCancel", fields: OF_JOB } },
+    promote: { ...CHANGE, code: 9, featureLevel: 1, layout: JOB, audit: { operation: "JobPromote", fields: OF_JOB } },
+    configureGroup: {
+      ...CHANGE,
+      code: 10,
+      featureLevel: 1,
+      layout: { settings: SETTINGS, name: ID, limits: { read: readGroupLimits, write: writeGroupLimits } },
+      audit: { operation: "GroupConfigure", fields: OF_NAME },
+    },
+    pauseGroup: {
+      ...CHANGE,
+      code: 11,
+      featureLevel: 1,
+      layout: { settings: SETTINGS, name: ID, forMs: COUNT_OR_INFINITY },
+      audit: { operation: "GroupPause", fields: OF_NAME },
+    },
+    upsertSchedule: {
+      ...CHANGE,
+      code: 12,
+      featureLevel: 1,
+      layout: { settings: SETTINGS, name: bytesField(1, SCHEDULE_NAME_BYTES_MAX), definition: bytesField(0, COMMAND_BYTES_MAX) },
+      isValid: ({ definition }) => decodeDefinition(definition) !== undefined,
+      audit: { operation: "ScheduleUpsert", fields: OF_NAME },
+      growth: "record",
+    },
+    removeSchedule: {
+      ...CHANGE,
+      code: 13,
+      featureLevel: 1,
+      layout: { settings: NO_SETTINGS, name: ID },
+      audit: { operation: "ScheduleRemove", fields: OF_NAME },
+    },
+    advanceSchedule: {
+      ...CHANGE,
+      code: 14,
+      featureLevel: 1,
+      layout: {
+        settings: NO_SETTINGS,
+        name: ID,
+        version: COUNT,
+        jobId: bytesField(0, JOB_ID_BYTES_MAX),
+        handledUntil: COUNT,
+        dueAt: COUNT_OR_INFINITY,
+        hasMissed: FLAG,
+      },
+      // Only the leader has a reason to send it.
+      permissions: "admin",
+      audit: { operation: "ScheduleAdvance", fields: OF_NAME },
+    },
+  },
+};
+
+/** Returns whether the command creates its queue if that does not exist. Only such a command may carry settings. */
+export function createsQueue(kind: QueueCommand["kind"]): boolean {
+  return kind === "add" || QUEUE_COMMANDS.commands[kind].layout.settings !== NO_SETTINGS;
 }
 
-export function packScheduleDefinition({ timetable, allowsOverlap, job }: ScheduleDefinition): Uint8Array {
+export function packScheduleDefinition(definition: ScheduleDefinition): Uint8Array {
   const writer = new ByteWriter();
-  writer.bytes(timetable);
-  writer.u8(Number(allowsOverlap));
-  writeTemplate(writer, job);
+  DEFINITION.write(writer, definition);
   return writer.take();
 }
 
-function writeTemplate(writer: ByteWriter, job: JobTemplate): void {
-  writer.bytes(job.group);
-  writer.bytes(job.options);
-  writer.bytes(job.payload);
-  writer.f64(job.priority);
-  writer.u32(job.maxAttempts);
-  writer.u32(job.maxStalls);
-}
-
-function writeLease(writer: ByteWriter, lease: string): void {
-  writer.u32(leaseHigh(lease));
-  writer.u32(leaseLow(lease));
-}
-
-function writeWorker(writer: ByteWriter, { lease, serial }: WorkerRegistration | Exchange): void {
-  writeLease(writer, lease);
-  writer.f64(serial);
-}
-
-function writeExchange(writer: ByteWriter, exchange: Exchange): void {
-  writeWorker(writer, exchange);
-  writer.u32(exchange.maxJobs);
-  writer.u32(exchange.maxBytes);
-  writer.u8(Number(exchange.wantsSuspect));
-  writer.u32(exchange.settlements.length);
-  for (const { id, token, outcome, delayMs, value, stack } of exchange.settlements) {
-    writer.bytes(id);
-    writer.f64(token);
-    writer.u8(OUTCOMES.indexOf(outcome));
-    writer.f64(delayMs);
-    writer.bytes(value);
-    writer.bytes(stack);
-  }
-}
-
-/** Decodes and validates a command, which aliases `bytes`. Returns undefined if it is invalid. Never throws. */
-export function readQueueCommand(bytes: Uint8Array): QueueCommand | undefined {
-  return readQueueCommandAt(new DataView(bytes.buffer, bytes.byteOffset, bytes.length), 0, bytes.length);
-}
-
-export function readQueueCommandAt(view: DataView, at: number, length: number): QueueCommand | undefined {
-  reader.openAt(view, at, length);
-  const command = readCommand();
-  return reader.close() ? command : undefined;
-}
-
-function readCommand(): QueueCommand | undefined {
-  const kind = KINDS[reader.u8()];
-  const settings = reader.flag() ? readSettings(reader) : undefined;
-  // A full store admits the commands that cannot create a queue, so they must not change one either.
-  reader.check(settings === undefined ? kind !== "configure" : createsQueue(kind));
-  switch (kind) {
-    case "add": {
-      const id = readId();
-      const key = reader.bytes(JOB_KEY_BYTES_MAX);
-      const keyMs = readDelay();
-      const delayMs = readDelay();
-      reader.check(key.length === 0 || (key.length > 1 && key[0]! < KEY_MODES.length));
-      const { group, options, payload, priority, maxAttempts, maxStalls } = readTemplate(reader, JOB_PAYLOAD_BYTES_MAX);
-      return { kind, settings, id, key, keyMs, delayMs, group, options, payload, priority, maxAttempts, maxStalls };
-    }
-    case "register":
-      return {
-        kind,
-        settings,
-        lease: readLease(),
-        serial: readCount(),
-        lastToken: readCount(),
-        isClosing: reader.flag(),
-        info: reader.bytes(WORKER_INFO_BYTES_MAX),
-      };
-    case "exchange":
-      return readExchange();
-    case "progress":
-      return { kind, lease: readLease(), id: readId(), token: readCount(), value: reader.bytes(JOB_PROGRESS_BYTES_MAX) };
-    case "retry":
-    case "cancel":
-    case "promote":
-      return { kind, id: readId() };
-    case "remove":
-      return { kind, id: readId(), lists: reader.u32() };
-    case "configureGroup":
-      return { kind, settings, name: readId(), limits: readGroupLimits(reader) };
-    case "pauseGroup":
-      return { kind, settings, name: readId(), forMs: readCountOrInfinity() };
-    case "upsertSchedule": {
-      const [name, definition] = [readId(SCHEDULE_NAME_BYTES_MAX), reader.bytes()];
-      const inner = new ByteReader().open(definition);
-      readScheduleDefinition(inner);
-      return inner.close() ? { kind, settings, name, definition } : undefined;
-    }
-    case "removeSchedule":
-      return { kind, name: readId() };
-    case "advanceSchedule": {
-      const [name, version, jobId] = [readId(), readCount(), reader.bytes(JOB_ID_BYTES_MAX)];
-      return { kind, name, version, jobId, handledUntil: readCount(), dueAt: readCountOrInfinity(), hasMissed: reader.flag() };
-    }
-    case "configure":
-    case "delete":
-      return { kind, settings };
-    default:
-      return undefined;
-  }
-}
-
-function readTemplate(from: ByteReader, maxPayloadBytes: number): JobTemplate {
-  const group = from.bytes(JOB_ID_BYTES_MAX);
-  const options = from.bytes(JOB_OPTIONS_BYTES_MAX);
-  const payload = from.bytes(maxPayloadBytes);
-  const priority = from.f64();
-  const maxAttempts = from.u32();
-  const maxStalls = from.u32();
-  from.check(Number.isInteger(priority) && Math.abs(priority) <= JOB_PRIORITY_MAX && maxAttempts > 0);
-  return { group, options, payload, priority: priority | 0, maxAttempts, maxStalls };
-}
-
-export function readScheduleDefinition(from: ByteReader): ScheduleDefinition {
-  const [timetable, allowsOverlap] = [from.bytes(SCHEDULE_TIMETABLE_BYTES_MAX), from.flag()];
-  return { timetable, allowsOverlap, job: readTemplate(from, SCHEDULE_PAYLOAD_BYTES_MAX) };
-}
-
-function readExchange(): QueueCommand | undefined {
-  const [lease, serial] = [readLease(), readCount()];
-  const [maxJobs, maxBytes, wantsSuspect, count] = [reader.u32(), reader.u32(), reader.flag(), reader.u32()];
-  if (maxJobs > QUEUE_EXCHANGE_JOBS_MAX || count > QUEUE_EXCHANGE_JOBS_MAX || maxBytes > QUEUE_CLAIM_BYTES_MAX) return undefined;
-  if (maxJobs > 0 && maxBytes < QUEUE_CLAIM_BYTES_MIN) return undefined;
-  const settlements: Settlement[] = [];
-  for (let i = 0; i < count; i++) {
-    const id = readId();
-    const token = readCount();
-    const outcome = OUTCOMES[reader.u8()];
-    if (outcome === undefined) return undefined;
-    const delayMs = readDelay();
-    const value = reader.bytes(outcome === "complete" ? JOB_RESULT_BYTES_MAX : JOB_ERROR_BYTES_MAX);
-    settlements.push({ id, token, outcome, delayMs, value, stack: reader.bytes(JOB_ERROR_BYTES_MAX) });
-  }
-  return { kind: "exchange", lease, serial, settlements, maxJobs, maxBytes, wantsSuspect };
-}
-
-function readId(maxBytes: number = JOB_ID_BYTES_MAX): Uint8Array {
-  const id = reader.bytes(maxBytes);
-  reader.check(id.length > 0);
-  return id;
-}
-
-function readLease(): string {
-  const lease = leaseFromWords(reader.u32(), reader.u32());
-  reader.check(lease !== undefined);
-  return lease ?? "";
-}
-
-function readCount(): number {
-  const count = reader.f64();
-  reader.check(isCount(count));
-  return count;
-}
-
-function readDelay(): number {
-  const delayMs = readCount();
-  reader.check(delayMs <= JOB_DELAY_MS_MAX);
-  return delayMs;
-}
-
-function readCountOrInfinity(): number {
-  const count = reader.f64();
-  reader.check(isCount(count) || count === Number.POSITIVE_INFINITY);
-  return count;
-}
-
-/** Returns whether the command creates its queue if that does not exist. Only such a command may carry settings. */
-export function createsQueue(kind: QueueCommand["kind"] | undefined): boolean {
-  return (
-    kind === "add" ||
-    kind === "register" ||
-    kind === "configure" ||
-    kind === "configureGroup" ||
-    kind === "pauseGroup" ||
-    kind === "upsertSchedule"
-  );
-}
-
-/** Returns whether a transaction may contain the command. */
-export function isTxnQueueCommand(command: QueueCommand): boolean {
-  return command.kind === "add" || (command.kind === "exchange" && command.maxJobs === 0 && command.settlements.length === 1);
+/** Returns undefined if the bytes are malformed. */
+export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefined {
+  const reader = new ByteReader().open(bytes);
+  const definition = DEFINITION.read(reader);
+  return reader.close() ? definition : undefined;
 }

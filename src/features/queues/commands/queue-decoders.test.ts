@@ -3,11 +3,11 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
-import { packQueueCommand, readQueueCommand } from "./queue-command.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { decodeFoundJobs, isQueueLookup, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
 import { QueueCommandGenerator } from "../test/queue-commands.ts";
 import { corrupt, EDGE_NUMBERS, FUZZ_TARGETS, simulate } from "../test/queue-fuzzer.ts";
+import { QUEUE_FAMILY } from "./queue-family.ts";
 
 const OWNER = mapKeyToBytes("q/");
 const LEASE = "0000000000000001";
@@ -24,11 +24,11 @@ test("a corrupt command is either rejected, or decoded to one with the same enco
   const generator = new QueueCommandGenerator(random, 12);
   const hints = { lease: LEASE, serial: 7, claims: [1, 2].map((token) => ({ id: Uint8Array.of(token), token })) };
   for (let round = 0; round < 5_000; round++) {
-    const packed = packQueueCommand(generator.command(hints)).slice();
-    assert.deepEqual(packQueueCommand(readQueueCommand(packed)!), packed);
-    assert.equal(readQueueCommand(packed.subarray(0, random.below(packed.length))), undefined);
-    const command = readQueueCommand(corrupt(packed, random));
-    if (command !== undefined) assert.equal(packQueueCommand(command).length, packed.length);
+    const packed = QUEUE_FAMILY.pack(generator.command(hints)).slice();
+    assert.deepEqual(QUEUE_FAMILY.pack(QUEUE_FAMILY.read(packed)!), packed);
+    assert.equal(QUEUE_FAMILY.read(packed.subarray(0, random.below(packed.length))), undefined);
+    const command = QUEUE_FAMILY.read(corrupt(packed, random));
+    if (command !== undefined) assert.equal(QUEUE_FAMILY.pack(command).length, packed.length);
   }
 });
 
@@ -38,7 +38,7 @@ test("corrupt commands or records of queues cause no exception, endless upkeep o
 
 test("a lookup with any JSON in one of its fields is rejected, or served within its limit", () => {
   const random = new SimRandom(3);
-  const { queues } = simulate({ seed: 1, steps: 100, target: "records" });
+  const { queues } = simulate({ seed: 1, steps: 100, target: "records" }).features;
   const { store } = queues;
   const texts = ["", "1", "\ud800", "\u20ac", "0".repeat(16), ...LOOKUPS.map(({ kind }) => kind)];
   const values: unknown[] = [...EDGE_NUMBERS, ...texts, null, true, {}, [], [[]], [5, 5], [0, 0, 0]];

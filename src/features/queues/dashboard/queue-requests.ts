@@ -15,7 +15,7 @@ import {
   type DashboardHandlers,
   type HandlerContext,
 } from "../../../dashboard/calls/handler.ts";
-import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
+import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 
 /** Jobs in one page, and in the preview of a bulk action. A search stops once it has at least as many. */
 export const DASHBOARD_PAGE_JOBS = 20;
@@ -47,7 +47,7 @@ export const QUEUE_READS: DashboardHandlers<
       jobs.push(...page.filter(isMatch).map(toJobSummary));
       return !isFiltered || jobs.length >= DASHBOARD_PAGE_JOBS;
     });
-    const exact = text && text.length <= QUEUE_NAME_LENGTH_MAX ? await queue.get(text, { signal: context.signal }) : undefined;
+    const exact = text && text.length <= NAME_LENGTH_MAX ? await queue.get(text, { signal: context.signal }) : undefined;
     return { ...scan, jobs, exact: exact && toJobSummary(exact) };
   },
 

@@ -14,12 +14,12 @@ export interface ActivityInterval extends RunCounts {
 }
 
 export class ActivityLog {
-  /** By prefix, in the order of their last intervals. */
+  /** By prefixText, in the order of their last intervals. */
   readonly #queues = new Map<string, ActivityInterval[]>();
 
-  record(prefix: string, wallMs: number, { started, waitedMs, completed, failed }: RunCounts): void {
+  record(prefixText: string, wallMs: number, { started, waitedMs, completed, failed }: RunCounts): void {
     if (started + completed + failed === 0) return;
-    const intervals = this.#queues.get(prefix) ?? [];
+    const intervals = this.#queues.get(prefixText) ?? [];
     const last = intervals.at(-1);
     if (last !== undefined && Math.abs(wallMs - last.startedAt) < ACTIVITY_INTERVAL_MS) {
       last.started += started;
@@ -30,13 +30,13 @@ export class ActivityLog {
     }
     intervals.push({ startedAt: wallMs - (wallMs % ACTIVITY_INTERVAL_MS), started, waitedMs, completed, failed });
     if (intervals.length > ACTIVITY_INTERVALS_MAX) intervals.shift();
-    this.#queues.delete(prefix);
-    this.#queues.set(prefix, intervals);
+    this.#queues.delete(prefixText);
+    this.#queues.set(prefixText, intervals);
     if (this.#queues.size > ACTIVITY_QUEUES_MAX) this.#queues.delete(this.#queues.keys().next().value!);
   }
 
   /** Returns the intervals in which something happened, oldest first. */
-  read(prefix: string): { readonly intervalMs: number; readonly intervals: readonly ActivityInterval[] } {
-    return { intervalMs: ACTIVITY_INTERVAL_MS, intervals: this.#queues.get(prefix) ?? [] };
+  read(prefixText: string): { readonly intervalMs: number; readonly intervals: readonly ActivityInterval[] } {
+    return { intervalMs: ACTIVITY_INTERVAL_MS, intervals: this.#queues.get(prefixText) ?? [] };
   }
 }

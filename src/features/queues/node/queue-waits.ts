@@ -5,14 +5,15 @@
  * Idle workers are woken in FIFO order, and only as many as there are jobs for. Members do not coordinate, so a new job
  * causes at most one claim on each.
  */
-import { mapKey } from "../../../core/bytes.ts";
+import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { encodeFoundJob, readWorkerState, type QueueLookup, type WorkerState } from "../state/queue-lookups.ts";
 import type { QueueMachine } from "../state/queue-machine.ts";
-import { READY, SUSPECT, type JobRecord } from "../state/queue-records.ts";
+import { READY, SUSPECT, listOf, COMPLETED, type JobRecord } from "../state/queue-records.ts";
 import type { RunCounts, QueueListener } from "../state/queue-store.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
 import { ActivityLog } from "./activity-log.ts";
+import type { LookupWait, LookupWaits, LookupContext } from "../../../node/feature-hooks.ts";
 
 /** Minimum interval between two scans for waits that have ended. */
 const LOOKUP_WAIT_SCAN_MS = 250;
@@ -22,17 +23,12 @@ const LOOKUP_WAIT_SCAN_MS = 250;
  */
 const WORKER_WAKE_MS = 100;
 
-export interface QueueWait {
-  readonly call: Call<"lookup">;
-  readonly query: QueueLookup & { readonly kind: "job" | "worker" | "claimable" };
-  readonly waitUntil: number;
-}
-
+type QueueWait = LookupWait<QueueLookup & { readonly kind: "job" | "worker" | "claimable" }>;
 type ClaimWait = QueueWait & { readonly query: { readonly kind: "claimable" } };
 
 /** The waits for one queue. */
 interface WaitingQueue {
-  readonly owner: Uint8Array;
+  readonly prefix: Uint8Array;
   /** Idle workers, in FIFO order. */
   readonly claimers: Set<ClaimWait>;
   /** The waits for a job, by its ID, and for a worker, by its lease. */
@@ -42,12 +38,10 @@ interface WaitingQueue {
   readonly woken: Map<string, { readonly capacity: number; readonly until: number }>;
 }
 
-export class QueueWaits implements QueueListener {
-  /** When step() next has work, unless an entry is applied first. */
+export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   deadline: number = Number.POSITIVE_INFINITY;
   readonly activity: ActivityLog = new ActivityLog();
-  /** Ends a wait. Without a result, the lookup is served from the current state. */
-  readonly #finish: (wait: QueueWait, result?: Uint8Array) => void;
+  readonly #context: LookupContext;
   readonly #waits = new Map<CallId, QueueWait>();
   readonly #queues = new Map<string, WaitingQueue>();
   /** The queues whose idle workers must be considered. Those with woken workers stay here. */
@@ -57,8 +51,18 @@ export class QueueWaits implements QueueListener {
   readonly #canceling = new Set<WaitingQueue>();
   #scanAt = Number.POSITIVE_INFINITY;
 
-  constructor(finish: (wait: QueueWait, result?: Uint8Array) => void) {
-    this.#finish = finish;
+  constructor(context: LookupContext) {
+    this.#context = context;
+    context.machine.features.queues.store.listener = this;
+  }
+
+  mustWait({ key }: Call<"lookup">, query: QueueLookup): boolean {
+    const { store } = this.#context.machine.features.queues;
+    if (query.kind === "worker") return !hasWorkerChanged(readWorkerState(store, key, query.lease), query);
+    if (query.kind !== "job") return query.kind === "claimable";
+    const ref = store.findJob(key, mapKeyToBytes(query.id));
+    if (ref === 0 || listOf(store.records.header(ref)) >= COMPLETED) return false;
+    return query.version === undefined || query.version === store.records.sequenceOf(ref);
   }
 
   get count(): number {
@@ -67,12 +71,12 @@ export class QueueWaits implements QueueListener {
 
   add(wait: QueueWait): void {
     const { call, query } = wait;
-    const prefix = mapKey(call.key);
-    let queue = this.#queues.get(prefix);
+    const prefixText = mapKey(call.key);
+    let queue = this.#queues.get(prefixText);
     if (queue === undefined)
       this.#queues.set(
-        prefix,
-        (queue = { owner: call.key, claimers: new Set(), jobs: new Map(), workers: new Map(), woken: new Map() }),
+        prefixText,
+        (queue = { prefix: call.key, claimers: new Set(), jobs: new Map(), workers: new Map(), woken: new Map() }),
       );
     this.#waits.set(call.call, wait);
     this.#scanAt = Math.min(this.#scanAt, wait.waitUntil);
@@ -91,8 +95,8 @@ export class QueueWaits implements QueueListener {
     if (wait !== undefined) this.#remove(wait);
   }
 
-  /** Removes all waits, and returns them. */
   clear(): QueueWait[] {
+    this.#context.machine.features.queues.store.listener = this;
     const waits = [...this.#waits.values()];
     for (const collection of [this.#waits, this.#queues, this.#changed, this.#changedWorkers, this.#canceling])
       collection.clear();
@@ -100,8 +104,8 @@ export class QueueWaits implements QueueListener {
     return waits;
   }
 
-  onQueueChanged(prefix: string, lease: string | undefined): void {
-    const queue = this.#queues.get(prefix);
+  onQueueChanged(prefixText: string, lease: string | undefined): void {
+    const queue = this.#queues.get(prefixText);
     if (queue === undefined) return;
     if (queue.claimers.size > 0) this.#changed.add(queue);
     if (lease === undefined) return;
@@ -109,39 +113,39 @@ export class QueueWaits implements QueueListener {
     for (const wait of queue.workers.get(lease) ?? []) this.#changedWorkers.add(wait);
   }
 
-  awaitsJobs(prefix: string): boolean {
-    return (this.#queues.get(prefix)?.jobs.size ?? 0) > 0;
+  awaitsJobs(prefixText: string): boolean {
+    return (this.#queues.get(prefixText)?.jobs.size ?? 0) > 0;
   }
 
-  onJobEnded(prefix: string, id: Uint8Array, job: JobRecord | undefined): void {
-    const waits = this.#queues.get(prefix)?.jobs.get(mapKey(id));
+  onJobEnded(prefixText: string, id: Uint8Array, job: JobRecord | undefined): void {
+    const waits = this.#queues.get(prefixText)?.jobs.get(mapKey(id));
     if (waits === undefined) return;
     const result = encodeFoundJob(id, job);
     for (const wait of waits) this.#end(wait, result);
   }
 
-  onJobChanged(prefix: string, id: Uint8Array): void {
-    for (const wait of this.#queues.get(prefix)?.jobs.get(mapKey(id)) ?? []) if ("version" in wait.query) this.#end(wait);
+  onJobChanged(prefixText: string, id: Uint8Array): void {
+    for (const wait of this.#queues.get(prefixText)?.jobs.get(mapKey(id)) ?? []) if ("version" in wait.query) this.#end(wait);
   }
 
-  onRunCanceled(prefix: string): void {
-    const queue = this.#queues.get(prefix);
+  onRunCanceled(prefixText: string): void {
+    const queue = this.#queues.get(prefixText);
     if (queue !== undefined) this.#canceling.add(queue);
   }
 
-  onActivity(prefix: string, wallMs: number, activity: RunCounts): void {
-    this.activity.record(prefix, wallMs, activity);
+  onActivity(prefixText: string, wallMs: number, activity: RunCounts): void {
+    this.activity.record(prefixText, wallMs, activity);
   }
 
-  /** Ends the waits whose conditions hold or whose time is up. Must be called between entries. */
-  step(machine: QueueMachine, now: number): void {
+  step(now: number): void {
+    const machine = this.#context.machine.features.queues;
     for (const wait of this.#changedWorkers)
       if (wait.query.kind === "worker" && !machine.store.findLiveWorker(wait.call.key, wait.query.lease)) this.#end(wait);
     this.#changedWorkers.clear();
-    for (const { owner, workers } of this.#canceling) {
+    for (const { prefix, workers } of this.#canceling) {
       for (const [lease, waits] of workers) {
         // Read once, because it takes a step per canceled run, and anyone who may read the queue can add waits.
-        const state = readWorkerState(machine.store, owner, lease);
+        const state = readWorkerState(machine.store, prefix, lease);
         for (const wait of waits) if (wait.query.kind === "worker" && hasWorkerChanged(state, wait.query)) this.#end(wait);
       }
     }
@@ -157,13 +161,13 @@ export class QueueWaits implements QueueListener {
     }
   }
 
-  #wakeWorkers(machine: QueueMachine, { owner, claimers, woken }: WaitingQueue, now: number): void {
+  #wakeWorkers(machine: QueueMachine, { prefix, claimers, woken }: WaitingQueue, now: number): void {
     let expected = 0;
     for (const [lease, { capacity, until }] of woken) {
       if (until <= now) woken.delete(lease);
       else expected += capacity;
     }
-    const stored = claimers.size === 0 ? undefined : machine.store.findQueue(owner);
+    const stored = claimers.size === 0 ? undefined : machine.store.findQueue(prefix);
     if (stored === undefined) return;
     const ready = machine.countClaimable(stored, READY);
     const suspects = machine.countClaimable(stored, SUSPECT);
@@ -173,7 +177,7 @@ export class QueueWaits implements QueueListener {
       if (expected >= ready && !wantsSuspect) continue;
       this.#end(wait);
       // Anyone who may read the queue can wait, but only its workers may make the others wait for their claims.
-      if (machine.store.findLiveWorker(owner, lease) === undefined) continue;
+      if (machine.store.findLiveWorker(prefix, lease) === undefined) continue;
       woken.set(lease, { capacity, until: now + WORKER_WAKE_MS });
       expected += capacity;
     }
@@ -190,7 +194,7 @@ export class QueueWaits implements QueueListener {
 
   #end(wait: QueueWait, result?: Uint8Array): void {
     this.#remove(wait);
-    this.#finish(wait, result);
+    this.#context.resume(wait, result);
   }
 
   #remove(wait: QueueWait): void {
@@ -207,12 +211,12 @@ export class QueueWaits implements QueueListener {
     if (!this.#changed.has(queue)) this.#dropIfUnused(queue);
   }
 
-  #dropIfUnused({ owner, claimers, jobs, workers }: WaitingQueue): void {
-    if (claimers.size + jobs.size + workers.size === 0) this.#queues.delete(mapKey(owner));
+  #dropIfUnused({ prefix, claimers, jobs, workers }: WaitingQueue): void {
+    if (claimers.size + jobs.size + workers.size === 0) this.#queues.delete(mapKey(prefix));
   }
 }
 
-export function hasWorkerChanged({ isAlive, version }: WorkerState, query: { readonly version: number }): boolean {
+function hasWorkerChanged({ isAlive, version }: WorkerState, query: { readonly version: number }): boolean {
   return !isAlive || version > query.version;
 }
 

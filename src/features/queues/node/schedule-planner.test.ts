@@ -3,15 +3,11 @@ import { test } from "node:test";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { createCaller } from "../../../core/kv/auth/caller.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
-import {
-  packQueueCommand,
-  packScheduleDefinition,
-  type JobTemplate,
-  type QueueCommand,
-} from "../commands/queue-command.ts";
+import { packScheduleDefinition, type JobTemplate, type QueueCommand } from "../commands/queue-command.ts";
 import { addCommand, scheduleVersions } from "../test/queue-commands.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
 import { planSchedules, schedulesDueAt } from "./schedule-planner.ts";
+import { QUEUE_FAMILY } from "../commands/queue-family.ts";
 
 const NAME = mapKeyToBytes("s");
 const NOW_MS = 1_800_000_000_000;
@@ -22,7 +18,7 @@ function run(machine: KvMachine, command: QueueCommand, user?: string): string |
   const results = apply(
     machine,
     (batch) => {
-      batch.queue(mapKeyToBytes("q/"), packQueueCommand(command));
+      batch.record(QUEUE_FAMILY, mapKeyToBytes("q/"), command);
       if (user !== undefined) batch.setCaller(createCaller({ user }));
     },
     NOW_MS,

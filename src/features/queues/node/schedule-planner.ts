@@ -1,14 +1,14 @@
 /** Evaluates the timetables of the stored schedules that are due, on the leader (features/queues/state/stored-schedules.ts). */
 import { CommandBatch } from "../../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
-import { packQueueCommand, type ScheduleStep } from "../commands/queue-command.ts";
-import { SCHEDULES } from "../state/queue-records.ts";
-import { decodeDefinition, decodeSchedule, type StoredSchedule } from "../state/stored-schedules.ts";
-import { SCHEDULE_TIMERS } from "../../../core/kv/unversioned/record-format.ts";
+import { decodeDefinition, type ScheduleStep } from "../commands/queue-command.ts";
+import { SCHEDULES, SCHEDULE_TIMERS } from "../state/queue-records.ts";
+import { decodeSchedule, type StoredSchedule } from "../state/stored-schedules.ts";
 import { dateOf, type Clock } from "../../../host/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { occurrenceToRun, parseTimetableOrEmpty, toMisfirePolicy, type StoredTimetable } from "../../../host/timetable.ts";
 import type { StateBatch } from "../../../node/context/replicated-state.ts";
+import { QUEUE_FAMILY } from "../commands/queue-family.ts";
 
 /** Limits on the stored schedules that a leader advances with one entry. Parsing a cron expression takes up to a millisecond. */
 const SCHEDULE_STEPS_MAX = 128;
@@ -17,28 +17,26 @@ const SCHEDULE_PLANNING_MS_MAX = 2;
 const SCHEDULE_REPLAN_MS = 600_000;
 
 /** Returns the lease clock reading at which a schedule is next due, or Infinity. */
-export function schedulesDueAt({ unversioned, queues: { store } }: KvMachine): number {
-  return unversioned.firstRank(SCHEDULE_TIMERS) - (store.data.times.offsetMs ?? 0);
+export function schedulesDueAt({ unversioned, features }: KvMachine): number {
+  return unversioned.firstRank(SCHEDULE_TIMERS) - (features.queues.store.data.times.offsetMs ?? 0);
 }
 
 /** Returns the next steps of the queue whose schedules have been due the longest, if there is one. */
 export function planSchedules(machine: KvMachine, clockMs: number, clock: Pick<Clock, "now">): StateBatch | undefined {
-  const {
-    unversioned,
-    queues: { store },
-  } = machine;
+  const { unversioned } = machine;
+  const { store } = machine.features.queues;
   const queue = schedulesDueAt(machine) <= clockMs ? store.queueOf(unversioned.seek(SCHEDULE_TIMERS)) : undefined;
   if (queue === undefined) return undefined;
-  const wallMs = Math.floor(clockMs) + (store.data.times.offsetMs ?? 0);
+  const wallMs = store.data.wallMsAt(clockMs);
   const batch = new CommandBatch(1_024);
   const deadline = clock.now() + SCHEDULE_PLANNING_MS_MAX;
   for (let ref = unversioned.seek(queue.id + SCHEDULES); ref !== 0 && batch.count < SCHEDULE_STEPS_MAX;) {
     const schedule = decodeSchedule(unversioned.read(ref))!;
     if (schedule.dueAt > wallMs) break;
-    batch.queue(
-      queue.owner,
-      packQueueCommand({ kind: "advanceSchedule", ...planStep(store.nameOf(queue, ref), schedule, wallMs) }),
-    );
+    batch.record(QUEUE_FAMILY, queue.prefix, {
+      kind: "advanceSchedule",
+      ...planStep(store.nameOf(queue, ref), schedule, wallMs),
+    });
     ref = clock.now() < deadline ? unversioned.seek(queue.id + SCHEDULES, schedule.dueAt, schedule.version + 1) : 0;
   }
   const commands = batch.count;

@@ -5,8 +5,7 @@
  * Payloads, results and progress stay text throughout, because JSON.parse() would round the 64-bit integers of other languages.
  */
 import { invalidArgument } from "../../../errors.ts";
-import { checkChoice, checkFlag, checkNumber, describeValue } from "../../../client/validation.ts";
-import { checkName } from "../client/queue-options.ts";
+import { checkChoice, checkFlag, checkNumber, describeValue, checkName } from "../../../client/validation.ts";
 
 /** Maximum nesting of JSON in a request. Parsing deeper values is slow, and JSON.stringify() overflows the stack on them. */
 const QUEUE_API_JSON_DEPTH_MAX = 1_000;

@@ -11,7 +11,7 @@ import {
   QUEUE_WAIT_MS,
   WORKER_OWNER_LENGTH_MAX,
 } from "../limits.ts";
-import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
+import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 
 /** The longest poll for a job. Proxies commonly close a connection that has been idle for a minute. */
 const CLAIM_WAIT_MS_MAX = 55_000;
@@ -58,7 +58,7 @@ const described = (schema: Schema, description: string): Schema => ({ ...schema,
 const FLAG: Schema = { type: "boolean" };
 const STRING: Schema = { type: "string" };
 const TIME: Schema = { type: "string", format: "date-time" };
-const NAME = text(QUEUE_NAME_LENGTH_MAX);
+const NAME = text(NAME_LENGTH_MAX);
 const TEXT = text(QUEUE_API_TEXT_LENGTH_MAX);
 const COUNT = integer(0);
 const DELAY = integer(0, JOB_DELAY_MS_MAX);

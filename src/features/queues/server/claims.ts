@@ -3,7 +3,6 @@
  * requests need, so any member can serve them. If a response is lost, the lease expires and the job is requeued.
  */
 import { mapKey } from "../../../core/bytes.ts";
-import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
@@ -11,11 +10,12 @@ import { dateOf } from "../../../host/clock.ts";
 import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
 import { randomLeaseId } from "../../../host/random.ts";
 import { decodeText } from "../../../host/text.ts";
-import type { Claim, Settlement, SettlementResult } from "../client/queue-calls.ts";
 import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
 import * as records from "../client/job-records.ts";
 import type { QueueContext } from "../client/queue-options.ts";
-import { JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
+import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
+import type { Settlement } from "../commands/queue-command.ts";
 
 /** How many times in a row a poll tries to claim, if it loses races or finds jobs that must fail, before it checks its deadline. */
 const CLAIM_TRIES_MAX = 8;
@@ -79,7 +79,7 @@ export class ClaimPolls {
     const query = { kind: "claimable", lease: randomLeaseId(random), capacity: 1, wantsSuspect: true } as const;
     const poll = async (waitMs: number): Promise<object | undefined> => {
       for (let i = 0; i < CLAIM_TRIES_MAX; i++) {
-        if (!(await queue.calls.waitForJobs(queue, query, { waitMs: i === 0 ? waitMs : 0, signal: stop.signal }))) break;
+        if (!(await queue.calls.waitForJobs(query, { waitMs: i === 0 ? waitMs : 0, signal: stop.signal }))) break;
         const job = await this.#tryClaim(queue, options, stop);
         if (job !== undefined) return job;
       }
@@ -112,8 +112,8 @@ export class ClaimPolls {
     const request = { lease, serial: 2, settlements: [], maxJobs: 1, maxBytes: QUEUE_CLAIM_BYTES_MAX };
     // These three share a log entry.
     const granted = scope.rootClient.lease({ id: lease, ttlMs, keepAlive: false }).then((held) => held.abandon());
-    const registered = calls.run(queue, { ...registration, serial: 1, isClosing: false });
-    const exchanged = calls.exchange(queue, { ...request, wantsSuspect: this.#withSuspects.has(key) });
+    const registered = calls.run({ ...registration, serial: 1, isClosing: false });
+    const exchanged = calls.exchange({ ...request, wantsSuspect: this.#withSuspects.has(key) });
     try {
       // The first rejection explains the later ones.
       for (const each of await Promise.allSettled([granted, registered, exchanged]))
@@ -128,7 +128,7 @@ export class ClaimPolls {
       return job;
     } catch (error) {
       // Registering again fences the exchange, and requeues its job without counting a stall.
-      const fenced = calls.run(queue, { ...registration, serial: 3, isClosing: true });
+      const fenced = calls.run({ ...registration, serial: 3, isClosing: true });
       void fenced.catch(ignore).then(() => revoke(queue, lease));
       if (isLeaseMissing(error)) return undefined;
       throw error;
@@ -149,7 +149,7 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   if (claim.stalls > claim.maxStalls) return await giveUp(queue, run, { outcome: "giveUp" }, "its workers keep dying");
   let { payload, progress } = claim;
   if (payload === undefined) {
-    const found = await queue.calls.getJob(queue, claim.id);
+    const found = await queue.calls.getJob(claim.id);
     if (found?.record.tiebreak !== token) return undefined;
     [payload, progress] = [found.payload, found.record.progress];
   }
@@ -193,11 +193,11 @@ export async function heartbeat(queue: QueueContext, run: ClaimHandle, progress?
   const timeout = findTimeout(queue, run);
   if (timeout !== undefined) await exchange(queue, run, timeout);
   const query = { kind: "worker", lease, version: 0 } as const;
-  const { isAlive, canceled } = await queue.calls.waitForWorker(queue, query, {});
+  const { isAlive, canceled } = await queue.calls.waitForWorker(query, {});
   if (!isAlive || timeout !== undefined) throw claimEnded();
   try {
     await queue.scope.rootClient.leases.renew(lease);
-    if (progress !== undefined) await queue.calls.run(queue, { kind: "progress", lease, id, token, value: progress });
+    if (progress !== undefined) await queue.calls.run({ kind: "progress", lease, id, token, value: progress });
   } catch (error) {
     if (EngineError.is(error, "REJECTED") && error.details.reason === "jobCanceled") return true;
     throw isLeaseMissing(error) ? claimEnded() : error;
@@ -221,7 +221,7 @@ function findTimeout(queue: QueueContext, run: ClaimHandle): Ending | undefined 
 async function exchange(queue: QueueContext, { lease, id, token }: ClaimHandle, ending: Ending): Promise<SettlementResult> {
   const settlements = [{ id, token, delayMs: 0, value: records.NO_BYTES, stack: records.NO_BYTES, ...ending }];
   try {
-    const { settled } = await queue.calls.exchange(queue, {
+    const { settled } = await queue.calls.exchange({
       lease,
       serial: 0,
       settlements,

@@ -75,14 +75,14 @@ function createHandlers(context: ServiceContext): Readonly<Record<OperationName,
       new Producer(openQueue(client, queue)).add(new EncodedValue(Buffer.from(data)), options as AddOptions),
     GetJob: async (client, { queue: name, id }) => {
       const queue = openQueue(client, name);
-      const found = await queue.calls.getJob(queue, toJobId(id));
+      const found = await queue.calls.getJob(toJobId(id));
       if (found === undefined) throw new EngineError("NOT_FOUND", `job ${id} not found`, { resource: "job", id });
       const [data, progress, result] = [found.payload, found.record.progress, found.record.result].map(toJsonField);
       return { ...toJobInfo({ ...found, payload: NO_BYTES }), data, progress, result };
     },
     Cancel: async (client, { queue: name, id }) => {
       const queue = openQueue(client, name);
-      return { canceled: await queue.calls.run(queue, { kind: "cancel", id: toJobId(id) }) };
+      return { canceled: await queue.calls.run({ kind: "cancel", id: toJobId(id) }) };
     },
     Claim: async (client, { queue: name, waitMs, ttlMs, worker }, call) => {
       const queue = openQueue(client, name);

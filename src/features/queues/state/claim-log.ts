@@ -66,21 +66,21 @@ export function expireClaims(store: QueueStore, ref: RecordRef): void {
   const queue = store.queueOf(ref);
   if (queue === undefined) return store.records.delete(ref);
   writeLog(store, queue, readLog(store, queue));
-  store.listener?.onQueueChanged(queue.prefix, undefined);
+  store.listener?.onQueueChanged(queue.prefixText, undefined);
 }
 
 function readLog(
   { records, windowMs }: QueueStore,
-  { owner, settings }: StoredQueue,
+  { prefix, settings }: StoredQueue,
   loggedMs = settings.rateWindowMs,
 ): ClaimBucket[] {
-  const ref = records.find(recordKey(owner, TAG_CLAIM_LOG));
+  const ref = records.find(recordKey(prefix, TAG_CLAIM_LOG));
   return ref === 0 ? [] : adaptBuckets(decodeClaimLog(records.read(ref))!, settings, loggedMs, windowMs);
 }
 
-function writeLog(store: QueueStore, { owner, id, settings }: StoredQueue, buckets: readonly ClaimBucket[]): void {
-  if (buckets.length === 0) return store.deleteIfPresent(recordKey(owner, TAG_CLAIM_LOG));
+function writeLog(store: QueueStore, { prefix, id, settings }: StoredQueue, buckets: readonly ClaimBucket[]): void {
+  if (buckets.length === 0) return store.deleteIfPresent(recordKey(prefix, TAG_CLAIM_LOG));
   // A full log must wake the workers when its first bucket expires. Any other needs a timer only to be removed.
   const { expiresAt } = countClaims(buckets) >= settings.rateMax ? buckets[0]! : buckets.at(-1)!;
-  store.records.put(recordKey(owner, TAG_CLAIM_LOG), encodeClaimLog(id, expiresAt, buckets));
+  store.records.put(recordKey(prefix, TAG_CLAIM_LOG), encodeClaimLog(id, expiresAt, buckets));
 }

@@ -10,13 +10,12 @@
  */
 import type { ByteReader } from "../../../core/byte-reader.ts";
 import { equalBytes } from "../../../core/bytes.ts";
-import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { HEADER_BYTES, openRecord, recordKey, TYPE_QUEUE_METADATA } from "../../../core/kv/unversioned/record-format.ts";
+import { HEADER_BYTES, openRecord, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { KEY_MODES, type KeyMode } from "../commands/queue-command.ts";
-import { beginPlain, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
+import { TYPE_QUEUE_METADATA, beginPlain, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
-import { QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
 
 /** The size of a key's value without its IDs. */
 export const DEDUPLICATION_KEY_BYTES: number = HEADER_BYTES + 2 * 4;
@@ -51,14 +50,14 @@ export class DeduplicationKeys {
   }
 
   /** A key whose window has ended counts as absent, even if its timer has not removed it yet. */
-  find(owner: Uint8Array, name: Uint8Array): DeduplicationKey | undefined {
-    const ref = this.#refOf(owner, name);
+  find(prefix: Uint8Array, name: Uint8Array): DeduplicationKey | undefined {
+    const ref = this.#refOf(prefix, name);
     const key = ref === 0 ? undefined : decodeKey(this.#store.records.read(ref))!;
     return key !== undefined && key.expiresAt > this.#store.wallMs ? key : undefined;
   }
 
   put(
-    { id, owner }: StoredQueue,
+    { id, prefix }: StoredQueue,
     name: Uint8Array,
     job: Uint8Array,
     successor: Uint8Array = EMPTY,
@@ -68,7 +67,7 @@ export class DeduplicationKeys {
     const writer = beginPlain(TYPE_QUEUE_METADATA, id + DEDUPLICATION_KEYS, expiresAt, records.sequence + 1);
     writer.bytes(job);
     writer.bytes(successor);
-    records.put(recordKey(owner, TAG_KEY, name), writer.written());
+    records.put(recordKey(prefix, TAG_KEY, name), writer.written());
   }
 
   /**
@@ -82,7 +81,7 @@ export class DeduplicationKeys {
     end: "ran" | "dropped",
     mayBeRetried: boolean,
   ): Uint8Array | undefined {
-    const key = this.find(queue.owner, name);
+    const key = this.find(queue.prefix, name);
     if (key === undefined) return undefined;
     const mode = modeOf(name);
     if (equalBytes(key.successor, id)) this.put(queue, name, key.job);
@@ -92,7 +91,7 @@ export class DeduplicationKeys {
       this.put(queue, name, key.successor);
       return key.successor;
     } else if (mode === "throttle" ? end === "dropped" : mode === "unique" || !mayBeRetried)
-      this.#store.records.delete(this.#refOf(queue.owner, name));
+      this.#store.records.delete(this.#refOf(queue.prefix, name));
     return undefined;
   }
 
@@ -103,7 +102,7 @@ export class DeduplicationKeys {
       records.delete(records.seek(id + DEDUPLICATION_KEYS));
   }
 
-  #refOf(owner: Uint8Array, name: Uint8Array): RecordRef {
-    return this.#store.records.find(recordKey(owner, TAG_KEY, name));
+  #refOf(prefix: Uint8Array, name: Uint8Array): RecordRef {
+    return this.#store.records.find(recordKey(prefix, TAG_KEY, name));
   }
 }

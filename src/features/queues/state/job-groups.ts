@@ -11,18 +11,13 @@
 import type { ByteReader } from "../../../core/byte-reader.ts";
 import { isCount } from "../../../core/count.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import {
-  HEADER_BYTES,
-  openRecord,
-  recordKey,
-  TYPE_QUEUE_METADATA,
-  WINDOW_TIMERS,
-} from "../../../core/kv/unversioned/record-format.ts";
+import { HEADER_BYTES, openRecord, recordKey, WINDOW_TIMERS } from "../../../core/kv/unversioned/record-format.ts";
 import { adaptBuckets, appendClaims, countClaims } from "./claim-log.ts";
 import * as records from "./queue-records.ts";
 import { readGroupLimits, writeGroupLimits, type GroupLimits } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
+import { TYPE_QUEUE_METADATA } from "./queue-records.ts";
 
 /** The size of a group's value with one bucket. */
 export const GROUP_BYTES: number = HEADER_BYTES + 4 + 8 * 8;
@@ -79,14 +74,14 @@ export class JobGroups {
     this.#store = store;
   }
 
-  exists(owner: Uint8Array, name: Uint8Array): boolean {
-    return this.#store.records.find(recordKey(owner, records.TAG_GROUP, name)) !== 0;
+  exists(prefix: Uint8Array, name: Uint8Array): boolean {
+    return this.#store.records.find(recordKey(prefix, records.TAG_GROUP, name)) !== 0;
   }
 
   /** Returns the group, which is new if it does not exist. A record must be written before another new one is opened. */
   open(queue: StoredQueue, name: Uint8Array): Group {
     const { records: all } = this.#store;
-    const ref = all.find(recordKey(queue.owner, records.TAG_GROUP, name));
+    const ref = all.find(recordKey(queue.prefix, records.TAG_GROUP, name));
     if (ref !== 0) return readGroup(all.read(ref), ref, name);
     // oxfmt-ignore
     return {
@@ -148,7 +143,7 @@ export class JobGroups {
     writer.f64(group.loggedWindowMs);
     records.writeBuckets(writer, group.buckets);
     if (group.ref !== 0) all.replace(group.ref, writer.written());
-    else all.put(recordKey(queue.owner, records.TAG_GROUP, group.name), writer.written());
+    else all.put(recordKey(queue.prefix, records.TAG_GROUP, group.name), writer.written());
   }
 
   /** Brings the groups' timer forward if necessary. They have their own, so that a step of the wall clock cannot prolong a pause. */
@@ -156,7 +151,7 @@ export class JobGroups {
     const { records: all } = this.#store;
     const dueAt = this.#dueAt(queue);
     if (dueAt === undefined) return;
-    const ref = all.find(recordKey(queue.owner, records.TAG_GROUP_TIMER));
+    const ref = all.find(recordKey(queue.prefix, records.TAG_GROUP_TIMER));
     if (ref === 0 || dueAt < all.header(ref).rank) this.#store.setRanking(queue, records.TAG_GROUP_TIMER, WINDOW_TIMERS, dueAt);
   }
 

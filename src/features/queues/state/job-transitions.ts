@@ -44,15 +44,15 @@ export class JobTransitions {
 
   /** Returns the ID of the job because of which an add has no effect, if there is one. */
   findDuplicate(queue: StoredQueue, { id, key }: NewJob): Uint8Array | undefined {
-    const ref = this.#store.findJob(queue.owner, id);
+    const ref = this.#store.findJob(queue.prefix, id);
     if (ref !== 0 && !this.isExpired(queue, this.#store.job(ref))) return id;
-    return key.length === 0 || modeOf(key) === "debounce" ? undefined : this.keys.find(queue.owner, key)?.job;
+    return key.length === 0 || modeOf(key) === "debounce" ? undefined : this.keys.find(queue.prefix, key)?.job;
   }
 
   /** Returns the job that a debounced add replaces, or 0. Once a job has started, only its successor can be replaced. */
-  findReplaced({ owner }: StoredQueue, { key: name }: NewJob): RecordRef {
-    const key = modeOf(name) === "debounce" ? this.keys.find(owner, name) : undefined;
-    const ref = key === undefined ? 0 : this.#store.findJob(owner, key.successor.length > 0 ? key.successor : key.job);
+  findReplaced({ prefix }: StoredQueue, { key: name }: NewJob): RecordRef {
+    const key = modeOf(name) === "debounce" ? this.keys.find(prefix, name) : undefined;
+    const ref = key === undefined ? 0 : this.#store.findJob(prefix, key.successor.length > 0 ? key.successor : key.job);
     const job = ref === 0 ? undefined : this.#store.job(ref);
     return job?.startedAt === 0 && records.listOf(job) < records.ACTIVE ? ref : 0;
   }
@@ -61,7 +61,7 @@ export class JobTransitions {
   add(queue: StoredQueue, added: NewJob): Uint8Array | undefined {
     const store = this.#store;
     const { id, key, keyMs, delayMs } = added;
-    const sameId = store.findJob(queue.owner, id);
+    const sameId = store.findJob(queue.prefix, id);
     const duplicate = sameId === 0 && key.length === 0 ? undefined : this.findDuplicate(queue, added);
     if (duplicate !== undefined) return duplicate;
     if (sameId !== 0) this.delete(queue, sameId);
@@ -73,7 +73,7 @@ export class JobTransitions {
     }
     const replaced = this.findReplaced(queue, added);
     if (replaced !== 0) return this.#replace(queue, replaced, added);
-    const current = this.keys.find(queue.owner, key)?.job;
+    const current = this.keys.find(queue.prefix, key)?.job;
     const job = this.#create(queue, id, added, store.wallMs);
     const isBlocked = current !== undefined && store.isUnfinished(queue, current);
     if (isBlocked) this.block(queue, id, job, Math.min(delayMs, keyMs));
@@ -134,10 +134,10 @@ export class JobTransitions {
   }
 
   /** Returns whether a finished job may run again: another job must not have taken its key, or a newer payload its place. */
-  mayRetry({ owner }: StoredQueue, id: Uint8Array, job: JobRecord): boolean {
+  mayRetry({ prefix }: StoredQueue, id: Uint8Array, job: JobRecord): boolean {
     const mode = modeOf(job.key);
     if (mode === undefined || mode === "throttle") return true;
-    const holder = this.keys.find(owner, job.key)?.job;
+    const holder = this.keys.find(prefix, job.key)?.job;
     return mode === "unique" ? holder === undefined : holder !== undefined && equalBytes(holder, id);
   }
 
@@ -163,7 +163,7 @@ export class JobTransitions {
     const isInline = payload.length <= JOB_INLINE_PAYLOAD_BYTES_MAX;
     let extraBytes = 0;
     if (!isInline) {
-      const [payloadKey, value] = [recordKey(queue.owner, records.TAG_PAYLOAD, id), records.encodePayload(payload)];
+      const [payloadKey, value] = [recordKey(queue.prefix, records.TAG_PAYLOAD, id), records.encodePayload(payload)];
       this.#store.records.put(payloadKey, value);
       extraBytes = recordBytes(payloadKey.length, value.length);
     }
@@ -216,11 +216,11 @@ export class JobTransitions {
   }
 
   /** Only a corrupt snapshot gives two jobs the same order, and a restore would need a set of all jobs to detect that. */
-  #isOrderTaken({ owner }: StoredQueue, target: RecordRef | Uint8Array, { list, rank, order }: JobRecord): boolean {
+  #isOrderTaken({ prefix }: StoredQueue, target: RecordRef | Uint8Array, { list, rank, order }: JobRecord): boolean {
     const store = this.#store;
     const ref = store.records.seek(list, rank, order);
     if (ref === 0 || store.records.header(ref).tiebreak !== order) return false;
-    return ref !== (typeof target === "number" ? target : store.findJob(owner, target));
+    return ref !== (typeof target === "number" ? target : store.findJob(prefix, target));
   }
 
   #leaveGroup(queue: StoredQueue, job: JobRecord, freesSlot: boolean): void {
@@ -235,7 +235,7 @@ export class JobTransitions {
   #releaseKey(queue: StoredQueue, ref: RecordRef, job: JobRecord, isDropped: boolean, mayBeRetried: boolean): void {
     const store = this.#store;
     const id = this.keys.release(queue, job.key, store.nameOf(queue, ref), isDropped ? "dropped" : "ran", mayBeRetried);
-    const next = id === undefined ? 0 : store.findJob(queue.owner, id);
+    const next = id === undefined ? 0 : store.findJob(queue.prefix, id);
     const successor = next === 0 ? undefined : store.job(next);
     if (successor !== undefined && records.listOf(successor) === records.BLOCKED)
       this.#enqueue(queue, next, successor, Math.max(0, successor.rank - store.wallMs));

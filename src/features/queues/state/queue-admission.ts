@@ -4,7 +4,7 @@
  * Only what creates a record can be rejected for lack of space. Claims and settlements are always admitted, so that a full
  * store can be drained. They drop what does not fit instead.
  */
-import type { LimitExcess, RejectionCode } from "../../../core/kv/rejections.ts";
+import type { LimitExcess } from "../../../core/kv/rejections.ts";
 import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
 import { HEADER_BYTES, recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { DEDUPLICATION_KEY_BYTES } from "./deduplication-keys.ts";
@@ -16,21 +16,11 @@ import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { SCHEDULE_BYTES, type StoredSchedules } from "./stored-schedules.ts";
 import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
+import { ENTRY_SUPERSEDED_BYTES_MAX, type RecordRejection } from "../../../core/kv/state/feature-machine.ts";
+import { maxQueueBytes, isCrowded, admitsWorker } from "./queue-budget.ts";
 
-/**
- * An entry claims no further job once it has superseded this many bytes of records, which stay in memory until it ends. It
- * also rejects reports of progress and administrative commands once it has written as much. Otherwise, short commands that
- * claim and release the same large jobs could exhaust the memory./ Replicated.
- */
-export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
 /** An existing queue admits this many workers even if the store is full, so that it can be drained. Replicated. */
 const QUEUE_WORKERS_GUARANTEED = 64;
-
-export interface QueueRejection {
-  readonly code: RejectionCode;
-  readonly max: number | undefined;
-  readonly lease: string | undefined;
-}
 
 /** The commands that can rewrite a record many times their size, again and again. */
 // oxfmt-ignore
@@ -42,9 +32,6 @@ export class QueueAdmission {
   readonly #store: QueueStore;
   readonly #jobs: JobTransitions;
   readonly #schedules: StoredSchedules;
-  /** The store's counters at the start of the entry. Only their growth is the same on all members. */
-  #supersededBytes = 0;
-  #writtenBytes = 0;
 
   constructor(store: QueueStore, jobs: JobTransitions, schedules: StoredSchedules) {
     this.#store = store;
@@ -52,81 +39,74 @@ export class QueueAdmission {
     this.#schedules = schedules;
   }
 
-  beginEntry(): void {
-    this.#supersededBytes = this.#store.records.supersededBytes;
-    this.#writtenBytes = this.#store.records.writtenBytes;
-  }
-
-  get mayClaim(): boolean {
-    return this.#store.records.supersededBytes - this.#supersededBytes < ENTRY_SUPERSEDED_BYTES_MAX;
-  }
-
   /** Returns why the command must not run, apart from user and prefix limits. */
-  check(owner: Uint8Array, command: QueueCommand): QueueRejection | undefined {
+  check(prefix: Uint8Array, command: QueueCommand): RecordRejection | undefined {
     const store = this.#store;
-    const queue = store.findQueue(owner);
-    if (store.records.writtenBytes - this.#writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && REWRITES.includes(command.kind))
-      return rejection("entryFull", ENTRY_SUPERSEDED_BYTES_MAX);
+    const queue = store.findQueue(prefix);
+    if (store.context.writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && REWRITES.includes(command.kind))
+      return { code: "entryFull", max: ENTRY_SUPERSEDED_BYTES_MAX };
     switch (command.kind) {
       case "add":
-        return this.#checkAdd(owner, queue, command, false);
+        return this.#checkAdd(prefix, queue, command, false);
       case "register":
-        return this.#checkRegistration(owner, queue, command);
+        return this.#checkRegistration(prefix, queue, command);
       case "exchange":
-        return queue !== undefined && store.findLiveWorker(owner, command.lease) ? undefined : leaseNotFound(command.lease);
+        return queue !== undefined && store.findLiveWorker(prefix, command.lease)
+          ? undefined
+          : { code: "leaseNotFound", lease: command.lease };
       case "progress":
-        return this.#checkClaim(owner, command.lease, command);
+        return this.#checkClaim(prefix, command.lease, command);
       case "remove":
       case "retry": {
-        const ref = queue === undefined ? 0 : store.findJob(owner, command.id);
+        const ref = queue === undefined ? 0 : store.findJob(prefix, command.id);
         if (ref === 0) return undefined;
         const job = store.job(ref);
         const list = records.listOf(job);
         if (command.kind === "remove") {
           const isActive = list === records.ACTIVE || list === records.CANCELING;
-          return isActive && (command.lists >>> list) % 2 === 1 ? rejection("jobActive") : undefined;
+          return isActive && (command.lists >>> list) % 2 === 1 ? { code: "jobActive" } : undefined;
         }
-        return list >= records.FAILED && !this.#jobs.mayRetry(queue!, command.id, job) ? rejection("jobSuperseded") : undefined;
+        return list >= records.FAILED && !this.#jobs.mayRetry(queue!, command.id, job) ? { code: "jobSuperseded" } : undefined;
       }
       case "delete":
-        return queue !== undefined && store.countWorkers(queue) > 0 ? rejection("queueHasWorkers") : undefined;
+        return queue !== undefined && store.countWorkers(queue) > 0 ? { code: "queueHasWorkers" } : undefined;
       default: {
-        const growth = this.growthOf(owner, command);
+        const growth = this.growthOf(prefix, command);
         return growth && this.checkSpace(queue, logicalBytes(growth));
       }
     }
   }
 
   /** Like check(), for a transaction, whose other writes must not be applied unless its settlement is. */
-  checkInTxn(owner: Uint8Array, command: QueueCommand): QueueRejection | undefined {
-    if (command.kind === "add") return this.#checkAdd(owner, this.#store.findQueue(owner), command, true);
+  checkInTxn(prefix: Uint8Array, command: QueueCommand): RecordRejection | undefined {
+    if (command.kind === "add") return this.#checkAdd(prefix, this.#store.findQueue(prefix), command, true);
     return command.kind === "exchange"
-      ? this.#checkClaim(owner, command.lease, command.settlements[0]!)
-      : this.check(owner, command);
+      ? this.#checkClaim(prefix, command.lease, command.settlements[0]!)
+      : this.check(prefix, command);
   }
 
   /** Returns about what the command adds to the records and to the size of their keys and values, if it can be rejected for that. */
-  growthOf(owner: Uint8Array, command: QueueCommand, isInTxn = false): StorageUsage | undefined {
-    const queue = this.#store.findQueue(owner);
+  growthOf(prefix: Uint8Array, command: QueueCommand, isInTxn = false): StorageUsage | undefined {
+    const queue = this.#store.findQueue(prefix);
     const record = (name: Uint8Array, valueBytes: number): StorageUsage => ({
       keys: 1,
-      bytes: owner.length + 2 + name.length + valueBytes,
+      bytes: prefix.length + 2 + name.length + valueBytes,
     });
-    if (command.kind === "add") return this.#isDuplicate(queue, command, isInTxn) ? undefined : growthOfJob(owner, command);
+    if (command.kind === "add") return this.#isDuplicate(queue, command, isInTxn) ? undefined : growthOfJob(prefix, command);
     if (command.kind === "upsertSchedule") {
-      const old = this.#schedules.find(owner, command.name);
+      const old = this.#schedules.find(prefix, command.name);
       const bytes = command.definition.length - (old?.definition.length ?? -SCHEDULE_BYTES - command.name.length);
       return old === undefined ? record(command.name, bytes) : bytes > 0 ? { keys: 0, bytes } : undefined;
     }
-    if ((command.kind === "configureGroup" || command.kind === "pauseGroup") && !this.#jobs.groups.exists(owner, command.name))
+    if ((command.kind === "configureGroup" || command.kind === "pauseGroup") && !this.#jobs.groups.exists(prefix, command.name))
       return record(command.name, GROUP_BYTES);
-    return queue === undefined && createsQueue(command.kind) ? { keys: 1, bytes: owner.length } : undefined;
+    return queue === undefined && createsQueue(command.kind) ? { keys: 1, bytes: prefix.length } : undefined;
   }
 
-  checkUsageLimits(owner: Uint8Array, command: QueueCommand, user: string | undefined): LimitExcess | undefined {
+  checkUsageLimits(prefix: Uint8Array, command: QueueCommand, user: string | undefined): LimitExcess | undefined {
     const { data } = this.#store;
-    const growth = data.usageCounters.isActive ? this.growthOf(owner, command) : undefined;
-    return growth && data.checkUsageGrowth(recordKey(owner, records.TAG_QUEUE), growth, user);
+    const growth = data.usageCounters.isActive ? this.growthOf(prefix, command) : undefined;
+    return growth && data.checkUsageGrowth(recordKey(prefix, records.TAG_QUEUE), growth, user);
   }
 
   /** Returns why the queue's share of the quota cannot take this many more bytes. */
@@ -134,25 +114,25 @@ export class QueueAdmission {
     queue: StoredQueue | undefined,
     growthBytes: number,
     usedBytes: number = queue ? this.#store.usedBytes(queue) : 0,
-  ): QueueRejection | undefined {
+  ): RecordRejection | undefined {
     const { budget } = this.#store.data;
-    const max = budget.maxQueueBytes(growthBytes);
+    const max = maxQueueBytes(budget, growthBytes);
     if (usedBytes + growthBytes <= max) return undefined;
-    return rejection(budget.headroomBytes < budget.freeQueueBytes ? "storeCrowded" : "queueShare", max);
+    return { code: isCrowded(budget) ? "storeCrowded" : "queueShare", max };
   }
 
   #checkAdd(
-    owner: Uint8Array,
+    prefix: Uint8Array,
     queue: StoredQueue | undefined,
     command: QueueCommand & NewJob,
     isInTxn: boolean,
-  ): QueueRejection | undefined {
+  ): RecordRejection | undefined {
     const maxBacklog = command.settings?.maxBacklog ?? (queue?.settings ?? DEFAULT_SETTINGS).maxBacklog;
     const backlog = queue === undefined ? 0 : this.#store.count(queue, records.READY, records.DELAYED);
-    const found =
+    const found: RecordRejection | undefined =
       backlog >= maxBacklog && (queue === undefined || this.#jobs.findReplaced(queue, command) === 0)
-        ? rejection("maxBacklog", maxBacklog)
-        : this.checkSpace(queue, logicalBytes(growthOfJob(owner, command)));
+        ? { code: "maxBacklog", max: maxBacklog }
+        : this.checkSpace(queue, logicalBytes(growthOfJob(prefix, command)));
     // A duplicate adds nothing, so retrying an add succeeds even if the queue has filled up since.
     return found === undefined || this.#isDuplicate(queue, command, isInTxn) ? undefined : found;
   }
@@ -161,43 +141,44 @@ export class QueueAdmission {
   #isDuplicate(queue: StoredQueue | undefined, command: QueueCommand & NewJob, isInTxn: boolean): boolean {
     const id = queue && this.#jobs.findDuplicate({ ...queue, settings: { ...queue.settings, ...command.settings } }, command);
     if (id === undefined || !isInTxn) return id !== undefined;
-    const ref = this.#store.findJob(queue!.owner, id);
+    const ref = this.#store.findJob(queue!.prefix, id);
     return ref !== 0 && records.listOf(this.#store.records.header(ref)) < records.ACTIVE;
   }
 
   #checkRegistration(
-    owner: Uint8Array,
+    prefix: Uint8Array,
     queue: StoredQueue | undefined,
     { lease, info }: WorkerRegistration,
-  ): QueueRejection | undefined {
+  ): RecordRejection | undefined {
     const store = this.#store;
-    if (store.findLiveWorker(owner, lease) !== undefined) return undefined;
-    const key = store.workerKey(owner, lease);
+    if (store.findLiveWorker(prefix, lease) !== undefined) return undefined;
+    const key = store.workerKey(prefix, lease);
     const bytes = recordBytes(key.length, records.WORKER_BYTES + info.length);
-    if (store.records.hasStaleWorkers || !store.isLeaseLive(lease) || store.records.find(key) !== 0) return leaseNotFound(lease);
-    if (store.findWorkerOfLease(lease) !== 0) return { code: "leaseExists", lease, max: undefined };
+    if (store.records.hasStaleWorkers || !store.isLeaseLive(lease) || store.records.find(key) !== 0)
+      return { code: "leaseNotFound", lease };
+    if (store.findWorkerOfLease(lease) !== 0) return { code: "leaseExists", lease };
     const workers = queue === undefined ? 0 : store.countWorkers(queue);
-    const isGuaranteed = queue !== undefined && workers < QUEUE_WORKERS_GUARANTEED && store.data.budget.admitsWorker(bytes);
+    const isGuaranteed = queue !== undefined && workers < QUEUE_WORKERS_GUARANTEED && admitsWorker(store.data.budget, bytes);
     return isGuaranteed ? undefined : this.checkSpace(queue, bytes, workers * bytes);
   }
 
   /** Fences what a run writes besides its outcome. */
   #checkClaim(
-    owner: Uint8Array,
+    prefix: Uint8Array,
     lease: string,
     run: { readonly id: Uint8Array; readonly token: number },
-  ): QueueRejection | undefined {
+  ): RecordRejection | undefined {
     const store = this.#store;
-    const [queue, worker] = [store.findQueue(owner), store.findLiveWorker(owner, lease)];
+    const [queue, worker] = [store.findQueue(prefix), store.findLiveWorker(prefix, lease)];
     const ref = queue && worker ? store.findClaimed(queue, worker, run) : 0;
-    if (ref === 0) return rejection("claimLost");
-    return records.listOf(store.records.header(ref)) === records.CANCELING ? rejection("jobCanceled") : undefined;
+    if (ref === 0) return { code: "claimLost" };
+    return records.listOf(store.records.header(ref)) === records.CANCELING ? { code: "jobCanceled" } : undefined;
   }
 }
 
 /** It assumes that the job's group and deduplication key are new. */
-function growthOfJob(owner: Uint8Array, { id, group, key, options, payload }: NewJob): StorageUsage {
-  const prefixBytes = owner.length + 2;
+function growthOfJob(prefix: Uint8Array, { id, group, key, options, payload }: NewJob): StorageUsage {
+  const prefixBytes = prefix.length + 2;
   let keys = 1;
   let bytes = prefixBytes + id.length + records.JOB_FIXED_BYTES + options.length + payload.length;
   if (payload.length > JOB_INLINE_PAYLOAD_BYTES_MAX) [keys, bytes] = [keys + 1, bytes + prefixBytes + id.length + HEADER_BYTES];
@@ -208,12 +189,4 @@ function growthOfJob(owner: Uint8Array, { id, group, key, options, payload }: Ne
 
 function logicalBytes({ keys, bytes }: StorageUsage): number {
   return bytes + keys * recordBytes(0, 0);
-}
-
-function rejection(code: RejectionCode, max?: number): QueueRejection {
-  return { code, max, lease: undefined };
-}
-
-function leaseNotFound(lease: string): QueueRejection {
-  return { code: "leaseNotFound", lease, max: undefined };
 }

@@ -2,14 +2,15 @@
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { crc32 } from "../../../core/checksum.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { LIVE_WORKERS } from "../../../core/kv/unversioned/record-format.ts";
+import { LEASED_RECORDS } from "../../../core/kv/unversioned/record-format.ts";
 import { limitsOf } from "./job-groups.ts";
 import type { QueueLookup } from "./queue-lookups.ts";
 import type { QueueMachine } from "./queue-machine.ts";
 import * as records from "./queue-records.ts";
 import type { StoredQueue } from "./queue-store.ts";
-import { decodeDefinition, decodeSchedule, type SkipReason } from "./stored-schedules.ts";
+import { decodeSchedule, type SkipReason } from "./stored-schedules.ts";
 import { JOB_PAGE_BYTES_MAX } from "../limits.ts";
+import { decodeDefinition } from "../commands/queue-command.ts";
 
 export interface QueueListingItems {
   readonly groups: {
@@ -78,7 +79,7 @@ const describeSchedule: Describe<"schedules"> = ({ store }, _, ref) => {
 const describeWorker: Describe<"workers"> = ({ store }, queue, ref) => {
   const { id, list, info, startedAt, isClosing } = store.worker(ref);
   const count = (jobs: number): number => store.records.countRank(queue.id + jobs, id);
-  const state = list !== LIVE_WORKERS ? "dead" : isClosing ? "closing" : "running";
+  const state = list !== LEASED_RECORDS ? "dead" : isClosing ? "closing" : "running";
   return { info: mapKey(info), startedAt, active: count(records.ACTIVE) + count(records.CANCELING), state };
 };
 

@@ -8,14 +8,12 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
-import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
-import type { JobCounts } from "../../../core/listings.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import * as records from "./queue-records.ts";
 import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
-import { JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
 
 /** The number of priorities, and of groups, that are searched for the oldest waiting job. Not replicated. */
 const OLDEST_JOB_SEEKS_MAX = 200;
@@ -46,6 +44,19 @@ export type QueueLookup =
   /** Whether the worker should claim. A wait lasts until it is this worker's turn. */
   | { readonly kind: "claimable"; readonly lease: string; readonly capacity: number; readonly wantsSuspect: boolean };
 
+export interface JobCounts {
+  readonly waiting: number;
+  readonly delayed: number;
+  readonly active: number;
+  readonly completed: number;
+  readonly failed: number;
+  readonly canceled: number;
+  readonly workers: number;
+  readonly isPaused: boolean;
+  /** When the oldest waiting job began to wait, on the cluster's wall clock. Absent if none waits. */
+  readonly waitingSince?: number | undefined;
+}
+
 export interface FoundJob {
   readonly id: Uint8Array;
   /** It grows with every change. */
@@ -69,7 +80,8 @@ export interface WorkerState {
 const EMPTY = new Uint8Array(0);
 
 /** Returns whether a parsed query, which may come from any client, is valid. */
-export function isQueueLookup(query: QueueLookup): boolean {
+export function isQueueLookup(parsed: object): boolean {
+  const query = parsed as QueueLookup;
   const isLease = (lease: unknown): boolean => typeof lease === "string" && canonicalLease(lease) === lease;
   const isLimit = (limit: unknown): boolean => isCount(limit) && limit >= 1 && limit <= JOB_PAGE_JOBS_MAX;
   switch (query.kind) {
@@ -128,8 +140,8 @@ function findWaitingSince(store: QueueStore, queue: StoredQueue): number | undef
   return Number.isFinite(since) ? since : undefined;
 }
 
-export function readWorkerState(store: QueueStore, owner: Uint8Array, lease: string): WorkerState {
-  const [queue, worker] = [store.findQueue(owner), store.findLiveWorker(owner, lease)];
+export function readWorkerState(store: QueueStore, prefix: Uint8Array, lease: string): WorkerState {
+  const [queue, worker] = [store.findQueue(prefix), store.findLiveWorker(prefix, lease)];
   const canceled: number[] = [];
   let version = 0;
   for (let ref; queue && worker && canceled.length < CANCELED_RUNS_REPORTED_MAX;) {

@@ -7,15 +7,16 @@ import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import { apply, newMachine, nextEntry } from "../../../core/kv/test/apply-helpers.ts";
 import { readExchangeResult, type Claim } from "../commands/exchange-result.ts";
-import { packQueueCommand, type QueueCommand, type Settlement } from "../commands/queue-command.ts";
+import type { QueueCommand, Settlement } from "../commands/queue-command.ts";
 import { countJobs } from "./queue-lookups.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import { addCommand, registerCommand } from "../test/queue-commands.ts";
 import { restoreEdited } from "../test/queue-fuzzer.ts";
 import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { JOB_ERROR_BYTES_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
-import { ENTRY_SUPERSEDED_BYTES_MAX } from "./queue-admission.ts";
 import { JOB_ERRORS_MAX } from "./queue-records.ts";
+import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
+import { QUEUE_FAMILY } from "../commands/queue-family.ts";
 
 const PREFIX = "q/";
 const LEASE = "0000000000000001";
@@ -50,13 +51,13 @@ class TestQueue {
   /** Returns the rejection of each command, or "applied". */
   run(commands: readonly QueueCommand[], prefix = PREFIX): string[] {
     const results = apply(this.machine, (batch) => {
-      for (const command of commands) batch.queue(mapKeyToBytes(prefix), packQueueCommand(command));
+      for (const command of commands) batch.record(QUEUE_FAMILY, mapKeyToBytes(prefix), command);
     });
     return commands.map(() => (results.next(), results.rejection?.code ?? "applied"));
   }
 
   txn(...commands: readonly QueueCommand[]): string {
-    const success = commands.map((command) => ({ kind: "queue", key: mapKeyToBytes(PREFIX), command }) as const);
+    const success = commands.map((command) => ({ kind: "record", key: mapKeyToBytes(PREFIX), command }) as const);
     const results = apply(this.machine, (batch) => batch.txn(packTxn({ compare: [], success, failure: [] })));
     results.next();
     return results.rejection?.code ?? "applied";
@@ -64,7 +65,7 @@ class TestQueue {
 
   claim(maxJobs: number, clockMs?: number): readonly Claim[] {
     const command = this.exchange(maxJobs);
-    const results = apply(this.machine, (batch) => batch.queue(mapKeyToBytes(PREFIX), packQueueCommand(command)), clockMs);
+    const results = apply(this.machine, (batch) => batch.record(QUEUE_FAMILY, mapKeyToBytes(PREFIX), command), clockMs);
     results.next();
     return readExchangeResult(results.body())!.claims;
   }
@@ -74,7 +75,7 @@ class TestQueue {
   }
 
   counts(prefix = PREFIX): ReturnType<typeof countJobs> {
-    const { store } = this.machine.queues;
+    const { store } = this.machine.features.queues;
     return countJobs(store, store.findQueue(mapKeyToBytes(prefix)));
   }
 }

@@ -1,18 +1,19 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
-import { QUOTA_SHARES } from "../../../core/limits.ts";
-import type { JobCounts } from "../../../core/listings.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { ResultReader } from "../../../core/kv/results/result.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
 import { readExchangeResult, type Claim } from "../commands/exchange-result.ts";
-import { packQueueCommand, type QueueCommand } from "../commands/queue-command.ts";
-import { countJobs } from "./queue-lookups.ts";
+import type { QueueCommand } from "../commands/queue-command.ts";
+import { countJobs, type JobCounts } from "./queue-lookups.ts";
 import { addCommand, exchangeCommand, registerCommand, settlementOf } from "../test/queue-commands.ts";
 import { simulate } from "../test/queue-simulation.ts";
 import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { QUEUE_EXCHANGE_JOBS_MAX } from "../limits.ts";
+import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
+import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { JOB_SHARES } from "./queue-budget.ts";
 
 const MIB = 1 << 20;
 const leaseOf = (number: number): string => number.toString(16).padStart(16, "0");
@@ -21,7 +22,7 @@ const LEASE = leaseOf(1);
 /** Applies the commands in one entry, and returns the result of the last. */
 function run(machine: KvMachine, commands: readonly QueueCommand[], prefix = "q/"): ResultReader {
   const results = apply(machine, (batch) => {
-    for (const command of commands) batch.queue(mapKeyToBytes(prefix), packQueueCommand(command));
+    for (const command of commands) batch.record(QUEUE_FAMILY, mapKeyToBytes(prefix), command);
   });
   commands.forEach(() => results.next());
   return results;
@@ -43,7 +44,11 @@ function completions(claims: readonly Claim[], resultBytes: number): QueueComman
   );
 }
 
-function counts({ queues: { store } }: KvMachine): JobCounts {
+function counts({
+  features: {
+    queues: { store },
+  },
+}: KvMachine): JobCounts {
   return countJobs(store, store.findQueue(mapKeyToBytes("q/")));
 }
 
@@ -86,14 +91,14 @@ test("a runaway queue leaves space for the other queues and for keys", () => {
   for (let queue = 0; queue < 10; queue++)
     assert.equal(run(machine, [addCommand("j", { payload })], `${queue}/`).succeeded, true);
   for (let queue = 10; queue < 400; queue++) run(machine, [addCommand("j", { payload })], `${queue}/`);
-  assert.ok(machine.usedBytes <= 4 * MIB * QUOTA_SHARES.unfinishedJobs);
+  assert.ok(machine.usedBytes <= 4 * MIB * JOB_SHARES.unfinishedJobs);
 });
 
 test("results that arrive faster than they are evicted take no space from keys or other queues", () => {
   const machine = openQueue(4 * MIB);
   addJobs(machine, 100);
   run(machine, completions(claim(machine), 60_000));
-  assert.ok(machine.usedBytes <= 4 * MIB * 2 * QUOTA_SHARES.completedJobs + 10_000, String(machine.usedBytes));
+  assert.ok(machine.usedBytes <= 4 * MIB * 2 * JOB_SHARES.completedJobs + 10_000, String(machine.usedBytes));
   assert.equal(counts(machine).active, 0);
 });
 
@@ -101,7 +106,7 @@ test("completed jobs give way to new ones in a crowded store", () => {
   const machine = openQueue(MIB);
   addJobs(machine, 50);
   run(machine, completions(claim(machine), 1_000));
-  const fillerBytes = MIB * QUOTA_SHARES.total - machine.usedBytes - 1_000;
+  const fillerBytes = MIB * RECORDS_QUOTA_SHARE - machine.usedBytes - 1_000;
   apply(machine, (batch) => batch.put(mapKeyToBytes("filler"), new Uint8Array(fillerBytes)));
   finishUpkeep(machine);
   assert.equal(addJobs(machine, 1, { payload: new Uint8Array(5_000) }).rejection, undefined);
@@ -116,7 +121,7 @@ test("the workers that a full store admits do not take the space of keys", () =>
     apply(machine, (batch) => batch.grantLease(leaseOf(worker), 1_000));
     run(machine, [registerCommand(leaseOf(worker))], prefixes[worker % prefixes.length]);
   }
-  assert.ok(machine.unversioned.bytes <= MIB * QUOTA_SHARES.total, String(machine.unversioned.bytes));
+  assert.ok(machine.unversioned.bytes <= MIB * RECORDS_QUOTA_SHARE, String(machine.unversioned.bytes));
 });
 
 test("an entry does a bounded part of the upkeep, and later entries do the rest", () => {

@@ -2,8 +2,8 @@
 import { ByteWriter } from "../../../core/bytes.ts";
 import { leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { LIVE_WORKERS, splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
-import { adaptClaimLog, claimAllowance, logClaims } from "./claim-log.ts";
+import { LEASED_RECORDS, splitRecordKey, recordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { adaptClaimLog, claimAllowance, logClaims, expireClaims } from "./claim-log.ts";
 import { modeOf } from "./deduplication-keys.ts";
 import {
   beginExchangeResult,
@@ -17,6 +17,7 @@ import { JobTransitions } from "./job-transitions.ts";
 import { QueueAdmission } from "./queue-admission.ts";
 import {
   createsQueue,
+  decodeDefinition,
   type Exchange,
   type NewJob,
   type ProgressReport,
@@ -28,15 +29,24 @@ import {
 import * as records from "./queue-records.ts";
 import type { JobRecord, WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "../commands/queue-settings.ts";
-import { QueueStore, type RunCounts, type QueueEnvironment, type StoredQueue } from "./queue-store.ts";
+import { QueueStore, type RunCounts, type StoredQueue } from "./queue-store.ts";
 import { QueueUpkeep } from "./queue-upkeep.ts";
-import { decodeDefinition, StoredSchedules, type SkipReason } from "./stored-schedules.ts";
+import { StoredSchedules, type SkipReason } from "./stored-schedules.ts";
 import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_EXCHANGES_IN_FLIGHT_MAX, QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
+import {
+  ENTRY_SUPERSEDED_BYTES_MAX,
+  type FeatureMachine,
+  type TxnMachine,
+  type RecordContext,
+  type RecordRejection,
+} from "../../../core/kv/state/feature-machine.ts";
+import { admitsResult } from "./queue-budget.ts";
 
 const EMPTY = new Uint8Array(0);
 
 /** One per state machine. */
-export class QueueMachine {
+export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<QueueCommand> {
+  readonly recordTypes: readonly number[] = records.QUEUE_RECORD_TYPES;
   readonly store: QueueStore;
   readonly jobs: JobTransitions;
   readonly admission: QueueAdmission;
@@ -44,24 +54,50 @@ export class QueueMachine {
   /** The body of the last command's result: that of an exchange, or the ID of the job whose key has absorbed an add. */
   readonly result: ByteWriter = new ByteWriter();
   readonly #schedules: StoredSchedules;
-  /** The user of the current command, if it is one of the auth store. */
-  #user: string | undefined = undefined;
 
-  constructor(environment: QueueEnvironment) {
-    this.store = new QueueStore(environment);
+  constructor(context: RecordContext) {
+    this.store = new QueueStore(context);
     this.jobs = new JobTransitions(this.store);
     this.#schedules = new StoredSchedules(this.store);
     this.admission = new QueueAdmission(this.store, this.jobs, this.#schedules);
     this.upkeep = new QueueUpkeep(this.store, this.jobs);
   }
 
+  apply(prefix: Uint8Array, command: QueueCommand): void {
+    const { context } = this.store;
+    const rejection = this.admission.check(prefix, command);
+    if (rejection !== undefined) return context.reject(rejection.code, rejection.lease, rejection.max);
+    const excess = this.admission.checkUsageLimits(prefix, command, context.user);
+    if (excess !== undefined) context.rejectExcess(excess);
+    else context.respond(this.#run(prefix, command), this.result);
+  }
+
+  checkInTxn(prefix: Uint8Array, command: QueueCommand): RecordRejection | undefined {
+    return this.admission.checkInTxn(prefix, command);
+  }
+
+  growthInTxn(prefix: Uint8Array, command: QueueCommand): ReturnType<TxnMachine["growthInTxn"]> {
+    const growth = this.admission.growthOf(prefix, command, true);
+    return growth && { ...growth, key: recordKey(prefix, records.TAG_QUEUE) };
+  }
+
+  runInTxn(prefix: Uint8Array, command: QueueCommand): boolean | Uint8Array {
+    return this.#run(prefix, command) || (command.kind === "add" && this.result.length > 0 && this.result.written());
+  }
+
+  onTimer(ref: RecordRef): void {
+    const { type } = this.store.records.header(ref);
+    if (type === records.TYPE_QUEUE) this.upkeep.onTimer(ref);
+    else if (type === records.TYPE_RANKING) this.upkeep.onGroupTimer(ref);
+    else expireClaims(this.store, ref);
+  }
+
   /** Returns whether the command had an effect. A deletion returns whether it is complete. */
-  run(owner: Uint8Array, command: QueueCommand, user: string | undefined): boolean {
+  #run(prefix: Uint8Array, command: QueueCommand): boolean {
     const { store } = this;
     const { kind, settings } = command;
-    this.#user = user;
     this.result.length = 0;
-    const queue = createsQueue(kind) ? store.findOrCreateQueue(owner) : store.findQueue(owner);
+    const queue = createsQueue(kind) ? store.findOrCreateQueue(prefix) : store.findQueue(prefix);
     if (queue === undefined) return kind === "delete";
     const isReconfigured = settings !== undefined && !includesSettings(queue.settings, settings);
     if (isReconfigured) this.#reconfigure(queue, settings);
@@ -69,7 +105,7 @@ export class QueueMachine {
     const succeeded = this.#runOn(queue, command);
     // A new job is by far the most frequent command, and needs nothing else unless it has replaced a record.
     if (kind === "add" && !isReconfigured && supersededBytes === store.records.supersededBytes)
-      store.listener?.onQueueChanged(queue.prefix, undefined);
+      store.listener?.onQueueChanged(queue.prefixText, undefined);
     else this.upkeep.afterChange(queue, "lease" in command ? command.lease : undefined);
     return succeeded;
   }
@@ -80,16 +116,14 @@ export class QueueMachine {
     return waiting === 0 ? 0 : Math.min(waiting, this.#allowance(queue));
   }
 
-  /** Must be called when a lease expires or is revoked. */
   onLeaseRemoved(lease: string): void {
     const ref = this.store.findWorkerOfLease(lease);
     if (ref !== 0) this.upkeep.endWorker(ref, false);
   }
 
-  /** Returns the prefix of the queue whose worker has this lease. Using the lease requires write permission on it. */
-  queueOfLease(lease: string): Uint8Array | undefined {
+  prefixOfLease(lease: string): Uint8Array | undefined {
     const ref = this.store.findWorkerOfLease(lease);
-    return ref === 0 ? undefined : splitRecordKey(this.store.records.key(ref)).owner;
+    return ref === 0 ? undefined : splitRecordKey(this.store.records.key(ref)).prefix;
   }
 
   #runOn(queue: StoredQueue, command: QueueCommand): boolean {
@@ -108,7 +142,7 @@ export class QueueMachine {
       case "remove":
       case "cancel":
       case "promote": {
-        const ref = this.store.findJob(queue.owner, command.id);
+        const ref = this.store.findJob(queue.prefix, command.id);
         return ref !== 0 && this.#administer(queue, ref, command);
       }
       case "configureGroup":
@@ -120,9 +154,9 @@ export class QueueMachine {
         return true;
       }
       case "upsertSchedule":
-        return this.#schedules.upsert(queue, command.name, command.definition, this.#user);
+        return this.#schedules.upsert(queue, command.name, command.definition, this.store.context.user);
       case "removeSchedule": {
-        const ref = this.#schedules.refOf(queue.owner, command.name);
+        const ref = this.#schedules.refOf(queue.prefix, command.name);
         if (ref !== 0) this.#schedules.remove(queue, ref);
         return ref !== 0;
       }
@@ -169,18 +203,18 @@ export class QueueMachine {
     else if (list === records.ACTIVE) {
       // It keeps its slots until its run ends, so that no limit is exceeded while the handler winds down.
       store.saveJob(queue, ref, { ...job, list: queue.id + records.CANCELING });
-      store.listener?.onRunCanceled(queue.prefix);
+      store.listener?.onRunCanceled(queue.prefixText);
     }
     return true;
   }
 
   #register(queue: StoredQueue, { lease, serial, lastToken, isClosing, info }: WorkerRegistration): void {
     const { store } = this;
-    const previous = store.findLiveWorker(queue.owner, lease);
+    const previous = store.findLiveWorker(queue.prefix, lease);
     if (previous !== undefined && serial <= previous.serial) return;
     const { id, startedAt } = previous ?? { id: store.records.sequence + 1, startedAt: store.wallMs };
     const worker = {
-      list: LIVE_WORKERS,
+      list: LEASED_RECORDS,
       rank: leaseHigh(lease),
       tiebreak: leaseLow(lease),
       id,
@@ -189,7 +223,7 @@ export class QueueMachine {
       startedAt,
       info,
     };
-    store.records.put(store.workerKey(queue.owner, lease), records.encodeWorker(worker));
+    store.records.put(store.workerKey(queue.prefix, lease), records.encodeWorker(worker));
     for (let i = 0; i < QUEUE_EXCHANGES_IN_FLIGHT_MAX * QUEUE_EXCHANGE_JOBS_MAX; i++) {
       const ref = store.anyJobOf(queue, worker, lastToken + 1);
       if (ref === 0) break;
@@ -200,7 +234,7 @@ export class QueueMachine {
   #exchange(queue: StoredQueue, exchange: Exchange): void {
     const { store, result } = this;
     const { settlements } = exchange;
-    const workerRef = store.records.find(store.workerKey(queue.owner, exchange.lease));
+    const workerRef = store.records.find(store.workerKey(queue.prefix, exchange.lease));
     const worker = store.worker(workerRef);
     const activity = { started: 0, waitedMs: 0, completed: 0, failed: 0 };
     const settled = settlements.map((settlement) => this.#settle(queue, worker, settlement));
@@ -210,12 +244,12 @@ export class QueueMachine {
     }
     beginExchangeResult(result, settled);
     this.upkeep.trim(queue, 2 * settlements.length);
-    this.upkeep.trimToUsageLimits(queue, QUEUE_UPKEEP_STEP_JOBS + settlements.length, this.#user);
-    if (exchange.serial > worker.serial && !worker.isClosing && this.admission.mayClaim)
+    this.upkeep.trimToUsageLimits(queue, QUEUE_UPKEEP_STEP_JOBS + settlements.length, this.store.context.user);
+    if (exchange.serial > worker.serial && !worker.isClosing && store.context.supersededBytes < ENTRY_SUPERSEDED_BYTES_MAX)
       this.#claim(queue, worker, exchange, activity);
     if (activity.started > 0) store.records.replace(workerRef, records.encodeWorker(worker, exchange.serial));
     endExchangeResult(result, this.countClaimable(queue, records.READY) > 0, this.countClaimable(queue, records.SUSPECT) > 0);
-    store.listener?.onActivity(queue.prefix, store.wallMs, activity);
+    store.listener?.onActivity(queue.prefixText, store.wallMs, activity);
   }
 
   /** Returns how many claims the queue's own limits allow now. */
@@ -282,7 +316,7 @@ export class QueueMachine {
       job.attemptsMade = records.incremented(job.attemptsMade);
       job.result = value;
       const bytes = value.length - job.extraBytes;
-      const fits = bytes <= 0 || (store.data.budget.admitsResult(bytes) && this.#isWithinUsageLimits(ref, bytes));
+      const fits = bytes <= 0 || (admitsResult(store.data.budget, bytes) && this.#isWithinUsageLimits(ref, bytes));
       jobs.finish(queue, ref, job, records.COMPLETED, fits);
       return "completed";
     }
@@ -307,7 +341,7 @@ export class QueueMachine {
 
   /** Returns false if the progress does not fit. A full queue must not fail the jobs that drain it. */
   #setProgress(queue: StoredQueue, { id, value }: ProgressReport): boolean {
-    const ref = this.store.findJob(queue.owner, id);
+    const ref = this.store.findJob(queue.prefix, id);
     const job: JobRecord = this.store.job(ref);
     const bytes = value.length - job.progress.length;
     if (bytes > 0 && (this.admission.checkSpace(queue, bytes) || !this.#isWithinUsageLimits(ref, bytes))) return false;
@@ -318,12 +352,15 @@ export class QueueMachine {
 
   #isWithinUsageLimits(ref: RecordRef, growthBytes: number): boolean {
     const { data, records: all } = this.store;
-    return !data.usageCounters.isActive || !data.checkUsageGrowth(all.key(ref), { keys: 0, bytes: growthBytes }, this.#user);
+    return (
+      !data.usageCounters.isActive ||
+      !data.checkUsageGrowth(all.key(ref), { keys: 0, bytes: growthBytes }, this.store.context.user)
+    );
   }
 
   #advanceSchedule(queue: StoredQueue, step: ScheduleStep): boolean {
     const { store, admission } = this;
-    const schedule = this.#schedules.find(queue.owner, step.name);
+    const schedule = this.#schedules.find(queue.prefix, step.name);
     if (schedule?.version !== step.version || step.handledUntil < schedule.handledUntil) return false;
     const { allowsOverlap, job } = decodeDefinition(schedule.definition)!;
     const add = { ...job, kind: "add", id: step.jobId, key: EMPTY, keyMs: 0, delayMs: 0 } as const;
@@ -332,7 +369,7 @@ export class QueueMachine {
       // An occurrence that was already due when the last job was added has been missed. It does not overlap that job.
       const overlaps = step.handledUntil > schedule.lastFiredAt && store.isUnfinished(queue, schedule.lastJob);
       if (overlaps && !allowsOverlap) skipReason = "overlap";
-      else if (admission.check(queue.owner, add) ?? admission.checkUsageLimits(queue.owner, add, schedule.user))
+      else if (admission.check(queue.prefix, add) ?? admission.checkUsageLimits(queue.prefix, add, schedule.user))
         skipReason = "full";
       else this.jobs.add(queue, add);
     }

@@ -1,5 +1,6 @@
 /** Long runs against the reference model, and the mutants that they must detect. D_ENGINE_QUEUE_SEEDS sets their number. */
 import assert from "node:assert/strict";
+import path from "node:path";
 import { test } from "node:test";
 import { buildSimulator } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { FUZZ_TARGETS, simulate as fuzz } from "../test/queue-fuzzer.ts";
@@ -46,7 +47,7 @@ type Mutant = readonly [name: string, file: string, find: string, replace: strin
 const MODEL_MUTANTS: readonly Mutant[] = [
   ["a retried job loses its position", "job-transitions.ts", "job.order === 0 || this.#isOrderTaken(queue, target, job)", "true"],
   ["a settlement's token is not checked", "queue-store.ts", " && tiebreak === token ? ref", " ? ref"],
-  ["a transaction is applied although its claim is lost", "queue-admission.ts", 'if (ref === 0) return rejection("claimLost");', "if (ref === 0) return;"],
+  ["a transaction is applied although its claim is lost", "queue-admission.ts", 'if (ref === 0) return { code: "claimLost" };', "if (ref === 0) return;"],
   ["an overtaken exchange claims jobs", "queue-machine.ts", "exchange.serial > worker.serial && ", ""],
   ["a registration requeues a job that its worker has accepted", "queue-machine.ts", "lastToken + 1", "lastToken"],
   ["the end of a lease leaves its jobs active", "queue-machine.ts", "if (ref !== 0) this.upkeep.endWorker(ref, false);", ""],
@@ -54,9 +55,9 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a restore counts against the jobs of the old workers", "queue-upkeep.ts", "endWorker(stale, true)", "endWorker(stale, false)"],
   ["the global concurrency limit is off by one", "queue-machine.ts", "globalConcurrency - this", "globalConcurrency + 1 - this"],
   ["the rate limit's window is too short", "claim-log.ts", "claims, rateWindowMs, store.windowMs", "claims, rateWindowMs >> 1, store.windowMs"],
-  ["the end of a rate window wakes no worker", "claim-log.ts", "store.listener?.onQueueChanged(queue.prefix, undefined);", ""],
+  ["the end of a rate window wakes no worker", "claim-log.ts", "store.listener?.onQueueChanged(queue.prefixText, undefined);", ""],
   ["a delayed job sets no timer", "queue-machine.ts", "if (job.delayMs > 0) upkeep", "if (false) upkeep"],
-  ["an idle leader logs its entry late", "../../../core/kv/machine/unversioned-commands.ts", "(WALL_TIMERS) - (times", "(WALL_TIMERS) + 1 - (times"],
+  ["an idle leader logs its entry late", "../../../core/kv/machine/feature-dispatcher.ts", "(WALL_TIMERS) - (times", "(WALL_TIMERS) + 1 - (times"],
   ["finished jobs never expire", "job-transitions.ts", "return list >= records.COMPLETED && job", "return false && job"],
   ["a removed job leaves its payload behind", "queue-store.ts", "extraBytes > 0) this.deletePayload", "extraBytes < 0) this.deletePayload"],
   ["new settings are cached but not stored", "queue-machine.ts", "this.store.saveQueue(queue);\n    adaptClaimLog", "adaptClaimLog"],
@@ -75,8 +76,8 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a canceled job keeps its throttle", "deduplication-keys.ts", '? end === "dropped" :', "? false :"],
   ["a canceled run can complete", "queue-machine.ts", "records.listOf(job) === records.CANCELING", "false"],
   ["a dead worker's canceled job runs again", "job-transitions.ts", "records.listOf(job) === records.CANCELING", "false"],
-  ["a canceled run commits its transaction", "queue-admission.ts", 'rejection("jobCanceled")', "undefined"],
-  ["a canceled run is not reported", "queue-machine.ts", "store.listener?.onRunCanceled(queue.prefix);", ""],
+  ["a canceled run commits its transaction", "queue-admission.ts", '{ code: "jobCanceled" }', "undefined"],
+  ["a canceled run is not reported", "queue-machine.ts", "store.listener?.onRunCanceled(queue.prefixText);", ""],
   ["the end of a job is not reported", "job-transitions.ts", "store.reportEnd(queue, ref, job);", ""],
   ["a replaced job is not reported", "queue-store.ts", "if (job.key.length > 0) this.listener", "if (false) this.listener"],
   ["a stale step advances a schedule", "queue-machine.ts", "schedule?.version !== step.version", "schedule === undefined"],
@@ -86,8 +87,8 @@ const MODEL_MUTANTS: readonly Mutant[] = [
 
 // oxfmt-ignore
 const FUZZ_MUTANTS: readonly Mutant[] = [
-  ["a rejected command creates its queue", "../../../core/kv/machine/unversioned-commands.ts", "const rejection = ", "queues.store.findOrCreateQueue(owner);\nconst rejection = "],
-  ["an exchange of an unknown worker is run", "queue-admission.ts", "queue !== undefined && store.findLiveWorker(owner, command.lease) ?", "true ?"],
+  ["a rejected command creates its queue", "queue-machine.ts", "const rejection = ", "this.store.findOrCreateQueue(prefix);\nconst rejection = "],
+  ["an exchange of an unknown worker is run", "queue-admission.ts", "queue !== undefined && store.findLiveWorker(prefix, command.lease)", "true"],
   ["a queue's budget is ignored", "queue-admission.ts", "usedBytes + growthBytes <= max", "true"],
   ["the state depends on when memory is freed", "queue-machine.ts", "paused === 1 ? 0", "this.store.records.table!.historyBytes > 2_000 ? 0"],
 ];
@@ -98,8 +99,8 @@ for (const [checker, entry, mutants] of [
 ] as const) {
   for (const [name, file, find, replace] of mutants) {
     test(`the ${checker} detects that ${name}`, async (context) => {
-      const edit = { file: `core/kv/queues/${file}`, find, replace };
-      const built = await buildSimulator<typeof simulate & typeof fuzz>([edit], `src/core/kv/queues/test/${entry}`);
+      const edit = { file: path.posix.join("features/queues/state", file), find, replace };
+      const built = await buildSimulator<typeof simulate & typeof fuzz>([edit], `src/features/queues/test/${entry}`);
       context.after(() => built.close());
       const options = { steps: STEPS, target: "commands" };
       assert.throws(

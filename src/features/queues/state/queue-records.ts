@@ -26,10 +26,10 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
-import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import { DEFAULT_SETTINGS, readSettings, writeSettings, type StoredSettings } from "../commands/queue-settings.ts";
 import {
+  JOB_ID_BYTES_MAX,
   JOB_INLINE_PAYLOAD_BYTES_MAX,
   JOB_KEY_BYTES_MAX,
   JOB_OPTIONS_BYTES_MAX,
@@ -53,6 +53,26 @@ export const TAG_GROUP = 0x67;
 export const TAG_GROUP_TIMER = 0x68;
 export const TAG_KEY = 0x6b;
 export const TAG_SCHEDULE = 0x73;
+
+export const TYPE_QUEUE = 1;
+export const TYPE_WORKER = 2;
+export const TYPE_PAYLOAD = 3;
+export const TYPE_UNFINISHED_JOB = 4;
+export const TYPE_COMPLETED_JOB = 5;
+export const TYPE_FAILED_JOB = 6;
+export const TYPE_RANKING = 7;
+export const TYPE_CLAIM_LOG = 8;
+/** A group, a deduplication key or a schedule. */
+export const TYPE_QUEUE_METADATA = 11;
+export const QUEUE_RECORD_TYPES: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 11];
+
+/** The lists that all queues share. Live workers are in LEASED_RECORDS. */
+export const DEAD_WORKERS = 4;
+/** Queues, ranked by the size of their completed jobs, and of their failed ones. */
+export const COMPLETED_SIZES = 5;
+export const FAILED_SIZES = 6;
+/** Queues, ranked by when the first of their schedules is due. The leader acts on them, because it evaluates cron expressions. */
+export const SCHEDULE_TIMERS = 7;
 
 /** A queue's lists, relative to its ID. */
 export const READY = 0;
@@ -152,7 +172,7 @@ export interface ClaimBucket {
 
 /** Returns which of its queue's lists the job is in. */
 export function listOf({ list }: Pick<JobRecord, "list">): number {
-  return list % format.LISTS_PER_OWNER;
+  return list % format.LISTS_PER_PREFIX;
 }
 
 /** One dead worker is routine. A job is suspected of killing them after the second, or before its last permitted run. */
@@ -167,7 +187,7 @@ export function incremented(counter: number): number {
 
 /** The encoders return a view that is valid until the next record is encoded. */
 export function encodeQueue({ id, dueAt, settings, turn, refreshFrom }: QueueRecord): Uint8Array {
-  const writer = beginPlain(format.TYPE_QUEUE, format.WALL_TIMERS, dueAt, id);
+  const writer = beginPlain(TYPE_QUEUE, format.WALL_TIMERS, dueAt, id);
   writeSettings(writer, settings);
   writer.f64(turn);
   writer.u8(Number(refreshFrom !== undefined));
@@ -255,7 +275,7 @@ export function readJobEnd(reader: ByteReader): { readonly finishedAt: number; r
 
 export function typeOfJob(job: Pick<JobRecord, "list">): number {
   const list = listOf(job);
-  return list === COMPLETED ? format.TYPE_COMPLETED_JOB : list > COMPLETED ? format.TYPE_FAILED_JOB : format.TYPE_UNFINISHED_JOB;
+  return list === COMPLETED ? TYPE_COMPLETED_JOB : list > COMPLETED ? TYPE_FAILED_JOB : TYPE_UNFINISHED_JOB;
 }
 
 export function decodeErrors(errors: Uint8Array): JobErrorEntry[] {
@@ -277,7 +297,7 @@ export function appendError(errors: Uint8Array, entry: JobErrorEntry): Uint8Arra
 }
 
 export function encodePayload(payload: Uint8Array): Uint8Array {
-  const writer = beginPlain(format.TYPE_PAYLOAD, format.NO_LIST, 0, 0);
+  const writer = beginPlain(TYPE_PAYLOAD, format.NO_LIST, 0, 0);
   writer.raw(payload);
   return writer.written();
 }
@@ -285,7 +305,7 @@ export function encodePayload(payload: Uint8Array): Uint8Array {
 export function encodeWorker(worker: WorkerRecord, serial: number = worker.serial): Uint8Array {
   const { list, rank, tiebreak, id, isClosing, startedAt, info } = worker;
   const flags = isClosing ? FLAG_CLOSING : 0;
-  const writer = format.beginRecord({ type: format.TYPE_WORKER, flags, extraBytes: 0, list, rank, tiebreak });
+  const writer = format.beginRecord({ type: TYPE_WORKER, flags, extraBytes: 0, list, rank, tiebreak });
   writer.f64(id);
   writer.f64(serial);
   writer.f64(startedAt);
@@ -312,7 +332,7 @@ export function decodeWorker(reader: ByteReader): WorkerRecord | undefined {
 }
 
 export function encodeClaimLog(queueId: number, dueAt: number, buckets: readonly ClaimBucket[]): Uint8Array {
-  const writer = beginPlain(format.TYPE_CLAIM_LOG, format.WINDOW_TIMERS, dueAt, queueId);
+  const writer = beginPlain(TYPE_CLAIM_LOG, format.WINDOW_TIMERS, dueAt, queueId);
   writeBuckets(writer, buckets);
   return writer.written();
 }
@@ -343,7 +363,7 @@ export function decodeClaimLog(reader: ByteReader): ClaimBucket[] | undefined {
 
 /** Encodes a record that only ranks its queue in a shared list. */
 export function encodeRanking(list: number, rank: number, queueId: number): Uint8Array {
-  return beginPlain(format.TYPE_RANKING, list, rank, list === format.WINDOW_TIMERS ? queueId - 1 : queueId).written();
+  return beginPlain(TYPE_RANKING, list, rank, list === format.WINDOW_TIMERS ? queueId - 1 : queueId).written();
 }
 
 export function beginPlain(type: number, list: number, rank: number, tiebreak: number): ByteWriter {

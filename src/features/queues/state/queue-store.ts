@@ -3,22 +3,17 @@ import { equalBytes, mapKey, prefixEnd } from "../../../core/bytes.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
 import { leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { HEADER_BYTES, LIVE_WORKERS, recordKey, splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { HEADER_BYTES, LEASED_RECORDS, recordKey, splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
 import * as records from "./queue-records.ts";
 import type { JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
-
-/** The state that queues are applied to, at the lease clock reading of the current entry. */
-export interface QueueEnvironment {
-  readonly data: MvccStore;
-  readonly clockMs: number;
-}
+import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
 
 export interface StoredQueue extends QueueRecord {
-  readonly owner: Uint8Array;
-  /** `owner`, with one character per byte. */
-  readonly prefix: string;
+  readonly prefix: Uint8Array;
+  /** `prefix`, with one character per byte. */
+  readonly prefixText: string;
 }
 
 /** Counts of runs. `failed` includes the attempts that are retried, and `waitedMs` is the total wait of those that started. */
@@ -32,16 +27,16 @@ export interface RunCounts {
 /** Lets a node wake its waiting callers. It is called in the middle of an entry, and must not touch the state. */
 export interface QueueListener {
   /** `lease` is set if a worker's own command caused the change, or if that worker has ended. */
-  onQueueChanged(prefix: string, lease: string | undefined): void;
+  onQueueChanged(prefixText: string, lease: string | undefined): void;
   /** `job` is undefined if it was removed before it finished. It is reported even if it is not retained. */
-  onJobEnded(prefix: string, id: Uint8Array, job: JobRecord | undefined): void;
+  onJobEnded(prefixText: string, id: Uint8Array, job: JobRecord | undefined): void;
   /** The job's record has been rewritten. */
-  onJobChanged(prefix: string, id: Uint8Array): void;
+  onJobChanged(prefixText: string, id: Uint8Array): void;
   /** onJobEnded() and onJobChanged() need not be called for a queue for which this returns false. */
-  awaitsJobs(prefix: string): boolean;
+  awaitsJobs(prefixText: string): boolean;
   /** An active job has been canceled. */
-  onRunCanceled(prefix: string): void;
-  onActivity(prefix: string, wallMs: number, activity: RunCounts): void;
+  onRunCanceled(prefixText: string): void;
+  onActivity(prefixText: string, wallMs: number, activity: RunCounts): void;
 }
 
 /** The 16 digits of a lease ID. */
@@ -51,42 +46,40 @@ export class QueueStore {
   listener: QueueListener | undefined = undefined;
   readonly data: MvccStore;
   readonly records: UnversionedStore;
-  readonly #environment: QueueEnvironment;
+  readonly context: RecordContext;
   /** Consecutive commands usually address the same queue. */
   #lastQueue: StoredQueue | undefined = undefined;
 
-  constructor(environment: QueueEnvironment) {
-    this.#environment = environment;
-    this.data = environment.data;
-    this.records = environment.data.unversioned;
+  constructor(context: RecordContext) {
+    this.context = context;
+    this.data = context.data;
+    this.records = context.data.unversioned;
   }
 
-  /** The cluster's wall clock, for due times and retention. */
   get wallMs(): number {
-    return Math.floor(this.#environment.clockMs) + (this.data.times.offsetMs ?? 0);
+    return this.context.wallMs;
   }
 
-  /** The clock of rate limits. Unlike the wall clock, it never steps. */
   get windowMs(): number {
-    return Math.floor(this.#environment.clockMs) + this.records.windowOffsetMs;
+    return this.context.windowMs;
   }
 
-  findQueue(owner: Uint8Array): StoredQueue | undefined {
-    if (this.#lastQueue !== undefined && equalBytes(this.#lastQueue.owner, owner)) return this.#lastQueue;
-    const ref = this.records.find(recordKey(owner, records.TAG_QUEUE));
-    return ref === 0 ? undefined : this.#remember(owner, records.decodeQueue(this.records.read(ref))!);
+  findQueue(prefix: Uint8Array): StoredQueue | undefined {
+    if (this.#lastQueue !== undefined && equalBytes(this.#lastQueue.prefix, prefix)) return this.#lastQueue;
+    const ref = this.records.find(recordKey(prefix, records.TAG_QUEUE));
+    return ref === 0 ? undefined : this.#remember(prefix, records.decodeQueue(this.records.read(ref))!);
   }
 
   /** Returns the queue that a record belongs to. */
   queueOf(ref: RecordRef): StoredQueue | undefined {
-    return this.findQueue(splitRecordKey(this.records.key(ref)).owner);
+    return this.findQueue(splitRecordKey(this.records.key(ref)).prefix);
   }
 
-  findOrCreateQueue(owner: Uint8Array): StoredQueue {
-    const found = this.findQueue(owner);
+  findOrCreateQueue(prefix: Uint8Array): StoredQueue {
+    const found = this.findQueue(prefix);
     if (found !== undefined) return found;
-    const id = this.records.createOwnerId();
-    const queue = this.#remember(owner, {
+    const id = this.records.createPrefixId();
+    const queue = this.#remember(prefix, {
       id,
       dueAt: Number.POSITIVE_INFINITY,
       settings: DEFAULT_SETTINGS,
@@ -98,14 +91,14 @@ export class QueueStore {
   }
 
   saveQueue(queue: StoredQueue): void {
-    this.records.put(recordKey(queue.owner, records.TAG_QUEUE), records.encodeQueue(queue));
+    this.records.put(recordKey(queue.prefix, records.TAG_QUEUE), records.encodeQueue(queue));
   }
 
-  deleteQueue({ owner }: StoredQueue): void {
+  deleteQueue({ prefix }: StoredQueue): void {
     this.#lastQueue = undefined;
-    this.deleteIfPresent(recordKey(owner, records.TAG_CLAIM_LOG));
-    this.deleteIfPresent(recordKey(owner, records.TAG_GROUP_TIMER));
-    this.deleteIfPresent(recordKey(owner, records.TAG_QUEUE));
+    this.deleteIfPresent(recordKey(prefix, records.TAG_CLAIM_LOG));
+    this.deleteIfPresent(recordKey(prefix, records.TAG_GROUP_TIMER));
+    this.deleteIfPresent(recordKey(prefix, records.TAG_QUEUE));
   }
 
   deleteIfPresent(key: Uint8Array): void {
@@ -114,8 +107,8 @@ export class QueueStore {
   }
 
   /** Ranks the queue in a shared list, or takes it out of that list if `rank` is undefined. */
-  setRanking({ id, owner }: StoredQueue, tag: number, list: number, rank: number | undefined): void {
-    const key = recordKey(owner, tag);
+  setRanking({ id, prefix }: StoredQueue, tag: number, list: number, rank: number | undefined): void {
+    const key = recordKey(prefix, tag);
     const ref = this.records.find(key);
     if (rank === (ref === 0 ? undefined : this.records.header(ref).rank)) return;
     if (rank === undefined) this.records.delete(ref);
@@ -135,8 +128,8 @@ export class QueueStore {
     );
   }
 
-  findJob(owner: Uint8Array, id: Uint8Array): RecordRef {
-    return this.records.find(recordKey(owner, records.TAG_JOB, id));
+  findJob(prefix: Uint8Array, id: Uint8Array): RecordRef {
+    return this.records.find(recordKey(prefix, records.TAG_JOB, id));
   }
 
   job(ref: RecordRef): JobRecord {
@@ -144,38 +137,40 @@ export class QueueStore {
   }
 
   /** Returns a job's ID, or the name of another of the queue's records. */
-  nameOf({ owner }: StoredQueue, ref: RecordRef): Uint8Array {
-    return this.records.key(ref).subarray(owner.length + 2);
+  nameOf({ prefix }: StoredQueue, ref: RecordRef): Uint8Array {
+    return this.records.key(ref).subarray(prefix.length + 2);
   }
 
   /** Returns the queue's first record with this tag whose name is not before `from`, or 0. */
-  firstNamed({ owner }: StoredQueue, tag: number, from: Uint8Array): RecordRef {
-    const start = recordKey(owner, tag, from);
-    return this.records.firstWithPrefix(start.subarray(0, owner.length + 2), start);
+  firstNamed({ prefix }: StoredQueue, tag: number, from: Uint8Array): RecordRef {
+    const start = recordKey(prefix, tag, from);
+    return this.records.firstWithPrefix(start.subarray(0, prefix.length + 2), start);
   }
 
-  isUnfinished({ owner }: StoredQueue, id: Uint8Array): boolean {
-    const ref = this.findJob(owner, id);
+  isUnfinished({ prefix }: StoredQueue, id: Uint8Array): boolean {
+    const ref = this.findJob(prefix, id);
     return ref !== 0 && records.listOf(this.records.header(ref)) < records.COMPLETED;
   }
 
-  payload({ owner }: StoredQueue, id: Uint8Array, job: JobRecord): Uint8Array {
-    const ref = job.extraBytes === 0 ? 0 : this.records.find(recordKey(owner, records.TAG_PAYLOAD, id));
+  payload({ prefix }: StoredQueue, id: Uint8Array, job: JobRecord): Uint8Array {
+    const ref = job.extraBytes === 0 ? 0 : this.records.find(recordKey(prefix, records.TAG_PAYLOAD, id));
     return ref === 0 ? job.payload : this.records.value(ref).subarray(HEADER_BYTES);
   }
 
-  putJob({ owner, prefix }: StoredQueue, id: Uint8Array, job: JobRecord): void {
-    this.records.put(recordKey(owner, records.TAG_JOB, id), records.encodeJob(job));
-    if (job.key.length > 0) this.listener?.onJobChanged(prefix, id);
+  putJob({ prefix, prefixText }: StoredQueue, id: Uint8Array, job: JobRecord): void {
+    this.records.put(recordKey(prefix, records.TAG_JOB, id), records.encodeJob(job));
+    if (job.key.length > 0) this.listener?.onJobChanged(prefixText, id);
   }
 
   saveJob(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
     this.records.replace(ref, records.encodeJob(job));
-    if (this.listener?.awaitsJobs(queue.prefix) === true) this.listener.onJobChanged(queue.prefix, this.nameOf(queue, ref));
+    if (this.listener?.awaitsJobs(queue.prefixText) === true)
+      this.listener.onJobChanged(queue.prefixText, this.nameOf(queue, ref));
   }
 
   reportEnd(queue: StoredQueue, ref: RecordRef, job: JobRecord | undefined): void {
-    if (this.listener?.awaitsJobs(queue.prefix) === true) this.listener.onJobEnded(queue.prefix, this.nameOf(queue, ref), job);
+    if (this.listener?.awaitsJobs(queue.prefixText) === true)
+      this.listener.onJobEnded(queue.prefixText, this.nameOf(queue, ref), job);
   }
 
   deleteJob(queue: StoredQueue, ref: RecordRef): void {
@@ -184,18 +179,18 @@ export class QueueStore {
   }
 
   deletePayload(queue: StoredQueue, ref: RecordRef): void {
-    this.deleteIfPresent(recordKey(queue.owner, records.TAG_PAYLOAD, this.nameOf(queue, ref)));
+    this.deleteIfPresent(recordKey(queue.prefix, records.TAG_PAYLOAD, this.nameOf(queue, ref)));
   }
 
   /** Counts dead workers too, until their jobs have been requeued. */
-  countWorkers({ owner }: StoredQueue): number {
-    const start = recordKey(owner, records.TAG_WORKER);
+  countWorkers({ prefix }: StoredQueue): number {
+    const start = recordKey(prefix, records.TAG_WORKER);
     return this.records.table!.count({ start, end: prefixEnd(start) });
   }
 
-  workerKey(owner: Uint8Array, lease: string): Uint8Array {
+  workerKey(prefix: Uint8Array, lease: string): Uint8Array {
     for (let at = 0; at < LEASE_NAME.length; at++) LEASE_NAME[at] = lease.charCodeAt(at);
-    return recordKey(owner, records.TAG_WORKER, LEASE_NAME);
+    return recordKey(prefix, records.TAG_WORKER, LEASE_NAME);
   }
 
   worker(ref: RecordRef): WorkerRecord {
@@ -203,24 +198,24 @@ export class QueueStore {
   }
 
   /** Returns the queue's worker with this lease, unless it has ended. */
-  findLiveWorker(owner: Uint8Array, lease: string): WorkerRecord | undefined {
+  findLiveWorker(prefix: Uint8Array, lease: string): WorkerRecord | undefined {
     if (this.records.hasStaleWorkers || !this.isLeaseLive(lease)) return undefined;
-    const ref = this.records.find(this.workerKey(owner, lease));
+    const ref = this.records.find(this.workerKey(prefix, lease));
     const worker = ref === 0 ? undefined : this.worker(ref);
-    return worker?.list === LIVE_WORKERS ? worker : undefined;
+    return worker?.list === LEASED_RECORDS ? worker : undefined;
   }
 
   /** The lease of a put ends silently with its last key, so it cannot own jobs. */
   isLeaseLive(lease: string): boolean {
     const { leases } = this.data;
-    return leases.isLive(lease, this.#environment.clockMs) && !leases.isImplicit(lease);
+    return leases.isLive(lease, this.context.clockMs) && !leases.isImplicit(lease);
   }
 
   /** Returns the record of the live worker, of any queue, that has this lease, or 0. */
   findWorkerOfLease(lease: string): RecordRef {
-    if (this.records.countOf(LIVE_WORKERS) === 0) return 0;
+    if (this.records.countOf(LEASED_RECORDS) === 0) return 0;
     const [high, low] = [leaseHigh(lease), leaseLow(lease)];
-    const ref = this.records.seek(LIVE_WORKERS, high, low);
+    const ref = this.records.seek(LEASED_RECORDS, high, low);
     const header = ref === 0 ? undefined : this.records.header(ref);
     return header?.rank === high && header.tiebreak === low ? ref : 0;
   }
@@ -231,7 +226,7 @@ export class QueueStore {
     worker: WorkerRecord,
     { id, token }: { readonly id: Uint8Array; readonly token: number },
   ): RecordRef {
-    const ref = this.findJob(queue.owner, id);
+    const ref = this.findJob(queue.prefix, id);
     if (ref === 0) return 0;
     const { list, rank, tiebreak } = this.records.header(ref);
     const isActive = list === queue.id + records.ACTIVE || list === queue.id + records.CANCELING;
@@ -248,7 +243,15 @@ export class QueueStore {
     return ref !== 0 && this.records.header(ref).rank === worker.id ? ref : 0;
   }
 
-  #remember(owner: Uint8Array, { id, dueAt, settings, turn, refreshFrom }: QueueRecord): StoredQueue {
-    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, owner: new Uint8Array(owner), prefix: mapKey(owner) });
+  #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom }: QueueRecord): StoredQueue {
+    return (this.#lastQueue = {
+      id,
+      dueAt,
+      settings,
+      turn,
+      refreshFrom,
+      prefix: new Uint8Array(prefix),
+      prefixText: mapKey(prefix),
+    });
   }
 }

@@ -3,7 +3,6 @@
  * dead workers. Each step is bounded by a replicated count, so all members do the same work at the same entry.
  */
 import { mapKey } from "../../../core/bytes.ts";
-import { QUOTA_SHARES } from "../../../core/limits.ts";
 import { limitAppliesTo } from "../../../core/kv/state/usage-counters.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
@@ -12,6 +11,8 @@ import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
+import { JOB_SHARES, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
+import { DEAD_WORKERS, COMPLETED_SIZES, FAILED_SIZES } from "./queue-records.ts";
 
 const EMPTY = new Uint8Array(0);
 
@@ -27,20 +28,20 @@ export class QueueUpkeep {
   /** Whether step() has work that does not depend on time. */
   get isPending(): boolean {
     const { records: all } = this.#store;
-    return all.hasStaleWorkers || all.countOf(format.DEAD_WORKERS) > 0 || this.#largestInExcess() !== 0;
+    return all.hasStaleWorkers || all.countOf(DEAD_WORKERS) > 0 || this.#largestInExcess() !== 0;
   }
 
   /** Does one step of the pending work. Returns false if there is none. */
   step(): boolean {
     const { records: all } = this.#store;
     if (all.hasStaleWorkers) {
-      const stale = all.seek(format.LIVE_WORKERS);
+      const stale = all.seek(format.LEASED_RECORDS);
       // The old cluster may have finished their jobs, which is no fault of those jobs.
       if (stale !== 0) this.endWorker(stale, true);
       else all.hasStaleWorkers = false;
       return true;
     }
-    const dead = all.seek(format.DEAD_WORKERS);
+    const dead = all.seek(DEAD_WORKERS);
     const largest = dead === 0 ? this.#largestInExcess() : 0;
     if (dead !== 0) this.#requeueJobsOf(dead);
     else if (largest !== 0) this.#evict(largest);
@@ -80,7 +81,7 @@ export class QueueUpkeep {
     const lease = mapKey(format.splitRecordKey(all.key(ref)).name);
     if (queue === undefined || store.anyJobOf(queue, worker) === 0) all.delete(ref);
     else {
-      const position = { list: format.DEAD_WORKERS, rank: 0, tiebreak: all.sequence + 1 };
+      const position = { list: DEAD_WORKERS, rank: 0, tiebreak: all.sequence + 1 };
       all.replace(ref, records.encodeWorker({ ...worker, ...position, isClosing: worker.isClosing || isBlameless }));
     }
     if (queue !== undefined) this.afterChange(queue, lease);
@@ -108,10 +109,10 @@ export class QueueUpkeep {
     const store = this.#store;
     const { usageCounters } = store.data;
     if (!usageCounters.isActive) return;
-    const counters = usageCounters.forKey(format.recordKey(queue.owner, records.TAG_QUEUE));
+    const counters = usageCounters.forKey(format.recordKey(queue.prefix, records.TAG_QUEUE));
     const limits = counters.filter((counter) => limitAppliesTo(counter, user)).map(({ limit }) => limit.values);
     for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
-      const share = list === records.FAILED ? QUOTA_SHARES.failedJobs : QUOTA_SHARES.completedJobs;
+      const share = list === records.FAILED ? JOB_SHARES.failedJobs : JOB_SHARES.completedJobs;
       const isExceeded = ({ maxKeys = Infinity, maxBytes = Infinity }): boolean =>
         store.count(queue, list) > share * maxKeys || store.records.bytesOf(queue.id + list) > share * maxBytes;
       for (let i = 0; i < maxJobs && store.count(queue, list) > 1 && limits.some(isExceeded); i++)
@@ -126,13 +127,13 @@ export class QueueUpkeep {
     store.setRanking(
       queue,
       records.TAG_COMPLETED_SIZE,
-      format.COMPLETED_SIZES,
+      COMPLETED_SIZES,
       sizeClass(store.records.bytesOf(id + records.COMPLETED)),
     );
     store.setRanking(
       queue,
       records.TAG_FAILED_SIZE,
-      format.FAILED_SIZES,
+      FAILED_SIZES,
       sizeClass(store.records.bytesOf(id + records.FAILED, id + records.CANCELED)),
     );
     const isEmpty = store.count(queue, records.READY, records.SCHEDULES) === 0;
@@ -142,7 +143,7 @@ export class QueueUpkeep {
       this.schedule(queue, this.#nextDueAt(queue));
       this.#jobs.groups.schedule(queue);
     }
-    store.listener?.onQueueChanged(queue.prefix, lease);
+    store.listener?.onQueueChanged(queue.prefixText, lease);
   }
 
   /** Only moves the timer forward. One that fires too early costs less than rewriting the queue for every job. */
@@ -169,15 +170,15 @@ export class QueueUpkeep {
   /** If finished jobs exceed their share of the quota, returns the size record of about the largest queue. Otherwise returns 0. */
   #largestInExcess(): RecordRef {
     const { records: all, data } = this.#store;
-    const completed = data.budget.hasExcessCompletedJobs ? all.last(format.COMPLETED_SIZES) : 0;
-    return completed === 0 && data.budget.hasExcessFailedJobs ? all.last(format.FAILED_SIZES) : completed;
+    const completed = hasExcessCompletedJobs(data) ? all.last(COMPLETED_SIZES) : 0;
+    return completed === 0 && hasExcessFailedJobs(data) ? all.last(FAILED_SIZES) : completed;
   }
 
   #evict(sizeRef: RecordRef): void {
     const store = this.#store;
     const queue = store.queueOf(sizeRef);
     const oldestOf = (list: number): RecordRef => (queue === undefined ? 0 : store.records.seek(queue.id + list));
-    const isCompleted = store.records.header(sizeRef).list === format.COMPLETED_SIZES;
+    const isCompleted = store.records.header(sizeRef).list === COMPLETED_SIZES;
     const oldest = isCompleted ? oldestOf(records.COMPLETED) : oldestOf(records.CANCELED) || oldestOf(records.FAILED);
     if (oldest === 0) return store.records.delete(sizeRef);
     this.#jobs.delete(queue!, oldest);

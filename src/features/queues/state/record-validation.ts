@@ -2,7 +2,6 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
-import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import { canonicalLease, leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
@@ -10,23 +9,35 @@ import { decodeKey } from "./deduplication-keys.ts";
 import { decodeJobGroup } from "./job-groups.ts";
 import * as records from "./queue-records.ts";
 import { decodeSchedule } from "./stored-schedules.ts";
-import { JOB_KEY_BYTES_MAX } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX } from "../limits.ts";
+import type { RecordValidator } from "../../../core/kv/state/feature-machine.ts";
+import {
+  TYPE_RANKING,
+  TYPE_QUEUE_METADATA,
+  TYPE_QUEUE,
+  TYPE_PAYLOAD,
+  DEAD_WORKERS,
+  TYPE_WORKER,
+  TYPE_CLAIM_LOG,
+  COMPLETED_SIZES,
+  FAILED_SIZES,
+  SCHEDULE_TIMERS,
+  TYPE_UNFINISHED_JOB,
+} from "./queue-records.ts";
 
 /** Returns whether the record is a queue's, and has the type, the list and the body that its tag calls for. */
-export function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
+function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
   const header = format.headerOf(value);
   const { type, list, tiebreak } = header;
   const reader = new ByteReader().open(value);
-  const isSingleton = name.length === 0 && tiebreak > 0 && tiebreak % format.LISTS_PER_OWNER === 0;
+  const isSingleton = name.length === 0 && tiebreak > 0 && tiebreak % format.LISTS_PER_PREFIX === 0;
   const hasName = name.length > 0 && name.length <= (tag === records.TAG_KEY ? JOB_KEY_BYTES_MAX : JOB_ID_BYTES_MAX);
-  const own = hasName && list >= format.LISTS_PER_OWNER ? records.listOf(header) : -1;
-  const isRanking = (shared: number): boolean => isSingleton && type === format.TYPE_RANKING && list === shared;
-  const isMetadata = (first: number, last = first): boolean => type === format.TYPE_QUEUE_METADATA && own >= first && own <= last;
+  const own = hasName && list >= format.LISTS_PER_PREFIX ? records.listOf(header) : -1;
+  const isRanking = (shared: number): boolean => isSingleton && type === TYPE_RANKING && list === shared;
+  const isMetadata = (first: number, last = first): boolean => type === TYPE_QUEUE_METADATA && own >= first && own <= last;
   switch (tag) {
     case records.TAG_QUEUE:
-      return (
-        isSingleton && type === format.TYPE_QUEUE && list === format.WALL_TIMERS && records.decodeQueue(reader) !== undefined
-      );
+      return isSingleton && type === TYPE_QUEUE && list === format.WALL_TIMERS && records.decodeQueue(reader) !== undefined;
     case records.TAG_JOB: {
       const job = records.decodeJob(reader);
       if (job === undefined || own < 0 || own > records.CANCELED || type !== records.typeOfJob(job)) return false;
@@ -35,25 +46,25 @@ export function isQueueRecord(tag: number | undefined, name: Uint8Array, value: 
       return [job.order, job.addedAt, job.readyAt, job.startedAt, job.finishedAt, Math.abs(job.priority)].every(isCount);
     }
     case records.TAG_PAYLOAD:
-      return hasName && type === format.TYPE_PAYLOAD && list === format.NO_LIST;
+      return hasName && type === TYPE_PAYLOAD && list === format.NO_LIST;
     case records.TAG_WORKER: {
-      const isListed = list === format.LIVE_WORKERS || list === format.DEAD_WORKERS;
-      return hasName && type === format.TYPE_WORKER && isListed && isCount(records.decodeWorker(reader)?.id);
+      const isListed = list === format.LEASED_RECORDS || list === DEAD_WORKERS;
+      return hasName && type === TYPE_WORKER && isListed && isCount(records.decodeWorker(reader)?.id);
     }
     case records.TAG_CLAIM_LOG:
-      return isSingleton && type === format.TYPE_CLAIM_LOG && list === format.WINDOW_TIMERS && !!records.decodeClaimLog(reader);
+      return isSingleton && type === TYPE_CLAIM_LOG && list === format.WINDOW_TIMERS && !!records.decodeClaimLog(reader);
     case records.TAG_COMPLETED_SIZE:
-      return isRanking(format.COMPLETED_SIZES);
+      return isRanking(COMPLETED_SIZES);
     case records.TAG_FAILED_SIZE:
-      return isRanking(format.FAILED_SIZES);
+      return isRanking(FAILED_SIZES);
     case records.TAG_SCHEDULE_TIMER:
-      return isRanking(format.SCHEDULE_TIMERS);
+      return isRanking(SCHEDULE_TIMERS);
     case records.TAG_GROUP_TIMER:
       return (
         name.length === 0 &&
-        type === format.TYPE_RANKING &&
+        type === TYPE_RANKING &&
         list === format.WINDOW_TIMERS &&
-        (tiebreak + 1) % format.LISTS_PER_OWNER === 0
+        (tiebreak + 1) % format.LISTS_PER_PREFIX === 0
       );
     case records.TAG_GROUP:
       return isMetadata(records.READY_GROUPS, records.IDLE_GROUPS) && decodeJobGroup(reader) !== undefined;
@@ -66,29 +77,30 @@ export function isQueueRecord(tag: number | undefined, name: Uint8Array, value: 
   }
 }
 
-/** Rejects the records that are valid by themselves, but would make a later write take another record's position. One per restore. */
-export class QueueRecordChecker {
+/** Also rejects the records that are valid by themselves, but would make a later write take another record's position. One per restore. */
+export class QueueRecordValidator implements RecordValidator {
+  readonly isValid: RecordValidator["isValid"] = isQueueRecord;
   /** The prefix of each queue, by its ID. */
-  readonly #owners = new Map<number, string>();
+  readonly #prefixes = new Map<number, string>();
 
   accepts({ key, value, modRevision }: UnpackedKv): boolean {
     const { type, list, rank, tiebreak } = format.headerOf(value);
     switch (type) {
-      case format.TYPE_UNFINISHED_JOB:
+      case TYPE_UNFINISHED_JOB:
         // The job's order.
         return new DataView(value.buffer, value.byteOffset).getFloat64(format.HEADER_BYTES, true) <= modRevision;
-      case format.TYPE_WORKER: {
+      case TYPE_WORKER: {
         const lease = mapKey(format.splitRecordKey(key).name);
         if (canonicalLease(lease) !== lease) return false;
-        return list !== format.LIVE_WORKERS || (rank === leaseHigh(lease) && tiebreak === leaseLow(lease));
+        return list !== format.LEASED_RECORDS || (rank === leaseHigh(lease) && tiebreak === leaseLow(lease));
       }
-      case format.TYPE_QUEUE:
-      case format.TYPE_CLAIM_LOG:
-      case format.TYPE_RANKING: {
-        const owner = mapKey(format.splitRecordKey(key).owner);
-        const id = type === format.TYPE_RANKING && list === format.WINDOW_TIMERS ? tiebreak + 1 : tiebreak;
-        if (!this.#owners.has(id)) this.#owners.set(id, owner);
-        return id <= modRevision && this.#owners.get(id) === owner;
+      case TYPE_QUEUE:
+      case TYPE_CLAIM_LOG:
+      case TYPE_RANKING: {
+        const prefix = mapKey(format.splitRecordKey(key).prefix);
+        const id = type === TYPE_RANKING && list === format.WINDOW_TIMERS ? tiebreak + 1 : tiebreak;
+        if (!this.#prefixes.has(id)) this.#prefixes.set(id, prefix);
+        return id <= modRevision && this.#prefixes.get(id) === prefix;
       }
       default:
         return true;

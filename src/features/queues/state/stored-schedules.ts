@@ -11,12 +11,19 @@ import { asciiJson, parseAsciiJson } from "../../../core/ascii-json.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { equalBytes, mapKeyToBytes } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
-import { JOB_ID_BYTES_MAX } from "../../../core/limits.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { HEADER_BYTES, openRecord, recordKey, SCHEDULE_TIMERS, TYPE_QUEUE_METADATA } from "../../../core/kv/unversioned/record-format.ts";
-import { readScheduleDefinition, type ScheduleDefinition, type ScheduleStep } from "../commands/queue-command.ts";
-import { beginPlain, SCHEDULES, TAG_SCHEDULE, TAG_SCHEDULE_TIMER } from "./queue-records.ts";
+import { HEADER_BYTES, openRecord, recordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { decodeDefinition, type ScheduleStep } from "../commands/queue-command.ts";
+import {
+  SCHEDULE_TIMERS,
+  TYPE_QUEUE_METADATA,
+  beginPlain,
+  SCHEDULES,
+  TAG_SCHEDULE,
+  TAG_SCHEDULE_TIMER,
+} from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { JOB_ID_BYTES_MAX } from "../limits.ts";
 
 /** A value's position is its encoding. */
 const SKIP_REASONS = [undefined, "missed", "overlap", "full"] as const;
@@ -51,12 +58,6 @@ export function decodeSchedule(reader: ByteReader): StoredSchedule | undefined {
   return { dueAt, version, handledUntil, lastFiredAt, lastJob, skipped, lastSkipReason: SKIP_REASONS[reason], definition, user };
 }
 
-export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefined {
-  const reader = new ByteReader().open(bytes);
-  const definition = readScheduleDefinition(reader);
-  return reader.close() ? definition : undefined;
-}
-
 export class StoredSchedules {
   readonly #store: QueueStore;
 
@@ -64,19 +65,19 @@ export class StoredSchedules {
     this.#store = store;
   }
 
-  refOf(owner: Uint8Array, name: Uint8Array): RecordRef {
-    return this.#store.records.find(recordKey(owner, TAG_SCHEDULE, name));
+  refOf(prefix: Uint8Array, name: Uint8Array): RecordRef {
+    return this.#store.records.find(recordKey(prefix, TAG_SCHEDULE, name));
   }
 
-  find(owner: Uint8Array, name: Uint8Array): StoredSchedule | undefined {
-    const ref = this.refOf(owner, name);
+  find(prefix: Uint8Array, name: Uint8Array): StoredSchedule | undefined {
+    const ref = this.refOf(prefix, name);
     return ref === 0 ? undefined : decodeSchedule(this.#store.records.read(ref));
   }
 
   /** Returns whether anything changed. A schedule whose timetable is unchanged keeps its next occurrence, even an overdue one. */
   upsert(queue: StoredQueue, name: Uint8Array, definition: Uint8Array, user: string | undefined): boolean {
     const { wallMs } = this.#store;
-    const old = this.find(queue.owner, name);
+    const old = this.find(queue.prefix, name);
     if (old !== undefined && equalBytes(old.definition, definition)) return false;
     const keepsTimes = old && equalBytes(decodeDefinition(old.definition)!.timetable, decodeDefinition(definition)!.timetable);
     const history = old ?? { lastFiredAt: 0, lastJob: new Uint8Array(0), skipped: 0, lastSkipReason: undefined };
@@ -113,7 +114,7 @@ export class StoredSchedules {
     writer.bytes(schedule.lastJob);
     writer.bytes(schedule.definition);
     writer.bytes(mapKeyToBytes(asciiJson(schedule.user ?? null)));
-    records.put(recordKey(queue.owner, TAG_SCHEDULE, name), writer.written());
+    records.put(recordKey(queue.prefix, TAG_SCHEDULE, name), writer.written());
     this.#updateTimer(queue);
   }
 

@@ -214,7 +214,11 @@ export function restoreCopy(machine: KvMachine, sliceBytes?: number): KvMachine 
 
 /** Returns the records in one of a queue's lists, with their names. */
 export function namedRecords(
-  { queues: { store } }: KvMachine,
+  {
+    features: {
+      queues: { store },
+    },
+  }: KvMachine,
   prefix: string,
   list: number,
 ): { readonly name: Uint8Array; readonly ref: RecordRef }[] {

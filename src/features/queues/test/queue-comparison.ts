@@ -2,10 +2,11 @@
 import assert from "node:assert/strict";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
-import { SCHEDULE_TIMERS, recordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../state/queue-lookups.ts";
 import {
+  SCHEDULE_TIMERS,
   JOB_ERRORS_MAX,
   decodeErrors,
   DEDUPLICATION_KEYS,
@@ -43,7 +44,7 @@ export class QueueComparison {
 
   /** The machine must have no upkeep left. */
   compare(machine: KvMachine, pageJobs: number): void {
-    const [model, { queues }] = [this.#model, machine];
+    const [model, { queues }] = [this.#model, machine.features];
     const queue = queues.store.findQueue(mapKeyToBytes(this.#prefix));
     assert.deepEqual(queue?.settings ?? DEFAULT_SETTINGS, model.settings);
     assert.equal(countJobs(queues.store, queue).workers, model.workers.size);
@@ -134,7 +135,16 @@ export function readSchedules(machine: KvMachine, prefix: string): Map<string, S
   return new Map(found.map(({ name, ref }) => [mapKey(name), decodeSchedule(machine.unversioned.read(ref))!]));
 }
 
-function readList({ queues: { store } }: KvMachine, prefix: string, list: number, limit: number): FoundJob[] {
+function readList(
+  {
+    features: {
+      queues: { store },
+    },
+  }: KvMachine,
+  prefix: string,
+  list: number,
+  limit: number,
+): FoundJob[] {
   const queue = store.findQueue(mapKeyToBytes(prefix));
   const found: FoundJob[] = [];
   if (queue === undefined || store.count(queue, list) === 0) return found;

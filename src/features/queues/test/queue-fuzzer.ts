@@ -6,8 +6,6 @@ import assert from "node:assert/strict";
 import { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import { BATCH_PREFIX_BYTES } from "../../../core/batch.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { QUOTA_SHARES } from "../../../core/limits.ts";
-import { COMMAND_HEADER_BYTES } from "../../../core/kv/commands/command.ts";
 import { growthCost } from "../../../core/kv/commands/growth-cost.ts";
 import { classifyGrowth } from "../../../core/kv/commands/no-space.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
@@ -18,14 +16,16 @@ import { readSnapshot } from "../../../core/kv/snapshots/snapshot-serializer.ts"
 import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import { createTable } from "../../../core/kv/table/packed-table.ts";
 import { newMachine, nextEntry, packBatch, type Build, type PackedBatch } from "../../../core/kv/test/apply-helpers.ts";
-import { TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB } from "../../../core/kv/unversioned/record-format.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
 import { readExchangeResult, type Claim } from "../commands/exchange-result.ts";
-import { isTxnQueueCommand, packQueueCommand } from "../commands/queue-command.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { countJobs, decodeFoundJobs, listJobs, readWorkerState } from "../state/queue-lookups.ts";
-import { CANCELED, decodeErrors } from "../state/queue-records.ts";
+import { TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB, CANCELED, decodeErrors } from "../state/queue-records.ts";
 import { describeMachine, QueueCommandGenerator, registerCommand, restoreCopy, scheduleVersions } from "./queue-commands.ts";
+import { COMMAND_HEADER_BYTES } from "../../../core/kv/commands/command-header.ts";
+import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
+import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { JOB_SHARES } from "../state/queue-budget.ts";
 
 export const FUZZ_TARGETS = ["commands", "records"] as const;
 export const EDGE_NUMBERS: readonly number[] = [
@@ -47,7 +47,7 @@ export const EDGE_NUMBERS: readonly number[] = [
 
 /** Small enough for the commands to reach every budget. */
 const QUOTA_BYTES = 24_000;
-const QUEUES = ["q/", "q/r/"].map((prefix, at) => ({ owner: mapKeyToBytes(prefix), lease: `000000000000000${at + 1}` }));
+const QUEUES = ["q/", "q/r/"].map((text, at) => ({ prefix: mapKeyToBytes(text), lease: `000000000000000${at + 1}` }));
 
 export interface QueueFuzzOptions {
   readonly seed: number;
@@ -175,22 +175,25 @@ class QueueFuzzer {
   }
 
   #startWorker(): void {
-    const { owner, lease } = this.#random.pick(QUEUES);
+    const { prefix, lease } = this.#random.pick(QUEUES);
     const command = registerCommand(lease, { serial: this.#leader.appliedIndex, lastToken: this.#claims.at(-1)?.token ?? 0 });
     this.#log(packBatch((batch) => batch.grantLease(lease, 3_000)));
-    this.#log(packBatch((batch) => batch.queue(owner, packQueueCommand(command))));
+    this.#log(packBatch((batch) => batch.record(QUEUE_FAMILY, prefix, command)));
   }
 
   #runCommand(): void {
     const [leader, random] = [this.#leader, this.#random];
-    const { owner, lease } = QUEUES[Number(random.chance(0.2))]!;
+    const { prefix, lease } = QUEUES[Number(random.chance(0.2))]!;
     const hints = { lease, serial: leader.appliedIndex, claims: this.#claims.slice(-4), wallMs: this.#clockMs };
-    const command = this.#generator.command({ ...hints, schedules: scheduleVersions(leader, mapKey(owner)) });
+    const command = this.#generator.command({ ...hints, schedules: scheduleVersions(leader, mapKey(prefix)) });
     const mayCorrupt = this.#options.target === "commands";
-    const [isCorrupt, isInTxn] = [mayCorrupt && random.chance(0.3), isTxnQueueCommand(command) && random.chance(0.2)];
+    const [isCorrupt, isInTxn] = [
+      mayCorrupt && random.chance(0.3),
+      QUEUE_FAMILY.declarationOf(command.kind).inTxn?.accepts(command) === true && random.chance(0.2),
+    ];
     const build: Build = isInTxn
-      ? (batch) => batch.txn(packTxn({ compare: [], success: [{ kind: "queue", key: owner, command }], failure: [] }))
-      : (batch) => batch.queue(owner, packQueueCommand(command));
+      ? (batch) => batch.txn(packTxn({ compare: [], success: [{ kind: "record", key: prefix, command }], failure: [] }))
+      : (batch) => batch.record(QUEUE_FAMILY, prefix, command);
     const valid = packBatch(build).record;
     const record = isCorrupt ? corrupt(valid, random, BATCH_PREFIX_BYTES + COMMAND_HEADER_BYTES) : valid;
     classifyGrowth(record, 1);
@@ -214,14 +217,14 @@ class QueueFuzzer {
   }
 
   #read(): void {
-    const { queues } = this.#leader;
-    const { owner, lease } = QUEUES[0]!;
-    const queue = queues.store.findQueue(owner);
+    const { queues } = this.#leader.features;
+    const { prefix, lease } = QUEUES[0]!;
+    const queue = queues.store.findQueue(prefix);
     const lists = [this.#random.below(CANCELED + 1)];
     const page = listJobs(queues.store, queue, { kind: "jobs", lists, limit: 5, isReversed: this.#random.chance(0.5) });
     this.#readCorrupted(page, (bytes) => decodeFoundJobs(bytes)?.jobs.map(({ record }) => decodeErrors(record.errors)));
     countJobs(queues.store, queue);
-    readWorkerState(queues.store, owner, lease);
+    readWorkerState(queues.store, prefix, lease);
     listNamedRecords(queues, queue, { kind: this.#random.pick(["groups", "schedules", "workers"]), from: "", limit: 5 });
   }
 
@@ -234,9 +237,9 @@ class QueueFuzzer {
   #checkBudgets(): void {
     const { unversioned: records } = this.#leader;
     const shareOf = (type: number): number => records.bytesOfType(type) / records.quotaBytes;
-    assert.ok(shareOf(TYPE_COMPLETED_JOB) <= QUOTA_SHARES.completedJobs, "completed jobs stay within their share");
-    assert.ok(shareOf(TYPE_FAILED_JOB) <= QUOTA_SHARES.failedJobs, "failed jobs stay within their share");
+    assert.ok(shareOf(TYPE_COMPLETED_JOB) <= JOB_SHARES.completedJobs, "completed jobs stay within their share");
+    assert.ok(shareOf(TYPE_FAILED_JOB) <= JOB_SHARES.failedJobs, "failed jobs stay within their share");
     // Retrying a failed job is always admitted, and the jobs of one transaction are not checked against each other.
-    assert.ok(shareOf(TYPE_UNFINISHED_JOB) <= QUOTA_SHARES.total, "unfinished jobs leave space for keys");
+    assert.ok(shareOf(TYPE_UNFINISHED_JOB) <= RECORDS_QUOTA_SHARE, "unfinished jobs leave space for keys");
   }
 }

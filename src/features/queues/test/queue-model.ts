@@ -6,6 +6,7 @@ import { mapKey } from "../../../core/bytes.ts";
 import type { SettlementResult } from "../commands/exchange-result.ts";
 import {
   KEY_MODES,
+  decodeDefinition,
   type JobTemplate,
   type NewJob,
   type QueueCommand,
@@ -13,7 +14,7 @@ import {
   type Settlement,
 } from "../commands/queue-command.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
-import { decodeDefinition, type SkipReason } from "../state/stored-schedules.ts";
+import type { SkipReason } from "../state/stored-schedules.ts";
 import { GroupModel, type Line } from "./group-model.ts";
 
 /** In the order of the stored lists. */

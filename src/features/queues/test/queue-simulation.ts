@@ -10,7 +10,6 @@ import assert from "node:assert/strict";
 import { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import type { BatchSession } from "../../../core/batch.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { QUOTA_SHARES } from "../../../core/limits.ts";
 import { createCaller } from "../../../core/kv/auth/caller.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../../core/kv/commands/txn-command.ts";
@@ -20,7 +19,7 @@ import { readBootstrapSnapshot, readSnapshot } from "../../../core/kv/snapshots/
 import { newMachine, nextEntry, type Build } from "../../../core/kv/test/apply-helpers.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
 import { CLAIM_FIXED_BYTES, readExchangeResult } from "../commands/exchange-result.ts";
-import { KEY_MODES, packQueueCommand, type Exchange, type QueueCommand, type ScheduleStep } from "../commands/queue-command.ts";
+import { KEY_MODES, type Exchange, type QueueCommand, type ScheduleStep } from "../commands/queue-command.ts";
 import { READY, SUSPECT } from "../state/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import * as commands from "./queue-commands.ts";
@@ -35,6 +34,8 @@ import {
 import { QueueComparison, readSchedules } from "./queue-comparison.ts";
 import { isFinished, MODEL_STATES, QueueModel } from "./queue-model.ts";
 import { QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
+import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
+import { QUEUE_FAMILY } from "../commands/queue-family.ts";
 
 export interface QueueSimulationOptions {
   readonly seed: number;
@@ -97,7 +98,7 @@ class QueueSimulation {
 
   #openSession(): void {
     const comparisons = this.#comparisons;
-    this.#machine.queues.store.listener = {
+    this.#machine.features.queues.store.listener = {
       onQueueChanged: (prefix) => [this.#notified, this.#touched].forEach((prefixes) => prefixes.add(prefix)),
       onJobEnded: (prefix, id) => void comparisons.get(prefix)!.endedJobs.add(mapKey(id)),
       onJobChanged: (prefix, id) => void comparisons.get(prefix)!.changedJobs.add(mapKey(id)),
@@ -214,7 +215,7 @@ class QueueSimulation {
   #runCommand(prefix: string, command: QueueCommand): void {
     const model = this.#models.get(prefix)!;
     const { revision } = this.#machine;
-    const result = this.#send((batch) => batch.queue(mapKeyToBytes(prefix), packQueueCommand(command)));
+    const result = this.#send((batch) => batch.record(QUEUE_FAMILY, mapKeyToBytes(prefix), command));
     assert.equal(this.#machine.revision, revision, "a queue creates no revision");
     const expected = command.kind === "register" ? this.#checkLease(model, command.lease) : model.check(command, false);
     if (this.#isRejected(result, expected, command.kind !== "exchange")) return;
@@ -297,7 +298,7 @@ class QueueSimulation {
           claims.length > 0
             ? exchangeCommand(lease, { settlements: [this.#generator.settlement(random.pick(claims))] })
             : this.#generator.add();
-        return { kind: "queue", key: mapKeyToBytes(prefix), command, model: this.#models.get(prefix)! } as const;
+        return { kind: "record", key: mapKeyToBytes(prefix), command, model: this.#models.get(prefix)! } as const;
       });
     const counter: TxnCommandOp = { kind: "increment", key: mapKeyToBytes("txns"), by: 1, lease: undefined, ttlMs: undefined };
     const result = this.#send((batch) => batch.txn(packTxn({ compare: [], success: [counter, ...ops], failure: [] })));
@@ -386,7 +387,7 @@ class QueueSimulation {
         assert.deepEqual({ keys, bytes }, usage, "a usage counter equals a recount");
       }
     }
-    assert.ok(unversioned.bytes <= unversioned.quotaBytes * QUOTA_SHARES.total + UNCHECKED_BYTES_MAX);
+    assert.ok(unversioned.bytes <= unversioned.quotaBytes * RECORDS_QUOTA_SHARE + UNCHECKED_BYTES_MAX);
   }
 
   /** Lifts all limits, runs every job, and lets the results expire. */
@@ -445,7 +446,7 @@ class QueueSimulation {
   }
 }
 
-function isClaimable({ queues }: KvMachine, prefix: string): boolean {
+function isClaimable({ features: { queues } }: KvMachine, prefix: string): boolean {
   const queue = queues.store.findQueue(mapKeyToBytes(prefix));
   return queue !== undefined && queues.countClaimable(queue, READY) + queues.countClaimable(queue, SUSPECT) > 0;
 }

@@ -1,13 +1,14 @@
 /** The hit counter behind all rate-limit stores. Their libraries expect a hit count and enforce the limit themselves. */
 import type { Client } from "../../../client/client.ts";
 import type { CallOptions } from "../../../client/kv.ts";
-import { RATE_LIMIT_WINDOW_MS_MAX, type Penalty } from "../client/limiter-calls.ts";
 import type { RateLimitWindow } from "../api.ts";
 import { checkOptions, checkTimeout } from "../../../client/validation.ts";
-import { shortened } from "../client/limiter-keys.ts";
+import { shortened } from "../../../client/scope/record-names.ts";
 import type { WindowLimiter } from "../client/window-limiter.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
 import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
+import type { Penalty } from "../commands/limiter-command.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
 /** The libraries accept fractions and Infinity, which are rounded and capped here. */
 export interface Hit {

@@ -4,9 +4,9 @@ import { RateLimiterRes, type IRateLimiterStoreOptions, type RateLimiterStoreAbs
 import untypedStoreBase from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
 import type { Client } from "../../../client/client.ts";
 import type { RateLimitWindow } from "../api.ts";
-import { RATE_LIMIT_WINDOW_MS_MAX } from "../client/limiter-calls.ts";
 import { describeLimit, HitCounters, type HitCounter } from "./hit-counter.ts";
 import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
 export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 

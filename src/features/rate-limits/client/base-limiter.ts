@@ -1,23 +1,25 @@
-/** What fixed windows and token buckets share. The state machine decides each request (core/kv/rate-limits). */
-import { toBytes } from "../../../client/calls/arguments.ts";
+/** What fixed windows and token buckets share. The state machine decides each request. */
 import type { CallOptions } from "../../../client/kv.ts";
-import type { Consume, CounterPosition, LimiterCalls, LimiterResult, Take } from "./limiter-calls.ts";
 import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "../api.ts";
-import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, describeValue } from "../../../client/validation.ts";
-import { mapKeyToBytes } from "../../../core/bytes.ts";
-import { OWNER_KEY_BYTES_MAX } from "../../../core/limits.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, describeValue, checkName } from "../../../client/validation.ts";
+import { mapKeyToBytes, mapKey } from "../../../core/bytes.ts";
 import { invalidArgument, overLimitError, type EngineError } from "../../../errors.ts";
-import { decodeText } from "../../../host/text.ts";
-import { checkName } from "../../queues/client/queue-options.ts";
+import { decodeText, decodeJson } from "../../../host/text.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { encodeKey, RATE_LIMITS_PREFIX } from "./limiter-keys.ts";
+import { encodeKey, toRecordPrefix } from "../../../client/scope/record-names.ts";
 import { limiterMemoryOf, type LimiterMemory, type LimiterTotals, type RequestOutcome } from "./limiter-memory.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+import { malformedLookupError } from "../../../client/internal-calls.ts";
+import type { Consume, Take, LimiterCommand, CounterCommand } from "../commands/limiter-command.ts";
+import { LIMITER_FAMILY } from "../commands/limiter-family.ts";
+import { readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
+import type { CounterPosition, CounterPage } from "../state/limiter-lookups.ts";
 
 /** Maximum length of a limiter's name. It has space for a store's name and a route. */
 const RATE_LIMIT_NAME_LENGTH_MAX = 512;
 /** How long a client checks with a read before it writes, after it has found a limiter full or a key exhausted. */
 const RATE_LIMIT_RECHECK_MS = 1_000;
+export const RATE_LIMITS_PREFIX = "__d-engine/rate-limits/";
 export const LIMITER_OPTIONS: ReadonlySet<string> = new Set(["algorithm", "max", "windowMs", "maxKeys", "ifFull"]);
 export const DURATION: { readonly min: number; readonly max: number } = { min: 1, max: RATE_LIMIT_WINDOW_MS_MAX };
 export const NO_OPTIONS: ConsumeOptions = {};
@@ -28,14 +30,13 @@ export abstract class BaseLimiter {
   readonly name: string;
   readonly allowsIfFull: boolean;
   protected readonly scope: Scope;
-  protected readonly calls: LimiterCalls;
   protected readonly memory: LimiterMemory;
-  /** The prefix in the whole store, as text and as bytes. */
+  /** The prefix in the whole store. */
   protected readonly prefix: string;
-  protected readonly owner: Uint8Array;
   protected readonly max: number;
   protected readonly windowMs: number;
   protected readonly maxKeys: number;
+  readonly #prefixBytes: Uint8Array;
   readonly #maxRange: { readonly min: number };
   #totals: LimiterTotals | undefined;
 
@@ -50,16 +51,10 @@ export abstract class BaseLimiter {
     checkNumber(options.maxKeys, "maxKeys", POSITIVE);
     checkChoice(options.ifFull, "ifFull", ["deny", "allow"]);
     this.prefix = `${scope.namespace}${RATE_LIMITS_PREFIX}${name}/`;
-    this.owner = new Uint8Array(toBytes(this.prefix, "name"));
-    if (this.owner.length > OWNER_KEY_BYTES_MAX)
-      throw invalidArgument(
-        "name",
-        `must be at most ${OWNER_KEY_BYTES_MAX} bytes with its namespace and prefix, got ${this.owner.length}`,
-      );
+    this.#prefixBytes = toRecordPrefix(this.prefix);
     this.name = name;
     this.allowsIfFull = options.ifFull === "allow";
     this.scope = scope;
-    this.calls = scope.internalCalls.limiters;
     this.memory = limiterMemoryOf(scope.host);
     this.max = options.max;
     this.windowMs = options.windowMs;
@@ -84,14 +79,14 @@ export abstract class BaseLimiter {
   async refund(key: string, amount = 1, options: CallOptions = {}): Promise<RateLimitWindow | undefined> {
     checkNumber(amount, "amount", { min: 0 });
     checkOptions(options, CALL_OPTIONS, "options");
-    return await this.calls.run(this.owner, { kind: "refund", key: encodeKey(key), amount }, options, toWindow);
+    return await this.run({ kind: "refund", key: encodeKey(key), amount }, options, toWindow);
   }
 
   async reset(key: string, options: CallOptions = {}): Promise<boolean> {
     checkOptions(options, CALL_OPTIONS, "options");
     const command = { kind: "reset", key: encodeKey(key) } as const;
     this.memory.unwritten.delete(this.prefix, key);
-    return await this.calls.run(this.owner, command, options, ({ outcome }) => outcome === "done");
+    return await this.run(command, options, ({ outcome }) => outcome === "done");
   }
 
   async resetAll(options: CallOptions = {}): Promise<number> {
@@ -99,7 +94,7 @@ export abstract class BaseLimiter {
     const command = { kind: "resetAll", key: new Uint8Array(0) } as const;
     const startedAt = this.scope.host.clock.now();
     for (let keys = 0, call = options; ; call = this.remaining(options, startedAt)) {
-      const { outcome, used } = await this.calls.run(this.owner, command, call, (result) => result);
+      const { outcome, used } = await this.run(command, call, (result) => result);
       keys += used;
       if (outcome === "done") return keys;
     }
@@ -109,13 +104,27 @@ export abstract class BaseLimiter {
   async *listKeys(options: CallOptions): AsyncGenerator<RateLimitWindow & { readonly key: string }> {
     let after: CounterPosition | undefined;
     do {
-      const page = await this.calls.listCounters(this.owner, after, options);
+      const result = await this.scope.internalCalls.lookUp(this.#prefixBytes, { kind: "counters", after }, options);
+      const page = decodeJson(result) as CounterPage | undefined;
+      if (!Array.isArray(page?.counters)) malformedLookupError();
       for (const counter of page.counters) yield { ...counter, key: decodeText(mapKeyToBytes(counter.key)) ?? counter.key };
       after = page.next;
     } while (after !== undefined);
   }
 
   protected abstract createHit(key: Uint8Array, options: ConsumeOptions): Consume | Take;
+
+  /** See InternalCalls.run(). */
+  protected run<T>(command: LimiterCommand, options: CallOptions, read: (result: LimiterResult) => T): Promise<T> {
+    return this.scope.internalCalls.run(LIMITER_FAMILY, this.#prefixBytes, command, options, read);
+  }
+
+  /** Resolves with the result that the command would have, and writes nothing. */
+  async #preview(command: CounterCommand, { signal, timeoutMs }: CallOptions): Promise<LimiterResult> {
+    const query = { kind: "preview", command: mapKey(LIMITER_FAMILY.pack(command)) };
+    const bytes = await this.scope.internalCalls.lookUp(this.#prefixBytes, query, { signal, timeoutMs });
+    return readLimiterResultAt(new DataView(bytes.buffer), bytes.byteOffset, bytes.length) ?? malformedLookupError();
+  }
 
   protected checkConsumeOptions(options: ConsumeOptions): void {
     if (options === NO_OPTIONS) return;
@@ -132,18 +141,18 @@ export abstract class BaseLimiter {
       return read(result);
     };
     const isLikelyDenied = hit.cost > capacityOf(hit) || this.isPresumedFull() || this.#isPresumedExhausted(key);
-    return isLikelyDenied ? this.#previewAndRun(hit, options, finish) : this.calls.run(this.owner, hit, options, finish);
+    return isLikelyDenied ? this.#previewAndRun(hit, options, finish) : this.run(hit, options, finish);
   }
 
   async #previewAndRun<T>(hit: Consume | Take, options: CallOptions, finish: (result: LimiterResult) => T): Promise<T> {
     const startedAt = this.scope.host.clock.now();
-    const result = await this.calls.preview(this.owner, hit, options);
+    const result = await this.#preview(hit, options);
     if (result.outcome !== "done") return finish(result);
-    return await this.calls.run(this.owner, hit, this.remaining(options, startedAt), finish);
+    return await this.run(hit, this.remaining(options, startedAt), finish);
   }
 
   protected read(key: string, options: CallOptions): Promise<LimiterResult> {
-    return this.calls.preview(this.owner, { kind: "get", key: encodeKey(key), maxKeys: this.maxKeys }, options);
+    return this.#preview({ kind: "get", key: encodeKey(key), maxKeys: this.maxKeys }, options);
   }
 
   /** Returns the options of a call's next request. */

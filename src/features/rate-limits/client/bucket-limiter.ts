@@ -1,5 +1,4 @@
 /** Implements TokenBucketLimiter. */
-import type { Take } from "./limiter-calls.ts";
 import type { ConsumeOptions, TokenBucketLimiter, TokenBucketOptions } from "../api.ts";
 import { checkNumber, checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
@@ -7,8 +6,9 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { BaseLimiter, LIMITER_OPTIONS, NO_OPTIONS } from "./base-limiter.ts";
-import { encodeKey } from "./limiter-keys.ts";
+import { encodeKey } from "../../../client/scope/record-names.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+import type { Take } from "../commands/limiter-command.ts";
 
 /** How far away a turn of wait() may be by default. Busy workers queue up for minutes, and their jobs must not fail for that. */
 const RATE_LIMIT_WAIT_MS_DEFAULT = 600_000;

@@ -1,19 +1,13 @@
 /** Implements inspect.rateLimiters(). */
-import type { Inspection, RateLimiterInfo } from "../../../client/inspection.ts";
-import { RATE_LIMITS_PREFIX } from "./limiter-keys.ts";
-import { cursorOf, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
+import type { InspectionPage } from "../../../client/inspection.ts";
+import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
+import type { RateLimiterInfo } from "../api.ts";
+import { RATE_LIMITS_PREFIX } from "./base-limiter.ts";
 
 export async function readRateLimiters(
   lister: Lister,
-  { prefix, from, limit, read }: ListRequest,
-): ReturnType<Inspection["rateLimiters"]> {
-  const page = await lister.list(lister.spanOf(prefix), { kind: "limiters", from, limit }, read);
-  const limiters = page.items.flatMap(({ prefix: owner, keys }): RateLimiterInfo[] => {
-    const path = lister.decodeName(owner) ?? "";
-    const at = path.indexOf(RATE_LIMITS_PREFIX);
-    const name = path.slice(at + RATE_LIMITS_PREFIX.length, -1);
-    // Only a client that does not use rateLimiter() can have created a limiter with any other prefix.
-    return at < 0 || name === "" ? [] : [{ name, namespace: path.slice(0, at), keys }];
-  });
-  return { limiters, cursor: cursorOf("limiters", page.next), isIncomplete: false };
+  request: ListRequest,
+): Promise<InspectionPage & { limiters: RateLimiterInfo[] }> {
+  const { items, cursor } = await lister.listPrefixes<{ keys: number }>("limiters", RATE_LIMITS_PREFIX, request);
+  return { limiters: items, cursor, isIncomplete: false };
 }

@@ -2,10 +2,10 @@
  * State shared by the rate limiters of one client and its namespaces. It outlives the limiter objects, so a limiter can be
  * created per request. Limiters are identified by their prefixes in the whole store.
  */
-import { RATE_LIMIT_KEY_BYTES_MAX } from "../../../core/limits.ts";
+import { RECORD_NAME_BYTES_MAX } from "../../../core/limits.ts";
 import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
-import { shortened } from "./limiter-keys.ts";
+import { shortened } from "../../../client/scope/record-names.ts";
 import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "../limits.ts";
 
 /** Maximum number of exhausted keys, and of keys with unwritten hits, that a client remembers. Forgetting one costs a write. */
@@ -83,5 +83,5 @@ class RecentMap<Value> {
 
 /** No prefix contains a lone surrogate, so different parts never give the same name. */
 function join(prefix: string, key: string): string {
-  return `${prefix}\uDC00${key.length > RATE_LIMIT_KEY_BYTES_MAX ? shortened(key) : key}`;
+  return `${prefix}\uDC00${key.length > RECORD_NAME_BYTES_MAX ? shortened(key) : key}`;
 }

@@ -3,9 +3,9 @@ import { test } from "node:test";
 import type { Client } from "../../../client/client.ts";
 import type { RateLimiter } from "../api.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
-import { RATE_LIMITS_PREFIX } from "./limiter-keys.ts";
 import type { WindowLimiter } from "./window-limiter.ts";
 import { RATE_LIMIT_PAGE_KEYS, RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+import { RATE_LIMITS_PREFIX } from "./base-limiter.ts";
 
 const LIMIT = { max: 10, windowMs: 5_000 };
 const BUCKET = { algorithm: "tokenBucket", max: 1, windowMs: 1_000 } as const;

@@ -5,15 +5,17 @@
  * only reads that count, and is added to it locally. Such hits are written with the next write for their key, or in batches.
  */
 import type { CallOptions } from "../../../client/kv.ts";
-import { extensionMs, type Consume, type Count, type LimiterResult } from "./limiter-calls.ts";
 import type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitWindow } from "../api.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
 import { invalidArgument } from "../../../errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { BaseLimiter, DURATION, LIMITER_OPTIONS } from "./base-limiter.ts";
-import { encodeKey } from "./limiter-keys.ts";
+import { encodeKey } from "../../../client/scope/record-names.ts";
 import type { UnwrittenHits } from "./limiter-memory.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+import type { Consume, Count } from "../commands/limiter-command.ts";
+import type { LimiterResult } from "../commands/limiter-result.ts";
+import { extensionMs } from "../state/counter-rules.ts";
 
 /** A store writes its denied hits once they reach this number, and that fraction of the stored count. */
 const DENIED_HITS_BATCH_MIN = 32;
@@ -50,7 +52,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
   /** Like set(), without validation. The count may be negative. */
   async setHits(key: string, { used, resetAfterMs: windowMs }: RateLimitWindow, options: CallOptions): Promise<void> {
     const command = { kind: "set", key: encodeKey(key), maxKeys: this.maxKeys, used, windowMs } as const;
-    const result = await this.calls.run(this.owner, command, options, (stored) => stored);
+    const result = await this.run(command, options, (stored) => stored);
     if (result.outcome === "full") throw this.fullError(result);
     if (used >= this.max) this.memory.exhaustedUntil.set(this.prefix, key, this.scope.host.clock.now() + windowMs);
   }
@@ -81,7 +83,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     if (unwritten !== undefined && unwritten.cost > 0) unwritten.cost--;
     else if (stored.windowId !== 0) {
       const command = { kind: "refund", key: encodeKey(key), amount: 1 } as const;
-      const refunded = await this.calls.run(this.owner, command, this.remaining(options, startedAt), (result) => result);
+      const refunded = await this.run(command, this.remaining(options, startedAt), (result) => result);
       this.#reconcile(key, refunded, startedAt);
       return this.#withUnwritten(key, refunded);
     }
@@ -121,7 +123,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
       batchHoldMs: unwritten === undefined ? 0 : remainingHoldMs(unwritten, sentAt),
     };
     if (unwritten !== undefined) unwritten.cost = unwritten.heldUntil = 0;
-    return this.calls.run(this.owner, command, options, (stored) => {
+    return this.run(command, options, (stored) => {
       const current = this.#reconcile(key, stored, sentAt);
       if (stored.outcome === "done" && isPastThresholds(hit, stored))
         this.memory.unwritten.set(this.prefix, key, current ?? noHits(stored, sentAt));

@@ -1,22 +1,9 @@
-/**
- * The commands of a rate limiter, carried as the value of an OP_RATE_LIMIT whose key is the limiter's prefix. Numbers are
- * little-endian f64 integers, and `key` is a u32 length followed by that many bytes.
- *
- *   command    u8 kind | key | body
- *   consume    maxKeys | cost | max | windowMs
- *   take       maxKeys | cost | max | windowMs | maxBurst | maxWaitMs
- *   count      maxKeys | cost | max | windowMs | u8 penalty | blockMs | u8 restartsIfUnused | batchId | batchCost | batchHoldMs
- *   set        maxKeys | used | windowMs
- *   get        maxKeys
- *   refund     amount
- *   reset, resetAll   no body
- *
- * A limiter has no stored settings. Each command brings its own, so they can differ by key or by request.
- */
-import { ByteReader } from "../../../core/byte-reader.ts";
-import { ByteWriter } from "../../../core/bytes.ts";
-import { RATE_LIMIT_KEY_BYTES_MAX } from "../../../core/limits.ts";
+/** The commands of a rate limiter. It has no stored settings. Each command brings its own, so they can differ by key or by request. */
+import { RECORD_NAME_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../../core/limits.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+import type { ResultBody, FamilyDeclaration } from "../../../core/kv/declarations/command-family.ts";
+import { bytesField, integerField, choiceField, FLAG } from "../../../core/kv/declarations/layout.ts";
+import { readLimiterResultAt, type LimiterResult } from "./limiter-result.ts";
 
 interface Keyed {
   readonly key: Uint8Array;
@@ -49,7 +36,8 @@ export interface Take extends Hit {
  * What a count above `max` causes. "block" blocks the key for `blockMs` unless it is blocked already. "extend" restarts the
  * window's time, and "backoff" also doubles it for each further hit.
  */
-export type Penalty = "none" | "block" | "extend" | "backoff";
+export type Penalty = (typeof PENALTIES)[number];
+const PENALTIES = ["none", "block", "extend", "backoff"] as const;
 
 /** Adds a cost, which may be negative, to a fixed window, whatever its limit. Other libraries expect this of their stores. */
 export interface Count extends Hit {
@@ -78,136 +66,67 @@ export type CounterCommand =
 /** "resetAll" ignores its key, and removes a bounded number of counters. */
 export type LimiterCommand = CounterCommand | (Keyed & { readonly kind: "reset" }) | (Keyed & { readonly kind: "resetAll" });
 
-/** A value's position in its list is its encoding, so these lists are append-only. */
-const KINDS: readonly LimiterCommand["kind"][] = ["consume", "take", "count", "set", "get", "refund", "reset", "resetAll"];
-const PENALTIES: readonly Penalty[] = ["none", "block", "extend", "backoff"];
+export type LimiterResults = Readonly<Record<LimiterCommand["kind"], LimiterResult>>;
 
-const writer = new ByteWriter();
-const reader = new ByteReader();
+const KEYED = { key: bytesField(0, RECORD_NAME_BYTES_MAX) };
+const CREATING = { ...KEYED, maxKeys: integerField(1) };
+const [ANY, COUNT, POSITIVE] = [integerField(Number.MIN_SAFE_INTEGER), integerField(0), integerField(1)];
+const [DURATION, WINDOW] = [integerField(0, RATE_LIMIT_WINDOW_MS_MAX), integerField(1, RATE_LIMIT_WINDOW_MS_MAX)];
 
-/** Returns the kind of an encoded command without decoding it. */
-export function limiterCommandKind(bytes: Uint8Array): LimiterCommand["kind"] | undefined {
-  return bytes.length === 0 ? undefined : KINDS[bytes[0]!];
-}
+/** A full store admits every command, so that it fails no request. The state machine denies new keys instead. */
+const ADMITTED = { result: (result: ResultBody) => result.decodeBody(readLimiterResultAt), growth: "none" } as const;
+const COUNTING = { ...ADMITTED, permissions: "readWrite", countsTowardRate: true } as const;
+const RESETTING = { ...ADMITTED, permissions: "write", countsTowardRate: false } as const;
+/** The audit log has the limiter but not its key, which is often an address or an API token. */
+const HIT = { ...COUNTING, audit: { operation: "RateLimitConsume" }, isHot: true } as const;
 
-/** Encodes a command without validating it. The returned view is valid until the next call. */
-export function packLimiterCommand(command: LimiterCommand): Uint8Array {
-  writer.length = 0;
-  writer.u8(KINDS.indexOf(command.kind));
-  writer.bytes(command.key);
-  switch (command.kind) {
-    case "consume":
-      writeHit(command);
-      break;
-    case "take":
-      writeHit(command);
-      writer.f64(command.maxBurst);
-      writer.f64(command.maxWaitMs);
-      break;
-    case "count":
-      writeHit(command);
-      writer.u8(PENALTIES.indexOf(command.penalty));
-      writer.f64(command.blockMs);
-      writer.u8(Number(command.restartsIfUnused));
-      writer.f64(command.batchId);
-      writer.f64(command.batchCost);
-      writer.f64(command.batchHoldMs);
-      break;
-    case "set":
-      writer.f64(command.maxKeys);
-      writer.f64(command.used);
-      writer.f64(command.windowMs);
-      break;
-    case "get":
-      writer.f64(command.maxKeys);
-      break;
-    case "refund":
-      writer.f64(command.amount);
-      break;
-    case "reset":
-    case "resetAll":
-  }
-  return writer.written();
-}
-
-function writeHit(hit: Hit): void {
-  writer.f64(hit.maxKeys);
-  writer.f64(hit.cost);
-  writer.f64(hit.max);
-  writer.f64(hit.windowMs);
-}
-
-/** Decodes and validates a command, whose key aliases the view. Returns undefined if it is invalid. Never throws. */
-export function readLimiterCommandAt(view: DataView, at: number, length: number): LimiterCommand | undefined {
-  reader.openAt(view, at, length);
-  const command = readCommand();
-  return reader.close() ? command : undefined;
-}
-
-function readCommand(): LimiterCommand | undefined {
-  const kind = KINDS[reader.u8()];
-  const key = reader.bytes(RATE_LIMIT_KEY_BYTES_MAX);
-  switch (kind) {
-    case "consume":
-      return { kind, key, maxKeys: readInteger(1), cost: readInteger(1), max: readInteger(0), windowMs: readDuration(1) };
-    case "take":
-      return {
-        kind,
-        key,
-        maxKeys: readInteger(1),
-        cost: readInteger(1),
-        max: readInteger(1),
-        windowMs: readDuration(1),
-        maxBurst: readInteger(1),
-        maxWaitMs: readDuration(0),
-      };
-    case "count":
-      return readCount(key);
-    case "set":
-      return { kind, key, maxKeys: readInteger(1), used: readInteger(), windowMs: readDuration(1) };
-    case "get":
-      return { kind, key, maxKeys: readInteger(1) };
-    case "refund":
-      return { kind, key, amount: readInteger(0) };
-    case "reset":
-    case "resetAll":
-      return { kind, key };
-    default:
-      return undefined;
-  }
-}
-
-function readCount(key: Uint8Array): Count {
-  return {
-    kind: "count",
-    key,
-    maxKeys: readInteger(1),
-    cost: readInteger(),
-    max: readInteger(0),
-    windowMs: readDuration(1),
-    penalty: readPenalty(),
-    blockMs: readDuration(0),
-    restartsIfUnused: reader.flag(),
-    batchId: readInteger(0),
-    batchCost: readInteger(0),
-    batchHoldMs: readDuration(0),
-  };
-}
-
-function readPenalty(): Penalty {
-  const penalty = PENALTIES[reader.u8()];
-  reader.check(penalty !== undefined);
-  return penalty ?? "none";
-}
-
-function readInteger(min: number = Number.MIN_SAFE_INTEGER): number {
-  const value = reader.f64();
-  reader.check(Number.isSafeInteger(value) && value >= min);
-  return value;
-}
-
-function readDuration(min: number): number {
-  const ms = readInteger(min);
-  reader.check(ms <= RATE_LIMIT_WINDOW_MS_MAX);
-  return ms;
-}
+export const LIMITER_COMMANDS: FamilyDeclaration<LimiterCommand, LimiterResults> = {
+  opcode: 20,
+  name: "rateLimit",
+  noun: "rate limiter",
+  overheadBytes: UNVERSIONED_RECORD_OVERHEAD_BYTES,
+  rejections: {},
+  commands: {
+    consume: { ...HIT, code: 0, featureLevel: 1, layout: { ...CREATING, cost: POSITIVE, max: COUNT, windowMs: WINDOW } },
+    take: {
+      ...HIT,
+      code: 1,
+      featureLevel: 1,
+      layout: { ...CREATING, cost: POSITIVE, max: POSITIVE, windowMs: WINDOW, maxBurst: POSITIVE, maxWaitMs: DURATION },
+    },
+    count: {
+      ...HIT,
+      code: 2,
+      featureLevel: 1,
+      layout: {
+        ...CREATING,
+        cost: ANY,
+        max: COUNT,
+        windowMs: WINDOW,
+        penalty: choiceField(PENALTIES),
+        blockMs: DURATION,
+        restartsIfUnused: FLAG,
+        batchId: COUNT,
+        batchCost: COUNT,
+        batchHoldMs: DURATION,
+      },
+    },
+    set: {
+      ...COUNTING,
+      code: 3,
+      featureLevel: 1,
+      layout: { ...CREATING, used: ANY, windowMs: WINDOW },
+      audit: { operation: "RateLimitSet" },
+    },
+    get: { ...COUNTING, code: 4, featureLevel: 1, layout: CREATING, audit: { operation: "RateLimitGet" } },
+    refund: {
+      ...COUNTING,
+      code: 5,
+      featureLevel: 1,
+      layout: { ...KEYED, amount: COUNT },
+      audit: { operation: "RateLimitRefund" },
+    },
+    reset: { ...RESETTING, code: 6, featureLevel: 1, layout: KEYED, audit: { operation: "RateLimitReset" } },
+    resetAll: { ...RESETTING, code: 7, featureLevel: 1, layout: KEYED, audit: { operation: "RateLimitResetAll" } },
+  },
+};

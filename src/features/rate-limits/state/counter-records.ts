@@ -9,16 +9,19 @@
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { isCount } from "../../../core/count.ts";
-import { RATE_LIMIT_KEY_BYTES_MAX } from "../../../core/limits.ts";
+import { RECORD_NAME_BYTES_MAX } from "../../../core/limits.ts";
 import { classifyRecord, type ExpiringKind } from "../../../core/kv/unversioned/expiring-entries.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
+const TYPE_LIMITER = 9;
+const TYPE_COUNTER = 10;
+
 export const COUNTERS: ExpiringKind = {
-  ownerTag: 0x6c,
-  ownerType: format.TYPE_LIMITER,
+  headTag: 0x6c,
+  headType: TYPE_LIMITER,
   entryTag: 0x6e,
-  entryType: format.TYPE_COUNTER,
+  entryType: TYPE_COUNTER,
   timers: format.WINDOW_TIMERS,
 };
 
@@ -63,7 +66,7 @@ export function deadlineOf(counter: Counter): number {
 export function encodeCounterRecord(counter: Counter, list: number, id: number): Uint8Array {
   const flags = counter.kind === "bucket" ? FLAG_BUCKET : 0;
   const rank = deadlineOf(counter);
-  const writer = format.beginRecord({ type: format.TYPE_COUNTER, flags, extraBytes: 0, list, rank, tiebreak: id });
+  const writer = format.beginRecord({ type: TYPE_COUNTER, flags, extraBytes: 0, list, rank, tiebreak: id });
   if (counter.kind === "window") {
     writer.f64(counter.used);
     writer.f64(counter.endsAt);
@@ -90,9 +93,9 @@ export function decodeCounterRecord(reader: ByteReader): Counter | undefined {
 /** Returns whether a snapshot's record is a rate limiter's, and is valid. */
 export function isLimiterRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
   const role = classifyRecord(COUNTERS, tag, name, value);
-  if (role !== "entry") return role === "owner";
+  if (role !== "entry") return role === "head";
   const counter = decodeCounterRecord(new ByteReader().open(value));
-  if (counter === undefined || name.length > RATE_LIMIT_KEY_BYTES_MAX) return false;
+  if (counter === undefined || name.length > RECORD_NAME_BYTES_MAX) return false;
   return hasValidNumbers(counter) && deadlineOf(counter) === format.headerOf(value).rank;
 }
 

@@ -1,11 +1,11 @@
 /** The reads of a rate limiter. Queries are JSON, in which bytes are strings with one character per byte. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
-import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
 import { toResult } from "./counter-rules.ts";
-import { readLimiterCommandAt, type CounterCommand } from "../commands/limiter-command.ts";
+import type { CounterCommand } from "../commands/limiter-command.ts";
 import type { LimiterMachine } from "./limiter-machine.ts";
 import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
+import { LIMITER_FAMILY } from "../commands/limiter-family.ts";
 
 /** A counter's deadline and ID. */
 export type CounterPosition = readonly [rank: number, tiebreak: number];
@@ -31,17 +31,18 @@ export function isLimiterLookup(parsed: object): parsed is LimiterLookup {
 }
 
 export function previewedCommand(text: string): CounterCommand | undefined {
-  const command = readLimiterCommandAt(new DataView(mapKeyToBytes(text).buffer), 0, text.length);
+  const command = LIMITER_FAMILY.read(mapKeyToBytes(text));
   return command?.kind === "reset" || command?.kind === "resetAll" ? undefined : command;
 }
 
 export function listCounters(
-  { limiters, unversioned }: { readonly limiters: LimiterMachine; readonly unversioned: UnversionedStore },
-  owner: Uint8Array,
+  limiters: LimiterMachine,
+  prefix: Uint8Array,
   after: CounterPosition | undefined,
   nowMs: number,
 ): CounterPage {
-  const list = limiters.counters.listOf(owner);
+  const { unversioned } = limiters.data;
+  const list = limiters.counters.listOf(prefix);
   const counters = [];
   let [rank, tiebreak] = after ?? [nowMs, 0];
   for (let visited = 0, ref; (ref = unversioned.seek(list, rank, tiebreak + 1)) !== 0; visited++) {

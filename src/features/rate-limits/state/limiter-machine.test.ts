@@ -6,11 +6,12 @@ import { apply, newMachine, restore, serialize } from "../../../core/kv/test/app
 import { LimiterModel } from "../test/limiter-model.ts";
 import { bytesOf } from "../../../core/kv/test/model.ts";
 import { WINDOW_TIMERS } from "../../../core/kv/unversioned/record-format.ts";
-import { packLimiterCommand, readLimiterCommandAt, type LimiterCommand } from "../commands/limiter-command.ts";
+import type { LimiterCommand } from "../commands/limiter-command.ts";
 import { isLimiterLookup } from "./limiter-lookups.ts";
 import { packLimiterResult, readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES } from "../../../core/kv/unversioned/expiring-entries.ts";
+import { LIMITER_FAMILY } from "../commands/limiter-family.ts";
 
 type Step = { readonly owner: string; readonly command: LimiterCommand; readonly afterMs: number } | "restore";
 
@@ -66,7 +67,7 @@ const steps: fc.Arbitrary<Step[]> = fc.array(
 );
 
 function run(machine: KvMachine, owner: string, packed: Uint8Array, clockMs: number): LimiterResult | undefined {
-  const results = apply(machine, (batch) => batch.rateLimit(bytesOf(owner), packed), clockMs, 2);
+  const results = apply(machine, (batch) => batch.packedRecord(LIMITER_FAMILY, bytesOf(owner), packed), clockMs, 2);
   assert.ok(results.next());
   return results.decodeBody(readLimiterResultAt);
 }
@@ -88,11 +89,11 @@ function agreesWithModel(sequence: readonly Step[], mutate: (machine: KvMachine)
     const command = owner === SMALL_LIMITER && "maxKeys" in step.command ? { ...step.command, maxKeys: 2 } : step.command;
     nowMs += step.afterMs;
     const isPreviewable = command.kind === "consume" || command.kind === "take";
-    const preview = isPreviewable ? machine.limiters.preview(bytesOf(owner), command, nowMs, undefined) : undefined;
-    const result = run(machine, owner, packLimiterCommand(command), nowMs)!;
+    const preview = isPreviewable ? machine.features.limiters.preview(bytesOf(owner), command, nowMs, undefined) : undefined;
+    const result = run(machine, owner, LIMITER_FAMILY.pack(command), nowMs)!;
     const { windowId, ...visible } = result;
     assert.deepEqual(visible, model.run(owner, command, nowMs));
-    assert.deepEqual(run(twin, owner, packLimiterCommand(command), nowMs), result);
+    assert.deepEqual(run(twin, owner, LIMITER_FAMILY.pack(command), nowMs), result);
     if (preview !== undefined && preview.outcome !== "done") assert.deepEqual(preview, result);
     else if (preview !== undefined) assert.notEqual(result.outcome, "denied");
     assert.equal(windowId === 0, result.resetAfterMs === 0);
@@ -111,11 +112,12 @@ test("limiters agree with a model, through snapshots, and leave nothing behind",
 });
 
 const MUTANTS: Readonly<Record<string, (machine: KvMachine) => void>> = {
-  "counts a key until its record is removed": ({ limiters }) => {
+  "counts a key until its record is removed": ({ features: { limiters } }) => {
     const liveCounter = limiters.liveCounter.bind(limiters);
     limiters.liveCounter = (ref) => liveCounter(ref, 0);
   },
-  "does not bring its timer forward": ({ limiters: { counters } }) => {
+  "does not bring its timer forward": ({ features }) => {
+    const { counters } = features.limiters;
     const schedule = counters.schedule.bind(counters);
     counters.schedule = (owner, deadline) => counters.listOf(owner) || schedule(owner, deadline + 1e9);
   },
@@ -134,11 +136,11 @@ for (const [name, mutate] of Object.entries(MUTANTS)) {
 test("an entry removes a bounded number of expired counters, and an idle limiter is due about once a second", () => {
   const machine = newMachine();
   const consume = (at: number): Uint8Array =>
-    packLimiterCommand({ kind: "consume", key: bytesOf(String(at)), maxKeys: 1e6, cost: 1, max: 1, windowMs: 1 + at });
+    LIMITER_FAMILY.pack({ kind: "consume", key: bytesOf(String(at)), maxKeys: 1e6, cost: 1, max: 1, windowMs: 1 + at });
   apply(machine, (batch) => {
-    for (let at = 0; at < 5_000; at++) batch.rateLimit(bytesOf("l/"), consume(at));
+    for (let at = 0; at < 5_000; at++) batch.packedRecord(LIMITER_FAMILY, bytesOf("l/"), consume(at));
   });
-  const keys = (): number => machine.unversioned.countOf(machine.limiters.counters.listOf(bytesOf("l/")));
+  const keys = (): number => machine.unversioned.countOf(machine.features.limiters.counters.listOf(bytesOf("l/")));
   assert.equal(machine.nextUpkeepAt(), 1 + EXPIRY_SLACK_MS);
   apply(machine, () => {}, 10_000);
   assert.ok(keys() < 5_000 && keys() >= 5_000 - UPKEEP_WRITES_MAX - EXPIRY_STEP_ENTRIES, String(keys()));
@@ -175,10 +177,10 @@ test("a damaged command is rejected or applied, and the state stays restorable",
   const property = fc.property(fc.array(fc.tuple(command, damages, small(0, 1)), { maxLength: 30, size: "max" }), (commands) => {
     const machine = newMachine();
     for (const [at, [original, changes, cut]] of commands.entries()) {
-      const whole = damaged(packLimiterCommand(original), changes);
+      const whole = damaged(LIMITER_FAMILY.pack(original), changes);
       const bytes = at % 5 === 0 ? whole.subarray(0, whole.length - cut) : whole;
-      const decoded = readLimiterCommandAt(new DataView(bytes.buffer), 0, bytes.length);
-      if (decoded !== undefined) assert.deepEqual(packLimiterCommand(decoded), bytes);
+      const decoded = LIMITER_FAMILY.read(bytes);
+      if (decoded !== undefined) assert.deepEqual(LIMITER_FAMILY.pack(decoded), bytes);
       assert.equal(run(machine, "l/", bytes, at * 3) === undefined, decoded === undefined);
     }
     assert.ok(restore(serialize(machine), machine.appliedIndex));
@@ -194,17 +196,19 @@ test("a snapshot with a damaged record is rejected, or restores a limiter that s
     fc.array(command),
     (before, nth, changes, after) => {
       const machine = newMachine();
-      for (const each of before) run(machine, "l/", packLimiterCommand(each), 5);
+      for (const each of before) run(machine, "l/", LIMITER_FAMILY.pack(each), 5);
       const { unversioned } = machine;
       const ref =
-        nth % 3 === 0 ? unversioned.seek(WINDOW_TIMERS) : unversioned.seek(machine.limiters.counters.listOf(bytesOf("l/")));
+        nth % 3 === 0
+          ? unversioned.seek(WINDOW_TIMERS)
+          : unversioned.seek(machine.features.limiters.counters.listOf(bytesOf("l/")));
       if (ref === 0) return;
       const stream = serialize(machine);
       const value = unversioned.value(ref);
       stream.set(damaged(value, changes), Buffer.from(stream).indexOf(value));
       const restored = restore(stream, machine.appliedIndex);
       if (restored === undefined) return assert.ok(changes.length > 0);
-      for (const [at, each] of after.entries()) assert.ok(run(restored, "l/", packLimiterCommand(each), 5 + at * 900));
+      for (const [at, each] of after.entries()) assert.ok(run(restored, "l/", LIMITER_FAMILY.pack(each), 5 + at * 900));
     },
   );
   fc.assert(property, { numRuns: 300 });

@@ -19,52 +19,69 @@ import {
 } from "./counter-records.ts";
 import { decide, toResult } from "./counter-rules.ts";
 import type { CounterCommand, LimiterCommand } from "../commands/limiter-command.ts";
-import type { LimiterOutcome, LimiterResult } from "../commands/limiter-result.ts";
+import { packLimiterResult, type LimiterOutcome, type LimiterResult } from "../commands/limiter-result.ts";
 import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
+import type { FeatureMachine, RecordContext } from "../../../core/kv/state/feature-machine.ts";
 
 /** When a new key should be retried if other data, and not its limiter's own keys, has taken the space. Replicated. */
 const RATE_LIMIT_FULL_RETRY_MS = 1_000;
 
+/** The share of the storage quota of all counters. Replicated. */
+const COUNTERS_SHARE = 1 / 8;
+
 /** One per state machine. In its methods, `nowMs` is on the window clock, and `user` is one of the auth store. */
-export class LimiterMachine {
+export class LimiterMachine implements FeatureMachine<LimiterCommand> {
+  readonly recordTypes: readonly number[] = [COUNTERS.headType, COUNTERS.entryType];
   readonly counters: ExpiringEntries;
-  readonly #data: MvccStore;
+  readonly data: MvccStore;
+  readonly #context: RecordContext;
   readonly #records: UnversionedStore;
 
-  constructor(data: MvccStore) {
-    this.#data = data;
-    this.#records = data.unversioned;
-    this.counters = new ExpiringEntries(data.unversioned, COUNTERS);
+  constructor(context: RecordContext) {
+    this.#context = context;
+    this.data = context.data;
+    this.#records = context.data.unversioned;
+    this.counters = new ExpiringEntries(this.#records, COUNTERS);
   }
 
-  run(owner: Uint8Array, command: LimiterCommand, nowMs: number, user: string | undefined): LimiterResult {
+  apply(prefix: Uint8Array, command: LimiterCommand): void {
+    const context = this.#context;
+    const result = this.#run(prefix, command, context.windowMs, context.user);
+    if (context.wantsResult) context.respond(true, packLimiterResult(result));
+  }
+
+  onTimer(ref: RecordRef): void {
+    this.counters.onTimer(ref, this.#context.windowMs);
+  }
+
+  #run(prefix: Uint8Array, command: LimiterCommand, nowMs: number, user: string | undefined): LimiterResult {
     const { counters } = this;
     if (command.kind === "resetAll") {
-      const keys = counters.deleteFirst(owner, RATE_LIMIT_PAGE_KEYS, Number.POSITIVE_INFINITY, nowMs);
-      return plainResult(counters.listOf(owner) === NO_LIST ? "done" : "denied", keys, 0);
+      const keys = counters.deleteFirst(prefix, RATE_LIMIT_PAGE_KEYS, Number.POSITIVE_INFINITY, nowMs);
+      return plainResult(counters.listOf(prefix) === NO_LIST ? "done" : "denied", keys, 0);
     }
-    const ref = counters.find(owner, command.key);
+    const ref = counters.find(prefix, command.key);
     const counter = this.liveCounter(ref, nowMs);
     if (command.kind === "reset") {
-      if (ref !== 0) counters.delete(owner, ref);
+      if (ref !== 0) counters.delete(prefix, ref);
       return plainResult(counter === undefined ? "denied" : "done", 0, 0);
     }
     const decision = decide(counter, command, nowMs);
     const changed = decision.counter;
     if (changed === undefined || changed === counter) return toResult(decision, counter?.id ?? 0, nowMs);
-    if (ref === 0 && !this.#hasCapacity(owner, command, user)) {
-      counters.deleteFirst(owner, 1, nowMs, nowMs);
-      if (!this.#hasCapacity(owner, command, user)) return this.#full(owner, nowMs);
+    if (ref === 0 && !this.#hasCapacity(prefix, command, user)) {
+      counters.deleteFirst(prefix, 1, nowMs, nowMs);
+      if (!this.#hasCapacity(prefix, command, user)) return this.#full(prefix, nowMs);
     }
-    return toResult(decision, this.#save(owner, command.key, ref, changed), nowMs);
+    return toResult(decision, this.#save(prefix, command.key, ref, changed), nowMs);
   }
 
   /** Returns what run() would, without writing. It also reports whether "get" has found the limiter full. */
-  preview(owner: Uint8Array, command: CounterCommand, nowMs: number, user: string | undefined): LimiterResult {
-    const ref = this.counters.find(owner, command.key);
+  preview(prefix: Uint8Array, command: CounterCommand, nowMs: number, user: string | undefined): LimiterResult {
+    const ref = this.counters.find(prefix, command.key);
     const decision = decide(this.liveCounter(ref, nowMs), command, nowMs);
-    const needsCapacity = ref === 0 && decision.outcome === "done" && !this.#hasCapacity(owner, command, user);
-    if (needsCapacity && this.#records.firstRank(this.counters.listOf(owner)) > nowMs) return this.#full(owner, nowMs);
+    const needsCapacity = ref === 0 && decision.outcome === "done" && !this.#hasCapacity(prefix, command, user);
+    if (needsCapacity && this.#records.firstRank(this.counters.listOf(prefix)) > nowMs) return this.#full(prefix, nowMs);
     return toResult(decision, decision.counter?.id ?? 0, nowMs);
   }
 
@@ -74,33 +91,35 @@ export class LimiterMachine {
   }
 
   /** Returns the counter's ID. */
-  #save(owner: Uint8Array, key: Uint8Array, ref: RecordRef, counter: Counter): number {
+  #save(prefix: Uint8Array, key: Uint8Array, ref: RecordRef, counter: Counter): number {
     const records = this.#records;
     const deadline = deadlineOf(counter);
     const header = ref === 0 ? undefined : records.header(ref);
-    const scheduled = header === undefined || deadline < header.rank ? this.counters.schedule(owner, deadline) : NO_LIST;
+    const scheduled = header === undefined || deadline < header.rank ? this.counters.schedule(prefix, deadline) : NO_LIST;
     const id = counter.id || records.sequence + 1;
     const value = encodeCounterRecord(counter, header?.list ?? scheduled, id);
-    if (ref === 0) records.put(recordKey(owner, COUNTERS.entryTag, key), value);
+    if (ref === 0) records.put(recordKey(prefix, COUNTERS.entryTag, key), value);
     else records.replace(ref, value);
     return id;
   }
 
-  #hasCapacity(owner: Uint8Array, command: CounterCommand, user: string | undefined): boolean {
+  #hasCapacity(prefix: Uint8Array, command: CounterCommand, user: string | undefined): boolean {
     if (command.kind === "refund") return true;
-    const data = this.#data;
-    const list = this.counters.listOf(owner);
+    const { data } = this;
+    const list = this.counters.listOf(prefix);
     if (this.#records.countOf(list) >= command.maxKeys) return false;
     const keys = list === NO_LIST ? 2 : 1;
-    const bytes = keys * (owner.length + 2) + command.key.length + COUNTER_VALUE_BYTES + (keys - 1) * HEADER_BYTES;
+    const bytes = keys * (prefix.length + 2) + command.key.length + COUNTER_VALUE_BYTES + (keys - 1) * HEADER_BYTES;
     const growthBytes = keys * recordBytes(0, 0) + bytes;
-    if (this.#records.bytesOf(list) + growthBytes > data.budget.maxLimiterBytes(growthBytes)) return false;
+    // A limiter may take as much as would remain free for all of them, so a flooded one takes half of what the others have left.
+    const maxBytes = data.budget.freeBytes(COUNTERS_SHARE, this.recordTypes) - growthBytes;
+    if (this.#records.bytesOf(list) + growthBytes > maxBytes) return false;
     if (!data.usageCounters.isActive) return true;
-    return data.checkUsageGrowth(recordKey(owner, COUNTERS.ownerTag), { keys, bytes }, user) === undefined;
+    return data.checkUsageGrowth(recordKey(prefix, COUNTERS.headTag), { keys, bytes }, user) === undefined;
   }
 
-  #full(owner: Uint8Array, nowMs: number): LimiterResult {
-    const freedAt = this.#records.firstRank(this.counters.listOf(owner));
+  #full(prefix: Uint8Array, nowMs: number): LimiterResult {
+    const freedAt = this.#records.firstRank(this.counters.listOf(prefix));
     return plainResult("full", 0, freedAt === Number.POSITIVE_INFINITY ? RATE_LIMIT_FULL_RETRY_MS : Math.max(1, freedAt - nowMs));
   }
 }

@@ -1,6 +1,5 @@
 /** Commands that show schedules and their runs, and that run, pause and resume them. */
 import { describeStoredError } from "../../../client/stored-error.ts";
-import type { ScheduleInfo } from "../../../client/inspection.ts";
 import type { CliCommand } from "../../../cli/command.ts";
 import { EXIT, ExitError } from "../../../cli/exit.ts";
 import { CLI_LISTING_MAX } from "../../../cli/limits.ts";
@@ -8,6 +7,7 @@ import { formatAgeOf, formatCell } from "../../../cli/output.ts";
 import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
 import { EngineError } from "../../../errors.ts";
 import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+import type { ScheduleInfo } from "../api.ts";
 
 const list = recipeCommand("schedule list [prefix]")
   .description("List the schedules whose name starts with PREFIX, with their next run, last run and last failure.")

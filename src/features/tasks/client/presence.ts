@@ -7,7 +7,7 @@
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
-import { checkOptions } from "../../../client/validation.ts";
+import { checkOptions, checkCallback } from "../../../client/validation.ts";
 import type { Presence, RegisterOptions } from "../api.ts";
 import type { CallOptions, Key, Revision, Value } from "../../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../../client/lease.ts";
@@ -16,7 +16,6 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
 import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import { toWaitOptions } from "../../locks/client/locks.ts";
-import { checkCallback } from "../../locks/client/lock-request.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 

@@ -1,10 +1,11 @@
 /** The value of a task's run log (docs/formats.md), and the changes to it. Times are milliseconds since the Unix epoch. */
 import { isCount } from "../../../core/count.ts";
-import type { TaskRun, ScheduleInfo } from "../../../client/inspection.ts";
 import type { StoredError } from "../../../client/stored-error.ts";
 import { parseStoredError } from "../../../client/supervision/error-serializer.ts";
 import { decodeJson } from "../../../host/text.ts";
 import type { Timetable } from "../../../host/timetable.ts";
+import type { TaskRun } from "../../locks/api.ts";
+import type { ScheduleInfo } from "../api.ts";
 
 /** Runs in a task's log. The whole log is rewritten for each run, so it is kept to about a kilobyte. */
 export const TASK_LOGGED_RUNS = 10;

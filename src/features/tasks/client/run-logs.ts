@@ -1,5 +1,4 @@
 /** Finds and reads the run logs of tasks. */
-import type { TaskRun } from "../../../client/inspection.ts";
 import type { KeyValue } from "../../../client/kv.ts";
 import { EngineError } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
@@ -7,6 +6,9 @@ import { RUN_LOG_NAME, runLogKey } from "./task-keys.ts";
 import { parseRunLog, type LoggedRun, type RunLogState } from "./run-log-state.ts";
 import { mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
 import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
+import type { TaskRun } from "../../locks/api.ts";
+import type { ListingResult } from "../../../core/listings.ts";
+import type { TaskPage } from "../../locks/client/lock-inspection.ts";
 
 export interface NamedRunLog {
   readonly name: string;
@@ -21,7 +23,7 @@ export interface RunLogPage {
 
 export async function readRunLogs(lister: Lister, { prefix, from, limit, read }: ListRequest): Promise<RunLogPage> {
   const query = { kind: "reserved", suffix: RUN_LOG_NAME, from, limit } as const;
-  const { items, next, isIncomplete } = await lister.list(lister.spanOf(prefix), query, read);
+  const { items, next, isIncomplete }: ListingResult<string> = await lister.list(lister.spanOf(prefix), query, read);
   const suffix = runLogKey("");
   const names = items.flatMap((item) => {
     const key = lister.decodeName(item);
@@ -32,6 +34,26 @@ export async function readRunLogs(lister: Lister, { prefix, from, limit, read }:
     return log === undefined ? [] : [{ name, log }];
   });
   return { logs: logs.flat(), next, isIncomplete };
+}
+
+/** Returns what the listing of locks shows of these tasks. */
+export function summarizeTasks({ logs, ...page }: RunLogPage): TaskPage {
+  const tasks = logs.map(({ name, log: { kind, lastFailure, consecutiveFailures } }) =>
+    kind === "singleton"
+      ? { name, kind, lastFailure: lastFailure && toTaskRun(lastFailure), failures: consecutiveFailures }
+      : { name, kind, lastFailure: undefined, failures: 0 },
+  );
+  return { tasks, ...page };
+}
+
+/** Etcd cannot list run logs, so its locks are listed without them. */
+export async function readTaskSummaries(lister: Lister, request: ListRequest): Promise<TaskPage> {
+  try {
+    return summarizeTasks(await readRunLogs(lister, request));
+  } catch (error) {
+    if (EngineError.is(error, "UNSUPPORTED")) return { tasks: [] };
+    throw error;
+  }
 }
 
 export function getIfReadable({ scope }: Lister, key: string, read: ListRequest["read"]): Promise<KeyValue | undefined> {

@@ -1,23 +1,27 @@
 /** Implements inspect.schedules() and the calls that run, pause and resume a schedule. */
-import type { Inspection, LockInfo, ScheduleInfo } from "../../../client/inspection.ts";
 import type { CallOptions } from "../../../client/kv.ts";
-import { checkOptions } from "../../../client/validation.ts";
+import { checkOptions, checkNonEmptyString } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
 import { parseRunLog, withLostRuns } from "./run-log-state.ts";
 import { parseTimetableOrEmpty } from "../../../host/timetable.ts";
-import { requireNonEmptyString } from "../../locks/client/lock-request.ts";
 import { readLock } from "../../locks/client/lock-inspection.ts";
 import { getIfReadable, readRunLogs, toTaskRun, type NamedRunLog } from "./run-logs.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
 import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
+import type { LockInfo } from "../../locks/api.ts";
+import type { ScheduleInfo } from "../api.ts";
+import type { InspectionPage } from "../../../client/inspection.ts";
 
 /** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */
 const SCHEDULE_RUN_REQUEST_TTL_MS = 60_000;
 const ACTION_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
-export async function readSchedules(lister: Lister, listing: ListRequest): ReturnType<Inspection["schedules"]> {
+export async function readSchedules(
+  lister: Lister,
+  listing: ListRequest,
+): Promise<InspectionPage & { readonly schedules: readonly ScheduleInfo[] }> {
   const { logs, next, isIncomplete = false } = await readRunLogs(lister, listing);
   return { schedules: await describeSchedules(lister, logs, listing.read), cursor: cursorOf("schedules", next), isIncomplete };
 }
@@ -85,7 +89,7 @@ export async function setPaused(lister: Lister, name: string, isPaused: boolean,
 }
 
 async function requireSchedule({ scope }: Lister, name: string, options: CallOptions): Promise<void> {
-  requireNonEmptyString(name, "name");
+  checkNonEmptyString(name, "name");
   checkOptions(options, ACTION_OPTIONS, "options");
   if (parseRunLog((await scope.client.get(runLogKey(name), options))?.value)?.kind !== "schedule")
     throw new EngineError("NOT_FOUND", `schedule ${name} not found`, { resource: "schedule", id: name });

@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { HEALTHY_LINK } from "../../../testing/simulated/sim-network.ts";
-import type { Recurrence, Schedule, ScheduleContext, ScheduleOptions, SkippedRun } from "../api.ts";
+import type { Schedule, ScheduleContext, ScheduleOptions, SkippedRun } from "../api.ts";
 import { Replicas } from "../../../client/test/replicas.ts";
+import type { Recurrence } from "../../../client/recurrence.ts";
 
 interface Fixture {
   readonly sim: Replicas;

@@ -1,14 +1,14 @@
 /** A task whose function runs on a schedule. See the Recipes and Schedule interfaces. */
 import { dateOf, type Clock } from "../../../host/clock.ts";
-import { checkOptions } from "../../../client/validation.ts";
-import type { Recurrence, Schedule, ScheduleOptions } from "../api.ts";
-import { checkCallback } from "../../locks/client/lock-request.ts";
+import { checkOptions, checkCallback } from "../../../client/validation.ts";
+import type { Schedule, ScheduleOptions } from "../api.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
 import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { toMisfirePolicy, type NextOccurrence } from "../../../host/timetable.ts";
-import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/scope/recurrence.ts";
+import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
 import { traceRuns } from "./run-span.ts";
+import type { Recurrence } from "../../../client/recurrence.ts";
 
 /** A schedule does not move if its next occurrence is sooner than this, or than half of its interval. */
 const SCHEDULE_MOVE_LEAD_MS = 1_000;

@@ -1,8 +1,7 @@
 /** A task whose function runs once per lock acquisition. */
-import { checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
+import { checkChoice, checkNumber, checkOptions, checkCallback } from "../../../client/validation.ts";
 import type { Singleton, SingletonOptions } from "../api.ts";
 import type { LockContext } from "../../locks/api.ts";
-import { checkCallback } from "../../locks/client/lock-request.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
 import type { RunGroup, RunResult } from "./run-group.ts";

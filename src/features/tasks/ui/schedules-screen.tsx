@@ -1,6 +1,5 @@
 /** Schedules and their recent runs. */
 import { describeStoredError } from "../../../client/stored-error.ts";
-import type { TaskRun, ScheduleInfo } from "../../../client/inspection.ts";
 import { ActionButton, SearchBox } from "../../../dashboard/ui/components/controls.tsx";
 import {
   Badge,
@@ -22,6 +21,8 @@ import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { linkTo, route } from "../../../dashboard/ui/state/route.ts";
 import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts";
+import type { TaskRun } from "../../locks/api.ts";
+import type { ScheduleInfo } from "../api.ts";
 
 type Props = { schedule: Json<ScheduleInfo> };
 

@@ -1,6 +1,6 @@
 /** The calls that read the MVCC history and revert to it. */
 import { createHash } from "node:crypto";
-import type { KeyVersion, RevertPlan } from "../api.ts";
+import type { RevertPlan } from "../api.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { clipSpan, prefixSpan } from "../../../core/key-spans.ts";
 import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
@@ -20,6 +20,7 @@ import {
   type HandlerContext,
 } from "../../../dashboard/calls/handler.ts";
 import { REVERT_CHANGE_OVERHEAD_BYTES } from "../limits.ts";
+import type { KeyVersion } from "../../../client/kv.ts";
 
 /** Maximum size of the two values for which the preview of a revert shows a diff. */
 const DASHBOARD_PREVIEW_DIFF_BYTES_MAX = 8 << 10;

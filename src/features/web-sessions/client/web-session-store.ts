@@ -1,16 +1,19 @@
 /** What the session stores of all frameworks, and the CLI, share. */
-import { toBytes } from "../../../client/calls/arguments.ts";
-import { isTouchDue, type WebSessionCalls, type WebSessionCommand, type WebSessionRecord } from "./web-session-calls.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { OWNER_KEY_BYTES_MAX } from "../../../core/limits.ts";
-import { invalidArgument } from "../../../errors.ts";
+import { invalidArgument, overLimitError } from "../../../errors.ts";
 import { decodeJson, decodeText, encodeJson } from "../../../host/text.ts";
-import { cursorOf, type Lister, type ListRequest } from "../../../client/listings/lister.ts";
-import { checkName } from "../../queues/client/queue-options.ts";
-import { encodeKey } from "../../rate-limits/client/limiter-keys.ts";
+import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
+import { encodeKey, toRecordPrefix } from "../../../client/scope/record-names.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX } from "../limits.ts";
+import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX, WEB_SESSION_LOOKUP_MAX } from "../limits.ts";
+import { malformedLookupError } from "../../../client/internal-calls.ts";
+import { checkName } from "../../../client/validation.ts";
+import { ByteReader } from "../../../core/byte-reader.ts";
+import { isTouchDue, readWebSessionBody, type WebSessionCommand, type WebSessionBody } from "../commands/web-session-command.ts";
+import { WEB_SESSION_FAMILY } from "../commands/web-session-family.ts";
+import type { WebSessionLookup, WebSessionUsage } from "../state/web-session-machine.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 
 const PREFIX = "__d-engine/web-sessions/";
 const EMPTY = new Uint8Array(0);
@@ -27,24 +30,36 @@ export interface StoredWebSession {
   readonly deadline: number;
 }
 
+/** By ID, with one character per byte. An expired session has no time remaining. */
+type Records = ReadonlyMap<string, WebSessionBody & { readonly remainingMs: number }>;
+
 export class WebSessionStore {
   readonly #scope: Scope;
-  readonly #calls: WebSessionCalls;
-  readonly #owner: Uint8Array;
+  readonly #prefix: Uint8Array;
   readonly #call: CallOptions;
+  /** The reads that have not been sent. */
+  #batch: { readonly ids: Set<string>; readonly records: Promise<Records> } | undefined;
 
   constructor(scope: Scope, name: string, call: CallOptions) {
     checkName(name, "name");
     this.#scope = scope;
-    this.#calls = scope.internalCalls.webSessions;
     this.#call = call;
-    this.#owner = new Uint8Array(toBytes(`${scope.namespace}${PREFIX}${name}/`, "name"));
-    if (this.#owner.length > OWNER_KEY_BYTES_MAX)
-      throw invalidArgument("name", `must be at most ${OWNER_KEY_BYTES_MAX} bytes with its namespace and prefix`);
+    this.#prefix = toRecordPrefix(`${scope.namespace}${PREFIX}${name}/`);
   }
 
+  /** Reads of one tick share a lookup. None joins a lookup that has been sent, which could miss a logout. */
   async get(id: string): Promise<StoredWebSession | undefined> {
-    const record = await this.#calls.get(this.#owner, mapKey(encodeKey(id)), this.#call);
+    const name = mapKey(encodeKey(id));
+    if (this.#batch === undefined || this.#batch.ids.size === WEB_SESSION_LOOKUP_MAX) {
+      const ids = new Set<string>();
+      const records = new Promise<void>((resolve) => this.#scope.host.clock.defer(resolve)).then(() => {
+        this.#batch = undefined;
+        return this.#lookUp({ ids: [...ids] });
+      });
+      this.#batch = { ids, records };
+    }
+    this.#batch.ids.add(name);
+    const record = (await this.#batch.records).get(name);
     if (record === undefined || record.remainingMs === 0) return undefined;
     return { session: toSession(record), deadline: this.#scope.host.clock.now() + record.remainingMs };
   }
@@ -80,35 +95,40 @@ export class WebSessionStore {
 
   /** Yields each session that exists throughout once. A long ID is yielded as its hash, which the other methods accept. */
   async *list(): AsyncGenerator<WebSession & { readonly id: string }> {
-    for (let from = "", page; (page = await this.#calls.list(this.#owner, from, this.#call)).size > 0;)
+    for (let from = "", page; (page = await this.#lookUp({ from })).size > 0;)
       for (const [id, record] of page) {
         if (record.remainingMs > 0) yield { ...toSession(record), id: decodeText(mapKeyToBytes(id)) ?? id };
         from = `${id}\0`;
       }
   }
 
-  #run(kind: WebSessionCommand["kind"], fields: Partial<WebSessionCommand>): Promise<boolean> {
-    const ttlMs = Math.min(fields.ttlMs ?? 0, WEB_SESSION_TTL_MS_MAX);
-    return this.#calls.run(this.#owner, { ...BLANK, ...fields, kind, ttlMs }, this.#call);
+  /** Resolves with whether the outcome is "done". */
+  async #run(kind: WebSessionCommand["kind"], fields: Partial<WebSessionCommand>): Promise<boolean> {
+    const command = { ...BLANK, ...fields, kind, ttlMs: Math.min(fields.ttlMs ?? 0, WEB_SESSION_TTL_MS_MAX) };
+    return await this.#scope.internalCalls.run(WEB_SESSION_FAMILY, this.#prefix, command, this.#call, ({ outcome, maxBytes }) => {
+      if (outcome !== "full") return outcome === "done";
+      const message = `the session store has reached its ${maxBytes} bytes; set saveUninitialized to false, shorten the cookie's maxAge, or raise limits.maxDataBytes`;
+      throw overLimitError(message, "sessionStoreBytes", maxBytes, RETRY_AFTER_RESOURCE_MS);
+    });
+  }
+
+  async #lookUp(query: Omit<WebSessionLookup, "kind">): Promise<Records> {
+    const result = await this.#scope.internalCalls.lookUp(this.#prefix, { kind: "webSessions", ...query }, this.#call);
+    const reader = new ByteReader().open(result);
+    const records = new Map<string, WebSessionBody & { remainingMs: number }>();
+    while (reader.hasMore) records.set(mapKey(reader.bytes()), { remainingMs: reader.f64(), ...readWebSessionBody(reader) });
+    return reader.close() ? records : malformedLookupError();
   }
 }
 
 /** Lists the stores that have sessions, for the metrics and the CLI. */
-export async function readWebSessionStores(
-  lister: Lister,
-  { prefix, from, limit, read }: ListRequest,
-): Promise<WebSessionStores> {
-  const page = await lister.list(lister.spanOf(prefix), { kind: "webSessions", from, limit }, read);
-  const stores = page.items.flatMap(({ prefix: owner, ...usage }) => {
-    const path = lister.decodeName(owner) ?? "";
-    const at = path.indexOf(PREFIX);
-    return at < 0 ? [] : [{ name: path.slice(at + PREFIX.length, -1), namespace: path.slice(0, at), ...usage }];
-  });
-  return { stores, cursor: cursorOf("webSessions", page.next) };
+export async function readWebSessionStores(lister: Lister, request: ListRequest): Promise<WebSessionStores> {
+  const { items, cursor } = await lister.listPrefixes<WebSessionUsage>("webSessions", PREFIX, request);
+  return { stores: items, cursor };
 }
 
 interface WebSessionStores {
-  readonly stores: readonly (Record<"name" | "namespace", string> & Record<"sessions" | "bytes" | "maxBytes", number>)[];
+  readonly stores: readonly (Record<"name" | "namespace", string> & WebSessionUsage)[];
   readonly cursor: string | undefined;
 }
 
@@ -121,6 +141,6 @@ function encode(part: object | undefined): Uint8Array {
   );
 }
 
-function toSession({ cookie, data }: WebSessionRecord): WebSession {
+function toSession({ cookie, data }: WebSessionBody): WebSession {
   return cookie.length === 0 ? { ...decodeJson(data) } : { cookie: decodeJson(cookie), ...decodeJson(data) };
 }

@@ -6,16 +6,12 @@ import { mapKey } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { apply, newMachine, restore, serialize } from "../../../core/kv/test/apply-helpers.ts";
 import { bytesOf } from "../../../core/kv/test/model.ts";
-import {
-  packWebSessionCommand,
-  readWebSessionBody,
-  WEB_SESSION_OUTCOMES,
-  type WebSessionCommand,
-} from "../commands/web-session-command.ts";
+import { readWebSessionBody, type WebSessionCommand } from "../commands/web-session-command.ts";
 import { isWebSessionLookup } from "./web-session-machine.ts";
 import { EXPIRY_SLACK_MS } from "../../../core/kv/unversioned/expiring-entries.ts";
-import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../queues/state/queue-admission.ts";
 import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
+import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
+import { WEB_SESSION_FAMILY } from "../commands/web-session-family.ts";
 
 const OWNERS = ["s/", "s/t/"];
 const text = (...values: string[]): fc.Arbitrary<Uint8Array> => fc.constantFrom(...values).map(bytesOf);
@@ -58,13 +54,13 @@ function runModel(sessions: Map<string, Session>, { kind, ttlMs, ...fields }: We
 }
 
 function run(machine: KvMachine, owner: string, packed: Uint8Array, nowMs: number): string | undefined {
-  const results = apply(machine, (batch) => batch.webSession(bytesOf(owner), packed), nowMs, 2);
+  const results = apply(machine, (batch) => batch.packedRecord(WEB_SESSION_FAMILY, bytesOf(owner), packed), nowMs, 2);
   assert.ok(results.next());
-  return results.rejection === undefined ? WEB_SESSION_OUTCOMES[results.body()[0]!] : undefined;
+  return results.rejection === undefined ? ["done", "missed", "full"][results.body()[0]!] : undefined;
 }
 
 function read(machine: KvMachine, owner: string, ids: string[] | undefined, nowMs: number): Map<string, Session> {
-  const reader = new ByteReader().open(machine.webSessions.lookUp(bytesOf(owner), { kind: "webSessions", ids }, nowMs));
+  const reader = new ByteReader().open(machine.features.webSessions.lookUp(bytesOf(owner), { kind: "webSessions", ids }, nowMs));
   const sessions = new Map<string, Session>();
   while (reader.hasMore) {
     const [id, deadline, { generation, cookie, data }] = [
@@ -92,7 +88,8 @@ const agreesWithModel = (mutate: (command: WebSessionCommand) => WebSessionComma
       nowMs += afterMs;
       expire();
       const outcome = runModel(models.get(owner)!, command, nowMs);
-      for (const each of [machine, twin]) assert.equal(run(each, owner, packWebSessionCommand(mutate(command)), nowMs), outcome);
+      for (const each of [machine, twin])
+        assert.equal(run(each, owner, WEB_SESSION_FAMILY.pack(mutate(command)), nowMs), outcome);
       expire();
       for (const [name, model] of models)
         for (const ids of [undefined, ["", "a"]]) assert.deepEqual(read(machine, name, ids, nowMs), model);
@@ -120,10 +117,10 @@ for (const [from, to] of [
 test("an entry of touches copies a bounded number of bytes", () => {
   const machine = newMachine();
   const large = { ...fc.sample(command, 1)[0]!, expected: bytesOf("g"), generation: bytesOf("g"), ttlMs: 1_000 };
-  run(machine, "s/", packWebSessionCommand({ ...large, kind: "create", data: new Uint8Array(WEB_SESSION_BYTES_MAX) }), 0);
+  run(machine, "s/", WEB_SESSION_FAMILY.pack({ ...large, kind: "create", data: new Uint8Array(WEB_SESSION_BYTES_MAX) }), 0);
   apply(machine, (batch) => {
     for (let at = 0; at < 600; at++)
-      batch.webSession(bytesOf("s/"), packWebSessionCommand({ ...large, kind: "touch", ttlMs: 2_000 << (at % 2) }));
+      batch.record(WEB_SESSION_FAMILY, bytesOf("s/"), { ...large, kind: "touch", ttlMs: 2_000 << (at % 2) });
   });
   const share = machine.unversioned.writtenBytes / ENTRY_SUPERSEDED_BYTES_MAX;
   assert.ok(share > 0.9 && share < 1.1, String(share));
@@ -136,7 +133,7 @@ test("damaged commands, records and queries are rejected or harmless", () => {
     const machine = newMachine();
     const runAll = (on: KvMachine, fromMs: number): void => {
       for (const [at, [original, [position, value]]] of sequence.entries()) {
-        const bytes = packWebSessionCommand(original).slice();
+        const bytes = WEB_SESSION_FAMILY.pack(original).slice();
         bytes[position % bytes.length] = value;
         run(on, "s/", bytes, fromMs + at * 300);
         read(on, "s/", undefined, fromMs + at * 300);
@@ -145,7 +142,7 @@ test("damaged commands, records and queries are rejected or harmless", () => {
     runAll(machine, 0);
     const stream = serialize(machine);
     assert.ok(restore(stream, machine.appliedIndex));
-    const ref = machine.unversioned.seek(machine.webSessions.entries.listOf(bytesOf("s/")));
+    const ref = machine.unversioned.seek(machine.features.webSessions.entries.listOf(bytesOf("s/")));
     if (ref === 0) return;
     const value = machine.unversioned.value(ref);
     stream[Buffer.from(stream).indexOf(value) + (offset % value.length)] = byte;
@@ -164,7 +161,7 @@ test("damaged commands, records and queries are rejected or harmless", () => {
   fc.assert(
     fc.property(
       queries,
-      (query: object) => !isWebSessionLookup(query) || machine.webSessions.lookUp(bytesOf("s/"), query, 0).length === 0,
+      (query: object) => !isWebSessionLookup(query) || machine.features.webSessions.lookUp(bytesOf("s/"), query, 0).length === 0,
     ),
   );
 });

@@ -6,7 +6,6 @@
 import { permissionsForCall } from "../../../protocol/call-permissions.ts";
 import { ByteWriter, mapKeyToBytes, type KeyInterval } from "../../../core/bytes.ts";
 import type { RequiredPermission } from "../../../core/kv/auth/authorizer.ts";
-import { commandPermissions } from "../../../core/kv/commands/command-permissions.ts";
 import { CommandReader, type CommandBatch } from "../../../core/kv/commands/command.ts";
 import type { RangeRequest } from "../../../core/kv/commands/range-request.ts";
 import { writeTxn } from "../../../core/kv/commands/txn-codec.ts";
@@ -143,7 +142,7 @@ export class RequestGenerator {
         }),
         () => ({ kind: "increment", key: this.#key(BOTH), by: 1, ...noExpiry }),
         () => ({ kind: "delete", where: this.#target(written), prevKv }),
-        () => ({ kind: "queue", key: this.#prefix(WRITE, ""), command: ADD_JOB }),
+        () => ({ kind: "record", key: this.#prefix(WRITE, ""), command: ADD_JOB }),
         () => this.#withAccess("user", { kind: "txn", txn: this.#txn(depth + 1, false) } as const),
       ];
       return this.#oneOf(...kinds.slice(0, isReadOnly ? 2 : depth < 3 ? 7 : 6));
@@ -198,7 +197,7 @@ export class RequestGenerator {
     reader.open(commands, FEATURE_LEVEL);
     const fault = reader.next();
     if (fault !== undefined) throw new Error(`failed to decode a generated command: ${fault}`);
-    return commandPermissions(reader);
+    return reader.declaration.permissions(reader);
   }
 
   /** Generates a node call, as issued by engine.as() and connect(). */

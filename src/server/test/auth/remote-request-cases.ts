@@ -6,11 +6,8 @@
 import { unpackRemoteResponse, type RemoteResponse } from "../../../wire/remote-protocol.ts";
 import type { PROTO_MESSAGES } from "../../../wire/schema/tables.ts";
 import { BATCH_PREFIX_BYTES } from "../../../core/batch.ts";
-import type * as command from "../../../core/kv/commands/command.ts";
-import { CommandBatch, NO_SPACE_BYTES, OP_NO_SPACE } from "../../../core/kv/commands/command.ts";
-import { packQueueCommand } from "../../../features/queues/commands/queue-command.ts";
-import { packLimiterCommand } from "../../../features/rate-limits/commands/limiter-command.ts";
-import { packWebSessionCommand } from "../../../features/web-sessions/commands/web-session-command.ts";
+import type * as header from "../../../core/kv/commands/command-header.ts";
+import { CommandBatch } from "../../../core/kv/commands/command.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../../../core/kv/commands/txn-command.ts";
 import { CLIENT_SESSION_POSITION } from "../../../core/kv/limit-checks.ts";
@@ -31,6 +28,11 @@ import {
 } from "./permission-matrix.ts";
 import { DENIED, OK } from "./outcomes.ts";
 import { call, type RequestOf } from "./transports.ts";
+import { NO_SPACE_BYTES, OP_NO_SPACE } from "../../../core/kv/commands/command-header.ts";
+import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-family.ts";
+import { LIMITER_FAMILY } from "../../../features/rate-limits/commands/limiter-family.ts";
+import { WEB_SESSION_FAMILY } from "../../../features/web-sessions/commands/web-session-family.ts";
+import type { Families } from "../../../features/commands.ts";
 
 type Request = RequestOf<"Remote.Calls">;
 type Fields = (typeof PROTO_MESSAGES)["d_engine.remote.Request"];
@@ -95,7 +97,7 @@ const EXCHANGE = {
   wantsSuspect: false,
 } as const;
 
-const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
+const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof Families> = {
   OP_PUT: [
     ["write", write((batch) => batch.put(key, key)), reseed],
     ["read and write", write((batch) => batch.put(key, key, { prevKv: true })), revealsAndChanges],
@@ -155,22 +157,27 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
   ],
   OP_HISTORY_LIMITS: [["any user", write((batch) => batch.limitHistory({ maxRevisions: 1, maxBytes: 1 })), onlyMembers]],
   OP_STORAGE_QUOTA: [["any user", write((batch) => batch.setStorageQuota(1)), onlyMembers]],
-  OP_QUEUE: [
-    ["write", write((batch) => batch.queue(key, packQueueCommand({ kind: "retry", id: key })))],
-    ["read and write", write((batch) => batch.queue(key, packQueueCommand(EXCHANGE))), { served: "leaseNotFound" }],
+  queues: [
+    ["write", write((batch) => batch.record(QUEUE_FAMILY, key, { kind: "retry", id: key }))],
+    ["read and write", write((batch) => batch.record(QUEUE_FAMILY, key, EXCHANGE)), { served: "leaseNotFound" }],
   ],
-  OP_RATE_LIMIT: [
-    ["write", write((batch) => batch.rateLimit(key, packLimiterCommand({ kind: "reset", key })))],
-    ["read and write", write((batch) => batch.rateLimit(key, packLimiterCommand({ kind: "refund", key, amount: 1 })))],
+  limiters: [
+    ["write", write((batch) => batch.record(LIMITER_FAMILY, key, { kind: "reset", key }))],
+    ["read and write", write((batch) => batch.record(LIMITER_FAMILY, key, { kind: "refund", key, amount: 1 }))],
   ],
-  OP_WEB_SESSION: [
+  webSessions: [
     [
       "write",
       write((batch) =>
-        batch.webSession(
-          key,
-          packWebSessionCommand({ kind: "destroy", id: key, ttlMs: 0, expected: key, generation: key, cookie: key, data: key }),
-        ),
+        batch.record(WEB_SESSION_FAMILY, key, {
+          kind: "destroy",
+          id: key,
+          ttlMs: 0,
+          expected: key,
+          generation: key,
+          cookie: key,
+          data: key,
+        }),
       ),
     ],
   ],

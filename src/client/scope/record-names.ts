@@ -1,0 +1,33 @@
+/** How unversioned records and their prefixes are named in the store. */
+import { describeValue } from "../validation.ts";
+import { mapKeyToBytes } from "../../core/bytes.ts";
+import { RECORD_NAME_BYTES_MAX, RECORD_PREFIX_BYTES_MAX } from "../../core/limits.ts";
+import { invalidArgument } from "../../errors.ts";
+import { createHash } from "../../host/node-builtins.ts";
+import { encodeText } from "../../host/text.ts";
+import { toBytes } from "../calls/arguments.ts";
+
+/** Encodes the prefix of a feature's records, which includes its namespace. Throws INVALID_ARGUMENT. */
+export function toRecordPrefix(text: string): Uint8Array {
+  const prefix = new Uint8Array(toBytes(text, "name"));
+  if (prefix.length <= RECORD_PREFIX_BYTES_MAX) return prefix;
+  throw invalidArgument(
+    "name",
+    `must be at most ${RECORD_PREFIX_BYTES_MAX} bytes with its namespace and prefix, got ${prefix.length}`,
+  );
+}
+
+/** Returns the text, or its hash if it is too long. A hash is not hashed again, so the CLI accepts the keys that it lists. */
+export function shortened(text: string): string {
+  const isPlain = Buffer.byteLength(text) <= RECORD_NAME_BYTES_MAX && !/\p{Surrogate}/u.test(text);
+  // Unlike UTF-8, UTF-16 keeps lone surrogates distinct.
+  return isPlain ? text : `#${createHash("sha256").update(text, "utf16le").digest("base64url")}`;
+}
+
+export function encodeKey(key: string): Uint8Array {
+  if (typeof key !== "string") throw invalidArgument("key", `must be a string, got ${describeValue(key)}`);
+  // Most keys are ASCII, for which a TextEncoder would cost more than the rest of the call.
+  let isShortAscii = key.length <= RECORD_NAME_BYTES_MAX;
+  for (let at = 0; isShortAscii && at < key.length; at++) isShortAscii = key.charCodeAt(at) < 0x80;
+  return isShortAscii ? mapKeyToBytes(key) : encodeText(shortened(key));
+}

@@ -1,0 +1,89 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import fc from "fast-check";
+import { ByteReader } from "../../byte-reader.ts";
+import { CommandBatch } from "../commands/command.ts";
+import { CommandFamily, type RecordDeclaration, type FamilyDeclaration, type RecordCommand } from "./command-family.ts";
+import { bytesField, integerField, type Codec } from "./layout.ts";
+import { FAMILIES } from "../../../features/commands.ts";
+
+type Note = { readonly kind: "note"; readonly text: Uint8Array; readonly count: number };
+
+const NOTE: RecordDeclaration<Note, boolean> = {
+  code: 7,
+  featureLevel: 2,
+  layout: { text: bytesField(1, 3), count: integerField(0, 9) },
+  result: ({ succeeded }) => succeeded,
+  permissions: "write",
+  audit: { operation: "Note" },
+  growth: "record",
+  countsTowardRate: true,
+};
+const FAMILY = { opcode: 99, name: "note", noun: "notebook", overheadBytes: 0, rejections: {} };
+const notes = new CommandFamily<Note, { note: boolean }>({ ...FAMILY, commands: { note: NOTE } }, {});
+
+test("a command is its code and its fields, which must be in range and complete", () => {
+  const note = { kind: "note", text: Uint8Array.of(97), count: 2 } as const;
+  const bytes = notes.pack(note).slice();
+  assert.equal(Buffer.from(bytes).toString("hex"), "07" + "0100000061" + "0000000000000040");
+  assert.deepEqual(notes.read(bytes, 2), note);
+  for (const invalid of [bytes.subarray(0, -1), Uint8Array.of(...bytes, 0), bytes.with(0, 6), new Uint8Array(0)])
+    assert.equal(notes.read(invalid, 2), undefined);
+  for (const fields of [{ text: new Uint8Array(0) }, { text: new Uint8Array(4) }, { count: 10 }, { count: 0.5 }, { count: NaN }])
+    assert.equal(notes.read(notes.pack({ ...note, ...fields }), 2), undefined);
+});
+
+test("below its feature level, a command can be neither sent nor decoded", () => {
+  const note = { kind: "note", text: Uint8Array.of(97), count: 2 } as const;
+  assert.equal(notes.read(notes.pack(note), 1), undefined);
+  assert.throws(() => new CommandBatch().record(notes, Uint8Array.of(1), note), { message: /unsupported/ });
+});
+
+test("omitting a command, a part of its declaration or a field of its layout does not compile", () => {
+  const { audit, ...withoutAudit } = NOTE;
+  const incomplete: FamilyDeclaration<Note, { note: boolean }>["commands"][] = [
+    // @ts-expect-error -- the command is missing
+    {},
+    // @ts-expect-error -- `audit` is missing
+    { note: withoutAudit },
+    // @ts-expect-error -- `count` is missing
+    { note: { ...withoutAudit, audit, layout: { text: NOTE.layout.text } } },
+  ];
+  assert.throws(
+    () => new CommandFamily({ ...FAMILY, commands: { note: NOTE, twin: NOTE, ...incomplete[0] } as never }, {}),
+    /same code/,
+  );
+});
+
+/** Mostly what a field could be, so that many inputs are valid. */
+const PARTS = ["00", "01", "00000000", "01000000", "0100000061", "020000000062", "000000000000f03f", "0000000000000000"];
+
+test("the generated codecs read and write what their layouts do", () => {
+  for (const family of Object.values(FAMILIES) as CommandFamily[]) {
+    const interpreted = new CommandFamily(family.declaration as FamilyDeclaration<RecordCommand, never>, {});
+    for (const { code, layout } of family.declarations.filter(({ isHot }) => isHot)) {
+      // Each field gets bytes that it accepts by itself.
+      const fields = Object.values<Codec<unknown>>(layout).map((field) => {
+        const candidates = [...PARTS, "01000000" + "0100000061" + PARTS[6] + "00" + PARTS[7] + PARTS[4] + PARTS[2]];
+        return fc.constantFrom(...candidates.filter((hex) => isAccepted(field, hex)));
+      });
+      let decoded = 0;
+      const compare = (parts: readonly string[]): void => {
+        const bytes = Uint8Array.of(code, ...Buffer.from(parts.join(""), "hex"));
+        const command = family.read(bytes);
+        assert.deepEqual(command, interpreted.read(bytes));
+        if (command === undefined) return;
+        assert.deepEqual(family.pack(command), bytes);
+        decoded++;
+      };
+      fc.assert(fc.property(fc.tuple(...fields), compare));
+      assert.ok(decoded > 0, `${family.declaration.name} ${code}`);
+    }
+  }
+});
+
+function isAccepted(field: Codec<unknown>, hex: string): boolean {
+  const reader = new ByteReader().open(Buffer.from(hex, "hex"));
+  field.read(reader);
+  return reader.close();
+}

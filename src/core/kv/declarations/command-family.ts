@@ -1,0 +1,169 @@
+/**
+ * How a feature declares its commands. They share one opcode, and change the unversioned records under a prefix, which is the
+ * command's key. Its value is `u8 code`, followed by the fields of that command's layout.
+ */
+import { assert } from "../../assert.ts";
+import { ByteReader } from "../../byte-reader.ts";
+import { ByteWriter } from "../../bytes.ts";
+import { FEATURE_LEVEL } from "../../feature-levels.ts";
+import { codecOf, type Codec, type Layout } from "./layout.ts";
+import { NARROW_RESULT_BYTES } from "../../limits.ts";
+
+export interface RecordCommand {
+  readonly kind: string;
+}
+
+/** What every command declares, whether it is the kernel's or a feature's. */
+export interface CommandTraits {
+  /** The level that introduced it (feature-levels.ts). */
+  readonly featureLevel: number;
+  /** A routine command is recorded only if it is denied. `fields` names the fields to record, and their labels. */
+  readonly audit: { readonly operation: string; readonly isRoutine?: true; readonly fields?: Readonly<Record<string, string>> };
+}
+
+/** The result of a command that was applied. */
+export interface ResultBody {
+  readonly succeeded: boolean;
+  /** The body has been omitted, because it exceeded the size limit. */
+  readonly truncated: boolean;
+  body(): Uint8Array;
+  decodeBody<T>(decode: (view: DataView, at: number, length: number) => T): T;
+}
+
+export interface RecordDeclaration<Command, Result> extends CommandTraits {
+  /** Unique in its family, and never reused. */
+  readonly code: number;
+  readonly layout: Layout<Command>;
+  /** Decodes the result. It returns undefined if that is missing. */
+  readonly result: (result: ResultBody) => Result | undefined;
+  /** On the whole prefix, so that a user's limits cover its records. A command whose result reveals data also reads. */
+  readonly permissions: "write" | "readWrite" | "admin";
+  /** A full store rejects commands that add a "record". It admits the others, whose growth the state machine must bound. */
+  readonly growth: "none" | "record";
+  /** Whether it counts toward the operation limits of users and prefixes. Nothing that frees space does. */
+  readonly countsTowardRate: boolean;
+  /** Checks what involves several fields. */
+  isValid?(command: Command): boolean;
+  /** Set if the result can be longer than the command. Returns its maximum size. */
+  resultBytes?(command: Command): number;
+  /** Set if a transaction may contain it. Its result there is the ID of an existing record, of at most `idBytes`, or nothing. */
+  readonly inTxn?: { accepts(command: Command): boolean; idBytes(command: Command): number };
+  /** The build generates its codec (scripts/codecs.mjs). */
+  readonly isHot?: true;
+  /** A server relays it without decoding it, because a malformed one costs the state machine less than a valid one. */
+  readonly isRelayedUnchecked?: true;
+}
+
+/** Why the state machine rejects a command. It becomes OVERLOADED with this `limit`, or else REJECTED with this `reason`. */
+export type RejectionDeclaration = ({ readonly limit: string; readonly isTransient?: true } | { readonly reason: string }) & {
+  /** Its encoding, which is unique among all rejections (rejections.ts). */
+  readonly number: number;
+  /** `subject` is a phrase such as "queue emails", and `max` is the limit that was exceeded. */
+  describe(subject: string, max: number): string;
+};
+
+type CommandOf<Command, Kind> = Command extends { readonly kind: infer Kinds }
+  ? Kind extends Kinds
+    ? Command & { readonly kind: Kind }
+    : never
+  : never;
+
+/** The type of each command's result. */
+export type ResultsOf<Command extends RecordCommand> = Readonly<Record<Command["kind"], unknown>>;
+
+export interface FamilyDeclaration<
+  Command extends RecordCommand,
+  Results extends ResultsOf<Command>,
+  Code extends string = never,
+> {
+  readonly opcode: number;
+  /** What a prefix is called in the slow-request log, and in error messages. */
+  readonly name: string;
+  readonly noun: string;
+  /** About what a command adds to the store beyond its own length. The budgets are enforced when it is applied. */
+  readonly overheadBytes: number;
+  readonly commands: { readonly [Kind in Command["kind"]]: RecordDeclaration<CommandOf<Command, Kind>, Results[Kind]> };
+  readonly rejections: Readonly<Record<Code, RejectionDeclaration>>;
+}
+
+/** The generated codec of the commands `Kind`, which have the fields of the command `Like`. */
+export type CodecOf<Command, Kind, Like> = Codec<Omit<CommandOf<Command, Like>, "kind"> & { readonly kind: Kind }>;
+
+type AnyDeclaration = RecordDeclaration<RecordCommand, unknown>;
+
+interface CommandEntry {
+  readonly declaration: AnyDeclaration;
+  readonly codec: Codec<RecordCommand>;
+}
+
+/** Encodes and decodes the commands of one feature. */
+export class CommandFamily<
+  Command extends RecordCommand = RecordCommand,
+  Results extends ResultsOf<Command> = ResultsOf<Command>,
+  Code extends string = never,
+> {
+  readonly opcode: number;
+  readonly declaration: Omit<FamilyDeclaration<Command, Results, Code>, "commands">;
+  readonly declarations: readonly AnyDeclaration[];
+  readonly #byCode: (CommandEntry | undefined)[] = [];
+  readonly #byKind = new Map<string, CommandEntry>();
+  readonly #writer = new ByteWriter(1_024, true);
+  readonly #reader = new ByteReader();
+
+  /** `generated` has the codecs of the hot commands. The others' layouts are interpreted. */
+  constructor(
+    family: FamilyDeclaration<Command, Results, Code>,
+    generated: { readonly [Kind in Command["kind"]]?: Codec<CommandOf<Command, Kind>> },
+  ) {
+    this.opcode = family.opcode;
+    this.declaration = family;
+    this.declarations = Object.values(family.commands) as AnyDeclaration[];
+    for (const [kind, declaration] of Object.entries(family.commands) as [string, AnyDeclaration][]) {
+      assert(this.#byCode[declaration.code] === undefined, "no two commands of a family have the same code");
+      const codec =
+        (generated as unknown as Record<string, CommandEntry["codec"]>)[kind] ?? codecOf(declaration.layout, { kind });
+      this.#byKind.set(kind, (this.#byCode[declaration.code] = { declaration, codec }));
+    }
+  }
+
+  declarationOf<Kind extends Command["kind"]>(kind: Kind): RecordDeclaration<RecordCommand, Results[Kind]> {
+    return this.#byKind.get(kind)!.declaration as RecordDeclaration<RecordCommand, Results[Kind]>;
+  }
+
+  /** `code` is the first byte of an encoded command. */
+  declarationAt(code: number | undefined): AnyDeclaration | undefined {
+    return code === undefined ? undefined : this.#byCode[code]?.declaration;
+  }
+
+  /** Returns whether its result can be so long that the command must end its batch (commands/wide-commands.ts). */
+  isWide(command: Command): boolean {
+    return (this.declarationOf(command.kind).resultBytes?.(command) ?? 0) > NARROW_RESULT_BYTES;
+  }
+
+  /** Encodes a command without validating it. The returned view is valid until the next call. */
+  pack(command: Command): Uint8Array {
+    const { declaration, codec } = this.#byKind.get(command.kind)!;
+    const writer = this.#writer;
+    writer.length = 0;
+    writer.u8(declaration.code);
+    codec.write(writer, command);
+    return writer.written();
+  }
+
+  /** Like readAt(), for all of `bytes`. */
+  read(bytes: Uint8Array, featureLevel: number = FEATURE_LEVEL): Command | undefined {
+    return this.readAt(new DataView(bytes.buffer, bytes.byteOffset, bytes.length), 0, bytes.length, featureLevel);
+  }
+
+  /**
+   * Decodes and validates a command, which aliases the view. Returns undefined if it is invalid, or newer than `featureLevel`,
+   * as a member that does not know it would. Never throws.
+   */
+  readAt(view: DataView, at: number, length: number, featureLevel: number): Command | undefined {
+    const reader = this.#reader.openAt(view, at, length);
+    const entry = this.#byCode[reader.u8()];
+    const command = entry !== undefined && entry.declaration.featureLevel <= featureLevel ? entry.codec.read(reader) : undefined;
+    if (!reader.close() || command === undefined || entry!.declaration.isValid?.(command) === false) return undefined;
+    return command as Command;
+  }
+}

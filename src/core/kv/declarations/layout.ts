@@ -1,0 +1,123 @@
+/**
+ * Layouts describe the bytes of a feature's commands. Fields are encoded in the order of the layout's properties, without
+ * padding. Numbers are little-endian, and a byte string is preceded by its length as a u32.
+ */
+import type { ByteReader } from "../../byte-reader.ts";
+import type { ByteWriter } from "../../bytes.ts";
+import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
+
+/** Writing does not validate. Reading never throws: an invalid value invalidates the reader. */
+export interface Codec<T> {
+  readonly read: (reader: ByteReader) => T;
+  readonly write: (writer: ByteWriter, value: T) => void;
+}
+
+/** A codec for every property of `T`, except for the tag of a command. */
+export type Layout<T> = { readonly [Name in Exclude<keyof T, "kind">]: Codec<T[Name]> };
+
+export const FLAG: Codec<boolean> = { read: (reader) => reader.flag(), write: (writer, value) => writer.u8(Number(value)) };
+
+/** Two u32, high word first. A command with a field named `lease` requires permission to use that lease. */
+export const LEASE: Codec<string> = {
+  read(reader) {
+    const lease = leaseFromWords(reader.u32(), reader.u32());
+    reader.check(lease !== undefined);
+    return lease ?? "";
+  },
+  write(writer, lease) {
+    writer.u32(leaseHigh(lease));
+    writer.u32(leaseLow(lease));
+  },
+};
+
+/** A byte string with a length in this range. It is read as a view of the input. */
+export function bytesField(min: number, max: number): Codec<Uint8Array> {
+  return {
+    read(reader) {
+      const bytes = reader.bytes(max);
+      reader.check(bytes.length >= min);
+      return bytes;
+    },
+    write: (writer, bytes) => writer.bytes(bytes),
+  };
+}
+
+/** An integer in this range, as an f64. With a `max` of Infinity, that is the only value allowed beyond the safe integers. */
+export function integerField(min: number, max: number = Number.MAX_SAFE_INTEGER): Codec<number> {
+  return {
+    read(reader) {
+      const value = reader.f64();
+      reader.check((Number.isSafeInteger(value) || value === max) && value >= min && value <= max);
+      return value;
+    },
+    write: (writer, value) => writer.f64(value),
+  };
+}
+
+export function u32Field(min = 0, max = 0xffff_ffff): Codec<number> {
+  return {
+    read(reader) {
+      const value = reader.u32();
+      reader.check(value >= min && value <= max);
+      return value;
+    },
+    write: (writer, value) => writer.u32(value),
+  };
+}
+
+/** A u8 with the value's position in `values`, which is therefore append-only. */
+export function choiceField<const T>(values: readonly T[]): Codec<T> {
+  return {
+    read(reader) {
+      const value = values[reader.u8()];
+      reader.check(value !== undefined);
+      return value ?? values[0]!;
+    },
+    write: (writer, value) => writer.u8(values.indexOf(value)),
+  };
+}
+
+/** A list field, whose layout is exposed so that it can be unrolled. */
+interface ListCodec<T> extends Codec<readonly T[]> {
+  readonly layout: Layout<T>;
+  readonly max: number;
+}
+
+/** A u32 count, followed by that many items. */
+export function listField<T>(max: number, layout: Layout<T>, item: Codec<T> = codecOf(layout)): ListCodec<T> {
+  return {
+    layout,
+    max,
+    read(reader) {
+      const [count, items] = [reader.u32(), [] as T[]];
+      reader.check(count <= max);
+      while (items.length < count && count <= max) items.push(item.read(reader));
+      return items;
+    },
+    write(writer, items) {
+      writer.u32(items.length);
+      for (const each of items) item.write(writer, each);
+    },
+  };
+}
+
+/** Returns a list field whose items have a generated codec. */
+export function unrollList<T>(field: Codec<readonly T[]>, unroll: (item: Layout<T>) => Codec<T>): Codec<readonly T[]> {
+  const { max, layout } = field as ListCodec<T>;
+  return listField(max, layout, unroll(layout));
+}
+
+/** Interprets a layout. That takes about twice the CPU time of the code that scripts/codecs.mjs generates for hot commands. */
+export function codecOf<T>(layout: Layout<T>, tag: { readonly kind?: string } = {}): Codec<T> {
+  const fields = Object.entries(layout) as [keyof T, Codec<T[keyof T]>][];
+  return {
+    read(reader) {
+      const value = { ...tag } as T;
+      for (const [name, field] of fields) value[name] = field.read(reader);
+      return value;
+    },
+    write(writer, value) {
+      for (const [name, field] of fields) field.write(writer, value[name]);
+    },
+  };
+}

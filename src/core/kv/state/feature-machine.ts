@@ -1,0 +1,76 @@
+/** What the state machine offers the features that store unversioned records, and what it asks of them. */
+import type { MvccStore } from "./mvcc-store.ts";
+import type { ByteWriter } from "../../bytes.ts";
+import type { RecordCommand } from "../declarations/command-family.ts";
+import type { RejectionCode, LimitExcess } from "../rejections.ts";
+import type { StorageUsage } from "./usage-counters.ts";
+import type { UnpackedKv } from "../table/packed-kv.ts";
+import type { RecordRef } from "../table/table.ts";
+
+/**
+ * An entry does no optional work once it has superseded or written this many bytes of records, which stay in memory until it
+ * ends. Otherwise, short commands that rewrite the same large records could exhaust the memory. Replicated.
+ */
+export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
+
+/** Why a command must not run. `max` is the limit that it would exceed. */
+export interface RecordRejection {
+  readonly code: RejectionCode;
+  readonly max?: number | undefined;
+  readonly lease?: string | undefined;
+}
+
+/** The state at the current entry and command. */
+export interface RecordContext {
+  readonly data: MvccStore;
+  /** The lease clock reading. */
+  readonly clockMs: number;
+  /** The cluster's wall clock, for due times and retention. */
+  readonly wallMs: number;
+  /** The clock of rate limits. Unlike the wall clock, it never steps. */
+  readonly windowMs: number;
+  /** The caller, if it is a user of the auth store. */
+  readonly user: string | undefined;
+  /** The size of the records that this entry has superseded, and written. */
+  readonly supersededBytes: number;
+  readonly writtenBytes: number;
+  /** Whether respond() has an effect, so that the body is worth encoding. */
+  readonly wantsResult: boolean;
+  respond(succeeded: boolean, body: ByteWriter): void;
+  reject(code: RejectionCode, lease?: string, max?: number): void;
+  /** Rejects the command because of a user or prefix limit. */
+  rejectExcess(excess: LimitExcess): void;
+}
+
+/** A feature's part of one state machine. It is as deterministic as the rest, and no input may make it throw. */
+export interface FeatureMachine<Command extends RecordCommand = RecordCommand> {
+  /** The types in the headers of its records, which no other feature uses. */
+  readonly recordTypes: readonly number[];
+  /** Applies a valid and authorized command, and responds to it or rejects it. */
+  apply(prefix: Uint8Array, command: Command): void;
+  /** One of its records in WALL_TIMERS or WINDOW_TIMERS is due. It must do a bounded amount of work, and move or delete that. */
+  onTimer(ref: RecordRef): void;
+  /** Work that is due regardless of time. step() does a bounded part of it, and returns false if there is none. */
+  readonly upkeep?: { readonly isPending: boolean; step(): boolean };
+  /** A lease has expired or has been revoked. */
+  onLeaseRemoved?(lease: string): void;
+  /** Returns the prefix of the records that depend on a lease. Using the lease requires write permission on it. */
+  prefixOfLease?(lease: string): Uint8Array | undefined;
+}
+
+/** The machine of the feature whose commands a transaction may contain. All of them are checked before any runs. */
+export interface TxnMachine<Command extends RecordCommand = RecordCommand> {
+  checkInTxn(prefix: Uint8Array, command: Command): RecordRejection | undefined;
+  /** Returns what the command counts toward user and prefix limits, and a key that they apply to. */
+  growthInTxn(prefix: Uint8Array, command: Command): (StorageUsage & { readonly key: Uint8Array }) | undefined;
+  /** Returns whether the command had an effect, or the ID of the existing record that has absorbed it. */
+  runInTxn(prefix: Uint8Array, command: Command): boolean | Uint8Array;
+}
+
+/** Validates a feature's records while a snapshot is restored. */
+export interface RecordValidator {
+  /** Returns whether the record is one of this feature's, and is valid by itself. */
+  isValid(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean;
+  /** Returns false if a valid record conflicts with the earlier ones. */
+  accepts?(kv: UnpackedKv): boolean;
+}

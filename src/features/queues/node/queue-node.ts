@@ -1,0 +1,66 @@
+/** Serves the lookups and the listing of queues, and has the leader advance their schedules. */
+import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
+import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
+import { QueueWaits } from "./queue-waits.ts";
+import { schedulesDueAt, planSchedules } from "./schedule-planner.ts";
+import { listNamedRecords } from "../state/queue-listings.ts";
+import { countJobs, isQueueLookup, encodeFoundJob, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
+import type { QueueMachine } from "../state/queue-machine.ts";
+import { READY, SUSPECT } from "../state/queue-records.ts";
+import { encodeJson } from "../../../host/text.ts";
+import type { NodeFeature, FeatureLookups } from "../../../node/feature-hooks.ts";
+import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
+import type { Call } from "../../../protocol/call-table.ts";
+
+export const QUEUE_NODE: NodeFeature = {
+  listings: {
+    queues(context, query) {
+      const { store } = context.machine.features.queues;
+      return listPrefixes(context, query, (prefix) => {
+        const queue = store.findQueue(prefix);
+        return queue && { counts: countJobs(store, queue) };
+      });
+    },
+  },
+  createLookups(context): FeatureLookups<QueueLookup> {
+    const waits = new QueueWaits(context);
+    return { waits, accepts: isQueueLookup, read: (call, query) => read(context.machine.features.queues, waits, call, query) };
+  },
+  leaderTask: { dueAt: schedulesDueAt, plan: planSchedules },
+};
+
+function read(queues: QueueMachine, waits: QueueWaits, { key, waitMs }: Call<"lookup">, query: QueueLookup): Uint8Array {
+  const { store } = queues;
+  const queue = store.findQueue(key);
+  switch (query.kind) {
+    case "counts":
+      return encodeJson(countJobs(store, queue));
+    case "settings":
+      return encodeJson(queue?.settings ?? DEFAULT_SETTINGS);
+    case "job": {
+      const id = mapKeyToBytes(query.id);
+      const ref = queue === undefined ? 0 : store.findJob(key, id);
+      const job = ref === 0 ? undefined : store.job(ref);
+      return encodeFoundJob(
+        id,
+        job,
+        ref && store.records.sequenceOf(ref),
+        job?.extraBytes && waitMs === 0 ? store.payload(queue!, id, job) : undefined,
+      );
+    }
+    case "jobs":
+      return listJobs(store, queue, query);
+    case "worker":
+      return encodeJson(readWorkerState(store, key, query.lease));
+    case "groups":
+    case "schedules":
+    case "workers":
+      return encodeJson(listNamedRecords(queues, queue, query));
+    case "activity":
+      return encodeJson(waits.activity.read(mapKey(key)));
+    case "claimable": {
+      const lists = query.wantsSuspect ? [READY, SUSPECT] : [READY];
+      return encodeJson([queue !== undefined && lists.some((list) => queues.countClaimable(queue, list) > 0)]);
+    }
+  }
+}

@@ -1,0 +1,40 @@
+/** The features' parts of the state machine. Like src/core, they are pure. */
+import type { FeatureMachine, RecordContext, TxnMachine, RecordValidator } from "../core/kv/state/feature-machine.ts";
+import type { Families } from "./commands.ts";
+import { QueueMachine } from "./queues/state/queue-machine.ts";
+import { QueueRecordValidator } from "./queues/state/record-validation.ts";
+import { isLimiterRecord } from "./rate-limits/state/counter-records.ts";
+import { LimiterMachine } from "./rate-limits/state/limiter-machine.ts";
+import { WebSessionMachine, isWebSessionRecord } from "./web-sessions/state/web-session-machine.ts";
+import { TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB } from "./queues/state/queue-records.ts";
+
+/** Requires a machine for each family of commands. */
+type Appliers = { readonly [Name in keyof Families]: FeatureMachine<NonNullable<ReturnType<Families[Name]["read"]>>> };
+
+export interface FeatureMachines extends Appliers {
+  readonly queues: QueueMachine;
+  readonly limiters: LimiterMachine;
+  readonly webSessions: WebSessionMachine;
+}
+
+/** Their order is that of their upkeep, and is therefore replicated. */
+export function createFeatureMachines(context: RecordContext): FeatureMachines {
+  return {
+    queues: new QueueMachine(context),
+    limiters: new LimiterMachine(context),
+    webSessions: new WebSessionMachine(context),
+  };
+}
+
+/** Returns the machine of TXN_FAMILY. */
+export function txnMachineOf({ queues }: FeatureMachines): TxnMachine {
+  return queues;
+}
+
+/** Returns the validators for one restore. */
+export function createRecordValidators(): readonly RecordValidator[] {
+  return [new QueueRecordValidator(), { isValid: isLimiterRecord }, { isValid: isWebSessionRecord }];
+}
+
+/** The records that the description of a snapshot file counts as jobs. */
+export const JOB_RECORD_TYPES: readonly number[] = [TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB];

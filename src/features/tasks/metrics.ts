@@ -1,0 +1,75 @@
+/** Metrics of the cluster's schedules and singletons, whichever process runs them. */
+import { escapeLabel, type MetricSample } from "../../engine/metrics/prometheus-format.ts";
+import type { Lister } from "../../client/listings/lister.ts";
+import { scrapeRequest, metricIfAny } from "../../engine/metrics/scrape.ts";
+import type { TaskRun } from "../locks/api.ts";
+import type { ScheduleInfo } from "./api.ts";
+import { readRunLogs, type RunLogPage, type NamedRunLog } from "./client/run-logs.ts";
+import { describeSchedules } from "./client/schedule-inspection.ts";
+
+const METRICS_TASKS_MAX = 1_000;
+/** Tasks that have series of their own, which bounds the cardinality of the `name` label. */
+const METRICS_NAMED_TASKS_MAX = 100;
+
+export function scrapeRunLogs(lister: Lister): Promise<RunLogPage> {
+  return readRunLogs(lister, scrapeRequest(lister, METRICS_TASKS_MAX));
+}
+
+export async function taskMetrics(lister: Lister, { logs: all }: RunLogPage): Promise<string> {
+  const isFailing = ({ log }: NamedRunLog): boolean => log.consecutiveFailures > 0;
+  // If there are too many tasks to name, the failing ones matter most.
+  const named = [...all.filter(isFailing), ...all.filter((task) => !isFailing(task))].slice(0, METRICS_NAMED_TASKS_MAX);
+  const schedules = await describeSchedules(lister, named, scrapeRequest(lister, 0).read);
+  const singletons = named
+    .filter(({ log }) => log.kind === "singleton")
+    .map(({ name, log }) => ({ name, consecutiveFailures: log.consecutiveFailures, lastFailure: log.lastFailure }));
+  const samplesOf = <Task extends { readonly name: string }>(
+    kind: string,
+    tasks: readonly Task[],
+    read: (task: Task) => number | undefined,
+  ): MetricSample[] =>
+    tasks.flatMap((task) => {
+      const value = read(task);
+      return value === undefined ? [] : [{ labels: { name: escapeLabel(task.name), kind }, value }];
+    });
+  const perSchedule = (name: string, help: string, read: (schedule: ScheduleInfo) => number | undefined): string =>
+    metricIfAny("gauge", name, help, samplesOf("schedule", schedules, read));
+  const endOf = (
+    run: { readonly startedAt: Date | number; readonly durationMs?: number | undefined } | undefined,
+  ): number | undefined => run && (Number(run.startedAt) + (run.durationMs ?? 0)) / 1e3;
+  const hasDuration = ({ durationMs }: TaskRun): boolean => durationMs !== undefined;
+  const runs = schedules.flatMap(({ name, totals }) =>
+    Object.entries(totals).map(([outcome, value]) => ({ labels: { name: escapeLabel(name), kind: "schedule", outcome }, value })),
+  );
+  const failing = (["schedule", "singleton"] as const).map((kind) => {
+    return { labels: { kind }, value: all.filter((task) => task.log.kind === kind && isFailing(task)).length };
+  });
+  return [
+    metricIfAny(
+      "gauge",
+      "tasks_failing",
+      "The number of schedules whose last run failed, and of singletons that failed recently.",
+      failing,
+    ),
+    metricIfAny("counter", "task_runs_total", "Total number of a schedule's runs in the cluster, by outcome.", runs),
+    metricIfAny("gauge", "task_consecutive_failures", "The number of failed or lost runs since the last success.", [
+      ...samplesOf("schedule", schedules, (task) => task.consecutiveFailures),
+      ...samplesOf("singleton", singletons, (task) => task.consecutiveFailures),
+    ]),
+    metricIfAny("gauge", "task_last_failure_timestamp_seconds", "When a run last failed or was lost.", [
+      ...samplesOf("schedule", schedules, (task) => endOf(task.lastFailure)),
+      ...samplesOf("singleton", singletons, (task) => endOf(task.lastFailure)),
+    ]),
+    perSchedule("task_last_success_timestamp_seconds", "When a run last succeeded.", (task) => toSeconds(task.lastSuccessAt)),
+    perSchedule("task_last_duration_seconds", "The duration of the last finished run.", (task) =>
+      toSeconds(task.runs.find(hasDuration)?.durationMs),
+    ),
+    perSchedule("task_next_run_timestamp_seconds", "When the next run is due.", (task) => toSeconds(task.nextAt)),
+    perSchedule("task_replicas", "The number of replicas that can run the schedule.", (task) => task.replicas),
+    perSchedule("task_paused", "1 if the schedule is paused, otherwise 0.", (task) => Number(task.isPaused)),
+  ].join("");
+}
+
+function toSeconds(ms: Date | number | undefined): number | undefined {
+  return ms === undefined ? undefined : Number(ms) / 1e3;
+}

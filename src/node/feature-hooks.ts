@@ -1,0 +1,78 @@
+/** What a node asks of the features besides applying their commands. features/node.ts lists those that provide any of it. */
+import type { KvMachine } from "../core/kv/machine/machine.ts";
+import type { MemberId } from "../core/raft/configuration.ts";
+import type { Clock } from "../host/clock.ts";
+import type { NodeComponent } from "./context/node-component.ts";
+import type { StateBatch } from "./context/replicated-state.ts";
+import type { Listing } from "./listings/listing-page.ts";
+import type { Call } from "../protocol/call-table.ts";
+import type { CallId, ChannelStats } from "../protocol/messages.ts";
+
+export interface NodeFeature {
+  /** By kind. */
+  readonly listings?: Readonly<Record<string, Listing>>;
+  /** Called once per node. */
+  readonly createLookups?: (context: LookupContext) => FeatureLookups;
+  /** Work that the leader proposes, because it cannot be derived from the log. Times are lease clock readings. */
+  readonly leaderTask?: {
+    dueAt(machine: KvMachine): number;
+    plan(machine: KvMachine, clockMs: number, clock: Pick<Clock, "now">): StateBatch | undefined;
+  };
+}
+
+export interface LookupContext {
+  /** A snapshot replaces it. */
+  readonly machine: KvMachine;
+  /** The lease clock, which is never behind the last applied entry. */
+  clockMs(): number;
+  /** Ends a wait. Without a result, the lookup is served from the current state. */
+  resume(wait: LookupWait, result?: Uint8Array): void;
+}
+
+export interface LookupWait<Query = object> {
+  readonly call: Call<"lookup">;
+  readonly query: Query;
+  readonly waitUntil: number;
+}
+
+/** Serves the reads of one feature's records, always between two entries. */
+export interface FeatureLookups<Query extends object = object> {
+  /** Returns whether a parsed query, which may come from any client, is a valid one of this feature. */
+  accepts(query: object): boolean;
+  read(call: Call<"lookup">, query: Query): Uint8Array;
+  /** Set if its lookups can be long polls. */
+  readonly waits?: LookupWaits<Query>;
+}
+
+export interface LookupWaits<Query = object> {
+  readonly count: number;
+  /** When step() next has work, unless an entry is applied first. */
+  readonly deadline: number;
+  /** Returns whether the query's condition does not hold yet. */
+  mustWait(call: Call<"lookup">, query: Query): boolean;
+  add(wait: LookupWait<Query>): void;
+  /** Resumes the waits whose conditions hold or whose time is up. */
+  step(now: number): void;
+  cancel(call: CallId): void;
+  /** Removes all waits, and returns them. It is also called once the machine has been replaced. */
+  clear(): readonly LookupWait<Query>[];
+}
+
+/** Carries messages between callers and peers without Raft, so the node calls it outside its iterations too. */
+export interface MessageRouter extends Pick<NodeComponent, "cancel" | "failAll"> {
+  /** The first byte of its frames. */
+  readonly frameType: number;
+  readonly stats: ChannelStats;
+  /** When flush() is next due. */
+  readonly tickAt: number;
+  /** Whether closing now would lose messages to a peer that is responding. */
+  readonly isSending: boolean;
+  publish(call: Call<"publish">): void;
+  subscribe(call: Call<"subscribe">): void;
+  receive(call: Call<"receive">, now: number): void;
+  onConnected(member: MemberId): void;
+  onDisconnected(member: MemberId): void;
+  onFrame(from: MemberId, bytes: Uint8Array, now: number): void;
+  /** Sends what is due. Called after each input, and at the end of every iteration, even before Raft has started. */
+  flush(now: number): void;
+}
