@@ -18,16 +18,16 @@ interface Holder {
 }
 
 /** Members are kept in order of arrival. */
-interface Group<Key, Member> {
+interface Usage<Key, Member> {
   amount: number;
   readonly members: Map<Key, Member>;
 }
 
-type Connection = Group<Holder, Share>;
+type Connection = Usage<Holder, Share>;
 
 export class FairShare {
   readonly #capacity: number;
-  readonly #sources = new Map<string, Group<object, Connection>>();
+  readonly #sources = new Map<string, Usage<object, Connection>>();
   #amount = 0;
 
   constructor(max: number) {
@@ -75,9 +75,9 @@ export class FairShare {
 }
 
 /** Ties go to the oldest. */
-function largest<T extends { readonly amount: number }>(groups: ReadonlyMap<unknown, T>): T {
+function largest<T extends { readonly amount: number }>(usages: ReadonlyMap<unknown, T>): T {
   let best: T | undefined;
-  for (const group of groups.values()) if (best === undefined || group.amount > best.amount) best = group;
+  for (const usage of usages.values()) if (best === undefined || usage.amount > best.amount) best = usage;
   return best!;
 }
 

@@ -27,7 +27,6 @@ const MODE = 0o600;
 const TRANSIENT_ERRORS: ReadonlySet<string | undefined> = new Set(["ENOSPC", "EDQUOT"]);
 const NEWLINE = 10;
 
-/** Callbacks from an output to its owner. */
 export interface LineOutputListener {
   /** This many of the added bytes have been written. */
   onWritten(bytes: number): void;

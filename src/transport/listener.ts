@@ -38,7 +38,7 @@ const REJECTED_SUBJECT_LENGTH_MAX = 200;
 /** The accepting side tolerates silence this many times longer than the dialing side, which sends the pings. */
 const INBOUND_SILENCE_FACTOR = 3;
 
-interface ListenerOwner {
+interface ListenerHost {
   /** Called when a member's handshake is accepted. `ip` is its source address, if it has one. */
   onAccepted(hello: Hello, ip: string | undefined): void;
   /** Returns undefined unless the member is a peer without an address. */
@@ -63,25 +63,25 @@ interface InboundConnection {
 }
 
 /**
- * Chooses the handshake to evict: the oldest of the largest group, by source and by whether it has sent
+ * Chooses the handshake to evict: the oldest of the largest set, by source and by whether it has sent
  * anything. Evicting the oldest of all would let a flood of idle connections displace a member within
  * one round trip, before its handshake can finish.
  */
 function chooseEviction(handshakes: ReadonlySet<PendingHandshake>): PendingHandshake {
-  const groups = new Map<string, PendingHandshake[]>();
+  const bySource = new Map<string, PendingHandshake[]>();
   for (const handshake of handshakes) {
     const key = `${networkSource(handshake.socket.remoteAddress ?? "local")} ${handshake.socket.bytesRead > 0}`;
-    const group = groups.get(key) ?? [];
-    groups.set(key, group);
-    group.push(handshake);
+    const alike = bySource.get(key) ?? [];
+    bySource.set(key, alike);
+    alike.push(handshake);
   }
-  return [...groups.values()].reduce((largest, group) => (group.length > largest.length ? group : largest))[0]!;
+  return [...bySource.values()].reduce((largest, alike) => (alike.length > largest.length ? alike : largest))[0]!;
 }
 
 /** Accepts connections on any number of addresses. */
 export class Listener {
   readonly #context: PeerContext;
-  readonly #owner: ListenerOwner;
+  readonly #host: ListenerHost;
   readonly #servers: Server[] = [];
   /** Does not listen. Accepted connections are handed to it for the TLS handshake. */
   readonly #tlsServer: TlsServer | undefined;
@@ -92,9 +92,9 @@ export class Listener {
   readonly #accepted = new Set<InboundConnection>();
   #closed = false;
 
-  constructor(context: PeerContext, tls: PeerSecurity | undefined, owner: ListenerOwner) {
+  constructor(context: PeerContext, tls: PeerSecurity | undefined, host: ListenerHost) {
     this.#context = context;
-    this.#owner = owner;
+    this.#host = host;
     this.#tls = tls;
     if (tls !== undefined) {
       const options = { ...listenerOptions(tls), handshakeTimeout: context.limits.handshakeTimeoutMs };
@@ -158,7 +158,7 @@ export class Listener {
 
   /** Hands the member's connection to its return path, if it has both. Either may come first. */
   offerReturnPath(member: MemberId): void {
-    const path = this.#owner.returnPath(member);
+    const path = this.#host.returnPath(member);
     if (path === undefined || path.isUp) return;
     const accepted = [...this.#accepted].find((each) => each.member === member && each.purpose === "consensus");
     if (accepted?.hello.peerAddress === "") path.onAccepted(accepted.connection, accepted.hello);
@@ -232,7 +232,7 @@ export class Listener {
         this.#untrack(handshake);
         if (accepted === undefined) return;
         this.#accepted.delete(accepted);
-        this.#owner.returnPath(accepted.member)?.onClosed(connection, reason);
+        this.#host.returnPath(accepted.member)?.onClosed(connection, reason);
       },
     });
     handshake.connection = connection;
@@ -274,7 +274,7 @@ export class Listener {
     connection.setMeter(this.#context.meter(hello.memberId));
     connection.sendHello(this.#context.hello(), purpose);
     connection.open();
-    this.#owner.onAccepted(hello, handshake.socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, ""));
+    this.#host.onAccepted(hello, handshake.socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, ""));
     return accepted;
   }
 
@@ -315,7 +315,7 @@ export class Listener {
         this.#context.events.onRejected(member, control.reason);
         return;
       case "pong":
-        return this.#owner.returnPath(member)?.onPong();
+        return this.#host.returnPath(member)?.onPong();
       case "unknown":
         return;
       case "hello":

@@ -16,7 +16,6 @@ import { CLOSED_BY_PEER, describeSocketError } from "./socket-errors.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello } from "./transport.ts";
 
-/** Events delivered to a connection's owner. */
 export interface PeerConnectionEvents {
   /** Called for each frame, including control frames, until the connection is closed. */
   onFrame(lane: FrameLane, body: Uint8Array): void;

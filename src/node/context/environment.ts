@@ -41,10 +41,7 @@ export interface Environment {
   readonly onIteration?: (() => void) | undefined;
   /** Opens the custom state machine named in the node's options, if any. Rejects with INVALID_ARGUMENT. */
   openStateMachine?(): Promise<StateMachine>;
-  /**
-   * Gives the environment's owner read-only access to the node's internals, for checks between
-   * iterations.
-   */
+  /** Provides read-only access to the node's internals, for checks between iterations. */
   observe?(getInternals: () => NodeInternals): void;
 }
 

@@ -252,7 +252,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   }
 
   /**
-   * Members may have swapped addresses, so an address counts as free if its recorded owner reports
+   * Members may have swapped addresses, so an address counts as free if the member recorded there reports
    * being elsewhere.
    */
   #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): string | undefined {

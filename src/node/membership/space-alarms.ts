@@ -37,7 +37,7 @@ export class SpaceAlarms implements PolledComponent {
   readonly #reports = new Map<MemberId, SpaceReport>();
   #nextReportAt = 0;
   #hasReported = false;
-  /** Whether this member's quota is rejecting writes. Set by the owner. */
+  /** Whether this member's quota is rejecting writes. Set by Quota. */
   isOverQuota = false;
   /** While no quorum has space, the total file size of one member with a full disk. */
   usedBytes: number | undefined;

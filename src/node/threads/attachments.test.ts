@@ -26,14 +26,14 @@ function create(): {
 } {
   const requests: ToNode[] = [];
   const posts: number[] = [];
-  const createPort = (port: RecordingPort): ConstructorParameters<typeof Attachments>[0]["ownerPort"] => ({
-    post: (messages, threadNumber, owners) => {
+  const createPort = (port: RecordingPort): ConstructorParameters<typeof Attachments>[0]["hostPort"] => ({
+    post: (messages, threadNumber, transferTo) => {
       posts.push(threadNumber);
       port.messages.push(...messages);
       for (const message of messages) {
         if (message.kind !== "watchUpdate") continue;
         assert.ok(!first.transferred.includes(message.bytes.buffer), "this buffer was already transferred to another thread");
-        if (owners.get(message.bytes.buffer) === threadNumber) port.transferred.push(message.bytes.buffer);
+        if (transferTo.get(message.bytes.buffer) === threadNumber) port.transferred.push(message.bytes.buffer);
       }
     },
     close: () => {
@@ -41,7 +41,7 @@ function create(): {
     },
   });
   const first: RecordingPort = { messages: [], transferred: [], isClosed: false };
-  const attachments = new Attachments({ ownerPort: createPort(first), receive: (messages) => void requests.push(...messages) });
+  const attachments = new Attachments({ hostPort: createPort(first), receive: (messages) => void requests.push(...messages) });
   return {
     attachments,
     requests,

@@ -1,6 +1,6 @@
 /**
  * Lets several threads of a process share one node. Each thread has its own boundary, with its own
- * calls, watches, kept-alive leases, pins and credit. Thread 0 opened the node and owns it. The
+ * calls, watches, kept-alive leases, pins and credit. Thread 0, the host, opened the node. The
  * others come and go, and whatever one leaves behind when it exits is canceled.
  *
  * Each thread allocates call IDs from its own range, so this file routes responses by ID and the
@@ -28,15 +28,15 @@ const NO_TRANSFERS: ReadonlyMap<ArrayBufferLike, number> = new Map();
 
 /** All the threads that use one node. */
 export class Attachments {
-  readonly #ownerPort: AttachmentPort;
+  readonly #hostPort: AttachmentPort;
   readonly #receive: (messages: readonly ToNode[]) => void;
   readonly #attached = new Map<number, Attachment>();
   /** The last ID used under each thread number. The next thread with that number continues from there. */
   readonly #lastIds = new Map<number, CallId>();
 
-  /** `ownerPort` is the port to the thread that opened the node, and `receive` delivers to the node. */
-  constructor(options: { readonly ownerPort: AttachmentPort; readonly receive: (messages: readonly ToNode[]) => void }) {
-    this.#ownerPort = options.ownerPort;
+  /** `hostPort` is the port to the thread that opened the node, and `receive` delivers to the node. */
+  constructor(options: { readonly hostPort: AttachmentPort; readonly receive: (messages: readonly ToNode[]) => void }) {
+    this.#hostPort = options.hostPort;
     this.#receive = options.receive;
   }
 
@@ -78,14 +78,14 @@ export class Attachments {
 
   /** Routes the node's messages to their threads. */
   deliver(messages: readonly FromNode[]): void {
-    if (this.#attached.size === 0) return this.#ownerPort.post(messages, 0, NO_TRANSFERS);
+    if (this.#attached.size === 0) return this.#hostPort.post(messages, 0, NO_TRANSFERS);
     const messagesByThread = new Map<number, FromNode[]>();
     const transferTo = new Map<ArrayBufferLike, number>();
     for (const message of messages) this.#route(message, messagesByThread, transferTo);
     // Deliver in thread order, so that a buffer is transferred only to its last recipient.
     for (const thread of [...messagesByThread.keys()].sort((a, b) => a - b)) {
       const list = messagesByThread.get(thread)!;
-      if (thread === 0) this.#ownerPort.post(list, 0, transferTo);
+      if (thread === 0) this.#hostPort.post(list, 0, transferTo);
       else this.#attached.get(thread)?.deliver(list, transferTo);
     }
     if (messages.some(({ kind }) => kind === "closed")) for (const attachment of this.#attached.values()) attachment.close();

@@ -1,7 +1,7 @@
 /**
  * Attaches other processes to the node, through a socket in the data directory. Each connection is
  * an attachment like that of a thread (attachments.ts). It is served on the node's thread, so a
- * blocked application in the owning process does not affect the others.
+ * blocked application in the host process does not affect the others.
  */
 import type { Socket } from "node:net";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
@@ -32,23 +32,23 @@ const PROCESS_UNSENT_BYTES_MAX = 1 << 30;
 
 /** Plain data, passed to the node's thread. */
 export interface ProcessListenerOptions {
-  /** The directory of the socket. The owner holds its lock. */
+  /** The directory of the socket. The host holds its lock. */
   readonly directory: string;
   readonly description: OwnerDescription;
-  /** The memory of the owner's Succession. */
+  /** The memory of the host's Succession. */
   readonly succession: SharedArrayBuffer;
   /**
    * Whether discovery may still replace this node. Processes then wait for accept(). They already
-   * count as successors, so that an owner that closes right after opening does not leave the cluster.
+   * count as successors, so that a host that closes right after opening does not leave the cluster.
    */
   readonly isProvisional: boolean;
 }
 
-export interface ProcessListenerHost {
+export interface ListenerNode {
   readonly attachments: Attachments;
   revision(): number;
   /** Sends a message to the thread that opened the node. */
-  notifyOwner(message: FromNode): void;
+  notifyHost(message: FromNode): void;
 }
 
 export class ProcessListener {
@@ -57,12 +57,12 @@ export class ProcessListener {
   #isAccepting: boolean;
 
   /** Starts listening. A failure is logged, and leaves the node to this process alone. */
-  constructor(options: ProcessListenerOptions, host: ProcessListenerHost) {
+  constructor(options: ProcessListenerOptions, node: ListenerNode) {
     const { directory } = options;
     const succession = new Succession(options.succession);
     const candidates = new StandbyCandidates();
     const warn = (error: unknown): void =>
-      host.notifyOwner({
+      node.notifyHost({
         kind: "log",
         level: "warn",
         message: "failed to accept other processes on the data directory",
@@ -72,7 +72,7 @@ export class ProcessListener {
     const onConnection = (socket: Socket): void => {
       // Leave capacity to respond to those that exceed the limit.
       if (this.#connections.size >= 2 * PROCESS_ATTACHMENTS_MAX) return void socket.destroy();
-      const connection = new AttachedProcess(socket, options.description, succession, { ...host, candidates });
+      const connection = new AttachedProcess(socket, options.description, succession, { ...node, candidates });
       this.#connections.set(socket, connection);
       socket.once("close", () => this.#connections.delete(socket));
       if (this.#isAccepting) connection.accept();
@@ -113,24 +113,24 @@ class StandbyCandidates {
   }
 }
 
-type ConnectionHost = ProcessListenerHost & { readonly candidates: StandbyCandidates };
+type ConnectionNode = ListenerNode & { readonly candidates: StandbyCandidates };
 
 /** One connection. */
 class AttachedProcess implements AttachmentPort {
   readonly #socket: Socket;
   readonly #description: OwnerDescription;
   readonly #succession: Succession;
-  readonly #host: ConnectionHost;
+  readonly #node: ConnectionNode;
   #attachment: Attachment | undefined;
   #isSuccessor = false;
   #isWelcomed = false;
   #isAccepted = false;
 
-  constructor(socket: Socket, description: OwnerDescription, succession: Succession, host: ConnectionHost) {
+  constructor(socket: Socket, description: OwnerDescription, succession: Succession, node: ConnectionNode) {
     this.#socket = socket;
     this.#description = description;
     this.#succession = succession;
-    this.#host = host;
+    this.#node = node;
     const reader = new ProcessFrameReader(PROCESS_CALL_BYTES_MAX);
     socket.on("data", (chunk: Buffer) => {
       try {
@@ -143,9 +143,9 @@ class AttachedProcess implements AttachmentPort {
     socket.on("error", () => socket.destroy());
     socket.once("close", () => {
       this.#leaveSuccession();
-      host.candidates.remove(this);
+      node.candidates.remove(this);
       this.#attachment?.detach();
-      host.notifyOwner({ kind: "processDetached" });
+      node.notifyHost({ kind: "processDetached" });
     });
   }
 
@@ -164,7 +164,7 @@ class AttachedProcess implements AttachmentPort {
 
   #attachIfDue(): void {
     if (this.#isWelcomed && this.#isAccepted && this.#socket.writable)
-      this.#attachment ??= this.#host.attachments.attach(this, "process");
+      this.#attachment ??= this.#node.attachments.attach(this, "process");
   }
 
   #onFrames(frames: readonly ProcessFrame[]): void {
@@ -193,12 +193,12 @@ class AttachedProcess implements AttachmentPort {
     if (isSuccessor && !this.#succession.add()) return void this.#socket.destroy();
     this.#isSuccessor = isSuccessor;
     this.#isWelcomed = true;
-    // An engine in the owner's process would die with it.
-    if (pid !== undefined && pid !== this.#description.pid) this.#host.candidates.add(this);
+    // An engine in the host's process would die with it.
+    if (pid !== undefined && pid !== this.#description.pid) this.#node.candidates.add(this);
     this.#attachIfDue();
   }
 
-  /** Returns false if the owner already relies on this process to take over. */
+  /** Returns false if the host already relies on this process to take over. */
   #leaveSuccession(): boolean {
     const wasSuccessor = this.#isSuccessor;
     this.#isSuccessor = false;
@@ -230,7 +230,7 @@ class AttachedProcess implements AttachmentPort {
     const socket = this.#socket;
     if (!socket.writable) return;
     if (socket.writableLength > PROCESS_UNSENT_BYTES_MAX) return void socket.destroy();
-    const revision = this.#host.revision();
+    const revision = this.#node.revision();
     socket.cork();
     for (const [i, message] of messages.entries())
       socket.write(encodeProcessFrame(message, revision), i === messages.length - 1 ? onWritten : undefined);

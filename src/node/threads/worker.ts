@@ -61,7 +61,7 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
   let responses: Mailbox | undefined;
   let node: Node | undefined;
   const attachments = new Attachments({
-    ownerPort: createAttachmentPort(port, (messages) => responses?.putResponse(messages) === true),
+    hostPort: createAttachmentPort(port, (messages) => responses?.putResponse(messages) === true),
     receive: (messages) => node?.receive(messages),
   });
   /** "opened" waits for the listener, so that other processes can attach as soon as Engine.open has resolved. */
@@ -80,8 +80,8 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
       node = opened;
       responses = new Mailbox(mailboxes.responses);
       const receiveWrite = createWriteReceiver(opened, new Mailbox(mailboxes.writes));
-      const notifyOwner = (message: FromNode): void => port.postMessage([message], []);
-      const processes = listener && new ProcessListener(listener, { attachments, revision: () => opened.revision, notifyOwner });
+      const notifyHost = (message: FromNode): void => port.postMessage([message], []);
+      const processes = listener && new ProcessListener(listener, { attachments, revision: () => opened.revision, notifyHost });
       deliver(opening);
       port.on("message", (message: readonly ToNode[] | AttachRequest | AcceptRequest | typeof MAILBOX_FILLED) => {
         if (message === MAILBOX_FILLED) receiveWrite();

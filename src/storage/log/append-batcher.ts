@@ -5,7 +5,7 @@
  * the disk thread, and are reused once the disk has responded.
  *
  * Memory ordering: one thread owns a buffer at a time. The request transfers it to the disk thread
- * (thread/disk-channel.ts), and the reply, a message, transfers it back.
+ * (storage/thread/request-ring.ts), and the reply, a message, transfers it back.
  */
 import { GROUP_HEADER_BYTES, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES } from "./log-format.ts";
 import { voteRecordBytes, writeVoteRecord } from "./log-state.ts";

@@ -96,8 +96,7 @@ export function describeGroup(number: number): string {
 export class ReadWindow {
   buffer: Uint8Array = new Uint8Array(0);
   readonly decoded: GroupBuffer = new GroupBuffer();
-  /** The reader that last filled the buffer. */
-  owner: SegmentReader | undefined;
+  filledBy: SegmentReader | undefined;
 }
 
 /** Reads a segment sequentially, in large chunks so that small groups do not each cost a system call. */
@@ -135,10 +134,10 @@ export class SegmentReader {
     const length = Math.max(0, Math.min(bytes, this.fileBytes - offset));
     const sharedWindow = this.#sharedWindow;
     const isOutside = offset < this.#windowOffset || offset + length > this.#windowOffset + this.#window.byteLength;
-    if (isOutside || sharedWindow.owner !== this) {
+    if (isOutside || sharedWindow.filledBy !== this) {
       const size = Math.min(Math.max(length, SEGMENT_READ_BUFFER_BYTES), this.fileBytes - offset);
       if (size > sharedWindow.buffer.byteLength) sharedWindow.buffer = new Uint8Array(size);
-      sharedWindow.owner = this;
+      sharedWindow.filledBy = this;
       const window = sharedWindow.buffer.subarray(0, Math.max(0, size));
       const bytesRead = window.byteLength === 0 ? 0 : this.#file.read(window, offset);
       this.#window = window.subarray(0, bytesRead);
@@ -218,7 +217,7 @@ export class SegmentReader {
    */
   #hasGroupAfter(offset: number, number: number): boolean {
     for (let position = offset; position + GROUP_HEADER_BYTES <= this.fileBytes; position += SECTOR_BYTES) {
-      const firstByte = this.#sharedWindow.owner === this ? this.#window[position - this.#windowOffset] : undefined;
+      const firstByte = this.#sharedWindow.filledBy === this ? this.#window[position - this.#windowOffset] : undefined;
       // Most of these sectors hold zeros, and no header begins with a zero.
       if (firstByte === 0) continue;
       const header = readGroupHeader(this.view(position, GROUP_HEADER_BYTES));

@@ -474,7 +474,7 @@ class DiskClient implements Storage {
 }
 
 /** The storage methods that a store needs. */
-interface StoreOwner {
+interface StoreHost {
   request(body: RequestBody): Promise<DiskValue>;
   activate(store: StoreClient, resetLog: boolean): Promise<void>;
   isActive(store: StoreClient): boolean;
@@ -488,11 +488,11 @@ interface StoreOwner {
 class StoreClient implements StateStore {
   readonly file: string;
   header: StoreHeader | undefined;
-  readonly #storage: StoreOwner;
+  readonly #storage: StoreHost;
   #isFinished = false;
   #isInBatch = false;
 
-  constructor(file: string, storage: StoreOwner) {
+  constructor(file: string, storage: StoreHost) {
     this.file = file;
     this.#storage = storage;
   }

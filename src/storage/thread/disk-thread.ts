@@ -9,7 +9,7 @@ import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { FileSystem } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import type { DataDirectoryLock } from "../data-directory-lock.ts";
-import { createChannelMemory, RequestSender, unpackReply, type DiskMessage, type PackedReply } from "./disk-channel.ts";
+import { createRingMemory, RequestSender, unpackReply, type DiskMessage, type PackedReply } from "./request-ring.ts";
 import type { DiskPort, DiskReply, DiskRequest } from "./disk-protocol.ts";
 import { DiskQueue } from "./disk-queue.ts";
 import { DISK_IDLE_CHECK_MS } from "../limits.ts";
@@ -44,7 +44,7 @@ export async function openDiskThread(
   const { directory, unsafeNoFsync, waitForDirMs = 0, segmentBytes, store, workerUrl } = options;
   const file = workerUrl === undefined ? diskThreadFile() : new URL(workerUrl);
   checkThreadFile(file);
-  const memory = createChannelMemory();
+  const memory = createRingMemory();
   const { port1: requestPort, port2: requests } = new MessageChannel();
   const workerData: DiskWorkerData = {
     version: VERSION,

@@ -3,7 +3,7 @@
  * Its file I/O is synchronous, so it never queues behind the application's work in libuv's thread
  * pool, and a slow disk blocks only this thread.
  *
- * While requests keep coming, the thread waits on its channel's futex word (disk-channel.ts). After
+ * While requests keep coming, the thread waits on the request ring's futex word (request-ring.ts). After
  * a short idle period it returns to its event loop, where it can respond to other processes that
  * find the directory locked.
  */
@@ -12,7 +12,7 @@ import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import { EngineError, toWire, type WireError, asEngineError } from "../../errors.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { assert, InvariantError } from "../../core/assert.ts";
-import { packReply, RequestReceiver, type DiskMessage } from "./disk-channel.ts";
+import { packReply, RequestReceiver, type DiskMessage } from "./request-ring.ts";
 import type { DiskReply, DiskRequest, DiskValue } from "./disk-protocol.ts";
 import { DiskQueue } from "./disk-queue.ts";
 import { DISK_IDLE_CHECK_MS } from "../limits.ts";
@@ -48,9 +48,9 @@ const DISK_THREAD_IDLE_RECHECK_MS = 50;
 export interface DiskWorkerData extends DiskOptions {
   /** The version of the package that starts the thread. */
   readonly version: string;
-  /** Shared memory of the request channel. */
+  /** Shared memory of the request ring. */
   readonly memory: SharedArrayBuffer;
-  /** Carries the channel's messages. It is not the parent port, which Deno cannot read synchronously. */
+  /** Carries the other requests. It is not the parent port, which Deno cannot read synchronously. */
   readonly requests: MessagePort;
 }
 

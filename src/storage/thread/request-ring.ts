@@ -36,8 +36,8 @@ const COUNTERS = 4;
 /** A message to the disk thread. `null` only wakes it. */
 export type DiskMessage = DiskRequest | null;
 
-/** Allocates the memory that the two ends of a channel share. */
-export function createChannelMemory(): SharedArrayBuffer {
+/** Allocates the memory that the two ends of the ring share. */
+export function createRingMemory(): SharedArrayBuffer {
   return new SharedArrayBuffer(COUNTERS * 4 + SLOTS * SLOT_FIELDS * 8);
 }
 
@@ -55,7 +55,7 @@ class BufferRegistry {
   }
 }
 
-/** The node thread's end of a channel. */
+/** The node thread's end of the ring. */
 export class RequestSender {
   readonly #counters: Int32Array;
   readonly #slots: Float64Array;
@@ -110,7 +110,7 @@ export interface ReceiverOptions {
   readonly onRequest: (request: DiskRequest) => void;
 }
 
-/** The disk thread's end of a channel. */
+/** The disk thread's end of the ring. */
 export class RequestReceiver {
   readonly #counters: Int32Array;
   readonly #slots: Float64Array;

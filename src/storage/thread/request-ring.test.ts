@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { test } from "node:test";
 import { MessageChannel, receiveMessageOnPort, Worker } from "node:worker_threads";
 import fc from "fast-check";
-import { createChannelMemory, packReply, RequestReceiver, RequestSender, unpackReply, type DiskMessage } from "./disk-channel.ts";
+import { createRingMemory, packReply, RequestReceiver, RequestSender, unpackReply, type DiskMessage } from "./request-ring.ts";
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
 import { compiledUrl } from "../../../test/support/paths.ts";
 
@@ -13,7 +13,7 @@ buffers.push(new Uint8Array(64).fill(4));
 
 function connect() {
   const { port1, port2 } = new MessageChannel();
-  const memory = createChannelMemory();
+  const memory = createRingMemory();
   const received: DiskRequest[] = [];
   const messages: DiskMessage[] = [];
   const sender = new RequestSender(memory, (message) => {
@@ -82,7 +82,7 @@ test("appends from a known buffer need no message while the thread is waiting on
 });
 
 test("a thread that leaves the futex after each request misses none", async () => {
-  const memory = createChannelMemory();
+  const memory = createRingMemory();
   const program = `
     const { parentPort, receiveMessageOnPort, workerData } = require("node:worker_threads");
     import(workerData.url).then(({ RequestReceiver }) => {
@@ -99,7 +99,7 @@ test("a thread that leaves the futex after each request misses none", async () =
     });`;
   const worker = new Worker(program, {
     eval: true,
-    workerData: { memory, url: compiledUrl("src/storage/thread/disk-channel.ts").href },
+    workerData: { memory, url: compiledUrl("src/storage/thread/request-ring.ts").href },
   });
   const sender = new RequestSender(memory, (message) => worker.postMessage(message, []));
   try {
