@@ -128,3 +128,8 @@ function isHostName(host: string): boolean {
   // A name of only digits and dots is a malformed IPv4 address.
   return labels.every((label) => LABEL.test(label)) && !/^[\d.]+$/.test(host);
 }
+
+/** Returns the hosts of the endpoints that are not Unix sockets. */
+export function hostsOf(endpoints: readonly MemberEndpoint[]): readonly string[] {
+  return endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
+}

@@ -6,3 +6,9 @@ export function bestEffort<T>(operation: () => T): T | undefined {
     return undefined;
   }
 }
+
+/** Returns the code of a system error, such as "ENOENT". */
+export function systemErrorCode(error: unknown): string | undefined {
+  const code = (error as { readonly code?: unknown } | null | undefined)?.code;
+  return typeof code === "string" ? code : undefined;
+}

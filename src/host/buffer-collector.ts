@@ -5,11 +5,9 @@
  */
 import { getHeapStatistics } from "node:v8";
 import { usableMemory } from "./node-memory.ts";
+import { bestEffort } from "./best-effort.ts";
 
-/**
- * A collection is forced after new buffers take a sixteenth of the usable memory. V8's own
- * threshold of 64 MB is too late for a process limited to 300 MB.
- */
+/** A collection is forced after new buffers take a sixteenth of the usable memory. */
 const BUFFER_GC_MEMORY_DIVISOR = 16;
 /**
  * Larger heaps are left to V8's incremental GC. The heap may be the application's, and a forced
@@ -17,7 +15,6 @@ const BUFFER_GC_MEMORY_DIVISOR = 16;
  */
 const BUFFER_GC_HEAP_BYTES_MAX = 96 << 20;
 
-/** V8's own threshold. */
 const V8_THRESHOLD_BYTES = 64 << 20;
 
 /**
@@ -31,17 +28,9 @@ export function createBufferCollector(maxBytes: number = usableMemory() / BUFFER
     const { external_memory: bytes, used_heap_size: heapBytes } = getHeapStatistics();
     baselineBytes = Math.min(baselineBytes, bytes);
     if (bytes - baselineBytes < maxBytes || heapBytes > BUFFER_GC_HEAP_BYTES_MAX) return;
-    signalMemoryPressure();
+    // Reading the length keeps bundlers from removing the allocation as unused. If the address space is limited, it fails, but
+    // V8 collects garbage before it gives up.
+    bestEffort(() => new ArrayBuffer(2 * V8_THRESHOLD_BYTES).byteLength);
     baselineBytes = getHeapStatistics().external_memory;
   };
-}
-
-function signalMemoryPressure(): void {
-  try {
-    // Reading the length keeps bundlers from removing the allocation as unused.
-    void new ArrayBuffer(2 * V8_THRESHOLD_BYTES).byteLength;
-  } catch {
-    // The allocation failed because the address space is limited. V8 collects garbage before it gives up, so the goal is still
-    // met.
-  }
 }

@@ -24,7 +24,6 @@ export interface Clock {
   defer(callback: () => void): void;
 }
 
-/** A timer created by Clock.setTimer(). */
 export interface Timer {
   /** Cancels the timer. No-op if it has already fired or been canceled. */
   cancel(): void;

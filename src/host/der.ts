@@ -1,6 +1,5 @@
 /** Reads what the runtime does not expose of certificates and revocation lists. Decision 23 says why no library does. */
 
-/** A DER value: its tag and contents. */
 interface DerValue {
   readonly tag: number;
   readonly body: Buffer;

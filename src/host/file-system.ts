@@ -27,7 +27,6 @@ export interface FileSystem {
   syncDirectory(path: string): void;
 }
 
-/** An open file. */
 export interface FileHandle {
   readonly path: string;
   size(): number;

@@ -1,15 +1,7 @@
-/**
- * Rate-limits log messages for faults that clients or peers can trigger repeatedly. Each distinct
- * fault is logged at most once per ten minutes, with a count since its previous message. The
- * overall limit is 32 messages per ten minutes.
- */
+/** Rate-limits the messages for faults that clients or peers can trigger repeatedly, so that they cannot flood the log. */
 
-/**
- * A fault that clients or peers can trigger repeatedly is logged at most once per this interval, so
- * that they cannot flood the log.
- */
+/** Each distinct fault is logged at most once per this interval, and at most this many of them. */
 const LOG_REPEAT_INTERVAL_MS = 600_000;
-/** Maximum number of distinct faults that one logging site reports per LOG_REPEAT_INTERVAL_MS. */
 const LOG_DISTINCT_FAULTS_MAX = 32;
 
 interface FaultState {

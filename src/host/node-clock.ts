@@ -79,9 +79,6 @@ export function readSystemFile(path: string): string {
 /**
  * Measures the total time that a Linux machine has been suspended since boot. During suspend,
  * uptime advances while the monotonic clock does not.
- *
- * Reading uptime takes 15 µs, so it is read once a second and whenever the wall clock shifts, which
- * indicates either a suspend or a clock adjustment.
  */
 class SuspendTime {
   #suspendedMs = Number.NEGATIVE_INFINITY;

@@ -1,8 +1,4 @@
-/**
- * The real FileSystem, built on synchronous `node:fs` calls, which bypass libuv's thread pool. It
- * is called from the disk thread, and from the node's thread in a single-member cluster. Other
- * threads call it only at their caller's request.
- */
+/** The real FileSystem, built on synchronous `node:fs` calls, which bypass libuv's thread pool. */
 import {
   closeSync,
   existsSync,
@@ -20,6 +16,7 @@ import { dirname, resolve } from "node:path";
 import { FileError, type FileHandle, type FileSystem } from "./file-system.ts";
 import { sleep } from "./node-busy-files.ts";
 import { openSync, renameSync, rmSync, unlinkSync } from "./node-files.ts";
+import { systemErrorCode } from "./best-effort.ts";
 
 /**
  * Delay between retries of a file operation while file descriptors are exhausted. Whatever
@@ -40,7 +37,6 @@ export interface NodeFileSystemOptions {
   readonly descriptorWaitMs?: number;
 }
 
-/** Creates the real FileSystem. */
 export function createNodeFileSystem(options: NodeFileSystemOptions = {}): FileSystem {
   return new NodeFileSystem(options.sync ?? true, options.descriptorWaitMs ?? 0);
 }
@@ -56,33 +52,27 @@ class NodeFileSystem implements FileSystem {
     this.#descriptorWaitMs = descriptorWaitMs;
   }
 
-  /**
-   * Runs an operation that needs a file descriptor, retrying while none is available. Whatever
-   * exhausted them usually releases some soon.
-   */
-  #withDescriptorRetry<T>(operation: () => T): T {
+  /** Like withFileError(), but retries while no file descriptor is available. */
+  #withDescriptor<T>(operation: string, path: string, run: () => T): T {
     for (let waitedMs = 0; ; waitedMs += DESCRIPTOR_RETRY_MS) {
       try {
-        return operation();
+        return run();
       } catch (error) {
-        const errno = errnoOf(error);
-        if ((errno !== "EMFILE" && errno !== "ENFILE") || waitedMs >= this.#descriptorWaitMs) throw error;
+        const errno = systemErrorCode(error);
+        if ((errno !== "EMFILE" && errno !== "ENFILE") || waitedMs >= this.#descriptorWaitMs)
+          throw fileError(operation, path, error);
         sleep(DESCRIPTOR_RETRY_MS);
       }
     }
   }
 
   open(path: string, mode: "create" | "write" | "read"): FileHandle {
-    try {
-      const descriptor = this.#withDescriptorRetry(() => openSync(path, FLAGS[mode], 0o600));
-      return new NodeFileHandle(path, descriptor, this.#sync);
-    } catch (error) {
-      throw fileError("open", path, error);
-    }
+    const descriptor = this.#withDescriptor("open", path, () => openSync(path, FLAGS[mode], 0o600));
+    return new NodeFileHandle(path, descriptor, this.#sync);
   }
 
   list(directory: string): readonly string[] {
-    return withFileError("list", directory, () => this.#withDescriptorRetry(() => readdirSync(directory)).sort());
+    return this.#withDescriptor("list", directory, () => readdirSync(directory)).sort();
   }
 
   exists(path: string): boolean {
@@ -117,26 +107,22 @@ class NodeFileSystem implements FileSystem {
     try {
       unlinkSync(path);
     } catch (error) {
-      if (errnoOf(error) !== "ENOENT") throw fileError("remove", path, error);
+      if (systemErrorCode(error) !== "ENOENT") throw fileError("remove", path, error);
     }
   }
 
   removeDirectory(path: string): void {
-    withFileError("removeDirectory", path, () => this.#withDescriptorRetry(() => rmSync(path, { recursive: true, force: true })));
+    this.#withDescriptor("removeDirectory", path, () => rmSync(path, { recursive: true, force: true }));
   }
 
   syncDirectory(path: string): void {
     // Windows cannot open a directory, and NTFS journals directory entries automatically.
     if (!this.#sync || process.platform === "win32") return;
+    const descriptor = this.#withDescriptor("syncDirectory", path, () => openSync(path, "r"));
     try {
-      const descriptor = this.#withDescriptorRetry(() => openSync(path, "r"));
-      try {
-        fsyncSync(descriptor);
-      } finally {
-        closeSync(descriptor);
-      }
-    } catch (error) {
-      throw fileError("syncDirectory", path, error);
+      withFileError("syncDirectory", path, () => fsyncSync(descriptor));
+    } finally {
+      withFileError("syncDirectory", path, () => closeSync(descriptor));
     }
   }
 }
@@ -172,17 +158,9 @@ class NodeFileHandle implements FileHandle {
   }
 
   write(bytes: Uint8Array, position: number): void {
-    let bytesWritten = 0;
     try {
-      while (bytesWritten < bytes.byteLength) {
-        bytesWritten += writeSync(
-          this.#descriptor,
-          bytes,
-          bytesWritten,
-          bytes.byteLength - bytesWritten,
-          position + bytesWritten,
-        );
-      }
+      for (let done = 0; done < bytes.byteLength;)
+        done += writeSync(this.#descriptor, bytes, done, bytes.byteLength - done, position + done);
     } catch (error) {
       throw fileError("write", this.path, error);
     }
@@ -213,17 +191,13 @@ function createDirectory(directory: string): void {
   try {
     mkdirSync(directory, { mode: 0o700 });
   } catch (error) {
-    if (errnoOf(error) !== "EEXIST" || statSync(directory, { throwIfNoEntry: false })?.isDirectory() !== true) throw error;
+    if (systemErrorCode(error) !== "EEXIST" || statSync(directory, { throwIfNoEntry: false })?.isDirectory() !== true)
+      throw error;
   }
 }
 
-function errnoOf(error: unknown): string {
-  const code = typeof error === "object" && error !== null ? (error as { code?: unknown }).code : undefined;
-  return typeof code === "string" ? code : "UNKNOWN";
-}
-
 function fileError(operation: string, path: string, cause: unknown): FileError {
-  return new FileError({ operation, path, errno: errnoOf(cause), cause });
+  return new FileError({ operation, path, errno: systemErrorCode(cause) ?? "UNKNOWN", cause });
 }
 
 function withFileError<T>(operation: string, path: string, run: () => T): T {

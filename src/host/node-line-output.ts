@@ -12,6 +12,7 @@ import { close, closeSync, constants, fstat, open, statSync, write } from "node:
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { openSync } from "./node-files.ts";
+import { systemErrorCode } from "./best-effort.ts";
 
 /** Delay before retrying a write to a full pipe. It is short because the reader usually drains the pipe soon. */
 const LINE_OUTPUT_PIPE_RETRY_MS = 10;
@@ -34,7 +35,6 @@ export interface LineOutputListener {
   onFailure(error: unknown): void;
 }
 
-/** One file, pipe or stdout. */
 export class LineOutput {
   readonly #destination: string;
   readonly #listener: LineOutputListener;
@@ -97,7 +97,7 @@ export class LineOutput {
   }
 
   #backOff(error: unknown): Promise<void> {
-    if (codeOf(error) === "EAGAIN") return sleep(LINE_OUTPUT_PIPE_RETRY_MS, undefined, { ref: false });
+    if (systemErrorCode(error) === "EAGAIN") return sleep(LINE_OUTPUT_PIPE_RETRY_MS, undefined, { ref: false });
     // The retry may go to a different file, so rewrite a torn line in full.
     this.#isTorn ||= this.#partialBytes > 0;
     this.#partialBytes = 0;
@@ -128,10 +128,6 @@ export function checkLineDestination(path: string): void {
     // Do not open a FIFO here, because its reader would see the close as end of file.
     if (statSync(path, { throwIfNoEntry: false })?.isFIFO() !== true) closeSync(openSync(path, FLAGS, MODE));
   } catch (error) {
-    if (!TRANSIENT_ERRORS.has(codeOf(error))) throw error;
+    if (!TRANSIENT_ERRORS.has(systemErrorCode(error))) throw error;
   }
-}
-
-function codeOf(error: unknown): string | undefined {
-  return (error as NodeJS.ErrnoException | undefined)?.code;
 }

@@ -18,14 +18,12 @@ const EPHEMERAL_PORT_ATTEMPTS_MAX = 20;
 /** Error codes for an address that is not local, or for a host without IPv6. */
 const ADDRESS_UNAVAILABLE_ERRORS: ReadonlySet<string | undefined> = new Set(["EADDRNOTAVAIL", "EAFNOSUPPORT"]);
 
-/** The servers listening on one endpoint. */
 export interface BoundServers<S extends Server> {
   readonly servers: readonly S[];
   /** The requested or OS-assigned port, or 0 for a Unix socket. */
   readonly port: number;
 }
 
-/** Controls port sharing. */
 export interface SharingOptions {
   /** If true, the port is not shared with other node:cluster processes. */
   readonly exclusive?: boolean;

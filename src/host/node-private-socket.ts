@@ -61,12 +61,9 @@ export class PrivateListener {
   /** Established connections stay open. */
   close(): void {
     clearTimeout(this.#retryTimer);
-    try {
-      // If the directory has been moved, the path may lead to another listener's file.
-      if (identifyFile(this.#file) === this.#fileId) rmSync(this.#file);
-    } catch {
-      // The next listener replaces it.
-    }
+    // If the directory has been moved, the path may lead to another listener's file. A leftover is replaced by the next listener.
+    if (this.#fileId !== undefined && bestEffort(() => identifyFile(this.#file)) === this.#fileId)
+      bestEffort(() => rmSync(this.#file));
     this.#server.close();
     this.#authenticator?.close();
   }

@@ -49,7 +49,6 @@ import {
 /** Certificates are backdated by this much to tolerate clock skew. */
 const CERTIFICATE_BACKDATE_MS = 300_000;
 
-/** The contents of a certificate. */
 export interface CertificateRequest {
   readonly name: string;
   /**

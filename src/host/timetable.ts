@@ -13,6 +13,7 @@ import { invalidArgument, messageOf } from "../errors.ts";
 import { dateOf } from "./clock.ts";
 import loadCroner from "./load-croner.cts";
 import { HOUR_MS, DAY_MS } from "./time-units.ts";
+import { bestEffort } from "./best-effort.ts";
 
 /** Default misfire grace period with ifMissed: "skip". It leaves time to claim an occurrence that is on time. */
 const SCHEDULE_SKIP_GRACE_MS = 1_000;
@@ -221,17 +222,9 @@ function findTransition(from: number, to: number, offsetAt: OffsetAt): number {
 
 /** For a stored timetable, which this version may be unable to parse. Each result is a later valid time, or Infinity. */
 export function parseTimetableOrEmpty(timetable: Timetable): NextOccurrence {
-  const nextOccurrence = orUndefined(() => parseTimetable(timetable));
+  const nextOccurrence = bestEffort(() => parseTimetable(timetable));
   return (after) => {
-    const next = orUndefined(() => nextOccurrence?.(after)) ?? Number.NaN;
+    const next = bestEffort(() => nextOccurrence?.(after)) ?? Number.NaN;
     return next > after && !Number.isNaN(dateOf(next).getTime()) ? next : Number.POSITIVE_INFINITY;
   };
-}
-
-function orUndefined<T>(compute: () => T): T | undefined {
-  try {
-    return compute();
-  } catch {
-    return undefined;
-  }
 }

@@ -3,7 +3,7 @@ import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { EngineError } from "../errors.ts";
 import { CallRouter } from "./call-router.ts";
 import { ChannelHub } from "../features/channels/node/channel-hub.ts";
-import { FRAME_RELAY } from "./frames/member-frames.ts";
+import { FRAME_RELAY, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK, snapshotRequestFrame } from "./frames/member-frames.ts";
 import { FRAME_CHANNELS } from "../features/channels/node/channel-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
@@ -15,7 +15,6 @@ import { isPolled, type FrameHandlers, type NodeComponent, type PolledComponent 
 import type { InternalWrite } from "../protocol/internal-write.ts";
 import type { StateRestorer } from "./context/replicated-state.ts";
 import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_RESPONSE, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
-import { decodeSnapshotRequest, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK } from "./frames/member-frames.ts";
 import {
   FRAME_FORWARD,
   FRAME_FORWARD_ACK,
@@ -187,7 +186,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_SNAPSHOT_CHUNK]: (from, bytes) => snapshots.onChunk(from, bytes),
     [FRAME_SNAPSHOT_ACK]: (from, bytes, _raft, at) => snapshots.onAck(from, bytes, at),
     [FRAME_SNAPSHOT_REQUEST]: (from, bytes, raft, at) => {
-      const index = decodeSnapshotRequest(bytes) ?? Number.POSITIVE_INFINITY;
+      const index = snapshotRequestFrame.decode(bytes)?.index ?? Number.POSITIVE_INFINITY;
       if (raft.progress().some(({ id }) => id === from) && state.appliedIndex >= index) snapshots.send(from, raft, at);
     },
     [FRAME_MOVE_LEADER]: (from, bytes, raft) => transfers.onMoveLeader(from, bytes, raft),

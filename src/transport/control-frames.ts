@@ -10,6 +10,8 @@ import { isCount } from "../core/count.ts";
 import { isMemberId } from "../core/raft/configuration-codec.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Hello } from "./transport.ts";
+import { ByteReader } from "../core/byte-reader.ts";
+import { ByteWriter } from "../core/bytes.ts";
 
 /** Maximum size of each string in a handshake, which comes from an unauthenticated peer. */
 const HELLO_TEXT_BYTES_MAX = 4096;
@@ -19,7 +21,6 @@ const HELLO_REJECTION_LENGTH_MAX = 1000;
 /** Which of a member's two connections this is. */
 export type ConnectionPurpose = "consensus" | "snapshot";
 
-/** A decoded control frame. */
 export type ControlFrame =
   /** `target` is the member that the sender is trying to reach, if it dialed. */
   | { readonly kind: "hello"; readonly purpose: ConnectionPurpose; readonly hello: Hello; readonly target?: MemberId }
@@ -43,36 +44,25 @@ const RESPONSE = 6;
 /** "d-eng" followed by the layout version. No other protocol starts this way. */
 const MAGIC = [0x64, 0x2d, 0x65, 0x6e, 0x67, 0x01] as const;
 const PURPOSES: readonly ConnectionPurpose[] = ["consensus", "snapshot"];
-const FIXED_BYTES = 40;
-/** Length of a member ID as text. */
-const ID_BYTES = 16;
+/** The size of a handshake before its strings. */
+const HELLO_FIXED_BYTES = 40;
 
 /** Encodes a handshake. Throws RangeError if one of its strings exceeds 4,096 bytes. */
 export function encodeHello(hello: Hello, purpose: ConnectionPurpose, target?: MemberId): Uint8Array {
-  const fields = [hello.clusterId, hello.memberId, hello.incarnation, hello.name, hello.peerAddress];
-  const texts = [...fields, ...(target === undefined ? [] : [target])].map((text) => encodeText(text));
-  let length = FIXED_BYTES;
-  for (const text of texts) {
-    if (text.byteLength > HELLO_TEXT_BYTES_MAX) throw new RangeError(`handshake string of ${text.byteLength} bytes is too long`);
-    length += 2 + text.byteLength;
-  }
-  const bytes = new Uint8Array(length);
-  const view = new DataView(bytes.buffer);
-  bytes[0] = HELLO;
-  bytes.set(MAGIC, 1);
-  bytes[7] = PURPOSES.indexOf(purpose);
-  view.setUint32(8, hello.minProtocol, true);
-  view.setUint32(12, hello.maxProtocol, true);
-  view.setFloat64(16, hello.featureLevel, true);
-  view.setFloat64(24, hello.bootId, true);
-  view.setFloat64(32, hello.electionTimeoutMs, true);
-  let offset = FIXED_BYTES;
-  for (const text of texts) {
-    view.setUint16(offset, text.byteLength, true);
-    bytes.set(text, offset + 2);
-    offset += 2 + text.byteLength;
-  }
-  return bytes;
+  const writer = new ByteWriter();
+  writer.raw(Uint8Array.of(HELLO, ...MAGIC, PURPOSES.indexOf(purpose)));
+  for (const version of [hello.minProtocol, hello.maxProtocol]) writer.u32(version);
+  for (const number of [hello.featureLevel, hello.bootId, hello.electionTimeoutMs]) writer.f64(number);
+  for (const text of [hello.clusterId, hello.memberId, hello.incarnation, hello.name, hello.peerAddress]) writeText(writer, text);
+  if (target !== undefined) writeText(writer, target);
+  return writer.take();
+}
+
+/** Writes the length as a u16, and then the text. */
+function writeText(writer: ByteWriter, text: string): void {
+  const bytes = encodeText(text);
+  if (bytes.length > HELLO_TEXT_BYTES_MAX) throw new RangeError(`handshake string of ${bytes.length} bytes is too long`);
+  writer.raw(Uint8Array.of(bytes.length, bytes.length >>> 8, ...bytes));
 }
 
 /** Encodes a rejection, truncating the reason to 1,000 characters. */
@@ -131,45 +121,23 @@ export function commonProtocol(a: Hello, b: Hello): number | undefined {
 }
 
 function decodeHello(body: Uint8Array): ControlFrame | undefined {
-  if (body.byteLength < FIXED_BYTES) return undefined;
-  for (const [index, byte] of MAGIC.entries()) if (body[1 + index] !== byte) return undefined;
-  const purpose = PURPOSES[body[7] as number];
-  if (purpose === undefined) return undefined;
-  const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
-  const minProtocol = view.getUint32(8, true);
-  const maxProtocol = view.getUint32(12, true);
-  const featureLevel = view.getFloat64(16, true);
-  const bootId = view.getFloat64(24, true);
-  const electionTimeoutMs = view.getFloat64(32, true);
+  if (body.byteLength < HELLO_FIXED_BYTES || MAGIC.some((byte, index) => body[1 + index] !== byte)) return undefined;
+  const reader = new ByteReader().open(body.subarray(1 + MAGIC.length));
+  const purpose = PURPOSES[reader.u8()];
+  const [minProtocol, maxProtocol] = [reader.u32(), reader.u32()];
+  const [featureLevel, bootId, electionTimeoutMs] = [reader.f64(), reader.f64(), reader.f64()];
   if (minProtocol > maxProtocol || !isCount(featureLevel) || !isCount(bootId) || !(electionTimeoutMs >= 0)) return undefined;
-  const texts: string[] = [];
-  let offset = FIXED_BYTES;
-  while (texts.length < 5) {
-    if (body.byteLength - offset < 2) return undefined;
-    const length = view.getUint16(offset, true);
-    if (length > HELLO_TEXT_BYTES_MAX || body.byteLength - offset - 2 < length) return undefined;
-    const text = decodeText(body.subarray(offset + 2, offset + 2 + length));
-    if (text === undefined) return undefined;
-    texts.push(text);
-    offset += 2 + length;
-  }
-  const [clusterId, memberId, incarnation, name, peerAddress] = texts as [string, string, string, string, string];
-  if (!isMemberId(memberId)) return undefined;
-  const hello = {
-    clusterId,
-    memberId,
-    incarnation,
-    name,
-    peerAddress,
-    bootId,
-    minProtocol,
-    maxProtocol,
-    featureLevel,
-    electionTimeoutMs,
-  };
-  const hasTarget = body.byteLength >= offset + 2 + ID_BYTES && view.getUint16(offset, true) === ID_BYTES;
-  const target = hasTarget ? decodeText(body.subarray(offset + 2, offset + 2 + ID_BYTES)) : undefined;
-  return target !== undefined && isMemberId(target)
-    ? { kind: "hello", purpose, hello, target }
-    : { kind: "hello", purpose, hello };
+  const [clusterId, memberId, incarnation, name, peerAddress, target] = readTexts(body.subarray(HELLO_FIXED_BYTES), 6);
+  if (purpose === undefined || peerAddress === undefined || !isMemberId(memberId)) return undefined;
+  const identity = { clusterId: clusterId!, memberId, incarnation: incarnation!, name: name!, peerAddress };
+  const hello = { ...identity, bootId, minProtocol, maxProtocol, featureLevel, electionTimeoutMs };
+  return isMemberId(target) ? { kind: "hello", purpose, hello, target } : { kind: "hello", purpose, hello };
+}
+
+/** Reads up to `count` results of writeText(), and stops at one that is missing or invalid. */
+function readTexts(bytes: Uint8Array, count: number): readonly string[] {
+  if (count === 0 || bytes.length < 2) return [];
+  const length = bytes[0]! | (bytes[1]! << 8);
+  const text = length > Math.min(HELLO_TEXT_BYTES_MAX, bytes.length - 2) ? undefined : decodeText(bytes.subarray(2, 2 + length));
+  return text === undefined ? [] : [text, ...readTexts(bytes.subarray(2 + length), count - 1)];
 }

@@ -68,7 +68,6 @@ export const PEER_TCP_KEEP_ALIVE_MS = 15_000;
 export const PEER_ADVERTISED_ENDPOINTS_MAX = 16;
 /** Maximum number of scouts per dial. With it, they cover all the addresses that a replica advertises by default. */
 export const SCOUTS_MAX = 3;
-/** The default limits. */
 export const TRANSPORT_LIMITS: TransportLimits = {
   maxFrameBytes: 32 << 20,
   maxUrgentBytes: 1 << 20,

@@ -17,7 +17,14 @@ import { sniffTls } from "../host/tls-sniffer.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { PEER_TCP_KEEP_ALIVE_MS } from "./limits.ts";
 import type { FrameLane } from "./frame.ts";
-import { decodeControl, encodeControlResponse, type ControlFrame, type ConnectionPurpose } from "./control-frames.ts";
+import {
+  decodeControl,
+  encodeControlResponse,
+  encodeRejection,
+  encodeHello,
+  type ControlFrame,
+  type ConnectionPurpose,
+} from "./control-frames.ts";
 import { checkProtocol, type PeerContext } from "./outbound-connection.ts";
 import {
   contextOptions,
@@ -29,9 +36,10 @@ import {
   type PeerSecurity,
   type TlsConfig,
 } from "./peer-tls.ts";
-import { describeSocketError } from "./socket-errors.ts";
+import { describeSocketError, OTHER_PROCESS_REJECTIONS, wrongMemberRejection } from "./socket-errors.ts";
 import type { ReturnPath } from "./return-path.ts";
 import type { Hello } from "./transport.ts";
+import { assert } from "../core/assert.ts";
 
 /** A rejected certificate's subject is truncated to this length in reports. */
 const REJECTED_SUBJECT_LENGTH_MAX = 200;
@@ -45,7 +53,6 @@ interface ListenerHost {
   returnPath(member: MemberId): ReturnPath | undefined;
 }
 
-/** A connection that is still handshaking. */
 interface PendingHandshake {
   readonly socket: Socket;
   connection: PeerConnection | undefined;
@@ -54,7 +61,6 @@ interface PendingHandshake {
   readonly key: string;
 }
 
-/** A connection that has completed its handshake. */
 interface InboundConnection {
   readonly connection: PeerConnection;
   readonly member: MemberId;
@@ -78,7 +84,6 @@ function chooseEviction(handshakes: ReadonlySet<PendingHandshake>): PendingHands
   return [...bySource.values()].reduce((largest, alike) => (alike.length > largest.length ? alike : largest))[0]!;
 }
 
-/** Accepts connections on any number of addresses. */
 export class Listener {
   readonly #context: PeerContext;
   readonly #host: ListenerHost;
@@ -186,6 +191,7 @@ export class Listener {
     }
     if (this.#handshakes.size >= this.#context.limits.maxHandshakes)
       this.#drop(chooseEviction(this.#handshakes), "too many pending handshakes");
+    assert(this.#handshakes.size < this.#context.limits.maxHandshakes, "an eviction frees a slot for the new handshake");
     const handshake: PendingHandshake = { socket, connection: undefined, timer: undefined, key };
     this.#handshakes.add(handshake);
     this.#handshakesByKey.set(key, handshake);
@@ -221,7 +227,7 @@ export class Listener {
     const connection: PeerConnection = new PeerConnection(socket, this.#context.limits, {
       onFrame: (lane, body) => {
         if (accepted === undefined) {
-          accepted = this.#onFirstFrame(handshake, connection, lane, body);
+          accepted = this.#onFirstFrame(handshake, lane === "control" ? decodeControl(body) : undefined);
           // The acceptance callback may have closed the connection, and `accepted` was not set yet
           // when onClosed ran.
           if (accepted !== undefined && connection.isClosed) this.#accepted.delete(accepted);
@@ -238,13 +244,8 @@ export class Listener {
     handshake.connection = connection;
   }
 
-  #onFirstFrame(
-    handshake: PendingHandshake,
-    connection: PeerConnection,
-    lane: FrameLane,
-    body: Uint8Array,
-  ): InboundConnection | undefined {
-    const control = lane === "control" ? decodeControl(body) : undefined;
+  #onFirstFrame(handshake: PendingHandshake, control: ControlFrame | undefined): InboundConnection | undefined {
+    const connection = handshake.connection!;
     if (control?.kind === "request") {
       const isTrusted = verifiesInboundPeers(this.#tls) || isLoopback(handshake.socket.remoteAddress ?? "localhost");
       const response = this.#context.events.onRequest?.(control.bytes, isTrusted);
@@ -260,7 +261,7 @@ export class Listener {
     if (connection.isClosed) return undefined;
     if (rejection !== undefined) {
       // The connection stays unauthenticated, so the handshake timeout still applies.
-      connection.reject(rejection);
+      connection.finish(encodeRejection(rejection));
       return undefined;
     }
     this.#untrack(handshake);
@@ -271,31 +272,23 @@ export class Listener {
       if (older.member === accepted.member && older.purpose === purpose) older.connection.close("replaced by a newer connection");
     }
     this.#accepted.add(accepted);
-    connection.setMeter(this.#context.meter(hello.memberId));
-    connection.sendHello(this.#context.hello(), purpose);
-    connection.open();
+    connection.sendControl(encodeHello(this.#context.hello(), purpose));
+    connection.open(this.#context.meter(hello.memberId));
     this.#host.onAccepted(hello, handshake.socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, ""));
     return accepted;
   }
 
   #checkHello(hello: Hello, target: MemberId | undefined): string | undefined {
     const local = this.#context.hello();
-    if (hello.memberId === local.memberId) return `a process with the same member ID dialed ${local.name}`;
+    if (hello.memberId === local.memberId) return `${OTHER_PROCESS_REJECTIONS.self}dialed ${local.name}`;
     if (this.#accepted.size >= this.#context.limits.maxAccepted) return `${local.name} has too many connections`;
     const rejection = checkProtocol(local, hello) ?? this.#context.events.admit(hello);
-    // A rejection for the wrong target takes precedence, so that the dialer does not attribute any other rejection to the member
-    // that it wanted. A cluster mismatch is still reported, because member IDs from another cluster mean nothing to the dialer.
-    return rejection?.startsWith("cluster:") === true ? rejection : (this.#checkTarget(target) ?? rejection);
-  }
-
-  /**
-   * Rejects a dial that was meant for another member. Accepting it would replace the dialer's real
-   * connection to this member.
-   */
-  #checkTarget(target: MemberId | undefined): string | undefined {
-    const { memberId, name } = this.#context.hello();
-    if (target === undefined || target === memberId) return undefined;
-    return `found member ${memberId} (${name}) at the address of member ${target}`;
+    // Member IDs from another cluster mean nothing to the dialer.
+    if (target === undefined || target === local.memberId || rejection?.startsWith(OTHER_PROCESS_REJECTIONS.cluster) === true)
+      return rejection;
+    // Accepting a dial that was meant for another member would replace the dialer's real connection to this one. This takes
+    // precedence, so that the dialer does not attribute any other rejection to the member that it wanted.
+    return wrongMemberRejection(local, target);
   }
 
   #onFrame(accepted: InboundConnection, lane: FrameLane, body: Uint8Array): void {
@@ -329,7 +322,7 @@ export class Listener {
   #drop(handshake: PendingHandshake, reason: string): void {
     if (!this.#handshakes.has(handshake)) return;
     this.#untrack(handshake);
-    if (handshake.connection !== undefined) handshake.connection.close(reason);
+    handshake.connection?.close(reason);
     // With TLS, this socket no longer owns its handle. Destroying it also closes the TLS socket.
     handshake.socket.destroy();
   }

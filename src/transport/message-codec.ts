@@ -43,6 +43,19 @@ const FLAG_TRANSFER = 2;
 const FLAG_YES = 4;
 const FLAG_LEASE = 8;
 
+/** By type: how many numbers follow the header, and which flags may be set. */
+const LAYOUTS: Readonly<Record<number, { readonly fields: number; readonly flags: number }>> = {
+  [TYPES.RequestVote]: { fields: 2, flags: FLAG_PRE_VOTE | FLAG_TRANSFER },
+  [TYPES.RequestVoteReply]: { fields: 0, flags: FLAG_PRE_VOTE | FLAG_YES },
+  [TYPES.AppendEntries]: { fields: 4, flags: 0 },
+  [TYPES.AppendEntriesReply]: { fields: 3, flags: FLAG_YES },
+  [TYPES.Heartbeat]: { fields: 4, flags: 0 },
+  [TYPES.HeartbeatReply]: { fields: 1, flags: 0 },
+  [TYPES.ReadIndex]: { fields: 1, flags: FLAG_LEASE },
+  [TYPES.ReadIndexReply]: { fields: 2, flags: 0 },
+  [TYPES.TimeoutNow]: { fields: 0, flags: 0 },
+};
+
 /**
  * Fields are written here and then copied. V8 keeps a small array on its heap, and creating a view
  * of it would force it off-heap, which costs more than the rest of the encoding.
@@ -58,49 +71,46 @@ export function encodeRaftMessage(message: Message): readonly Uint8Array[] {
   switch (message.kind) {
     case "RequestVote": {
       const flags = (message.preVote ? FLAG_PRE_VOTE : 0) | (message.transfer ? FLAG_TRANSFER : 0);
-      return [encodeFields(message, flags, 2, message.lastLogIndex, message.lastLogTerm)];
+      return [encodeFields(message, flags, message.lastLogIndex, message.lastLogTerm)];
     }
     case "RequestVoteReply":
-      return [encodeFields(message, (message.preVote ? FLAG_PRE_VOTE : 0) | (message.granted ? FLAG_YES : 0), 0)];
+      return [encodeFields(message, (message.preVote ? FLAG_PRE_VOTE : 0) | (message.granted ? FLAG_YES : 0))];
     case "AppendEntries": {
       const { entries } = message;
       const parts: Uint8Array[] = [
-        encodeFields(message, 0, 4, message.prevLogIndex, message.prevLogTerm, message.commitIndex, entries.length),
+        encodeFields(message, 0, message.prevLogIndex, message.prevLogTerm, message.commitIndex, entries.length),
       ];
       for (const entry of entries) parts.push(entry.record);
       return parts;
     }
     case "AppendEntriesReply":
-      return [
-        encodeFields(message, message.success ? FLAG_YES : 0, 3, message.index, message.conflictIndex, message.conflictTerm),
-      ];
+      return [encodeFields(message, message.success ? FLAG_YES : 0, message.index, message.conflictIndex, message.conflictTerm)];
     case "Heartbeat":
-      return [encodeFields(message, 0, 4, message.commitIndex, message.round, message.clockMs, message.leaderCommitIndex)];
+      return [encodeFields(message, 0, message.commitIndex, message.round, message.clockMs, message.leaderCommitIndex)];
     case "HeartbeatReply":
-      return [encodeFields(message, 0, 1, message.round)];
+      return [encodeFields(message, 0, message.round)];
     case "ReadIndex":
-      return [encodeFields(message, message.allowsLease === true ? FLAG_LEASE : 0, 1, message.requestId)];
+      return [encodeFields(message, message.allowsLease === true ? FLAG_LEASE : 0, message.requestId)];
     case "ReadIndexReply":
-      return [encodeFields(message, 0, 2, message.requestId, message.index)];
+      return [encodeFields(message, 0, message.requestId, message.index)];
     case "TimeoutNow":
-      return [encodeFields(message, 0, 0)];
+      return [encodeFields(message, 0)];
     case "InstallSnapshot":
       throw new InvariantError("InstallSnapshot is never sent: the receiver derives it from the snapshot frames");
   }
 }
 
-function encodeFields(message: Message, flags: number, fields: number, a = 0, b = 0, c = 0, d = 0): Uint8Array {
-  const bytes = scratchBytes;
-  const view = scratchView;
-  bytes[0] = TYPES[message.kind];
-  bytes[1] = MESSAGE_VERSION;
-  bytes[2] = flags;
-  view.setFloat64(8, message.term, true);
-  if (fields > 0) view.setFloat64(16, a, true);
-  if (fields > 1) view.setFloat64(24, b, true);
-  if (fields > 2) view.setFloat64(32, c, true);
-  if (fields > 3) view.setFloat64(40, d, true);
-  return bytes.slice(0, HEADER_BYTES + fields * 8);
+function encodeFields(message: Message, flags: number, a = 0, b = 0, c = 0, d = 0): Uint8Array {
+  const type = TYPES[message.kind];
+  scratchBytes[0] = type;
+  scratchBytes[1] = MESSAGE_VERSION;
+  scratchBytes[2] = flags;
+  scratchView.setFloat64(8, message.term, true);
+  scratchView.setFloat64(16, a, true);
+  scratchView.setFloat64(24, b, true);
+  scratchView.setFloat64(32, c, true);
+  scratchView.setFloat64(40, d, true);
+  return scratchBytes.slice(0, HEADER_BYTES + LAYOUTS[type]!.fields * 8);
 }
 
 /**
@@ -111,84 +121,57 @@ function encodeFields(message: Message, flags: number, fields: number, a = 0, b 
  * * A number is fractional, negative, or too large to be exact.
  * * The entries are not contiguous from prevLogIndex, or their terms or lease clocks decrease.
  */
-export function decodeRaftMessage(body: Uint8Array, route: MessageRoute): Message | undefined {
+export function decodeRaftMessage(body: Uint8Array, { from, to }: MessageRoute): Message | undefined {
   if (body.byteLength < HEADER_BYTES || body[1] !== MESSAGE_VERSION) return undefined;
-  const flags = body[2] as number;
+  const type = body[0]!;
+  const flags = body[2]!;
+  const layout = LAYOUTS[type];
+  if (layout === undefined || (flags & ~layout.flags) !== 0) return undefined;
   for (let i = 3; i < 8; i += 1) if (body[i] !== 0) return undefined;
+  const end = HEADER_BYTES + layout.fields * 8;
+  if (type === TYPES.AppendEntries ? body.byteLength < end : body.byteLength !== end) return undefined;
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
   const term = readCount(view, 8);
-  if (term < 0) return undefined;
-  const { from, to } = route;
-  switch (body[0]) {
-    case TYPES.RequestVote: {
-      if (!hasShape(body, 2, FLAG_PRE_VOTE | FLAG_TRANSFER)) return undefined;
-      const lastLogIndex = readCount(view, 16);
-      const lastLogTerm = readCount(view, 24);
-      if (lastLogIndex < 0 || lastLogTerm < 0) return undefined;
-      const preVote = (flags & FLAG_PRE_VOTE) !== 0;
-      return { kind: "RequestVote", from, to, term, preVote, lastLogIndex, lastLogTerm, transfer: (flags & FLAG_TRANSFER) !== 0 };
-    }
-    case TYPES.RequestVoteReply: {
-      if (!hasShape(body, 0, FLAG_PRE_VOTE | FLAG_YES)) return undefined;
-      const preVote = (flags & FLAG_PRE_VOTE) !== 0;
-      return { kind: "RequestVoteReply", from, to, term, preVote, granted: (flags & FLAG_YES) !== 0 };
-    }
+  const a = end > 16 ? readCount(view, 16) : 0;
+  const b = end > 24 ? readCount(view, 24) : 0;
+  const c = end > 32 ? readCount(view, 32) : 0;
+  const d = end > 40 ? readCount(view, 40) : 0;
+  if (term < 0 || a < 0 || b < 0 || c < 0 || d < 0) return undefined;
+  const preVote = (flags & FLAG_PRE_VOTE) !== 0;
+  const isYes = (flags & FLAG_YES) !== 0;
+  switch (type) {
+    case TYPES.RequestVote:
+      return {
+        kind: "RequestVote",
+        from,
+        to,
+        term,
+        preVote,
+        lastLogIndex: a,
+        lastLogTerm: b,
+        transfer: (flags & FLAG_TRANSFER) !== 0,
+      };
+    case TYPES.RequestVoteReply:
+      return { kind: "RequestVoteReply", from, to, term, preVote, granted: isYes };
     case TYPES.AppendEntries: {
-      if (body.byteLength < HEADER_BYTES + 32 || flags !== 0) return undefined;
-      const prevLogIndex = readCount(view, 16);
-      const prevLogTerm = readCount(view, 24);
-      const commitIndex = readCount(view, 32);
-      const count = readCount(view, 40);
-      if (prevLogIndex < 0 || prevLogTerm < 0 || commitIndex < 0 || count < 0) return undefined;
-      const entries = decodeEntries(body, HEADER_BYTES + 32, { count, prevLogIndex, prevLogTerm, term });
-      if (entries === undefined) return undefined;
-      return { kind: "AppendEntries", from, to, term, prevLogIndex, prevLogTerm, commitIndex, entries };
+      const entries = decodeEntries(body, end, { count: d, prevLogIndex: a, prevLogTerm: b, term });
+      return entries && { kind: "AppendEntries", from, to, term, prevLogIndex: a, prevLogTerm: b, commitIndex: c, entries };
     }
-    case TYPES.AppendEntriesReply: {
-      if (!hasShape(body, 3, FLAG_YES)) return undefined;
-      const index = readCount(view, 16);
-      const conflictIndex = readCount(view, 24);
-      const conflictTerm = readCount(view, 32);
-      if (index < 0 || conflictIndex < 0 || conflictTerm < 0) return undefined;
-      const success = (flags & FLAG_YES) !== 0;
-      return { kind: "AppendEntriesReply", from, to, term, success, index, conflictIndex, conflictTerm };
-    }
-    case TYPES.Heartbeat: {
-      if (!hasShape(body, 4, 0)) return undefined;
-      const commitIndex = readCount(view, 16);
-      const round = readCount(view, 24);
-      const clockMs = readCount(view, 32);
-      const leaderCommitIndex = readCount(view, 40);
-      if (commitIndex < 0 || round < 0 || clockMs < 0 || leaderCommitIndex < 0) return undefined;
-      return { kind: "Heartbeat", from, to, term, commitIndex, leaderCommitIndex, round, clockMs };
-    }
-    case TYPES.HeartbeatReply: {
-      if (!hasShape(body, 1, 0)) return undefined;
-      const round = readCount(view, 16);
-      return round < 0 ? undefined : { kind: "HeartbeatReply", from, to, term, round };
-    }
+    case TYPES.AppendEntriesReply:
+      return { kind: "AppendEntriesReply", from, to, term, success: isYes, index: a, conflictIndex: b, conflictTerm: c };
+    case TYPES.Heartbeat:
+      return { kind: "Heartbeat", from, to, term, commitIndex: a, leaderCommitIndex: d, round: b, clockMs: c };
+    case TYPES.HeartbeatReply:
+      return { kind: "HeartbeatReply", from, to, term, round: a };
     case TYPES.ReadIndex: {
-      if (!hasShape(body, 1, FLAG_LEASE)) return undefined;
-      const request = { kind: "ReadIndex", from, to, term, requestId: readCount(view, 16) } as const;
-      if (request.requestId < 0) return undefined;
+      const request = { kind: "ReadIndex", from, to, term, requestId: a } as const;
       return flags === 0 ? request : { ...request, allowsLease: true };
     }
-    case TYPES.ReadIndexReply: {
-      if (!hasShape(body, 2, 0)) return undefined;
-      const requestId = readCount(view, 16);
-      const index = readCount(view, 24);
-      return requestId < 0 || index < 0 ? undefined : { kind: "ReadIndexReply", from, to, term, requestId, index };
-    }
-    case TYPES.TimeoutNow:
-      return hasShape(body, 0, 0) ? { kind: "TimeoutNow", from, to, term } : undefined;
+    case TYPES.ReadIndexReply:
+      return { kind: "ReadIndexReply", from, to, term, requestId: a, index: b };
     default:
-      return undefined;
+      return { kind: "TimeoutNow", from, to, term };
   }
-}
-
-/** Returns whether the body has exactly this many fields and only these flags. */
-function hasShape(body: Uint8Array, fields: number, allowedFlags: number): boolean {
-  return body.byteLength === HEADER_BYTES + fields * 8 && ((body[2] as number) & ~allowedFlags) === 0;
 }
 
 /** Returns the number, or -1 if it is fractional, negative, or too large to be exact. */

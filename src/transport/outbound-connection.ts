@@ -16,18 +16,20 @@ import { isIP } from "../host/node-builtins.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
-import type { MemberEndpoint } from "../host/address.ts";
+import { hostsOf, type MemberEndpoint } from "../host/address.ts";
 import { nextBackoff, withJitter } from "../host/backoff.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import type { FrameLane } from "./frame.ts";
-import { commonProtocol, decodeControl, type ConnectionPurpose } from "./control-frames.ts";
+import { commonProtocol, decodeControl, encodeHello, encodeRejection, type ConnectionPurpose } from "./control-frames.ts";
 import { PEER_ADVERTISED_ENDPOINTS_MAX, type TransportLimits } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
 import { sendScouts } from "./scouts.ts";
-import { explainClosed, isHandshakeRejection } from "./socket-errors.ts";
+import { explainClosed, isHandshakeRejection, wrongMemberRejection, OTHER_PROCESS_REJECTIONS } from "./socket-errors.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import { PROVISIONAL_REJECTION, type Hello, type Lane, type TransportEvents } from "./transport.ts";
+import { assert } from "../core/assert.ts";
+import type { PeerSendQueue } from "./send-queue.ts";
 
 /**
  * Timeout for the first dial back to a peer that connected from an unexpected address. Short,
@@ -62,7 +64,6 @@ export interface InboundDial {
   readonly endpoints: readonly MemberEndpoint[];
 }
 
-/** The outbound connection to one peer, for one purpose. */
 export class OutboundConnection {
   readonly #context: PeerContext;
   readonly #peer: MemberId;
@@ -117,20 +118,20 @@ export class OutboundConnection {
   /** With optional TLS: the target accepted the TCP connection, so the other mode is worth trying there. */
   #mayFallBack = false;
 
-  constructor(
-    context: PeerContext,
-    peer: { readonly id: MemberId; readonly endpoints: readonly MemberEndpoint[] },
-    purpose: ConnectionPurpose,
-  ) {
+  constructor(context: PeerContext, peer: MemberId, endpoints: readonly MemberEndpoint[], purpose: ConnectionPurpose) {
     this.#context = context;
-    this.#peer = peer.id;
-    this.#endpoints = peer.endpoints;
+    this.#peer = peer;
+    this.#endpoints = endpoints;
     this.#purpose = purpose;
     this.#events = purpose === "consensus" ? context.events : undefined;
   }
 
   get isUp(): boolean {
     return this.#state === "up";
+  }
+
+  get queue(): PeerSendQueue | undefined {
+    return this.#connection?.queue;
   }
 
   /** The lower of the last two samples, because a pause on either side inflates one. 0 while down. */
@@ -147,31 +148,19 @@ export class OutboundConnection {
       if (this.#state === "dialing" && this.#rejection !== undefined) return false;
     } else if (this.#state !== "up") return false;
     this.#idleIntervals = 0;
-    return this.#connection?.queue.offer(lane, parts, onWritten) ?? false;
-  }
-
-  flush(): void {
-    this.#connection?.queue.flush();
-  }
-
-  pendingBytes(lane: Lane): number {
-    return this.#connection?.queue.pendingBytes(lane) ?? 0;
+    return this.queue?.offer(lane, parts, onWritten) ?? false;
   }
 
   /** Makes the next dial go where `other` is connected. Frames that are queued for a dial would be lost if it went astray. */
   follow(other: OutboundConnection): void {
     if (this.#state !== "idle" || !other.isUp) return;
-    const { called, own, guessed } = this.#targets();
-    this.#attempts = Math.max(
-      0,
-      [...called, ...own, ...guessed].findIndex((target) => isSameTarget(target, other.#target)),
-    );
+    const position = this.#targets().all.findIndex((target) => isSameTarget(target, other.#target));
+    this.#attempts = Math.max(0, position);
   }
 
   /** Starts dialing. Idempotent. */
   start(): void {
-    if (this.#state !== "idle") return;
-    this.#dial();
+    if (this.#state === "idle") this.#dial();
   }
 
   /**
@@ -208,7 +197,7 @@ export class OutboundConnection {
 
   /** Called when a host's addresses are resolved or change. */
   onResolved(host: string): void {
-    if (this.#endpoints.some((endpoint) => "host" in endpoint && endpoint.host === host)) this.#dialNow();
+    if (hostsOf(this.#endpoints).includes(host)) this.#dialNow();
   }
 
   ping(): void {
@@ -219,13 +208,15 @@ export class OutboundConnection {
 
   checkLiveness(): void {
     const connection = this.#connection;
-    if (this.#state !== "up" || connection === undefined) return;
+    if (this.#state !== "up") return;
+    assert(connection !== undefined, "a peer that is up has a connection");
     this.#backoffMs = 0;
     const { limits } = this.#context;
     if (this.#purpose === "snapshot") {
       this.#idleIntervals = connection.queue.pendingBytes("snapshot") === 0 ? this.#idleIntervals + 1 : 0;
       if (this.#idleIntervals > limits.maxIdleIntervals) {
-        connection.close("idle");
+        this.close("idle");
+        this.#state = "idle";
         return;
       }
     }
@@ -246,9 +237,11 @@ export class OutboundConnection {
    * Returns the dial targets for the peer's addresses. `own` lists its known addresses. `called` lists other
    * addresses that its last inbound dial revealed, for example when a container has restarted with a new
    * address and DNS still has the old one. `guessed` is for a peer that still advertises its old IP address,
-   * or that has moved together with all the others.
+   * or that has moved together with all the others. `all` has them in the order in which they are dialed.
    */
-  #targets(): Readonly<Record<"own" | "called" | "guessed", readonly DialTarget[]>> & { readonly isSourceKnown: boolean } {
+  #targets(): Readonly<Record<"own" | "called" | "guessed" | "all", readonly DialTarget[]>> & {
+    readonly isSourceKnown: boolean;
+  } {
     const { resolver, hints } = this.#context;
     const own = toDialTargets(resolver, this.#endpoints);
     const { ip: sourceIp, endpoints = [] } = this.#context.lastInboundDial(this.#peer) ?? {};
@@ -263,13 +256,13 @@ export class OutboundConnection {
     );
     const isNew = (target: DialTarget): boolean => !own.some((other) => isSameTarget(other, target));
     const hinted = toDialTargets(resolver, hints).filter(isNew);
-    return { own, called: called.filter(isNew), guessed: [...guessed, ...hinted], isSourceKnown };
+    const targets = { own, called: called.filter(isNew), guessed: [...guessed, ...hinted] };
+    return { ...targets, all: [...targets.called, ...own, ...targets.guessed], isSourceKnown };
   }
 
   #dial(): void {
-    const { limits, resolver } = this.#context;
-    const { own, called, guessed } = this.#targets();
-    const targets = [...called, ...own, ...guessed];
+    const { resolver } = this.#context;
+    const { own, called, all: targets } = this.#targets();
     const position = this.#attempts % Math.max(1, targets.length);
     const isDialBack = this.#attempts === 0 && called.length > 0;
     this.#isGuessedTarget = isDialBack || position >= called.length + own.length;
@@ -278,25 +271,23 @@ export class OutboundConnection {
     this.#target = target;
     this.#wasDialedByPeer = this.#isRejectionProvisional = this.#wasRefused = false;
     this.#rejection = undefined;
-    const hosts = own.length > 0 ? [] : this.#endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
+    const hosts = own.length > 0 ? [] : hostsOf(this.#endpoints);
     const resolveProblem = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`).join("; ");
     this.#resolveProblem = own.length > 0 ? undefined : resolveProblem;
     if (target === undefined) return this.#backOff(resolveProblem);
-    this.#connect(
-      target,
-      isDialBack ? Math.min(DIAL_BACK_TIMEOUT_MS, limits.handshakeTimeoutMs) : limits.handshakeTimeoutMs,
-      false,
-    );
+    this.#connect(target, isDialBack ? DIAL_BACK_TIMEOUT_MS : Number.POSITIVE_INFINITY, false);
   }
 
-  #connect(target: DialTarget, timeoutMs: number, isFallback: boolean): void {
+  #connect(target: DialTarget, maxTimeoutMs: number, isFallback: boolean): void {
     const { clock, limits } = this.#context;
+    const timeoutMs = Math.min(maxTimeoutMs, limits.handshakeTimeoutMs);
+    assert(this.#connection === undefined, "a dial starts after the previous connection has closed");
     const tls = this.#context.tls();
     this.#state = "dialing";
     this.#mayFallBack = false;
     const socket = dial(target, this.#usesPlaintext ? undefined : tls, () => {
       this.#helloSentAt = clock.now();
-      connection.sendHello(this.#context.hello(), this.#purpose, this.#peer);
+      connection.sendControl(encodeHello(this.#context.hello(), this.#purpose, this.#peer));
     });
     socket.once("error", (error: NodeJS.ErrnoException) => (this.#wasRefused = error.code === "ECONNREFUSED"));
     if (isTlsOptional(tls) && !isFallback) socket.once("connect", () => (this.#mayFallBack = true));
@@ -379,7 +370,7 @@ export class OutboundConnection {
     if (rejection !== undefined) {
       this.#rejection = `rejected by this member: ${rejection}`;
       // The handshake timer bounds the wait for the peer.
-      connection.reject(rejection);
+      connection.finish(encodeRejection(rejection));
       return;
     }
     this.#timer?.cancel();
@@ -394,17 +385,13 @@ export class OutboundConnection {
     this.#bootId = hello.bootId;
     this.#idleIntervals = 0;
     this.#pingSentAt = undefined;
-    connection.setMeter(this.#context.meter(this.#peer));
-    connection.open();
+    connection.open(this.#context.meter(this.#peer));
     this.#events?.onUp(this.#peer, hello);
   }
 
   #checkHello(hello: Hello): string | undefined {
-    const local = this.#context.hello();
-    if (hello.memberId !== this.#peer) {
-      return `found member ${hello.memberId} (${hello.name}) at the address of member ${this.#peer}`;
-    }
-    return checkProtocol(local, hello) ?? this.#context.events.admit(hello);
+    if (hello.memberId !== this.#peer) return wrongMemberRejection(hello, this.#peer);
+    return checkProtocol(this.#context.hello(), hello) ?? this.#context.events.admit(hello);
   }
 
   #onClosed(connection: PeerConnection, reason: string): void {
@@ -412,11 +399,11 @@ export class OutboundConnection {
     this.#connection = undefined;
     this.#timer?.cancel();
     const wasUp = this.#state === "up";
-    if (reason === "idle") this.#state = "idle";
-    else if (this.#rejection !== undefined) this.#backOff(this.#rejection);
+    assert(wasUp || this.#state === "dialing", "only a peer that is up or being dialed has a connection");
+    if (this.#rejection !== undefined) this.#backOff(this.#rejection);
     else if (!wasUp && this.#mayFallBack) {
       this.#usesPlaintext = !this.#usesPlaintext;
-      this.#connect(this.#target!, this.#context.limits.handshakeTimeoutMs, true);
+      this.#connect(this.#target!, Number.POSITIVE_INFINITY, true);
     } else {
       const wasTlsHandshake = !wasUp && !this.#usesPlaintext && this.#context.tls() !== undefined;
       // The peer may be restarting with TLS required, and would log a plaintext attempt.
@@ -430,7 +417,7 @@ export class OutboundConnection {
 
   #backOff(reason: string): void {
     const { clock, limits, random, resolver } = this.#context;
-    for (const endpoint of this.#endpoints) if ("host" in endpoint) resolver.refresh(endpoint.host);
+    for (const host of hostsOf(this.#endpoints)) resolver.refresh(host);
     this.#state = "waiting";
     // If the address was only a guess, another process may have responded, which says nothing about
     // the peer.
@@ -463,13 +450,13 @@ export function toDialTargets(resolver: PeerResolver, endpoints: readonly Member
 
 /** Returns whether a dial may have failed because something other than the peer listens at the target. */
 function isFromOtherProcess(reason: string): boolean {
-  return isHandshakeRejection(reason) || /: (?:found member|a process with the same member ID|cluster:) /.test(reason);
+  return isHandshakeRejection(reason) || Object.values(OTHER_PROCESS_REJECTIONS).some((start) => reason.includes(`: ${start}`));
 }
 
 function isSameTarget(target: DialTarget, other: DialTarget | undefined): boolean {
-  if (other === undefined || "path" in target || "path" in other)
-    return other !== undefined && "path" in target && "path" in other && target.path === other.path;
-  return target.ip === other.ip && target.port === other.port;
+  if (other === undefined) return false;
+  if ("path" in target) return "path" in other && target.path === other.path;
+  return "ip" in other && target.ip === other.ip && target.port === other.port;
 }
 
 /** Returns why two members cannot communicate, or undefined if they can. */

@@ -7,14 +7,13 @@
  * outbound-connection.ts and listener.ts decide who may be at the other end.
  */
 import type { Socket } from "node:net";
-import type { MemberId } from "../core/raft/configuration.ts";
 import { encodeFrame, PeerFrameReader, type FrameLane } from "./frame.ts";
-import { encodeHello, encodeRejection, PING_BODY, PONG_BODY, type ConnectionPurpose } from "./control-frames.ts";
+import { PING_BODY, PONG_BODY } from "./control-frames.ts";
 import { type TransportLimits, PEER_TCP_KEEP_ALIVE_MS } from "./limits.ts";
 import { PeerSendQueue } from "./send-queue.ts";
 import { CLOSED_BY_PEER, describeSocketError } from "./socket-errors.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
-import type { Hello } from "./transport.ts";
+import { assert } from "../core/assert.ts";
 
 export interface PeerConnectionEvents {
   /** Called for each frame, including control frames, until the connection is closed. */
@@ -23,7 +22,6 @@ export interface PeerConnectionEvents {
   onClosed(reason: string): void;
 }
 
-/** A connection that this member has dialed or accepted. */
 export class PeerConnection {
   readonly queue: PeerSendQueue;
   readonly #socket: Socket;
@@ -43,9 +41,7 @@ export class PeerConnection {
     this.#socket = socket;
     this.#limits = limits;
     this.#events = events;
-    this.#reader = new PeerFrameReader(limits.maxHandshakeFrameBytes, (lane, body) => {
-      events.onFrame(lane, body);
-    });
+    this.#reader = new PeerFrameReader(limits.maxHandshakeFrameBytes, (lane, body) => events.onFrame(lane, body));
     this.queue = new PeerSendQueue(socket, limits);
     socket.setNoDelay(true);
     socket.setKeepAlive(true, PEER_TCP_KEEP_ALIVE_MS);
@@ -61,39 +57,24 @@ export class PeerConnection {
     return this.#closed;
   }
 
-  /** Starts metering this connection's traffic, now that the peer is known. */
-  setMeter(meter: TrafficMeter | undefined): void {
-    this.#meter = meter;
-    meter?.add(this.#socket);
-  }
-
-  /** Sends the handshake. Must be called before open(). `target` is the member that was dialed. */
-  sendHello(hello: Hello, purpose: ConnectionPurpose, target?: MemberId): void {
-    this.sendControl(encodeHello(hello, purpose, target));
-  }
-
   /** Sends a control frame before open(). */
   sendControl(body: Uint8Array): void {
     this.#socket.write(encodeFrame("control", [body]));
   }
 
-  /** Completes the handshake: accepts full-size frames from now on, and sends the queued ones. */
-  open(): void {
+  /** Completes the handshake: from now on, meters the traffic, accepts full-size frames, and sends the queued ones. */
+  open(meter?: TrafficMeter): void {
+    assert(!this.#isFinished, "a rejected connection is never opened");
+    this.#meter = meter;
+    meter?.add(this.#socket);
     this.#reader.maxBodyBytes = this.#limits.maxFrameBytes;
     this.queue.open();
   }
 
-  /**
-   * Sends the reason for a rejection. The connection closes once the peer closes it, so the caller
-   * must bound that wait.
-   */
-  reject(reason: string): void {
-    this.finish(encodeRejection(reason));
-  }
-
-  /** Sends a final control frame, and closes in the same way as reject(). */
+  /** Sends a final control frame instead of open(). The connection closes once the peer closes it, so the caller must bound that wait. */
   finish(body: Uint8Array): void {
     if (this.#closed || this.#isFinished) return;
+    assert(!this.queue.isWriting, "a final frame does not interrupt a queued one");
     this.#isFinished = true;
     this.#reader.stop();
     this.#socket.end(encodeFrame("control", [body]));

@@ -4,7 +4,7 @@
  */
 import type { Socket } from "node:net";
 import { EngineError } from "../errors.ts";
-import type { MemberEndpoint } from "../host/address.ts";
+import { hostsOf, type MemberEndpoint } from "../host/address.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { decodeControl, encodeControlRequest } from "./control-frames.ts";
 import { toDialTargets, type PeerContext } from "./outbound-connection.ts";
@@ -29,7 +29,7 @@ export function sendPeerRequest(
 ): Promise<Uint8Array> {
   const { random, resolver } = context;
   const targets = toDialTargets(resolver, endpoints);
-  const hosts = endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
+  const hosts = hostsOf(endpoints);
   if (targets.length === 0) return Promise.reject(unavailable(`${hosts.join(", ")} has not been resolved yet`));
   // Start at a random address, because the requester retries.
   const first = random.uint32() % targets.length;

@@ -1,6 +1,6 @@
 /** Sends single requests to members without a transport: from a thread that runs no node, or before a node listens. */
 import type { Socket } from "node:net";
-import { parseMemberEndpoints, type MemberEndpoint } from "../host/address.ts";
+import { parseMemberEndpoints, hostsOf, type MemberEndpoint } from "../host/address.ts";
 import type { Clock } from "../host/clock.ts";
 import { readHostsFile } from "../host/node-hosts-file.ts";
 import type { Random } from "../host/random.ts";
@@ -16,7 +16,6 @@ const PROBE_RESOLVE_POLL_MS = 2;
 
 export class PeerRequester {
   readonly #context: RequestContext;
-  readonly #hosts = new Set<string>();
 
   constructor(options: {
     readonly tls: PeerSecurity | undefined;
@@ -63,11 +62,7 @@ export class PeerRequester {
 
   #resolve(address: string): readonly MemberEndpoint[] {
     const endpoints = parseMemberEndpoints(address) ?? [];
-    for (const endpoint of endpoints) {
-      if (!("host" in endpoint) || this.#hosts.has(endpoint.host)) continue;
-      this.#hosts.add(endpoint.host);
-      this.#context.resolver.retain(endpoint.host);
-    }
+    for (const host of hostsOf(endpoints)) this.#context.resolver.retain(host);
     return endpoints;
   }
 

@@ -28,8 +28,9 @@ const PEER_SEARCH_DOMAINS_MAX = 8;
 /** Maximum number of IP addresses kept per host name. */
 const PEER_HOST_ADDRESSES_MAX = 16;
 
-/** Queries DNS, and calls back with the addresses or the reason why there are none. */
-export type DnsQuery = (name: string, callback: (addresses: readonly string[], problem: string | undefined) => void) => void;
+/** Receives the addresses, or the reason why there are none. */
+type DnsCallback = (addresses: readonly string[], problem: string | undefined) => void;
+export type DnsQuery = (name: string, callback: DnsCallback) => void;
 
 export interface PeerResolverOptions {
   readonly clock: Clock;
@@ -58,7 +59,6 @@ interface HostEntry {
   lookedUpAt: number;
 }
 
-/** Caches the addresses of the names passed to retain(). */
 export class PeerResolver {
   readonly #clock: Clock;
   readonly #readHosts: () => string;
@@ -158,7 +158,7 @@ export class PeerResolver {
   #lookUp(host: string, entry: HostEntry): void {
     entry.timer = undefined;
     entry.lookedUpAt = this.#clock.now();
-    this.#resolve(host, (addresses, problem) => {
+    const onResult: DnsCallback = (addresses, problem) => {
       if (this.#closed || this.#entries.get(host) !== entry) return;
       if (addresses.length === 0) {
         entry.problem = problem ?? "no addresses";
@@ -172,16 +172,13 @@ export class PeerResolver {
         if (changed) for (const listener of this.#listeners) listener(host);
       }
       entry.timer = this.#clock.setTimer(entry.backoffMs || PEER_DNS_REFRESH_MS, () => this.#lookUp(host, entry));
-    });
-  }
-
-  #resolve(host: string, callback: Parameters<DnsQuery>[1]): void {
+    };
     const local = this.#resolveLocally(host);
-    if (local === undefined) this.#queryEach([host, ...this.#searchDomains.map((domain) => `${host}.${domain}`)], callback);
-    else callback(local, undefined);
+    if (local === undefined) this.#queryEach([host, ...this.#searchDomains.map((domain) => `${host}.${domain}`)], onResult);
+    else onResult(local, undefined);
   }
 
-  #queryEach(names: readonly string[], callback: (addresses: readonly string[], problem: string | undefined) => void): void {
+  #queryEach(names: readonly string[], callback: DnsCallback): void {
     const [name, ...others] = names as [string, ...string[]];
     this.#query(name, (addresses, problem) => {
       const ips = [...new Set(addresses.filter((address) => isIP(address) !== 0))].sort().slice(0, PEER_HOST_ADDRESSES_MAX);
@@ -192,7 +189,7 @@ export class PeerResolver {
 }
 
 /** Each query uses a new resolver, so that changes to the machine's name servers take effect. */
-function queryCares(name: string, callback: (addresses: readonly string[], problem: string | undefined) => void): void {
+function queryCares(name: string, callback: DnsCallback): void {
   const resolver = createDnsResolver({ timeout: PEER_DNS_TIMEOUT_MS, tries: PEER_DNS_TRIES });
   const results: string[] = [];
   let problem: string | undefined;

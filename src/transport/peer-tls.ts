@@ -48,7 +48,6 @@ export function isTlsOptional(config: PeerSecurity | undefined): boolean {
   return config !== undefined && "optional" in config && config.optional === true;
 }
 
-/** Returns the TLS options for a listener. */
 export function listenerOptions(config: PeerSecurity): TlsOptions {
   // verifyInboundPeer() verifies the certificate, because Node.js would not report whose it rejected.
   return "joinKeys" in config
@@ -67,27 +66,19 @@ export function contextOptions(config: TlsConfig): SecureContextOptions {
   return { cert: pem(config.cert), key: pem(config.key), ca: pem(config.ca), minVersion: "TLSv1.3" };
 }
 
-/**
- * Creates a secure context. Throws INVALID_ARGUMENT if a certificate or key is malformed, or if
- * they do not match.
- */
-function createPeerContext(config: TlsConfig): SecureContext {
+export type DialTls = (TlsConfig & { readonly context: SecureContext }) | JoinKeys;
+
+/** Throws INVALID_ARGUMENT if a certificate or key is malformed, or if they do not match. */
+export function createDialTls(config: PeerSecurity): DialTls {
+  if ("joinKeys" in config) return config;
+  const own = { ...config, ...config.client };
   // Node.js treats an empty string as absent.
-  for (const part of ["cert", "key", "ca"] as const) if (config[part].length === 0) throw invalidTls(`\`${part}\` is empty`);
+  for (const part of ["cert", "key", "ca"] as const) if (own[part].length === 0) throw invalidTls(`\`${part}\` is empty`);
   try {
-    return createSecureContext(contextOptions(config));
+    return { ...config, context: createSecureContext(contextOptions(own)) };
   } catch (error) {
     throw invalidTls(messageOf(error), error);
   }
-}
-
-/** TLS settings for dialing. */
-export type DialTls = (TlsConfig & { readonly context: SecureContext }) | JoinKeys;
-
-/** Creates the TLS settings for dialing. Throws the same errors as createPeerContext(). */
-export function createDialTls(config: PeerSecurity): DialTls {
-  if ("joinKeys" in config) return config;
-  return { ...config, context: createPeerContext({ ...config, ...config.client }) };
 }
 
 /**

@@ -3,6 +3,8 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import type { PeerContext } from "./outbound-connection.ts";
 import type { PeerConnection } from "./peer-connection.ts";
 import type { Hello, Lane } from "./transport.ts";
+import { assert } from "../core/assert.ts";
+import type { PeerSendQueue } from "./send-queue.ts";
 
 export class ReturnPath {
   readonly #context: PeerContext;
@@ -21,11 +23,16 @@ export class ReturnPath {
     return this.#connection !== undefined;
   }
 
+  get queue(): PeerSendQueue | undefined {
+    return this.#connection?.queue;
+  }
+
   get roundTripMs(): number {
     return this.isUp && this.#roundTripsMs.length > 0 ? Math.min(...this.#roundTripsMs) : 0;
   }
 
   onAccepted(connection: PeerConnection, hello: Hello): void {
+    assert(!this.isUp, "onUp and onDown alternate");
     this.#connection = connection;
     this.#pingSentAt = undefined;
     this.ping();
@@ -51,15 +58,7 @@ export class ReturnPath {
 
   /** Returns false if the frame was dropped, in which case `onWritten` is not called. */
   send(lane: Lane, parts: readonly Uint8Array[], onWritten: (() => void) | undefined): boolean {
-    return this.#connection?.queue.offer(lane, parts, onWritten) ?? false;
-  }
-
-  flush(): void {
-    this.#connection?.queue.flush();
-  }
-
-  pendingBytes(lane: Lane): number {
-    return this.#connection?.queue.pendingBytes(lane) ?? 0;
+    return this.queue?.offer(lane, parts, onWritten) ?? false;
   }
 
   ping(): void {

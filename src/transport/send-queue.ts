@@ -4,13 +4,11 @@
  * All frames from one iteration are sent in one write. The socket is given only a small share at a
  * time while the rest waits here, so an urgent frame waits only for that share and for the frame in
  * progress.
- *
- * Parts of up to SEND_COPY_BYTES_MAX bytes are coalesced with the headers into one buffer. Larger parts
- * go to the socket in slices, without copying.
  */
 import type { Socket } from "node:net";
 import { PEER_FRAME_HEADER_BYTES, writeFrameHeader, type FrameLane } from "./frame.ts";
 import type { TransportLimits } from "./limits.ts";
+import { assert } from "../core/assert.ts";
 
 /**
  * Frame parts up to this size are coalesced with the headers into one buffer. Larger parts go to
@@ -65,7 +63,6 @@ interface Batch {
   readonly frames: readonly QueuedFrame[];
 }
 
-/** The send queue of one connection. */
 export class PeerSendQueue {
   readonly #socket: Socket;
   readonly #maxSocketBytes: number;
@@ -243,7 +240,7 @@ export class PeerSendQueue {
     this.#bytesInSocket += bytes;
     this.#batches.push({ bytes, frames });
     const last = chunks.pop();
-    if (last === undefined) return;
+    assert(last !== undefined && this.#bytesQueued >= 0, "a batch takes some of the queued bytes");
     if (chunks.length > 0) this.#socket.cork();
     for (const earlier of chunks) this.#socket.write(earlier);
     this.#socket.write(last, this.#onWritten);
@@ -269,8 +266,8 @@ export class PeerSendQueue {
     this.#bytesInSocket -= batch.bytes;
     this.#batchesWritten += 1;
     for (const frame of batch.frames) {
-      this.#pendingBytesByLane[frame.lane] =
-        (this.#pendingBytesByLane[frame.lane] as number) - frame.bytes - QUEUED_FRAME_OVERHEAD_BYTES;
+      this.#pendingBytesByLane[frame.lane]! -= frame.bytes + QUEUED_FRAME_OVERHEAD_BYTES;
+      assert(this.#pendingBytesByLane[frame.lane]! >= 0, "a frame leaves its lane once");
     }
     this.#flushSoon();
     for (const frame of batch.frames) frame.onWritten?.();

@@ -1,8 +1,16 @@
 /** Human-readable explanations of why a peer connection failed or broke. */
 import { RUNTIME } from "../host/node-runtime.ts";
+import type { MemberId } from "../core/raft/configuration.ts";
+import type { Hello } from "./transport.ts";
 
 /** Reported when the peer gives no reason. */
 export const CLOSED_BY_PEER = "the peer closed the connection";
+/** Rejections have no code on the wire. These beginnings identify those from a process that is not the dialed peer. */
+export const OTHER_PROCESS_REJECTIONS = {
+  member: "found member ",
+  self: "a process with the same member ID ",
+  cluster: "cluster:",
+} as const;
 const UNTRUSTED_CA = "the peer's certificate is not signed by a trusted CA";
 const MISSING_JOIN_KEY = "the peer rejected the TLS handshake: it may require a join key that this member lacks";
 const JOIN_KEY_MISMATCH = "check that both have the same join key";
@@ -69,4 +77,8 @@ export function isJoinKeyMismatch(problem: string): boolean {
 /** Returns whether a result of explainClosed() means that the peer is running, but that one side does not accept the other. */
 export function isHandshakeRejection(problem: string): boolean {
   return TLS_REJECTION.test(problem) || problem.includes("ERR_SSL_") || problem.includes(CERTIFICATE_REJECTED);
+}
+
+export function wrongMemberRejection({ memberId, name }: Hello, dialed: MemberId): string {
+  return `${OTHER_PROCESS_REJECTIONS.member}${memberId} (${name}) at the address of member ${dialed}`;
 }

@@ -8,12 +8,13 @@
 import { isIP } from "../host/node-builtins.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { invalidArgument } from "../errors.ts";
-import type { Clock, Timer } from "../host/clock.ts";
+import { raceTimer, type Clock, type Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
 import {
   formatMemberEndpoints,
   parseMemberEndpoints,
   withoutSharedEndpoints,
+  hostsOf,
   type Address,
   type MemberEndpoint,
 } from "../host/address.ts";
@@ -46,7 +47,7 @@ export interface TcpTransportOptions {
    * If absent, peer connections are not encrypted. The caller decides whether that is allowed
    * beyond loopback (address.ts).
    */
-  readonly tls?: PeerSecurity;
+  readonly tls?: PeerSecurity | undefined;
   /** Returns this member's handshake. Called for each connection. `memberId` never changes. */
   readonly hello: () => Hello;
   readonly events: TransportEvents;
@@ -62,13 +63,6 @@ export interface TcpTransportOptions {
   readonly hints?: readonly string[];
 }
 
-/** A Transport over TCP that also reports the state of its connections. */
-export interface TcpTransport extends Transport {
-  setTls(tls: TlsConfig): void;
-  /** Numbers of handshaking and established inbound connections. */
-  readonly connections: { readonly handshaking: number; readonly accepted: number };
-}
-
 /**
  * Opens a transport. Rejects with IN_USE if the port is taken, and with INVALID_ARGUMENT for an
  * unusable address or invalid certificates.
@@ -80,7 +74,7 @@ export interface TcpTransport extends Transport {
 export async function createTcpTransport(options: TcpTransportOptions): Promise<TcpTransport> {
   const resolver = options.resolver ?? new PeerResolver({ clock: options.clock });
   try {
-    const transport = new TcpPeerTransport(options, resolver);
+    const transport = new TcpTransport(options, resolver);
     await transport.listen(options.listen);
     return transport;
   } catch (error) {
@@ -102,10 +96,7 @@ function pathOf(peer: PeerConnections | undefined, lane: Lane = "urgent"): Outbo
   return peer?.returnPath ?? peer?.dialed?.[lane === "snapshot" ? "snapshot" : "consensus"];
 }
 
-class TcpPeerTransport implements TcpTransport {
-  readonly #options: TcpTransportOptions;
-  readonly #limits: TransportLimits;
-  readonly #resolver: PeerResolver;
+export class TcpTransport implements Transport {
   readonly #context: PeerContext;
   readonly #listener: Listener | undefined;
   readonly #peers = new Map<MemberId, PeerConnections>();
@@ -113,8 +104,6 @@ class TcpPeerTransport implements TcpTransport {
   readonly #meters = new Map<MemberId, TrafficMeter>();
   /** Each member's last inbound dial. Entries for non-peers are dropped when the peers change. */
   readonly #inboundDials = new Map<MemberId, InboundDial>();
-  /** The hosts that sendRequest() has contacted. */
-  readonly #requestedHosts = new Set<string>();
   /** Number of setPeers() calls. */
   #generation = 0;
   #tls: DialTls | undefined;
@@ -124,17 +113,14 @@ class TcpPeerTransport implements TcpTransport {
   #listening: string | undefined;
 
   constructor(options: TcpTransportOptions, resolver: PeerResolver) {
-    this.#options = options;
     const isListening = options.listen !== undefined;
     const backoff = isListening ? {} : { backoffMaxMs: DIAL_ONLY_BACKOFF_MS_MAX, backoffRejectedMs: DIAL_ONLY_BACKOFF_MS_MAX };
-    this.#limits = { ...TRANSPORT_LIMITS, ...backoff, ...options.limits };
-    this.#resolver = resolver;
     const { tls } = options;
     if (tls !== undefined) this.#tls = createDialTls(tls);
     this.#context = {
       clock: options.clock,
       random: options.random,
-      limits: this.#limits,
+      limits: { ...TRANSPORT_LIMITS, ...backoff, ...options.limits },
       resolver,
       isListening,
       hello: options.hello,
@@ -147,16 +133,14 @@ class TcpPeerTransport implements TcpTransport {
     if (options.listen !== undefined) {
       this.#listener = new Listener(this.#context, tls, {
         onAccepted: ({ memberId, bootId, peerAddress }, ip) => {
-          this.#inboundDials.set(memberId, {
-            ip,
-            endpoints: this.#toEndpoints(peerAddress).slice(0, PEER_ADVERTISED_ENDPOINTS_MAX),
-          });
+          const endpoints = this.#toEndpoints(peerAddress).slice(0, PEER_ADVERTISED_ENDPOINTS_MAX);
+          this.#inboundDials.set(memberId, { ip, endpoints });
           this.#peers.get(memberId)?.dialed?.consensus.onInboundDial(bootId);
         },
         returnPath: (member) => this.#peers.get(member)?.returnPath,
       });
     }
-    for (const endpoint of this.#context.hints) if ("host" in endpoint) resolver.retain(endpoint.host);
+    for (const host of hostsOf(this.#context.hints)) resolver.retain(host);
     resolver.onChange((host) => {
       for (const peer of this.#peers.values()) peer.dialed?.consensus.onResolved(host);
     });
@@ -183,13 +167,14 @@ class TcpPeerTransport implements TcpTransport {
     return this.#closed ? undefined : this.#listening;
   }
 
+  /** Numbers of handshaking and established inbound connections. */
   get connections(): { readonly handshaking: number; readonly accepted: number } {
     return this.#listener?.counts ?? { handshaking: 0, accepted: 0 };
   }
 
   setPeers(peers: readonly PeerAddress[]): void {
     if (this.#closed) return;
-    const localId = this.#options.hello().memberId;
+    const localId = this.#context.hello().memberId;
     const addresses = new Map(peers.filter(({ id }) => id !== localId).map(({ id, address }) => [id, address]));
     this.#generation += 1;
     const generation = this.#generation;
@@ -204,9 +189,9 @@ class TcpPeerTransport implements TcpTransport {
       if (!addresses.has(id)) this.#listener?.closeMember(id, reason);
       const wasUp = pathOf(peer)!.isUp;
       pathOf(peer)!.close(reason);
-      if (wasUp && !this.#closed) this.#options.events.onDown(id, reason);
+      if (wasUp && !this.#closed) this.#context.events.onDown(id, reason);
       peer.dialed?.snapshot.close(reason);
-      for (const host of peer.hosts) this.#resolver.release(host);
+      for (const host of peer.hosts) this.#context.resolver.release(host);
       // onDown may have reentered setPeers() with a newer list.
       if (this.#generation !== generation) return;
     }
@@ -222,7 +207,8 @@ class TcpPeerTransport implements TcpTransport {
     let bytes = 0;
     for (const part of frame) bytes += part.byteLength;
     assert(bytes > 0, "a frame must contain at least its type");
-    if (connection !== undefined && bytes <= this.#limits.maxFrameBytes && connection.send(lane, frame, onWritten)) return true;
+    if (connection !== undefined && bytes <= this.#context.limits.maxFrameBytes && connection.send(lane, frame, onWritten))
+      return true;
     const meter = this.#meters.get(to);
     if (meter !== undefined) meter.sendFailures++;
     // oxlint-disable-next-line no-restricted-globals -- importing node:process would initialize the standard streams
@@ -234,20 +220,16 @@ class TcpPeerTransport implements TcpTransport {
     const endpoints = this.#toEndpoints(address);
     // The names stay in the resolver until the transport closes. Only a joining node makes these
     // requests, and it retries.
-    for (const endpoint of endpoints) {
-      if (!("host" in endpoint) || this.#requestedHosts.has(endpoint.host)) continue;
-      this.#requestedHosts.add(endpoint.host);
-      this.#resolver.retain(endpoint.host);
-    }
+    for (const host of hostsOf(endpoints)) this.#context.resolver.retain(host);
     return sendPeerRequest(this.#context, endpoints, request);
   }
 
   flush(): void {
-    for (const peer of this.#peers.values()) pathOf(peer)!.flush();
+    for (const peer of this.#peers.values()) pathOf(peer)!.queue?.flush();
   }
 
   unresolvedNames(): readonly string[] {
-    return this.#resolver.failures();
+    return this.#context.resolver.failures();
   }
 
   traffic(): readonly PeerTraffic[] {
@@ -266,7 +248,7 @@ class TcpPeerTransport implements TcpTransport {
   }
 
   pendingBytes(to: MemberId, lane: Lane): number {
-    return pathOf(this.#peers.get(to), lane)?.pendingBytes(lane) ?? 0;
+    return pathOf(this.#peers.get(to), lane)?.queue?.pendingBytes(lane) ?? 0;
   }
 
   setTls(tls: TlsConfig): void {
@@ -289,22 +271,13 @@ class TcpPeerTransport implements TcpTransport {
       pathOf(peer)!.close("the transport is closing");
       peer.dialed?.snapshot.close("the transport is closing");
     }
-    this.#resolver.close();
-    const closed = this.#listener?.close();
-    if (closed === undefined) return;
-    // All sockets are destroyed, so this takes one event-loop iteration. The timer is a safeguard.
-    await new Promise<void>((resolve) => {
-      const timer = this.#options.clock.setTimer(TRANSPORT_CLOSE_MS_MAX, resolve);
-      void closed.then(() => {
-        timer.cancel();
-        resolve();
-      });
-    });
+    this.#context.resolver.close();
+    if (this.#listener !== undefined) await raceTimer(this.#context.clock, TRANSPORT_CLOSE_MS_MAX, this.#listener.close());
   }
 
   /** Returns the endpoints at which another member can be dialed. */
   #toEndpoints(address: string): readonly MemberEndpoint[] {
-    const endpoints = parseMemberEndpoints(withoutSharedEndpoints(address, this.#options.hello().peerAddress)) ?? [];
+    const endpoints = parseMemberEndpoints(withoutSharedEndpoints(address, this.#context.hello().peerAddress)) ?? [];
     return endpoints.filter((endpoint) => "path" in endpoint || endpoint.port !== 0);
   }
 
@@ -315,43 +288,36 @@ class TcpPeerTransport implements TcpTransport {
       this.#listener?.offerReturnPath(id);
       return;
     }
-    const target = { id, endpoints };
-    const consensus = new OutboundConnection(this.#context, target, "consensus");
-    const snapshot = new OutboundConnection(this.#context, target, "snapshot");
-    const hosts = endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
+    const consensus = new OutboundConnection(this.#context, id, endpoints, "consensus");
+    const snapshot = new OutboundConnection(this.#context, id, endpoints, "snapshot");
+    const hosts = hostsOf(endpoints);
     this.#peers.set(id, { address, hosts, dialed: { consensus, snapshot } });
-    for (const host of hosts) this.#resolver.retain(host);
+    for (const host of hosts) this.#context.resolver.retain(host);
     consensus.start();
   }
 
   async #resolveListen({ host }: Address): Promise<string> {
     // This name stands for two addresses, regardless of the hosts file.
     if (host === "localhost") return host;
-    this.#resolver.retain(host);
-    if (this.#resolver.addresses(host).length === 0) {
-      await new Promise<void>((resolve) => {
-        const timer = this.#options.clock.setTimer(LISTEN_RESOLVE_TIMEOUT_MS, () => finish());
-        const unsubscribe = this.#resolver.onChange((changed) => {
-          if (changed === host) finish();
-        });
-        const finish = (): void => {
-          timer.cancel();
-          unsubscribe();
-          resolve();
-        };
+    this.#context.resolver.retain(host);
+    if (this.#context.resolver.addresses(host).length === 0) {
+      let unsubscribe!: () => void;
+      const resolved = new Promise<void>((resolve) => {
+        unsubscribe = this.#context.resolver.onChange((changed) => changed === host && resolve());
       });
+      await raceTimer(this.#context.clock, LISTEN_RESOLVE_TIMEOUT_MS, resolved).finally(unsubscribe);
     }
-    const addresses = this.#resolver.addresses(host);
+    const addresses = this.#context.resolver.addresses(host);
     // Prefer IPv4, as the client listeners do.
     const ip = addresses.find((address) => isIP(address) === 4) ?? addresses[0];
-    const problem = this.#resolver.problem(host);
-    this.#resolver.release(host);
+    const problem = this.#context.resolver.problem(host);
+    this.#context.resolver.release(host);
     if (ip === undefined) throw invalidArgument("peer.listen", `cannot resolve ${host}: ${problem ?? "no addresses"}`);
     return ip;
   }
 
   #armPingTimer(): void {
-    this.#pingTimer = this.#options.clock.setTimer(this.#limits.pingIntervalMs, () => {
+    this.#pingTimer = this.#context.clock.setTimer(this.#context.limits.pingIntervalMs, () => {
       this.#armPingTimer();
       for (const peer of this.#peers.values()) {
         peer.dialed?.consensus.checkLiveness();

@@ -6,7 +6,6 @@
 import type { Socket } from "node:net";
 import { LatencyHistogram } from "../core/latency-histogram.ts";
 
-/** The meter of one peer. */
 export class TrafficMeter {
   sendFailures = 0;
   readonly roundTrips: LatencyHistogram = new LatencyHistogram();

@@ -70,7 +70,6 @@ export interface AddressProbe {
 /** What came of a probe at one of the address's endpoints. "refused" means that nothing listens there. */
 export type ProbeOutcome = Uint8Array | "refused" | "unknown";
 
-/** Events that a transport reports to its node. */
 export interface TransportEvents {
   /**
    * Validates the peer's handshake, for both inbound and outbound connections. Returning a string

@@ -27,12 +27,7 @@ import {
   encodeSnapshotBegin,
   encodeSnapshotChunk,
 } from "../../src/node/frames/peer-frames.ts";
-import {
-  encodeAnnounce,
-  encodeFullDisk,
-  encodeMoveLeader,
-  encodeMoveLeaderResponse,
-} from "../../src/node/frames/cluster-frames.ts";
+import { announceFrame, moveLeaderFrame, fullDiskFrame, moveLeaderResponseFrame } from "../../src/node/frames/cluster-frames.ts";
 import { saveIdentity } from "../../src/storage/identity-file.ts";
 import {
   GROUP_HEADER_BYTES,
@@ -400,12 +395,12 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     ...messages().map((message): [string, Uint8Array] => [message.kind, concatenate(encodeRaftMessage(message))]),
     ["forward", concatenate(encodeForward({ term: 3, ordinal: 1, record: Uint8Array.of(0xaa, 0xbb), isUrgent: true }))],
     ["forward ack", concatenate(encodeForwardAck({ term: 3, bootId: 0x01020304, isUrgent: false, nextOrdinal: 2, attempt: 0 }))],
-    ["announce", concatenate(encodeAnnounce(["http://a:1", "http://b:2"]))],
-    ["move leader", concatenate(encodeMoveLeader({ term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B }))],
-    ["full disk", concatenate(encodeFullDisk({ shortage: "disk", usedBytes: 65_536 }))],
+    ["announce", concatenate(announceFrame.encode({ addresses: ["http://a:1", "http://b:2"] }))],
+    ["move leader", concatenate(moveLeaderFrame.encode({ term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B }))],
+    ["full disk", concatenate(fullDiskFrame.encode({ shortage: "disk", usedBytes: 65_536 }))],
     [
       "move leader response",
-      concatenate(encodeMoveLeaderResponse({ term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" })),
+      concatenate(moveLeaderResponseFrame.encode({ term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" })),
     ],
     ["store segment", storeSegment()],
     ["snapshot begin", concatenate(encodeSnapshotBegin({ term: 3, transfer: 1, meta }))],

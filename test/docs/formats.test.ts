@@ -38,12 +38,7 @@ import {
   decodeSnapshotBegin,
   decodeSnapshotChunk,
 } from "../../src/node/frames/peer-frames.ts";
-import {
-  decodeAnnounce,
-  decodeFullDisk,
-  decodeMoveLeader,
-  decodeMoveLeaderResponse,
-} from "../../src/node/frames/cluster-frames.ts";
+import { announceFrame, moveLeaderFrame, moveLeaderResponseFrame, fullDiskFrame } from "../../src/node/frames/cluster-frames.ts";
 import { loadIdentity } from "../../src/storage/identity-file.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, readGroupHeader, verifyGroup } from "../../src/storage/log/log-format.ts";
 import { LogState, readSegmentHead } from "../../src/storage/log/log-state.ts";
@@ -301,11 +296,11 @@ test("node frames are decoded", () => {
     nextOrdinal: 2,
     attempt: 0,
   });
-  assert.deepEqual(decodeAnnounce(example("announce")), ["http://a:1", "http://b:2"]);
-  assert.deepEqual(decodeMoveLeader(example("move leader")), { term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B });
+  assert.deepEqual(announceFrame.decode(example("announce"))?.addresses, ["http://a:1", "http://b:2"]);
+  assert.deepEqual(moveLeaderFrame.decode(example("move leader")), { term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B });
   const response = { term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" };
-  assert.deepEqual(decodeMoveLeaderResponse(example("move leader response")), response);
-  assert.deepEqual(decodeFullDisk(example("full disk")), { shortage: "disk", usedBytes: 65_536 });
+  assert.deepEqual(moveLeaderResponseFrame.decode(example("move leader response")), response);
+  assert.deepEqual(fullDiskFrame.decode(example("full disk")), { shortage: "disk", usedBytes: 65_536 });
   const begin = decodeSnapshotBegin(example("snapshot begin"));
   assert.deepEqual([begin?.term, begin?.transfer, begin?.meta.lastIncludedIndex], [3, 1, snapshotMeta.lastIncludedIndex]);
   assert.deepEqual(decodeSnapshotChunk(example("snapshot chunk")), { transfer: 1, offset: 4, bytes: utf8.encode("am") });

@@ -21,7 +21,7 @@ testMutants("test/simulation/pair-scenarios.ts", [
     "a follower keeps its claim to itself",
     "a late claim is harmless if only",
     STOPS,
-    [LINK, "this.#addSuspect(raft, decodeRenewTiebreaker(frame));", ""],
+    [LINK, "this.#addSuspect(raft, renewTiebreakerFrame.decode(frame)?.tiebreaker);", ""],
   ],
   [
     "a tiebreaker survives a restart",

@@ -8,6 +8,7 @@ import { BACKUP_OBJECT_BYTES_MAX } from "../limits.ts";
 import { type Bucket, type ListedObject } from "./bucket.ts";
 import { wallClockId } from "../../host/node-clock.ts";
 import { link, open, readFile, rename, rm, syncFile } from "../../host/node-files.ts";
+import { systemErrorCode } from "../../host/best-effort.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";
 
@@ -82,7 +83,7 @@ export class FileBucket implements Bucket {
       return await run(path);
     } catch (cause) {
       if (EngineError.is(cause)) throw cause;
-      const errno = codeOf(cause) ?? messageOf(cause);
+      const errno = systemErrorCode(cause) ?? messageOf(cause);
       const message = `failed to ${operation} ${path}: ${errno}`;
       if (errno === "ENOSPC" || errno === "EDQUOT")
         throw new EngineError("NO_SPACE", message, { resource: "disk", used: 0, max: 0 }, { cause });
@@ -91,13 +92,9 @@ export class FileBucket implements Bucket {
   }
 }
 
-function codeOf(error: unknown): string | undefined {
-  return (error as NodeJS.ErrnoException).code;
-}
-
 function unlessMissing<T>(operation: Promise<T>): Promise<T | undefined> {
   return operation.catch((error: unknown) => {
-    if (codeOf(error) !== "ENOENT") throw error;
+    if (systemErrorCode(error) !== "ENOENT") throw error;
     return undefined;
   });
 }
@@ -117,8 +114,8 @@ async function publish(temporary: string, path: string): Promise<boolean> {
   try {
     await link(temporary, path);
   } catch (error) {
-    if (codeOf(error) === "EEXIST") return false;
-    if (!["EPERM", "ENOTSUP", "ENOSYS"].includes(codeOf(error) ?? "")) throw error;
+    if (systemErrorCode(error) === "EEXIST") return false;
+    if (!["EPERM", "ENOTSUP", "ENOSYS"].includes(systemErrorCode(error) ?? "")) throw error;
     await rename(temporary, path);
   }
   return true;
@@ -133,7 +130,7 @@ async function makeDirectory(path: string): Promise<void> {
   try {
     await mkdir(path, 0o700);
   } catch (error) {
-    if (codeOf(error) !== "EEXIST") throw error;
+    if (systemErrorCode(error) !== "EEXIST") throw error;
   }
   await syncDirectory(parent);
 }

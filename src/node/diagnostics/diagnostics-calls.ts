@@ -8,13 +8,7 @@ import { collectAlarms, collectWarnings } from "../../protocol/status-warnings.t
 import { VERSION } from "../../version.ts";
 import type { PendingCalls } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import {
-  decodeDiagnosticsRequest,
-  decodeDiagnosticsResponse,
-  encodeDiagnosticsRequest,
-  encodeDiagnosticsResponse,
-  type OwnReport,
-} from "../frames/diagnostics-frames.ts";
+import { diagnosticsRequestFrame, diagnosticsResponseFrame, type OwnReport } from "../frames/diagnostics-frames.ts";
 import type { Monitor } from "./monitor.ts";
 import { roundMs } from "./sampler.ts";
 
@@ -66,7 +60,7 @@ export class DiagnosticsCalls implements PendingCalls {
     // The other half of a short timeout is left for the response to reach the caller.
     const waitMs = Math.min(DIAGNOSTICS_WAIT_MS, timeoutMs / 2);
     const members = new Map<MemberId, EncodedMemberDiagnostics>();
-    const request = encodeDiagnosticsRequest({ bootId, request: call, sinceMs });
+    const request = diagnosticsRequestFrame.encode({ bootId, request: call, sinceMs });
     for (const member of status.members.members) {
       if (member.id === identity.memberId) continue;
       const problem = member.name === "" ? (["notStarted", "added, but not started yet"] as const) : undefined;
@@ -99,7 +93,7 @@ export class DiagnosticsCalls implements PendingCalls {
   }
 
   onRequest(from: MemberId, frame: Uint8Array): void {
-    const request = decodeDiagnosticsRequest(frame);
+    const request = diagnosticsRequestFrame.decode(frame);
     const status = this.#sources.status();
     if (request === undefined || !status.members.members.some(({ id }) => id === from)) return;
     const response = {
@@ -108,11 +102,11 @@ export class DiagnosticsCalls implements PendingCalls {
       role: status.role,
       report: this.#createReport(request.sinceMs),
     };
-    this.#context.send(from, "bulk", encodeDiagnosticsResponse(response));
+    this.#context.send(from, "bulk", diagnosticsResponseFrame.encode(response));
   }
 
   onResponse(from: MemberId, frame: Uint8Array, now: number): void {
-    const response = this.#collections.size === 0 ? undefined : decodeDiagnosticsResponse(frame);
+    const response = this.#collections.size === 0 ? undefined : diagnosticsResponseFrame.decode(frame);
     const collection = response?.bootId === this.#context.bootId ? this.#collections.get(response.request) : undefined;
     const member = collection?.members.get(from);
     if (response === undefined || collection === undefined || member?.errorKind !== "timeout") return;

@@ -3,16 +3,12 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { encodeJsonFrame } from "./json-frame.ts";
 import {
-  decodeAnnounce,
-  decodeFullDisk,
-  decodeMoveLeader,
-  decodeMoveLeaderResponse,
-  encodeAnnounce,
-  encodeFullDisk,
-  encodeMoveLeader,
-  encodeMoveLeaderResponse,
   isClientAddress,
   MOVE_OUTCOMES,
+  announceFrame,
+  moveLeaderFrame,
+  moveLeaderResponseFrame,
+  fullDiskFrame,
 } from "./cluster-frames.ts";
 
 const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(parts));
@@ -21,24 +17,28 @@ const memberId = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }).map((id) => id.toSt
 
 test("every frame round-trips", () => {
   const addresses = fc.array(fc.webUrl().filter(isClientAddress), { maxLength: 16 });
-  fc.assert(fc.property(addresses, (list) => assert.deepEqual(decodeAnnounce(join(encodeAnnounce(list))), list)));
+  fc.assert(
+    fc.property(addresses, (list) =>
+      assert.deepEqual(announceFrame.decode(join(announceFrame.encode({ addresses: list })))?.addresses, list),
+    ),
+  );
   const plain = { noNullPrototype: true };
   const moves = fc.record(
     { bootId: fc.nat(2 ** 31), term: number, request: number, to: fc.option(memberId, { nil: undefined }) },
     plain,
   );
-  fc.assert(fc.property(moves, (move) => assert.deepEqual(decodeMoveLeader(join(encodeMoveLeader(move))), move)));
+  fc.assert(fc.property(moves, (move) => assert.deepEqual(moveLeaderFrame.decode(join(moveLeaderFrame.encode(move))), move)));
   const responses = fc.record(
     { bootId: fc.nat(2 ** 31), term: number, request: number, outcome: fc.constantFrom(...MOVE_OUTCOMES) },
     plain,
   );
   fc.assert(
     fc.property(responses, (response) =>
-      assert.deepEqual(decodeMoveLeaderResponse(join(encodeMoveLeaderResponse(response))), response),
+      assert.deepEqual(moveLeaderResponseFrame.decode(join(moveLeaderResponseFrame.encode(response))), response),
     ),
   );
   const disks = fc.record({ shortage: fc.constantFrom("nothing", "disk", "quota"), usedBytes: number }, plain);
-  fc.assert(fc.property(disks, (disk) => assert.deepEqual(decodeFullDisk(join(encodeFullDisk(disk))), disk)));
+  fc.assert(fc.property(disks, (disk) => assert.deepEqual(fullDiskFrame.decode(join(fullDiskFrame.encode(disk))), disk)));
 });
 
 test("an address is 1 to 256 bytes without whitespace or control characters", () => {
@@ -60,20 +60,21 @@ test("an address is 1 to 256 bytes without whitespace or control characters", ()
 });
 
 test("hostile bytes decode to undefined without throwing", () => {
-  const decoders = [decodeAnnounce, decodeFullDisk, decodeMoveLeader, decodeMoveLeaderResponse];
+  const frames = [announceFrame, fullDiskFrame, moveLeaderFrame, moveLeaderResponseFrame];
   const property = fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
-    for (const decode of decoders) decode(bytes);
+    for (const each of frames) each.decode(bytes);
   });
   fc.assert(property);
-  const whole = join(encodeAnnounce(["http://a:1", "http://b:2"]));
-  for (let length = 0; length < whole.byteLength; length++) assert.equal(decodeAnnounce(whole.subarray(0, length)), undefined);
-  assert.equal(decodeAnnounce(new Uint8Array([...whole, 0])), undefined);
+  const whole = join(announceFrame.encode({ addresses: ["http://a:1", "http://b:2"] }));
+  for (let length = 0; length < whole.byteLength; length++)
+    assert.equal(announceFrame.decode(whole.subarray(0, length))?.addresses, undefined);
+  assert.equal(announceFrame.decode(new Uint8Array([...whole, 0]))?.addresses, undefined);
   const frame = (fields: object): Uint8Array => join(encodeJsonFrame(0, fields));
   for (const addresses of [Array<string>(17).fill("http://a:1"), [""], [7], "http://a:1"])
-    assert.equal(decodeAnnounce(frame({ addresses })), undefined);
+    assert.equal(announceFrame.decode(frame({ addresses }))?.addresses, undefined);
   const call = { bootId: 1, term: 2, request: 3 };
-  assert.equal(decodeMoveLeader(frame({ ...call, to: "n1" })), undefined);
-  assert.equal(decodeMoveLeader(frame({ ...call, term: -1 })), undefined);
-  assert.equal(decodeMoveLeaderResponse(frame({ ...call, outcome: "other" })), undefined);
-  assert.equal(decodeFullDisk(frame({ shortage: "other", usedBytes: 1 })), undefined);
+  assert.equal(moveLeaderFrame.decode(frame({ ...call, to: "n1" })), undefined);
+  assert.equal(moveLeaderFrame.decode(frame({ ...call, term: -1 })), undefined);
+  assert.equal(moveLeaderResponseFrame.decode(frame({ ...call, outcome: "other" })), undefined);
+  assert.equal(fullDiskFrame.decode(frame({ shortage: "other", usedBytes: 1 })), undefined);
 });

@@ -1,14 +1,12 @@
-/**
- * Frames for announcing client addresses, transferring leadership and reporting full disks. They are rare,
- * so the payload is JSON. Decoders never throw and return undefined for malformed input.
- */
+/** Frames for announcing client addresses, transferring leadership and reporting full disks. */
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
-import { decodeJsonFrame, encodeJsonFrame } from "./json-frame.ts";
+import { jsonFrame, isAbsentOr, isOneOf, type JsonFrame } from "./json-frame.ts";
 import { encodeText } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
 import { CLIENT_ADDRESSES_MAX } from "../../core/limits.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { CLIENT_ADDRESS_BYTES_MAX, LEADER_PRIORITY_MAX } from "../limits.ts";
+import { isListOf } from "../../core/ascii-json.ts";
 
 export const FRAME_ANNOUNCE = 34;
 export const FRAME_MOVE_LEADER = 35;
@@ -32,10 +30,7 @@ export const MOVE_OUTCOMES = ["started", "unknown", "learner", "unreachable", "l
 /** The leader's decision. Only "started" begins a transfer. The rest are rejections with no effect. */
 export type MoveOutcome = (typeof MOVE_OUTCOMES)[number];
 
-export interface MoveLeaderResponseFrame {
-  readonly bootId: number;
-  readonly term: number;
-  readonly request: number;
+export interface MoveLeaderResponseFrame extends Omit<MoveLeaderFrame, "to"> {
   readonly outcome: MoveOutcome;
 }
 
@@ -49,40 +44,26 @@ export function isClientAddress(address: unknown): address is string {
 }
 
 /** Returns whether a member may announce these addresses. */
-export function areClientAddresses(addresses: readonly unknown[]): addresses is readonly string[] {
-  return addresses.length <= CLIENT_ADDRESSES_MAX && addresses.every(isClientAddress);
+export function areClientAddresses(addresses: unknown): addresses is readonly string[] {
+  return isListOf(addresses, CLIENT_ADDRESSES_MAX, isClientAddress);
 }
 
-/** Announces the sender's client addresses, which must be valid (areClientAddresses). */
-export function encodeAnnounce(addresses: readonly string[]): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_ANNOUNCE, { addresses });
-}
+/** Announces the sender's client addresses. */
+export const announceFrame: JsonFrame<{ readonly addresses: readonly string[] }> = jsonFrame(FRAME_ANNOUNCE, {
+  addresses: areClientAddresses,
+});
 
-export function decodeAnnounce(frame: Uint8Array): readonly string[] | undefined {
-  const { addresses } = decodeJsonFrame(frame);
-  return Array.isArray(addresses) && areClientAddresses(addresses) ? addresses : undefined;
-}
+const MOVE_CALL = { bootId: isCount, term: isCount, request: isCount };
 
-export function encodeMoveLeader(move: MoveLeaderFrame): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_MOVE_LEADER, move);
-}
+export const moveLeaderFrame: JsonFrame<MoveLeaderFrame> = jsonFrame(FRAME_MOVE_LEADER, {
+  ...MOVE_CALL,
+  to: isAbsentOr(isMemberId),
+});
 
-export function decodeMoveLeader(frame: Uint8Array): MoveLeaderFrame | undefined {
-  const { bootId, term, request, to } = decodeJsonFrame(frame);
-  if (!isCount(bootId) || !isCount(term) || !isCount(request)) return undefined;
-  return to === undefined || isMemberId(to) ? { bootId, term, request, to } : undefined;
-}
-
-export function encodeMoveLeaderResponse(response: MoveLeaderResponseFrame): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_MOVE_LEADER_RESPONSE, response);
-}
-
-export function decodeMoveLeaderResponse(frame: Uint8Array): MoveLeaderResponseFrame | undefined {
-  const { bootId, term, request, outcome: name } = decodeJsonFrame(frame);
-  if (!isCount(bootId) || !isCount(term) || !isCount(request)) return undefined;
-  const outcome = MOVE_OUTCOMES.find((known) => known === name);
-  return outcome && { bootId, term, request, outcome };
-}
+export const moveLeaderResponseFrame: JsonFrame<MoveLeaderResponseFrame> = jsonFrame(FRAME_MOVE_LEADER_RESPONSE, {
+  ...MOVE_CALL,
+  outcome: isOneOf(MOVE_OUTCOMES),
+});
 
 /**
  * What the sender has run out of. "quota" means that the disk has space but
@@ -96,22 +77,12 @@ export interface FullDiskFrame {
   readonly usedBytes: number;
 }
 
-export function encodeFullDisk({ shortage, usedBytes }: FullDiskFrame): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_FULL_DISK, { shortage, usedBytes });
-}
-
-export function decodeFullDisk(frame: Uint8Array): FullDiskFrame | undefined {
-  const { shortage: name, usedBytes } = decodeJsonFrame(frame);
-  const shortage = SHORTAGES.find((known) => known === name);
-  return shortage !== undefined && isCount(usedBytes) ? { shortage, usedBytes } : undefined;
-}
+export const fullDiskFrame: JsonFrame<FullDiskFrame> = jsonFrame(FRAME_FULL_DISK, {
+  shortage: isOneOf(SHORTAGES),
+  usedBytes: isCount,
+});
 
 /** Reports the sender's leadership priority to the leader. */
-export function encodePriority(priority: number): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_PRIORITY, { priority });
-}
-
-export function decodePriority(frame: Uint8Array): number | undefined {
-  const { priority } = decodeJsonFrame(frame);
-  return isCount(priority) && priority <= LEADER_PRIORITY_MAX ? priority : undefined;
-}
+export const priorityFrame: JsonFrame<{ readonly priority: number }> = jsonFrame(FRAME_PRIORITY, {
+  priority: (value): value is number => isCount(value) && value <= LEADER_PRIORITY_MAX,
+});

@@ -1,7 +1,7 @@
-/** Frames with which a member collects its peers' reports. Each is the type followed by JSON. Decoders never throw. */
-import { encodeJsonFrame } from "./json-frame.ts";
-import { decodeJson } from "../../host/text.ts";
+/** Frames with which a member collects its peers' reports. */
+import { jsonFrame, type JsonFrame } from "./json-frame.ts";
 import type { EncodedMemberDiagnostics, EncodedMemberReport } from "../../protocol/diagnostics-messages.ts";
+import { parsedFields } from "../../core/ascii-json.ts";
 
 /** A larger report is ignored. */
 const DIAGNOSTICS_REPORT_BYTES_MAX = 2 << 20;
@@ -37,28 +37,27 @@ const REPORT_LISTS = [
   "slowRequests",
 ] as const;
 
-export function encodeDiagnosticsRequest(request: DiagnosticsRequestFrame): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_DIAGNOSTICS_REQUEST, request);
-}
-
-export function encodeDiagnosticsResponse(response: DiagnosticsResponseFrame): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_DIAGNOSTICS_RESPONSE, response);
-}
-
-export function decodeDiagnosticsRequest(frame: Uint8Array): DiagnosticsRequestFrame | undefined {
-  const { bootId, request, sinceMs } = decodeBody<DiagnosticsRequestFrame>(frame);
-  if (typeof bootId !== "number" || typeof request !== "number" || typeof sinceMs !== "number") return undefined;
-  return { bootId, request, sinceMs };
-}
+const isNumber = (value: unknown): value is number => typeof value === "number";
+const isRole = (value: unknown): value is DiagnosticsResponseFrame["role"] => typeof value === "string";
 
 /** Checks only the outline of the report, which the node passes on without interpreting it. */
-export function decodeDiagnosticsResponse(frame: Uint8Array): DiagnosticsResponseFrame | undefined {
-  const { bootId, request, role, report } = decodeBody<DiagnosticsResponseFrame>(frame);
-  if (typeof bootId !== "number" || typeof request !== "number" || typeof role !== "string") return undefined;
-  if (typeof report?.reportedAtMs !== "number" || typeof report.appliedIndex !== "number") return undefined;
-  return REPORT_LISTS.every((list) => Array.isArray(report[list])) ? { bootId, request, role, report } : undefined;
+function isReport(value: unknown): value is OwnReport {
+  const report = parsedFields(value);
+  return (
+    isNumber(report["reportedAtMs"]) &&
+    isNumber(report["appliedIndex"]) &&
+    REPORT_LISTS.every((list) => Array.isArray(report[list]))
+  );
 }
 
-function decodeBody<T>(frame: Uint8Array): Partial<T> {
-  return (frame.byteLength > DIAGNOSTICS_REPORT_BYTES_MAX ? undefined : decodeJson(frame.subarray(1))) ?? {};
-}
+export const diagnosticsRequestFrame: JsonFrame<DiagnosticsRequestFrame> = jsonFrame(
+  FRAME_DIAGNOSTICS_REQUEST,
+  { bootId: isNumber, request: isNumber, sinceMs: isNumber },
+  DIAGNOSTICS_REPORT_BYTES_MAX,
+);
+
+export const diagnosticsResponseFrame: JsonFrame<DiagnosticsResponseFrame> = jsonFrame(
+  FRAME_DIAGNOSTICS_RESPONSE,
+  { bootId: isNumber, request: isNumber, role: isRole, report: isReport },
+  DIAGNOSTICS_REPORT_BYTES_MAX,
+);

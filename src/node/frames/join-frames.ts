@@ -71,15 +71,9 @@ export function encodeJoinRequest(request: JoinRequest): Uint8Array {
 
 export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
   const { record, state, replaces, lost, featureLevel, isDiscovered, clusterId } = decodeFields(bytes);
-  const member = decodeApplicantRecord(record, { mayOnlyDial: true });
-  if (
-    member === undefined ||
-    !isFeatureLevel(featureLevel) ||
-    !isListOf(lost, MEMBERS_MAX, isText) ||
-    (clusterId !== undefined && !isMemberId(clusterId)) ||
-    (state !== undefined && state !== "user")
-  )
-    return undefined;
+  const member = decodeApplicantRecord(record, true);
+  if (member === undefined || !isFeatureLevel(featureLevel) || !isListOf(lost, MEMBERS_MAX, isText)) return undefined;
+  if ((clusterId !== undefined && !isMemberId(clusterId)) || (state !== undefined && state !== "user")) return undefined;
   return {
     record: member,
     state,
@@ -152,13 +146,10 @@ export function decodeMembershipResponse(bytes: Uint8Array): { readonly isRemove
 }
 
 /** Decodes the record that a non-member sends about itself, which has no client addresses. */
-export function decodeApplicantRecord(
-  record: unknown,
-  { mayOnlyDial }: { readonly mayOnlyDial?: true } = {},
-): MemberRecord | undefined {
+export function decodeApplicantRecord(record: unknown, mayOnlyDial = false): MemberRecord | undefined {
   const { id, name, peerAddress, incarnation, promotable } = parsedFields(record);
   if (!isMemberName(name) || typeof peerAddress !== "string") return undefined;
-  const isDialOnly = mayOnlyDial === true && peerAddress === "" && promotable === false;
+  const isDialOnly = mayOnlyDial && peerAddress === "" && promotable === false;
   if (!isDialOnly && (!isText(peerAddress) || parseMemberEndpoints(peerAddress) === undefined)) return undefined;
   if (!isMemberId(id) || !isMemberId(incarnation) || typeof promotable !== "boolean") return undefined;
   const member: MemberRecord = { id, name, peerAddress, clientAddresses: [], incarnation, promotable };

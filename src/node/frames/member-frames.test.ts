@@ -4,12 +4,10 @@ import fc from "fast-check";
 import {
   decodeChangeMember,
   decodeDataHash,
-  decodeRepaired,
-  decodeSnapshotRequest,
   encodeChangeMember,
   encodeDataHash,
-  encodeRepaired,
-  encodeSnapshotRequest,
+  snapshotRequestFrame,
+  repairedFrame,
 } from "./member-frames.ts";
 
 const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(parts));
@@ -18,9 +16,13 @@ const number = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 test("data check and repair frames round-trip", () => {
   const hashes = fc.record({ term: number, round: number, index: number, hash: fc.option(number, { nil: undefined }) });
   fc.assert(fc.property(hashes, (hash) => assert.deepEqual(decodeDataHash(join(encodeDataHash(hash))), { ...hash })));
-  fc.assert(fc.property(number, (index) => assert.equal(decodeSnapshotRequest(join(encodeSnapshotRequest(index))), index)));
+  fc.assert(
+    fc.property(number, (index) =>
+      assert.equal(snapshotRequestFrame.decode(join(snapshotRequestFrame.encode({ index })))?.index, index),
+    ),
+  );
   const repaired = { bootId: 3, request: 4 };
-  assert.deepEqual(decodeRepaired(join(encodeRepaired(repaired))), repaired);
+  assert.deepEqual(repairedFrame.decode(join(repairedFrame.encode(repaired))), repaired);
   const change = { ...repaired, change: { what: "repair", id: "0123456789abcdef" } } as const;
   assert.deepEqual(decodeChangeMember(join(encodeChangeMember(change))), change);
 });
@@ -30,7 +32,7 @@ test("malformed frames are ignored", () => {
   fc.assert(
     fc.property(garbage, (bytes) => {
       assert.deepEqual(
-        [decodeDataHash(bytes), decodeRepaired(bytes), decodeSnapshotRequest(bytes)],
+        [decodeDataHash(bytes), repairedFrame.decode(bytes), snapshotRequestFrame.decode(bytes)?.index],
         [undefined, undefined, undefined],
       );
     }),

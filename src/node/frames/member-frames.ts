@@ -1,11 +1,7 @@
-/**
- * Frames for membership change requests and the leader's rejections, for comparing and repairing
- * members' data, and for comparing their clocks. They are rare, so the payload is JSON. Decoders never
- * throw and return undefined for malformed input.
- */
+/** Frames for membership changes, for comparing and repairing members' data, and for their clocks, placement and links. */
 import { decodeText, encodeText } from "../../host/text.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
-import { decodeJsonFrame, encodeJsonFrame } from "./json-frame.ts";
+import { decodeJsonFrame, encodeJsonFrame, jsonFrame, isOneOf, type JsonFrame } from "./json-frame.ts";
 import { isCount } from "../../core/count.ts";
 import { isFeatureLevel, isMemberId, isMemberName, isTiebreaker } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
@@ -13,7 +9,7 @@ import type { ClusterChange } from "../../core/raft/membership.ts";
 import { areDialable } from "../../host/address.ts";
 
 /** Maximum length of the reason with which a leader rejects a membership change. Longer ones are truncated. */
-const CHANGE_REJECTION_LENGTH_MAX = 1_000;
+export const CHANGE_REJECTION_LENGTH_MAX = 1_000;
 export const FRAME_CHANGE_MEMBER = 38;
 export const FRAME_CHANGE_REJECTED = 39;
 export const FRAME_REPAIRED = 43;
@@ -28,21 +24,15 @@ const RELAY_HEADER_BYTES = 19;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
 
-/** `bootId` and `request` identify the call on the sender. */
-export interface ChangeMemberFrame {
+/** Identifies a call on the member that requests a change. */
+interface ChangeCall {
   readonly bootId: number;
   readonly request: number;
+}
+
+export interface ChangeMemberFrame extends ChangeCall {
   readonly change: ClusterChange;
 }
-
-export interface ChangeRejectedFrame {
-  readonly bootId: number;
-  readonly request: number;
-  readonly reason: string;
-}
-
-/** A member's response to a repair request, confirming that its data is correct. */
-export type RepairedFrame = Omit<ChangeRejectedFrame, "reason">;
 
 /**
  * One round of comparing all members' data at a revision. The leader of `term` numbers its rounds.
@@ -79,25 +69,14 @@ export function decodeChangeMember(frame: Uint8Array): ChangeMemberFrame | undef
   return action === undefined ? undefined : { bootId, request, change: { what: action, id } };
 }
 
-export function encodeChangeRejected({ bootId, request, reason }: ChangeRejectedFrame): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_CHANGE_REJECTED, { bootId, request, reason: reason.slice(0, CHANGE_REJECTION_LENGTH_MAX) });
-}
+export const changeRejectedFrame: JsonFrame<ChangeCall & { readonly reason: string }> = jsonFrame(FRAME_CHANGE_REJECTED, {
+  bootId: isCount,
+  request: isCount,
+  reason: (value): value is string => typeof value === "string" && value.length <= CHANGE_REJECTION_LENGTH_MAX,
+});
 
-export function decodeChangeRejected(frame: Uint8Array): ChangeRejectedFrame | undefined {
-  const { bootId, request, reason } = decodeJsonFrame(frame);
-  const isValid =
-    isCount(bootId) && isCount(request) && typeof reason === "string" && reason.length <= CHANGE_REJECTION_LENGTH_MAX;
-  return isValid ? { bootId, request, reason } : undefined;
-}
-
-export function encodeRepaired({ bootId, request }: RepairedFrame): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_REPAIRED, { bootId, request });
-}
-
-export function decodeRepaired(frame: Uint8Array): RepairedFrame | undefined {
-  const { bootId, request } = decodeJsonFrame(frame);
-  return isCount(bootId) && isCount(request) ? { bootId, request } : undefined;
-}
+/** A member's response to a repair request, confirming that its data is correct. */
+export const repairedFrame: JsonFrame<ChangeCall> = jsonFrame(FRAME_REPAIRED, { bootId: isCount, request: isCount });
 
 export function encodeDataHash(report: DataHashFrame): readonly Uint8Array[] {
   return encodeJsonFrame(FRAME_DATA_HASH, { version: HASH_VERSION, ...report });
@@ -110,29 +89,13 @@ export function decodeDataHash(frame: Uint8Array): DataHashFrame | undefined {
 }
 
 /** Requests the leader's full state as of entry `index` or later. */
-export function encodeSnapshotRequest(index: number): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_SNAPSHOT_REQUEST, { index });
-}
-
-export function decodeSnapshotRequest(frame: Uint8Array): number | undefined {
-  const { index } = decodeJsonFrame(frame);
-  return isCount(index) ? index : undefined;
-}
+export const snapshotRequestFrame: JsonFrame<{ readonly index: number }> = jsonFrame(FRAME_SNAPSHOT_REQUEST, { index: isCount });
 
 /** A follower's wall clock, reported to the leader of `term`. */
-export interface WallClockFrame {
-  readonly term: number;
-  readonly wallMs: number;
-}
-
-export function encodeWallClock({ term, wallMs }: WallClockFrame): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_WALL_CLOCK, { term, wallMs });
-}
-
-export function decodeWallClock(frame: Uint8Array): WallClockFrame | undefined {
-  const { term, wallMs } = decodeJsonFrame(frame);
-  return isCount(term) && isWallMs(wallMs) ? { term, wallMs } : undefined;
-}
+export const wallClockFrame: JsonFrame<{ readonly term: number; readonly wallMs: number }> = jsonFrame(FRAME_WALL_CLOCK, {
+  term: isCount,
+  wallMs: isWallMs,
+});
 
 /** The sender's failure domains. Version 1.0.0-rc.1 reports only a zone. */
 export interface PlacementFrame {
@@ -158,27 +121,14 @@ export function decodePlacement(frame: Uint8Array): PlacementFrame {
 }
 
 /** Asks the leader to replace a tiebreaker that the sender may have claimed. */
-export function encodeRenewTiebreaker(tiebreaker: string): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_RENEW_TIEBREAKER, { tiebreaker });
-}
-
-export function decodeRenewTiebreaker(frame: Uint8Array): string | undefined {
-  const { tiebreaker } = decodeJsonFrame(frame);
-  return isTiebreaker(tiebreaker) ? tiebreaker : undefined;
-}
+export const renewTiebreakerFrame: JsonFrame<{ readonly tiebreaker: string }> = jsonFrame(FRAME_RENEW_TIEBREAKER, {
+  tiebreaker: isTiebreaker,
+});
 
 /** A request for an echo; the echo; and a request that also reports that the receiver's frames do not arrive. */
-const LINK_CHECK_STEPS = ["request", "echo", "report"] as const;
-type LinkCheckStep = (typeof LINK_CHECK_STEPS)[number];
-
-export function encodeLinkCheck(step: LinkCheckStep): readonly Uint8Array[] {
-  return encodeJsonFrame(FRAME_LINK_CHECK, { step });
-}
-
-export function decodeLinkCheck(frame: Uint8Array): LinkCheckStep | undefined {
-  const { step } = decodeJsonFrame(frame);
-  return LINK_CHECK_STEPS.find((each) => each === step);
-}
+export const linkCheckFrame: JsonFrame<{ readonly step: "request" | "echo" | "report" }> = jsonFrame(FRAME_LINK_CHECK, {
+  step: isOneOf(["request", "echo", "report"] as const),
+});
 
 /** `member` is the recipient on the way to the relay, and the sender once the frame is forwarded. */
 export interface RelayFrame {

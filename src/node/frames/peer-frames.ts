@@ -68,7 +68,7 @@ export interface SnapshotAckFrame {
   /** Number of contiguous bytes received. */
   readonly received: number;
   /** "installing" means that the receiver has everything and is writing it into place. */
-  readonly outcome: "receiving" | "installed" | "rejected" | "installing";
+  readonly outcome: (typeof OUTCOMES)[number];
 }
 
 const OUTCOMES = ["receiving", "installed", "rejected", "installing"] as const;
@@ -83,6 +83,16 @@ function createHeader(type: number, first: number, second: number): { readonly f
   return { frame, view };
 }
 
+/** Returns a view of the frame, or undefined unless it starts with a valid header. */
+function checkHeader(frame: Uint8Array): DataView | undefined {
+  if (frame.byteLength < 24) return undefined;
+  const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
+  return isCount(firstOf(view)) && isCount(secondOf(view)) ? view : undefined;
+}
+
+const firstOf = (view: DataView): number => view.getFloat64(8, true);
+const secondOf = (view: DataView): number => view.getFloat64(16, true);
+
 export function encodeForward(forward: ForwardFrame): readonly Uint8Array[] {
   const { frame } = createHeader(FRAME_FORWARD, forward.term, forward.ordinal);
   frame[1] = forward.isUrgent ? 1 : 0;
@@ -90,12 +100,8 @@ export function encodeForward(forward: ForwardFrame): readonly Uint8Array[] {
 }
 
 export function decodeForward(frame: Uint8Array): ForwardFrame | undefined {
-  if (frame.byteLength < 24) return undefined;
-  const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
-  const term = view.getFloat64(8, true);
-  const ordinal = view.getFloat64(16, true);
-  if (!isCount(term) || !isCount(ordinal)) return undefined;
-  return { term, ordinal, record: frame.subarray(24), isUrgent: frame[1] !== 0 };
+  const view = checkHeader(frame);
+  return view && { term: firstOf(view), ordinal: secondOf(view), record: frame.subarray(24), isUrgent: frame[1] !== 0 };
 }
 
 /** Encodes an acknowledgment or, given FRAME_FORWARD_PROBE, a probe. */
@@ -108,13 +114,10 @@ export function encodeForwardAck(ack: ForwardAckFrame, type: number = FRAME_FORW
 }
 
 export function decodeForwardAck(frame: Uint8Array): ForwardAckFrame | undefined {
-  if (frame.byteLength !== 24) return undefined;
-  const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
-  const term = view.getFloat64(8, true);
-  const nextOrdinal = view.getFloat64(16, true);
-  return isCount(term) && isCount(nextOrdinal)
-    ? { term, nextOrdinal, bootId: view.getUint32(4, true), isUrgent: frame[1] === 1, attempt: view.getUint8(2) }
-    : undefined;
+  const view = checkHeader(frame);
+  if (view?.byteLength !== 24) return undefined;
+  const bootId = view.getUint32(4, true);
+  return { term: firstOf(view), nextOrdinal: secondOf(view), bootId, isUrgent: frame[1] === 1, attempt: frame[2]! };
 }
 
 export function encodeSnapshotBegin(begin: SnapshotBeginFrame): readonly Uint8Array[] {
@@ -125,12 +128,9 @@ export function encodeSnapshotBegin(begin: SnapshotBeginFrame): readonly Uint8Ar
 }
 
 export function decodeSnapshotBegin(frame: Uint8Array): SnapshotBeginFrame | undefined {
-  if (frame.byteLength < 24) return undefined;
-  const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
-  const term = view.getFloat64(8, true);
-  const transfer = view.getFloat64(16, true);
+  const view = checkHeader(frame);
   const meta = frame.byteLength > PEER_JSON_BYTES_MAX ? undefined : parseSnapshotMeta(decodeJson(frame.subarray(24)));
-  return meta !== undefined && isCount(term) && isCount(transfer) ? { term, transfer, meta } : undefined;
+  return view && meta && { term: firstOf(view), transfer: secondOf(view), meta };
 }
 
 export function encodeSnapshotChunk(chunk: SnapshotChunkFrame): readonly Uint8Array[] {
@@ -139,11 +139,8 @@ export function encodeSnapshotChunk(chunk: SnapshotChunkFrame): readonly Uint8Ar
 }
 
 export function decodeSnapshotChunk(frame: Uint8Array): SnapshotChunkFrame | undefined {
-  if (frame.byteLength < 24) return undefined;
-  const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
-  const transfer = view.getFloat64(8, true);
-  const offset = view.getFloat64(16, true);
-  return isCount(transfer) && isCount(offset) ? { transfer, offset, bytes: frame.subarray(24) } : undefined;
+  const view = checkHeader(frame);
+  return view && { transfer: firstOf(view), offset: secondOf(view), bytes: frame.subarray(24) };
 }
 
 export function encodeSnapshotAck(ack: SnapshotAckFrame): readonly Uint8Array[] {
@@ -153,12 +150,9 @@ export function encodeSnapshotAck(ack: SnapshotAckFrame): readonly Uint8Array[] 
 }
 
 export function decodeSnapshotAck(frame: Uint8Array): SnapshotAckFrame | undefined {
-  if (frame.byteLength !== 24) return undefined;
-  const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
-  const outcome = OUTCOMES[view.getUint8(1)];
-  const transfer = view.getFloat64(8, true);
-  const received = view.getFloat64(16, true);
-  return outcome !== undefined && isCount(transfer) && isCount(received) ? { transfer, received, outcome } : undefined;
+  const view = checkHeader(frame);
+  const outcome = OUTCOMES[frame[1]!];
+  return view?.byteLength === 24 ? outcome && { transfer: firstOf(view), received: secondOf(view), outcome } : undefined;
 }
 
 /** Validates snapshot metadata received from a peer. */

@@ -12,7 +12,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import { decodePriority, encodePriority } from "../frames/cluster-frames.ts";
+import { priorityFrame } from "../frames/cluster-frames.ts";
 import { hasCaughtUp } from "../membership/member-activity.ts";
 import { isConfigurationSettled } from "../membership/member-changes.ts";
 
@@ -67,12 +67,12 @@ export class LeaderPriorities implements PolledComponent {
     const { options, phase, storage, identity, send } = this.#context;
     this.#nextReportAt = now + PRIORITY_REPORT_TIMEOUTS * options.electionTimeoutMs;
     const canLead = phase === "open" && !storage.full && identity.isDiverged !== true;
-    if (canLead && raft.leader !== undefined) send(raft.leader, "urgent", encodePriority(options.priority));
+    if (canLead && raft.leader !== undefined) send(raft.leader, "urgent", priorityFrame.encode({ priority: options.priority }));
   }
 
   /** Handles a follower's priority report. Each one makes the leader consider a transfer. */
   onPriority(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
-    const priority = decodePriority(frame);
+    const priority = priorityFrame.decode(frame)?.priority;
     if (priority === undefined || raft.role !== "leader") return;
     if (raft.term !== this.#term) this.#reports.clear();
     this.#term = raft.term;

@@ -12,14 +12,7 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { MemberProgress, Raft } from "../../core/raft/raft.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { CallId } from "../../protocol/messages.ts";
-import {
-  decodeMoveLeader,
-  decodeMoveLeaderResponse,
-  encodeMoveLeader,
-  encodeMoveLeaderResponse,
-  type MoveLeaderFrame,
-  type MoveOutcome,
-} from "../frames/cluster-frames.ts";
+import { moveLeaderFrame, moveLeaderResponseFrame, type MoveLeaderFrame, type MoveOutcome } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
 
@@ -154,7 +147,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
       if (outcome !== undefined) this.#onOutcome(call, transfer, outcome, now);
     } else {
       transfer.wasRequested = true;
-      send(leader, "urgent", encodeMoveLeader({ bootId, term: raft.term, request: call, to: transfer.to }));
+      send(leader, "urgent", moveLeaderFrame.encode({ bootId, term: raft.term, request: call, to: transfer.to }));
     }
   }
 
@@ -190,7 +183,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
 
   /** Handles a transfer request that another member forwarded for one of its callers. */
   onMoveLeader(from: MemberId, frame: Uint8Array, raft: Raft): void {
-    const moveRequest = decodeMoveLeader(frame);
+    const moveRequest = moveLeaderFrame.decode(frame);
     if (moveRequest === undefined || raft.role !== "leader" || moveRequest.term !== raft.term) return;
     if (!raft.configuration.members.some(({ id }) => id === from)) return;
     const { bootId, term, request } = moveRequest;
@@ -202,11 +195,11 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
       isSameBoot && request === previous.moveRequest.request ? previous.outcome : startTransfer(raft, moveRequest.to);
     if (outcome === undefined) return;
     this.#decisions.set(from, { moveRequest, outcome });
-    this.#context.send(from, "urgent", encodeMoveLeaderResponse({ bootId, term, request, outcome }));
+    this.#context.send(from, "urgent", moveLeaderResponseFrame.encode({ bootId, term, request, outcome }));
   }
 
   onResponse(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
-    const response = decodeMoveLeaderResponse(frame);
+    const response = moveLeaderResponseFrame.decode(frame);
     if (response === undefined || response.bootId !== this.#context.bootId || from !== raft.leader || response.term !== raft.term)
       return;
     const transfer = this.#transfers.get(response.request);

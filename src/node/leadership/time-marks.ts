@@ -13,7 +13,7 @@ import { isWallMs, timeMarkRecord } from "../../core/raft/lease-clock.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { decodeWallClock, encodeWallClock } from "../frames/member-frames.ts";
+import { wallClockFrame } from "../frames/member-frames.ts";
 
 /** How far timestamps may drift from the leader's wall clock. A lower value would react to scheduling delays. */
 const WALL_CLOCK_DRIFT_MS_MAX = 50;
@@ -46,7 +46,7 @@ export class TimeMarks implements PolledComponent {
   }
 
   onWallClock(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
-    const report = decodeWallClock(frame);
+    const report = wallClockFrame.decode(frame);
     if (report === undefined || raft.role !== "leader") return;
     this.#reports.set(from, { term: report.term, offsetMs: report.wallMs - now });
     this.#dueAt = 0;
@@ -77,7 +77,7 @@ export class TimeMarks implements PolledComponent {
       const isDone =
         raft.role === "leader"
           ? this.#mark(raft, now)
-          : send(raft.leader!, "urgent", encodeWallClock({ term, wallMs: Math.floor(wallNow) }));
+          : send(raft.leader!, "urgent", wallClockFrame.encode({ term, wallMs: Math.floor(wallNow) }));
       if (!isDone) return;
       this.#isClockRunning ||= raft.role !== "leader" || this.#marked.term === term;
     }

@@ -21,6 +21,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import { isDialOnly } from "../context/node-options.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
+import { OTHER_PROCESS_REJECTIONS } from "../../transport/socket-errors.ts";
 
 /**
  * How long a peer's claim that this member was removed stays valid. Must exceed the transport's 5 s
@@ -105,7 +106,7 @@ export class Admission implements PolledComponent {
       clusterId === restored?.lostCluster
         ? ", which lost its quorum and was replaced by this one: join with an empty data directory"
         : ", possibly an earlier cluster with the same members";
-    return `cluster: this member belongs to cluster ${ownClusterId}${initialMembers}. Your data directory belongs to cluster ${clusterId}${origin}`;
+    return `${OTHER_PROCESS_REJECTIONS.cluster} this member belongs to cluster ${ownClusterId}${initialMembers}. Your data directory belongs to cluster ${clusterId}${origin}`;
   }
 
   /**

@@ -15,7 +15,7 @@
  */
 import type { Configuration, MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { areClientAddresses, decodeAnnounce, encodeAnnounce } from "../frames/cluster-frames.ts";
+import { areClientAddresses, announceFrame } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 
@@ -48,7 +48,7 @@ export class MemberAddresses implements PolledComponent {
 
   /** Handles a peer's announcement. The connection identifies the sender. */
   onAnnounce(from: MemberId, frame: Uint8Array, raft: Raft): void {
-    const addresses = decodeAnnounce(frame);
+    const addresses = announceFrame.decode(frame)?.addresses;
     if (addresses === undefined || raft.role !== "leader") return;
     if (!raft.configuration.members.some(({ id }) => id === from)) return;
     this.#announced.set(from, addresses);
@@ -93,7 +93,7 @@ export class MemberAddresses implements PolledComponent {
     if (raft.leader === undefined || (this.#announcedTerm === raft.term && now < this.#nextAnnounceAt)) return;
     this.#announcedTerm = raft.term;
     this.#nextAnnounceAt = now + options.electionTimeoutMs;
-    send(raft.leader, "urgent", encodeAnnounce(this.#localAddresses!));
+    send(raft.leader, "urgent", announceFrame.encode({ addresses: this.#localAddresses! }));
   }
 
   /** The leader needs no deadline, because any event that unblocks its proposal triggers an iteration. */

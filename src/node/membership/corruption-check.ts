@@ -19,7 +19,7 @@ import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import { decodeDataHash, encodeDataHash, encodeSnapshotRequest, type DataHashFrame } from "../frames/member-frames.ts";
+import { decodeDataHash, encodeDataHash, snapshotRequestFrame, type DataHashFrame } from "../frames/member-frames.ts";
 import { PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
 
 /** Default interval at which the leader has all members compare hashes of their data. */
@@ -206,7 +206,8 @@ export class CorruptionCheck implements PolledComponent {
     } else if (raft.needsSnapshot && !this.#options.isReceiving()) {
       // The wait is bounded because the member applies nothing during it, while its log grows.
       if (now >= this.#repairDeadline) raft.needsSnapshot = false;
-      else if (raft.leader !== undefined) send(raft.leader, "urgent", encodeSnapshotRequest(this.#context.state.appliedIndex));
+      else if (raft.leader !== undefined)
+        send(raft.leader, "urgent", snapshotRequestFrame.encode({ index: this.#context.state.appliedIndex }));
     }
   }
 

@@ -10,7 +10,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { LedgerReport, LedgerRequests } from "../../protocol/ledger-messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { decodeRenewTiebreaker, encodeRenewTiebreaker } from "../frames/member-frames.ts";
+import { renewTiebreakerFrame } from "../frames/member-frames.ts";
 import { hasTiebreaker, type TiebreakDetector } from "./tiebreak-detector.ts";
 
 type Report<Kind extends LedgerReport["kind"]> = LedgerReport & { readonly kind: Kind };
@@ -65,7 +65,7 @@ export class LedgerLink implements PolledComponent {
   }
 
   onRenewalRequest(frame: Uint8Array, raft: Raft): void {
-    this.#addSuspect(raft, decodeRenewTiebreaker(frame));
+    this.#addSuspect(raft, renewTiebreakerFrame.decode(frame)?.tiebreaker);
   }
 
   #addSuspect({ configuration: { tiebreaker, outgoingTiebreaker } }: Raft, added: string | undefined): void {
@@ -121,7 +121,7 @@ export class LedgerLink implements PolledComponent {
     if (JSON.stringify(requests) !== JSON.stringify(this.requests)) this.requests = requests;
     if (this.#detector.hasLostPeer) this.#addSuspect(raft, raft.configuration.tiebreaker);
     else if (leader !== "" && leader !== raft.id && this.#suspect.includes(raft.configuration.tiebreaker!))
-      this.#context.send(leader, "urgent", encodeRenewTiebreaker(raft.configuration.tiebreaker!));
+      this.#context.send(leader, "urgent", renewTiebreakerFrame.encode({ tiebreaker: raft.configuration.tiebreaker! }));
   }
 
   /** The leader's option decides. The lease is dropped only after the bucket has stopped promising it to successors. */

@@ -33,11 +33,10 @@ import type { FeatureLevels } from "./feature-levels.ts";
 import { LivenessCheck } from "./liveness-check.ts";
 import {
   decodeChangeMember,
-  decodeChangeRejected,
-  decodeRepaired,
   encodeChangeMember,
-  encodeChangeRejected,
-  encodeRepaired,
+  repairedFrame,
+  changeRejectedFrame,
+  CHANGE_REJECTION_LENGTH_MAX,
 } from "../frames/member-frames.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import { hasCaughtUp, isMemberActive, isPromotable } from "./member-activity.ts";
@@ -203,7 +202,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   }
 
   onRepaired(frame: Uint8Array): void {
-    const repaired = decodeRepaired(frame);
+    const repaired = repairedFrame.decode(frame);
     if (repaired?.bootId === this.#context.bootId) this.#settle(repaired.request);
   }
 
@@ -213,7 +212,8 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (decoded === undefined) return;
     const { bootId, request, change } = decoded;
     if (change.what === "repair") {
-      if (change.id === raft.id && this.#repair(raft)) this.#context.send(from, "urgent", encodeRepaired({ bootId, request }));
+      if (change.id === raft.id && this.#repair(raft))
+        this.#context.send(from, "urgent", repairedFrame.encode({ bootId, request }));
       return;
     }
     if (raft.role !== "leader") {
@@ -224,7 +224,11 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (request === INTERNAL_CALL && change.what === "update" && this.#isRunningElsewhere(change)) return;
     const reason = this.#propose(raft, change);
     if (reason === undefined) return;
-    this.#context.send(from, "urgent", encodeChangeRejected({ bootId, request, reason }));
+    this.#context.send(
+      from,
+      "urgent",
+      changeRejectedFrame.encode({ bootId, request, reason: reason.slice(0, CHANGE_REJECTION_LENGTH_MAX) }),
+    );
   }
 
   /** Handles a move that a member reported without having a peer connection. It repeats the report. */
@@ -273,7 +277,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   }
 
   onRejected(frame: Uint8Array): void {
-    const rejected = decodeChangeRejected(frame);
+    const rejected = changeRejectedFrame.decode(frame);
     if (rejected?.bootId === this.#context.bootId && this.#pending.has(rejected.request))
       this.#reject(rejected.request, rejected.reason);
   }

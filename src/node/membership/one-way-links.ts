@@ -12,7 +12,7 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { decodeLinkCheck, encodeLinkCheck } from "../frames/member-frames.ts";
+import { linkCheckFrame } from "../frames/member-frames.ts";
 
 /** What this member knows of one peer, in times on the node's clock. */
 interface Link {
@@ -53,8 +53,8 @@ export class OneWayLinks implements PolledComponent {
   }
 
   onLinkCheck(peer: MemberId, frame: Uint8Array, now: number): void {
-    const step = decodeLinkCheck(frame);
-    if (step === "request" || step === "report") this.#context.send(peer, "urgent", encodeLinkCheck("echo"));
+    const step = linkCheckFrame.decode(frame)?.step;
+    if (step === "request" || step === "report") this.#context.send(peer, "urgent", linkCheckFrame.encode({ step: "echo" }));
     if (step === "report") this.#links.get(peer)!.unheardUntil = now + this.#validMs;
   }
 
@@ -87,7 +87,11 @@ export class OneWayLinks implements PolledComponent {
       transport?.ping(peer);
       // When a paused peer resumes, its pongs may arrive just before its frames.
       const isConfirmed = this.isMute(peer, now) && pongs!.lastAt >= pongs!.firstAt + options.heartbeatMs;
-      send(peer, "urgent", encodeLinkCheck(isConfirmed && now >= heardAt + options.electionTimeoutMs ? "report" : "request"));
+      send(
+        peer,
+        "urgent",
+        linkCheckFrame.encode({ step: isConfirmed && now >= heardAt + options.electionTimeoutMs ? "report" : "request" }),
+      );
     }
   }
 

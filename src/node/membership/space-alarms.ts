@@ -14,7 +14,7 @@
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { decodeFullDisk, encodeFullDisk, type FullDiskFrame } from "../frames/cluster-frames.ts";
+import { fullDiskFrame, type FullDiskFrame } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 
@@ -49,7 +49,7 @@ export class SpaceAlarms implements PolledComponent {
   }
 
   onFullDisk(from: MemberId, frame: Uint8Array, now: number): void {
-    const report = decodeFullDisk(frame);
+    const report = fullDiskFrame.decode(frame);
     if (report === undefined) return;
     if (report.shortage === "nothing") this.#reports.delete(from);
     else this.#reports.set(from, { ...report, expiresAt: now + FULL_DISK_REPORT_VALID_MS });
@@ -87,7 +87,7 @@ export class SpaceAlarms implements PolledComponent {
     this.#hasReported = this.#isFull;
     this.#nextReportAt = this.#isFull ? now + FULL_DISK_REPORT_INTERVAL_MS : 0;
     const exhaustedResource = storage.full ? "disk" : this.isOverQuota ? "quota" : "nothing";
-    const frame = encodeFullDisk({ shortage: exhaustedResource, usedBytes: storage.diskBytes });
+    const frame = fullDiskFrame.encode({ shortage: exhaustedResource, usedBytes: storage.diskBytes });
     for (const { id } of raft.configuration.members) if (id !== raft.id) send(id, "urgent", frame);
   }
 
