@@ -171,6 +171,15 @@ export function noSpaceError(resource: "quota" | "disk" | "keys", used: number, 
   );
 }
 
+export function incompatibleError(
+  message: string,
+  resource: string,
+  found: string,
+  supported: string,
+): EngineError<"INCOMPATIBLE"> {
+  return new EngineError("INCOMPATIBLE", message, { resource, found, supported });
+}
+
 export function invalidArgument(argument: string, reason: string): EngineError<"INVALID_ARGUMENT"> {
   return new EngineError("INVALID_ARGUMENT", `${argument}: ${reason}`, { argument, reason });
 }

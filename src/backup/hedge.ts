@@ -1,6 +1,7 @@
 /** Hedged requests, for when there is no time to wait for a stalled one to fail. */
 import type { Clock, Timer } from "../host/clock.ts";
 import { BACKUP_HEDGE_MS } from "./limits.ts";
+import type { Bucket } from "./buckets/bucket.ts";
 
 /** An upload also gets the time that it takes at this rate, 1 MB/s, and more after each duplicate, so that they do not crowd a slow link. */
 const BACKUP_HEDGE_BYTES_PER_MS = 1_000;
@@ -42,4 +43,22 @@ export function hedge<T>(
     isSettled = true;
     timer?.cancel();
   });
+}
+
+/**
+ * Returns a bucket that repeats stalled requests while its user is in a hurry, even those that are already in flight. A
+ * create() may return false because of its own duplicate, and a listing may visit an object twice. Deletions are not repeated,
+ * because a late one could remove a newer object.
+ */
+export function createHedgedBucket(bucket: Bucket, clock: Clock, isUrgent: () => boolean): Bucket {
+  return {
+    url: bucket.url,
+    create: (name, bytes) => hedge(clock, () => bucket.create(name, bytes), { isUrgent, bytes: bytes.byteLength }),
+    get: (name) => hedge(clock, () => bucket.get(name), { isUrgent }),
+    has: (name) => hedge(clock, () => bucket.has(name), { isUrgent }),
+    list: (prefix, visit) =>
+      hedge(clock, (onProgress) => bucket.list(prefix, (object) => onProgress() && visit(object)), { isUrgent }),
+    delete: (name) => bucket.delete(name),
+    close: () => bucket.close(),
+  };
 }

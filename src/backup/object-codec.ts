@@ -15,7 +15,7 @@ import { FEATURE_LEVEL } from "../core/feature-levels.ts";
 import { isFeatureLevel } from "../core/raft/configuration-codec.ts";
 import { EngineError } from "../errors.ts";
 import { decodeJson, encodeJson } from "../host/text.ts";
-import { newerFeatureLevelError, formatVersionError } from "../storage/storage-errors.ts";
+import { newerFeatureLevelError, formatVersionError, corruptDataError } from "../storage/storage-errors.ts";
 import { BACKUP_OBJECT_BYTES_MAX } from "./limits.ts";
 
 export interface ObjectMetadata {
@@ -50,7 +50,7 @@ const BROTLI_OPTIONS = { chunkSize: 256 << 10, params: { [constants.BROTLI_PARAM
 
 export function corruptObjectError(name: string, expected: string, found: string): EngineError<"CORRUPT"> {
   const message = `backup object ${name} is corrupt: expected ${expected}, found ${found}`;
-  return new EngineError("CORRUPT", message, { path: name, offset: 0, expected, found });
+  return corruptDataError(message, name, expected, found);
 }
 
 export class ObjectCodec {

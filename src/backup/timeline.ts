@@ -88,7 +88,6 @@ export class Timeline {
     return this.branch === 1 ? this.clusterId : `${this.clusterId}-${this.branch}`;
   }
 
-  /** The prefix of its objects. */
   get prefix(): string {
     return `${this.clusterId}/${this.branch}/`;
   }
@@ -97,11 +96,8 @@ export class Timeline {
     return [...this.#bases.values(), ...this.#increments.values()];
   }
 
-  objectName(
-    { kind, first, last, fingerprint, revision, sequence, timeMs, keyId, id }: UploadHeader,
-    part: number,
-    isLast: boolean,
-  ): string {
+  objectName(header: UploadHeader, part: number, isLast: boolean): string {
+    const { kind, first, last, fingerprint, revision, sequence, timeMs, keyId, id } = header;
     const range = [first, last].map((index) => String(index).padStart(16, "0")).join("-");
     const state = sequence === 0 ? `r${revision}` : `r${revision}_s${sequence}`;
     return `${this.prefix}${kind}_${range}_${fingerprint}_${state}_t${timeMs}_${keyId}_${id}_${part}${isLast ? "_end" : ""}`;

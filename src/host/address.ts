@@ -48,7 +48,6 @@ export interface SocketPath {
 /** One of a member's endpoints. A member listens on all of them, and peers try them in order. */
 export type MemberEndpoint = Address | SocketPath;
 
-/** Returns whether the path is valid for a Unix socket. */
 export function isSocketPath(path: string): boolean {
   return path !== "" && !path.includes("\0") && new TextEncoder().encode(path).length <= SOCKET_PATH_BYTES_MAX;
 }

@@ -7,8 +7,7 @@
  * may include writes that were never acknowledged.
  */
 import type { Configuration } from "../core/raft/configuration.ts";
-import type { RecoveredLog } from "../core/raft/ready.ts";
-import { EngineError, invalidArgument } from "../errors.ts";
+import { invalidArgument, incompatibleError } from "../errors.ts";
 import type { Random } from "../host/random.ts";
 import type { Storage } from "../storage/storage.ts";
 import { readCommands } from "./consensus/applier.ts";
@@ -16,8 +15,9 @@ import type { Identity } from "./context/node-context.ts";
 import { decodeIdentity } from "./membership/identity.ts";
 import { lastConfiguration, readClockMark } from "./membership/member-recovery.ts";
 import type { InitialState } from "./membership/restored-member.ts";
-import { createMachine, type NodeMachine } from "./persistence/node-machine.ts";
+import { createMachine } from "./persistence/node-machine.ts";
 import { loadStoredState } from "./persistence/stored-state.ts";
+import type { KvMachine } from "../core/kv/machine/machine.ts";
 
 /** Records applied per slice of replaying the log, about a millisecond of work. */
 const RECOVERY_SLICE_RECORDS = 1_000;
@@ -55,17 +55,14 @@ export async function readSurvivingMember(
   if (identity === undefined || log === undefined)
     throw invalidArgument("from", "the directory contains no member that has been active in a cluster");
   if (identity.state === "user") {
-    const what = { resource: "state machine", found: "a custom state machine (d-engine/raft)", supported: "key-value data" };
-    throw new EngineError(
-      "INCOMPATIBLE",
-      "only key-value data can be recovered, but the directory contains a custom state machine",
-      what,
-    );
+    const message = "only key-value data can be recovered, but the directory contains a custom state machine";
+    throw incompatibleError(message, "state machine", "a custom state machine (d-engine/raft)", "key-value data");
   }
-  const machine = await loadMachine(storage, random);
-  const { kv, table } = machine;
+  const kv = await loadMachine(storage, random);
   const stored = { index: kv.appliedIndex, revision: kv.revision };
-  await applyAll(storage, { machine, through: log.lastIndex, pause });
+  await applyAll(storage, kv, log.lastIndex, pause);
+  // A term's first entry records the wall-clock time, and the lease clock measures the time since.
+  const mark = await readClockMark(storage, log);
   const { clusterId } = identity;
   const configuration = lastConfiguration(log) ?? log.base.configuration;
   return {
@@ -73,33 +70,23 @@ export async function readSurvivingMember(
     configuration,
     last: { index: log.lastIndex, term: log.terms.at(-1)!.term },
     stored,
-    lastEntryAt: await timeOfLastEntry(storage, log, kv.clockMs),
-    keys: table.keys,
+    lastEntryAt: mark && mark.wallNow + kv.clockMs - mark.clockMs,
+    keys: kv.table.keys,
     kv,
     lostCluster: clusterId,
     digest: `survivor ${clusterId}`,
-    description: {
-      revision: kv.revision,
-      index: log.lastIndex,
-      clockMs: kv.clockMs,
-      featureLevel: configuration.featureLevel,
-    },
+    description: { revision: kv.revision, index: log.lastIndex, clockMs: kv.clockMs, featureLevel: configuration.featureLevel },
   };
 }
 
-async function loadMachine({ store }: Storage, random: Random): Promise<NodeMachine> {
-  if (store === undefined) return createMachine(random);
+async function loadMachine({ store }: Storage, random: Random): Promise<KvMachine> {
+  if (store === undefined) return createMachine(random).kv;
   const { machine, stored } = await loadStoredState(store, random, () => {});
   stored?.pin.release();
-  return machine;
+  return machine.kv;
 }
 
-async function applyAll(
-  storage: Storage,
-  options: { readonly machine: NodeMachine; readonly through: number; pause(): Promise<void> },
-): Promise<void> {
-  const { through, pause } = options;
-  const { kv } = options.machine;
+async function applyAll(storage: Storage, kv: KvMachine, through: number, pause: () => Promise<void>): Promise<void> {
   while (kv.appliedIndex < through) {
     for (const entry of await storage.read({ from: kv.appliedIndex + 1, through, maxBytes: RECOVERY_READ_BYTES_MAX })) {
       const { index, term, clockMs } = entry;
@@ -110,10 +97,4 @@ async function applyAll(
     while (!kv.maintain(RECOVERY_SLICE_RECORDS)) await pause();
     await pause();
   }
-}
-
-/** A term's first entry records the wall-clock time, and the lease clock measures the time since. */
-async function timeOfLastEntry(storage: Storage, log: RecoveredLog, clockMs: number): Promise<number | undefined> {
-  const mark = await readClockMark(storage, log);
-  return mark === undefined ? undefined : mark.wallNow + clockMs - mark.clockMs;
 }

@@ -13,7 +13,6 @@ import type { DiskPort } from "../storage/thread/disk-protocol.ts";
 import { openStorageOn } from "../storage/thread/disk-storage.ts";
 import { openDiskThread, openInlineDisk } from "../storage/thread/disk-thread.ts";
 import type { DiskOptions } from "../storage/thread/open-disk-server.ts";
-import type { TransportLimits } from "../transport/limits.ts";
 import { PeerRequester } from "../transport/peer-requester.ts";
 import { PeerResolver } from "../transport/peer-resolver.ts";
 import { createTcpTransport } from "../transport/tcp-transport.ts";
@@ -36,10 +35,6 @@ const OPEN_LOG_TAIL_BYTES_MAX = 512 << 10;
 const PEER_BULK_LANE_BYTES_MAX = COMMAND_BYTES_MAX + RAFT_LIMITS_DEFAULT.maxInflightBytes;
 /** The snapshot lane must fit the largest window, which the last chunk may overshoot. */
 const PEER_SNAPSHOT_LANE_BYTES_MAX = SNAPSHOT_WINDOW_BYTES_MAX + (2 << 20);
-const PEER_LIMITS: Partial<TransportLimits> = {
-  maxBulkBytes: PEER_BULK_LANE_BYTES_MAX,
-  maxSnapshotBytes: PEER_SNAPSHOT_LANE_BYTES_MAX,
-};
 
 /** For a node on its own thread, with a disk thread. The worker's bundle therefore omits the disk's code. */
 export function createThreadEnvironment(options: NodeOptions, diskWorkerUrl: string, standbyDisk?: StandbyThread): Environment {
@@ -93,17 +88,8 @@ function createEnvironment(
     createTransport: (hello, events) => {
       const { listen, tls } = options.peer!;
       const resolver = new PeerResolver({ clock, readHosts: readHostsFile, searchDomains: options.searchDomains });
-      return createTcpTransport({
-        listen,
-        ...(tls === undefined ? {} : { tls }),
-        hello,
-        events,
-        clock,
-        random,
-        resolver,
-        limits: PEER_LIMITS,
-        hints: options.join,
-      });
+      const limits = { maxBulkBytes: PEER_BULK_LANE_BYTES_MAX, maxSnapshotBytes: PEER_SNAPSHOT_LANE_BYTES_MAX };
+      return createTcpTransport({ listen, tls, hello, events, clock, random, resolver, limits, hints: options.join });
     },
   };
 }

@@ -19,22 +19,14 @@ export function nodeStoppedError(failure: EngineError | undefined, mayHaveApplie
     const message = `this node has failed: ${failure.message}`;
     return new EngineError("UNAVAILABLE", message, { reason: "failed" }, { mayHaveApplied, cause: failure });
   }
-  return new EngineError(
-    "CLOSED",
-    mayHaveApplied ? "closed while the write was in flight: it may have been applied" : "the engine is closed",
-    {},
-    { mayHaveApplied },
-  );
+  const message = mayHaveApplied ? "closed while the write was in flight: it may have been applied" : "the engine is closed";
+  return new EngineError("CLOSED", message, {}, { mayHaveApplied });
 }
 
 /** Returns the error of a member that its cluster has removed. Startup scripts for etcd wait for its text. */
 export function removedError(mayHaveApplied = false): EngineError {
-  return new EngineError(
-    "UNAVAILABLE",
-    "the member has been permanently removed from the cluster",
-    { reason: "removed" },
-    { mayHaveApplied },
-  );
+  const message = "the member has been permanently removed from the cluster";
+  return new EngineError("UNAVAILABLE", message, { reason: "removed" }, { mayHaveApplied });
 }
 
 /** Returns the error for a member whose data has diverged from the majority's. */

@@ -102,12 +102,11 @@ export class StatusReporter {
     const leader = raft?.leader;
     const role = raft?.role ?? "follower";
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
-    const { peerProblems: peers } = membership;
     const shortage = quota.rejection?.of;
     const isHeldUpByDisk = raft !== undefined && this.#isHeldUpByDisk(raft);
     const { spaceAlarms } = quota;
     const corruptMembers = membership.divergedMembers;
-    const peerProblems = peers.messages;
+    const peerProblems = membership.peerProblems.messages;
     const isAuthEnabled = this.#context.state.kv?.authStore.isEnabled === true;
     const ledgerRequests = membership.ledger.requests;
     const isDiverged = this.#context.identity.isDiverged === true;
@@ -166,7 +165,7 @@ export class StatusReporter {
       this.#leaderChanges++;
     }
     const { identity, options, transport } = this.#context;
-    if (raft !== undefined && raft.commitIndex >= configurationIndex && this.#reportedConfigurationIndex !== configurationIndex) {
+    if (isCommitted && this.#reportedConfigurationIndex !== configurationIndex) {
       this.#reportedConfigurationIndex = configurationIndex;
       const { incoming, outgoing, members } = raft.configuration;
       // The earliest configurations in a joined member's log do not include it.
@@ -203,7 +202,7 @@ export class StatusReporter {
       spaceAlarms,
       corruptMembers,
       peerProblems,
-      unreachableMembers: peers.unreachable,
+      unreachableMembers: membership.peerProblems.unreachable,
       isAuthEnabled,
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
       ...(isStalled ? { isStalled } : {}),

@@ -471,6 +471,8 @@ export type FromNode =
       readonly kind: "log";
       /** Before "opened" only: without a logger, it becomes a process warning. */
       readonly isUrgent?: true;
+      /** Left out of the member's recent events, because it repeats what they or the samples show, and would displace the rest. */
+      readonly isRoutine?: true;
       readonly level: "info" | "warn" | "error";
       readonly message: string;
       readonly fields: Readonly<Record<string, string | number | boolean>>;

@@ -150,7 +150,6 @@ export class BboltWriter {
     view.setBigUint64(start + 72, metaChecksum(this.output.written(), start), true);
   }
 
-  /** Returns the bucket's root page. */
   *#writeBucket({ source, leafEnds, leafPages, fanout }: BucketPlan): SlicedWork<number> {
     const keys = new ByteWriter();
     let level: Level = { pages: [], keyStarts: [], keyEnds: [] };

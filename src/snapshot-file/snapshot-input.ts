@@ -11,6 +11,7 @@ import { readBboltMeta, type RandomAccessFile, corruptSnapshotError } from "./bb
 import { FILE_DIGEST_BYTES } from "./format.ts";
 import { SNAPSHOT_READ_STEP_BYTES, BBOLT_PAGE_BYTES_MAX } from "./limits.ts";
 import { openSync, unlinkSync, writeFileSync, createReadStream } from "../host/node-files.ts";
+import { ByteWriter } from "../core/bytes.ts";
 
 /** A stream of up to this size is read into memory. A longer one is spooled to a temporary file. */
 export const SPOOL_MEMORY_BYTES_MAX: number = 32 << 20;
@@ -126,7 +127,9 @@ class ByteSource {
   readonly #cancellation = new Cancellation();
 
   constructor(from: AsyncIterable<Uint8Array>, stop: Promise<never>) {
-    this.#chunks = toIterator(from);
+    const chunks = typeof from === "object" && from !== null ? from[Symbol.asyncIterator]?.() : undefined;
+    if (chunks === undefined) throw invalidArgument("from", "must be an async iterable of bytes, such as createReadStream(file)");
+    this.#chunks = chunks;
     stop.catch((error: unknown) => this.#cancellation.cancel(() => asEngineError(error)));
   }
 
@@ -136,21 +139,17 @@ class ByteSource {
    */
   async read(bytes: number): Promise<Uint8Array> {
     while (this.#chunk.byteLength === 0 && bytes > 0 && (await this.#fetchChunk()));
-    let result = this.#chunk.subarray(0, bytes);
-    this.#chunk = this.#chunk.subarray(result.byteLength);
-    if (result.byteLength < bytes) {
-      const buffer = new Uint8Array(bytes);
-      buffer.set(result);
-      let filled = result.byteLength;
-      while (filled < bytes && (this.#chunk.byteLength > 0 || (await this.#fetchChunk()))) {
-        const part = this.#chunk.subarray(0, bytes - filled);
-        buffer.set(part, filled);
-        filled += part.byteLength;
-        this.#chunk = this.#chunk.subarray(part.byteLength);
-      }
-      result = buffer.subarray(0, filled);
-    }
-    return result;
+    if (this.#chunk.byteLength >= bytes) return this.#take(bytes);
+    const joined = new ByteWriter(bytes);
+    while (joined.length < bytes && (this.#chunk.byteLength > 0 || (await this.#fetchChunk())))
+      joined.raw(this.#take(bytes - joined.length));
+    return joined.written();
+  }
+
+  #take(maxBytes: number): Uint8Array {
+    const part = this.#chunk.subarray(0, maxBytes);
+    this.#chunk = this.#chunk.subarray(part.byteLength);
+    return part;
   }
 
   /**
@@ -177,10 +176,4 @@ class ByteSource {
     this.#chunk = value;
     return true;
   }
-}
-
-function toIterator(from: AsyncIterable<Uint8Array>): AsyncIterator<Uint8Array> {
-  const chunks = typeof from === "object" && from !== null ? from[Symbol.asyncIterator]?.() : undefined;
-  if (chunks === undefined) throw invalidArgument("from", "must be an async iterable of bytes, such as createReadStream(file)");
-  return chunks;
 }

@@ -7,7 +7,7 @@ import { isFeatureLevel } from "../core/raft/configuration-codec.ts";
 import type { SnapshotDescription } from "../protocol/messages.ts";
 import { ByteWriter, mapKey, wordsToHex } from "../core/bytes.ts";
 import { FEATURE_LEVEL } from "../core/feature-levels.ts";
-import { asciiJson } from "../core/ascii-json.ts";
+import { asciiJson, parsedFields } from "../core/ascii-json.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 import { writeAuthRecord } from "../core/kv/snapshots/auth-records.ts";
 import { SNAPSHOT_MAGIC, SNAPSHOT_VERSION, TAG_LEASE } from "../core/kv/snapshots/format.ts";
@@ -15,11 +15,11 @@ import { SnapshotFault, SnapshotRestorer } from "../core/kv/snapshots/snapshot-r
 import { LEASE_GRANTED } from "../core/kv/state/lease-table.ts";
 import { CAUSES } from "../core/kv/table/event-queue.ts";
 import { decodeKv, packedKvBytes, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
-import { createTable, type PackedTable } from "../core/kv/table/packed-table.ts";
+import { createSeededTable, type PackedTable } from "../core/kv/table/packed-table.ts";
 import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
 import { headerOf, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB } from "../core/kv/unversioned/record-format.ts";
 import { AUTH_STORE_BYTES_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX } from "../core/limits.ts";
-import { EngineError } from "../errors.ts";
+import { EngineError, incompatibleError } from "../errors.ts";
 import { createHash } from "../host/node-builtins.ts";
 import type { Random } from "../host/random.ts";
 import { decodeJson } from "../host/text.ts";
@@ -155,7 +155,7 @@ class SnapshotLoader {
 
   #unsupported(found: string, supported: string): EngineError {
     const message = `the snapshot has ${found} at byte ${this.#offset}, but d-engine supports ${supported}; remove it in etcd, compact, and save a new snapshot`;
-    return new EngineError("INCOMPATIBLE", message, { resource: "snapshot", found, supported });
+    return incompatibleError(message, "snapshot", found, supported);
   }
 
   #warn(text: string): void {
@@ -357,11 +357,6 @@ class SnapshotLoader {
     return revision === stored.revision && this.#compactedAt === compactedAt;
   }
 
-  #createTable(): PackedTable {
-    const { random } = this.#options;
-    return createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
-  }
-
   /** Returns undefined if the history after the compact revision cannot be replayed. */
   async #buildState(
     description: SnapshotDescription,
@@ -369,7 +364,7 @@ class SnapshotLoader {
     contentDigest: string,
     scalars: object | undefined,
   ): Promise<KvMachine | undefined> {
-    const table = this.#createTable();
+    const table = createSeededTable(this.#options.random);
     const restorer = new SnapshotRestorer({ table, isStored: true });
     const causes = new ByteWriter();
     if (isTrusted) await this.#loadExtraBucket(restorer, causes);
@@ -417,7 +412,7 @@ class SnapshotLoader {
    */
   async #loadBase(restorer: SnapshotRestorer, table: PackedTable, compactRevision: number): Promise<void> {
     if (compactRevision < 2) return; // The first change has revision 2.
-    const deleted = this.#createTable();
+    const deleted = createSeededTable(this.#options.random);
     const add = (kv: UnpackedKv): void => {
       if (restorer.addBase(kv) !== undefined) throw this.#corrupt("consistent revisions and a version", "contradictory ones");
     };
@@ -562,18 +557,8 @@ function entryName(leaf: BboltLeaf, index: number): string {
 
 /** Returns undefined if the value is not a description. */
 function readDescription(value: unknown): StoredDescription | undefined {
-  if (typeof value !== "object" || value === null) return undefined;
-  const {
-    version = 1,
-    clusterId,
-    revision,
-    sequence = 0,
-    compactRevision,
-    index,
-    clockMs,
-    featureLevel,
-    writtenBy,
-  } = value as Partial<StoredDescription>;
+  const fields = parsedFields(value);
+  const { version = 1, clusterId, revision, sequence = 0, compactRevision, index, clockMs, featureLevel, writtenBy } = fields;
   if (typeof clusterId !== "string" || !/^[0-9a-f]{16}$/.test(clusterId)) return undefined;
   if (!isCount(revision) || revision < 1 || !isCount(compactRevision) || compactRevision > revision) return undefined;
   if (!isCount(version) || !isCount(sequence) || !isCount(index) || index < 1) return undefined;

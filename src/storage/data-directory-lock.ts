@@ -17,6 +17,7 @@ import type { Random } from "../host/random.ts";
 import { DIRECTORY_LOCK_CANDIDATE_POLL_MS, DIRECTORY_LOCK_CANDIDATE_WAIT_MS } from "./limits.ts";
 import { findSocketHolder, inUseError, lockPipe, lockSocket, removeLockFile } from "./socket-lock.ts";
 import { readFileSync, writeFileSync } from "../host/node-files.ts";
+import { bestEffort } from "../host/best-effort.ts";
 
 /** How often the holder is polled while waiting for the data directory to be released. */
 const DIRECTORY_LOCK_HOLDER_POLL_MS = 100;
@@ -104,19 +105,14 @@ async function openLock(directory: string, purpose: Purpose): Promise<ExclusiveF
 
 /** Returns a function that removes the record. */
 function recordHolder(directory: string): () => void {
-  try {
-    writeFileSync(holderFileOf(directory), JSON.stringify(ownProcessIdentity()));
-  } catch {
-    // It only improves an error message, and a directory on a full disk must still open.
-  }
+  // It only improves an error message, and a directory on a full disk must still open.
+  bestEffort(() => writeFileSync(holderFileOf(directory), JSON.stringify(ownProcessIdentity())));
   return () => removeLockFile(holderFileOf(directory));
 }
 
 function readHolder(directory: string): ProcessIdentity | undefined {
-  try {
+  return bestEffort(() => {
     const holder = JSON.parse(readFileSync(holderFileOf(directory), "utf8")) as ProcessIdentity;
     return checkProcess(holder) === "running" ? holder : undefined;
-  } catch {
-    return undefined;
-  }
+  });
 }

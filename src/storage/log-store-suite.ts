@@ -7,7 +7,7 @@
  *
  * The suite cannot show that data survives a crash. A store needs its own crash tests for that.
  */
-import { compareBytes } from "../core/bytes.ts";
+import { equalBytes } from "../core/bytes.ts";
 import { EngineError } from "../errors.ts";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry } from "../core/raft/entry.ts";
 import type { LogStore } from "./storage.ts";
@@ -50,7 +50,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     check: async (store) => {
       const entries = [createEntry(1, 1, 0), createEntry(2, 1, 1), createEntry(3, 2, 700), createEntry(4, 2, 40_000)];
       await store.append({ vote: { term: 1, votedFor: "00000000000000aa" }, entries: entries.slice(0, 2) });
-      await store.append({ vote: undefined, entries: entries.slice(2) });
+      await append(store, entries.slice(2));
       assertEqual(store.lastIndex, 4, "lastIndex");
       await assertLogContains(store, entries);
     },
@@ -58,10 +58,10 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
   {
     name: "empty and vote-only writes resolve and leave entries unchanged",
     check: async (store) => {
-      await store.append({ vote: undefined, entries: [] });
+      await append(store, []);
       await store.append({ vote: { term: 3, votedFor: undefined }, entries: [] });
       assertEqual(store.lastIndex, 0, "lastIndex");
-      await store.append({ vote: undefined, entries: [createEntry(1, 3, 5)] });
+      await append(store, [createEntry(1, 3, 5)]);
       await store.append({ vote: { term: 4, votedFor: "00000000000000bb" }, entries: [] });
       await assertLogContains(store, [createEntry(1, 3, 5)]);
     },
@@ -73,7 +73,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
       const order: number[] = [];
       await Promise.all(
         entries.map(async (entry) => {
-          await store.append({ vote: undefined, entries: [entry] });
+          await append(store, [entry]);
           order.push(entry.index);
         }),
       );
@@ -84,12 +84,9 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
   {
     name: "a write with a gap is rejected and changes nothing",
     check: async (store) => {
-      await store.append({ vote: undefined, entries: [createEntry(1, 1, 9)] });
-      await assertRejects(store.append({ vote: undefined, entries: [createEntry(3, 1, 9)] }), "a write that leaves a gap");
-      await assertRejects(
-        store.append({ vote: undefined, entries: [createEntry(2, 1, 9), createEntry(4, 1, 9)] }),
-        "a write with a gap",
-      );
+      await append(store, [createEntry(1, 1, 9)]);
+      await assertRejects(append(store, [createEntry(3, 1, 9)]), "a write that leaves a gap");
+      await assertRejects(append(store, [createEntry(2, 1, 9), createEntry(4, 1, 9)]), "a write with a gap");
       assertEqual(store.lastIndex, 1, "lastIndex");
       await assertLogContains(store, [createEntry(1, 1, 9)]);
     },
@@ -97,8 +94,8 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
   {
     name: "a write with a lower term than the last entry is rejected",
     check: async (store) => {
-      await store.append({ vote: undefined, entries: [createEntry(1, 5, 9)] });
-      await assertRejects(store.append({ vote: undefined, entries: [createEntry(2, 4, 9)] }), "a write of a lower term");
+      await append(store, [createEntry(1, 5, 9)]);
+      await assertRejects(append(store, [createEntry(2, 4, 9)]), "a write of a lower term");
       await assertLogContains(store, [createEntry(1, 5, 9)]);
     },
   },
@@ -106,14 +103,14 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     name: "a write to an existing index replaces that entry and all after it",
     check: async (store) => {
       const old = Array.from({ length: 10 }, (_, i) => createEntry(i + 1, 1, 100));
-      await store.append({ vote: undefined, entries: old });
+      await append(store, old);
       const replaced = [createEntry(4, 2, 50), createEntry(5, 2, 60)];
       await store.append({ vote: { term: 2, votedFor: undefined }, entries: replaced });
       assertEqual(store.lastIndex, 5, "lastIndex");
       await assertLogContains(store, [...old.slice(0, 3), ...replaced]);
       await assertRejects(store.read({ from: 6, through: 6, maxBytes: 1000 }), "a read of a replaced entry");
       const more = [createEntry(6, 3, 7)];
-      await store.append({ vote: undefined, entries: more });
+      await append(store, more);
       await assertLogContains(store, [...old.slice(0, 3), ...replaced, ...more]);
     },
   },
@@ -126,7 +123,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
         [createEntry(2, 3, 10), createEntry(3, 3, 11)],
         [createEntry(1, 4, 12)],
       ];
-      await Promise.all(writes.map((entries) => store.append({ vote: undefined, entries })));
+      await Promise.all(writes.map((entries) => append(store, entries)));
       assertEqual(store.lastIndex, 1, "lastIndex");
       await assertLogContains(store, [createEntry(1, 4, 12)]);
     },
@@ -135,24 +132,14 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     name: "a read stops before it exceeds maxBytes, but returns at least one entry",
     check: async (store) => {
       const entries = Array.from({ length: 20 }, (_, i) => createEntry(i + 1, 1, 1000));
-      await store.append({ vote: undefined, entries });
+      await append(store, entries);
       const bytes = entries[0]!.record.byteLength;
-      assertEqual((await store.read({ from: 3, through: 20, maxBytes: 1 })).length, 1, "entries read with a limit of one byte");
-      assertEqual(
-        (await store.read({ from: 3, through: 20, maxBytes: bytes * 4 })).length,
-        4,
-        "entries read with a limit of four entries",
-      );
-      assertEqual(
-        (await store.read({ from: 3, through: 20, maxBytes: bytes * 5 - 1 })).length,
-        4,
-        "entries read with a limit just below five entries",
-      );
-      assertEqual(
-        (await store.read({ from: 19, through: 20, maxBytes: bytes * 10 })).length,
-        2,
-        "entries read to the end of the log",
-      );
+      const count = async (from: number, maxBytes: number): Promise<number> =>
+        (await store.read({ from, through: 20, maxBytes })).length;
+      assertEqual(await count(3, 1), 1, "entries read with a limit of one byte");
+      assertEqual(await count(3, bytes * 4), 4, "entries read with a limit of four entries");
+      assertEqual(await count(3, bytes * 5 - 1), 4, "entries read with a limit just below five entries");
+      assertEqual(await count(19, bytes * 10), 2, "entries read to the end of the log");
     },
   },
   {
@@ -160,9 +147,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     check: async (store) => {
       const entries: Entry[] = [];
       for (let index = 1; index <= 400; index++) entries.push(createEntry(index, 1, index === 200 ? 600_000 : 2500));
-      for (let i = 0; i < entries.length; i += 7) {
-        await store.append({ vote: undefined, entries: entries.slice(i, i + 7) });
-      }
+      for (let i = 0; i < entries.length; i += 7) await append(store, entries.slice(i, i + 7));
       await assertLogContains(store, entries);
       assertEntriesEqual(await store.read({ from: 150, through: 250, maxBytes: 10_000_000 }), entries.slice(149, 250));
     },
@@ -170,7 +155,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
   {
     name: "a read outside the log is rejected",
     check: async (store) => {
-      await store.append({ vote: undefined, entries: [createEntry(1, 1, 1), createEntry(2, 1, 1)] });
+      await append(store, [createEntry(1, 1, 1), createEntry(2, 1, 1)]);
       await assertRejects(store.read({ from: 0, through: 1, maxBytes: 100 }), "a read before the first entry");
       await assertRejects(store.read({ from: 1, through: 3, maxBytes: 100 }), "a read beyond the last entry");
       await assertRejects(store.read({ from: 2, through: 1, maxBytes: 100 }), "a read of a range that ends before it begins");
@@ -179,12 +164,10 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
   {
     name: "entries already read are unaffected by later writes",
     check: async (store) => {
-      await store.append({ vote: undefined, entries: [createEntry(1, 1, 100), createEntry(2, 1, 100)] });
+      await append(store, [createEntry(1, 1, 100), createEntry(2, 1, 100)]);
       const before = await store.read({ from: 1, through: 2, maxBytes: 10_000 });
-      await store.append({ vote: undefined, entries: [createEntry(2, 2, 100)] });
-      for (let index = 3; index < 40; index++) {
-        await store.append({ vote: undefined, entries: [createEntry(index, 2, 100)] });
-      }
+      await append(store, [createEntry(2, 2, 100)]);
+      for (let index = 3; index < 40; index++) await append(store, [createEntry(index, 2, 100)]);
       assertEntriesEqual(before, [createEntry(1, 1, 100), createEntry(2, 1, 100)]);
     },
   },
@@ -192,7 +175,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     name: "entries not covered by a snapshot are not discarded",
     check: async (store) => {
       const entries = Array.from({ length: 50 }, (_, i) => createEntry(i + 1, 1, 200));
-      await store.append({ vote: undefined, entries });
+      await append(store, entries);
       await store.discard(50);
       assertEqual(store.firstIndex, 1, "firstIndex");
       await assertLogContains(store, entries);
@@ -201,16 +184,20 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
   {
     name: "a closed store rejects calls, and close is idempotent",
     check: async (store) => {
-      const write = store.append({ vote: undefined, entries: [createEntry(1, 1, 3)] });
+      const write = append(store, [createEntry(1, 1, 3)]);
       const closed = store.close();
       await write;
       await closed;
       await store.close();
-      await assertRejects(store.append({ vote: undefined, entries: [createEntry(2, 1, 3)] }), "a write after close()", "CLOSED");
+      await assertRejects(append(store, [createEntry(2, 1, 3)]), "a write after close()", "CLOSED");
       await assertRejects(store.read({ from: 1, through: 1, maxBytes: 3 }), "a read after close()", "CLOSED");
     },
   },
 ];
+
+function append(store: LogStore, entries: readonly Entry[]): Promise<void> {
+  return store.append({ vote: undefined, entries });
+}
 
 /** Creates an entry whose bytes are unique within the suite. */
 function createEntry(index: number, term: number, payloadBytes: number): Entry {
@@ -241,15 +228,10 @@ function assertEntriesEqual(actual: readonly Entry[], expected: readonly Entry[]
   assertEqual(actual.length, expected.length, "number of entries");
   expected.forEach((expectedEntry, i) => {
     const actualEntry = actual[i]!;
-    const hasSameFields =
-      actualEntry.index === expectedEntry.index &&
-      actualEntry.term === expectedEntry.term &&
-      actualEntry.kind === expectedEntry.kind &&
-      actualEntry.clockMs === expectedEntry.clockMs;
-    const hasSameBytes =
-      actualEntry.record.byteLength === expectedEntry.record.byteLength &&
-      compareBytes(actualEntry.record, expectedEntry.record) === 0;
-    if (!hasSameFields || !hasSameBytes)
+    const hasSameFields = (["index", "term", "kind", "clockMs"] as const).every(
+      (name) => actualEntry[name] === expectedEntry[name],
+    );
+    if (!hasSameFields || !equalBytes(actualEntry.record, expectedEntry.record))
       throw new Error(`entry ${expectedEntry.index} of term ${expectedEntry.term} was read back with different contents`);
   });
 }
@@ -259,12 +241,10 @@ async function assertRejects(
   description: string,
   code: "INVALID_ARGUMENT" | "CLOSED" = "INVALID_ARGUMENT",
 ): Promise<void> {
-  let error: unknown;
-  try {
-    await promise;
-  } catch (caught) {
-    error = caught;
-  }
+  const error = await promise.then(
+    () => undefined,
+    (caught: unknown) => caught,
+  );
   if (!EngineError.is(error, code)) throw new Error(`${description} must be rejected with ${code}`, { cause: error });
 }
 

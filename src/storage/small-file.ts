@@ -7,7 +7,7 @@
  * The CRC covers the first 12 bytes of the header and the content.
  */
 import { zlibCrc32 } from "../host/node-builtins.ts";
-import type { FileSystem } from "../host/file-system.ts";
+import { withOpenFile, type FileSystem } from "../host/file-system.ts";
 import { corruptFileError, formatVersionError } from "./storage-errors.ts";
 
 /** The identity file is read before anything is modified, so this is also the version of the whole data directory. */
@@ -38,7 +38,7 @@ export function loadSmallFile(fileSystem: FileSystem, directory: string, kind: S
   const bytes = readUnverified(fileSystem, directory, kind);
   if (bytes === undefined) return undefined;
   const path = `${directory}/${kind.name}`;
-  const corruptError = (found: string): Error => corruptFileError({ path, offset: 0, expected: kind.description, found });
+  const corruptError = (found: string): Error => corruptFileError(path, 0, kind.description, found);
   if (bytes.byteLength < SMALL_FILE_HEADER_BYTES) throw corruptError(`${bytes.byteLength} bytes`);
   const view = new DataView(bytes.buffer);
   if (view.getUint32(0, true) !== kind.magic) throw corruptError("a wrong magic number");
@@ -58,26 +58,20 @@ export function copySmallFile(fileSystem: FileSystem, from: string, to: string, 
 function readUnverified(fileSystem: FileSystem, directory: string, { name, maxBytes }: SmallFile): Uint8Array | undefined {
   const path = `${directory}/${name}`;
   if (!fileSystem.exists(path)) return undefined;
-  const file = fileSystem.open(path, "read");
-  try {
+  return withOpenFile(fileSystem, path, "read", (file) => {
     const bytes = new Uint8Array(Math.min(file.size(), SMALL_FILE_HEADER_BYTES + maxBytes));
     file.read(bytes, 0);
     return bytes;
-  } finally {
-    file.close();
-  }
+  });
 }
 
 function replaceFile(fileSystem: FileSystem, directory: string, name: string, bytes: Uint8Array): void {
   const temporary = `${directory}/${name}.tmp`;
   fileSystem.remove(temporary);
-  const file = fileSystem.open(temporary, "create");
-  try {
+  withOpenFile(fileSystem, temporary, "create", (file) => {
     file.write(bytes, 0);
     file.dataSync();
-  } finally {
-    file.close();
-  }
+  });
   fileSystem.rename(temporary, `${directory}/${name}`);
   fileSystem.syncDirectory(directory);
 }

@@ -30,7 +30,6 @@ export class SnapshotStreamWriter {
     this.#meta = meta;
   }
 
-  /** Bytes written so far. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -53,11 +52,7 @@ export class SnapshotStreamWriter {
     source: { read(maxBytes: number): Uint8Array | undefined | Promise<Uint8Array | undefined> },
     pause: () => Promise<void>,
   ): Promise<void> {
-    for (
-      let slice = await source.read(SNAPSHOT_SLICE_BYTES);
-      slice !== undefined;
-      slice = await source.read(SNAPSHOT_SLICE_BYTES)
-    ) {
+    for (let slice; (slice = await source.read(SNAPSHOT_SLICE_BYTES)) !== undefined;) {
       await this.write(slice);
       // The slice may be empty or merely buffered, in which case only this pause yields to other
       // work.
@@ -105,8 +100,7 @@ export async function* readPages(store: Pick<StateStore, "file" | "header" | "re
     readRecords(records, {
       put: (keyOffset, keyBytes, _offset, end) => {
         const pageNumber = readNumberKey(records.subarray(keyOffset, keyOffset + keyBytes))!.high;
-        if (pageNumber !== pages++)
-          throw corruptFileError({ path: file, offset: 0, expected: `page ${pages - 1}`, found: `page ${pageNumber}` });
+        if (pageNumber !== pages++) throw corruptFileError(file, 0, `page ${pages - 1}`, `page ${pageNumber}`);
         bytes += end - keyOffset - keyBytes;
         pageViews.push(records.subarray(keyOffset + keyBytes, end));
       },
@@ -114,6 +108,5 @@ export async function* readPages(store: Pick<StateStore, "file" | "header" | "re
     });
     yield* pageViews;
   }
-  if (bytes !== header!.pageBytes)
-    throw corruptFileError({ path: file, offset: 0, expected: `${header!.pageBytes} bytes of pages`, found: `${bytes}` });
+  if (bytes !== header!.pageBytes) throw corruptFileError(file, 0, `${header!.pageBytes} bytes of pages`, `${bytes}`);
 }

@@ -23,6 +23,8 @@ import { checkLockHost, isOnNetworkFileSystem, recordLockHost } from "./lock-hos
 import { randomId, type Random } from "../host/random.ts";
 import { DIRECTORY_LOCK_CANDIDATE_WAIT_MS, DIRECTORY_LOCK_CANDIDATE_POLL_MS } from "./limits.ts";
 import { openSocketAddress } from "../host/node-socket-directory.ts";
+import { parsedFields } from "../core/ascii-json.ts";
+import { bestEffort } from "../host/best-effort.ts";
 
 /** Timeout for a lock holder to send its PID. One that does not respond is still alive and counts as the holder. */
 const DIRECTORY_LOCK_PROBE_TIMEOUT_MS = 1000;
@@ -111,8 +113,7 @@ function createLockServer(state: () => "holder" | "candidate"): Server {
     socket.on("error", () => socket.destroy());
     socket.end(`${JSON.stringify({ pid: process.pid, state: state() })}\n`);
   });
-  server.unref();
-  return server;
+  return server.unref();
 }
 
 function listen(server: Server, path: string): Promise<void> {
@@ -163,13 +164,8 @@ function probe(path: string): Promise<Holder> {
 }
 
 function parseProbeResponse(text: string): Holder {
-  try {
-    const response = JSON.parse(text) as { pid?: unknown; state?: unknown };
-    const pid = typeof response.pid === "number" ? response.pid : undefined;
-    return { state: response.state === "candidate" ? "candidate" : "holder", pid };
-  } catch {
-    return { state: "holder", pid: undefined };
-  }
+  const { pid, state } = parsedFields(bestEffort((): unknown => JSON.parse(text)));
+  return { state: state === "candidate" ? "candidate" : "holder", pid: typeof pid === "number" ? pid : undefined };
 }
 
 const hostFileOf = (socket: string): string => socket.replace(/sock$/, "host");
@@ -182,11 +178,8 @@ function removeDeadSocket(directory: string, path: string): void {
 }
 
 export function removeLockFile(path: string): void {
-  try {
-    unlinkSync(path);
-  } catch {
-    // The file is already gone, or the next candidate will find it dead and remove it.
-  }
+  // Otherwise the file is already gone, or the next candidate will find it dead and remove it.
+  bestEffort(() => unlinkSync(path));
 }
 
 export function inUseError(directory: string, pid: number | undefined): EngineError<"IN_USE"> {

@@ -1,5 +1,5 @@
 /** Maps file errors and corruption to the errors that callers see. */
-import { EngineError } from "../errors.ts";
+import { EngineError, incompatibleError } from "../errors.ts";
 import { FEATURE_LEVEL } from "../core/feature-levels.ts";
 import { FileError } from "../host/file-system.ts";
 import { VERSION } from "../version.ts";
@@ -9,15 +9,12 @@ import { VERSION } from "../version.ts";
  * otherwise. The failed write may still have reached the disk, so `mayHaveApplied` is true.
  */
 export function diskError(error: FileError, usedBytes: number): EngineError {
-  if (error.errno === "ENOSPC" || error.errno === "EDQUOT") {
-    return new EngineError(
-      "NO_SPACE",
-      `no space left on device: ${error.operation} ${error.path}`,
-      { resource: "disk", used: usedBytes, max: usedBytes },
-      { mayHaveApplied: true, cause: error },
-    );
-  }
   const { operation, path, errno } = error;
+  const options = { mayHaveApplied: true, cause: error };
+  if (isNoSpace(error)) {
+    const details = { resource: "disk", used: usedBytes, max: usedBytes } as const;
+    return new EngineError("NO_SPACE", `no space left on device: ${operation} ${path}`, details, options);
+  }
   const hint =
     errno === "ENOENT"
       ? " (the file is missing; was the data directory deleted while the node was running?)"
@@ -28,12 +25,22 @@ export function diskError(error: FileError, usedBytes: number): EngineError {
     "DISK_FAILED",
     `disk failure: ${operation} ${path}: ${errno}${hint}`,
     { operation, path, errno },
-    { mayHaveApplied: true, cause: error },
+    options,
   );
 }
 
 export function isNoSpace(error: unknown): error is FileError {
   return FileError.is(error) && (error.errno === "ENOSPC" || error.errno === "EDQUOT");
+}
+
+/** Returns undefined if `operation` throws a FileError. */
+export function ignoreFileError<T>(operation: () => T): T | undefined {
+  try {
+    return operation();
+  } catch (error) {
+    if (!FileError.is(error)) throw error;
+    return undefined;
+  }
 }
 
 /** A torn write that recovery dropped from the end of a file. It was never acknowledged. */
@@ -44,17 +51,24 @@ export interface DiscardedTail {
   readonly bytes: number;
 }
 
-export function corruptFileError(details: {
-  path: string;
-  offset: number;
-  expected: string;
-  found: string;
-}): EngineError<"CORRUPT"> {
-  return new EngineError(
-    "CORRUPT",
-    `${details.path} is corrupt at byte ${details.offset}: expected ${details.expected}, found ${details.found}`,
-    details,
+export function corruptFileError(path: string, offset: number, expected: string, found: string): EngineError<"CORRUPT"> {
+  return corruptDataError(
+    `${path} is corrupt at byte ${offset}: expected ${expected}, found ${found}`,
+    path,
+    expected,
+    found,
+    offset,
   );
+}
+
+export function corruptDataError(
+  message: string,
+  path: string,
+  expected: string,
+  found: string,
+  offset = 0,
+): EngineError<"CORRUPT"> {
+  return new EngineError("CORRUPT", message, { path, offset, expected, found });
 }
 
 /**
@@ -66,11 +80,7 @@ export function newerFeatureLevelError(
   { found, writtenBy = "a later version" }: { readonly found: number; readonly writtenBy?: string | undefined },
 ): EngineError<"INCOMPATIBLE"> {
   const message = `${data} requires feature level ${found}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. It was written by ${writtenBy}; use that version or later`;
-  return new EngineError("INCOMPATIBLE", message, {
-    resource: "feature level",
-    found: String(found),
-    supported: String(FEATURE_LEVEL),
-  });
+  return incompatibleError(message, "feature level", String(found), String(FEATURE_LEVEL));
 }
 
 /** Returns the error for data in another format than this version's. The caller must not have modified the data. */
@@ -83,9 +93,5 @@ export function formatVersionError(
       ? "A later version wrote it; use that version or later"
       : "An earlier development build wrote it, and there is no migration. Start with an empty data directory and backup location; to keep the keys, run `d-engine export` with that build and `d-engine import` with this one";
   const message = `${path} has format version ${format.found}, but d-engine ${VERSION} reads only version ${format.supported}. ${advice}`;
-  return new EngineError("INCOMPATIBLE", message, {
-    resource: `format of ${path}`,
-    found: String(format.found),
-    supported: String(format.supported),
-  });
+  return incompatibleError(message, `format of ${path}`, String(format.found), String(format.supported));
 }

@@ -15,7 +15,6 @@ export interface TransportLimits {
    * overtake these bytes.
    */
   readonly maxSocketBytes: number;
-  /** Maximum frame size during the handshake. */
   readonly maxHandshakeFrameBytes: number;
   /** Timeout from the start of a connection to the end of its handshake. */
   readonly handshakeTimeoutMs: number;

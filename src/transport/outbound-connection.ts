@@ -79,13 +79,11 @@ export class OutboundConnection {
   #backoffMs = 0;
   /** Index of the next dial among all targets. */
   #attempts = 0;
-  /** The target of the last dial. */
   #target: DialTarget | undefined;
   #socket: Socket | undefined;
   #cancelScouts: (() => void) | undefined;
   /** The targets at which another process has responded since the peer was last heard from. No scout goes there. */
   #deadEnds: readonly DialTarget[] = [];
-  /** The target of the last established connection. */
   #connectedTarget: DialTarget | undefined;
   /**
    * Whether the last dial went to an address known only from the peer's inbound dial. Another

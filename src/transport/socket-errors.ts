@@ -1,7 +1,6 @@
 /** Human-readable explanations of why a peer connection failed or broke. */
 import { RUNTIME } from "../host/node-runtime.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { Hello } from "./transport.ts";
 
 /** Reported when the peer gives no reason. */
 export const CLOSED_BY_PEER = "the peer closed the connection";
@@ -79,6 +78,6 @@ export function isHandshakeRejection(problem: string): boolean {
   return TLS_REJECTION.test(problem) || problem.includes("ERR_SSL_") || problem.includes(CERTIFICATE_REJECTED);
 }
 
-export function wrongMemberRejection({ memberId, name }: Hello, dialed: MemberId): string {
-  return `${OTHER_PROCESS_REJECTIONS.member}${memberId} (${name}) at the address of member ${dialed}`;
+export function wrongMemberRejection(found: { readonly memberId: MemberId; readonly name: string }, dialed: MemberId): string {
+  return `${OTHER_PROCESS_REJECTIONS.member}${found.memberId} (${found.name}) at the address of member ${dialed}`;
 }

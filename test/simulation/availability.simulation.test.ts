@@ -40,11 +40,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "zones are balanced with a full disk",
     "a learner in another zone",
     /was promoted/,
-    [
-      "node/membership/failure-domains.ts",
-      "learners.includes(id) && isPromotable(raft, id, this.#dependencies.liveness, now)",
-      "learners.includes(id)",
-    ],
+    ["node/membership/failure-domains.ts", ".filter((id) => isPromotable(raft, id, this.#dependencies.liveness, now));", ";"],
   ],
   ["newcomers vote at once", "newcomers of a bad version", /no progress/, [PROBATION, "newcomers === 0 ||", "true ||"]],
   ["a second replica waits for its probation", "either of two replicas", /no progress/, [PROBATION, " || isPair", ""]],

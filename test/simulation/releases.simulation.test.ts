@@ -31,6 +31,6 @@ testMutants("test/simulation/release-scenarios.ts", [
     "learners are promoted during an overlap",
     "overlapping releases keep",
     /keep changing/,
-    ["node/membership/member-changes.ts", "this.#needsPair(raft, now)", "false"],
+    ["node/membership/member-changes.ts", "this.#dependencies.needsPair(raft, now)", "false"],
   ],
 ]);

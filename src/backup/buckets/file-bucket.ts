@@ -26,7 +26,7 @@ export class FileBucket implements Bucket {
       await makeDirectory(dirname(path));
       const temporary = `${path}.${randomUUID()}${TEMPORARY_SUFFIX}`;
       try {
-        await writeDurably(temporary, bytes);
+        await openAndSync(temporary, "wx", bytes);
         const isCreated = await publish(temporary, path);
         await syncDirectory(dirname(path));
         return isCreated;
@@ -99,16 +99,6 @@ function unlessMissing<T>(operation: Promise<T>): Promise<T | undefined> {
   });
 }
 
-async function writeDurably(path: string, bytes: Uint8Array): Promise<void> {
-  const file = await open(path, "wx", 0o600);
-  try {
-    await file.writeFile(bytes);
-    await syncFile(file);
-  } finally {
-    await file.close();
-  }
-}
-
 /** Unlike a rename, a hard link fails if the name is taken. A file system without links ignores the condition. */
 async function publish(temporary: string, path: string): Promise<boolean> {
   try {
@@ -137,11 +127,16 @@ async function makeDirectory(path: string): Promise<void> {
 
 async function syncDirectory(path: string): Promise<void> {
   // Windows cannot open a directory.
-  if (process.platform === "win32") return;
-  const directory = await open(path, "r");
+  if (process.platform !== "win32") await openAndSync(path, "r");
+}
+
+/** Opens a file or a directory, writes any bytes, and syncs it. */
+async function openAndSync(path: string, flags: "wx" | "r", bytes?: Uint8Array): Promise<void> {
+  const file = await open(path, flags, 0o600);
   try {
-    await syncFile(directory);
+    if (bytes !== undefined) await file.writeFile(bytes);
+    await syncFile(file);
   } finally {
-    await directory.close();
+    await file.close();
   }
 }

@@ -342,14 +342,8 @@ export class S3Bucket implements Bucket {
     const message = this.#describe(request, reason);
     if (isDenial(response)) {
       const access = request.method === "PUT" || request.method === "DELETE" ? "write" : "read";
-      return new EngineError(
-        "PERMISSION_DENIED",
-        `${message}; check the credentials and their permissions${DENIAL_ADVICE[request.method] ?? ""}`,
-        {
-          access,
-          target: this.url,
-        },
-      );
+      const advice = `check the credentials and their permissions${DENIAL_ADVICE[request.method] ?? ""}`;
+      return new EngineError("PERMISSION_DENIED", `${message}; ${advice}`, { access, target: this.url });
     }
     if (status === 404)
       return new EngineError("NOT_FOUND", `${message}; create the bucket first`, { resource: "backup", id: this.url });

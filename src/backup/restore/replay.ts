@@ -7,7 +7,6 @@ import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
-import { createTable } from "../../core/kv/table/packed-table.ts";
 import { decodeEntry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
@@ -17,6 +16,7 @@ import { fingerprintOf, hasSameData, type Upload } from "../timeline.ts";
 import type { BackupReader, DownloadedPart } from "./backup-reader.ts";
 import type { RestorePlan } from "./restore-plan.ts";
 import type { BackupTarget } from "../../client/backup-access.ts";
+import { createSeededTable } from "../../core/kv/table/packed-table.ts";
 
 export interface ReplayedState {
   readonly kv: KvMachine;
@@ -64,10 +64,9 @@ export class Replay {
   #nextIndex = 0;
 
   constructor(reader: BackupReader, target: BackupTarget) {
-    const { random } = reader.options;
     this.#reader = reader;
     this.#target = target;
-    this.#restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } }) });
+    this.#restorer = new SnapshotRestorer({ table: createSeededTable(reader.options.random) });
   }
 
   async add(part: DownloadedPart): Promise<void> {

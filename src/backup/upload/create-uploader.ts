@@ -23,14 +23,6 @@ export function createUploader(
 ): Uploader {
   const bucket = openBucket(address, loadCredentials, clock);
   const partBytes = Math.min(BACKUP_PART_BYTES, usableMemory() / BACKUP_PART_MEMORY_DIVISOR);
-  return new Uploader({
-    calls,
-    partBytes,
-    bucket,
-    codec: new ObjectCodec(encryptionKey),
-    policy,
-    clock,
-    random: createNodeRandom(),
-    log,
-  });
+  const codec = new ObjectCodec(encryptionKey);
+  return new Uploader({ calls, partBytes, bucket, codec, policy, clock, random: createNodeRandom(), log });
 }

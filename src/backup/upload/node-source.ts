@@ -62,17 +62,9 @@ export class NodeSource {
     const catchUpAt = this.#clock.now() + BACKUP_CATCH_UP_AFTER_MS;
     for (let next = first; next <= through;) {
       const maxBytes = this.#clock.now() < catchUpAt ? BACKUP_READ_BYTES : BACKUP_CATCH_UP_READ_BYTES;
-      const from = next;
-      const request = this.#calls.request<"backupEntries">(timeoutMs, (call) => ({
-        kind: "backupEntries",
-        call,
-        from,
-        through,
-        maxBytes,
-        timeoutMs,
-      }));
-      const { bytes, count } = await request.reply;
-      if (count === 0) throw new LogGap(`the log no longer has entry ${from}`);
+      const request = { kind: "backupEntries", from: next, through, maxBytes, timeoutMs } as const;
+      const { bytes, count } = await this.#calls.request<"backupEntries">(timeoutMs, (call) => ({ ...request, call })).reply;
+      if (count === 0) throw new LogGap(`the log no longer has entry ${next}`);
       next += count;
       assert(next <= through + 1, "the node returns only the requested entries");
       yield bytes;

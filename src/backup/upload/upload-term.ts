@@ -21,7 +21,6 @@ import type { Random } from "../../host/random.ts";
 import type { BackupCursor, BackupPosition, BackupReport } from "../../protocol/backup-messages.ts";
 import { VERSION } from "../../version.ts";
 import type { Bucket } from "../buckets/bucket.ts";
-import { createHedgedBucket } from "../buckets/hedged-bucket.ts";
 import { BACKUP_HEDGE_MS, BACKUP_PART_BYTES, BACKUP_RETRY_MS_MIN } from "../limits.ts";
 import { NO_KEY_ID, type ObjectCodec, type ObjectMetadata } from "../object-codec.ts";
 import type { BackupPolicy } from "../options.ts";
@@ -38,6 +37,7 @@ import {
 import { Wakeup } from "../../host/wakeup.ts";
 import { ChainChecker, type ChainObject } from "./chain-checker.ts";
 import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
+import { createHedgedBucket } from "../hedge.ts";
 
 /** The longest delay between attempts. It is short, because it adds to the exposure after an outage. */
 const BACKUP_RETRY_MS_MAX = 10_000;
@@ -242,25 +242,19 @@ export class UploadTerm {
     const dueAt = clock.now() + policy.intervalMs;
     const position = await this.#currentPosition();
     if (position.index <= cursor.index) return policy.intervalMs;
-    const { index: last, revision, sequence, timeMs, featureLevel } = position;
+    const { timeMs, featureLevel } = position;
+    const next = cursorAt(position);
+    const { index: last, fingerprint, revision, sequence } = next;
     try {
       if (await this.#canDefer(cursor, position)) return policy.intervalMs;
-      const header = {
-        kind: "log",
-        first: cursor.index + 1,
-        last,
-        fingerprint: fingerprintOf(position.clockMs),
-        revision,
-        sequence,
-        timeMs,
-      } as const;
+      const header = { kind: "log", first: cursor.index + 1, last, fingerprint, revision, sequence, timeMs } as const;
       const metadata = (): ObjectMetadata => ({ featureLevel, writtenBy: VERSION, follows: cursor.fingerprint });
       this.#onIncrement(await this.#upload(this.#increments, header, source.entries(header.first, last), metadata));
     } catch (error) {
       if (!(error instanceof LogGap)) throw error;
       this.#log("warn", "backup has fallen behind the log; a new base will follow the gap", { reason: error.message });
     }
-    this.#moveCursor(cursorAt(position));
+    this.#moveCursor(next);
     return Math.max(0, dueAt - clock.now());
   }
 

@@ -9,7 +9,7 @@ import { entryPayload, type Entry } from "../../core/raft/entry.ts";
 import { decodeTimeMark } from "../../core/raft/lease-clock.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
-import { EngineError } from "../../errors.ts";
+import { incompatibleError } from "../../errors.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { CheckpointLag } from "../persistence/checkpoint-lag.ts";
@@ -65,11 +65,8 @@ export function readCommands(entry: Entry): EntryCommands {
   const header = readBatchHeader(payload);
   if (header === undefined) {
     // Skipping the entry would make this member diverge from those that understand it.
-    throw new EngineError("INCOMPATIBLE", `entry ${entry.index} has an unsupported batch version: upgrade this member`, {
-      resource: "batch version",
-      found: String(payload[0]),
-      supported: String(BATCH_VERSION),
-    });
+    const message = `entry ${entry.index} has an unsupported batch version: upgrade this member`;
+    throw incompatibleError(message, "batch version", String(payload[0]), String(BATCH_VERSION));
   }
   return {
     header,
@@ -87,7 +84,6 @@ export class Applier implements PolledComponent {
   readonly #state: ReplicatedState;
   /** Number of times a snapshot has replaced the state, used to discard entries read for an earlier state. */
   #stateGeneration = 0;
-  /** The entry being applied. */
   #current: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined } | undefined;
   /** The state's `supersededBytes` before that entry. */
   #supersededBefore = 0;

@@ -60,7 +60,6 @@ export class ForwardedWrites {
    * it was applied, and must not be accepted again.
    */
   readonly #streams = new Map<MemberId, InboundStream[]>();
-  /** Batches waiting to be proposed. */
   waiting: TwoPriorityQueue<ForwardedBatch> = new TwoPriorityQueue();
   /** Their total size, by member. */
   readonly #waitingBytes = new Map<MemberId, number>();
@@ -159,10 +158,7 @@ export class ForwardedWrites {
 
   #getStream(from: MemberId, { term, isUrgent }: Pick<ForwardFrame, "term" | "isUrgent">, bootId: number): InboundStream {
     let streams = this.#streams.get(from);
-    if (streams === undefined) {
-      streams = [];
-      this.#streams.set(from, streams);
-    }
+    if (streams === undefined) this.#streams.set(from, (streams = []));
     let stream = streams.find((candidate) => candidate.bootId === bootId && candidate.isUrgent === isUrgent);
     if (stream === undefined) {
       stream = { term, bootId, isUrgent, nextOrdinal: 1, acked: 1, ackedAt: 0 };

@@ -23,7 +23,6 @@ export const NODE_SESSION_WINDOW = 16_384;
 export const NODE_SESSION_TTL_MS = 120_000;
 /** Retry delay after a failure to open a session. Writes go unnumbered in the meantime. */
 const NODE_SESSION_RETRY_MS = 1_000;
-/** Timeout of the internal write that opens a node's session. */
 const NODE_SESSION_OPEN_TIMEOUT_MS = 10_000;
 const SESSION_EXPIRED_CODE: number = REJECTION_CODES.indexOf("sessionNotFound") + 1;
 
@@ -134,11 +133,9 @@ export class NodeSession {
     this.#isOpening = false;
     const reader = new ResultReader(results);
     const session = reader.next() ? reader.session : undefined;
-    if (session === undefined) this.#retryAt = this.#options.now() + NODE_SESSION_RETRY_MS;
-    else {
-      this.#session = session;
-      this.#validUntil = sentAt + NODE_SESSION_TTL_MS / 2;
-    }
+    if (session === undefined) return this.#onFailed();
+    this.#session = session;
+    this.#validUntil = sentAt + NODE_SESSION_TTL_MS / 2;
   }
 
   #onFailed(): void {

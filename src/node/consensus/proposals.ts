@@ -23,10 +23,10 @@ import { assert } from "../../core/assert.ts";
 import { BATCH_PREFIX_BYTES, writeBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
-import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
+import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { NodeSession, SequenceRange } from "./node-session.ts";
 import type { Quota } from "../persistence/quota.ts";
 import { decodeForwardAck, encodeForward, encodeForwardAck, FRAME_FORWARD_PROBE } from "../frames/peer-frames.ts";
@@ -94,7 +94,6 @@ export interface ProposalsOptions {
   isCheckpointLagging?(): boolean;
   /** Returns whether the calling thread has too many unread results. Default: always false. */
   isCallerBehind?(call: CallId): boolean;
-  /** Returns whether this node knows a leader. */
   hasLeader(): boolean;
   /** Called when a batch is proposed at `index`, or with 0 when it is forwarded. */
   onSubmitted?(call: CallId, index: number): void;
@@ -108,7 +107,6 @@ export interface ProposalsOptions {
  */
 interface Lane {
   readonly isUrgent: boolean;
-  /** The ordinal of the next batch. */
   nextOrdinal: number;
   /** Batches not yet acknowledged by the leader, in ordinal order. */
   sent: { readonly sequence: number; readonly ordinal: number }[];
@@ -174,7 +172,6 @@ export class Proposals implements PolledComponent, PendingCalls {
     return this.#batches.size === 0 && this.#waiting.length === 0 && !this.#hasUnacked() && this.#forwarded.isIdle();
   }
 
-  /** Returns whether any forwarded batch is still unacknowledged. */
   #hasUnacked(): boolean {
     return this.#lanes[0].sent.length > 0 || this.#lanes[1].sent.length > 0;
   }
@@ -196,15 +193,8 @@ export class Proposals implements PolledComponent, PendingCalls {
       call.isAuthChange === true ? 2 * PROPOSAL_RESERVED_BYTES : call.isUrgent === true ? PROPOSAL_RESERVED_BYTES : 0;
     // Internal writes are exempt, because they are small and few.
     if (call.call >= 0 && this.#pendingBytes + call.record.byteLength > maxPendingBytes + reservedBytes) {
-      this.#options.fail(
-        call.call,
-        new EngineError("OVERLOADED", `pending writes exceed ${maxPendingBytes} bytes`, {
-          limit: "pendingBytes",
-          max: maxPendingBytes,
-          retryAfterMs: RETRY_AFTER_QUEUE_MS,
-        }),
-      );
-      return;
+      const message = `pending writes exceed ${maxPendingBytes} bytes`;
+      return this.#options.fail(call.call, overLimitError(message, "pendingBytes", maxPendingBytes, RETRY_AFTER_QUEUE_MS));
     }
     if (call.call >= 0 && call.inSessions !== true) this.#needsSession = true;
     const sequence = this.#nextSequence++;
@@ -327,15 +317,8 @@ export class Proposals implements PolledComponent, PendingCalls {
         retries.push(sequence);
         continue;
       }
-      this.#fail(
-        sequence,
-        new EngineError(
-          "UNAVAILABLE",
-          "this node installed a snapshot while the write was in flight",
-          { reason: "noLeader" },
-          { mayHaveApplied: true },
-        ),
-      );
+      const message = "this node installed a snapshot while the write was in flight";
+      this.#fail(sequence, new EngineError("UNAVAILABLE", message, { reason: "noLeader" }, { mayHaveApplied: true }));
     }
     this.#waiting.requeue(retries);
   }
@@ -506,35 +489,23 @@ export class Proposals implements PolledComponent, PendingCalls {
     if (ack.attempt === lane.attempt && this.#forwardTo !== undefined) this.#resend(lane, this.#forwardTo);
   }
 
-  /** Handles a peer's probe for the batches that it has forwarded. */
   onForwardProbe(from: MemberId, frame: Uint8Array, raft: Raft): void {
     this.#forwarded.onProbe(from, frame, raft);
   }
 
-  /** Handles a batch forwarded by another member. */
   onForward(from: MemberId, frame: Uint8Array, raft: Raft): void {
     this.#forwarded.receive(from, frame, raft);
   }
 
   expire(now: number): number {
-    let nextDeadline = Number.POSITIVE_INFINITY;
-    for (const [sequence, batch] of this.#batches) {
-      if (batch.deadline <= now) {
-        const wasProposed = batch.term !== 0 || batch.mayHaveApplied;
-        const waitedFor = wasProposed ? "quorum" : this.#options.hasLeader() ? "queue" : "leader";
-        this.#fail(
-          sequence,
-          new EngineError(
-            "TIMEOUT",
-            wasProposed
-              ? `no response from a quorum within ${batch.timeoutMs} ms: the write may have been applied; read before retrying`
-              : `no leader accepted the write within ${batch.timeoutMs} ms: nothing was changed`,
-            { timeoutMs: batch.timeoutMs, waitedFor },
-            { mayHaveApplied: wasProposed },
-          ),
-        );
-      } else if (batch.deadline < nextDeadline) nextDeadline = batch.deadline;
-    }
+    const nextDeadline = expireDue(this.#batches, now, (sequence, { term, mayHaveApplied, timeoutMs }) => {
+      const wasProposed = term !== 0 || mayHaveApplied;
+      const waitedFor = wasProposed ? "quorum" : this.#options.hasLeader() ? "queue" : "leader";
+      const message = wasProposed
+        ? `no response from a quorum within ${timeoutMs} ms: the write may have been applied; read before retrying`
+        : `no leader accepted the write within ${timeoutMs} ms: nothing was changed`;
+      this.#fail(sequence, new EngineError("TIMEOUT", message, { timeoutMs, waitedFor }, { mayHaveApplied: wasProposed }));
+    });
     // Without a leader this queue is never drained, so abandoned batches would accumulate.
     if (this.#waiting.length > 2 * this.#batches.size + 1_000) this.#waiting.filter((sequence) => this.#batches.has(sequence));
     return nextDeadline;

@@ -59,7 +59,6 @@ export class RaftOutput implements PolledComponent {
   readonly #snapshots: RaftSnapshots;
   readonly #monitor: Monitor;
   #persistedWrites: PersistedWrite[] = [];
-  #writesInFlight = 0;
   /** Oldest first. Storage limits their number. */
   readonly #pendingWrites: PendingWrite[] = [];
   /** The number of pending writes whose `peerMs` is known. They are the oldest. */
@@ -150,7 +149,7 @@ export class RaftOutput implements PolledComponent {
     const { state, storage } = this.#context;
     // Do not block on this sync while earlier entries are being written or applied. Their callers would have to wait for it, and
     // shared-memory reads are impossible until the node has applied everything committed.
-    if (this.#writesInFlight > 0 || this.#persistedWrites.length > 0 || state.appliedIndex < raft.commitIndex) return false;
+    if (this.#pendingWrites.length > 0 || this.#persistedWrites.length > 0 || state.appliedIndex < raft.commitIndex) return false;
     assert(this.#heldMessages.length === 0, "messages are held only behind a write in flight");
     if ((state.nextExpiry?.() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;
     if (storage.appendInline?.(entries) !== true) return false;
@@ -164,7 +163,7 @@ export class RaftOutput implements PolledComponent {
   #persist(ready: Ready, now: number): void {
     const { vote, entries, messagesAfterPersist } = ready;
     if (vote === undefined && entries.length === 0) {
-      if (this.#writesInFlight === 0) for (const message of messagesAfterPersist) this.#send(message);
+      if (this.#pendingWrites.length === 0) for (const message of messagesAfterPersist) this.#send(message);
       else this.#heldMessages.push(...messagesAfterPersist);
       return;
     }
@@ -174,9 +173,7 @@ export class RaftOutput implements PolledComponent {
     this.#heldMessages = [];
     const entry = entries.at(-1);
     const last = entry === undefined ? undefined : { index: entry.index, term: entry.term };
-    this.#writesInFlight++;
     this.#pendingWrites.push({ startedAt: now, lastIndex: last?.index ?? 0, peerMs: Number.POSITIVE_INFINITY });
-    assert(this.#pendingWrites.length === this.#writesInFlight, "each write in flight has a start time");
     const write = this.#monitor.timeline.onWriteStarted(entries[0]?.index ?? 0, last?.index ?? 0, now);
     this.#context.storage.append({ vote, entries }).then(
       () => {
@@ -195,13 +192,12 @@ export class RaftOutput implements PolledComponent {
    * two.
    */
   #onPersisted(persisted: PersistedWrite, messages: readonly Message[]): void {
-    this.#writesInFlight--;
     this.#pendingWrites.shift();
     if (this.#overtakenWrites > 0) this.#overtakenWrites--;
     this.#persistedWrites.push(persisted);
     try {
       for (const message of messages) this.#send(message);
-      if (this.#writesInFlight === 0) for (const message of this.#heldMessages.splice(0)) this.#send(message);
+      if (this.#pendingWrites.length === 0) for (const message of this.#heldMessages.splice(0)) this.#send(message);
     } catch (error) {
       return this.#context.fail(asEngineError(error));
     }
@@ -214,8 +210,13 @@ export class RaftOutput implements PolledComponent {
     const { syncMs } = this.#context.storage;
     if (syncMs < SLOW_SYNC_WARNING_MS || syncMs === this.#lastWarnedSyncMs) return;
     this.#lastWarnedSyncMs = syncMs;
-    const fields = { syncMs: Math.round(syncMs) };
-    this.#context.log("warn", "slow log sync", fields);
+    this.#context.post({
+      kind: "log",
+      level: "warn",
+      message: "slow log sync",
+      fields: { syncMs: Math.round(syncMs) },
+      isRoutine: true,
+    });
     this.#context.wake();
   }
 

@@ -23,7 +23,6 @@ export interface PendingRead extends ReadCall {
 
 export interface ReadsOptions {
   readonly retryMs: number;
-  /** Returns the applied index and revision. */
   applied(): { readonly index: number; readonly revision: number };
   fail(call: CallId, error: EngineError): void;
   /** Returns whether the state is holding back all but eventual reads (ReplicatedState.holdsCalls). */
@@ -50,7 +49,6 @@ interface Freshness {
 export const NOT_CAUGHT_UP =
   "This member has not caught up since it started. To read its local state anyway, set maxStalenessMs: Infinity";
 
-/** Request ID of the startup read index. */
 const STARTUP_REQUEST_ID = 1;
 
 export class Reads implements PolledComponent, PendingCalls {
@@ -202,7 +200,6 @@ export class Reads implements PolledComponent, PendingCalls {
     else this.#awaitingApply.push({ read, index });
   }
 
-  /** Called when the state has changed. */
   onApplied(): void {
     if (this.#awaitingApply.length === 0) return;
     const applied = this.#options.applied();

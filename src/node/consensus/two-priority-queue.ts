@@ -5,7 +5,6 @@ export class TwoPriorityQueue<T> {
   #elements: (T | undefined)[] = [];
   /** Index of the first element. */
   #head = 0;
-  /** The number of urgent elements. */
   #urgentCount = 0;
 
   get length(): number {
@@ -48,7 +47,6 @@ export class TwoPriorityQueue<T> {
     }
   }
 
-  /** Keeps only the elements for which `predicate` returns true. */
   filter(predicate: (element: T) => boolean): void {
     const urgent = this.#elements.slice(this.#head, this.#head + this.#urgentCount).filter((element) => predicate(element!));
     const others = this.#elements.slice(this.#head + this.#urgentCount).filter((element) => predicate(element!));

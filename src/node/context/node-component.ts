@@ -54,3 +54,17 @@ export interface PendingCalls {
    */
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void;
 }
+
+/** Calls `onExpired` with each entry that is due. Returns the earliest deadline of the others. */
+export function expireDue<Key, Pending extends { readonly deadline: number }>(
+  entries: ReadonlyMap<Key, Pending>,
+  now: number,
+  onExpired: (key: Key, pending: Pending) => void,
+): number {
+  let nextDeadline = Number.POSITIVE_INFINITY;
+  for (const [key, pending] of entries) {
+    if (pending.deadline <= now) onExpired(key, pending);
+    else nextDeadline = Math.min(nextDeadline, pending.deadline);
+  }
+  return nextDeadline;
+}

@@ -2,7 +2,6 @@
 import type { Clock } from "../../host/clock.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 
-/** Interval between progress messages while a node opens. A faster open logs nothing. */
 const OPEN_PROGRESS_INTERVAL_MS = 1_000;
 
 /** "replaying" reads and verifies the files, and "loading" builds the data from them. */

@@ -17,16 +17,13 @@ export interface RetentionPolicy {
   readonly quotaBytes?: number | undefined;
 }
 
-/** Returns the retention policy from a node's options. */
 export function toRetentionPolicy(options: NodeOptions): RetentionPolicy {
-  const { historyMs, minHistoryRevisions, maxHistoryRevisions, maxHistoryBytes } = options;
-  const quotaBytes = Math.min(options.maxDataBytes, DATA_BYTES_MAX);
   return {
-    ageMs: historyMs,
-    minRevisions: minHistoryRevisions,
-    maxRevisions: maxHistoryRevisions,
-    maxBytes: maxHistoryBytes,
-    quotaBytes,
+    ageMs: options.historyMs,
+    minRevisions: options.minHistoryRevisions,
+    maxRevisions: options.maxHistoryRevisions,
+    maxBytes: options.maxHistoryBytes,
+    quotaBytes: Math.min(options.maxDataBytes, DATA_BYTES_MAX),
   };
 }
 

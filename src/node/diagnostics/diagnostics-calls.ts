@@ -1,12 +1,12 @@
 /** Serves "diagnostics" calls by asking every peer for its report. Nothing goes through the log, so no quorum is needed. */
 import type { MemberId } from "../../core/raft/configuration.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { EncodedMemberDiagnostics } from "../../protocol/diagnostics-messages.ts";
 import type { CallId, NodeInspection, NodeStatus } from "../../protocol/messages.ts";
 import { collectAlarms, collectWarnings } from "../../protocol/status-warnings.ts";
 import { VERSION } from "../../version.ts";
-import type { PendingCalls } from "../context/node-component.ts";
+import { expireDue, type PendingCalls } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { diagnosticsRequestFrame, diagnosticsResponseFrame, type OwnReport } from "../frames/diagnostics-frames.ts";
 import type { Monitor } from "./monitor.ts";
@@ -49,8 +49,8 @@ export class DiagnosticsCalls implements PendingCalls {
   add({ call, sinceMs, timeoutMs }: Call<"diagnostics">, now: number): number {
     const { environment, identity, bootId, raft, post, send } = this.#context;
     if (this.#collections.size >= DIAGNOSTICS_PENDING_MAX) {
-      const details = { limit: "diagnostics", max: DIAGNOSTICS_PENDING_MAX, retryAfterMs: DIAGNOSTICS_WAIT_MS };
-      const error = new EngineError("OVERLOADED", `${DIAGNOSTICS_PENDING_MAX} other calls are collecting diagnostics`, details);
+      const message = `${DIAGNOSTICS_PENDING_MAX} other calls are collecting diagnostics`;
+      const error = overLimitError(message, "diagnostics", DIAGNOSTICS_PENDING_MAX, DIAGNOSTICS_WAIT_MS);
       post({ kind: "failed", call, error: toWire(error) });
       return Number.POSITIVE_INFINITY;
     }
@@ -96,12 +96,8 @@ export class DiagnosticsCalls implements PendingCalls {
     const request = diagnosticsRequestFrame.decode(frame);
     const status = this.#sources.status();
     if (request === undefined || !status.members.members.some(({ id }) => id === from)) return;
-    const response = {
-      bootId: request.bootId,
-      request: request.request,
-      role: status.role,
-      report: this.#createReport(request.sinceMs),
-    };
+    const { sinceMs, ...call } = request;
+    const response = { ...call, role: status.role, report: this.#createReport(sinceMs) };
     this.#context.send(from, "bulk", diagnosticsResponseFrame.encode(response));
   }
 
@@ -128,12 +124,7 @@ export class DiagnosticsCalls implements PendingCalls {
   }
 
   expire(now: number): number {
-    let nextDeadline = Number.POSITIVE_INFINITY;
-    for (const [call, collection] of this.#collections) {
-      if (collection.deadline <= now) this.#respond(call, collection);
-      else nextDeadline = Math.min(nextDeadline, collection.deadline);
-    }
-    return nextDeadline;
+    return expireDue(this.#collections, now, (call, collection) => this.#respond(call, collection));
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {

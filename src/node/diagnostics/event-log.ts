@@ -3,18 +3,10 @@ import type { Clock } from "../../host/clock.ts";
 import type { EncodedMemberEvent } from "../../protocol/diagnostics-messages.ts";
 import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-names.ts";
 import type { FromNode, NodeStatus } from "../../protocol/messages.ts";
-import { SLOW_REQUEST_MESSAGE } from "./slow-request-log.ts";
 
 /** Events that a member retains, and their length. They keep a full report under 500 KB. */
 const EVENTS_MAX = 200;
 const EVENT_LENGTH_MAX = 500;
-/** Messages that repeat what other events or the samples show, and would displace the rest. */
-const SKIPPED_MESSAGES: ReadonlySet<string> = new Set([
-  SLOW_REQUEST_MESSAGE,
-  "more slow requests were not logged",
-  "slow log sync",
-  "established TCP streaming connection with remote peer",
-]);
 
 export class EventLog {
   /** Oldest first. */
@@ -31,8 +23,8 @@ export class EventLog {
     this.#add(level, withMemberNames(message, this.#status?.members.members ?? []));
   }
 
-  onLog({ level, message, fields }: FromNode & { readonly kind: "log" }): void {
-    if (SKIPPED_MESSAGES.has(message)) return;
+  onLog({ level, message, fields, isRoutine }: FromNode & { readonly kind: "log" }): void {
+    if (isRoutine === true) return;
     const members = this.#status?.members.members ?? [];
     const details = Object.entries(withMemberNamesInFields(fields, members)).map(([name, value]) => `${name}: ${value}`);
     this.#add(level, withMemberNames(message, members) + (details.length === 0 ? "" : ` (${details.join(", ")})`));

@@ -13,7 +13,6 @@ export interface Period {
 }
 
 export class LogTimeline {
-  /** The last commit index recorded. */
   commitIndex = 0;
   /** Ring buffers. Writes complete in the order in which they start. */
   readonly #writeFirstIndexes = new Float64Array(TIMELINE_RECORDS);

@@ -67,7 +67,7 @@ export class Monitor implements PolledComponent {
     this.startedAtMs = Math.round(this.#clock.wallNow());
     this.sampler = new Sampler(this.#clock, context.state);
     this.events = new EventLog(this.#clock);
-    this.slowRequests = new SlowRequestLog(context.log);
+    this.slowRequests = new SlowRequestLog(context.post);
   }
 
   start(): void {

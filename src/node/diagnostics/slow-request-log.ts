@@ -7,14 +7,13 @@ export const SLOW_REQUESTS_PER_WINDOW = 5;
 const SLOW_REQUEST_WINDOW_MS = 10_000;
 /** Slow requests that a member retains. A full report stays under 500 KB. */
 const SLOW_REQUESTS_MAX = 100;
-export const SLOW_REQUEST_MESSAGE = "slow request";
 
 export class SlowRequestLog {
   /** Oldest first. */
   readonly recent: EncodedSlowRequest[] = [];
   /** Number of slow batches, including the suppressed ones. */
   total = 0;
-  readonly #log: NodeContext["log"];
+  readonly #post: NodeContext["post"];
   #windowEndsAt = Number.NEGATIVE_INFINITY;
   #loggedInWindow = 0;
   #slowestInWindowMs = 0;
@@ -22,8 +21,8 @@ export class SlowRequestLog {
   #unrecorded = 0;
   #unlogged = 0;
 
-  constructor(log: NodeContext["log"]) {
-    this.#log = log;
+  constructor(post: NodeContext["post"]) {
+    this.#post = post;
   }
 
   /** `describe` is called only if the request is not suppressed. */
@@ -45,7 +44,7 @@ export class SlowRequestLog {
     const entries = Object.entries({ ...request, recordedAtMs: undefined, suppressed: this.#unlogged || undefined });
     const fields = Object.fromEntries(entries.filter(([, value]) => value !== undefined)) as Record<string, string | number>;
     this.#unrecorded = this.#unlogged = 0;
-    this.#log("warn", SLOW_REQUEST_MESSAGE, fields);
+    this.#post({ kind: "log", level: "warn", message: "slow request", fields, isRoutine: true });
   }
 
   /** Logs how many requests were suppressed at the end of a burst. */
@@ -53,6 +52,6 @@ export class SlowRequestLog {
     if (this.#unlogged === 0 || now < this.#windowEndsAt) return;
     const fields = { suppressed: this.#unlogged };
     this.#unlogged = 0;
-    this.#log("warn", "more slow requests were not logged", fields);
+    this.#post({ kind: "log", level: "warn", message: "more slow requests were not logged", fields, isRoutine: true });
   }
 }

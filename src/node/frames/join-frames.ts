@@ -17,7 +17,6 @@ import { parsedFields, isListOf } from "../../core/ascii-json.ts";
 const JOIN_TEXT_LENGTH_MAX = 1_000;
 
 export interface JoinRequest {
-  /** The node's record for the configuration. */
   readonly record: MemberRecord;
   /** The kind of state that the node wants to replicate, as in Identity. */
   readonly state: "user" | undefined;
@@ -28,7 +27,6 @@ export interface JoinRequest {
    * that the node replaces.
    */
   readonly lost: readonly string[];
-  /** The highest feature level that the node supports. */
   readonly featureLevel: number;
   /** Whether the node uses discovery, and therefore accepts another name. */
   readonly isDiscovered?: boolean;

@@ -23,10 +23,7 @@ const PRIORITY_REPORT_TIMEOUTS = 1;
  * leadership moves to it.
  */
 const PRIORITY_STEADY_TIMEOUTS = 10;
-/**
- * Initial backoff, in election timeouts, after a transfer by priority, because the target may
- * transfer leadership back.
- */
+/** Initial backoff, in election timeouts, after a transfer by priority. */
 const PRIORITY_BACKOFF_TIMEOUTS_MIN = 20;
 /** Maximum backoff, in election timeouts, between transfers by priority. A stable period this long resets it. */
 const PRIORITY_BACKOFF_TIMEOUTS_MAX = 1_280;
@@ -37,7 +34,6 @@ interface PriorityReport {
   readonly at: number;
 }
 
-/** One per node. */
 export class LeaderPriorities implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reports = new Map<MemberId, PriorityReport>();

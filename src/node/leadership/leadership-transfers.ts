@@ -10,11 +10,12 @@
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { MemberProgress, Raft } from "../../core/raft/raft.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { moveLeaderFrame, moveLeaderResponseFrame, type MoveLeaderFrame, type MoveOutcome } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
+import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
+import type { Call } from "../../protocol/call-table.ts";
 
 /** Maximum number of pending leadership transfer requests from local callers. */
 export const LEADER_TRANSFERS_MAX = 64;
@@ -59,7 +60,6 @@ interface Decision {
   readonly outcome: MoveOutcome;
 }
 
-/** One per node. */
 export class LeadershipTransfers implements PolledComponent, PendingCalls {
   readonly #context: NodeContext;
   readonly #catchUp: CatchUp;
@@ -72,25 +72,16 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     this.#context = context;
   }
 
-  add(moveRequest: { readonly call: CallId; readonly to: MemberId | undefined; readonly timeoutMs: number }, now: number): void {
-    const { call, to, timeoutMs } = moveRequest;
+  add({ call, to, timeoutMs }: Call<"moveLeader">, now: number): void {
     if (this.#transfers.size >= LEADER_TRANSFERS_MAX) {
-      const details = {
-        limit: "leadership transfers",
-        max: LEADER_TRANSFERS_MAX,
-        retryAfterMs: this.#context.options.electionTimeoutMs,
-      };
-      this.#fail(
-        call,
-        new EngineError("OVERLOADED", `too many pending leadership transfers (limit ${LEADER_TRANSFERS_MAX})`, details),
-      );
-      return;
+      const { electionTimeoutMs } = this.#context.options;
+      const message = `too many pending leadership transfers (limit ${LEADER_TRANSFERS_MAX})`;
+      return this.#fail(call, overLimitError(message, "leadership transfers", LEADER_TRANSFERS_MAX, electionTimeoutMs));
     }
-    const deadline = now + timeoutMs;
     this.#transfers.set(call, {
       to,
       timeoutMs,
-      deadline,
+      deadline: now + timeoutMs,
       from: undefined,
       requestedTerm: -1,
       retryAt: 0,
@@ -118,12 +109,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
   }
 
   expire(now: number): number {
-    let nextDeadline = Number.POSITIVE_INFINITY;
-    for (const [call, transfer] of this.#transfers) {
-      if (now >= transfer.deadline) this.#fail(call, transferTimeoutError(transfer));
-      else nextDeadline = Math.min(nextDeadline, transfer.deadline);
-    }
-    return nextDeadline;
+    return expireDue(this.#transfers, now, (call, transfer) => this.#fail(call, transferTimeoutError(transfer)));
   }
 
   #advance(call: CallId, transfer: Transfer, raft: Raft, leader: MemberId, now: number): void {
@@ -170,15 +156,8 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
       return;
     }
     const reason = describeOutcome(outcome, transfer.to);
-    this.#fail(
-      call,
-      new EngineError(
-        "REJECTED",
-        `leadership transfer rejected: ${reason}`,
-        { reason },
-        { mayHaveApplied: transfer.wasRequestedEarlier },
-      ),
-    );
+    const options = { mayHaveApplied: transfer.wasRequestedEarlier };
+    this.#fail(call, new EngineError("REJECTED", `leadership transfer rejected: ${reason}`, { reason }, options));
   }
 
   /** Handles a transfer request that another member forwarded for one of its callers. */

@@ -24,15 +24,8 @@ import type { SpaceAlarms } from "../membership/space-alarms.ts";
  * Equal disks differ by less: a write that waits for a new segment and a store commit takes about six syncs.
  */
 const SLOW_DISK_PEER_FACTOR = 8;
-/**
- * Initial backoff, in election timeouts, after a leader with a slow or full disk transfers
- * leadership, because the other disks may be no better.
- */
+/** The backoff between transfers, in election timeouts. A healthy period as long as the maximum resets it. */
 const SLOW_DISK_BACKOFF_TIMEOUTS_MIN = 2;
-/**
- * Maximum backoff, in election timeouts, between transfers caused by a slow or full disk. A healthy
- * period this long resets it.
- */
 const SLOW_DISK_BACKOFF_TIMEOUTS_MAX = 64;
 
 export class SlowDiskTransfer implements PolledComponent {

@@ -28,7 +28,6 @@ interface ClockOffset {
   readonly offsetMs: number;
 }
 
-/** One per node. */
 export class TimeMarks implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reports = new Map<MemberId, ClockOffset>();

@@ -20,14 +20,9 @@ import { TwinGuard } from "./twins.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { isDialOnly } from "../context/node-options.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import { OTHER_PROCESS_REJECTIONS } from "../../transport/socket-errors.ts";
+import { PEER_REJECTION_VALID_MS } from "../limits.ts";
 
-/**
- * How long a peer's claim that this member was removed stays valid. Must exceed the transport's 5 s
- * backoff after a rejection, when the peer rejects again.
- */
-const PEER_REJECTION_VALID_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
 /** Maximum number of admitted peers that are not in the configuration. Above it, the oldest is evicted. */
 const UNKNOWN_PEERS_MAX = 64;
 
@@ -98,7 +93,6 @@ export class Admission implements PolledComponent {
     return this.#featureLevels.checkHello(hello) ?? this.twins.checkHello(hello) ?? this.#recordHello(hello);
   }
 
-  /** Builds the rejection message for a member of another cluster. */
   #describeClusterMismatch(clusterId: string): string {
     const { bootstrap, restored, clusterId: ownClusterId } = this.#context.identity;
     const initialMembers = bootstrap === undefined ? "" : `, bootstrapped with ${formatBootstrapList(bootstrap)}`;
@@ -161,7 +155,7 @@ export class Admission implements PolledComponent {
 
   /** Called when a peer has rejected this member's handshake. */
   onRejected(peer: MemberId, reason: string): void {
-    const { phase, raft } = this.#context;
+    const { phase, raft, environment, wake } = this.#context;
     if (phase !== "open") return;
     this.#featureLevels.onRejected(peer, reason);
     const [kind, ...rest] = reason.split(": ");
@@ -169,12 +163,7 @@ export class Admission implements PolledComponent {
     // Startup scripts written for etcd look for the text "cluster ID mismatch" in the log.
     if (kind === "cluster") this.#bootstrapLogger.onClusterMismatch(name, rest.join(": "), "cluster ID mismatch");
     if (kind === "incarnation") this.#bootstrapLogger.onDataDirectoryMismatch(name, rest.join(": "));
-    if (kind === "unknown") this.#onDenied(peer);
-  }
-
-  /** Records that a peer no longer recognizes this member. */
-  #onDenied(peer: MemberId): void {
-    const { environment, wake } = this.#context;
+    if (kind !== "unknown") return;
     this.#deniedAt.set(peer, environment.clock.now());
     wake();
   }

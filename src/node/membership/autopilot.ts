@@ -26,7 +26,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
-import { isMemberActive, isPromotable } from "./member-activity.ts";
+import { isMemberActive, isPromotable, promotableLearners } from "./member-activity.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
 
@@ -38,22 +38,17 @@ const AUTOPILOT_VOTERS_MIN = 3;
 /** With discovery, unreachable learners are removed early to keep this many slots free, so that a crash loop cannot block joining. */
 const AUTOPILOT_FREE_SLOTS_MIN = 8;
 
-/** One per node. */
 export class Autopilot implements PolledComponent {
   readonly #context: NodeContext;
   readonly #liveness: PeerLiveness;
-  readonly #ledger: Pick<LedgerLink, "canBreakTies" | "wasPeerStalled" | "needsRenewal">;
+  readonly #ledger: LedgerLink;
   #term = 0;
   #checkedAt = 0;
   #nextCheckAt = 0;
   /** Unresponsive members, and how long each has been unreachable from this leader. */
   #unreachableMs: ReadonlyMap<MemberId, number> = new Map();
 
-  constructor(
-    context: NodeContext,
-    liveness: PeerLiveness,
-    ledger: Pick<LedgerLink, "canBreakTies" | "wasPeerStalled" | "needsRenewal">,
-  ) {
+  constructor(context: NodeContext, liveness: PeerLiveness, ledger: LedgerLink) {
     this.#context = context;
     this.#liveness = liveness;
     this.#ledger = ledger;
@@ -145,12 +140,10 @@ export class Autopilot implements PolledComponent {
 
   /** Swaps the roles of a learner and a voter in a single change. */
   #replaceVoter(raft: Raft, unreachable: MemberId): boolean {
-    const { incoming, learners, members } = raft.configuration;
+    const { incoming, learners } = raft.configuration;
     const now = this.#context.environment.clock.now();
-    const [replacement] = members
-      .flatMap(({ id, promotable }) =>
-        promotable && learners.includes(id) && isPromotable(raft, id, this.#liveness, now) ? [id] : [],
-      )
+    const [replacement] = promotableLearners(raft)
+      .filter((id) => isPromotable(raft, id, this.#liveness, now))
       .sort((a, b) => this.#liveness.uptimeMs(b, now) - this.#liveness.uptimeMs(a, now));
     if (replacement === undefined) return false;
     const voters = incoming.map((id) => (id === unreachable ? replacement : id));

@@ -26,29 +26,19 @@ export class BootstrapLogger {
 
   /** Starts reporting. `waitsFor` describes what this member is waiting for. */
   start(waitsFor: () => string): void {
-    const schedule = (): void => {
-      this.#timer = this.#context.environment.clock.setTimer(BOOTSTRAP_LOG_INTERVAL_MS, () => {
-        this.#logWaiting(waitsFor());
-        schedule();
-      });
-    };
-    schedule();
+    this.#timer = this.#context.environment.clock.setTimer(BOOTSTRAP_LOG_INTERVAL_MS, () => {
+      const { identity, log, wake } = this.#context;
+      const fields = { waitsFor: waitsFor(), members: formatBootstrapList(identity.bootstrap ?? {}), reason: ALL_MEMBERS_REASON };
+      log("info", "waiting for all initial members to bootstrap the cluster", fields);
+      wake();
+      this.start(waitsFor);
+    });
   }
 
   /** Stops reporting, because the cluster is bootstrapped or the node is stopping. */
   stop(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
-  }
-
-  #logWaiting(waitsFor: string): void {
-    const members = formatBootstrapList(this.#context.identity.bootstrap ?? {});
-    this.#context.log("info", "waiting for all initial members to bootstrap the cluster", {
-      waitsFor,
-      members,
-      reason: ALL_MEMBERS_REASON,
-    });
-    this.#context.wake();
   }
 
   /** Reports that this member and the rest of its list, if any, have bootstrapped the cluster. */
@@ -77,13 +67,7 @@ export class BootstrapLogger {
     if (this.#warned.has(key) || this.#warned.size >= BOOTSTRAP_WARNINGS_MAX) return;
     this.#warned.add(key);
     const members = bootstrap === undefined ? {} : { members: formatBootstrapList(bootstrap) };
-    this.#context.log("warn", message, {
-      name,
-      ...members,
-      other: peer,
-      peerReason: reason,
-      ...(error === undefined ? {} : { error }),
-    });
+    this.#context.log("warn", message, { name, ...members, other: peer, peerReason: reason, ...(error && { error }) });
     this.#context.wake();
   }
 }

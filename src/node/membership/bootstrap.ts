@@ -51,13 +51,12 @@ import {
   type BootstrapRequest,
 } from "../frames/bootstrap-frames.ts";
 import { sortedInitialMembers, formatBootstrapList, listDigest, tokenDigest } from "./bootstrap-list.ts";
-import { hasJoined } from "./identity.ts";
+import { hasJoined, initialRecord } from "./identity.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { withStartRevision } from "./start-revision.ts";
 
-/** Initial delay between polls of another initial member. Any change resets the backoff to this value. */
+/** The backoff between polls of another initial member. Any change resets it. */
 const BOOTSTRAP_POLL_MS_MIN = 20;
-/** Maximum delay between polls of another initial member. */
 const BOOTSTRAP_POLL_MS_MAX = 1_000;
 /**
  * Election timeouts for which a peer must keep reporting a leader before its rejection alone
@@ -228,11 +227,8 @@ export class ClusterBootstrap {
     const peer = this.#peers.find(({ name }) => name === member.name);
     if (peer === undefined || request.list !== ownRequest.list || request.backup !== ownRequest.backup) {
       this.#options.onOtherCluster(member.name, `it is waiting for ${request.waitsFor}`);
-      return {
-        kind: "other",
-        reason:
-          member.name === ownRequest.member.name ? `this is ${member.name} itself` : `it is waiting for ${ownRequest.waitsFor}`,
-      };
+      const isSelf = member.name === ownRequest.member.name;
+      return { kind: "other", reason: isSelf ? `this is ${member.name} itself` : `it is waiting for ${ownRequest.waitsFor}` };
     }
     // A member without a token matches any token.
     if (request.token !== undefined && ownRequest.token !== undefined && request.token !== ownRequest.token)
@@ -252,9 +248,9 @@ export class ClusterBootstrap {
   }
 
   #createRequest(): BootstrapRequest {
-    const { memberId: id, name, incarnation, bootstrap, state, restored, phase, clusterId } = this.#identity;
+    const { name, bootstrap, state, restored, phase, clusterId } = this.#identity;
     return {
-      member: { id, name, peerAddress: bootstrap![name]!, clientAddresses: [], incarnation, promotable: false },
+      member: initialRecord(this.#identity, bootstrap![name]!),
       list: listDigest(bootstrap!, state),
       token: tokenDigest(this.#options.bootstrapToken),
       backup: restored?.digest,
@@ -420,12 +416,10 @@ export function respondToBootstrapRequest(
   if (token !== undefined && isTokenKnown && token !== tokenDigest(options.bootstrapToken))
     return { kind: "other", reason: `${description}, and uses ${OTHER_TOKEN}` };
   const hasLeader = raft.leader !== undefined;
-  if (recorded === undefined)
-    return {
-      kind: "lost",
-      reason: isRecovered ? description : `${description}, of which ${member.name} is no longer a member`,
-      hasLeader,
-    };
+  if (recorded === undefined) {
+    const reason = isRecovered ? description : `${description}, of which ${member.name} is no longer a member`;
+    return { kind: "lost", reason, hasLeader };
+  }
   lostDisks.record(recorded.id);
   const { advice } = lostDisks;
   const reason = `${description}, which has recorded a different data directory for ${member.name}`;

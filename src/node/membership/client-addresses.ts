@@ -19,7 +19,6 @@ import { areClientAddresses, announceFrame } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 
-/** One per node. */
 export class MemberAddresses implements PolledComponent {
   readonly #context: NodeContext;
   /**
@@ -98,13 +97,9 @@ export class MemberAddresses implements PolledComponent {
 
   /** The leader needs no deadline, because any event that unblocks its proposal triggers an iteration. */
   deadline(raft: Raft): number {
-    if (
-      this.#localAddresses === undefined ||
-      raft.configuration === this.#reconciledConfiguration ||
-      this.#context.phase !== "open"
-    )
+    const isSettled = this.#localAddresses === undefined || raft.configuration === this.#reconciledConfiguration;
+    if (isSettled || this.#context.phase !== "open" || raft.role === "leader" || raft.leader === undefined)
       return Number.POSITIVE_INFINITY;
-    if (raft.role === "leader" || raft.leader === undefined) return Number.POSITIVE_INFINITY;
     return this.#announcedTerm === raft.term ? this.#nextAnnounceAt : 0;
   }
 }

@@ -4,7 +4,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
-import { asEngineError, EngineError } from "../../errors.ts";
+import { asEngineError, incompatibleError } from "../../errors.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { NodeComponent } from "../context/node-component.ts";
 import { decodeBootstrapRequest, encodeBootstrapResponse } from "../frames/bootstrap-frames.ts";
@@ -30,7 +30,6 @@ export interface ClusterFormationOptions {
   onActive(identity: Identity, log: RecoveredLog): void;
 }
 
-/** One per node. */
 export class ClusterFormation implements NodeComponent {
   readonly #context: NodeContext;
   readonly #options: ClusterFormationOptions;
@@ -82,26 +81,24 @@ export class ClusterFormation implements NodeComponent {
   }
 
   #startBootstrap(): void {
-    const { clock } = this.#context.environment;
+    const { environment, options, storage, defer } = this.#context;
+    const { logger, peerProblems } = this.#options;
     let initialLog: RecoveredLog | undefined;
     this.#bootstrap = new ClusterBootstrap({
       identity: this.#context.identity,
-      clock,
-      random: this.#context.environment.random,
-      electionTimeoutMs: this.#context.options.electionTimeoutMs,
-      bootstrapToken: this.#context.options.bootstrapToken,
-      sendRequest: (member, request, onResponse) => {
-        this.#context.transport?.sendRequest?.(member.address, request).then(
-          (response) =>
-            this.#context.defer(() => {
-              this.#options.peerProblems.onUp(member.name);
-              onResponse(response, "");
-            }),
-          (error: Error) =>
-            this.#context.defer(() => {
-              this.#options.peerProblems.onProblem(member.name, error.message);
-              onResponse(undefined, error.message);
-            }),
+      clock: environment.clock,
+      random: environment.random,
+      electionTimeoutMs: options.electionTimeoutMs,
+      bootstrapToken: options.bootstrapToken,
+      sendRequest: ({ name, address }, request, onResponse) => {
+        const settle = (response: Uint8Array | undefined, problem: string): void => {
+          if (response === undefined) peerProblems.onProblem(name, problem);
+          else peerProblems.onUp(name);
+          onResponse(response, problem);
+        };
+        this.#context.transport?.sendRequest?.(address, request).then(
+          (response) => defer(() => settle(response, "")),
+          (error: Error) => defer(() => settle(undefined, error.message)),
         );
       },
       save: async (identity) => {
@@ -109,25 +106,25 @@ export class ClusterFormation implements NodeComponent {
         // it.
         if (identity.phase === "active") {
           await raiseRestoredState(this.#context, identity);
-          initialLog = await createInitialLog(this.#context.storage, identity);
+          initialLog = await createInitialLog(storage, identity);
         }
-        await this.#context.storage.saveIdentity(encodeIdentity(identity));
+        await storage.saveIdentity(encodeIdentity(identity));
         this.#options.onSaved(identity);
       },
       onActive: (identity) => {
         this.#bootstrap = undefined;
         this.#joiner?.close();
-        this.#options.logger.stop();
+        logger.stop();
         if (this.#context.phase !== "open" || initialLog === undefined) return;
         this.#options.onActive(identity, initialLog);
-        this.#options.logger.onBootstrapped();
+        logger.onBootstrapped();
       },
-      onOtherCluster: (name, reason) => this.#options.logger.onClusterMismatch(name, reason),
-      onRejected: (name, reason) => this.#options.logger.onDataDirectoryMismatch(name, reason),
+      onOtherCluster: (name, reason) => logger.onClusterMismatch(name, reason),
+      onRejected: (name, reason) => logger.onDataDirectoryMismatch(name, reason),
       onLost: (reason) => this.#onLostDisk(reason),
       onFailed: (error) => this.#context.fail(error),
     });
-    this.#options.logger.start(() => this.#bootstrap?.waitsFor() ?? "");
+    logger.start(() => this.#bootstrap?.waitsFor() ?? "");
   }
 
   /** Called when the other members' cluster knows this one with a different data directory. */
@@ -138,13 +135,8 @@ export class ClusterFormation implements NodeComponent {
       restored === undefined
         ? `Voting with an empty disk could lose acknowledged writes. Restore the old data directory, or set ifWiped: "replace" to rejoin with an empty one`
         : `The backup was restored for a cluster that has already started. Use an empty directory, and set ifWiped: "replace"`;
-    this.#context.fail(
-      new EngineError("INCOMPATIBLE", `a majority of members rejected this member: ${reason}. ${advice}`, {
-        resource: "incarnation",
-        found: incarnation,
-        supported: "the incarnation that the cluster has recorded",
-      }),
-    );
+    const message = `a majority of members rejected this member: ${reason}. ${advice}`;
+    this.#context.fail(incompatibleError(message, "incarnation", incarnation, "the incarnation that the cluster has recorded"));
   }
 
   /**

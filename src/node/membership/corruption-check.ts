@@ -22,7 +22,6 @@ import type { PolledComponent } from "../context/node-component.ts";
 import { decodeDataHash, encodeDataHash, snapshotRequestFrame, type DataHashFrame } from "../frames/member-frames.ts";
 import { PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
 
-/** Default interval at which the leader has all members compare hashes of their data. */
 const CORRUPTION_CHECK_INTERVAL_MS = 600_000;
 /** Delay before a new leader's first corruption check, as a fraction of the check interval. */
 const CORRUPTION_CHECK_FIRST_FRACTION = 0.1;
@@ -204,7 +203,6 @@ export class CorruptionCheck implements PolledComponent {
     if (raft.role === "leader") {
       if (phase === "open") raft.transferLeadership(undefined);
     } else if (raft.needsSnapshot && !this.#options.isReceiving()) {
-      // The wait is bounded because the member applies nothing during it, while its log grows.
       if (now >= this.#repairDeadline) raft.needsSnapshot = false;
       else if (raft.leader !== undefined)
         send(raft.leader, "urgent", snapshotRequestFrame.encode({ index: this.#context.state.appliedIndex }));

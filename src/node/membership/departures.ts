@@ -7,7 +7,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { LivenessCheck } from "./liveness-check.ts";
-import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
+import { hasCaughtUp, isMemberActive, promotableLearners } from "./member-activity.ts";
 
 /** A leaving leader keeps the leadership until no other voter has asked to leave for this many heartbeats. They ask in each. */
 const LEAVE_TRANSFER_HEARTBEATS = 3;
@@ -17,14 +17,14 @@ const SEAL_DELAY_ELECTION_TIMEOUTS = 3;
 export class Departures {
   readonly #context: NodeContext;
   readonly #livenessCheck: LivenessCheck;
-  readonly #ledger: Pick<LedgerLink, "canBreakTies">;
+  readonly #ledger: LedgerLink;
   /** The last term in which this member wanted to leave as the leader. */
   #ownTerm: number | undefined;
   /** The earliest times at which it may transfer the leadership, and seal without regard to learners. */
   #transferAt = 0;
   #sealAt: number | undefined;
 
-  constructor(context: NodeContext, livenessCheck: LivenessCheck, ledger: Pick<LedgerLink, "canBreakTies">) {
+  constructor(context: NodeContext, livenessCheck: LivenessCheck, ledger: LedgerLink) {
     this.#context = context;
     this.#ledger = ledger;
     this.#livenessCheck = livenessCheck;
@@ -40,7 +40,9 @@ export class Departures {
     const voters = 2 * reachable.length > remaining.length ? remaining : reachable;
     // A learner's departure must not give one of two releases a majority.
     const needsSuccessor = isVoter && (voters.length % 2 === 0 || (voters.length === 1 && this.#ledger.canBreakTies));
-    const successor = needsSuccessor ? candidates(raft).find((each) => each !== id && hasCaughtUp(raft, each)) : undefined;
+    const successor = needsSuccessor
+      ? promotableLearners(raft).find((each) => each !== id && hasCaughtUp(raft, each))
+      : undefined;
     this.#setVoters(raft, successor === undefined ? voters : [...voters, successor], id);
     return undefined;
   }
@@ -55,7 +57,7 @@ export class Departures {
       if (now >= this.#transferAt) raft.transferLeadership(undefined);
       return undefined;
     }
-    const alive = candidates(raft).filter((id) => isMemberActive(raft, id));
+    const alive = promotableLearners(raft).filter((id) => isMemberActive(raft, id));
     const successor = alive.find((id) => hasCaughtUp(raft, id));
     if (successor !== undefined) {
       this.#setVoters(raft, [raft.id, successor], undefined);
@@ -92,8 +94,4 @@ export class Departures {
       }),
     });
   }
-}
-
-function candidates({ configuration: { members, learners } }: Raft): readonly MemberId[] {
-  return members.filter(({ id, promotable }) => promotable && learners.includes(id)).map(({ id }) => id);
 }

@@ -13,7 +13,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import { decodePlacement, encodePlacement, type PlacementFrame } from "../frames/member-frames.ts";
 import { RELEASE_READY_WAIT_TIMEOUTS } from "../limits.ts";
 import type { LedgerLink } from "./ledger-link.ts";
-import { isMemberActive, isPromotable } from "./member-activity.ts";
+import { isMemberActive, isPromotable, promotableLearners } from "./member-activity.ts";
 import { isConfigurationSettled } from "./member-changes.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
 import type { Probation } from "./probation.ts";
@@ -24,12 +24,11 @@ type Placement = Omit<PlacementFrame, "uptimeMs"> & { readonly startedAt: number
 interface Dependencies {
   readonly liveness: PeerLiveness;
   readonly probation: Probation;
-  readonly ledger: Pick<LedgerLink, "canBreakTies">;
+  readonly ledger: LedgerLink;
   /** Whether this node has started without a cluster. */
   readonly isNew: boolean;
 }
 
-/** One per node. */
 export class FailureDomains implements PolledComponent {
   readonly #context: NodeContext;
   readonly #dependencies: Dependencies;
@@ -117,10 +116,7 @@ export class FailureDomains implements PolledComponent {
   }
 
   #findCandidates(raft: Raft, now: number): readonly MemberId[] {
-    const { learners, members } = raft.configuration;
-    return members.flatMap(({ id, promotable }) =>
-      promotable && learners.includes(id) && isPromotable(raft, id, this.#dependencies.liveness, now) ? [id] : [],
-    );
+    return promotableLearners(raft).filter((id) => isPromotable(raft, id, this.#dependencies.liveness, now));
   }
 
   #findOverlap(raft: Raft, now: number): Overlap | undefined {

@@ -17,21 +17,15 @@ import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import type { Message } from "../../core/raft/message.ts";
 import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { EngineError } from "../../errors.ts";
+import { incompatibleError } from "../../errors.ts";
 import { newerFeatureLevelError } from "../../storage/storage-errors.ts";
 import type { Hello } from "../../transport/transport.ts";
 import type { FeatureLevelState } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { isMemberActive } from "./member-activity.ts";
-import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
+import { PEER_REJECTION_VALID_MS } from "../limits.ts";
 
-/**
- * How long a peer's rejection for an unsupported feature level stays valid. Must exceed the
- * transport's 5 s backoff after a rejection.
- */
-const LEVEL_REJECTION_VALID_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
-/** Prefix of the rejection reason. */
 const REJECTION_PREFIX = "level: ";
 
 /**
@@ -48,7 +42,6 @@ export function levelOfEntries(message: Message): number {
   return message.kind === "AppendEntries" ? (message.entries.at(-1)?.featureLevel ?? 1) : 1;
 }
 
-/** One per node. */
 export class FeatureLevels implements PolledComponent {
   readonly #context: NodeContext;
   /** Each member's last reported level, and since when it has been unchanged. */
@@ -86,16 +79,10 @@ export class FeatureLevels implements PolledComponent {
     const now = environment.clock.now();
     this.#rejectedAt.set(peer, now);
     const isRecent = (id: MemberId): boolean =>
-      (this.#rejectedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= now - LEVEL_REJECTION_VALID_MS;
+      (this.#rejectedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= now - PEER_REJECTION_VALID_MS;
     if (tallyVotes(raft.configuration, isRecent) !== "won") return;
-    const details = { resource: "feature level", found: "a higher level", supported: String(FEATURE_LEVEL) };
-    fail(
-      new EngineError(
-        "INCOMPATIBLE",
-        `a majority of members rejected this member: ${reason.slice(REJECTION_PREFIX.length)}`,
-        details,
-      ),
-    );
+    const message = `a majority of members rejected this member: ${reason.slice(REJECTION_PREFIX.length)}`;
+    fail(incompatibleError(message, "feature level", "a higher level", String(FEATURE_LEVEL)));
   }
 
   /**

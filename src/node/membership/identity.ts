@@ -7,8 +7,8 @@ import { isDialOnly, type NodeOptions } from "../context/node-options.ts";
 import type { Identity } from "../context/node-context.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
-import type { MemberId } from "../../core/raft/configuration.ts";
-import { EngineError } from "../../errors.ts";
+import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
+import { incompatibleError } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { newerFeatureLevelError } from "../../storage/storage-errors.ts";
 import { formatBootstrapList, isSingleNodeList, listDigest } from "./bootstrap-list.ts";
@@ -67,31 +67,17 @@ export function checkIdentity(
   if (options.state !== identity.state) {
     const kinds = { user: "a custom state machine (d-engine/raft)", data: "key-value data (Engine.open)" };
     const found = kinds[identity.state ?? "data"];
-    throw new EngineError(
-      "INCOMPATIBLE",
-      `the data directory contains the log of ${found}: open it with that API, or choose another directory`,
-      {
-        resource: "state machine",
-        found,
-        supported: kinds[options.state ?? "data"],
-      },
-    );
+    const message = `the data directory contains the log of ${found}: open it with that API, or choose another directory`;
+    throw incompatibleError(message, "state machine", found, kinds[options.state ?? "data"]);
   }
   if (options.name !== undefined && ![options.name, uniqueName(options.name, identity.memberId)].includes(identity.name)) {
-    throw new EngineError(
-      "INCOMPATIBLE",
-      `the data directory belongs to member ${identity.name}, not ${options.name}: open it under its own name, or give ${options.name} a separate directory`,
-      { resource: "member name", found: identity.name, supported: options.name },
-    );
+    const message = `the data directory belongs to member ${identity.name}, not ${options.name}: open it under its own name, or give ${options.name} a separate directory`;
+    throw incompatibleError(message, "member name", identity.name, options.name);
   }
   const { bootstrap: configured } = options;
   const { bootstrap: stored, state } = identity;
-  if (
-    configured === undefined ||
-    hasJoined(identity) ||
-    (stored !== undefined && listDigest(configured, state) === listDigest(stored, state))
-  )
-    return;
+  if (configured === undefined || hasJoined(identity)) return;
+  if (stored !== undefined && listDigest(configured, state) === listDigest(stored, state)) return;
   // Tolerate a changed list, because members join, leave and move. However, a list of only unknown members describes a
   // cluster that this directory will never be part of.
   if (options.members?.some((name) => name !== identity.name && Object.hasOwn(configured, name)) === true) return;
@@ -101,11 +87,8 @@ export function checkIdentity(
       : identity.phase === "bootstrapping"
         ? "the data directory was created to bootstrap a multi-member cluster that has not formed yet: to start without the other members, empty the directory"
         : "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; open it with its own list or none, or choose another directory";
-  throw new EngineError("INCOMPATIBLE", message, {
-    resource: "bootstrap list",
-    found: stored === undefined ? "none" : formatBootstrapList(stored),
-    supported: formatBootstrapList(configured),
-  });
+  const found = stored === undefined ? "none" : formatBootstrapList(stored);
+  throw incompatibleError(message, "bootstrap list", found, formatBootstrapList(configured));
 }
 
 /** Returns the name under which a replica joins if another member has its own. */
@@ -119,9 +102,14 @@ export function checkDialOnly(identity: Identity | undefined, options: NodeOptio
   if (!isDialOnly(options) || identity === undefined || identity.phase === "joining" || identity.advertised?.address === "")
     return;
   const message = `the data directory belongs to member ${identity.name}, which listens for peers, but this node only dials: use an empty directory, or set peer.listen`;
-  throw new EngineError("INCOMPATIBLE", message, {
-    resource: "member",
-    found: "one that listens",
-    supported: "one that only dials",
-  });
+  throw incompatibleError(message, "member", "one that listens", "one that only dials");
+}
+
+/** Returns a member's record for a configuration, before it has announced any client addresses. */
+export function initialRecord(
+  { memberId: id, name, incarnation }: Identity,
+  peerAddress: string,
+  promotable = false,
+): MemberRecord {
+  return { id, name, peerAddress, clientAddresses: [], incarnation, promotable };
 }

@@ -11,6 +11,7 @@ import { decodeJoinResponse, encodeJoinRequest, type JoinRequest, type JoinRespo
 import { JOIN_RETRY_MS } from "../limits.ts";
 import type { PeerProblems } from "./peer-health.ts";
 import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
+import { initialRecord } from "./identity.ts";
 
 /**
  * Retry delay after a join request is rejected. A joining node also waits this long before logging
@@ -45,11 +46,9 @@ export class Joiner {
     this.#peerProblems = peerProblems;
     this.#onJoined = onJoined;
     const { identity, options } = context;
-    const { memberId: id, name, incarnation, state } = identity;
-    const peerAddress = options.peer?.advertise ?? "";
-    const record = { id, name, peerAddress, clientAddresses: [], incarnation, promotable: !options.staysLearner };
+    const { name, state } = identity;
     this.#request = {
-      record,
+      record: initialRecord(identity, options.peer?.advertise ?? "", !options.staysLearner),
       state,
       replaces: options.replacesLostDisk,
       lost: [],

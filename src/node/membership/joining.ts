@@ -51,15 +51,11 @@ const JOIN_REQUEST_TTL_MS = 10_000;
 const NO_LEADER = "no leader: a majority of voters must be up with their disks intact";
 const RECOVER_ADVICE = ". If the disks are lost, use `d-engine recover`";
 
-interface PendingJoin extends JoinRequest {
-  readonly deadline: number;
-}
-
-/** Handles join requests. One per node. */
+/** Handles join requests. */
 export class JoinRequests implements PolledComponent {
   readonly #context: NodeContext;
   /** Nodes that the leader is to add to the configuration, each with a deadline. */
-  readonly #requests = new Map<MemberId, PendingJoin>();
+  readonly #requests = new Map<MemberId, JoinRequest & { readonly deadline: number }>();
   /** Members that this leader added recently, and their deadlines for connecting. */
   readonly #connectDeadlines = new Map<MemberId, number>();
   readonly #lostDisks: LostDisks;
@@ -143,8 +139,29 @@ export class JoinRequests implements PolledComponent {
     return { kind: "wait" };
   }
 
-  #validate(raft: Raft, applicant: JoinRequest): string | undefined {
-    return validateApplicant(raft, applicant, (id) => this.#isAlive(raft, id));
+  /**
+   * Returns why the node cannot join the existing members, or undefined if it can. The address of a
+   * dead member may have been reused, and only the leader knows which members are alive.
+   */
+  #validate(raft: Raft, { record, replaces, featureLevel, isDiscovered }: JoinRequest): string | undefined {
+    const { configuration } = raft;
+    const { members, featureLevel: requiredLevel } = configuration;
+    if (featureLevel < requiredLevel) return describeLevelMismatch(requiredLevel, featureLevel);
+    const unstarted = findUnstartedMember(configuration, record);
+    const usesSameAddress = (member: MemberRecord): boolean =>
+      (isDiscovered ? isSameListener : endpointsOverlap)(member.peerAddress, record.peerAddress) &&
+      this.#isAlive(raft, member.id);
+    const conflicting = members.find(
+      (member) => member !== unstarted && (member.name === record.name ? !replaces : usesSameAddress(member)),
+    );
+    const namesake = members.find((member) => member.name === record.name && !isDiscovered && !canReplace(record, member));
+    if (namesake !== undefined)
+      return `member ${namesake.name} already exists, and only one of the two listens; choose another name`;
+    if (conflicting !== undefined) {
+      const advice = conflicting.name === record.name ? '; if its disk is lost, set ifWiped: "replace"' : "";
+      return `member ${conflicting.name} already exists at ${conflicting.peerAddress || "no address"}${advice}`;
+    }
+    return unstarted === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;
   }
 
   /** A member that has just joined counts as alive even though it is not responding yet, so that its address stays reserved. */
@@ -201,34 +218,6 @@ export class JoinRequests implements PolledComponent {
       }
     }
   }
-}
-
-/**
- * Returns why the node cannot join the existing members, or undefined if it can. The address of a
- * dead member may have been reused, and only the leader knows which members are alive.
- */
-function validateApplicant(
-  raft: Raft,
-  { record, replaces, featureLevel, isDiscovered }: JoinRequest,
-  isAlive: (id: MemberId) => boolean,
-): string | undefined {
-  const { configuration } = raft;
-  const { members, featureLevel: requiredLevel } = configuration;
-  if (featureLevel < requiredLevel) return describeLevelMismatch(requiredLevel, featureLevel);
-  const unstarted = findUnstartedMember(configuration, record);
-  const usesSameAddress = (member: MemberRecord): boolean =>
-    (isDiscovered ? isSameListener : endpointsOverlap)(member.peerAddress, record.peerAddress) && isAlive(member.id);
-  const conflicting = members.find(
-    (member) => member !== unstarted && (member.name === record.name ? !replaces : usesSameAddress(member)),
-  );
-  const namesake = members.find((member) => member.name === record.name && !isDiscovered && !canReplace(record, member));
-  if (namesake !== undefined)
-    return `member ${namesake.name} already exists, and only one of the two listens; choose another name`;
-  if (conflicting !== undefined) {
-    const advice = conflicting.name === record.name ? '; if its disk is lost, set ifWiped: "replace"' : "";
-    return `member ${conflicting.name} already exists at ${conflicting.peerAddress || "no address"}${advice}`;
-  }
-  return unstarted === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;
 }
 
 /** A replacement inherits its namesake's role, which must not give a vote to a member that only dials, or deny one to another. */

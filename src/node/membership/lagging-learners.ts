@@ -6,7 +6,6 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 
-/** A learner is reported as lagging if it lacks entries that were committed this long ago. */
 const LEARNER_LAG_MS = 60_000;
 
 /** One per node. Only the leader knows the learners' progress. */

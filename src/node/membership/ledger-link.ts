@@ -15,7 +15,6 @@ import { hasTiebreaker, type TiebreakDetector } from "./tiebreak-detector.ts";
 
 type Report<Kind extends LedgerReport["kind"]> = LedgerReport & { readonly kind: Kind };
 
-/** One per node. */
 export class LedgerLink implements PolledComponent {
   /** Replaced with a new object on every change. Undefined without a ledger. */
   requests: LedgerRequests | undefined;

@@ -25,3 +25,8 @@ export function isPromotable(raft: Raft, id: MemberId, liveness: PeerLiveness, n
   if (liveness.isDown(id) || liveness.hasFullDisk(id) || liveness.isBackingOff(id, now)) return false;
   return hasCaughtUp(raft, id) && raft.progressOf(id)!.matchIndex >= raft.configurationIndex;
 }
+
+/** Returns the learners that may be promoted automatically, whether or not they are fit for it. */
+export function promotableLearners({ configuration: { members, learners } }: Raft): MemberId[] {
+  return members.filter(({ id, promotable }) => promotable && learners.includes(id)).map(({ id }) => id);
+}

@@ -23,11 +23,11 @@ import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { isJoint, type ClusterChange, type ConfigurationChange, type MemberChange } from "../../core/raft/membership.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import { endpointsOverlap, isSameListener } from "../../host/address.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
+import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import { Departures } from "./departures.ts";
 import type { FeatureLevels } from "./feature-levels.ts";
 import { LivenessCheck } from "./liveness-check.ts";
@@ -42,6 +42,7 @@ import type { LedgerLink } from "./ledger-link.ts";
 import { hasCaughtUp, isMemberActive, isPromotable } from "./member-activity.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
 import type { Probation } from "./probation.ts";
+import type { Call } from "../../protocol/call-table.ts";
 
 /** Maximum number of pending membership changes from local callers. */
 export const MEMBER_CHANGES_MAX = 64;
@@ -66,60 +67,40 @@ interface PendingChange {
   rejection?: string;
 }
 
-/** One per node. */
+interface Dependencies {
+  readonly levels: FeatureLevels;
+  readonly liveness: PeerLiveness;
+  readonly ledger: LedgerLink;
+  readonly probation: Probation;
+  needsPair(raft: Raft, now: number): boolean;
+  /** Starts repairing this member's data. Returns true if it is correct. */
+  repair(raft: Raft): boolean;
+  /** Returns the address that a member itself advertised. */
+  advertisedAddress(id: MemberId): string | undefined;
+}
+
 export class MemberChanges implements PolledComponent, PendingCalls {
   readonly #context: NodeContext;
-  readonly #levels: FeatureLevels;
+  readonly #dependencies: Dependencies;
   readonly #livenessCheck: LivenessCheck;
   readonly #departures: Departures;
-  readonly #liveness: PeerLiveness;
-  readonly #probation: Probation;
-  readonly #needsPair: (raft: Raft, now: number) => boolean;
   readonly #pending = new Map<CallId, PendingChange>();
-  readonly #repair: (raft: Raft) => boolean;
-  readonly #advertisedAddress: (id: MemberId) => string | undefined;
 
-  /**
-   * `repair` starts repairing this member's data and returns true if it is correct. `advertisedAddress`
-   * returns the address that a member itself advertised.
-   */
-  constructor(
-    context: NodeContext,
-    dependencies: {
-      readonly levels: FeatureLevels;
-      readonly liveness: PeerLiveness;
-      readonly ledger: LedgerLink;
-      readonly probation: Probation;
-      readonly needsPair: (raft: Raft, now: number) => boolean;
-      readonly repair: (raft: Raft) => boolean;
-      readonly advertisedAddress: (id: MemberId) => string | undefined;
-    },
-  ) {
+  constructor(context: NodeContext, dependencies: Dependencies) {
     this.#context = context;
+    this.#dependencies = dependencies;
     this.#livenessCheck = new LivenessCheck(context);
     this.#departures = new Departures(context, this.#livenessCheck, dependencies.ledger);
-    this.#liveness = dependencies.liveness;
-    this.#probation = dependencies.probation;
-    this.#needsPair = dependencies.needsPair;
-    this.#levels = dependencies.levels;
-    this.#repair = dependencies.repair;
-    this.#advertisedAddress = dependencies.advertisedAddress;
   }
 
-  add(request: { readonly call: CallId; readonly change: ClusterChange; readonly timeoutMs: number }, now: number): void {
-    const { call, change, timeoutMs } = request;
-    if (this.#pending.size >= MEMBER_CHANGES_MAX) {
-      const details = {
-        limit: "membership changes",
-        max: MEMBER_CHANGES_MAX,
-        retryAfterMs: this.#context.options.electionTimeoutMs,
-      };
-      const error = new EngineError("OVERLOADED", `too many pending membership changes (limit ${MEMBER_CHANGES_MAX})`, details);
-      this.#context.post({ kind: "failed", call, error: toWire(error) });
-      return;
-    }
+  add({ call, change, timeoutMs }: Call<"changeMember">, now: number): void {
+    const { options, post } = this.#context;
     const settle = (error: EngineError | undefined): void =>
-      this.#context.post(error === undefined ? { kind: "memberChanged", call } : { kind: "failed", call, error: toWire(error) });
+      post(error === undefined ? { kind: "memberChanged", call } : { kind: "failed", call, error: toWire(error) });
+    if (this.#pending.size >= MEMBER_CHANGES_MAX) {
+      const message = `too many pending membership changes (limit ${MEMBER_CHANGES_MAX})`;
+      return settle(overLimitError(message, "membership changes", MEMBER_CHANGES_MAX, options.electionTimeoutMs));
+    }
     this.#pending.set(call, { change, settle, timeoutMs, deadline: now + timeoutMs, resendAt: 0, wasSent: false });
   }
 
@@ -148,24 +129,25 @@ export class MemberChanges implements PolledComponent, PendingCalls {
 
   /** Promotes the learners that probation.ts selects. One with the same name as a voter replaces that voter, whose disk was lost. */
   #promoteLearners(raft: Raft, now: number): void {
+    const { liveness, probation } = this.#dependencies;
     const { learners, incoming, members } = raft.configuration;
     if (learners.length === 0 || !raft.ready || !isConfigurationSettled(raft)) return;
     const candidates: MemberId[] = [];
     for (const { id: by, name, peerAddress, promotable, isAdded } of members) {
-      if (!learners.includes(by) || peerAddress === "" || !isPromotable(raft, by, this.#liveness, now)) continue;
+      if (!learners.includes(by) || peerAddress === "" || !isPromotable(raft, by, liveness, now)) continue;
       const replaced = members.find((member) => member.name === name && member.id !== by);
       if (replaced === undefined) {
         if (promotable && isAdded === true) return void proposeChange(raft, { what: "promote", id: by }, this.#livenessCheck);
         if (promotable) candidates.push(by);
-      } else if (!isMemberActive(raft, replaced.id) || this.#liveness.isDown(replaced.id)) {
+      } else if (!isMemberActive(raft, replaced.id) || liveness.isDown(replaced.id)) {
         return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: replaced.id, by }));
       } else if (this.#context.options.discovered !== undefined && (replaced.id === raft.id || hasCaughtUp(raft, replaced.id))) {
         // The namesake was only silent. Discovery makes the newcomer join again, under a name of its own.
         return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "remove", id: by }));
       }
     }
-    const promoted = candidates.length === 0 ? [] : this.#probation.select(raft, candidates, now);
-    if (promoted.length === 0 || (incoming.length + promoted.length > 2 && this.#needsPair(raft, now))) return;
+    const promoted = candidates.length === 0 ? [] : probation.select(raft, candidates, now);
+    if (promoted.length === 0 || (incoming.length + promoted.length > 2 && this.#dependencies.needsPair(raft, now))) return;
     raft.proposeConfiguration({
       voters: [...incoming, ...promoted],
       learners: learners.filter((id) => !promoted.includes(id)),
@@ -198,7 +180,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (id !== raft.id) {
       const { send, bootId } = this.#context;
       send(id, "urgent", encodeChangeMember({ bootId, request: call, change }));
-    } else if (this.#repair(raft)) this.#settle(call);
+    } else if (this.#dependencies.repair(raft)) this.#settle(call);
   }
 
   onRepaired(frame: Uint8Array): void {
@@ -212,7 +194,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (decoded === undefined) return;
     const { bootId, request, change } = decoded;
     if (change.what === "repair") {
-      if (change.id === raft.id && this.#repair(raft))
+      if (change.id === raft.id && this.#dependencies.repair(raft))
         this.#context.send(from, "urgent", repairedFrame.encode({ bootId, request }));
       return;
     }
@@ -242,8 +224,8 @@ export class MemberChanges implements PolledComponent, PendingCalls {
 
   /** A copy of a member's data directory must not take the address of the running original (twins.ts). */
   #isRunningElsewhere({ id, peerAddress }: MemberChange & { readonly what: "update" }): boolean {
-    const isRunning = id === this.#context.identity.memberId || this.#liveness.isConnected(id);
-    return isRunning && this.#advertisedAddress(id) !== peerAddress;
+    const isRunning = id === this.#context.identity.memberId || this.#dependencies.liveness.isConnected(id);
+    return isRunning && this.#dependencies.advertisedAddress(id) !== peerAddress;
   }
 
   #propose(raft: Raft, change: ClusterChange, deadline = Number.POSITIVE_INFINITY): string | undefined {
@@ -251,7 +233,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (change.what === "update") return this.#proposeAddress(raft, change);
     if (change.what === "leave") return this.#departures.propose(raft, change, deadline);
     return change.what === "finishUpgrade"
-      ? this.#levels.propose(raft, change.featureLevel)
+      ? this.#dependencies.levels.propose(raft, change.featureLevel)
       : proposeChange(raft, change, this.#livenessCheck);
   }
 
@@ -263,11 +245,12 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     const { members } = raft.configuration;
     if (members.every((member) => member.id !== id)) return `member ${id} not found`;
     const isDialOnly = members.some((member) => member.id === id && member.peerAddress === "") && id !== raft.id;
-    if (isDialOnly && this.#advertisedAddress(id) !== peerAddress) return `member ${id} does not listen at ${peerAddress}`;
+    if (isDialOnly && this.#dependencies.advertisedAddress(id) !== peerAddress)
+      return `member ${id} does not listen at ${peerAddress}`;
     const isSame = this.#context.options.discovered === undefined ? endpointsOverlap : isSameListener;
     const isRival = (member: MemberRecord): boolean =>
       isSame(member.peerAddress, peerAddress) &&
-      isSame(this.#advertisedAddress(member.id) || member.peerAddress, member.peerAddress);
+      isSame(this.#dependencies.advertisedAddress(member.id) || member.peerAddress, member.peerAddress);
     const conflict = findAddressConflict(members.filter(isRival), peerAddress, id);
     if (conflict !== undefined) return conflict;
     // The quorum is unchanged, so no liveness check is needed. If the leader cannot propose yet, the
@@ -291,17 +274,11 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   }
 
   expire(now: number): number {
-    let nextDeadline = Number.POSITIVE_INFINITY;
-    for (const [call, { deadline, timeoutMs, wasSent }] of this.#pending) {
-      if (now < deadline) {
-        nextDeadline = Math.min(nextDeadline, deadline);
-        continue;
-      }
+    return expireDue(this.#pending, now, (call, { timeoutMs, wasSent }) => {
       const message = `the membership change was not committed within ${timeoutMs} ms${wasSent ? "; it may still commit" : ""}`;
       const details = { timeoutMs, waitedFor: wasSent ? "quorum" : "leader" } as const;
       this.#settle(call, new EngineError("TIMEOUT", message, details, { mayHaveApplied: wasSent }));
-    }
-    return nextDeadline;
+    });
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {

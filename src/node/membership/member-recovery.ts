@@ -8,17 +8,18 @@ import { decodeClockMark, type ClockMark } from "../../core/raft/lease-clock.ts"
 import type { Configuration } from "../../core/raft/configuration.ts";
 import { configurationOf } from "../../core/raft/membership.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument, incompatibleError } from "../../errors.ts";
 import { parseMemberEndpoints } from "../../host/address.ts";
 import type { Random } from "../../host/random.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { isSingleNodeList } from "./bootstrap-list.ts";
 import { createInitialBase, isSameInitialBase } from "./bootstrap.ts";
-import { checkDialOnly, checkIdentity, decodeIdentity, encodeIdentity, createIdentity } from "./identity.ts";
+import { checkDialOnly, checkIdentity, decodeIdentity, encodeIdentity, createIdentity, initialRecord } from "./identity.ts";
 import { joiningIdentity } from "./joining.ts";
 import type { Identity, RestoredBackup } from "../context/node-context.ts";
 import type { Environment } from "../context/environment.ts";
 import type { NodeOptions, PeerListener } from "../context/node-options.ts";
+import { corruptDataError } from "../../storage/storage-errors.ts";
 
 /** `log` is undefined while the cluster is bootstrapping. Rejects with CORRUPT or INCOMPATIBLE. */
 export async function recoverMember(
@@ -39,7 +40,7 @@ export async function recoverMember(
   const keepsStoredAddress = stored.phase === "active" || stored.generation !== undefined || options.peer === undefined;
   const identity = keepsStoredAddress ? stored : { ...stored, advertised: toAdvertised(options.peer, environment) };
   const state = stateKind(options);
-  const members = identity.phase === "active" && log !== undefined ? memberNames(log) : undefined;
+  const members = identity.phase === "active" ? log && lastConfiguration(log)?.members.map(({ name }) => name) : undefined;
   checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, state, members });
   checkDiscovered(identity, log, options);
   if (identity.phase === "active") {
@@ -88,10 +89,6 @@ export function lastConfiguration({ base, configurationEntries }: RecoveredLog):
   return last === undefined ? base.configuration : configurationOf(last);
 }
 
-function memberNames(log: RecoveredLog): readonly string[] | undefined {
-  return lastConfiguration(log)?.members.map(({ name }) => name);
-}
-
 /**
  * Only discovery knows whether an unclaimed or sealed cluster may run. It chooses the cluster before
  * the directory is locked, so another process may have changed the directory since.
@@ -103,7 +100,7 @@ function checkDiscovered({ clusterId, phase, generation }: Identity, log: Recove
     if (!isSealed && (generation === undefined || phase === "active")) return;
     const found = isSealed ? "a sealed cluster, which never serves again" : "a cluster that has not started yet";
     const message = `the data directory contains ${found}: open it with \`discovery\`, which finds the current cluster`;
-    throw new EngineError("INCOMPATIBLE", message, { resource: "cluster", found, supported: "a running cluster" });
+    throw incompatibleError(message, "cluster", found, "a running cluster");
   }
   if (clusterId !== "" && clusterId !== (discovered.clusterId ?? clusterId))
     throw new EngineError("IN_USE", `another process has prepared the data directory for cluster ${clusterId}`, {
@@ -148,11 +145,7 @@ async function initializeIdentity(storage: Storage, options: NodeOptions, random
   let identity = join.length > 0 ? joiningIdentity({ name, state }, random) : createIdentity({ name, bootstrap, state }, random);
   if (join.length === 0 && isSingleNodeList(bootstrap)) {
     if (options.replacesLostDisk && peer !== undefined) throw invalidArgument("ifWiped", NO_JOIN_TARGET);
-    const { memberId, incarnation } = identity;
-    const peerAddress = bootstrap?.[name] ?? peer?.advertise ?? "";
-    const initialBase = createInitialBase([
-      { id: memberId, name, peerAddress, clientAddresses: [], incarnation, promotable: false },
-    ]);
+    const initialBase = createInitialBase([initialRecord(identity, bootstrap?.[name] ?? peer?.advertise ?? "")]);
     identity = { ...identity, phase: "pending", initialBase };
   }
   await storage.saveIdentity(encodeIdentity(identity));
@@ -207,12 +200,7 @@ function unfinishedRestoreError({ lostCluster }: RestoredBackup): EngineError {
     lostCluster === undefined
       ? "remove it and restore the backup again"
       : "recover it again (Engine.recover, `d-engine recover`)";
-  return new EngineError("CORRUPT", `the data directory contains ${found}: ${advice}`, {
-    path: "log",
-    offset: 0,
-    expected: RESTORED_LOG,
-    found,
-  });
+  return corruptDataError(`the data directory contains ${found}: ${advice}`, "log", RESTORED_LOG, found);
 }
 
 export function stateKind(options: NodeOptions): "user" | undefined {
@@ -220,10 +208,5 @@ export function stateKind(options: NodeOptions): "user" | undefined {
 }
 
 function incompleteDirectoryError(path: string, found: string): EngineError {
-  return new EngineError("CORRUPT", `the data directory is incomplete: ${found}`, {
-    path,
-    offset: 0,
-    expected: "identity and log of one member",
-    found,
-  });
+  return corruptDataError(`the data directory is incomplete: ${found}`, path, "identity and log of one member", found);
 }

@@ -7,7 +7,7 @@ import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, incompatibleError } from "../../errors.ts";
 import type { Transport, TransportEvents } from "../../transport/transport.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { LedgerReport, Redundancy } from "../../protocol/ledger-messages.ts";
@@ -69,7 +69,6 @@ export interface MembershipOptions {
   hasFullDisk(peer: MemberId): boolean;
 }
 
-/** One per node. */
 export class Membership {
   /** The components that run before proposals, in iteration order. */
   readonly parts: readonly NodeComponent[];
@@ -112,9 +111,7 @@ export class Membership {
       lostDisks,
       corruption: options.corruption,
       peerProblems: this.peerProblems,
-      onSaved: (saved) => {
-        this.#identity = saved;
-      },
+      onSaved: (saved) => (this.#identity = saved),
       onActive: (active, log) => {
         this.#identity = active;
         options.onActive(log);
@@ -133,7 +130,7 @@ export class Membership {
     this.#probation = new Probation(context, liveness, ledger);
     const isNew = options.identity.phase !== "active";
     const domains = (this.#domains = new FailureDomains(context, { liveness, ledger, probation: this.#probation, isNew }));
-    this.readiness = new Readiness(context, { ledger, links, domains });
+    this.readiness = new Readiness(context, ledger, links, domains);
     this.#changes = new MemberChanges(context, {
       liveness,
       ledger,
@@ -198,10 +195,7 @@ export class Membership {
   /** Returns undefined before the node has joined its cluster. */
   redundancy(): Redundancy | undefined {
     const { raft } = this.#context;
-    return (
-      raft &&
-      describeRedundancy(this.#context, raft, { ledger: this.ledger, probation: this.#probation, liveness: this.liveness })
-    );
+    return raft && describeRedundancy(this.#context, raft, this.ledger, this.#probation, this.liveness);
   }
 
   /** Opens the peer listener. `events` receives the input of the node's loop. */
@@ -339,12 +333,11 @@ export class Membership {
         : last > revision
           ? `It alone has revisions ${revision + 1} to ${last}, and whatever else it has written since revision ${revision}`
           : `It alone has whatever it has written since revision ${revision}`;
-    const details = { resource: "claim", found: "another replica's", supported: "this replica's" };
     const message = `${reason}. ${writes}`;
     const next =
       needsOperator === true ? "Restart it to see the choices" : "After a restart, it keeps its files and joins as a new member";
     if (needsOperator !== true) this.#save({ ...this.#identity, superseded: message });
-    this.#context.fail(new EngineError("INCOMPATIBLE", `${message}. ${next}`, details));
+    this.#context.fail(incompatibleError(`${message}. ${next}`, "claim", "another replica's", "this replica's"));
   }
 
   /** Stops the node for good. Discovery sets its files aside at the next start, when the evidence may be gone. */
@@ -353,7 +346,6 @@ export class Membership {
     this.#context.fail(error);
   }
 
-  /** Persists whether auth is enabled. */
   saveAuthEnabled(isEnabled: boolean): void {
     const { hasAuth = false, ...rest } = this.#identity;
     if (isEnabled !== hasAuth) this.#save(isEnabled ? { ...rest, hasAuth: true } : rest);

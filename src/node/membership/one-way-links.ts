@@ -24,7 +24,6 @@ interface Link {
   unheardUntil: number;
 }
 
-/** One per node. */
 export class OneWayLinks implements PolledComponent {
   readonly #context: NodeContext;
   readonly #links = new Map<MemberId, Link>();

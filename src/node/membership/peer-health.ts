@@ -69,10 +69,11 @@ export class PeerProblems {
    * for etcd wait for this line.
    */
   onConnected(peer: MemberId): void {
-    const { environment, log } = this.#context;
+    const { environment, post } = this.#context;
     const times = this.#connectionLogLimiter.record(peer, environment.clock.now());
     const fields = { "remote-peer-id": peer, peer: this.#describePeer(peer) ?? peer, times };
-    if (times > 0) log("info", "established TCP streaming connection with remote peer", fields);
+    const message = "established TCP streaming connection with remote peer";
+    if (times > 0) post({ kind: "log", level: "info", message, fields, isRoutine: true });
     this.onUp(peer);
   }
 

@@ -6,11 +6,10 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 
-/** From its second such stall on, the peer waits this long for its vote, and up to the maximum after further ones. */
+/** From its second stall on, a peer waits this long for its vote, and up to the maximum after further ones. */
 const STALLED_VOTER_BACKOFF_MS_MIN = 60_000;
 export const STALLED_VOTER_BACKOFF_MS_MAX = 240_000;
 
-/** One per node. */
 export class PeerLiveness {
   /** Returns whether the peer has reported a full disk (space-alarms.ts). */
   readonly hasFullDisk: (peer: MemberId) => boolean;

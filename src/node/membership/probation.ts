@@ -22,11 +22,10 @@ const VACANCY_MS = 600_000;
 /** Learners are promoted automatically up to this many voters. More would increase write latency. */
 const AUTO_PROMOTE_VOTERS_MAX = 5;
 
-/** One per node. */
 export class Probation implements PolledComponent {
   readonly #context: NodeContext;
   readonly #liveness: PeerLiveness;
-  readonly #ledger: Pick<LedgerLink, "canBreakTies">;
+  readonly #ledger: LedgerLink;
   readonly #startedAt: number;
   #voters: readonly MemberId[] = [];
   /** The voters that this member promoted before their probation ended, and when it ends. */
@@ -34,7 +33,7 @@ export class Probation implements PolledComponent {
   /** How many voters there were before proven ones were lost. */
   #vacancy = { voters: 0, until: 0 };
 
-  constructor(context: NodeContext, liveness: PeerLiveness, ledger: Pick<LedgerLink, "canBreakTies">) {
+  constructor(context: NodeContext, liveness: PeerLiveness, ledger: LedgerLink) {
     this.#context = context;
     this.#liveness = liveness;
     this.#ledger = ledger;

@@ -11,7 +11,6 @@ const PAIR_READY_WAIT_TIMEOUTS = 2;
 /** A member is not ready if an entry takes this many election timeouts to be applied. A call times out after five, by default. */
 const READY_STALL_TIMEOUTS = 4;
 
-/** One per node. */
 export class Readiness {
   readonly #context: NodeContext;
   readonly #ledger: LedgerLink;
@@ -24,10 +23,7 @@ export class Readiness {
   #timedSince = 0;
   #wasSlow = false;
 
-  constructor(
-    context: NodeContext,
-    { ledger, links, domains }: { readonly ledger: LedgerLink; readonly links: OneWayLinks; readonly domains: FailureDomains },
-  ) {
+  constructor(context: NodeContext, ledger: LedgerLink, links: OneWayLinks, domains: FailureDomains) {
     this.#context = context;
     this.#ledger = ledger;
     this.#links = links;

@@ -9,11 +9,9 @@ import type { Probation } from "./probation.ts";
 export function describeRedundancy(
   { environment: { clock }, options }: NodeContext,
   raft: Raft,
-  {
-    ledger,
-    probation,
-    liveness,
-  }: { readonly ledger: LedgerLink; readonly probation: Probation; readonly liveness: PeerLiveness },
+  ledger: LedgerLink,
+  probation: Probation,
+  liveness: PeerLiveness,
 ): Redundancy {
   const { learners, members, needsClusterLease } = raft.configuration;
   const voters = raft.voters.incoming.length;

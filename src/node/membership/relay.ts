@@ -10,7 +10,6 @@ import type { NodeContext } from "../context/node-context.ts";
 import { isDialOnly } from "../context/node-options.ts";
 import { decodeRelay, encodeRelay, type RelayFrame } from "../frames/member-frames.ts";
 
-/** One per node. */
 export class Relay implements PolledComponent {
   readonly #context: NodeContext;
   /** The last leader, which goes on relaying during an election. */

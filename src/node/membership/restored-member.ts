@@ -18,7 +18,7 @@ import type { SnapshotDescription } from "../../protocol/messages.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { isSingleNodeList } from "./bootstrap-list.ts";
 import { createInitialBase, withClusterLease } from "./bootstrap.ts";
-import { encodeIdentity, createIdentity } from "./identity.ts";
+import { encodeIdentity, createIdentity, initialRecord } from "./identity.ts";
 import { indexBump } from "./start-revision.ts";
 import type { RestoredBackup } from "../context/node-context.ts";
 import { RECOVERY_REVISION_BUMP } from "../limits.ts";
@@ -73,15 +73,7 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
     throw invalidArgument("bumpRevision", `revision ${backup.description.revision} cannot be bumped by that much`);
   const restored = restoredBackup(backup, bumpRevision);
   const identity = createIdentity({ name, bootstrap, restored }, random);
-  const { memberId, incarnation } = identity;
-  const record = {
-    id: memberId,
-    name,
-    peerAddress: bootstrap?.[name] ?? "",
-    clientAddresses: [],
-    incarnation,
-    promotable: false,
-  };
+  const record = initialRecord(identity, bootstrap?.[name] ?? "");
   const initialBase = withClusterLease(createInitialBase([record], restored), options.needsClusterLease === true);
   await storage.saveIdentity(
     encodeIdentity(isSingleNodeList(bootstrap) ? { ...identity, phase: "pending", initialBase } : identity),

@@ -18,20 +18,14 @@ import { fullDiskFrame, type FullDiskFrame } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 
-/** Interval at which a member that is out of space notifies the others. */
 const FULL_DISK_REPORT_INTERVAL_MS = 500;
-/**
- * A report of a full disk expires after this time, four reporting intervals, because the message
- * that space is available again may be lost.
- */
-const FULL_DISK_REPORT_VALID_MS = 2_000;
+const FULL_DISK_REPORT_VALID_MS = 4 * FULL_DISK_REPORT_INTERVAL_MS;
 
 /** A member's report about its own space. */
 interface SpaceReport extends FullDiskFrame {
   readonly expiresAt: number;
 }
 
-/** One per node. */
 export class SpaceAlarms implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reports = new Map<MemberId, SpaceReport>();
@@ -56,7 +50,6 @@ export class SpaceAlarms implements PolledComponent {
     this.#updatePeers();
   }
 
-  /** Returns whether a peer has reported a full disk. */
   hasFullDisk(id: MemberId): boolean {
     return this.#reports.get(id)?.shortage === "disk";
   }

@@ -11,7 +11,7 @@ import { assert } from "../../core/assert.ts";
 import { isStartRevision } from "../../core/kv/snapshots/bootstrap-state.ts";
 import { readRaisedSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { SnapshotStreamWriter } from "../../storage/snapshot-stream.ts";
-import type { Identity, NodeContext, RestoredBackup } from "../context/node-context.ts";
+import type { Identity, NodeContext } from "../context/node-context.ts";
 import { RECOVERY_REVISION_BUMP } from "../limits.ts";
 
 /** Above the highest sustained rate of writes. Start revisions stay below SEQUENCE_BUMPED_MAX until the year 2248. */
@@ -52,12 +52,8 @@ export function withStartRevision(identity: Identity, revisions: readonly (numbe
   const { restored } = identity;
   if (restored?.startRevision === undefined) return identity;
   const startRevision = Math.max(restored.startRevision, ...revisions.map((revision) => revision ?? 0));
-  const raised: RestoredBackup = {
-    ...restored,
-    startRevision,
-    index: restored.index + indexBump(restored.startRevision, startRevision),
-  };
-  return { ...identity, restored: raised };
+  const index = restored.index + indexBump(restored.startRevision, startRevision);
+  return { ...identity, restored: { ...restored, startRevision, index } };
 }
 
 /** Raises a new member's state, on disk and in memory, to the start revision that all members have agreed on. */

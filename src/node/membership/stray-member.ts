@@ -27,7 +27,6 @@ interface StrayMemberEvents {
   onLeaderFound(leader: PeerAddress): void;
 }
 
-/** One per node. */
 export class StrayMember implements PolledComponent {
   /** Whether another member has confirmed this one's removal. */
   isRemoved = false;

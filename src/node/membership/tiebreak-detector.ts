@@ -21,7 +21,6 @@ export function hasTiebreaker({ configuration }: Raft): boolean {
   return configuration.tiebreaker !== undefined || configuration.outgoingTiebreaker !== undefined;
 }
 
-/** One per node. */
 export class TiebreakDetector {
   /** Whether the latest claim was against a peer that responded but persisted nothing, rather than a silent one. */
   wasPeerStalled = false;

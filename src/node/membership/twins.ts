@@ -9,7 +9,7 @@
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, incompatibleError } from "../../errors.ts";
 import { PROVISIONAL_REJECTION, type Hello } from "../../transport/transport.ts";
 import type { Environment } from "../context/environment.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
@@ -33,7 +33,7 @@ const COPY = "data directory copy";
 export function copyError({ name }: Identity, { discovered }: NodeOptions, evidence: string): EngineError {
   const advice = ". To add a member, start it with an empty directory. To move this one, stop it first";
   const message = `the data directory is a copy of member ${name}'s, ${evidence}${discovered === undefined ? advice : ""}`;
-  return new EngineError("INCOMPATIBLE", message, { resource: COPY, found: "a copy", supported: "the original" });
+  return incompatibleError(message, COPY, "a copy", "the original");
 }
 
 export function isCopyError(error: unknown): error is EngineError<"INCOMPATIBLE"> {
@@ -86,7 +86,6 @@ interface ConnectedRun {
   challenge: { readonly bootId: number; readonly since: number; pongAt: number; pingAt: number | undefined } | undefined;
 }
 
-/** One per node. */
 export class TwinGuard {
   readonly #context: NodeContext;
   readonly #runs = new Map<MemberId, ConnectedRun>();

@@ -41,7 +41,6 @@ export class CheckpointLag {
     this.#logBytesAtStart = Number.POSITIVE_INFINITY;
   }
 
-  /** Records that an entry of this size was applied. */
   onApplied(bytes: number): void {
     this.#appliedBytes += bytes;
   }

@@ -41,7 +41,6 @@ const FULL_DISK_RECLAIM_MS_MAX = 10_000;
 const FULL_DISK_RECLAIM_BACKOFF_MS_MAX = 64_000;
 /** On a full disk, history is compacted if it exceeds this fraction of the files' size. */
 const FULL_DISK_HISTORY_FRACTION = 1 / 64;
-/** Timeout of the compaction that a node with a full disk proposes. */
 const FULL_DISK_COMPACTION_TIMEOUT_MS = 10_000;
 
 export interface FullDiskOptions {

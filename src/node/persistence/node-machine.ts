@@ -4,7 +4,7 @@
  */
 import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
-import { createTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
+import { createSeededTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Random } from "../../host/random.ts";
 import type { Storage } from "../../storage/storage.ts";
@@ -21,10 +21,6 @@ export interface NodeMachine {
    * to that store.
    */
   readonly stored?: StoreProgress | undefined;
-}
-
-function createSeededTable(random: Random): PackedTable {
-  return createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
 }
 
 /** Returns the empty state of a newly bootstrapped cluster. */

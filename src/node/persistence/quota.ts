@@ -21,7 +21,6 @@ import type { PolledComponent } from "../context/node-component.ts";
 import type { SpaceAlarms } from "../membership/space-alarms.ts";
 import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
 
-/** Fraction of a limit below which growth is allowed again. The hysteresis prevents flapping. */
 const QUOTA_RESUME_FRACTION = 0.95;
 /** Fraction of the quota above which a leader compacts history early, before rejecting any write. */
 const QUOTA_COMPACT_ABOVE_FRACTION = 0.9;
@@ -78,7 +77,6 @@ export class Quota implements PolledComponent {
     return this.#disks.fullPeers;
   }
 
-  /** Creates the error for a write that does not fit. */
   error(): EngineError {
     const { of, used, max } = this.rejection ?? this.#describeExcess("quota");
     return noSpaceError(of, used, max);

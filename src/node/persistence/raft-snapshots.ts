@@ -233,11 +233,10 @@ export class RaftSnapshots implements PolledComponent {
         this.#waitingMembers.delete(id);
         // Makes Raft request a snapshot again.
         raft.onSnapshotSent(id, undefined);
-      } else
-        this.#nextSendAt = Math.min(
-          this.#nextSendAt,
-          Math.max(now + 1, this.#backoffs.get(id)?.until ?? Number.POSITIVE_INFINITY),
-        );
+      } else {
+        const until = this.#backoffs.get(id)?.until ?? Number.POSITIVE_INFINITY;
+        this.#nextSendAt = Math.min(this.#nextSendAt, Math.max(now + 1, until));
+      }
     }
     if (this.#options.isBetweenEntries()) this.#maintain();
   }

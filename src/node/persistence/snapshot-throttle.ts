@@ -5,15 +5,8 @@
 
 /** Snapshots up to this size finish too quickly to need throttling. */
 const SNAPSHOT_UNTHROTTLED_BYTES = 64 << 20;
-/**
- * Rate at which a large snapshot is sent while clients are writing, so 1 GB takes half a minute.
- * Unthrottled, it would take two thirds of a small machine.
- */
 const SNAPSHOT_THROTTLE_BYTES_PER_MS = 32_000;
-/**
- * Snapshots are throttled for this long after the log last grew. Also caps the credit that a
- * stalled stream accumulates.
- */
+/** Snapshots are throttled for this long after the log last grew. */
 const SNAPSHOT_BUSY_WINDOW_MS = 100;
 
 export class SnapshotThrottle {

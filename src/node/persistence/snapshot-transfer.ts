@@ -193,6 +193,9 @@ export interface SnapshotReceiverOptions<Restorer extends StateRestorer> {
  * from which the sender continues.
  */
 export class SnapshotReceiver<Restorer extends StateRestorer> {
+  readonly from: MemberId;
+  readonly transfer: number;
+  readonly meta: SnapshotMeta;
   readonly #options: SnapshotReceiverOptions<Restorer>;
   readonly #queue: Uint8Array[] = [];
   #queuedBytes = 0;
@@ -207,20 +210,11 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
   installing = false;
 
   constructor(options: SnapshotReceiverOptions<Restorer>) {
+    this.from = options.from;
+    this.transfer = options.begin.transfer;
+    this.meta = options.begin.meta;
     this.#options = options;
     this.#acknowledge("receiving");
-  }
-
-  get from(): MemberId {
-    return this.#options.from;
-  }
-
-  get transfer(): number {
-    return this.#options.begin.transfer;
-  }
-
-  get meta(): SnapshotMeta {
-    return this.#options.begin.meta;
   }
 
   /** Reports the bytes received so far to a sender that has restarted the transfer. */
@@ -245,9 +239,7 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
   async #drain(): Promise<void> {
     const { begin, restorer, sink } = this.#options;
     this.#isDraining = true;
-    for (;;) {
-      const bytes = this.#queue.shift();
-      if (bytes === undefined) break;
+    for (let bytes = this.#queue.shift(); bytes !== undefined; bytes = this.#queue.shift()) {
       const problem = restorer.write(bytes);
       if (problem !== undefined) return this.abort(problem);
       await sink.write(bytes);

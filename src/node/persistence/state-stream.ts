@@ -5,8 +5,8 @@
  */
 import { SNAPSHOT_SLICE_BYTES } from "../../storage/limits.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { EngineError } from "../../errors.ts";
 import type { SnapshotSource } from "../context/replicated-state.ts";
+import { assert } from "../../core/assert.ts";
 
 export class StateStream {
   readonly meta: SnapshotMeta;
@@ -31,11 +31,7 @@ export class StateStream {
   async read(offset: number): Promise<Uint8Array> {
     const buffered = this.#unacked.find((slice) => slice.offset === offset);
     if (buffered !== undefined) return buffered.bytes;
-    if (offset !== this.#endOffset) {
-      throw new EngineError("INTERNAL", "snapshot stream read at an invalid offset", {
-        invariant: "a snapshot stream must be read sequentially",
-      });
-    }
+    assert(offset === this.#endOffset, "a snapshot stream must be read sequentially");
     for (;;) {
       const bytes = this.#released ? undefined : await this.#source.read(SNAPSHOT_SLICE_BYTES);
       // Generating a slice takes a while, so yield to the node between slices.

@@ -151,14 +151,8 @@ export class StoreWriter {
   reclaim(): boolean {
     const { kv, storage, onDone } = this.#options;
     const stored = this.#stored;
-    if (
-      this.#stopped ||
-      this.isReclaiming ||
-      this.#runningBatch !== undefined ||
-      this.#target !== undefined ||
-      stored === undefined
-    )
-      return false;
+    const isBusy = this.isReclaiming || this.#runningBatch !== undefined || this.#target !== undefined;
+    if (this.#stopped || isBusy || stored === undefined) return false;
     const fileBytes = storage.diskBytes - storage.reserveBytes;
     const hasGarbage =
       kv.compactRevision > stored.compactRevision || kv.unversioned.supersededBytes > stored.unversioned.supersededBytes;
@@ -189,10 +183,7 @@ export class StoreWriter {
    */
   async writeAll(): Promise<StateStore> {
     const target = this.#createTarget();
-    if (target === undefined)
-      throw new EngineError("INTERNAL", "the state's last log entry is unknown", {
-        invariant: "a stored state's last log entry must be known",
-      });
+    assert(target !== undefined, "a stored state's last log entry must be known");
     this.#target = target;
     try {
       return await this.#write(target);
@@ -346,11 +337,7 @@ export class StoreWriter {
 
   async #readPreamble(target: StoreTarget): Promise<Uint8Array> {
     const writer = new ByteWriter();
-    for (
-      let slice = target.preamble.read(STORE_PREAMBLE_SLICE_BYTES);
-      slice !== undefined;
-      slice = target.preamble.read(STORE_PREAMBLE_SLICE_BYTES)
-    ) {
+    for (let slice; (slice = target.preamble.read(STORE_PREAMBLE_SLICE_BYTES)) !== undefined;) {
       writer.raw(slice);
       if (slice.length >= STORE_PREAMBLE_SLICE_BYTES) await this.#options.pause();
       this.#throwIfStopped();

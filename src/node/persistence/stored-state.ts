@@ -16,9 +16,9 @@
 import { KV_HEADER_BYTES } from "../../core/kv/table/packed-kv.ts";
 import { DELETE_HEADER_BYTES, SNAPSHOT_HEADER_BYTES, TAG_BASE, TAG_PUT } from "../../core/kv/snapshots/format.ts";
 import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
-import { createTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
+import { createSeededTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
 import type { Pin, KvMachine } from "../../core/kv/machine/machine.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, incompatibleError } from "../../errors.ts";
 import type { Random } from "../../host/random.ts";
 import { readPages } from "../../storage/snapshot-stream.ts";
 import { numberKey, readNumberKey } from "../../storage/records/record-index.ts";
@@ -28,6 +28,7 @@ import { assert } from "../../core/assert.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { SubRevisions } from "./sub-revisions.ts";
 import { UNVERSIONED_TAG, unversionedPositionOf, type UnversionedPosition } from "./unversioned-batch.ts";
+import { corruptDataError } from "../../storage/storage-errors.ts";
 
 /** Returns whether the node stores its data as records. */
 export function usesStore({ directory, store }: NodeOptions): boolean {
@@ -69,7 +70,7 @@ export async function loadStoredState(
 }> {
   const { header } = store;
   assert(header !== undefined, "a store that the log references must have a header");
-  const table = createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
+  const table = createSeededTable(random);
   const loader = new StoreLoader(store, table, onProgress);
   await loader.loadPages();
   if (!header.isSnapshot) {
@@ -134,7 +135,6 @@ class StoreLoader {
   async loadRecords(): Promise<void> {
     const readPage = this.#store.read({ start: numberKey(RECORD_TAG, 0, 0), end: numberKey(RECORD_TAG + 1, 0, 0) });
     for (let page = await readPage(); page !== undefined; page = await readPage(page)) {
-      const buffer = page;
       /**
        * The bytes from runFrom to runEnd have been read but not yet fed. They are packed together
        * within the page, with the keys between them removed.
@@ -142,20 +142,20 @@ class StoreLoader {
       let runFrom = 0;
       let runEnd = 0;
       let revision = 0;
-      this.#forEachRecord(buffer, (key, offset, end) => {
+      this.#forEachRecord(page, (key, offset, end) => {
         const { high, low } = readNumberKey(key)!;
         revision = high;
-        if (high <= this.#compactRevision) buffer[offset] = TAG_BASE;
+        if (high <= this.#compactRevision) page[offset] = TAG_BASE;
         if (runFrom === runEnd) runFrom = runEnd = offset;
         const start = runEnd;
-        buffer.copyWithin(start, offset, end);
+        page.copyWithin(start, offset, end);
         runEnd += end - offset;
         if (low === 0) return;
-        this.#feed(buffer.subarray(runFrom, runEnd));
-        this.#setSubRevision(buffer.subarray(start, runEnd), low);
+        this.#feed(page.subarray(runFrom, runEnd));
+        this.#setSubRevision(page.subarray(start, runEnd), low);
         runFrom = runEnd;
       });
-      if (runEnd > runFrom) this.#feed(buffer.subarray(runFrom, runEnd));
+      if (runEnd > runFrom) this.#feed(page.subarray(runFrom, runEnd));
       this.#onProgress(Math.min(1, revision / this.#revision));
     }
   }
@@ -163,8 +163,7 @@ class StoreLoader {
   async loadUnversioned(): Promise<void> {
     const readPage = this.#store.read({ start: numberKey(UNVERSIONED_TAG, 0, 0), end: numberKey(UNVERSIONED_TAG + 1, 0, 0) });
     for (let page = await readPage(); page !== undefined; page = await readPage(page)) {
-      const buffer = page;
-      this.#forEachRecord(buffer, (_key, offset, end) => this.#feed(buffer.subarray(offset, end)));
+      this.#forEachRecord(page, (_key, offset, end) => this.#feed(page.subarray(offset, end)));
       this.#onProgress(1);
     }
   }
@@ -185,8 +184,8 @@ class StoreLoader {
     const fault = this.restorer.write(bytes);
     if (fault === undefined) return;
     if (fault.reason === "version") {
-      const what = { resource: `format of ${this.#store.file}`, found: "a newer version", supported: "this version's format" };
-      throw new EngineError("INCOMPATIBLE", "the store was written by a newer version of d-engine", what);
+      const message = "the store was written by a newer version of d-engine";
+      throw incompatibleError(message, `format of ${this.#store.file}`, "a newer version", "this version's format");
     }
     throw corruptStoreError(this.#store, `${fault.reason} at byte ${fault.offset} of the stream`);
   }
@@ -201,10 +200,5 @@ class StoreLoader {
 }
 
 function corruptStoreError({ file }: StateStore, found: string): EngineError<"CORRUPT"> {
-  return new EngineError("CORRUPT", `${file} does not contain a valid state: ${found}`, {
-    path: file,
-    offset: 0,
-    expected: "a valid state",
-    found,
-  });
+  return corruptDataError(`${file} does not contain a valid state: ${found}`, file, "a valid state", found);
 }

@@ -11,7 +11,6 @@ import { assert } from "../../core/assert.ts";
 const SLOTS_MIN = 64;
 const SHARDS_LOG2 = 8;
 
-/** One per store. */
 export class SubRevisions {
   readonly #shards: SubRevisionShard[] = Array.from({ length: 1 << SHARDS_LOG2 }, () => new SubRevisionShard());
 

@@ -11,7 +11,7 @@ import { isLongLivedCall } from "../../protocol/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { CALL_IDS_PER_THREAD, threadOfCall } from "../../protocol/call-ids.ts";
 import { ATTACHMENTS_MAX, PROCESS_ATTACHMENTS_MAX } from "../../protocol/limits.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { toWire, overLimitError } from "../../errors.ts";
 
 /** The port through which the node sends messages to one thread. */
 export interface AttachmentPort {
@@ -24,18 +24,20 @@ export interface AttachmentPort {
   close(): void;
 }
 
+/** Delivers calls to the node. */
+type Receive = (messages: readonly ToNode[]) => void;
+
 const NO_TRANSFERS: ReadonlyMap<ArrayBufferLike, number> = new Map();
 
 /** All the threads that use one node. */
 export class Attachments {
   readonly #hostPort: AttachmentPort;
-  readonly #receive: (messages: readonly ToNode[]) => void;
+  readonly #receive: Receive;
   readonly #attached = new Map<number, Attachment>();
   /** The last ID used under each thread number. The next thread with that number continues from there. */
   readonly #lastIds = new Map<number, CallId>();
 
-  /** `hostPort` is the port to the thread that opened the node, and `receive` delivers to the node. */
-  constructor(options: { readonly hostPort: AttachmentPort; readonly receive: (messages: readonly ToNode[]) => void }) {
+  constructor(options: { readonly hostPort: AttachmentPort; readonly receive: Receive }) {
     this.#hostPort = options.hostPort;
     this.#receive = options.receive;
   }
@@ -53,23 +55,17 @@ export class Attachments {
     let thread = first;
     while (this.#attached.has(thread)) thread++;
     if (thread >= first + max) {
-      const limit = { limit: "attachments", max, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
       const what = kind === "thread" ? "threads" : "connections of other processes";
-      const error = toWire(new EngineError("OVERLOADED", `too many ${what} attached to this engine (limit ${max})`, limit));
+      const message = `too many ${what} attached to this engine (limit ${max})`;
+      const error = toWire(overLimitError(message, "attachments", max, RETRY_AFTER_RESOURCE_MS));
       port.post([{ kind: "openFailed", error }, { kind: "closed" }], thread, NO_TRANSFERS);
       port.close();
       return undefined;
     }
     const firstCall = Math.max(thread * CALL_IDS_PER_THREAD, this.#lastIds.get(thread) ?? 0) + 1;
-    const attachment = new Attachment({
-      thread,
-      firstCall,
-      port,
-      receive: this.#receive,
-      onClose: (lastId) => {
-        this.#attached.delete(thread);
-        this.#lastIds.set(thread, lastId);
-      },
+    const attachment = new Attachment(firstCall, port, this.#receive, (lastId) => {
+      this.#attached.delete(thread);
+      this.#lastIds.set(thread, lastId);
     });
     this.#attached.set(thread, attachment);
     this.#receive([{ kind: "attach", call: firstCall }]);
@@ -105,8 +101,7 @@ export class Attachments {
         transferTo.set(message.bytes.buffer, Math.max(thread, transferTo.get(message.bytes.buffer) ?? 0));
       const isFinal =
         message.kind === "lost" || message.kind === "failed" || (message.kind === "watchUpdate" && message.type === "ended");
-      if (isFinal) this.#attached.get(thread)?.onEnded(message.call);
-      else this.#attached.get(thread)?.onResponse(message.call);
+      this.#attached.get(thread)?.onResponse(message.call, isFinal);
       return append(messagesByThread, thread, message);
     }
     append(messagesByThread, 0, message);
@@ -121,7 +116,7 @@ export class Attachment {
   isOpen = false;
   readonly thread: number;
   readonly #port: AttachmentPort;
-  readonly #receive: (messages: readonly ToNode[]) => void;
+  readonly #receive: Receive;
   readonly #onClose: (lastId: CallId) => void;
   readonly #firstCall: CallId;
   /**
@@ -132,19 +127,12 @@ export class Attachment {
   #lastId: CallId;
   #isClosed = false;
 
-  constructor(options: {
-    readonly thread: number;
-    readonly firstCall: CallId;
-    readonly port: AttachmentPort;
-    readonly receive: (messages: readonly ToNode[]) => void;
-    readonly onClose: (lastId: CallId) => void;
-  }) {
-    this.thread = options.thread;
-    this.#firstCall = options.firstCall;
-    this.#lastId = options.firstCall;
-    this.#port = options.port;
-    this.#receive = options.receive;
-    this.#onClose = options.onClose;
+  constructor(firstCall: CallId, port: AttachmentPort, receive: Receive, onClose: (lastId: CallId) => void) {
+    this.thread = threadOfCall(firstCall);
+    this.#firstCall = this.#lastId = firstCall;
+    this.#port = port;
+    this.#receive = receive;
+    this.#onClose = onClose;
   }
 
   /** Handles the thread's messages. "close" ends the attachment, never the node. */
@@ -168,14 +156,9 @@ export class Attachment {
     this.#calls.set(call, isLongLivedCall(message));
   }
 
-  /** Called when the node has responded to a call. */
-  onResponse(id: CallId): void {
-    if (this.#calls.get(id) === false) this.#calls.delete(id);
-  }
-
-  /** Forgets a call for which the node no longer keeps state, such as a watch that has ended. */
-  onEnded(id: CallId): void {
-    this.#calls.delete(id);
+  /** Forgets a call once the node keeps no more state for it. A final response ends even a long-lived one, such as a watch. */
+  onResponse(id: CallId, isFinal: boolean): void {
+    if (isFinal || this.#calls.get(id) === false) this.#calls.delete(id);
   }
 
   deliver(messages: readonly FromNode[], transferTo: ReadonlyMap<ArrayBufferLike, number>): void {

@@ -61,13 +61,9 @@ export class ProcessListener {
     const { directory } = options;
     const succession = new Succession(options.succession);
     const candidates = new StandbyCandidates();
+    const message = "failed to accept other processes on the data directory";
     const warn = (error: unknown): void =>
-      node.notifyHost({
-        kind: "log",
-        level: "warn",
-        message: "failed to accept other processes on the data directory",
-        fields: { reason: messageOf(error) },
-      });
+      node.notifyHost({ kind: "log", level: "warn", message, fields: { reason: messageOf(error) } });
     this.#isAccepting = !options.isProvisional;
     const onConnection = (socket: Socket): void => {
       // Leave capacity to respond to those that exceed the limit.
@@ -115,7 +111,6 @@ class StandbyCandidates {
 
 type ConnectionNode = ListenerNode & { readonly candidates: StandbyCandidates };
 
-/** One connection. */
 class AttachedProcess implements AttachmentPort {
   readonly #socket: Socket;
   readonly #description: OwnerDescription;

@@ -33,12 +33,9 @@ export function openNodeThread(
   const responses = new Mailbox(mailboxes.responses);
   const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, listener, mailboxes };
   const worker = standby?.activate(start) ?? spawnNodeThread(file, start);
-  let onExit: ((reason: string | undefined) => void) | undefined;
   let reason: string | undefined;
-  worker.on("error", (error) => {
-    reason = String(error);
-  });
-  worker.on("exit", () => onExit?.(reason));
+  let onExit: ((reason: string | undefined) => void) | undefined;
+  worker.on("error", (error) => (reason = String(error))).on("exit", () => onExit?.(reason));
   return {
     post: (messages: readonly ToNode[]) => {
       if (writes.putWrite(messages)) worker.postMessage(MAILBOX_FILLED, []);

@@ -18,7 +18,6 @@ import { Node } from "../node.ts";
 import { createThreadEnvironment } from "../real-environment.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 
-/** The thread's startup data. */
 export interface WorkerStart {
   /** Version of the package that starts the thread. */
   readonly version: string;

@@ -11,7 +11,7 @@
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { OPAQUE_RESULTS_BYTES_MAX } from "../limits.ts";
-import type { ByteWriter } from "../../core/bytes.ts";
+import { ByteWriter } from "../../core/bytes.ts";
 
 /** Initial size of a command buffer, which doubles as needed. */
 const OPAQUE_BATCH_INITIAL_BYTES = 4_096;
@@ -20,31 +20,22 @@ const RESULT_HEADER_BYTES = 5;
 
 /** Packs commands or queries into a buffer that can be sent to another thread. */
 export class OpaqueBatch {
-  #buffer: Uint8Array<ArrayBuffer> = new Uint8Array(OPAQUE_BATCH_INITIAL_BYTES);
-  #view: DataView = new DataView(this.#buffer.buffer);
-  #length: number;
+  readonly #writer = new ByteWriter(OPAQUE_BATCH_INITIAL_BYTES);
   count = 0;
 
   /** Reserves `prefixBytes` bytes at the start for headers. */
   constructor(prefixBytes: number = BATCH_PREFIX_BYTES) {
-    this.#length = prefixBytes;
+    this.#writer.reserve(prefixBytes);
+    this.#writer.length = prefixBytes;
   }
 
   get bytes(): number {
-    return this.#length;
+    return this.#writer.length;
   }
 
   add(bytes: Uint8Array): void {
-    const needed = this.#length + LENGTH_BYTES + bytes.byteLength;
-    if (needed > this.#buffer.byteLength) {
-      const grown = new Uint8Array(Math.max(needed, this.#buffer.byteLength * 2));
-      grown.set(this.#buffer.subarray(0, this.#length));
-      this.#buffer = grown;
-      this.#view = new DataView(grown.buffer);
-    }
-    this.#view.setUint32(this.#length, bytes.byteLength, true);
-    this.#buffer.set(bytes, this.#length + LENGTH_BYTES);
-    this.#length = needed;
+    this.#writer.reserve(LENGTH_BYTES + bytes.byteLength);
+    this.#writer.bytes(bytes);
     this.count++;
   }
 
@@ -54,8 +45,8 @@ export class OpaqueBatch {
    * length. Nothing may be added afterward.
    */
   finish(): Uint8Array<ArrayBuffer> {
-    const length = this.#length;
-    return 2 * length > this.#buffer.byteLength ? this.#buffer.subarray(0, length) : this.#buffer.slice(0, length);
+    const bytes = this.#writer.written();
+    return 2 * bytes.length > bytes.buffer.byteLength ? bytes : bytes.slice();
   }
 }
 

@@ -9,6 +9,7 @@ import type { StateStore } from "../../storage/storage.ts";
 import type { StateHost } from "../context/replicated-state.ts";
 import type { Command, StateMachine } from "../context/state-machine.ts";
 import { UserSnapshotReader, UserSnapshotSource } from "./user-snapshot.ts";
+import { corruptDataError } from "../../storage/storage-errors.ts";
 
 /** Calls to a custom state machine that take longer than this are logged, because they block the node. */
 const STATE_MACHINE_SLOW_MS = 100;
@@ -106,12 +107,7 @@ export class UserMachine {
     const reader = new UserSnapshotReader();
     const pages = readPages(store);
     const corrupt = (found: string): EngineError =>
-      new EngineError("CORRUPT", `${store.file}: ${found}`, {
-        path: store.file,
-        offset: 0,
-        expected: "a snapshot of a custom state machine",
-        found,
-      });
+      corruptDataError(`${store.file}: ${found}`, store.file, "a snapshot of a custom state machine", found);
     for (;;) {
       let chunk: Uint8Array;
       try {

@@ -42,20 +42,19 @@ export class UserSnapshotSource implements SnapshotSource {
   async read(maxBytes: number): Promise<Uint8Array | undefined> {
     if (this.#ended) return undefined;
     const slice = new Uint8Array(maxBytes);
+    const view = new DataView(slice.buffer);
     let offset = 0;
     if (!this.#hasWrittenHeader) {
       this.#hasWrittenHeader = true;
-      writeHeader(slice);
+      view.setUint32(0, MAGIC, true);
+      view.setUint32(4, USER_SNAPSHOT_VERSION, true);
       offset = USER_SNAPSHOT_HEADER_BYTES;
     }
     const deadline = this.#now() + USER_SNAPSHOT_SLICE_MS_MAX;
     while (!this.#exhausted && offset < maxBytes) {
-      let chunk = this.#chunkRemainder;
-      if (chunk === undefined) {
-        // oxlint-disable-next-line no-await-in-loop -- chunks are requested sequentially
-        chunk = await this.#nextChunk();
-        if (chunk === undefined) continue;
-      }
+      // oxlint-disable-next-line no-await-in-loop -- chunks are requested sequentially
+      const chunk = this.#chunkRemainder ?? (await this.#nextChunk());
+      if (chunk === undefined) continue;
       const copied = chunk.subarray(0, maxBytes - offset);
       slice.set(copied, offset);
       offset += copied.byteLength;
@@ -64,7 +63,7 @@ export class UserSnapshotSource implements SnapshotSource {
       if (this.#now() >= deadline) break;
     }
     if (this.#exhausted && maxBytes - offset >= USER_SNAPSHOT_FOOTER_BYTES) {
-      new DataView(slice.buffer).setUint32(offset, this.#crc, true);
+      view.setUint32(offset, this.#crc, true);
       offset += USER_SNAPSHOT_FOOTER_BYTES;
       this.#ended = true;
     }
@@ -102,12 +101,6 @@ function getIterator(snapshot: Iterable<Uint8Array> | AsyncIterable<Uint8Array>)
   const iterator = iterable?.[Symbol.asyncIterator]?.() ?? iterable?.[Symbol.iterator]?.();
   if (iterator === undefined) throw new TypeError("snapshot() did not return an iterable");
   return iterator;
-}
-
-function writeHeader(slice: Uint8Array<ArrayBuffer>): void {
-  const view = new DataView(slice.buffer);
-  view.setUint32(0, MAGIC, true);
-  view.setUint32(4, USER_SNAPSHOT_VERSION, true);
 }
 
 /**

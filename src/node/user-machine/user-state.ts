@@ -115,14 +115,13 @@ export class UserState implements ReplicatedState {
   begin(entry: StateEntry, call: CallId | undefined): void {
     assert(this.isReady, "nothing is applied while a snapshot is being restored");
     assert(this.#entry === undefined, "the previous entry must be finished before the next begins");
-    const wantResults = call !== undefined;
     this.#entry = entry;
-    this.#wantResults = wantResults;
+    this.#wantResults = call !== undefined;
     this.#clockMs = Math.max(this.#clockMs, entry.clockMs);
     // Copy, because the machine may mutate bytes that the log and the peer connections still need.
     this.#commands = new OpaqueReader(entry.commands === undefined ? EMPTY : new Uint8Array(entry.commands));
     this.#remainingCommands = Math.min(entry.count, OPAQUE_COMMANDS_MAX);
-    if (wantResults) this.#results.f64(entry.index);
+    if (this.#wantResults) this.#results.f64(entry.index);
   }
 
   step(maxRecords: number): boolean {

@@ -21,7 +21,6 @@ export class GroupReader {
   readonly #header = new Uint8Array(GROUP_HEADER_BYTES);
   readonly #storedBuffer = new GroupBuffer();
   readonly #decodedBuffer = new GroupBuffer();
-  /** The most recently read group. */
   #cachedGroup: Uint8Array | undefined;
   #nonce = 0;
   #segment = 0;
@@ -44,8 +43,7 @@ export class GroupReader {
     try {
       file.read(this.#header, offset);
       const header = readGroupHeader(this.#header);
-      const corruptError = (): Error =>
-        corruptFileError({ path: segment.path, offset, expected: "a valid group", found: describeBytes(this.#header) });
+      const corruptError = (): Error => corruptFileError(segment.path, offset, "a valid group", describeBytes(this.#header));
       const length = storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0));
       if (header?.version !== LOG_FORMAT_VERSION || offset + length > segment.usedBytes) throw corruptError();
       const stored = this.#storedBuffer.acquire(length);

@@ -30,6 +30,7 @@ import {
 } from "./log-format.ts";
 import { checkFileExists } from "./segment.ts";
 import { withPatience } from "../../host/node-busy-files.ts";
+import { ignoreFileError } from "../storage-errors.ts";
 
 /** Larger groups go to the disk thread, so that the node can work while they are written. */
 const INLINE_APPEND_GROUP_BYTES_MAX = 32 << 10;
@@ -175,12 +176,8 @@ export class InlineAppender {
     this.#generation++;
     const file = this.#activeGrant?.file;
     this.#activeGrant = undefined;
-    try {
-      file?.close();
-    } catch (error) {
-      // Everything acknowledged is already synced, so an error here is harmless.
-      if (!FileError.is(error)) throw error;
-    }
+    // Everything acknowledged is already synced, so an error here is harmless.
+    if (file !== undefined) ignoreFileError(() => file.close());
   }
 
   #backOff(): void {

@@ -46,12 +46,11 @@ export interface RecordObserver {
 }
 
 export class LogState {
-  vote: Vote = { term: 0, votedFor: undefined };
+  vote: Vote;
   base: LogBase;
   firstIndex: number;
   lastIndex: number;
   terms: TermRuns;
-  /** The feature level of the last entry. */
   #entryFeatureLevel = 1;
 
   constructor(head: SegmentHead) {
@@ -144,7 +143,6 @@ export class LogState {
     this.firstIndex = index + 1;
   }
 
-  /** Discards the entries before `firstIndex`. */
   discardBefore(firstIndex: number): void {
     this.terms.discardBefore(firstIndex);
     this.firstIndex = firstIndex;

@@ -288,7 +288,7 @@ export class SegmentLog {
       const isNext = header?.number === this.#groupNumber + 1 && cursor + length <= bytes;
       const group = isNext ? decodeGroup(header, groups.subarray(cursor), this.#buffer) : undefined;
       if (group === undefined || !verifyGroup({ segment: current.number, nonce: current.nonce, offset }, group))
-        throw corruptFileError({ path: current.path, offset, expected: "a valid inline-appended group", found: "invalid bytes" });
+        throw corruptFileError(current.path, offset, "a valid inline-appended group", "invalid bytes");
       this.#groupNumber++;
       this.#fold(group, GROUP_HEADER_BYTES, current, offset);
       cursor += length;
@@ -358,7 +358,7 @@ export class SegmentLog {
       if (nextIndex > range.through) break;
       if (nextIndex <= through) {
         const { offset } = location;
-        throw corruptFileError({ path: segment.path, offset, expected: `entry ${nextIndex}`, found: "a group without it" });
+        throw corruptFileError(segment.path, offset, `entry ${nextIndex}`, "a group without it");
       }
     }
     return slice.slice(0, bytes);
@@ -424,7 +424,6 @@ export class SegmentLog {
     }
   }
 
-  /** Records that a write ran out of space. */
   markFull(): void {
     this.#full = true;
   }

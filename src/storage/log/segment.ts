@@ -35,7 +35,6 @@ export interface Segment {
   readonly headBytes: number;
   /** Offset at which the last group ends and the next one will start. */
   usedBytes: number;
-  /** The file size. */
   fileBytes: number;
   /**
    * False if this segment or a later one has an entry at or below `head.lastIndex`, in which case
@@ -99,7 +98,7 @@ export class ReadWindow {
   filledBy: SegmentReader | undefined;
 }
 
-/** Reads a segment sequentially, in large chunks so that small groups do not each cost a system call. */
+/** Reads a segment sequentially. */
 export class SegmentReader {
   readonly path: string;
   readonly number: number;
@@ -164,7 +163,6 @@ export class SegmentReader {
     return { header, bytes, end: offset + roundUpToSector(length) };
   }
 
-  /** Reads the head of a log segment. */
   readLogHead(): { readonly head: SegmentHead; readonly number: number; readonly bytes: number } {
     return this.readHead(RECORD_HEAD, readSegmentHead);
   }
@@ -184,7 +182,7 @@ export class SegmentReader {
     const head = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
     if (group === undefined || head?.segment !== this.number) {
       const found = describeBytes(this.view(0, GROUP_HEADER_BYTES));
-      throw corruptFileError({ path: this.path, offset: 0, expected: `head of segment ${this.number}`, found });
+      throw corruptFileError(this.path, 0, `head of segment ${this.number}`, found);
     }
     this.nonce = group.header.nonce;
     return { head, number: group.header.number, bytes: group.end };

@@ -26,7 +26,7 @@
  */
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
-import type { FileHandle } from "../../host/file-system.ts";
+import { withOpenFile, type FileHandle, type FileSystem } from "../../host/file-system.ts";
 import { GroupIndex } from "./group-index.ts";
 import {
   GROUP_HEADER_BYTES,
@@ -55,10 +55,7 @@ import {
 import { loadShutdownRecord, saveShutdownRecord } from "./shutdown-record.ts";
 import { corruptFileError, isNoSpace, newerFeatureLevelError, type DiscardedTail } from "../storage-errors.ts";
 
-/**
- * At recovery, a last segment up to this size is copied whole, so that frequent restarts do not
- * leave many small files. For a larger one, only the last group is copied.
- */
+/** A last segment up to this size is copied whole, so that frequent restarts do not leave many small files. */
 const WAL_RECOVERY_COPY_BYTES_MAX = 1 << 20;
 
 export interface LogRecovery {
@@ -75,13 +72,10 @@ export interface LogRecovery {
   readonly configurationEntries: readonly Entry[];
 }
 
+/** A segment whose head has been read, and the number of that group. */
 interface ChainSegment {
-  readonly number: number;
-  readonly head: SegmentHead;
+  readonly segment: Segment;
   readonly groupNumber: number;
-  readonly headBytes: number;
-  readonly nonce: number;
-  readonly fileBytes: number;
 }
 
 /**
@@ -97,26 +91,17 @@ export function recoverLog(
   },
 ): LogRecovery {
   const { fileSystem, directory } = options;
-  const numbers: number[] = [];
-  for (const name of fileSystem.list(directory)) {
-    const number = parseSegmentNumber(name);
-    if (number !== undefined) numbers.push(number);
-  }
+  const numbers = fileSystem.list(directory).flatMap((name) => parseSegmentNumber(name) ?? []);
   if (numbers.length === 0) {
     if (loadShutdownRecord(fileSystem, directory) > 0)
-      throw corruptFileError({
-        path: directory,
-        offset: 0,
-        expected: "the log of the last clean shutdown",
-        found: "no segments",
-      });
+      throw corruptFileError(directory, 0, "the log of the last clean shutdown", "no segments");
     return { log: undefined, spareBytes: reusableSpareBytes(options), tailFrom: 0, configurationEntries: [] };
   }
 
   const { chain, superseded } = findChain(options, numbers);
   const last = chain[chain.length - 1]!;
 
-  const state = new LogState(chain[0]!.head);
+  const state = new LogState(chain[0]!.segment.head);
   const index = new GroupIndex();
   const segments: Segment[] = [];
   const entries = new EntryCollector(request.maxTailBytes);
@@ -125,9 +110,9 @@ export function recoverLog(
   const checkLevel = (): void => {
     const level = state.featureLevel;
     if (level > FEATURE_LEVEL)
-      throw newerFeatureLevelError(`the log in ${directory}`, { found: level, writtenBy: last.head.writtenBy });
+      throw newerFeatureLevelError(`the log in ${directory}`, { found: level, writtenBy: last.segment.head.writtenBy });
   };
-  const totalBytes = chain.reduce((sum, link) => sum + link.fileBytes, 0);
+  const totalBytes = chain.reduce((sum, link) => sum + link.segment.fileBytes, 0);
   let scannedBytes = 0;
   let groupNumber = chain[0]!.groupNumber - 1;
   let lastGroup: CopiedGroups | undefined;
@@ -135,22 +120,12 @@ export function recoverLog(
   for (const [position, link] of chain.entries()) {
     const isLast = link === last;
     const nextHeadGroupNumber = chain[position + 1]?.groupNumber ?? Number.POSITIVE_INFINITY;
-    checkHead(options, { link, state, groupNumber, previous: segments[segments.length - 1] });
-    state.base = link.head.base;
-    const segment: Segment = {
-      number: link.number,
-      path: segmentPath(directory, link.number),
-      nonce: link.nonce,
-      head: link.head,
-      headBytes: link.headBytes,
-      usedBytes: link.headBytes,
-      fileBytes: link.fileBytes,
-      mayBeFirst: true,
-      file: undefined,
-    };
+    const { segment } = link;
+    checkHead(fileSystem, link, segments.at(-1), state, groupNumber);
+    state.base = segment.head.base;
     segments.push(segment);
     groupNumber = link.groupNumber;
-    const reader = new SegmentReader(fileSystem, segment.path, link.number, window);
+    const reader = new SegmentReader(fileSystem, segment.path, segment.number, window);
     try {
       reader.readLogHead();
       // A group that hit ENOSPC was rewritten after the next head. That head reuses the group's
@@ -161,18 +136,18 @@ export function recoverLog(
         if (group === undefined || group.header.kind !== "data" || group.header.number !== groupNumber + 1) break;
         const { bytes } = group;
         const { firstIndex } = state;
-        const head = isLast ? state.nextHead(link.number) : undefined;
+        const head = isLast ? state.nextHead(segment.number) : undefined;
         const firstAppendedIndex = state.fold(bytes, GROUP_HEADER_BYTES, entries);
         if (state.firstIndex !== firstIndex) index.clear();
         const problem =
           typeof firstAppendedIndex === "string" ? firstAppendedIndex : entries.malformed ? "a malformed entry" : undefined;
         if (problem !== undefined) {
           checkLevel();
-          throw corruptFileError({ path: segment.path, offset, expected: describeGroup(groupNumber + 1), found: problem });
+          throw corruptFileError(segment.path, offset, describeGroup(groupNumber + 1), problem);
         }
         if (typeof firstAppendedIndex === "number" && firstAppendedIndex !== Infinity) {
           markReplacedSegments(segments, firstAppendedIndex);
-          index.push(firstAppendedIndex, { segment: link.number, offset });
+          index.push(firstAppendedIndex, { segment: segment.number, offset });
         }
         if (head !== undefined)
           lastGroup = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < Number(firstAppendedIndex) };
@@ -180,16 +155,16 @@ export function recoverLog(
         segment.usedBytes = group.end;
         request.onProgress?.(scannedBytes + segment.usedBytes, totalBytes);
       }
-      if (isLast) tornBytes = checkTail(options, { reader, offset: segment.usedBytes, groupNumber });
+      if (isLast) tornBytes = checkTail(options, reader, segment.usedBytes, groupNumber);
     } finally {
       reader.close();
     }
-    scannedBytes += link.fileBytes;
+    scannedBytes += segment.fileBytes;
     request.onProgress?.(scannedBytes, totalBytes);
   }
   if (state.base.meta.lastIncludedIndex < state.firstIndex - 1) {
-    const path = segmentPath(directory, chain[0]!.head.previous);
-    throw corruptFileError({ path, offset: 0, expected: "a log segment", found: "no file" });
+    const path = segmentPath(directory, chain[0]!.segment.head.previous);
+    throw corruptFileError(path, 0, "a log segment", "no file");
   }
 
   checkLevel();
@@ -201,16 +176,9 @@ export function recoverLog(
   for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
   const old = segments[segments.length - 1]!;
   if (tornBytes > 0) request.onDiscarded?.({ kind: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
-  let spareBytes = reusableSpareBytes(options);
-  const { copy, ...remaining } = rewriteTail(options, {
-    old,
-    groupNumber: last.groupNumber,
-    lastGroup,
-    tornBytes,
-    spareBytes,
-    window,
-  });
-  spareBytes = remaining.spareBytes;
+  const scan = { old, groupNumber: last.groupNumber, lastGroup, tornBytes, spareBytes: reusableSpareBytes(options), window };
+  const { copy, ...remaining } = rewriteTail(options, scan);
+  let { spareBytes } = remaining;
   if (copy !== undefined) {
     const { segment, copied } = copy;
     index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
@@ -254,16 +222,13 @@ export function recoverLog(
  * Returns the size of the torn write after the last valid group, or 0. Throws CORRUPT if synced
  * data is damaged or missing.
  */
-function checkTail(
-  { fileSystem, directory }: SegmentLogOptions,
-  { reader, offset, groupNumber }: { readonly reader: SegmentReader; readonly offset: number; readonly groupNumber: number },
-): number {
+function checkTail(options: SegmentLogOptions, reader: SegmentReader, offset: number, groupNumber: number): number {
   const tornBytes = reader.tornBytes(offset, groupNumber);
-  const recorded = loadShutdownRecord(fileSystem, directory);
+  const recorded = loadShutdownRecord(options.fileSystem, options.directory);
   if (tornBytes !== undefined && groupNumber >= recorded) return tornBytes;
   const reason = groupNumber < recorded ? ` (the last clean shutdown was after ${describeGroup(recorded)})` : "";
   const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-  throw corruptFileError({ path: reader.path, offset, expected: `${describeGroup(groupNumber + 1)}${reason}`, found });
+  throw corruptFileError(reader.path, offset, `${describeGroup(groupNumber + 1)}${reason}`, found);
 }
 
 /**
@@ -276,9 +241,7 @@ function reusableSpareBytes(options: SegmentLogOptions): number {
   // One spare is enough when a log is opened.
   fileSystem.remove(`${directory}/${SPARE_NEXT_NAME}`);
   if (!fileSystem.exists(path)) return 0;
-  const file = fileSystem.open(path, "read");
-  const bytes = file.size();
-  file.close();
+  const bytes = withOpenFile(fileSystem, path, "read", (file) => file.size());
   if (bytes > 0 && bytes <= segmentBytes) return roundDownToSector(bytes);
   fileSystem.remove(path);
   return 0;
@@ -294,28 +257,33 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
   for (;;) {
     const reader = new SegmentReader(options.fileSystem, segmentPath(options.directory, number), number);
     try {
-      const result = reader.readLogHead();
-      chain.unshift({
+      const { head, number: groupNumber, bytes: headBytes } = reader.readLogHead();
+      const { path, nonce, fileBytes } = reader;
+      const segment = {
         number,
-        head: result.head,
-        groupNumber: result.number,
-        headBytes: result.bytes,
-        nonce: reader.nonce,
-        fileBytes: reader.fileBytes,
-      });
+        path,
+        nonce,
+        head,
+        headBytes,
+        usedBytes: headBytes,
+        fileBytes,
+        mayBeFirst: true,
+        file: undefined,
+      };
+      chain.unshift({ segment, groupNumber });
     } finally {
       reader.close();
     }
-    const { previous } = chain[0]!.head;
+    const { previous } = chain[0]!.segment.head;
     if (previous === 0) break;
     if (previous >= number || (!numbers.includes(previous) && numbers.some((other) => other < previous))) {
       const path = segmentPath(options.directory, previous);
-      throw corruptFileError({ path, offset: 0, expected: `segment ${previous}`, found: "no file" });
+      throw corruptFileError(path, 0, `segment ${previous}`, "no file");
     }
     if (!numbers.includes(previous)) break;
     number = previous;
   }
-  const chained = new Set(chain.map((link) => link.number));
+  const chained = new Set(chain.map(({ segment }) => segment.number));
   return { chain, superseded: numbers.filter((other) => !chained.has(other)) };
 }
 
@@ -324,35 +292,21 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
  * groups are missing.
  */
 function checkHead(
-  options: SegmentLogOptions,
-  context: {
-    readonly link: ChainSegment;
-    readonly state: LogState;
-    readonly groupNumber: number;
-    readonly previous: Segment | undefined;
-  },
+  fileSystem: FileSystem,
+  link: ChainSegment,
+  previous: Segment | undefined,
+  state: LogState,
+  lastGroup: number,
 ): void {
-  const { link, state, previous } = context;
-  const continuesLog = link.head.lastIndex === state.lastIndex && link.head.lastTerm === state.lastTerm;
-  if (link.groupNumber === context.groupNumber + 1 && continuesLog) return;
-  if (previous === undefined || link.groupNumber <= context.groupNumber) {
-    const path = segmentPath(options.directory, link.number);
-    throw corruptFileError({
-      path,
-      offset: 0,
-      expected: describeGroup(context.groupNumber + 1),
-      found: describeGroup(link.groupNumber),
-    });
-  }
-  const reader = new SegmentReader(options.fileSystem, previous.path, previous.number);
+  const { head, path } = link.segment;
+  if (link.groupNumber === lastGroup + 1 && head.lastIndex === state.lastIndex && head.lastTerm === state.lastTerm) return;
+  const expected = describeGroup(lastGroup + 1);
+  if (previous === undefined || link.groupNumber <= lastGroup)
+    throw corruptFileError(path, 0, expected, describeGroup(link.groupNumber));
+  const reader = new SegmentReader(fileSystem, previous.path, previous.number);
   const found = describeBytes(reader.view(previous.usedBytes, GROUP_HEADER_BYTES));
   reader.close();
-  throw corruptFileError({
-    path: previous.path,
-    offset: previous.usedBytes,
-    expected: describeGroup(context.groupNumber + 1),
-    found,
-  });
+  throw corruptFileError(previous.path, previous.usedBytes, expected, found);
 }
 
 /** What to copy to a new segment: the last segment's groups from `offset` onward. */
@@ -391,20 +345,21 @@ function rewriteTail(
   const minimal = lastGroup === undefined || lastGroup.offset === offset ? allGroups : lastGroup;
   const create = (copied: CopiedGroups): { segment: Segment; copied: CopiedGroups } => {
     const fill = (file: FileHandle, destination: GroupPosition): number =>
-      copyGroups(options, { old, copied, file, destination, window });
+      copyGroups(new SegmentReader(fileSystem, old.path, old.number, window), copied, old.usedBytes, file, destination);
     const segment = createSegment(options, { head: copied.head, groupNumber: copied.groupNumber, fill });
     segment.mayBeFirst = copied.mayBeFirst;
     return { segment, copied };
   };
   const preferred = old.usedBytes > WAL_RECOVERY_COPY_BYTES_MAX ? minimal : allGroups;
   try {
-    if (preferred !== allGroups) syncSegment(options, old);
+    // The previous run may have written the retained segment with `unsafeNoFsync`.
+    if (preferred !== allGroups) withOpenFile(fileSystem, old.path, "write", (file) => file.dataSync());
     return { copy: create(preferred), spareBytes, full: false };
   } catch (error) {
     if (!isNoSpace(error)) throw error;
   }
   try {
-    old.file = rewriteInPlace(options, { old, offset: minimal.offset, tornBytes });
+    old.file = rewriteInPlace(fileSystem, old, minimal.offset, tornBytes);
     return { copy: undefined, spareBytes, full: true };
   } catch (error) {
     if (!isNoSpace(error)) throw error;
@@ -418,10 +373,7 @@ function rewriteTail(
  * Makes the groups from `offset` durable, and returns the file. The torn write is erased, because its
  * sectors have this segment's stamps, and would make the next torn write look like corruption.
  */
-function rewriteInPlace(
-  { fileSystem }: SegmentLogOptions,
-  { old, offset, tornBytes }: { readonly old: Segment; readonly offset: number; readonly tornBytes: number },
-): FileHandle {
+function rewriteInPlace(fileSystem: FileSystem, old: Segment, offset: number, tornBytes: number): FileHandle {
   const file = fileSystem.open(old.path, "write");
   try {
     rewriteRange(file, offset, old.usedBytes);
@@ -436,30 +388,15 @@ function rewriteInPlace(
   }
 }
 
-/** Syncs a retained segment, which the previous run may have written with `unsafeNoFsync`. */
-function syncSegment({ fileSystem }: SegmentLogOptions, segment: Segment): void {
-  const file = fileSystem.open(segment.path, "write");
-  try {
-    file.dataSync();
-  } finally {
-    file.close();
-  }
-}
-
-/** Copies the last groups of `old`, resealing them for their new position. Returns their end offset. */
+/** Copies the groups before `end`, resealing them for their new position, and closes the reader. Returns where the copies end. */
 function copyGroups(
-  options: SegmentLogOptions,
-  copy: {
-    readonly old: Segment;
-    readonly copied: CopiedGroups;
-    readonly file: FileHandle;
-    readonly destination: GroupPosition;
-    readonly window: ReadWindow;
-  },
+  reader: SegmentReader,
+  copied: CopiedGroups,
+  end: number,
+  file: FileHandle,
+  destination: GroupPosition,
 ): number {
-  const { old, copied, file, destination, window } = copy;
   let number = copied.groupNumber;
-  const reader = new SegmentReader(options.fileSystem, old.path, old.number, window);
   let position = destination.offset;
   let staged = new Uint8Array(WAL_SLICE_BYTES);
   let stagedBytes = 0;
@@ -471,11 +408,10 @@ function copyGroups(
   };
   try {
     reader.readLogHead();
-    for (let offset = copied.offset; offset < old.usedBytes;) {
+    for (let offset = copied.offset; offset < end;) {
       const group = reader.readGroup(offset);
       // This group was valid a moment ago.
-      if (group === undefined)
-        throw corruptFileError({ path: old.path, offset, expected: "the previously read group", found: "another" });
+      if (group === undefined) throw corruptFileError(reader.path, offset, "the previously read group", "another");
       const length = group.end - offset;
       if (stagedBytes + length > staged.byteLength) flush();
       if (length > staged.byteLength) staged = new Uint8Array(length);

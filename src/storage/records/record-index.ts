@@ -22,7 +22,6 @@ export const NUMBER_KEY_BYTES = 13;
  */
 export const OFFSET_SPAN: number = 2 ** 33;
 
-/** The position and size of one record. */
 export interface IndexEntry {
   readonly position: number;
   readonly bytes: number;
@@ -156,7 +155,6 @@ export function numberKey(tag: number, high: number, low: number): Uint8Array<Ar
   return key;
 }
 
-/** Writes a number key into a buffer. */
 export function writeNumberKey(
   view: DataView,
   offset: number,
@@ -192,7 +190,6 @@ export class RecordIndex {
     return this.#count;
   }
 
-  /** The number of keys that are not number keys. */
   get otherKeys(): number {
     return this.#others.size;
   }

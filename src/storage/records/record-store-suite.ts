@@ -297,9 +297,7 @@ function decodeText(value: Uint8Array | undefined): string | undefined {
 }
 
 function hex(value: Uint8Array): string {
-  let result = "";
-  for (const byte of value) result += byte.toString(16).padStart(2, "0");
-  return result;
+  return Buffer.from(value).toString("hex");
 }
 
 function assertEqual(actual: unknown, expected: unknown, description: string): void {

@@ -1,6 +1,7 @@
 /** Validation that every store performs before changing anything. */
 import { invalidArgument } from "../../errors.ts";
 import { RECORD_KEY_BYTES_MAX, type RecordBatch } from "./record-store.ts";
+import { mapKey } from "../../core/bytes.ts";
 
 /** Maximum size of a record's value, which every store must support. A record is written and read in one piece. */
 const RECORD_VALUE_BYTES_MAX = 64 * 1024 * 1024;
@@ -16,7 +17,7 @@ export function checkBatch({ puts, deletes }: RecordBatch): void {
   const seen = new Set<string>();
   const checkUnique = (key: Uint8Array): void => {
     checkKey(key);
-    const name = String.fromCharCode.apply(null, key as unknown as number[]);
+    const name = mapKey(key);
     if (seen.has(name)) throw invalidArgument("batch", "contains a duplicate key");
     seen.add(name);
   };

@@ -12,7 +12,6 @@ import { RECORD_STORE_HEAD } from "./store-format.ts";
 
 export interface SegmentStoreOptions {
   readonly fileSystem: FileSystem;
-  /** The store's directory. */
   readonly directory: string;
   /** Largest size at which the next batch starts a new segment. */
   readonly segmentBytes: number;

@@ -36,6 +36,7 @@ import {
   type SegmentStoreOptions,
   type StoreSegment,
 } from "./segment-store-file.ts";
+import { withOpenFile } from "../../host/file-system.ts";
 
 /** The valid part of the last segment. */
 interface Tail {
@@ -57,21 +58,13 @@ export function openSegmentStore(
   const { directory, fileSystem } = options;
   const numbers = fileSystem.exists(directory) ? listStoreSegments(options) : [];
   const first = numbers[0];
-  if (first === undefined) {
-    throw corruptFileError({ path: storeSegmentPath(directory, 1), offset: 0, expected: "a store segment", found: "no file" });
-  }
+  if (first === undefined) throw corruptFileError(storeSegmentPath(directory, 1), 0, "a store segment", "no file");
   const opened: OpenedStoreSegment[] = [];
   const window = new ReadWindow();
   try {
     for (const [i, number] of numbers.entries()) {
-      if (number !== first + i) {
-        throw corruptFileError({
-          path: storeSegmentPath(directory, first + i),
-          offset: 0,
-          expected: `segment ${first + i}`,
-          found: "no file",
-        });
-      }
+      if (number !== first + i)
+        throw corruptFileError(storeSegmentPath(directory, first + i), 0, `segment ${first + i}`, "no file");
       opened.push(openStoreSegment(options, number, window));
     }
     const activePath = prepareActiveSegment(options, opened, window);
@@ -80,15 +73,14 @@ export function openSegmentStore(
     let scannedBytes = 0;
     for (const [i, segment] of opened.entries()) {
       // Cap the progress at the total. Group sizes are rounded up to a sector, but a file may end right after its last group.
-      scan.read(segment, {
-        validBytes: opened[i + 1]?.head.previousBytes,
-        onProgress: (bytes) => onProgress?.(Math.min(scannedBytes + bytes, totalBytes), totalBytes),
-      });
+      scan.read(segment, opened[i + 1]?.head.previousBytes, (bytes) =>
+        onProgress?.(Math.min(scannedBytes + bytes, totalBytes), totalBytes),
+      );
       scannedBytes += segment.reader.fileBytes;
     }
     if (scan.index.count !== scan.records) {
       const { path } = opened[0]!.reader;
-      throw corruptFileError({ path, offset: 0, expected: `${scan.records} records in total`, found: `${scan.index.count}` });
+      throw corruptFileError(path, 0, `${scan.records} records in total`, `${scan.index.count}`);
     }
     scan.segments[scan.segments.length - 1]!.file = fileSystem.open(activePath, "write");
     return new SegmentStore(options, scan);
@@ -120,14 +112,11 @@ function prepareActiveSegment(options: SegmentStoreOptions, opened: OpenedStoreS
 
 /** Makes the complete batches durable and drops the rest, without allocating space. */
 function rewriteInPlace({ fileSystem }: SegmentStoreOptions, { path, fileBytes }: SegmentReader, tail: Tail): void {
-  const file = fileSystem.open(path, "write");
-  try {
+  withOpenFile(fileSystem, path, "write", (file) => {
     if (fileBytes > tail.usedBytes) file.truncate(tail.usedBytes);
     rewriteRange(file, tail.durableBytes, tail.usedBytes);
     file.dataSync();
-  } finally {
-    file.close();
-  }
+  });
 }
 
 /** Creates the next segment, with a copy of the groups that may not be durable. */
@@ -143,8 +132,7 @@ function createContinuationSegment(options: SegmentStoreOptions, reader: Segment
         const group = reader.readGroup(offset);
         const part = group === undefined ? undefined : readPart(group.bytes);
         // These bytes were valid a moment ago, when readTail() read them.
-        if (part === undefined)
-          throw corruptFileError({ path: reader.path, offset, expected: "the previously read group", found: "another" });
+        if (part === undefined) throw corruptFileError(reader.path, offset, "the previously read group", "another");
         const bytes = group!.bytes.slice();
         writePart(bytes, { ...part, durableBytes: 0 });
         copiedGroups++;
@@ -180,7 +168,7 @@ function readTail({ reader, headBytes, groupNumber }: OpenedStoreSegment): Tail 
   }
   if (wasSynced(reader, offset)) {
     const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-    throw corruptFileError({ path: reader.path, offset, expected: describeGroup(number + 1), found });
+    throw corruptFileError(reader.path, offset, describeGroup(number + 1), found);
   }
   return { usedBytes: batchEnds[batchEnds.length - 1]!, durableBytes: batchEnds[0]!, groupNumber: number };
 }
@@ -206,14 +194,12 @@ class SegmentScan {
   /** The record count according to the last complete batch. */
   records = 0;
 
-  read(
-    source: OpenedStoreSegment,
-    options: { readonly validBytes: number | undefined; readonly onProgress: (bytes: number) => void },
-  ): void {
+  /** `recordedBytes` is the valid length according to the next segment, if there is one. */
+  read(source: OpenedStoreSegment, recordedBytes: number | undefined, onProgress: (bytes: number) => void): void {
     const { reader, headBytes } = source;
     if (source.groupNumber <= this.groupNumber) {
       const expected = `${describeGroup(this.groupNumber + 1)} or later`;
-      throw corruptFileError({ path: reader.path, offset: 0, expected, found: describeGroup(source.groupNumber) });
+      throw corruptFileError(reader.path, 0, expected, describeGroup(source.groupNumber));
     }
     this.groupNumber = source.groupNumber;
     const { number, path, nonce, fileBytes } = reader;
@@ -232,7 +218,7 @@ class SegmentScan {
     };
     this.segments.push(segment);
     // The last segment is valid in full: it was just written or truncated, or has only a head.
-    const validBytes = options.validBytes ?? fileBytes;
+    const validBytes = recordedBytes ?? fileBytes;
     const pending = new PendingBatch();
     let offset = headBytes;
     while (offset < validBytes) {
@@ -248,20 +234,17 @@ class SegmentScan {
                 pending.put(group!.bytes, keyOffset, keyBytes, position + start, end - start),
               delete: (keyOffset, keyBytes) => pending.delete(group!.bytes, keyOffset, keyBytes),
             });
-      if (problem !== undefined) {
-        throw corruptFileError({ path, offset, expected: describeGroup(this.groupNumber + 1), found: problem });
-      }
+      if (problem !== undefined) throw corruptFileError(path, offset, describeGroup(this.groupNumber + 1), problem);
       this.groupNumber++;
       offset += roundUpToSector(group!.bytes.byteLength);
-      options.onProgress(offset);
+      onProgress(offset);
       if ((part!.flags & PART_LAST) !== 0) {
         pending.apply(this.index, this.segments);
         this.records = part!.records;
         segment.usedBytes = offset;
       }
     }
-    if (options.validBytes !== undefined && segment.usedBytes !== validBytes) {
-      throw corruptFileError({ path, offset: segment.usedBytes, expected: "the end of a batch", found: "an incomplete batch" });
-    }
+    if (recordedBytes !== undefined && segment.usedBytes !== validBytes)
+      throw corruptFileError(path, segment.usedBytes, "the end of a batch", "an incomplete batch");
   }
 }

@@ -172,13 +172,10 @@ export class SegmentStore {
       },
       delete: (keyOffset, keyBytes) => pending.delete(part, keyOffset, keyBytes),
     });
-    if (problem === undefined && this.#index.otherKeys + pending.otherKeys > STORE_OTHER_KEYS_MAX) {
+    if (problem !== undefined || this.#index.otherKeys + pending.otherKeys > STORE_OTHER_KEYS_MAX) {
       this.abort();
+      if (problem !== undefined) throw invalidArgument("part", problem);
       throw invalidArgument("batch", `more than ${STORE_OTHER_KEYS_MAX} keys that are not number keys`);
-    }
-    if (problem !== undefined) {
-      this.abort();
-      throw invalidArgument("part", problem);
     }
     const records = last ? this.#index.count + pending.growth(this.#index) : 0;
     try {
@@ -205,7 +202,6 @@ export class SegmentStore {
     return this.#batchEndOffset > 0;
   }
 
-  /** Aborts the unfinished batch. */
   abort(): void {
     this.#pending.clear();
     this.#batchEndOffset = 0;
@@ -223,9 +219,7 @@ export class SegmentStore {
     this.#openCursors++;
     return new StoreCursor(this.#index.freeze(range), {
       read: (position, bytes) => this.#read(position, bytes),
-      onClose: () => {
-        this.#openCursors--;
-      },
+      onClose: () => this.#openCursors--,
     });
   }
 
@@ -360,7 +354,7 @@ export class SegmentStore {
       const group = reader.readGroup(offset);
       if (group === undefined) {
         const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-        throw corruptFileError({ path: segment.path, offset, expected: "a valid group", found });
+        throw corruptFileError(segment.path, offset, "a valid group", found);
       }
       const position = segment.slot * OFFSET_SPAN + offset;
       readRecords(group.bytes, {
@@ -442,7 +436,7 @@ export class SegmentStore {
     const record = this.#bytesAt(segment, offset, bytes);
     if (record.byteLength < bytes || readPut(record) === undefined) {
       const found = record.byteLength < bytes ? "end of file" : "a checksum mismatch";
-      throw corruptFileError({ path: segment.path, offset, expected: `a record of ${bytes} bytes`, found });
+      throw corruptFileError(segment.path, offset, `a record of ${bytes} bytes`, found);
     }
     return record;
   }

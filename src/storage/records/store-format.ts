@@ -26,7 +26,6 @@ export const RECORD_PART = 33;
 export const RECORD_PUT = 34;
 export const RECORD_DELETE = 35;
 
-/** Flags the last part of a batch. */
 export const PART_LAST = 1;
 /** Flags a part whose records were moved from an older segment. They do not change the store's contents. */
 export const PART_MOVED = 2;
@@ -37,7 +36,6 @@ export const PART_HEADER_BYTES: number = GROUP_HEADER_BYTES + LOG_RECORD_HEADER_
 /** Size of a put, excluding its key and value. */
 export const PUT_OVERHEAD_BYTES: number = LOG_RECORD_HEADER_BYTES + 5;
 
-/** Describes a part of a batch. */
 export interface Part {
   /** The segment was synced up to here when the part was written. */
   readonly durableBytes: number;

@@ -5,7 +5,7 @@
  * The default store is synchronous. A custom store may be slow, in which case later store requests
  * wait but the log continues.
  */
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument, incompatibleError } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/file-system.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
@@ -57,6 +57,8 @@ export type StoreRequestBody =
 
 export type StoreValue = Uint8Array | string | number | undefined;
 
+type StoreOpener = (path: string) => Promise<RecordStore>;
+
 interface OpenStore {
   /** Whether a batch has been partly written. */
   readonly isInBatch: boolean;
@@ -77,12 +79,11 @@ interface OpenStore {
 
 export interface StoreManagerOptions {
   readonly fileSystem: FileSystem;
-  /** The member's data directory. */
   readonly directory: string;
   readonly random: Random;
   readonly segmentBytes: number | undefined;
   /** Opens a custom store. Undefined if the default store is used. */
-  readonly openStore: ((path: string) => Promise<RecordStore>) | undefined;
+  readonly openStore: StoreOpener | undefined;
   onProgress(bytes: number, maxBytes: number): void;
   onDiscarded(tail: DiscardedTail): void;
 }
@@ -213,15 +214,12 @@ export class StoreManager {
     const path = `${directory}/${name}`;
     if (name.startsWith("module-")) {
       if (openStore === undefined) {
-        const details = {
-          resource: "record store",
-          found: `a custom store in ${path}`,
-          supported: "the store that the engine was opened with",
-        };
-        throw new EngineError(
-          "INCOMPATIBLE",
-          `the data in ${path} belongs to a custom record store; open the engine with that store's module`,
-          details,
+        const message = `the data in ${path} belongs to a custom record store; open the engine with that store's module`;
+        throw incompatibleError(
+          message,
+          "record store",
+          `a custom store in ${path}`,
+          "the store that the engine was opened with",
         );
       }
       return wrapStoreErrors(path, "open", () => openStore(path)).then((store) => new CustomStore(path, store));
@@ -250,7 +248,6 @@ export class StoreManager {
   }
 }
 
-/** The default store. */
 class BuiltInStore implements OpenStore {
   readonly #store: SegmentStore;
   readonly #cursors = new Map<number, StoreCursor>();
@@ -425,21 +422,15 @@ function discardResult(done: void | Promise<void>): undefined | Promise<undefine
 }
 
 /** Loads a module whose default export opens a store. Rejects with INVALID_ARGUMENT. */
-export async function loadRecordStoreOpener({
-  module,
-  options,
-}: ModuleRef & { readonly module: string }): Promise<(path: string) => Promise<RecordStore>> {
+export async function loadRecordStoreOpener(store: ModuleRef & { readonly module: string }): Promise<StoreOpener> {
+  const { module, options } = store;
   let loaded: { readonly default?: unknown };
   try {
     // The inline comments are for bundlers. See node/user-machine/load-state-machine.ts.
     loaded = (await import(/* webpackIgnore: true */ /* @vite-ignore */ module)) as { readonly default?: unknown };
   } catch (error) {
-    throw new EngineError(
-      "INVALID_ARGUMENT",
-      `store: failed to load ${module}: ${String(error)}`,
-      { argument: "store", reason: String(error) },
-      { cause: error },
-    );
+    const details = { argument: "store", reason: String(error) };
+    throw new EngineError("INVALID_ARGUMENT", `store: failed to load ${module}: ${details.reason}`, details, { cause: error });
   }
   if (typeof loaded.default !== "function") throw invalidArgument("store", `default export of ${module} is not a function`);
   const open = loaded.default as OpenRecordStore;

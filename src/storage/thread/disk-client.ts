@@ -8,7 +8,7 @@ import { decodeJson, encodeJson } from "../../host/text.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
-import { EngineError, fromWire, invalidArgument } from "../../errors.ts";
+import { EngineError, fromWire, invalidArgument, overLimitError } from "../../errors.ts";
 import { assert } from "../../core/assert.ts";
 import { AppendBatcher, logWriteBytes, type AppendBatch } from "../log/append-batcher.ts";
 import { APPENDS_IN_FLIGHT_MAX, IDENTITY_BYTES_MAX, SNAPSHOT_SLICE_BYTES } from "../limits.ts";
@@ -25,10 +25,7 @@ import { InlineAppender, type InlineGrant, type InlineAppendHost, type InlineRep
 
 /** Maximum size of one log write. Half of the largest group, which must fit in memory. */
 const LOG_WRITE_BYTES_MAX = 512 * 1024 * 1024;
-/**
- * Default limit on the bytes batched while appends are in flight. Beyond it, append() rejects with
- * OVERLOADED, so that a slow disk cannot exhaust memory.
- */
+/** The default of `maxBatchedBytes`, so that a slow disk cannot exhaust memory. */
 const LOG_UNSYNCED_BYTES_MAX = 256 * 1024 * 1024;
 /** Default bytes of trailing log entries loaded into memory on open. Earlier entries are read from disk on demand. */
 const LOG_RECOVERED_TAIL_BYTES_MAX = 64 * 1024 * 1024;
@@ -157,14 +154,14 @@ class DiskClient implements Storage {
     log: NonNullable<RecoveredWire["log"]>,
   ): Promise<StoreClient & { readonly header: StoreHeader }> {
     const header = readStoreHeader((await this.#request({ kind: "openStore", store: file })) as Uint8Array | undefined);
-    if (header === undefined) throw corruptFileError({ path: file, offset: 0, expected: "a store header", found: "none" });
+    if (header === undefined) throw corruptFileError(file, 0, "a store header", "none");
     const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
     const termInLog = new TermRuns(log.terms).at(index);
     // A store ahead of the log might hold entries that were never committed. A store older than the
     // log's base has lost synced data.
     if (index < log.base.lastIncludedIndex || index < log.firstIndex - 1 || index > log.lastIndex || termInLog !== term) {
       const expected = `the state at a log entry from ${log.base.lastIncludedIndex} to ${log.lastIndex}`;
-      throw corruptFileError({ path: file, offset: 0, expected, found: `the state at entry ${index} of term ${term}` });
+      throw corruptFileError(file, 0, expected, `the state at entry ${index} of term ${term}`);
     }
     // A log can be bootstrapped again with a different configuration, which is then recorded only
     // in the log. A store that has advanced past the log's base has the current configuration in its own header.
@@ -258,8 +255,8 @@ class DiskClient implements Storage {
     if (bytes > LOG_WRITE_BYTES_MAX)
       return Promise.reject(invalidArgument("write", `${bytes} bytes exceeds the limit of ${LOG_WRITE_BYTES_MAX}`));
     if (this.#batcher.bytes > this.#maxBatchedBytes) {
-      const details = { limit: "unsyncedBytes", max: this.#maxBatchedBytes, retryAfterMs: Math.ceil(this.syncMs) + 1 };
-      return Promise.reject(new EngineError("OVERLOADED", "too many bytes waiting to be written to disk", details));
+      const message = "too many bytes waiting to be written to disk";
+      return Promise.reject(overLimitError(message, "unsyncedBytes", this.#maxBatchedBytes, Math.ceil(this.syncMs) + 1));
     }
     if (write.vote === undefined && write.entries.length === 0) return this.#whenDurable();
     this.#log.recordWrite(write);
@@ -527,10 +524,7 @@ class StoreClient implements StateStore {
     }
   }
 
-  read(range: {
-    readonly start: Uint8Array;
-    readonly end: Uint8Array;
-  }): (recycled?: Uint8Array) => Promise<Uint8Array | undefined> {
+  read(range: Parameters<StateStore["read"]>[0]): ReturnType<StateStore["read"]> {
     const { file } = this;
     let cursor: number | undefined;
     let prefetched: Promise<Uint8Array | undefined> | undefined;
@@ -569,9 +563,7 @@ function decodeEntries(bytes: Uint8Array): Entry[] {
   for (let offset = 0; offset < bytes.byteLength;) {
     const entry = decodeEntry(bytes, offset);
     if (entry === undefined)
-      throw new EngineError("INTERNAL", "the disk thread returned a malformed entry", {
-        invariant: "verified entries decode",
-      });
+      throw new EngineError("INTERNAL", "the disk thread returned a malformed entry", { invariant: "verified entries decode" });
     entries.push(entry);
     offset += entry.record.byteLength;
   }

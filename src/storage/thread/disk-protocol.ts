@@ -63,7 +63,6 @@ export type OtherRequest =
   | StoreRequest
   | { readonly id: number; readonly kind: "close" };
 
-/** A request for a record store. */
 export type StoreRequest = { readonly id: number } & StoreRequestBody;
 
 export type DiskRequest = LogRequest | OtherRequest;

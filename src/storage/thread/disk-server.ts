@@ -29,7 +29,7 @@ import { checkLogRange } from "../log/log-bounds.ts";
 import { recoverLog } from "../log/wal-recovery.ts";
 import { saveShutdownRecord } from "../log/shutdown-record.ts";
 import { archiveCorruptMember } from "../member-replacement.ts";
-import { diskError, isNoSpace, type DiscardedTail } from "../storage-errors.ts";
+import { diskError, isNoSpace, ignoreFileError, type DiscardedTail } from "../storage-errors.ts";
 import { StoreManager } from "../records/store-manager.ts";
 import type { RecordStore } from "../records/record-store.ts";
 import { retryWhileBusy, withPatience } from "../../host/node-busy-files.ts";
@@ -191,18 +191,13 @@ export class DiskServer {
         return undefined;
       case "tail":
         return this.#requireLog().grantInlineAppend(request);
-      case "bootstrap": {
-        const base = { meta: request.meta, store: null };
-        if (this.#log === undefined) this.#log = SegmentLog.create(this.#logOptions, base, this.#spareBytes);
-        else if (this.#log.isFresh) this.#log.reset(base);
-        else throw invalidArgument("bootstrap", "log already contains a vote, entries or a snapshot");
-        return undefined;
-      }
+      case "bootstrap":
       case "activateStore": {
-        const base = { meta: request.meta, store: request.store };
+        const base = { meta: request.meta, store: request.kind === "bootstrap" ? null : request.store };
         if (this.#log === undefined) this.#log = SegmentLog.create(this.#logOptions, base, this.#spareBytes);
-        else if (request.resetLog) this.#log.reset(base);
-        else this.#log.setBase(base);
+        else if (request.kind === "bootstrap" ? this.#log.isFresh : request.resetLog) this.#log.reset(base);
+        else if (request.kind === "activateStore") this.#log.setBase(base);
+        else throw invalidArgument("bootstrap", "log already contains a vote, entries or a snapshot");
         return undefined;
       }
       case "read":
@@ -397,25 +392,14 @@ export class DiskServer {
   #close(): void | Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    let closing: void | Promise<void> = undefined;
-    for (const close of [
-      () => {
-        closing = this.#stores.close(this.failure === undefined);
-      },
-      () => this.#log?.close(),
-      () => {
-        if (this.#log !== undefined && this.failure === undefined)
-          saveShutdownRecord(this.#fileSystem, this.#directory, this.#log.groupNumber);
-      },
-    ]) {
-      try {
-        close();
-      } catch (error) {
-        // Everything acknowledged is already synced, so an error here is harmless.
-        if (!FileError.is(error)) throw error;
-      }
-    }
-    return (closing as void | Promise<void>)?.catch(() => {}); // An error here is harmless too.
+    const log = this.#log;
+    const isClean = this.failure === undefined;
+    // Everything acknowledged is already synced, so errors here are harmless.
+    const closing = ignoreFileError(() => this.#stores.close(isClean));
+    ignoreFileError(() => log?.close());
+    if (log !== undefined && isClean)
+      ignoreFileError(() => saveShutdownRecord(this.#fileSystem, this.#directory, log.groupNumber));
+    return closing?.catch(() => {});
   }
 
   #reportProgress(bytes: number, maxBytes: number): void {

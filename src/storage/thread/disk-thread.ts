@@ -19,6 +19,8 @@ import type { DiskWorkerData, DiskWorkerStartup } from "./disk-worker.ts";
 import { checkThreadFile, diskThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 import { resolverEnvironment } from "../../host/node-package-resolver.ts";
+import { raceTimer } from "../../host/clock.ts";
+import { createNodeClock } from "../../host/node-clock.ts";
 
 /** How long close() waits for the disk thread, which may be stuck in a system call, before abandoning it. */
 const DISK_THREAD_CLOSE_TIMEOUT_MS = 5000;
@@ -41,21 +43,12 @@ export async function openDiskThread(
   options: DiskOptions & { readonly workerUrl?: URL | string | undefined },
   standby?: StandbyThread,
 ): Promise<DiskPort> {
-  const { directory, unsafeNoFsync, waitForDirMs = 0, segmentBytes, store, workerUrl } = options;
+  const { directory, unsafeNoFsync, waitForDirMs, segmentBytes, store, workerUrl } = options;
   const file = workerUrl === undefined ? diskThreadFile() : new URL(workerUrl);
   checkThreadFile(file);
   const memory = createRingMemory();
   const { port1: requestPort, port2: requests } = new MessageChannel();
-  const workerData: DiskWorkerData = {
-    version: VERSION,
-    directory,
-    unsafeNoFsync,
-    waitForDirMs,
-    segmentBytes,
-    memory,
-    requests,
-    store,
-  };
+  const workerData = { version: VERSION, directory, unsafeNoFsync, waitForDirMs, segmentBytes, memory, requests, store };
   const worker = standby?.activate(workerData, [requests]) ?? spawnDiskThread(file, workerData);
   worker.once("exit", () => requestPort.close());
   return new Promise((resolve, reject) => {
@@ -143,13 +136,8 @@ class ThreadPort implements DiskPort {
   async #close(): Promise<void> {
     // Send "close" in case the storage has failed and never sent it. A duplicate is harmless.
     this.post({ id: 0, kind: "close" });
-    let timer: NodeJS.Timeout | undefined;
-    const timeout = new Promise<"timeout">((resolve) => {
-      timer = setTimeout(() => resolve("timeout"), DISK_THREAD_CLOSE_TIMEOUT_MS);
-    });
-    const outcome = await Promise.race([this.#exited, timeout]);
-    clearTimeout(timer);
-    if (outcome !== "timeout") return;
+    await raceTimer(createNodeClock(), DISK_THREAD_CLOSE_TIMEOUT_MS, this.#exited);
+    if (this.#hasExited) return;
     this.#worker.unref();
     void this.#worker.terminate();
   }

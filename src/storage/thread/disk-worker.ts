@@ -48,7 +48,6 @@ const DISK_THREAD_IDLE_RECHECK_MS = 50;
 export interface DiskWorkerData extends DiskOptions {
   /** The version of the package that starts the thread. */
   readonly version: string;
-  /** Shared memory of the request ring. */
   readonly memory: SharedArrayBuffer;
   /** Carries the other requests. It is not the parent port, which Deno cannot read synchronously. */
   readonly requests: MessagePort;

@@ -97,6 +97,11 @@ export function createTable(options: TableOptions): PackedTable {
   return new PackedTable(options);
 }
 
+/** Creates an empty table with a random hash seed, so that clients cannot choose keys that collide. */
+export function createSeededTable(random: { uint32(): number }): PackedTable {
+  return createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
+}
+
 /** Methods without a comment are documented in the Table interface. */
 export class PackedTable implements Table {
   readonly #control: SharedControl = new SharedControl();
