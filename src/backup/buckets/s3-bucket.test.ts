@@ -171,9 +171,10 @@ test("a read is repeated if the server closes its pooled connection, and a write
     return (isClosing = false);
   });
   const bucket = open();
-  await bucket.has("a");
+  // Node.js does not pool a connection after a response to HEAD that has no length, so this uses GET.
+  await bucket.get("a");
   isClosing = true;
-  assert.deepEqual([await bucket.has("a"), requests.length], [true, 3]);
+  assert.deepEqual([(await bucket.get("a"))?.byteLength, requests.length], [0, 3]);
   isClosing = true;
   await assert.rejects(bucket.create("a", BODY), { code: "UNAVAILABLE" });
 });
