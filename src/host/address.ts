@@ -48,7 +48,6 @@ export interface SocketPath {
 /** One of a member's endpoints. A member listens on all of them, and peers try them in order. */
 export type MemberEndpoint = Address | SocketPath;
 
-/** Returns whether the path is valid for a Unix socket. */
 export function isSocketPath(path: string): boolean {
   return path !== "" && !path.includes("\0") && new TextEncoder().encode(path).length <= SOCKET_PATH_BYTES_MAX;
 }
@@ -127,4 +126,9 @@ function isHostName(host: string): boolean {
   const labels = host.replace(/\.$/, "").split(".");
   // A name of only digits and dots is a malformed IPv4 address.
   return labels.every((label) => LABEL.test(label)) && !/^[\d.]+$/.test(host);
+}
+
+/** Returns the hosts of the endpoints that are not Unix sockets. */
+export function hostsOf(endpoints: readonly MemberEndpoint[]): readonly string[] {
+  return endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
 }

@@ -17,7 +17,14 @@ import { sniffTls } from "../host/tls-sniffer.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { PEER_TCP_KEEP_ALIVE_MS } from "./limits.ts";
 import type { FrameLane } from "./frame.ts";
-import { decodeControl, encodeControlResponse, type ControlFrame, type ConnectionPurpose } from "./control-frames.ts";
+import {
+  decodeControl,
+  encodeControlResponse,
+  encodeRejection,
+  encodeHello,
+  type ControlFrame,
+  type ConnectionPurpose,
+} from "./control-frames.ts";
 import { checkProtocol, type PeerContext } from "./outbound-connection.ts";
 import {
   contextOptions,
@@ -29,23 +36,23 @@ import {
   type PeerSecurity,
   type TlsConfig,
 } from "./peer-tls.ts";
-import { describeSocketError } from "./socket-errors.ts";
+import { describeSocketError, OTHER_PROCESS_REJECTIONS, wrongMemberRejection } from "./socket-errors.ts";
 import type { ReturnPath } from "./return-path.ts";
 import type { Hello } from "./transport.ts";
+import { assert } from "../core/assert.ts";
 
 /** A rejected certificate's subject is truncated to this length in reports. */
 const REJECTED_SUBJECT_LENGTH_MAX = 200;
 /** The accepting side tolerates silence this many times longer than the dialing side, which sends the pings. */
 const INBOUND_SILENCE_FACTOR = 3;
 
-interface ListenerOwner {
+interface ListenerHost {
   /** Called when a member's handshake is accepted. `ip` is its source address, if it has one. */
   onAccepted(hello: Hello, ip: string | undefined): void;
   /** Returns undefined unless the member is a peer without an address. */
   returnPath(member: MemberId): ReturnPath | undefined;
 }
 
-/** A connection that is still handshaking. */
 interface PendingHandshake {
   readonly socket: Socket;
   connection: PeerConnection | undefined;
@@ -54,7 +61,6 @@ interface PendingHandshake {
   readonly key: string;
 }
 
-/** A connection that has completed its handshake. */
 interface InboundConnection {
   readonly connection: PeerConnection;
   readonly member: MemberId;
@@ -63,25 +69,24 @@ interface InboundConnection {
 }
 
 /**
- * Chooses the handshake to evict: the oldest of the largest group, by source and by whether it has sent
+ * Chooses the handshake to evict: the oldest of the largest set, by source and by whether it has sent
  * anything. Evicting the oldest of all would let a flood of idle connections displace a member within
  * one round trip, before its handshake can finish.
  */
 function chooseEviction(handshakes: ReadonlySet<PendingHandshake>): PendingHandshake {
-  const groups = new Map<string, PendingHandshake[]>();
+  const bySource = new Map<string, PendingHandshake[]>();
   for (const handshake of handshakes) {
     const key = `${networkSource(handshake.socket.remoteAddress ?? "local")} ${handshake.socket.bytesRead > 0}`;
-    const group = groups.get(key) ?? [];
-    groups.set(key, group);
-    group.push(handshake);
+    const alike = bySource.get(key) ?? [];
+    bySource.set(key, alike);
+    alike.push(handshake);
   }
-  return [...groups.values()].reduce((largest, group) => (group.length > largest.length ? group : largest))[0]!;
+  return [...bySource.values()].reduce((largest, alike) => (alike.length > largest.length ? alike : largest))[0]!;
 }
 
-/** Accepts connections on any number of addresses. */
 export class Listener {
   readonly #context: PeerContext;
-  readonly #owner: ListenerOwner;
+  readonly #host: ListenerHost;
   readonly #servers: Server[] = [];
   /** Does not listen. Accepted connections are handed to it for the TLS handshake. */
   readonly #tlsServer: TlsServer | undefined;
@@ -92,9 +97,9 @@ export class Listener {
   readonly #accepted = new Set<InboundConnection>();
   #closed = false;
 
-  constructor(context: PeerContext, tls: PeerSecurity | undefined, owner: ListenerOwner) {
+  constructor(context: PeerContext, tls: PeerSecurity | undefined, host: ListenerHost) {
     this.#context = context;
-    this.#owner = owner;
+    this.#host = host;
     this.#tls = tls;
     if (tls !== undefined) {
       const options = { ...listenerOptions(tls), handshakeTimeout: context.limits.handshakeTimeoutMs };
@@ -158,7 +163,7 @@ export class Listener {
 
   /** Hands the member's connection to its return path, if it has both. Either may come first. */
   offerReturnPath(member: MemberId): void {
-    const path = this.#owner.returnPath(member);
+    const path = this.#host.returnPath(member);
     if (path === undefined || path.isUp) return;
     const accepted = [...this.#accepted].find((each) => each.member === member && each.purpose === "consensus");
     if (accepted?.hello.peerAddress === "") path.onAccepted(accepted.connection, accepted.hello);
@@ -186,6 +191,7 @@ export class Listener {
     }
     if (this.#handshakes.size >= this.#context.limits.maxHandshakes)
       this.#drop(chooseEviction(this.#handshakes), "too many pending handshakes");
+    assert(this.#handshakes.size < this.#context.limits.maxHandshakes, "an eviction frees a slot for the new handshake");
     const handshake: PendingHandshake = { socket, connection: undefined, timer: undefined, key };
     this.#handshakes.add(handshake);
     this.#handshakesByKey.set(key, handshake);
@@ -221,7 +227,7 @@ export class Listener {
     const connection: PeerConnection = new PeerConnection(socket, this.#context.limits, {
       onFrame: (lane, body) => {
         if (accepted === undefined) {
-          accepted = this.#onFirstFrame(handshake, connection, lane, body);
+          accepted = this.#onFirstFrame(handshake, lane === "control" ? decodeControl(body) : undefined);
           // The acceptance callback may have closed the connection, and `accepted` was not set yet
           // when onClosed ran.
           if (accepted !== undefined && connection.isClosed) this.#accepted.delete(accepted);
@@ -232,19 +238,14 @@ export class Listener {
         this.#untrack(handshake);
         if (accepted === undefined) return;
         this.#accepted.delete(accepted);
-        this.#owner.returnPath(accepted.member)?.onClosed(connection, reason);
+        this.#host.returnPath(accepted.member)?.onClosed(connection, reason);
       },
     });
     handshake.connection = connection;
   }
 
-  #onFirstFrame(
-    handshake: PendingHandshake,
-    connection: PeerConnection,
-    lane: FrameLane,
-    body: Uint8Array,
-  ): InboundConnection | undefined {
-    const control = lane === "control" ? decodeControl(body) : undefined;
+  #onFirstFrame(handshake: PendingHandshake, control: ControlFrame | undefined): InboundConnection | undefined {
+    const connection = handshake.connection!;
     if (control?.kind === "request") {
       const isTrusted = verifiesInboundPeers(this.#tls) || isLoopback(handshake.socket.remoteAddress ?? "localhost");
       const response = this.#context.events.onRequest?.(control.bytes, isTrusted);
@@ -260,7 +261,7 @@ export class Listener {
     if (connection.isClosed) return undefined;
     if (rejection !== undefined) {
       // The connection stays unauthenticated, so the handshake timeout still applies.
-      connection.reject(rejection);
+      connection.finish(encodeRejection(rejection));
       return undefined;
     }
     this.#untrack(handshake);
@@ -271,31 +272,23 @@ export class Listener {
       if (older.member === accepted.member && older.purpose === purpose) older.connection.close("replaced by a newer connection");
     }
     this.#accepted.add(accepted);
-    connection.setMeter(this.#context.meter(hello.memberId));
-    connection.sendHello(this.#context.hello(), purpose);
-    connection.open();
-    this.#owner.onAccepted(hello, handshake.socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, ""));
+    connection.sendControl(encodeHello(this.#context.hello(), purpose));
+    connection.open(this.#context.meter(hello.memberId));
+    this.#host.onAccepted(hello, handshake.socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, ""));
     return accepted;
   }
 
   #checkHello(hello: Hello, target: MemberId | undefined): string | undefined {
     const local = this.#context.hello();
-    if (hello.memberId === local.memberId) return `a process with the same member ID dialed ${local.name}`;
+    if (hello.memberId === local.memberId) return `${OTHER_PROCESS_REJECTIONS.self}dialed ${local.name}`;
     if (this.#accepted.size >= this.#context.limits.maxAccepted) return `${local.name} has too many connections`;
     const rejection = checkProtocol(local, hello) ?? this.#context.events.admit(hello);
-    // A rejection for the wrong target takes precedence, so that the dialer does not attribute any other rejection to the member
-    // that it wanted. A cluster mismatch is still reported, because member IDs from another cluster mean nothing to the dialer.
-    return rejection?.startsWith("cluster:") === true ? rejection : (this.#checkTarget(target) ?? rejection);
-  }
-
-  /**
-   * Rejects a dial that was meant for another member. Accepting it would replace the dialer's real
-   * connection to this member.
-   */
-  #checkTarget(target: MemberId | undefined): string | undefined {
-    const { memberId, name } = this.#context.hello();
-    if (target === undefined || target === memberId) return undefined;
-    return `found member ${memberId} (${name}) at the address of member ${target}`;
+    // Member IDs from another cluster mean nothing to the dialer.
+    if (target === undefined || target === local.memberId || rejection?.startsWith(OTHER_PROCESS_REJECTIONS.cluster) === true)
+      return rejection;
+    // Accepting a dial that was meant for another member would replace the dialer's real connection to this one. This takes
+    // precedence, so that the dialer does not attribute any other rejection to the member that it wanted.
+    return wrongMemberRejection(local, target);
   }
 
   #onFrame(accepted: InboundConnection, lane: FrameLane, body: Uint8Array): void {
@@ -315,7 +308,7 @@ export class Listener {
         this.#context.events.onRejected(member, control.reason);
         return;
       case "pong":
-        return this.#owner.returnPath(member)?.onPong();
+        return this.#host.returnPath(member)?.onPong();
       case "unknown":
         return;
       case "hello":
@@ -329,7 +322,7 @@ export class Listener {
   #drop(handshake: PendingHandshake, reason: string): void {
     if (!this.#handshakes.has(handshake)) return;
     this.#untrack(handshake);
-    if (handshake.connection !== undefined) handshake.connection.close(reason);
+    handshake.connection?.close(reason);
     // With TLS, this socket no longer owns its handle. Destroying it also closes the TLS socket.
     handshake.socket.destroy();
   }

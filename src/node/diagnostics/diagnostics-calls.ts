@@ -1,20 +1,14 @@
 /** Serves "diagnostics" calls by asking every peer for its report. Nothing goes through the log, so no quorum is needed. */
 import type { MemberId } from "../../core/raft/configuration.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { EncodedMemberDiagnostics } from "../../protocol/diagnostics-messages.ts";
 import type { CallId, NodeInspection, NodeStatus } from "../../protocol/messages.ts";
 import { collectAlarms, collectWarnings } from "../../protocol/status-warnings.ts";
 import { VERSION } from "../../version.ts";
-import type { PendingCalls } from "../context/node-component.ts";
+import { expireDue, type PendingCalls } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import {
-  decodeDiagnosticsRequest,
-  decodeDiagnosticsResponse,
-  encodeDiagnosticsRequest,
-  encodeDiagnosticsResponse,
-  type OwnReport,
-} from "../frames/diagnostics-frames.ts";
+import { diagnosticsRequestFrame, diagnosticsResponseFrame, type OwnReport } from "../frames/diagnostics-frames.ts";
 import type { Monitor } from "./monitor.ts";
 import { roundMs } from "./sampler.ts";
 
@@ -55,8 +49,8 @@ export class DiagnosticsCalls implements PendingCalls {
   add({ call, sinceMs, timeoutMs }: Call<"diagnostics">, now: number): number {
     const { environment, identity, bootId, raft, post, send } = this.#context;
     if (this.#collections.size >= DIAGNOSTICS_PENDING_MAX) {
-      const details = { limit: "diagnostics", max: DIAGNOSTICS_PENDING_MAX, retryAfterMs: DIAGNOSTICS_WAIT_MS };
-      const error = new EngineError("OVERLOADED", `${DIAGNOSTICS_PENDING_MAX} other calls are collecting diagnostics`, details);
+      const message = `${DIAGNOSTICS_PENDING_MAX} other calls are collecting diagnostics`;
+      const error = overLimitError(message, "diagnostics", DIAGNOSTICS_PENDING_MAX, DIAGNOSTICS_WAIT_MS);
       post({ kind: "failed", call, error: toWire(error) });
       return Number.POSITIVE_INFINITY;
     }
@@ -66,7 +60,7 @@ export class DiagnosticsCalls implements PendingCalls {
     // The other half of a short timeout is left for the response to reach the caller.
     const waitMs = Math.min(DIAGNOSTICS_WAIT_MS, timeoutMs / 2);
     const members = new Map<MemberId, EncodedMemberDiagnostics>();
-    const request = encodeDiagnosticsRequest({ bootId, request: call, sinceMs });
+    const request = diagnosticsRequestFrame.encode({ bootId, request: call, sinceMs });
     for (const member of status.members.members) {
       if (member.id === identity.memberId) continue;
       const problem = member.name === "" ? (["notStarted", "added, but not started yet"] as const) : undefined;
@@ -99,20 +93,16 @@ export class DiagnosticsCalls implements PendingCalls {
   }
 
   onRequest(from: MemberId, frame: Uint8Array): void {
-    const request = decodeDiagnosticsRequest(frame);
+    const request = diagnosticsRequestFrame.decode(frame);
     const status = this.#sources.status();
     if (request === undefined || !status.members.members.some(({ id }) => id === from)) return;
-    const response = {
-      bootId: request.bootId,
-      request: request.request,
-      role: status.role,
-      report: this.#createReport(request.sinceMs),
-    };
-    this.#context.send(from, "bulk", encodeDiagnosticsResponse(response));
+    const { sinceMs, ...call } = request;
+    const response = { ...call, role: status.role, report: this.#createReport(sinceMs) };
+    this.#context.send(from, "bulk", diagnosticsResponseFrame.encode(response));
   }
 
   onResponse(from: MemberId, frame: Uint8Array, now: number): void {
-    const response = this.#collections.size === 0 ? undefined : decodeDiagnosticsResponse(frame);
+    const response = this.#collections.size === 0 ? undefined : diagnosticsResponseFrame.decode(frame);
     const collection = response?.bootId === this.#context.bootId ? this.#collections.get(response.request) : undefined;
     const member = collection?.members.get(from);
     if (response === undefined || collection === undefined || member?.errorKind !== "timeout") return;
@@ -134,12 +124,7 @@ export class DiagnosticsCalls implements PendingCalls {
   }
 
   expire(now: number): number {
-    let nextDeadline = Number.POSITIVE_INFINITY;
-    for (const [call, collection] of this.#collections) {
-      if (collection.deadline <= now) this.#respond(call, collection);
-      else nextDeadline = Math.min(nextDeadline, collection.deadline);
-    }
-    return nextDeadline;
+    return expireDue(this.#collections, now, (call, collection) => this.#respond(call, collection));
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {

@@ -17,7 +17,6 @@ import { parsedFields, isListOf } from "../../core/ascii-json.ts";
 const JOIN_TEXT_LENGTH_MAX = 1_000;
 
 export interface JoinRequest {
-  /** The node's record for the configuration. */
   readonly record: MemberRecord;
   /** The kind of state that the node wants to replicate, as in Identity. */
   readonly state: "user" | undefined;
@@ -28,7 +27,6 @@ export interface JoinRequest {
    * that the node replaces.
    */
   readonly lost: readonly string[];
-  /** The highest feature level that the node supports. */
   readonly featureLevel: number;
   /** Whether the node uses discovery, and therefore accepts another name. */
   readonly isDiscovered?: boolean;
@@ -71,15 +69,9 @@ export function encodeJoinRequest(request: JoinRequest): Uint8Array {
 
 export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
   const { record, state, replaces, lost, featureLevel, isDiscovered, clusterId } = decodeFields(bytes);
-  const member = decodeApplicantRecord(record, { mayOnlyDial: true });
-  if (
-    member === undefined ||
-    !isFeatureLevel(featureLevel) ||
-    !isListOf(lost, MEMBERS_MAX, isText) ||
-    (clusterId !== undefined && !isMemberId(clusterId)) ||
-    (state !== undefined && state !== "user")
-  )
-    return undefined;
+  const member = decodeApplicantRecord(record, true);
+  if (member === undefined || !isFeatureLevel(featureLevel) || !isListOf(lost, MEMBERS_MAX, isText)) return undefined;
+  if ((clusterId !== undefined && !isMemberId(clusterId)) || (state !== undefined && state !== "user")) return undefined;
   return {
     record: member,
     state,
@@ -152,13 +144,10 @@ export function decodeMembershipResponse(bytes: Uint8Array): { readonly isRemove
 }
 
 /** Decodes the record that a non-member sends about itself, which has no client addresses. */
-export function decodeApplicantRecord(
-  record: unknown,
-  { mayOnlyDial }: { readonly mayOnlyDial?: true } = {},
-): MemberRecord | undefined {
+export function decodeApplicantRecord(record: unknown, mayOnlyDial = false): MemberRecord | undefined {
   const { id, name, peerAddress, incarnation, promotable } = parsedFields(record);
   if (!isMemberName(name) || typeof peerAddress !== "string") return undefined;
-  const isDialOnly = mayOnlyDial === true && peerAddress === "" && promotable === false;
+  const isDialOnly = mayOnlyDial && peerAddress === "" && promotable === false;
   if (!isDialOnly && (!isText(peerAddress) || parseMemberEndpoints(peerAddress) === undefined)) return undefined;
   if (!isMemberId(id) || !isMemberId(incarnation) || typeof promotable !== "boolean") return undefined;
   const member: MemberRecord = { id, name, peerAddress, clientAddresses: [], incarnation, promotable };

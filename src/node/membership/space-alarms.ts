@@ -14,30 +14,24 @@
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { decodeFullDisk, encodeFullDisk, type FullDiskFrame } from "../frames/cluster-frames.ts";
+import { fullDiskFrame, type FullDiskFrame } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 
-/** Interval at which a member that is out of space notifies the others. */
 const FULL_DISK_REPORT_INTERVAL_MS = 500;
-/**
- * A report of a full disk expires after this time, four reporting intervals, because the message
- * that space is available again may be lost.
- */
-const FULL_DISK_REPORT_VALID_MS = 2_000;
+const FULL_DISK_REPORT_VALID_MS = 4 * FULL_DISK_REPORT_INTERVAL_MS;
 
 /** A member's report about its own space. */
 interface SpaceReport extends FullDiskFrame {
   readonly expiresAt: number;
 }
 
-/** One per node. */
 export class SpaceAlarms implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reports = new Map<MemberId, SpaceReport>();
   #nextReportAt = 0;
   #hasReported = false;
-  /** Whether this member's quota is rejecting writes. Set by the owner. */
+  /** Whether this member's quota is rejecting writes. Set by Quota. */
   isOverQuota = false;
   /** While no quorum has space, the total file size of one member with a full disk. */
   usedBytes: number | undefined;
@@ -49,14 +43,13 @@ export class SpaceAlarms implements PolledComponent {
   }
 
   onFullDisk(from: MemberId, frame: Uint8Array, now: number): void {
-    const report = decodeFullDisk(frame);
+    const report = fullDiskFrame.decode(frame);
     if (report === undefined) return;
     if (report.shortage === "nothing") this.#reports.delete(from);
     else this.#reports.set(from, { ...report, expiresAt: now + FULL_DISK_REPORT_VALID_MS });
     this.#updatePeers();
   }
 
-  /** Returns whether a peer has reported a full disk. */
   hasFullDisk(id: MemberId): boolean {
     return this.#reports.get(id)?.shortage === "disk";
   }
@@ -87,7 +80,7 @@ export class SpaceAlarms implements PolledComponent {
     this.#hasReported = this.#isFull;
     this.#nextReportAt = this.#isFull ? now + FULL_DISK_REPORT_INTERVAL_MS : 0;
     const exhaustedResource = storage.full ? "disk" : this.isOverQuota ? "quota" : "nothing";
-    const frame = encodeFullDisk({ shortage: exhaustedResource, usedBytes: storage.diskBytes });
+    const frame = fullDiskFrame.encode({ shortage: exhaustedResource, usedBytes: storage.diskBytes });
     for (const { id } of raft.configuration.members) if (id !== raft.id) send(id, "urgent", frame);
   }
 

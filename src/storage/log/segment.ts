@@ -35,7 +35,6 @@ export interface Segment {
   readonly headBytes: number;
   /** Offset at which the last group ends and the next one will start. */
   usedBytes: number;
-  /** The file size. */
   fileBytes: number;
   /**
    * False if this segment or a later one has an entry at or below `head.lastIndex`, in which case
@@ -96,11 +95,10 @@ export function describeGroup(number: number): string {
 export class ReadWindow {
   buffer: Uint8Array = new Uint8Array(0);
   readonly decoded: GroupBuffer = new GroupBuffer();
-  /** The reader that last filled the buffer. */
-  owner: SegmentReader | undefined;
+  filledBy: SegmentReader | undefined;
 }
 
-/** Reads a segment sequentially, in large chunks so that small groups do not each cost a system call. */
+/** Reads a segment sequentially. */
 export class SegmentReader {
   readonly path: string;
   readonly number: number;
@@ -135,10 +133,10 @@ export class SegmentReader {
     const length = Math.max(0, Math.min(bytes, this.fileBytes - offset));
     const sharedWindow = this.#sharedWindow;
     const isOutside = offset < this.#windowOffset || offset + length > this.#windowOffset + this.#window.byteLength;
-    if (isOutside || sharedWindow.owner !== this) {
+    if (isOutside || sharedWindow.filledBy !== this) {
       const size = Math.min(Math.max(length, SEGMENT_READ_BUFFER_BYTES), this.fileBytes - offset);
       if (size > sharedWindow.buffer.byteLength) sharedWindow.buffer = new Uint8Array(size);
-      sharedWindow.owner = this;
+      sharedWindow.filledBy = this;
       const window = sharedWindow.buffer.subarray(0, Math.max(0, size));
       const bytesRead = window.byteLength === 0 ? 0 : this.#file.read(window, offset);
       this.#window = window.subarray(0, bytesRead);
@@ -165,7 +163,6 @@ export class SegmentReader {
     return { header, bytes, end: offset + roundUpToSector(length) };
   }
 
-  /** Reads the head of a log segment. */
   readLogHead(): { readonly head: SegmentHead; readonly number: number; readonly bytes: number } {
     return this.readHead(RECORD_HEAD, readSegmentHead);
   }
@@ -185,7 +182,7 @@ export class SegmentReader {
     const head = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
     if (group === undefined || head?.segment !== this.number) {
       const found = describeBytes(this.view(0, GROUP_HEADER_BYTES));
-      throw corruptFileError({ path: this.path, offset: 0, expected: `head of segment ${this.number}`, found });
+      throw corruptFileError(this.path, 0, `head of segment ${this.number}`, found);
     }
     this.nonce = group.header.nonce;
     return { head, number: group.header.number, bytes: group.end };
@@ -218,7 +215,7 @@ export class SegmentReader {
    */
   #hasGroupAfter(offset: number, number: number): boolean {
     for (let position = offset; position + GROUP_HEADER_BYTES <= this.fileBytes; position += SECTOR_BYTES) {
-      const firstByte = this.#sharedWindow.owner === this ? this.#window[position - this.#windowOffset] : undefined;
+      const firstByte = this.#sharedWindow.filledBy === this ? this.#window[position - this.#windowOffset] : undefined;
       // Most of these sectors hold zeros, and no header begins with a zero.
       if (firstByte === 0) continue;
       const header = readGroupHeader(this.view(position, GROUP_HEADER_BYTES));
