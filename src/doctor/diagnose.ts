@@ -1,5 +1,6 @@
 /** Derives findings from `maintenance.diagnostics()`. Pure, and free of Node.js's modules. */
 import type { Diagnostics, MemberDiagnostics, MemberReport } from "../client/diagnostics.ts";
+import { warningsOfKind } from "../protocol/warning-kinds.ts";
 
 /** p99 of WAL syncs. Above the first, every write is slow; above the second, writes begin to time out under load. */
 const DOCTOR_SYNC_WARNING_MS = 100;
@@ -52,6 +53,7 @@ type Findings = Iterable<Finding>;
 /** Returns the findings, critical ones first. It reads no samples, events or slow requests, so `startAt` does not affect it. */
 export function diagnose(diagnostics: Diagnostics): Finding[] {
   const reporters = diagnostics.members.filter((member): member is Reporter => member.report !== undefined);
+  const warnings = reporters.flatMap(({ report }) => report.warnings);
   const isSoleMember = diagnostics.members.length === 1;
   const memberChecks = [checkCorruption, checkDisk, checkOpenFiles, checkCertificates, checkNames, checkQuota, checkEventLoops];
   return [
@@ -59,10 +61,10 @@ export function diagnose(diagnostics: Diagnostics): Finding[] {
     ...reporters.flatMap(({ name, report }) =>
       memberChecks.flatMap((check) => Array.from(check(report, isSoleMember), (finding) => ({ ...finding, member: name }))),
     ),
-    ...checkWarnings(reporters),
+    ...checkWarnings(warnings),
     ...checkClocks(reporters),
     ...checkHosts(reporters),
-    ...checkBackup(reporters),
+    ...checkBackup(reporters, warnings),
   ].toSorted((a, b) => Number(b.severity === "critical") - Number(a.severity === "critical"));
 }
 
@@ -89,32 +91,28 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
   }
 }
 
-const BUCKET_FAILING = "the discovery bucket is failing";
-const UNSAFE_SETTING = "a routine stop can lose the cluster";
-
-/** The findings that members report as status warnings (protocol/status-warnings.ts), by how those begin. */
+/** The findings that members report as status warnings. */
 const WARNING_CHECKS = [
-  ["redundancy", "no failure is tolerated", "Run at least two replicas with a discovery bucket, or three without one."],
+  ["redundancy", "noRedundancy", "Run at least two replicas with a discovery bucket, or three without one."],
   [
     "discovery",
-    BUCKET_FAILING,
+    "bucketFailing",
     "Check that every replica can read and write the bucket with its credentials, and that its server is supported.",
   ],
-  ["discovery", "two clusters can form", "Until then, a partition or a simultaneous start can give a lock two holders."],
-  ["discovery", UNSAFE_SETTING, "Change that before the next deployment."],
+  ["discovery", "unsafeRegions", "Until then, a partition or a simultaneous start can give a lock two holders."],
+  ["discovery", "unsafeSetting", "Change that before the next deployment."],
   [
     "recovery",
-    "replaced the vanished cluster",
+    "recovery",
     "Check whether the application depended on those writes. Old disks keep their files in abandoned-MEMBER/.",
   ],
 ] as const;
 
-function* checkWarnings(reporters: readonly Reporter[]): Findings {
-  const warnings = reporters.flatMap(({ report }) => report.warnings);
-  for (const [check, prefix, advice] of WARNING_CHECKS) {
-    const found = [...new Set(warnings.filter((warning) => warning.startsWith(prefix)))];
+function* checkWarnings(warnings: readonly string[]): Findings {
+  for (const [check, kind, advice] of WARNING_CHECKS) {
+    const found = [...new Set(warningsOfKind(warnings, kind))];
     if (found.length === 0) continue;
-    const message = prefix === UNSAFE_SETTING ? found.join("; ") : found[0]!;
+    const message = kind === "unsafeSetting" ? found.join("; ") : found[0]!;
     const specific = check === "redundancy" ? adviseOnRedundancy(warnings) : undefined;
     yield { check, severity: "warning", message, advice: specific ?? advice };
   }
@@ -122,10 +120,9 @@ function* checkWarnings(reporters: readonly Reporter[]): Findings {
 
 /** Returns the advice for a deployment that already has enough replicas. */
 function adviseOnRedundancy(warnings: readonly string[]): string | undefined {
-  if (warnings.some((warning) => warning.startsWith(BUCKET_FAILING))) return "Restore access to the discovery bucket.";
-  return warnings.some((warning) => warning.includes(" is on probation,"))
-    ? "Wait a few seconds. A new replica votes once it has finished its probation."
-    : undefined;
+  if (warningsOfKind(warnings, "bucketFailing").length > 0) return "Restore access to the discovery bucket.";
+  const isOnProbation = warningsOfKind(warnings, "probation").length > 0;
+  return isOnProbation ? "Wait a few seconds. A new replica votes once it has finished its probation." : undefined;
 }
 
 function* checkCorruption({ alarms }: MemberReport): Findings {
@@ -256,10 +253,9 @@ function* checkHosts(reporters: readonly Reporter[]): Findings {
 }
 
 /** Members without the backup settings know only the leader's last report, so any member's complaint counts. */
-function* checkBackup(reporters: readonly Reporter[]): Findings {
-  const reports = reporters.map(({ report }) => report);
-  const failure = reports.flatMap(({ warnings }) => warnings).find((warning) => warning.startsWith("backup is failing"));
-  const lagMs = Math.max(0, ...reports.map(({ backupLagMs = 0 }) => backupLagMs));
+function* checkBackup(reporters: readonly Reporter[], warnings: readonly string[]): Findings {
+  const [failure] = warningsOfKind(warnings, "backupFailing");
+  const lagMs = Math.max(0, ...reporters.map(({ report }) => report.backupLagMs ?? 0));
   const isStale = lagMs >= DOCTOR_BACKUP_LAG_WARNING_MS;
   if (failure === undefined && !isStale) return;
   const staleness = isStale ? `the backup is stale: it lacks the writes of the last ${formatMs(lagMs)}` : undefined;

@@ -3,6 +3,7 @@ import { dateOf } from "../host/clock.ts";
 import { unencryptedBackupWarning } from "./backup-messages.ts";
 import type { Recovery, Redundancy } from "./ledger-messages.ts";
 import type { MembersState, NodeInspection, NodeStatus } from "./messages.ts";
+import { WARNING_PHRASES } from "./warning-kinds.ts";
 
 /** The status warns of a recovery for this long, three days, so that someone sees it after a weekend. */
 const RECOVERY_WARNING_MS = 259_200_000;
@@ -22,7 +23,7 @@ export function collectWarnings(
   if (state.kind === "starting")
     warnings.push(`this node has not ${state.phase === "joining" ? "joined its cluster" : "caught up"} yet`);
   if (peerPortWarning !== undefined) warnings.push(peerPortWarning);
-  if (backup?.error !== undefined) warnings.push(`backup is failing: ${backup.error}`);
+  if (backup?.error !== undefined) warnings.push(`${WARNING_PHRASES.backupFailing}: ${backup.error}`);
   for (const warning of [backupWarning, backup && unencryptedBackupWarning(backup)])
     if (warning !== undefined) warnings.push(warning);
   return warnings;
@@ -36,18 +37,18 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
   const voters = members.filter(({ role }) => role === "voter");
   if (copies === 1 && (members.length > 1 || isDiscovered)) {
     const reason = voters.length === 1 ? `${voters[0]!.name} is the only voter` : "the other voter has lost the tiebreak";
-    yield `no failure is tolerated: writes are on one disk only, because ${reason}`;
+    yield `${WARNING_PHRASES.noRedundancy}: writes are on one disk only, because ${reason}`;
   } else if (voters.length === 2 && failuresTolerated === 0) {
     const remedy =
       ledgerProblem === undefined
         ? "; three voters, or two with a discovery bucket, tolerate one failure"
         : " until the discovery bucket works again";
-    yield `no failure is tolerated: a quorum needs both voters${remedy}`;
+    yield `${WARNING_PHRASES.noRedundancy}: a quorum needs both voters${remedy}`;
   }
   for (const { name, remainingMs } of probation)
-    yield `learner ${name} is on probation, and must stay up for another ${Math.ceil(remainingMs / 1_000)} s before it enlarges the quorum`;
+    yield `learner ${name} ${WARNING_PHRASES.probation}, and must stay up for another ${Math.ceil(remainingMs / 1_000)} s before it enlarges the quorum`;
   if (ledgerProblem !== undefined)
-    yield `the discovery bucket is failing${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;
+    yield `${WARNING_PHRASES.bucketFailing}${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;
   if (redundancy.unsafeRegions?.length) yield describeUnsafeRegions(redundancy.unsafeRegions);
   yield* redundancy.unsafeSettings ?? [];
   if (needsClusterLease && !isDiscovered) yield NEEDS_DISCOVERY;
@@ -55,13 +56,13 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
 }
 
 export function describeUnsafeRegions(regions: readonly string[]): string {
-  return `two clusters can form: the replicas span the regions ${regions.join(", ")}, and Tigris's global (default) and dual-region buckets check conditional writes only within a region. Run all replicas in one region, or use a single-region or multi-region bucket and add consistent=true to its URL`;
+  return `${WARNING_PHRASES.unsafeRegions}: the replicas span the regions ${regions.join(", ")}, and Tigris's global (default) and dual-region buckets check conditional writes only within a region. Run all replicas in one region, or use a single-region or multi-region bucket and add consistent=true to its URL`;
 }
 
 /** Says what a recovery may have lost. */
 export function describeRecovery({ lostCluster, source, revision, lastWriteAtMs, recoveredAtMs }: Recovery): string {
   const time = (ms: number): string => dateOf(ms).toISOString();
-  const prefix = `replaced the vanished cluster ${lostCluster} at ${time(recoveredAtMs)}`;
+  const prefix = `${WARNING_PHRASES.recovery} ${lostCluster} at ${time(recoveredAtMs)}`;
   if (source === "none") return `${prefix}; no copy survived, so all of its data is lost`;
   const end = `revision ${revision}${lastWriteAtMs === undefined ? "" : ` (${time(lastWriteAtMs)})`}`;
   return `${prefix} from ${source === "backup" ? "the backup" : "a replica's copy"}; any write after ${end} is lost`;

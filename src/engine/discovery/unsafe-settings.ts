@@ -1,5 +1,6 @@
 /** Finds the settings of a hosting platform under which a routine stop loses the cluster. */
 import { describeMissingNetwork, type HostingPlatform } from "../../host/hosting-platform.ts";
+import { WARNING_PHRASES } from "../../protocol/warning-kinds.ts";
 
 /** A replica needs a few round trips to its peer and to the bucket to leave or seal. A shorter grace period gets a warning. */
 const DISCOVERY_GRACE_MS_MIN = 3_000;
@@ -20,5 +21,5 @@ export function findUnsafeSettings(
     warnings.push(
       `${name} discards this replica's disk, so the data ends with the last replica. Set \`backup\` (D_ENGINE_BACKUP_URL), or put \`dataDir\` on a volume`,
     );
-  return warnings.map((warning) => `a routine stop can lose the cluster: ${warning}`);
+  return warnings.map((warning) => `${WARNING_PHRASES.unsafeSetting}: ${warning}`);
 }

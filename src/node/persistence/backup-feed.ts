@@ -14,6 +14,7 @@ import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeBackupReport, encodeBackupReport } from "../frames/backup-frames.ts";
 import type { EncodedBackupStatus } from "../../protocol/diagnostics-messages.ts";
+import { WARNING_PHRASES } from "../../protocol/warning-kinds.ts";
 
 /** The uploader reports every second. After this long without a report, no member is running the continuous backup. */
 const BACKUP_REPORT_STALE_MS = 30_000;
@@ -52,7 +53,9 @@ export class BackupFeed implements PolledComponent {
     if (!this.#isStale) return backup === undefined ? {} : { backup };
     if (!this.#hasUploader) return {};
     const error = "no member is uploading; the cluster needs a leader that has the backup settings";
-    return backup === undefined ? { backupWarning: `backup is failing: ${error}` } : { backup: { ...backup, error } };
+    return backup === undefined
+      ? { backupWarning: `${WARNING_PHRASES.backupFailing}: ${error}` }
+      : { backup: { ...backup, error } };
   }
 
   /**

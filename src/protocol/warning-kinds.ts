@@ -1,0 +1,22 @@
+/**
+ * The phrases that identify the status warnings which the doctor acts on. Warnings are plain text, both in the public API and
+ * between members, so the code that words one and the code that recognizes it share these. Older members send them too:
+ * rewording one hides their warnings from the doctor during a rolling upgrade.
+ */
+export const WARNING_PHRASES = {
+  backupFailing: "backup is failing",
+  bucketFailing: "the discovery bucket is failing",
+  noRedundancy: "no failure is tolerated",
+  probation: "is on probation",
+  recovery: "replaced the vanished cluster",
+  unsafeRegions: "two clusters can form",
+  unsafeSetting: "a routine stop can lose the cluster",
+} as const;
+
+export type WarningKind = keyof typeof WARNING_PHRASES;
+
+/** Returns the warnings of one kind. Each starts with its phrase, except that a probation warning first names the learner. */
+export function warningsOfKind(warnings: readonly string[], kind: WarningKind): string[] {
+  const phrase = WARNING_PHRASES[kind];
+  return warnings.filter((warning) => (kind === "probation" ? warning.includes(phrase) : warning.startsWith(phrase)));
+}
