@@ -12,6 +12,7 @@ import { resolveConnectOptions, type ConnectOptions, type ConnectSettings, type 
 import { openRemoteClient, type RemoteHost } from "./remote-client.ts";
 import { sharedDeclarations, type Declarations } from "../client/scope/declarations.ts";
 import { findTracing } from "../host/node-tracing.ts";
+import { ON_CONNECTION_EVENT, type ConnectionEventOptions } from "./connection-events.ts";
 
 /** Implements connect(). `lookup` replaces the system resolver. */
 export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lookup): Promise<RemoteClient> {
@@ -39,6 +40,7 @@ export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lo
     resolved: Promise.all(settings.endpoints.map((endpoint) => resolver.prefetch(parseEndpoint(endpoint, false).host))),
     startThread: settings.thread === "worker" ? startThread : undefined,
     keepAlive,
+    onConnectionEvent: (options as ConnectionEventOptions)[ON_CONNECTION_EVENT],
     close: () => credentials.close(),
   });
 }

@@ -37,6 +37,7 @@ import { LocalInternalCalls } from "../client/data/local-internal-calls.ts";
 import type { Calls } from "../client/calls/calls.ts";
 import { traceOperations, type Propagate } from "../client/traced-operations.ts";
 import type { Tracing } from "../host/tracing.ts";
+import type { ConnectionEvent } from "./connection-events.ts";
 
 /**
  * How long the first DNS lookups may take before connectTimeoutMs starts anyway, so that a slow
@@ -59,6 +60,7 @@ export interface RemoteHost {
   readonly resolved?: Promise<unknown>;
   /** Sets whether the client keeps the process alive. */
   keepAlive?(isEnabled: boolean): void;
+  readonly onConnectionEvent?: ((event: ConnectionEvent) => void) | undefined;
   /** Starts the lease renewal thread. If omitted, leases are renewed on the caller's thread. */
   readonly startThread?: ((addresses: readonly string[], events: RenewalThreadEvents) => RenewalThread) | undefined;
   /** Called when the client has closed or has failed to connect. */

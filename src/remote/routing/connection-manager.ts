@@ -13,6 +13,7 @@ import type { EndpointList } from "./endpoint-list.ts";
 import { ConnectionRace } from "./connection-race.ts";
 import { noEndpointError, type Dial, type MemberConnection } from "./member-connection.ts";
 import { monitorLiveness, type LivenessOptions } from "./liveness-monitor.ts";
+import type { ConnectionEvent } from "../connection-events.ts";
 
 /** First step of the exponential backoff between attempts to find a member. The first attempt starts immediately. */
 const RECONNECT_BACKOFF_MS_MIN = 20;
@@ -39,6 +40,7 @@ export interface ConnectionManagerOptions extends LivenessOptions {
   /** If false, only the configured addresses are dialed. */
   readonly discoverMembers?: boolean;
   log(record: LogRecord): void;
+  readonly onConnectionEvent?: ((event: ConnectionEvent) => void) | undefined;
 }
 
 /** The consumer of the chosen connection. */
@@ -180,9 +182,10 @@ export class ConnectionManager {
           address,
           isRestored: this.#isOtherCluster(connection) || connection.revision < seenRevision,
         }),
-      onFailed: (error) => {
+      onFailed: (error, failures) => {
         this.lastError = error;
         this.#postpone();
+        if (!this.#isClosed) this.#options.onConnectionEvent?.({ kind: "unreachable", reason: error.message, failures });
       },
     });
   }
@@ -237,6 +240,7 @@ export class ConnectionManager {
     const onUnresponsive = (): void => this.#onLost(noEndpointError(`${address} stopped responding`));
     this.#stopLivenessCheck = monitorLiveness(connection, this.#options, () => this.#consumer.isWaiting, onUnresponsive);
     this.#log("info", "connected", { address, member, protocol: connection.protocol });
+    this.#options.onConnectionEvent?.({ kind: "connected" });
     this.#reevaluate();
     this.#consumer.onConnection(connection, isRestored);
     connection.listen({ onResponse: (response) => this.#onResponse(response), onEnd: (error) => this.#onLost(error) });
@@ -252,6 +256,7 @@ export class ConnectionManager {
     this.lastError = error;
     this.#release();
     this.#log("warn", "connection lost", { address: this.#address, reason: error.message });
+    this.#options.onConnectionEvent?.({ kind: "lost", reason: error.message });
     this.#reevaluate();
     this.#consumer.onConnectionLost(error);
   }

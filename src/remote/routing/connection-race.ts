@@ -20,7 +20,7 @@ export interface RaceOptions {
   validate(connection: MemberConnection, address: string): string | undefined;
   onWon(connection: MemberConnection, address: string): void;
   /** Called when every address has failed. The error lists the reason for each. */
-  onFailed(error: EngineError): void;
+  onFailed(error: EngineError, failures: readonly unknown[]): void;
 }
 
 /** Starts immediately and calls back asynchronously. Requires at least one address. */
@@ -29,6 +29,7 @@ export class ConnectionRace {
   /** Attempts in flight, each with its timeout timer. */
   readonly #attempts = new Map<AbortController, Timer>();
   readonly #reasons: string[] = [];
+  readonly #failures: unknown[] = [];
   #authError: EngineError | undefined;
   #staggerTimer: Timer | undefined;
   #nextAddressIndex = 0;
@@ -57,7 +58,9 @@ export class ConnectionRace {
       attempt.abort();
       this.#onFailed(address, error);
     };
-    const timer = clock.setTimer(timeoutMs, () => fail(`no response within ${timeoutMs} ms`));
+    const timer = clock.setTimer(timeoutMs, () =>
+      fail(new EngineError("TIMEOUT", `no response within ${timeoutMs} ms`, { timeoutMs, waitedFor: "connection" })),
+    );
     this.#attempts.set(attempt, timer);
     dial(address, { seenRevision, timeoutMs, signal: attempt.signal }).then((connection) => {
       if (this.#finish(attempt)) this.#onConnected(connection, address);
@@ -83,9 +86,13 @@ export class ConnectionRace {
 
   #onFailed(address: string, error: unknown): void {
     if (EngineError.is(error, "UNAUTHENTICATED")) this.#authError = error;
+    this.#failures.push(error);
     this.#reasons.push(`${address}: ${messageOf(error)}`);
     this.#dialNext();
     if (this.#attempts.size === 0)
-      this.#options.onFailed(this.#authError ?? noEndpointError(`no endpoint is available (${this.#reasons.join("; ")})`));
+      this.#options.onFailed(
+        this.#authError ?? noEndpointError(`no endpoint is available (${this.#reasons.join("; ")})`),
+        this.#failures,
+      );
   }
 }
