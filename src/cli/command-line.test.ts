@@ -2,9 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Option } from "commander";
 import { closestMatch } from "../host/closest-match.ts";
-import { parseInteger, choiceOption } from "./command-line.ts";
 import { EXIT, ExitError } from "./exit.ts";
-import { defineCommand, type CliCommand } from "./command.ts";
+import { parseInteger, choiceOption, defineCommand, type CliCommand } from "./command.ts";
 
 const SPEC = defineCommand("thing do <key> [end]")
   .option("-p, --prefix")

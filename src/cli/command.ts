@@ -1,12 +1,10 @@
-/** Defines CLI commands on top of commander, and --output, which selects text or JSON output. */
-import { addAbortSignal, type Readable } from "node:stream";
-import { Command, type CommanderError, type Option, type ParseOptionsResult } from "commander";
-import { CommandLine, choiceOption } from "./command-line.ts";
+/** Defines CLI commands and their parsed command lines on top of commander, and --output, which selects text or JSON. */
+import type { Readable } from "node:stream";
+import { Command, InvalidArgumentError, Option, type CommanderError, type ParseOptionsResult } from "commander";
 import { EXIT, ExitError, usageError, type ExitCode } from "./exit.ts";
-import { parseBooleanFlag } from "../engine/settings/setting.ts";
+import { parseBooleanFlag, parseDurationMs } from "../engine/settings/setting.ts";
+import { assert } from "../core/assert.ts";
 
-/** Maximum size of a value read from standard input. No server accepts a larger request. */
-const STDIN_BYTES_MAX = 64 << 20;
 /** The width of the help. It is fixed, because the notes of commands are wrapped by hand. */
 const HELP_COLUMNS = 150;
 
@@ -32,7 +30,110 @@ export interface ProcessIo {
   readonly redrawStderr?: ((text: string) => void) | undefined;
 }
 
-export type Run = (line: CommandLine, io: ProcessIo) => Promise<ExitCode>;
+/** The outcome of a command that prints one result, as text or JSON. */
+export interface CommandResult {
+  readonly json: unknown;
+  readonly text: string;
+  /** Printed to stderr. */
+  readonly warning?: string | undefined;
+  /** Whether to exit with EXIT.negative instead of EXIT.ok. */
+  readonly isNegative?: boolean;
+}
+
+/** A command that prints its own output resolves with its exit status. */
+export type CommandOutcome = CommandResult | ExitCode;
+export type Run = (line: CommandLine, io: ProcessIo) => Promise<CommandOutcome>;
+
+/** A feature's commands, by the section of the help in which they appear. */
+export type FeatureCli = { readonly [Section in "keys" | "coordination" | "inspection"]?: readonly CliCommand[] };
+
+export function parseInteger(text: string): number {
+  if (!/^-?\d+$/.test(text)) throw new InvalidArgumentError("It must be an integer.");
+  if (!Number.isSafeInteger(Number(text))) throw new InvalidArgumentError("It is too large.");
+  return Number(text);
+}
+
+/** Returns an option whose choices ignore case, because etcdctl spells some of them in uppercase. */
+export function choiceOption(flags: string, description: string, choices: readonly string[]): Option {
+  const option = new Option(flags, description).choices(choices);
+  const parseChoice = option.parseArg!;
+  return option.argParser((text: string, previous: string) => parseChoice(text.toLowerCase(), previous));
+}
+
+/** A parsed command line. Options and positional arguments are looked up by name. */
+export class CommandLine {
+  readonly #values: ReadonlyMap<string, unknown>;
+  readonly #positionals: ReadonlyMap<string, string | undefined>;
+  /** The arguments of a variadic positional. */
+  readonly rest: readonly string[];
+
+  constructor(
+    values: ReadonlyMap<string, unknown>,
+    positionals: ReadonlyMap<string, string | undefined>,
+    rest: readonly string[],
+  ) {
+    this.#values = values;
+    this.#positionals = positionals;
+    this.rest = rest;
+  }
+
+  /** Returns a copy with one more option set. */
+  with(name: string, value: string): CommandLine {
+    return new CommandLine(new Map(this.#values).set(name, value), this.#positionals, this.rest);
+  }
+
+  /** Returns whether an option was given, even as --flag=false. */
+  has(name: string): boolean {
+    return this.#values.get(name) !== undefined;
+  }
+
+  flag(name: string): boolean {
+    return this.#values.get(name) === true;
+  }
+
+  text(name: string): string | undefined {
+    const value = this.#values.get(name);
+    return typeof value === "string" ? value : undefined;
+  }
+
+  /** Throws ExitError (usage) if the value is out of range. */
+  number(
+    name: string,
+    { min = -Infinity, max = Infinity }: { readonly min?: number; readonly max?: number } = {},
+  ): number | undefined {
+    const value = this.#values.get(name);
+    if (typeof value !== "number") return undefined;
+    if (value >= min && value <= max) return value;
+    if (max !== Infinity) throw usageError(`--${name} must be from ${min} to ${max}`);
+    throw usageError(min === 0 ? `--${name} cannot be negative` : `--${name} must be at least ${min}`);
+  }
+
+  durationMs(name: string): number | undefined {
+    const text = this.text(name);
+    return text === undefined ? undefined : parseDurationMs(text, `--${name}`);
+  }
+
+  positional(name: string): string {
+    const value = this.#positionals.get(name);
+    assert(value !== undefined, "the argument is required");
+    return value;
+  }
+
+  nonEmptyPositional(name: string): string {
+    if (this.positional(name) === "") throw usageError(`${name.toUpperCase()} must not be empty`);
+    return this.positional(name);
+  }
+
+  positivePositional(name: string): number {
+    const value = /^\d+$/.test(this.positional(name)) ? Number(this.positional(name)) : 0;
+    if (!Number.isSafeInteger(value) || value < 1) throw usageError(`${name.toUpperCase()} must be a positive integer`);
+    return value;
+  }
+
+  optionalPositional(name: string): string | undefined {
+    return this.#positionals.get(name);
+  }
+}
 
 /** Thrown instead of exiting the process, when a command line is invalid or asks for help. */
 export class ParseError extends ExitError {
@@ -168,24 +269,4 @@ export function isJson(line: CommandLine, io: ProcessIo): boolean {
 /** Prints `json` if JSON output is selected, and `text` otherwise. */
 export function printResult(line: CommandLine, io: ProcessIo, json: unknown, text: string): Promise<void> {
   return io.print(isJson(line, io) ? `${JSON.stringify(json)}\n` : text);
-}
-
-/** Reads all of stdin. Rejects with an ExitError if it is too large or a signal interrupts the read. */
-export async function readStdin(io: ProcessIo): Promise<Uint8Array> {
-  const chunks: Buffer[] = [];
-  let bytes = 0;
-  const stdin = addAbortSignal(io.signal, io.stdin);
-  if (io.isTerminal.stdin) io.printStderr("reading from standard input; press Ctrl-D to finish");
-  try {
-    for await (const chunk of stdin) {
-      const buffer = Buffer.from(chunk as Uint8Array | string);
-      chunks.push(buffer);
-      bytes += buffer.length;
-      if (bytes > STDIN_BYTES_MAX) throw new ExitError(EXIT.usage, `standard input exceeds ${STDIN_BYTES_MAX >> 20} MiB`);
-    }
-  } catch (error) {
-    if (io.signal.aborted) throw new ExitError(EXIT.unavailable, "interrupted", { cause: error });
-    throw error;
-  }
-  return Buffer.concat(chunks);
 }

@@ -6,8 +6,8 @@ import { test } from "node:test";
 import { type ProcessIo, defineCommand } from "./command.ts";
 import { promptCommands } from "./commands/index.ts";
 import { EXIT } from "./exit.ts";
-import { CREDENTIAL_OPTIONS, resolveCliCredentials } from "./credentials.ts";
-import { readPassword } from "./password-input.ts";
+import { CREDENTIAL_OPTIONS, resolveCliCredentials } from "./connection.ts";
+import { readPassword } from "./input.ts";
 
 const parseLogin = (args: readonly string[], environment: Record<string, string> = {}): unknown =>
   resolveCliCredentials(defineCommand("x", CREDENTIAL_OPTIONS).parseLine(args).line, environment);

@@ -8,10 +8,10 @@ import { privatePipePath } from "../host/node-private-pipe.ts";
 import { createSocketDirectory } from "../host/node-socket-directory.ts";
 import { serve } from "../server/serve.ts";
 import { openGuestEngine } from "../sharing/open-guest.ts";
-import type { CommandLine } from "./command-line.ts";
 import { EXIT, ExitError, usageError } from "./exit.ts";
-import { parseTimeoutMs } from "./remote.ts";
 import { rmSync } from "../host/node-files.ts";
+import type { CommandLine } from "./command.ts";
+import { parseTimeoutMs } from "./connection.ts";
 
 /** Calls `run` with a command line whose endpoint leads to the node of `dataDir`. */
 export async function withDataDirectoryEndpoint<T>(

@@ -37,14 +37,28 @@ export function usageError(message: string): ExitError {
   return new ExitError(EXIT.usage, message);
 }
 
-/** Returns whether the server rejected the token or password, or denied permission. */
-function isAuthError(error: unknown): boolean {
-  return isPermissionDeniedError(error) || isInvalidTokenError(error) || isAuthFailedError(error);
+/** For a negative result that has nothing to print, such as a missing key. */
+export function negativeError(message: string): ExitError {
+  return new ExitError(EXIT.negative, message);
 }
 
-/** Adds a hint, because etcd's message for an unauthenticated call does not say what is missing. */
+/** Returns the code of a system error, such as ENOENT, or else a description. */
+export function errnoOf(error: unknown): string {
+  return (error as NodeJS.ErrnoException).code ?? String(error);
+}
+
+/** Hints for those of etcd's messages that do not say what to do, by how they end. */
+const ETCD_ERROR_HINTS = [
+  ["user name is empty", "authentication is enabled: specify --user or --token"],
+  ["invalid auth management", "user root and its role root cannot be removed while authentication is enabled"],
+  ["permission is not granted to the role", "specify the keys as shown by role get; use --prefix for a prefix"],
+  ["role name not found", "list roles with role list, or create one with role add"],
+  ["user name not found", "list users with user list, or create one with user add"],
+] as const;
+
 export function withAuthHint(message: string): string {
-  return message.endsWith("user name is empty") ? `${message} (authentication is enabled: specify --user or --token)` : message;
+  const [, hint] = ETCD_ERROR_HINTS.find(([ending]) => message.endsWith(ending)) ?? [];
+  return hint === undefined ? message : `${message} (${hint})`;
 }
 
 /** Maps an error to a message and exit status. `isWrite` means that the call may have changed something. */
@@ -55,19 +69,23 @@ export function toExitError(error: unknown, isWrite: boolean): ExitError {
   const mayHaveApplied = (message: string): ExitError =>
     exit(EXIT.mayHaveApplied, `${message} (the change may have been applied)`);
   if (error instanceof RpcError) {
-    if (isAuthError(error)) return exit(EXIT.rejected, withAuthHint(error.message));
     const { code, message, mayHaveRun } = error;
+    if (isPermissionDeniedError(error) || isInvalidTokenError(error) || isAuthFailedError(error))
+      return exit(EXIT.rejected, withAuthHint(message));
     const isUnavailable =
       code === GrpcStatus.UNAVAILABLE || code === GrpcStatus.DEADLINE_EXCEEDED || code === GrpcStatus.CANCELLED;
     // An error inside the server or on the return path leaves the outcome unknown.
     const isIndeterminate = code === GrpcStatus.INTERNAL || code === GrpcStatus.UNKNOWN || code === GrpcStatus.DATA_LOSS;
     if (isWrite && mayHaveRun && (isUnavailable || isIndeterminate)) return mayHaveApplied(withTlsHint(message));
-    if (!isUnavailable) return exit(EXIT.rejected, message);
+    if (!isUnavailable) return exit(EXIT.rejected, withAuthHint(message));
     return exit(EXIT.unavailable, code === GrpcStatus.CANCELLED ? "interrupted" : withTlsHint(message));
   }
   if (!EngineError.is(error)) return exit(EXIT.rejected, messageOf(error));
   if (error.mayHaveApplied) return mayHaveApplied(error.message);
-  if (error.code === "INVALID_ARGUMENT") return exit(EXIT.usage, withFlagName(error));
+  if (error.code === "INVALID_ARGUMENT") {
+    const flag = FLAG_NAMES.get(error.details.argument);
+    return exit(EXIT.usage, flag === undefined ? error.message : `${flag}: ${error.details.reason}`);
+  }
   const isUnavailable = ["UNAVAILABLE", "TIMEOUT", "CLOSED", "ABORTED"].includes(error.code);
   return exit(isUnavailable ? EXIT.unavailable : EXIT.rejected, error.message);
 }
@@ -84,12 +102,6 @@ const FLAG_NAMES: ReadonlyMap<string, string> = new Map([
   ["to", "--to"],
   ["lines", "input"],
 ]);
-
-function withFlagName(error: EngineError): string {
-  if (!EngineError.is(error, "INVALID_ARGUMENT")) return error.message;
-  const flag = FLAG_NAMES.get(error.details.argument);
-  return flag === undefined ? error.message : `${flag}: ${error.details.reason}`;
-}
 
 /** Condenses a TLS certificate error to one line and names the option that can fix it. */
 function withTlsHint(message: string): string {

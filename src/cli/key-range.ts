@@ -1,11 +1,11 @@
 /** Converts KEY [END] and the options --prefix, --from-key and --all to an etcd key range. */
 import { Option } from "commander";
-import type { KeyRange, Target } from "../client/kv.ts";
+import type { Target } from "../client/kv.ts";
 import { encodeText } from "../host/text.ts";
-import { equalBytes, prefixEnd } from "../core/bytes.ts";
-import type { CommandLine } from "./command-line.ts";
+import { equalBytes, prefixEnd, compareBytes } from "../core/bytes.ts";
 
 import { usageError } from "./exit.ts";
+import type { CommandLine } from "./command.ts";
 
 export const RANGE_OPTIONS: readonly Option[] = [
   new Option("-p, --prefix", "Match all keys with the prefix KEY"),
@@ -13,7 +13,8 @@ export const RANGE_OPTIONS: readonly Option[] = [
   new Option("--all", "Match all keys. Omit KEY"),
 ];
 
-const ZERO = Uint8Array.of(0);
+/** As a key, the lowest one. As the end of a range, no upper bound. */
+export const ZERO_KEY: Uint8Array = Uint8Array.of(0);
 
 export interface KeyRangeFields {
   readonly key: Uint8Array;
@@ -28,7 +29,7 @@ export function parseKeyRange(line: CommandLine): KeyRangeFields {
   if (rangeFlags.length > 1) throw usageError(`--${rangeFlags.join(" and --")} are mutually exclusive`);
   if (line.flag("all")) {
     if (key !== undefined) throw usageError("KEY cannot be used with --all");
-    return { key: ZERO, range_end: ZERO };
+    return { key: ZERO_KEY, range_end: ZERO_KEY };
   }
   if (key === undefined) throw usageError("missing argument KEY; use --all to match every key");
   if (end !== undefined && rangeFlags.length > 0) throw usageError(`END cannot be used with --${rangeFlags[0] ?? ""}`);
@@ -37,24 +38,23 @@ export function parseKeyRange(line: CommandLine): KeyRangeFields {
     if (bytes.length === 0) throw usageError("an empty prefix matches every key: use --all instead");
     return { key: bytes, range_end: prefixRangeEnd(bytes) };
   }
-  if (line.flag("from-key")) return { key: bytes.length === 0 ? ZERO : bytes, range_end: ZERO };
+  if (line.flag("from-key")) return { key: bytes.length === 0 ? ZERO_KEY : bytes, range_end: ZERO_KEY };
   if (bytes.length === 0) throw usageError("KEY must not be empty");
   return { key: bytes, range_end: end === undefined ? new Uint8Array(0) : encodeText(end) };
 }
 
-/** Returns the `range_end` that selects all keys with the prefix. A single zero byte means no upper bound. */
+/** Returns the `range_end` that selects all keys with the prefix. */
 export function prefixRangeEnd(prefix: Uint8Array): Uint8Array {
-  return prefixEnd(prefix) ?? ZERO;
+  return prefixEnd(prefix) ?? ZERO_KEY;
 }
 
 /** Converts an etcd key range to the client's form. */
 export function clientTargetOf({ key, range_end: end }: KeyRangeFields): Target {
   if (end.length === 0) return key;
-  return equalBytes(end, ZERO) ? { start: key } : { start: key, end };
+  return equalBytes(end, ZERO_KEY) ? { start: key } : { start: key, end };
 }
 
-/** Returns the range for the optional PREFIX argument, or all keys if it is omitted. */
-export function prefixOf(line: CommandLine): KeyRange {
-  const prefix = line.optionalPositional("prefix") ?? "";
-  return prefix === "" ? { all: true } : { prefix };
+/** Returns whether END is not greater than KEY. */
+export function isEmptyKeyRange({ key, range_end: end }: KeyRangeFields): boolean {
+  return end.length > 0 && !equalBytes(end, ZERO_KEY) && compareBytes(key, end) >= 0;
 }

@@ -8,7 +8,7 @@ import { enableCompileCache } from "./compile-cache.ts";
 enableCompileCache();
 const args = process.argv.slice(2);
 const [first = ""] = args;
-if (first === "serve" || (first.startsWith("-") && (await import("./config/etcd-command-line.ts")).isEtcdCommandLine(args))) {
+if (first === "serve" || (first.startsWith("-") && (await import("./config/settings.ts")).isEtcdCommandLine(args))) {
   const { serveMain } = await import("./serve-main.ts");
   await serveMain(args);
 } else {

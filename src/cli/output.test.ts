@@ -1,8 +1,7 @@
 import { decodeText } from "../host/text.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { jsonBytes, formatBytes, escapeControlChars, formatSize, formatTable } from "./output.ts";
-import { formatRows } from "./result-command.ts";
+import { jsonBytes, formatBytes, escapeControlChars, formatSize, formatTable, formatRows } from "./output.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 

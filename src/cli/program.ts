@@ -4,10 +4,9 @@
  */
 import { promptCommands } from "./commands/index.ts";
 import { CliCommand, type ProcessIo } from "./command.ts";
-import { isEtcdCommandLine } from "./config/etcd-command-line.ts";
+import { isEtcdCommandLine } from "./config/settings.ts";
 import type { ExitCode } from "./exit.ts";
-import { withPassword } from "./credentials.ts";
-import { DATA_DIR_OPTION, REQUEST_OPTIONS } from "./remote.ts";
+import { withPassword, DATA_DIR_OPTION, REQUEST_OPTIONS } from "./connection.ts";
 import { runCommand } from "./run-command.ts";
 import { serve } from "./commands/serve.ts";
 import { createDevCommand } from "./commands/dev.ts";

@@ -1,51 +1,39 @@
-/** The CLI's connection to the servers. It speaks etcd's gRPC API, so the commands also work against etcd. */
-import { Option } from "commander";
+/**
+ * A plain gRPC client, for the commands that connect() cannot express with the same output. All others use client.ts.
+ *
+ * - `status`, `endpoint`, `member`, `move-leader`: they address one particular server, and show peer URLs and status fields
+ *   that connect() lacks. Against etcd, it has no status or hash, and cannot add or update members.
+ * - `snapshot save`: connect() cannot save etcd's data, and does not report the size for the progress bar.
+ * - `compact`, `lease grant`, `lease revoke`: it has no --physical, rejects a TTL that etcd raises, and returns no revision.
+ * - `user add`, `user passwd`, `auth enable`: the server must apply its own bcrypt-cost, and its check against a lockout.
+ * - `user get`, `role get`, `lease list`: its calls for these require the root role, whereas etcd's do not.
+ * - `auth status`: it numbers auth revisions differently.
+ * - `txn`, `upgrade finish`: it words the rejections of an invalid transaction, and of an upgrade of etcd, differently.
+ * - `compare`, `check perf`: they examine what etcd's clients see, without batching, retries or small pages.
+ */
 import { LOCAL_STATUS_HEADER } from "../wire/schema/metadata.ts";
 import { messageOf } from "../errors.ts";
-import { OUTPUT_OPTION, type ProcessIo } from "./command.ts";
+import { CliCommand, type ProcessIo, type CommandLine, type CommandOutcome, type Run } from "./command.ts";
 import { clientMethod, untypedMethod } from "../wire/codec/client-methods.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../wire/schema/messages.ts";
 import type { SERVICES } from "../wire/schema/tables.ts";
-import { RpcClient, type Method, type MethodKind } from "../rpc/index.ts";
-import type { CommandLine } from "./command-line.ts";
-import { parseDurationMs } from "../engine/settings/setting.ts";
+import { RpcClient, RpcError, type Method, type MethodKind } from "../rpc/index.ts";
 import { usageError } from "./exit.ts";
-import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "./credentials.ts";
-import { CliTokenCache } from "./token-cache.ts";
-import { readFileSync } from "../host/node-files.ts";
+import { connectionOf, REQUEST_OPTIONS, type Connection } from "./connection.ts";
+import { isInvalidTokenError, isAuthDisabledError, isPermissionDeniedError } from "../wire/auth-errors.ts";
 
 /**
  * Maximum size of a gRPC message. It is far above the request limit because etcd allows larger
  * responses than requests.
  */
 const CLI_MESSAGE_BYTES_MAX = 256 << 20;
-/** Default of --timeout, the same as etcdctl's command timeout. */
-const CLI_TIMEOUT_MS_DEFAULT = 5_000;
-/** Largest accepted --timeout: 24 hours, well within the range of a Node.js timer. */
-const CLI_TIMEOUT_MS_MAX = 86_400_000;
 /**
  * Timeout for connecting to one endpoint. It is below the default request timeout, which leaves
  * time to try another endpoint.
  */
 const CLI_CONNECT_TIMEOUT_MS = 2_000;
-export const DATA_DIR_OPTION: Option = new Option(
-  "--data-dir <directory>",
-  "Data directory of an application running on this host, instead of --endpoints",
-);
-
-/** Options shared by all commands that contact a server. */
-const REMOTE_OPTIONS: readonly Option[] = [
-  new Option("--endpoints <list>", "Server endpoints. Default: D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS, 127.0.0.1:2379"),
-  DATA_DIR_OPTION,
-  new Option("--timeout <time>", "Timeout for each request, such as 300ms or 1m. Default: 5s"),
-  new Option("--cacert <file>", "CA used to verify server certificates. Default: ETCDCTL_CACERT"),
-  new Option("--cert <file>", "TLS client certificate. Default: ETCDCTL_CERT"),
-  new Option("--key <file>", "Private key for --cert. Default: ETCDCTL_KEY"),
-  new Option("--insecure-skip-tls-verify", "Skip verification of the server certificate"),
-  ...CREDENTIAL_OPTIONS,
-].map((option) => option.helpGroup("Client options:"));
-
-const DEFAULT_ENDPOINT = "127.0.0.1:2379";
+/** Maximum number of tokens tried per call. etcd invalidates signed tokens on every role change, so even a fresh one may be rejected. */
+const CLI_TOKEN_ATTEMPTS_MAX = 3;
 
 type Services = typeof SERVICES;
 type Row<Service extends keyof Services, Name extends keyof Services[Service]> = Services[Service][Name] extends readonly [
@@ -57,177 +45,132 @@ type Row<Service extends keyof Services, Name extends keyof Services[Service]> =
   ? readonly [Kind, Request, Response]
   : never;
 /** The names of a service's methods of one kind. */
-export type MethodOf<Service extends keyof Services, Kind extends MethodKind> = {
+type MethodOf<Service extends keyof Services, Kind extends MethodKind> = {
   [Name in keyof Services[Service]]: Row<Service, Name>[0] extends Kind ? Name : never;
 }[keyof Services[Service]];
 
-/** A client for one or more servers of a cluster. */
+/** A client for one or more servers of a cluster. Its calls fail with an RpcError. */
 export class Remote {
-  readonly endpoints: readonly string[];
-  readonly timeoutMs: number;
+  readonly #connection: Connection;
   readonly #client: RpcClient;
   readonly #signal: AbortSignal;
-  readonly #tokens: CliTokenCache;
+  /** The headers from the latest authentication, possibly still pending. Shared by all calls. */
+  #authHeaders: Promise<readonly string[]> | undefined;
 
-  /** `signal` aborts the calls that do not pass their own. */
-  constructor(options: Connection, signal: AbortSignal) {
-    this.endpoints = options.endpoints;
-    this.timeoutMs = options.timeoutMs;
+  /** Throws ExitError (usage) if an endpoint is invalid. */
+  constructor(connection: Connection, signal: AbortSignal) {
+    this.#connection = connection;
     this.#signal = signal;
-    this.#client = new RpcClient({
-      endpoints: options.endpoints,
-      connectTimeoutMs: CLI_CONNECT_TIMEOUT_MS,
-      maxMessageBytes: CLI_MESSAGE_BYTES_MAX,
-      maxMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
-      maxConnectionMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
-      tls: options.tls,
-    });
-    this.#tokens = new CliTokenCache(options.credentials, async (user) => {
-      const method = clientMethod("etcdserverpb.Auth", "Authenticate");
-      return (await this.#client.unary(method, user, { timeoutMs: this.timeoutMs })).token;
-    });
+    try {
+      this.#client = new RpcClient({
+        endpoints: connection.endpoints,
+        connectTimeoutMs: CLI_CONNECT_TIMEOUT_MS,
+        maxMessageBytes: CLI_MESSAGE_BYTES_MAX,
+        maxMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
+        maxConnectionMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
+        tls: connection.tls,
+      });
+    } catch (error) {
+      throw usageError(`--endpoints: ${messageOf(error)}`);
+    }
   }
 
-  /** Makes a unary call. Rejects with an RpcError. `signal: null` makes the call unabortable. */
+  get endpoints(): readonly string[] {
+    return this.#connection.endpoints;
+  }
+
   call<Service extends keyof Services, Name extends MethodOf<Service, "unary"> & string>(
     service: Service,
     name: Name,
     request: MessageInit<Row<Service, Name>[1]>,
-    { signal = this.#signal }: { readonly signal?: AbortSignal | null } = {},
   ): Promise<ProtoMessage<Row<Service, Name>[2]>> {
     const method = untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "unary">;
-    return this.#tokens.use(signal ?? undefined, (headers) =>
-      this.#client.unary(method, request, {
-        headers: name === "Status" ? [...headers, LOCAL_STATUS_HEADER, "true"] : headers,
-        timeoutMs: this.timeoutMs,
-        ...(signal === null ? {} : { signal }),
-      }),
+    const options = { timeoutMs: this.#connection.timeoutMs, signal: this.#signal };
+    const ownHeaders = name === "Status" ? [LOCAL_STATUS_HEADER, "true"] : [];
+    return this.#withToken((headers) =>
+      this.#client.unary(method, request, { ...options, headers: [...headers, ...ownHeaders] }),
     );
   }
 
-  /** Sends one request and yields the stream of responses. Throws an RpcError. */
-  async *stream<Service extends keyof Services, Name extends MethodOf<Service, "serverStream" | "bidi"> & string>(
+  async *stream<Service extends keyof Services, Name extends MethodOf<Service, "serverStream"> & string>(
     service: Service,
     name: Name,
     request: MessageInit<Row<Service, Name>[1]>,
-    { signal }: { readonly signal: AbortSignal },
   ): AsyncGenerator<ProtoMessage<Row<Service, Name>[2]>, void> {
-    type Response = ProtoMessage<Row<Service, Name>[2]>;
-    const method = untypedMethod(service, name) as Method<unknown, Response, "serverStream"> | Method<unknown, Response, "bidi">;
-    const { call, responses, first } = await this.#tokens.use(signal, async (headers) => {
-      const options = { signal, headers };
-      const call =
-        method.kind === "bidi" ? this.#client.stream(method, options) : this.#client.serverStream(method, request, options);
-      if (method.kind === "bidi") call.send(request);
+    const method = untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "serverStream">;
+    // A rejected token fails the first response, which also ends that call.
+    const { call, responses, first } = await this.#withToken(async (headers) => {
+      const call = this.#client.serverStream(method, request, { signal: this.#signal, headers });
       const responses = call[Symbol.asyncIterator]();
-      try {
-        return { call, responses, first: await responses.next() };
-      } catch (error) {
-        call.cancel();
-        throw error;
-      }
+      return { call, responses, first: await responses.next() };
     });
     try {
       for (let next = first; next.done !== true; next = await responses.next()) yield next.value;
     } finally {
-      await responses.return?.();
       call.cancel();
     }
   }
 
-  async close(): Promise<void> {
-    await this.#client.close();
+  close(): Promise<void> {
+    return this.#client.close();
+  }
+
+  /** Reauthenticates and retries if the token is rejected. This is safe for writes too, because the server applied nothing. */
+  async #withToken<T>(call: (headers: readonly string[]) => Promise<T>): Promise<T> {
+    const { credentials } = this.#connection;
+    if (credentials === undefined || "token" in credentials)
+      return call(credentials === undefined ? [] : ["token", credentials.token]);
+    for (let attempt = 1; ; attempt++) {
+      const pendingHeaders = (this.#authHeaders ??= this.#authenticate(credentials));
+      const headers = await pendingHeaders;
+      try {
+        return await call(headers);
+      } catch (error) {
+        if (!isInvalidTokenError(error) || attempt === CLI_TOKEN_ATTEMPTS_MAX) throw error;
+        if (this.#authHeaders === pendingHeaders) this.#authHeaders = undefined;
+      }
+    }
+  }
+
+  async #authenticate(user: MessageInit<"etcdserverpb.AuthenticateRequest">): Promise<readonly string[]> {
+    try {
+      const options = { timeoutMs: this.#connection.timeoutMs, signal: this.#signal };
+      return ["token", (await this.#client.unary(clientMethod("etcdserverpb.Auth", "Authenticate"), user, options)).token];
+    } catch (error) {
+      if (isAuthDisabledError(error)) return [];
+      this.#authHeaders = undefined;
+      // The call that waited for authentication was never sent.
+      throw RpcError.is(error) ? new RpcError(error.code, error.message, { cause: error.cause, mayHaveRun: false }) : error;
+    }
   }
 }
 
-/** How to reach the servers. */
-export interface Connection {
-  readonly endpoints: readonly string[];
-  readonly timeoutMs: number;
-  readonly tls: ClientTls | undefined;
-  readonly credentials: CliCredentials | undefined;
-}
-
-type ClientTls = Readonly<Record<"ca" | "cert" | "key", Buffer | undefined> & { rejectUnauthorized: boolean }>;
-
-/** Reads the options above and the environment. Throws ExitError (usage). */
-export function connectionOf(
-  line: CommandLine,
-  environment: ProcessIo["environment"],
-  endpoints?: readonly string[],
-): Connection {
-  const endpointList =
-    line.text("endpoints") ?? environment["D_ENGINE_ENDPOINTS"] ?? environment["ETCDCTL_ENDPOINTS"] ?? DEFAULT_ENDPOINT;
-  const selected = endpoints ?? splitEndpoints(endpointList);
-  if (selected.length === 0) throw usageError("--endpoints must not be empty");
-  return {
-    endpoints: selected,
-    tls: readTlsOptions(line, environment),
-    credentials: resolveCliCredentials(line, environment),
-    timeoutMs: parseTimeoutMs(line),
-  };
-}
-
-/** Runs `use` with a client for the options above and the environment, then closes it. Throws ExitError (usage). */
+/** Runs `use` with a client for `endpoints`, or else for the command's, and closes it. Throws ExitError (usage). */
 export async function withRemote<T>(
   line: CommandLine,
-  io: ProcessIo,
+  io: Pick<ProcessIo, "environment" | "signal">,
   use: (remote: Remote) => Promise<T>,
   endpoints?: readonly string[],
 ): Promise<T> {
-  const remote = createRemote(connectionOf(line, io.environment, endpoints), io.signal);
-  try {
-    return await use(remote);
-  } finally {
-    await remote.close();
-  }
+  const remote = new Remote(connectionOf(line, io.environment, endpoints), io.signal);
+  return await use(remote).finally(() => remote.close());
 }
 
-function createRemote(connection: Connection, signal: AbortSignal): Remote {
-  try {
-    return new Remote(connection, signal);
-  } catch (error) {
-    throw usageError(`--endpoints: ${messageOf(error)}`);
-  }
+type RemoteAction = (remote: Remote, line: CommandLine, io: ProcessIo) => Promise<CommandOutcome>;
+
+/** Starts the definition of a command that makes gRPC calls. It connects on the first. */
+export function remoteCommand(usage: string): CliCommand<RemoteAction> {
+  const toRun =
+    (action: RemoteAction): Run =>
+    (line, io) =>
+      withRemote(line, io, async (remote) => action(remote, line, io));
+  return new CliCommand(usage, toRun).addOptions(REQUEST_OPTIONS);
 }
 
-export const splitEndpoints = (list: string): string[] =>
-  list
-    .split(",")
-    .map((endpoint) => endpoint.trim().replace(/\/$/, ""))
-    .filter((endpoint) => endpoint !== "");
+/** Returns whether a call failed with this gRPC status. */
+export const hasRpcStatus = (error: unknown, code: number): boolean => RpcError.is(error) && error.code === code;
 
-/** Returns the value of --timeout in milliseconds. */
-export function parseTimeoutMs(line: CommandLine, defaultMs: number = CLI_TIMEOUT_MS_DEFAULT): number {
-  const text = line.text("timeout");
-  if (text === undefined) return defaultMs;
-  const ms = parseDurationMs(text, "--timeout");
-  if (ms < 1 || ms > CLI_TIMEOUT_MS_MAX) throw usageError("--timeout must be between 1ms and 24h");
-  return ms;
+/** A rejection handler for a call that the user need not be allowed to make. */
+export function ignorePermissionDenied(error: unknown): undefined {
+  if (!isPermissionDeniedError(error)) throw error;
 }
-
-function readTlsOptions(line: CommandLine, environment: ProcessIo["environment"]): ClientTls | undefined {
-  const read = (option: string): Buffer | undefined => {
-    const variable = `ETCDCTL_${option.toUpperCase()}`;
-    const fromFlag = line.text(option);
-    const file = fromFlag ?? environment[variable];
-    if (file === undefined || file === "") return undefined;
-    try {
-      return readFileSync(file);
-    } catch (error) {
-      throw usageError(
-        `${fromFlag === undefined ? variable : `--${option}`}: failed to read ${file}: ${(error as NodeJS.ErrnoException).code ?? String(error)}`,
-      );
-    }
-  };
-  const ca = read("cacert");
-  const cert = read("cert");
-  const key = read("key");
-  const skipsVerification = line.flag("insecure-skip-tls-verify");
-  if (ca === undefined && cert === undefined && key === undefined && !skipsVerification) return undefined;
-  if ((cert === undefined) !== (key === undefined)) throw usageError("--cert and --key must be used together");
-  return { ca, cert, key, rejectUnauthorized: !skipsVerification };
-}
-
-/** Options for a command that queries a server and prints the response. */
-export const REQUEST_OPTIONS: readonly Option[] = [OUTPUT_OPTION, ...REMOTE_OPTIONS];

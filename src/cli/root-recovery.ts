@@ -7,7 +7,7 @@
  * The request needs no secret because file ownership proves access: anyone who can write files as
  * the server's user could replace all the data anyway.
  */
-import { constants } from "node:fs";
+import { constants, type Stats } from "node:fs";
 import { stat } from "node:fs/promises";
 import path from "node:path";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
@@ -34,11 +34,7 @@ export interface RecoveryRequest {
 const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoException).code === "ENOENT";
 
 /** Writes the file atomically, without following an existing symlink at that path. */
-async function writeAtomically(
-  file: string,
-  content: unknown,
-  owner?: { readonly uid: number; readonly gid: number },
-): Promise<void> {
+async function writeAtomically(file: string, content: unknown, owner?: Stats): Promise<void> {
   const partial = `${file}.partial`;
   await rm(partial, { force: true });
   const handle = await open(partial, "wx", 0o600);

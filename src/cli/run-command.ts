@@ -1,6 +1,14 @@
 /** Runs a command line and reports the outcome. */
-import type { CommandLine } from "./command-line.ts";
-import { isJson, OUTPUT_OPTION, ParseError, type CliCommand, type ProcessIo } from "./command.ts";
+import {
+  isJson,
+  OUTPUT_OPTION,
+  ParseError,
+  printResult,
+  type CommandLine,
+  type CliCommand,
+  type ProcessIo,
+  type CommandOutcome,
+} from "./command.ts";
 import { EXIT, toExitError, type ExitCode, usageError } from "./exit.ts";
 
 /** The verbs of read-only commands, for which a lost response cannot hide an applied change. */
@@ -20,7 +28,7 @@ export async function runCommand(
   root: CliCommand,
   args: readonly string[],
   io: ProcessIo,
-  run: (command: CliCommand, line: CommandLine) => Promise<ExitCode> = (command, line) => command.run(line, io),
+  run: (command: CliCommand, line: CommandLine) => Promise<CommandOutcome> = (command, line) => command.run(line, io),
 ): Promise<ExitCode> {
   let selected = root;
   try {
@@ -29,7 +37,11 @@ export async function runCommand(
     // Validate the output format up front, so that a command never does its work and then fails to
     // print the result.
     if (command.options.includes(OUTPUT_OPTION)) isJson(line, io);
-    return await run(command, line);
+    const outcome = await run(command, line);
+    if (typeof outcome === "number") return outcome;
+    await printResult(line, io, outcome.json, outcome.text);
+    if (outcome.warning !== undefined) io.printStderr(outcome.warning);
+    return outcome.isNegative === true ? EXIT.negative : EXIT.ok;
   } catch (error) {
     if (!(error instanceof ParseError)) return reportFailure(error, selected, args, io);
     if (!error.showsHelp) return reportFailure(usageError(withHint(error)), error.command, args, io);

@@ -13,10 +13,8 @@ export const WARNING_PHRASES = {
   unsafeSetting: "a routine stop can lose the cluster",
 } as const;
 
-export type WarningKind = keyof typeof WARNING_PHRASES;
-
 /** Returns the warnings of one kind. Each starts with its phrase, except that a probation warning first names the learner. */
-export function warningsOfKind(warnings: readonly string[], kind: WarningKind): string[] {
+export function warningsOfKind(warnings: readonly string[], kind: keyof typeof WARNING_PHRASES): string[] {
   const phrase = WARNING_PHRASES[kind];
   return warnings.filter((warning) => (kind === "probation" ? warning.includes(phrase) : warning.startsWith(phrase)));
 }

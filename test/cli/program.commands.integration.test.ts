@@ -491,6 +491,12 @@ test("if a server accepts a call but never responds, a write exits with status 5
       if (aborts) controller.abort();
       return new Promise<Uint8Array>(() => {});
     });
+  // The requests with which a client connects to etcd. Each response has an empty header.
+  for (const name of ["KV/Txn", "Maintenance/Status", "Cluster/MemberList"])
+    silent.add({ path: `/etcdserverpb.${name}`, kind: "unary", ...codecs }, () =>
+      // The status also names a leader.
+      Promise.resolve(name === "Maintenance/Status" ? Uint8Array.of(0x0a, 0, 0x20, 1) : Uint8Array.of(0x0a, 0)),
+    );
   const port = await silent.listen();
   const args = ["--endpoints", `127.0.0.1:${port}`, "--timeout", "300ms"];
   const write = await runCli(["put", "a", "b", ...args]);

@@ -196,10 +196,11 @@ test("a second signal terminates the server immediately", { timeout: 60_000 }, a
     ],
   ]);
   const [, address = ""] = await program.waitForOutput(/clients(?: +|":")http:\/\/([^,\s"]+)/);
-  const writing = runAt(address, "put", "a", "b", "--timeout", "1m");
+  // This command is a single gRPC call, which the metrics count as soon as it starts.
+  const writing = runAt(address, "lease", "grant", "60", "--timeout", "1m");
   while (
     (await get(address, "/metrics"))[1].includes(
-      'grpc_server_started_total{grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put"} 0',
+      'grpc_server_started_total{grpc_type="unary",grpc_service="etcdserverpb.Lease",grpc_method="LeaseGrant"} 0',
     )
   );
   program.child.kill("SIGTERM");

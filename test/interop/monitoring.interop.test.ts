@@ -84,7 +84,8 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
     await client.lock("held", { ttlMs: 600_000 });
     client.schedule("report", { everyMs: 1_000 }, { onError: ignore }, ignore);
     client.queue("mail").work({ onError: ignore }, ignore);
-    repeat(context, () => Promise.all([cli("put", "key", "value"), client.queue("mail").add(1)]));
+    // `lease grant` provides the calls of etcd's gRPC API.
+    repeat(context, () => Promise.all([cli("put", "key", "value"), cli("lease", "grant", "5"), client.queue("mail").add(1)]));
     await expectHealthy(fixture);
     const { panels, templating } = JSON.parse(readText("deploy/grafana/dashboard.json")) as {
       panels: { type: string; targets: { expr: string }[] }[];

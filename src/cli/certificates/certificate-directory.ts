@@ -33,6 +33,9 @@ export interface IssuedCertificate {
   readonly isRenewalDue: boolean;
 }
 
+/** Whom a certificate is issued to. */
+export type CertificateSubject = Pick<IssuedCertificate, "name" | "kind" | "hosts">;
+
 const CA_FILE = "root-ca.pem";
 
 /** The certificates in `directory`. Files are created on demand. */
@@ -62,7 +65,7 @@ export class CertificateDirectory {
   }
 
   /** Issues a certificate with a new key, first creating the CA if there is none. */
-  create(request: Pick<IssuedCertificate, "name" | "kind" | "hosts">, validityMs: number): void {
+  create(request: CertificateSubject, validityMs: number): void {
     if (this.#cas.length === 0) this.#saveCas([createCa()]);
     const key = generatePrivateKey();
     this.#write(request.name, "key.pem", key);
@@ -70,45 +73,39 @@ export class CertificateDirectory {
   }
 
   /** Reissues a certificate for the same key, so that the two files match at every point during renewal. */
-  renew({ name, kind, hosts }: Pick<IssuedCertificate, "name" | "kind" | "hosts">, validityMs: number): void {
+  renew({ name, kind, hosts }: CertificateSubject, validityMs: number): void {
     this.#issue({ name, kind, hosts, validityMs }, readFileSync(path.join(this.#directory, name, "key.pem"), "utf8"));
   }
 
   /** CA rotation, step 1: adds a second CA, which is trusted everywhere but signs nothing yet. */
   addCa(): void {
-    if (this.#cas.length !== 1) throw rejectedError("there are already two CAs: use or drop one first");
+    if (this.#cas.length !== 1) throw new ExitError(EXIT.rejected, "there are already two CAs: use or drop one first");
     this.#saveCas([...this.#cas, createCa()]);
     this.#writeTrustBundles();
   }
 
   /** CA rotation, step 2: reissues all certificates with the other CA. */
   switchCa(): void {
-    if (this.#cas.length !== 2) throw rejectedError("there is no second CA to use: add one first");
-    const previous = this.#cas;
-    this.#cas = previous.toReversed();
+    if (this.#cas.length !== 2) throw new ExitError(EXIT.rejected, "there is no second CA to use: add one first");
+    this.#cas = this.#cas.toReversed();
     for (const issued of this.list()) this.renew(issued, issued.validityMs);
     this.#saveCas(this.#cas);
   }
 
   /** CA rotation, step 3: stops trusting all but the signing CA. */
   dropCa(): void {
-    if (this.#cas.length !== 2) throw rejectedError("cannot drop the only CA");
+    if (this.#cas.length !== 2) throw new ExitError(EXIT.rejected, "cannot drop the only CA");
     this.#saveCas(this.#cas.slice(0, 1));
     this.#writeTrustBundles();
   }
 
   #issue(request: CertificateRequest, key: string): void {
-    const { name } = request;
-    this.#write(name, "cert.pem", createCertificate(request, key, this.#cas[0]));
-    this.#write(name, "ca.pem", this.#trustBundle());
+    this.#write(request.name, "cert.pem", createCertificate(request, key, this.#cas[0]));
+    this.#writeTrustBundles([request]);
   }
 
-  #trustBundle(): string {
-    return this.#cas.map(({ cert }) => cert).join("");
-  }
-
-  #writeTrustBundles(): void {
-    for (const { name } of this.list()) this.#write(name, "ca.pem", this.#trustBundle());
+  #writeTrustBundles(subjects: readonly { readonly name: string }[] = this.list()): void {
+    for (const { name } of subjects) this.#write(name, "ca.pem", this.#cas.map(({ cert }) => cert).join(""));
   }
 
   #saveCas(cas: readonly KeyPair[]): void {
@@ -160,8 +157,4 @@ function readCas(file: string): readonly KeyPair[] {
 /** Compresses an IPv6 address, which certificates list in full form. */
 function normalizeHost(host: string): string {
   return host.includes(":") ? new URL(`http://[${host}]`).hostname.slice(1, -1) : host;
-}
-
-function rejectedError(message: string): ExitError {
-  return new ExitError(EXIT.rejected, message);
 }

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import path from "node:path";
 import { FileError } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
-import { EXIT, ExitError } from "../exit.ts";
+import { EXIT, ExitError, errnoOf } from "../exit.ts";
 import { renameSync, rmSync, writeFileSync } from "../../host/node-files.ts";
 
 /** Writes the file atomically. If it contains a key, it is readable only by its owner. */
@@ -15,7 +15,7 @@ export function writePem(file: string, text: string): void {
     renameSync(tempFile, file);
   } catch (cause) {
     rmSync(tempFile, { force: true });
-    const reason = FileError.is(cause) ? cause.errno : ((cause as NodeJS.ErrnoException).code ?? String(cause));
+    const reason = FileError.is(cause) ? cause.errno : errnoOf(cause);
     throw new ExitError(EXIT.rejected, `failed to write ${file}: ${reason}`, { cause });
   }
 }

@@ -63,7 +63,6 @@ function isUsable({ cert, key }: KeyPair): boolean {
 
 /** Expands a wildcard to all addresses of this machine. */
 function expandHosts(hosts: readonly string[]): readonly string[] {
-  const localAddresses = machineAddresses();
-  const all = [...hosts, ...(hosts.some(isWildcard) ? localAddresses : []), hostname(), "localhost", "127.0.0.1", "::1"];
+  const all = [...hosts, ...(hosts.some(isWildcard) ? machineAddresses() : []), hostname(), "localhost", "127.0.0.1", "::1"];
   return [...new Set(all)].filter((host) => !isWildcard(host));
 }

@@ -1,14 +1,12 @@
 /** `auth recover` resets the root password, given write access to a member's data directory. */
 import { randomUUID } from "node:crypto";
 import path from "node:path";
-import type { CliCommand } from "../command.ts";
+import { defineCommand, OUTPUT_OPTION, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { abortableSleep } from "../abortable-sleep.ts";
-import { parseTimeoutMs } from "../remote.ts";
 import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest } from "../root-recovery.ts";
-import { withTimeoutSignal } from "../timeout-signal.ts";
+import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
 import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
-import { resultCommand } from "../result-command.ts";
+import { parseTimeoutMs } from "../connection.ts";
 
 /** Default time that `auth recover` waits for a running member, which must notice the request and commit it. */
 const AUTH_RECOVER_TIMEOUT_MS = 20_000;
@@ -18,7 +16,7 @@ const AUTH_RECOVER_TIMEOUT_MS = 20_000;
  */
 const AUTH_RECOVER_POLL_MS = 50;
 
-export const authRecover: CliCommand = resultCommand("auth recover")
+export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPTION])
   .description("Reset the root password without authenticating. Requires access to one member's data directory.")
   .notes(
     "Run as the owner of the data directory or as the superuser. The root user is created if missing and granted the root role.",

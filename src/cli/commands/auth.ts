@@ -2,13 +2,14 @@
 import { RpcError } from "../../rpc/index.ts";
 import type { CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { authChangeCommand } from "./role.ts";
-import { remoteCommand } from "../result-command.ts";
+import { withClient } from "../client.ts";
+import { serverCommand } from "../connection.ts";
+import { remoteCommand } from "../remote.ts";
 
 const hasMessage = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
 
 export const authCommands: readonly CliCommand[] = [
-  authChangeCommand("auth enable")
+  remoteCommand("auth enable")
     .description("Enable authentication. The root user must exist, and is granted the root role.")
     .runs(async (remote) => {
       try {
@@ -23,14 +24,14 @@ export const authCommands: readonly CliCommand[] = [
         await remote.call("etcdserverpb.Auth", "UserGrantRole", { user: "root", role: "root" });
         await remote.call("etcdserverpb.Auth", "AuthEnable", {});
       }
-      return { json: { enabled: true }, text: "authentication enabled" };
+      return { json: { enabled: true }, text: "authentication enabled\n" };
     }),
 
-  authChangeCommand("auth disable")
+  serverCommand("auth disable")
     .description("Disable authentication, giving every client full access. Users and roles are kept.")
-    .runs(async (remote) => {
-      await remote.call("etcdserverpb.Auth", "AuthDisable", {});
-      return { json: { enabled: false }, text: "authentication disabled" };
+    .runs(async (line, io) => {
+      await withClient(line, io, (client, signal) => client.auth.disable({ signal }));
+      return { json: { enabled: false }, text: "authentication disabled\n" };
     }),
 
   remoteCommand("auth status")

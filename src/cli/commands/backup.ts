@@ -1,12 +1,10 @@
 /** Offline commands that read a continuous backup. */
-import { BACKUP_LOCATION_OPTIONS, readBackupLocation } from "../backup-location.ts";
-import type { CliCommand } from "../command.ts";
-import { EXIT, ExitError } from "../exit.ts";
-import { formatSize, formatTable } from "../output.ts";
-import { withProgressBar } from "../progress-bar.ts";
-import { resultCommand } from "../result-command.ts";
+import { BACKUP_LOCATION_OPTIONS, readBackupLocation } from "../backup-source.ts";
+import { defineCommand, OUTPUT_OPTION, type CliCommand } from "../command.ts";
+import { negativeError } from "../exit.ts";
+import { formatSize, formatTable, withProgressBar } from "../output.ts";
 
-export const backupList: CliCommand = resultCommand("backup list <url>")
+const backupList = defineCommand("backup list <url>", [OUTPUT_OPTION])
   .description("List the revisions and times that can be restored from the continuous backup at URL.")
   .runs(async (line, io) => {
     const url = line.positional("url");
@@ -31,20 +29,15 @@ export const backupList: CliCommand = resultCommand("backup list <url>")
           };
         }),
     );
-    if (ranges.length === 0) throw new ExitError(EXIT.negative, `${url} has no restorable backup`);
+    if (ranges.length === 0) throw negativeError(`${url} has no restorable backup`);
     ranges.sort((a, b) => a.fromTime.localeCompare(b.fromTime));
-    const rows = ranges.map((range) => [
-      range.timeline,
-      `${range.fromRevision} to ${range.toRevision}`,
-      range.fromTime,
-      range.toTime,
-      formatSize(range.bytes),
-      range.key,
-    ]);
+    const rows = ranges.map(({ timeline, fromRevision, toRevision, fromTime, toTime, bytes, key }) => {
+      return [timeline, `${fromRevision} to ${toRevision}`, fromTime, toTime, formatSize(bytes), key];
+    });
     return { json: { ranges }, text: formatTable([["TIMELINE", "REVISIONS", "FROM", "TO", "SIZE", "KEY"], ...rows]) };
   });
 
-export const backupVerify: CliCommand = resultCommand("backup verify <url>")
+const backupVerify = defineCommand("backup verify <url>", [OUTPUT_OPTION])
   .description("Rehearse a restore of the continuous backup at URL in memory, and compare its hashes with those of the cluster.")
   .notes(
     "Each base records the hash of the cluster's state. The printed hash equals that of endpoint hashkv at the printed revision.",
@@ -62,9 +55,11 @@ export const backupVerify: CliCommand = resultCommand("backup verify <url>")
     const rows = [
       ["timeline", result.timeline],
       ["revisions", result.ranges.map(({ from, to }) => `${from} to ${to}`).join(", then a gap, then ")],
-      ["keys", String(result.keys)],
+      ["keys", result.keys],
       ["hash", `${result.hash} at revision ${result.revision}`],
       ["verified", `${result.objects} objects and ${result.hashesCompared} state hashes`],
     ];
     return { json: result, text: formatTable(rows) };
   });
+
+export const backupCommands: readonly CliCommand[] = [backupList, backupVerify];

@@ -3,19 +3,17 @@ import { existsSync } from "node:fs";
 import path from "node:path";
 import { BOOTSTRAP_REQUEST_FILE } from "../../engine/discovery/bootstrap-request.ts";
 import { messageOf } from "../../errors.ts";
-import { abortableSleep } from "../abortable-sleep.ts";
-import type { CliCommand } from "../command.ts";
+import { defineCommand, OUTPUT_OPTION, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { parseTimeoutMs } from "../remote.ts";
-import { withTimeoutSignal } from "../timeout-signal.ts";
+import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
 import { rmSync, writeFileSync } from "../../host/node-files.ts";
-import { resultCommand } from "../result-command.ts";
+import { parseTimeoutMs } from "../connection.ts";
 
 /** How long `bootstrap` waits for the replica, which looks for the request at least every DISCOVERY_POLL_MS_MAX, and how often it checks. */
 const BOOTSTRAP_TIMEOUT_MS = 20_000;
 const BOOTSTRAP_POLL_MS = 50;
 
-export const bootstrap: CliCommand = resultCommand("bootstrap")
+export const bootstrap: CliCommand = defineCommand("bootstrap", [OUTPUT_OPTION])
   .description("Start the first cluster on a replica that is waiting for one with DNS discovery.")
   .notes("Run it once, on one replica. Without a backup, a second run elsewhere can start a second cluster.")
   .requiredOption("--data-dir <directory>", "Data directory of the waiting replica")

@@ -1,13 +1,11 @@
 /** `cert` creates a CA and issues certificates for members and clients. */
 import { Option } from "commander";
-import { type CommandLine, parseInteger } from "../command-line.ts";
-import { OUTPUT_OPTION, type CliCommand, defineCommand } from "../command.ts";
+import { parseInteger, OUTPUT_OPTION, defineCommand, type CommandLine, type CliCommand, type CommandResult } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
-import type { CertificateDirectory, IssuedCertificate } from "../certificates/certificate-directory.ts";
+import type { CertificateDirectory, IssuedCertificate, CertificateSubject } from "../certificates/certificate-directory.ts";
 import { parseAddress } from "../../host/address.ts";
 import { DAY_MS } from "../../host/time-units.ts";
-import { resultCommand, type CommandResult } from "../result-command.ts";
 
 /** Maximum validity of a generated certificate: ten years, beyond which a value is probably a typo. */
 const CERTIFICATE_DAYS_MAX = 3_650;
@@ -30,19 +28,17 @@ async function openDirectory(line: CommandLine): Promise<CertificateDirectory> {
 }
 
 function parseValidityMs(line: CommandLine): number {
-  const days = line.number("days") ?? CERTIFICATE_VALIDITY_DAYS_DEFAULT;
-  if (days < 1 || days > CERTIFICATE_DAYS_MAX) throw usageError(`--days must be from 1 to ${CERTIFICATE_DAYS_MAX}`);
-  return days * DAY_MS;
+  return (line.number("days", { min: 1, max: CERTIFICATE_DAYS_MAX }) ?? CERTIFICATE_VALIDITY_DAYS_DEFAULT) * DAY_MS;
 }
 
 function describeCertificates(issued: readonly IssuedCertificate[]): CommandResult {
   const json = issued.map(({ name, kind, hosts, expires }) => ({ name, kind, hosts, expires: expires.toISOString() }));
-  if (json.length === 0) return { json, text: "", code: EXIT.negative };
+  if (json.length === 0) return { json, text: "", isNegative: true };
   const rows = json.map(({ name, kind, hosts, expires }) => [name, kind, expires.slice(0, 10), hosts.join(",")]);
   return { json, text: formatTable([["name", "kind", "expires", "hosts"], ...rows]) };
 }
 
-const create: CliCommand = resultCommand("cert create [who...]", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
+const create = defineCommand("cert create [who...]", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
   .description("Issue a certificate for each named member and client. A certificate authority (CA) is created if none exists.")
   .notes(
     "For a member or other server, pass NAME=HOST,... with every host name and address it is reached at. For a client, pass NAME.",
@@ -64,7 +60,7 @@ const create: CliCommand = resultCommand("cert create [who...]", [DIRECTORY_OPTI
     return describeCertificates(directory.list().filter(({ name }) => requests.some((item) => item.name === name)));
   });
 
-const renew: CliCommand = resultCommand("cert renew", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
+const renew = defineCommand("cert renew", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
   .description("Renew certificates that are in the last third of their validity period.")
   .notes("Keys are unchanged, so only cert.pem needs to be copied. Servers reload it within seconds, or immediately on SIGHUP.")
   .option("--all", "Renew all certificates")
@@ -75,10 +71,10 @@ const renew: CliCommand = resultCommand("cert renew", [DIRECTORY_OPTION, DAYS_OP
     for (const issued of due) directory.renew(issued, validityMs);
     if (due.length === 0) io.printStderr("no certificates are due for renewal");
     const names = due.map(({ name }) => name);
-    return { ...describeCertificates(directory.list().filter(({ name }) => names.includes(name))), code: EXIT.ok };
+    return { ...describeCertificates(directory.list().filter(({ name }) => names.includes(name))), isNegative: false };
   });
 
-const list: CliCommand = resultCommand("cert list", [DIRECTORY_OPTION, OUTPUT_OPTION])
+const list = defineCommand("cert list", [DIRECTORY_OPTION, OUTPUT_OPTION])
   .description("List certificates and their expiration dates. Exits with status 1 if there are none.")
   .runs(async (line) => describeCertificates((await openDirectory(line)).list()));
 
@@ -89,7 +85,7 @@ const NEXT_STEP_HINTS: Readonly<Record<string, string>> = {
   drop: "ca.pem now trusts only the new CA. Copy it to every member and client",
 };
 
-const rotateCa: CliCommand = defineCommand("cert rotate-ca <step>", [DIRECTORY_OPTION])
+const rotateCa = defineCommand("cert rotate-ca <step>", [DIRECTORY_OPTION])
   .description("Rotate the certificate authority without downtime, in three steps: add, use, drop.")
   .notes("Each step prints the files to copy to all members and clients before the next step.")
   .runs(async (line, io) => {
@@ -108,16 +104,13 @@ const rotateCa: CliCommand = defineCommand("cert rotate-ca <step>", [DIRECTORY_O
 export const certsCommands: readonly CliCommand[] = [create, renew, list, rotateCa];
 
 /** Parses "n1=10.0.0.1,db-1.example", or a bare client name. */
-function parseCertificateRequest(text: string): Pick<IssuedCertificate, "name" | "kind" | "hosts"> {
+function parseCertificateRequest(text: string): CertificateSubject {
   const [, name, list = ""] = /^([\w][\w.-]{0,63})(?:=(.+))?$/.exec(text) ?? [];
   if (name === undefined)
     throw usageError(`invalid argument ${JSON.stringify(text)}: expected NAME=HOST,... for a server or NAME for a client`);
   if (list === "") return { name, kind: "client", hosts: [] };
-  return {
-    name,
-    kind: "server",
-    hosts: [...new Set([...list.split(",").map((item) => parseHost(item.trim())), ...LOCAL_HOSTS])],
-  };
+  const hosts = list.split(",").map((item) => parseHost(item.trim()));
+  return { name, kind: "server", hosts: [...new Set([...hosts, ...LOCAL_HOSTS])] };
 }
 
 /** Extracts the host from a host name, an address, or a URL as in initial-cluster. */

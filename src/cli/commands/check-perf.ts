@@ -1,12 +1,11 @@
 /** `check perf` runs a short write load against a cluster and reports whether it is fast enough. */
 import { encodeText } from "../../host/text.ts";
 import { messageOf } from "../../errors.ts";
-import type { CliCommand } from "../command.ts";
-import { EXIT, usageError } from "../exit.ts";
+import { parseInteger, type CliCommand } from "../command.ts";
+import { usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
-import { abortableSleep } from "../abortable-sleep.ts";
-import { parseInteger } from "../command-line.ts";
-import { remoteCommand } from "../result-command.ts";
+import { remoteCommand, withRemote } from "../remote.ts";
+import { abortableSleep } from "../waiting.ts";
 
 /** Maximum duration of a performance check, which keeps every latency sample in memory. */
 const CHECK_PERF_SECONDS_MAX = 3_600;
@@ -34,12 +33,8 @@ export const checkPerf: CliCommand = remoteCommand("check perf")
   .option("--clients <n>", "Number of concurrent writes. Default: 50", parseInteger)
   .option("--prefix <prefix>", "Prefix for the test keys, which are deleted afterward. Default: d-engine/check-perf/")
   .runs(async (remote, line, io) => {
-    const seconds = line.number("seconds") ?? 5;
-    const clients = line.number("clients") ?? 50;
-    if (seconds < 1 || seconds > CHECK_PERF_SECONDS_MAX)
-      throw usageError(`--seconds must be from 1 to ${CHECK_PERF_SECONDS_MAX}`);
-    if (clients < 1 || clients > CHECK_PERF_CLIENTS_MAX)
-      throw usageError(`--clients must be from 1 to ${CHECK_PERF_CLIENTS_MAX}`);
+    const seconds = line.number("seconds", { min: 1, max: CHECK_PERF_SECONDS_MAX }) ?? 5;
+    const clients = line.number("clients", { min: 1, max: CHECK_PERF_CLIENTS_MAX }) ?? 50;
     const prefix = encodeText(line.text("prefix") ?? "d-engine/check-perf/");
     if (prefix.length === 0) throw usageError("--prefix must not be empty: all keys under it are deleted after the test");
     const range = { key: prefix, range_end: prefixRangeEnd(prefix) };
@@ -53,15 +48,11 @@ export const checkPerf: CliCommand = remoteCommand("check perf")
     const startedAt = performance.now();
     const deadline = startedAt + seconds * 1000;
     const value = new Uint8Array(CHECK_PERF_VALUE_BYTES).fill(120);
-    const progressTimer = io.isTerminal.stderr
-      ? setInterval(() => {
-          const progress = Math.min(1, (performance.now() - startedAt) / (seconds * 1000));
-          const filled = Math.round(progress * PROGRESS_BAR_WIDTH);
-          process.stderr.write(
-            `\r[${"#".repeat(filled)}${".".repeat(PROGRESS_BAR_WIDTH - filled)}] ${Math.round(progress * 100)} % ${writes} writes`,
-          );
-        }, 200)
-      : undefined;
+    const drawProgress = (): void => {
+      const progress = Math.min(1, (performance.now() - startedAt) / (seconds * 1000));
+      const bar = "#".repeat(Math.round(progress * PROGRESS_BAR_WIDTH)).padEnd(PROGRESS_BAR_WIDTH, ".");
+      io.redrawStderr?.(`[${bar}] ${Math.round(progress * 100)} % ${writes} writes`);
+    };
     const writer = async (client: number): Promise<void> => {
       const key = Uint8Array.from([...prefix, ...encodeText(String(client))]);
       while (performance.now() < deadline && !io.signal.aborted) {
@@ -78,14 +69,14 @@ export const checkPerf: CliCommand = remoteCommand("check perf")
         }
       }
     };
-    try {
-      await Promise.all(Array.from({ length: clients }, (_, client) => writer(client)));
-    } finally {
-      clearInterval(progressTimer);
-      if (progressTimer !== undefined) process.stderr.write(`\r${" ".repeat(PROGRESS_BAR_WIDTH + 40)}\r`);
-    }
+    const progressTimer = setInterval(drawProgress, 200);
+    await Promise.all(Array.from({ length: clients }, (_, client) => writer(client)));
+    clearInterval(progressTimer);
+    for (const text of [" ".repeat(PROGRESS_BAR_WIDTH + 40), ""]) io.redrawStderr?.(text);
     const elapsed = (performance.now() - startedAt) / 1000;
-    await remote.call("etcdserverpb.KV", "DeleteRange", range, { signal: null });
+    // The keys are deleted even after an interruption.
+    const uninterruptible = { environment: io.environment, signal: new AbortController().signal };
+    await withRemote(line, uninterruptible, (cleaner) => cleaner.call("etcdserverpb.KV", "DeleteRange", range));
     const sorted = latenciesMs.subarray(0, Math.min(writes, CHECK_PERF_SAMPLES_MAX)).sort();
     const percentile = (fraction: number): number =>
       Math.round((sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? 0) * 100) / 100;
@@ -100,6 +91,6 @@ export const checkPerf: CliCommand = remoteCommand("check perf")
     return {
       json: { ...stats, pass: !isSlow },
       text: `${isSlow ? "SLOW" : "ok"}: ${stats.writesPerSecond} writes per second with ${clients} clients; p50 ${stats.p50Ms} ms, p99 ${stats.p99Ms} ms, max ${stats.maxMs} ms; ${failures} failed${firstFailure === "" ? "" : ` (${firstFailure})`}\n`,
-      code: isSlow ? EXIT.negative : EXIT.ok,
+      isNegative: isSlow,
     };
   });

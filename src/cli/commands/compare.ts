@@ -1,10 +1,13 @@
 /** `compare` verifies that two live clusters hold the same data. It uses only etcd's API, so either may be etcd. */
 import { compareBytes, equalBytes, keyAfter, mapKey } from "../../core/bytes.ts";
-import { GrpcStatus, RpcError } from "../../rpc/index.ts";
+import { GrpcStatus } from "../../rpc/index.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
-import { printResult, type CliCommand, defineCommand } from "../command.ts";
-import { EXIT, usageError } from "../exit.ts";
-import { REQUEST_OPTIONS, splitEndpoints, withRemote, type Remote } from "../remote.ts";
+import type { CliCommand, CommandResult } from "../command.ts";
+import { usageError } from "../exit.ts";
+import { withRemote, remoteCommand, hasRpcStatus, type Remote } from "../remote.ts";
+import { splitEndpoints } from "../connection.ts";
+import { ZERO_KEY } from "../key-range.ts";
+import { joinLines } from "../output.ts";
 
 /** `compare` reads pages of about this size. Pages are large because etcd counts all remaining keys for each one. */
 const COMPARE_PAGE_BYTES = 8 << 20;
@@ -19,41 +22,38 @@ type Report = (difference: string) => void;
 /** A lease's TTL in seconds, or a text that describes a user or role. */
 type Description = number | string;
 
-const ALL_KEYS = Uint8Array.of(0);
 const KV_FIELDS = ["create_revision", "mod_revision", "version", "lease"] as const;
 
-export const compare: CliCommand = defineCommand("compare <other>", REQUEST_OPTIONS)
+export const compare: CliCommand = remoteCommand("compare <other>")
   .description("Verify that the cluster at OTHER holds the same keys, leases, users and roles as the one at --endpoints.")
   .notes(
     "Either cluster may be etcd. Both are accessed with the same certificates and credentials. Stop the writers first.",
     "Keys are compared with their values, revisions, versions and leases. Passwords and history are not compared.",
     "Exits with status 1 if the clusters differ.",
   )
-  .runs((line, io) =>
-    withRemote(line, io, (first) => {
-      const use = async (second: Remote): Promise<typeof EXIT.ok | typeof EXIT.negative> => {
-        const shown: string[] = [];
-        let count = 0;
-        const report: Report = (difference) => void (count++ < COMPARE_DIFFERENCES_SHOWN && shown.push(difference));
-        const headers = await Promise.all(
-          [first, second].map(async (remote) => (await remote.call("etcdserverpb.KV", "Range", { key: ALL_KEYS })).header!),
-        );
-        if (first.endpoints.some((endpoint) => second.endpoints.includes(endpoint)))
-          throw usageError("OTHER and --endpoints name the same server");
-        const revisions = headers.map(({ revision }) => revision);
-        const keys = await compareKeys(scanKeys(first, revisions[0]!), scanKeys(second, revisions[1]!), report);
-        const [left, right] = await Promise.all([describeLeasesAndAuth(first), describeLeasesAndAuth(second)]);
-        for (const name of new Set([...left.keys(), ...right.keys()]))
-          if (!isSame(left.get(name), right.get(name)))
-            report(`${name}: ${toText(left.get(name))} in the first cluster, ${toText(right.get(name))} in the second`);
-        const summary = `${count === 0 ? "the clusters hold the same data" : `the clusters differ in ${count} items`}: ${keys} keys, at revisions ${revisions.join(" and ")}`;
-        const json = { equal: count === 0, keys, revisions, differenceCount: count, differences: shown };
-        await printResult(line, io, json, `${[...shown, summary].join("\n")}\n`);
-        return count === 0 ? EXIT.ok : EXIT.negative;
-      };
-      return withRemote(line, io, use, splitEndpoints(line.positional("other")));
-    }),
+  .runs((first, line, io) =>
+    withRemote(line, io, (second) => compareClusters(first, second), splitEndpoints(line.positional("other"))),
   );
+
+async function compareClusters(first: Remote, second: Remote): Promise<CommandResult> {
+  const shown: string[] = [];
+  let count = 0;
+  const report: Report = (difference) => void (count++ < COMPARE_DIFFERENCES_SHOWN && shown.push(difference));
+  const headers = await Promise.all(
+    [first, second].map(async (remote) => (await remote.call("etcdserverpb.KV", "Range", { key: ZERO_KEY })).header!),
+  );
+  if (first.endpoints.some((endpoint) => second.endpoints.includes(endpoint)))
+    throw usageError("OTHER and --endpoints name the same server");
+  const revisions = headers.map(({ revision }) => revision);
+  const keys = await compareKeys(scanKeys(first, revisions[0]!), scanKeys(second, revisions[1]!), report);
+  const [left, right] = await Promise.all([describeLeasesAndAuth(first), describeLeasesAndAuth(second)]);
+  for (const name of new Set([...left.keys(), ...right.keys()]))
+    if (!isSame(left.get(name), right.get(name)))
+      report(`${name}: ${toText(left.get(name))} in the first cluster, ${toText(right.get(name))} in the second`);
+  const summary = `${count === 0 ? "the clusters hold the same data" : `the clusters differ in ${count} items`}: ${keys} keys, at revisions ${revisions.join(" and ")}`;
+  const json = { equal: count === 0, keys, revisions, differenceCount: count, differences: shown };
+  return { json, text: joinLines([...shown, summary]), isNegative: count > 0 };
+}
 
 /** d-engine reports a TTL rounded down to whole seconds, and exports it rounded up. */
 const isSame = (left: Description | undefined, right: Description | undefined): boolean =>
@@ -63,13 +63,13 @@ const toText = (item: Description = "missing"): string => (typeof item === "numb
 
 /** Yields all keys at one revision. The page size adapts to the size of the values. */
 async function* scanKeys(remote: Remote, revision: number): AsyncGenerator<Kv, undefined> {
-  let key: Uint8Array = ALL_KEYS;
+  let key: Uint8Array = ZERO_KEY;
   for (let limit = 16; ;) {
     let page;
     try {
-      page = await remote.call("etcdserverpb.KV", "Range", { key, range_end: ALL_KEYS, revision, limit });
+      page = await remote.call("etcdserverpb.KV", "Range", { key, range_end: ZERO_KEY, revision, limit });
     } catch (error) {
-      if (limit === 1 || !(error instanceof RpcError) || error.code !== GrpcStatus.RESOURCE_EXHAUSTED) throw error;
+      if (limit === 1 || !hasRpcStatus(error, GrpcStatus.RESOURCE_EXHAUSTED)) throw error;
       limit = Math.ceil(limit / 8);
       continue;
     }

@@ -1,12 +1,10 @@
 /** The `config` commands validate and print the settings of `serve`. */
-import type yaml from "yaml";
-import { OUTPUT_OPTION, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
-import type { CommandLine } from "../command-line.ts";
-import type { Config, ConfigEntry, Setting, SettingValue } from "../../engine/settings/setting.ts";
+import { OUTPUT_OPTION, defineCommand, type CliCommand, type ProcessIo, type CommandLine } from "../command.ts";
+import type { Config } from "../../engine/settings/setting.ts";
 import { SETTINGS } from "../config/settings.ts";
 import { EXIT } from "../exit.ts";
 import { serve } from "./serve.ts";
-import { resultCommand } from "../result-command.ts";
+import { joinLines } from "../output.ts";
 
 const options = [...serve.options, OUTPUT_OPTION];
 
@@ -22,36 +20,24 @@ async function loadSettings(line: CommandLine, io: ProcessIo): Promise<Config> {
   return config;
 }
 
-/**
- * Formats a value for a configuration file. Durations get a unit because, as in etcd, a bare number
- * in a file means nanoseconds.
- */
-function toFileValue({ kind }: Setting, { value }: ConfigEntry): SettingValue {
-  return kind === "duration" ? `${String(value)}ms` : value;
-}
-
-/** Returns one line of a configuration file. */
-function formatFileLine(setting: Setting, entry: ConfigEntry, stringify: typeof yaml.stringify): string {
-  const value = toFileValue(setting, entry);
-  const scalar = typeof value === "object" ? value.join(",") : value;
-  return `${stringify({ [setting.name]: scalar }, { lineWidth: 0 }).trimEnd()} # ${entry.source}\n`;
-}
-
-export const configPrint: CliCommand = resultCommand("config print", options)
+export const configPrint: CliCommand = defineCommand("config print", options)
   .description(
     "Print the effective settings for serve, except secrets, and the source of each. The output can be saved as a configuration file.",
   )
   .runs(async (line, io) => {
     const config = await loadSettings(line, io);
-    const entries = SETTINGS.flatMap((setting): (readonly [Setting, ConfigEntry])[] => {
-      const entry = config.get(setting.name);
-      return entry === undefined || setting.isSecret === true ? [] : [[setting, entry]];
-    });
     const { stringify } = await import("yaml");
-    return {
-      json: Object.fromEntries(entries.map(([setting, entry]) => [setting.name, toFileValue(setting, entry)])),
-      text: entries.map(([setting, entry]) => formatFileLine(setting, entry, stringify)).join(""),
-    };
+    const entries = SETTINGS.flatMap(({ name, kind, isSecret }) => {
+      const entry = config.get(name);
+      if (entry === undefined || isSecret === true) return [];
+      // Durations get a unit because, as in etcd, a bare number in a file means nanoseconds.
+      return { name, source: entry.source, value: kind === "duration" ? `${String(entry.value)}ms` : entry.value };
+    });
+    const lines = entries.map(({ name, value, source }) => {
+      const scalar = typeof value === "object" ? value.join(",") : value;
+      return `${stringify({ [name]: scalar }, { lineWidth: 0 }).trimEnd()} # ${source}`;
+    });
+    return { json: Object.fromEntries(entries.map(({ name, value }) => [name, value])), text: joinLines(lines) };
   });
 
 export const configCheck: CliCommand = defineCommand("config check", options)

@@ -4,15 +4,15 @@ import { mkdtempSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { parseInteger } from "../command-line.ts";
-import { type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
+import { parseInteger, defineCommand, type CliCommand, type ProcessIo } from "../command.ts";
 import { seedDemo, startDemoReplica } from "../demo-activity.ts";
 import { EXIT, ExitError, toExitError, usageError, type ExitCode } from "../exit.ts";
 import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
-import { Engine } from "../../index.ts";
+import { Engine, type EngineOptions } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
 import { rmSync } from "../../host/node-files.ts";
 import { promptCommands } from "./index.ts";
+import { joinLines } from "../output.ts";
 
 /** Maximum number of members of a `dev` cluster, which all run in one process. */
 const DEV_NODES_MAX = 7;
@@ -22,10 +22,13 @@ const DEMO_SLOW_REQUEST_MS = 50;
 const DEFAULT_PORT = 2379;
 const PORT_MAX = 65_535;
 
+/** A member, which the prompt can stop and start again. */
 interface DevNode {
   readonly name: string;
   readonly client: string;
-  running: { readonly engine: Engine; readonly server: Server; readonly demo: AbortController } | undefined;
+  readonly options: EngineOptions;
+  readonly isDemo: boolean;
+  running?: { readonly engine: Engine; readonly server: Server; readonly demo: AbortController } | undefined;
 }
 
 type RunProgram = (args: readonly string[], io: ProcessIo) => Promise<ExitCode>;
@@ -51,43 +54,19 @@ export const createDevCommand = (runProgram: RunProgram): CliCommand =>
       if (count < 1 || count > DEV_NODES_MAX) throw usageError(`--nodes must be between 1 and ${DEV_NODES_MAX}`);
       const isDemo = line.flag("demo");
       const ports = await choosePorts(line.number("port"), 2 * count, io);
-      // Loaded lazily, so that other commands start faster.
-      const [{ Engine }, { serve: startServer }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
       const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-dev-"));
       const names = Array.from({ length: count }, (_, i) => `n${i + 1}`);
       const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[2 * i + 1]}`]));
-      const nodes = names.map((name, i): DevNode => ({ name, client: `127.0.0.1:${ports[2 * i]}`, running: undefined }));
-      const start = async (node: DevNode): Promise<void> => {
-        const engine = await Engine.open({
-          env: false,
-          dataDir: path.join(directory, node.name),
-          name: node.name,
-          slowRequestMs: isDemo ? DEMO_SLOW_REQUEST_MS : undefined,
-          ...(count === 1 ? {} : { bootstrap, peer: { listen: bootstrap[node.name] ?? "" } }),
-        });
-        try {
-          node.running = {
-            engine,
-            server: await startServer(engine, { listen: node.client, serverThreads: 1 }),
-            demo: new AbortController(),
-          };
-          if (isDemo) startDemoReplica(engine, node.running.demo.signal);
-        } catch (error) {
-          await engine.close();
-          throw error;
-        }
-      };
-      const stop = async (node: DevNode): Promise<void> => {
-        const { running } = node;
-        node.running = undefined;
-        running?.demo.abort();
-        await running?.server.close({ graceMs: 0 });
-        await running?.engine.close();
-      };
+      const nodes = names.map((name, i): DevNode => {
+        const clustering = count === 1 ? {} : { bootstrap, peer: { listen: bootstrap[name]! } };
+        const slowRequestMs = isDemo ? DEMO_SLOW_REQUEST_MS : undefined;
+        const options = { env: false, dataDir: path.join(directory, name), name, slowRequestMs, ...clustering } as const;
+        return { name, client: `127.0.0.1:${ports[2 * i]}`, options, isDemo };
+      });
       try {
         // Wait for all members even if one fails, so that cleanup does not race with those still
         // starting.
-        const started = await Promise.allSettled(nodes.map(start));
+        const started = await Promise.allSettled(nodes.map(startNode));
         for (const result of started) if (result.status === "rejected") throw result.reason;
         await nodes[0]?.running?.engine.waitReady({ signal: io.signal });
         if (isDemo) await seedDemo(nodes[0]!.running!.engine);
@@ -97,14 +76,14 @@ export const createDevCommand = (runProgram: RunProgram): CliCommand =>
         io.printStderr(`in another terminal: export D_ENGINE_ENDPOINTS=${nodes.map(({ client }) => client).join(",")}`);
         io.printStderr(`dashboard: http://${nodes[0]!.client}/`);
         io.printStderr('try: put greeting hello; get greeting; status; stop n1; nodes; exit ("help" lists all)');
-        const hasExited = await runPrompt({ nodes, start, stop, runProgram }, io);
+        const hasExited = await runPrompt(nodes, runProgram, io);
         if (isDemo && !hasExited && !io.signal.aborted) await once(io.signal, "abort");
         return EXIT.ok;
       } catch (error) {
         if (io.signal.aborted) return EXIT.ok;
         throw error;
       } finally {
-        await Promise.all(nodes.map(stop));
+        await Promise.all(nodes.map(stopNode));
         rmSync(directory, { recursive: true, force: true });
       }
     });
@@ -126,15 +105,33 @@ async function choosePorts(first: number | undefined, count: number, io: Process
   return freePorts(count);
 }
 
-interface DevCluster {
-  readonly nodes: readonly DevNode[];
-  start(node: DevNode): Promise<void>;
-  stop(node: DevNode): Promise<void>;
-  readonly runProgram: RunProgram;
+async function startNode(node: DevNode): Promise<void> {
+  // Loaded lazily, so that other commands start faster.
+  const [{ Engine }, { serve }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
+  const engine = await Engine.open(node.options);
+  try {
+    node.running = {
+      engine,
+      server: await serve(engine, { listen: node.client, serverThreads: 1 }),
+      demo: new AbortController(),
+    };
+    if (node.isDemo) startDemoReplica(engine, node.running.demo.signal);
+  } catch (error) {
+    await engine.close();
+    throw error;
+  }
+}
+
+async function stopNode(node: DevNode): Promise<void> {
+  const { running } = node;
+  node.running = undefined;
+  running?.demo.abort();
+  await running?.server.close({ graceMs: 0 });
+  await running?.engine.close();
 }
 
 /** Resolves with whether the user chose to exit, as opposed to piped input having ended. */
-async function runPrompt(cluster: DevCluster, io: ProcessIo): Promise<boolean> {
+async function runPrompt(nodes: readonly DevNode[], runProgram: RunProgram, io: ProcessIo): Promise<boolean> {
   const isTerminal = io.isTerminal.stdin && io.isTerminal.stdout;
   const lines = createInterface({
     input: io.stdin,
@@ -160,7 +157,9 @@ async function runPrompt(cluster: DevCluster, io: ProcessIo): Promise<boolean> {
     if (hasExited || inputClosed.signal.aborted) break;
     running = new AbortController();
     const signal = AbortSignal.any([io.signal, running.signal, inputClosed.signal]);
-    await runLine(words, cluster, { ...io, signal }).catch((error: unknown) => io.printStderr(toExitError(error, true).message));
+    await runLine(words, nodes, runProgram, { ...io, signal }).catch((error: unknown) =>
+      io.printStderr(toExitError(error, true).message),
+    );
     running = undefined;
     if (isTerminal && !inputClosed.signal.aborted) lines.prompt();
   }
@@ -171,39 +170,38 @@ async function runPrompt(cluster: DevCluster, io: ProcessIo): Promise<boolean> {
   return hasExited || io.isTerminal.stdin;
 }
 
-async function runLine(words: readonly string[], cluster: DevCluster, io: ProcessIo): Promise<void> {
+async function runLine(
+  words: readonly string[],
+  nodes: readonly DevNode[],
+  runProgram: RunProgram,
+  io: ProcessIo,
+): Promise<void> {
   const [first, second] = words;
   if (first === undefined) return;
   if (first === "nodes") {
-    for (const { name, client, running } of cluster.nodes)
-      await io.print(
-        `${name}  ${client}  ${running === undefined ? "stopped" : running.engine.isLeader() ? "leader" : running.engine.state.kind}\n`,
-      );
-    return;
+    const stateOf = (engine?: Engine): string => (engine?.isLeader() === true ? "leader" : (engine?.state.kind ?? "stopped"));
+    return io.print(joinLines(nodes.map(({ name, client, running }) => `${name}  ${client}  ${stateOf(running?.engine)}`)));
   }
   if (first === "stop" || first === "start") {
-    const node = cluster.nodes.find(({ name }) => name === second);
-    if (node === undefined)
-      throw usageError(`${first} requires a node name: one of ${cluster.nodes.map(({ name }) => name).join(", ")}`);
+    const node = nodes.find(({ name }) => name === second);
+    if (node === undefined) throw usageError(`${first} requires a node name: one of ${nodes.map(({ name }) => name).join(", ")}`);
     if ((first === "start") === (node.running !== undefined))
       throw usageError(`${node.name} is already ${first === "start" ? "running" : "stopped"}`);
-    await (first === "start" ? cluster.start(node) : cluster.stop(node));
+    await (first === "start" ? startNode(node) : stopNode(node));
     return io.printStderr(`${node.name} ${first === "start" ? "started" : "stopped"}; "nodes" shows the leader`);
   }
   if (first === "help")
     return io.print(`${promptCommands.map((command) => `${command.path}\n`).join("")}nodes\nstop NAME\nstart NAME\nexit\n`);
   if (!promptCommands.some((command) => command.path.split(" ")[0] === first))
     throw usageError(`unknown command ${JSON.stringify(first)}; type help for a list`);
-  const endpoints = cluster.nodes.filter(({ running }) => running !== undefined).map(({ client }) => client);
-  const environment = { ...io.environment, D_ENGINE_ENDPOINTS: endpoints.join(",") };
-  const commandIo: ProcessIo = {
+  const endpoints = nodes.filter(({ running }) => running !== undefined).map(({ client }) => client);
+  await runProgram(words, {
     ...io,
-    environment,
+    environment: { ...io.environment, D_ENGINE_ENDPOINTS: endpoints.join(",") },
     get stdin(): never {
       throw usageError(
         "standard input is in use by the prompt: pass values and passwords as arguments, or use another terminal with --endpoints",
       );
     },
-  };
-  await cluster.runProgram(words, commandIo);
+  });
 }

@@ -2,11 +2,10 @@
 import type { MemberReport } from "../../client/diagnostics.ts";
 import { diagnose, type Finding } from "../../doctor/diagnose.ts";
 import { formatTime, parseTime } from "../../host/time-text.ts";
-import { type CommandLine, choiceOption } from "../command-line.ts";
-import type { CliCommand } from "../command.ts";
-import { EXIT, usageError } from "../exit.ts";
-import { escapeControlChars, formatCell } from "../output.ts";
-import { clientCommand, formatRows } from "../result-command.ts";
+import { choiceOption, type CommandLine, type CliCommand } from "../command.ts";
+import { usageError } from "../exit.ts";
+import { escapeControlChars, formatCell, formatRows, formatCountOf } from "../output.ts";
+import { clientCommand } from "../client.ts";
 
 const ACCESS_NOTE =
   "One endpoint reports on all members. With auth enabled, this requires the root role, and a quorum to authenticate.";
@@ -29,19 +28,16 @@ const doctor = clientCommand("doctor")
     const findings = diagnose(diagnostics);
     const examined = diagnostics.members.flatMap(({ name, report }) => (report === undefined ? [] : name));
     const criticalCount = findings.filter(({ severity }) => severity === "critical").length;
-    const result = findings.length === 0 ? "no problems found" : `${countOf(findings, "problem")}, ${criticalCount} critical`;
-    const summary = `examined ${examined.length} of ${countOf(diagnostics.members, "member")}: ${result}\n`;
+    const result =
+      findings.length === 0 ? "no problems found" : `${formatCountOf(findings.length, "problem")}, ${criticalCount} critical`;
+    const summary = `examined ${examined.length} of ${formatCountOf(diagnostics.members.length, "member")}: ${result}\n`;
     const failureCount = line.text("fail-on") === "critical" ? criticalCount : findings.length;
     return {
       json: { examined, findings },
       text: [...findings.map(formatFinding), summary].join("\n"),
-      code: failureCount === 0 ? EXIT.ok : EXIT.negative,
+      isNegative: failureCount > 0,
     };
   });
-
-function countOf({ length }: readonly unknown[], noun: string): string {
-  return `${length} ${noun}${length === 1 ? "" : "s"}`;
-}
 
 function formatFinding({ severity, check, member = "cluster", message, advice }: Finding): string {
   return escapeControlChars(`${severity} [${check}] ${member}: ${formatCell(message)}\n  ${advice}\n`);
@@ -79,7 +75,7 @@ function timelineCommand<Item extends { readonly recordedAt: Date }>(timeline: T
         json: items,
         text: items.length === 0 ? "" : formatRows([["time", "member", ...timeline.header], ...rows]),
         warning: missing.length === 0 ? undefined : escapeControlChars(`no report from ${missing.join(", ")}`),
-        code: items.length === 0 ? EXIT.negative : EXIT.ok,
+        isNegative: items.length === 0,
       };
     });
 }

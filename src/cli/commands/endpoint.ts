@@ -1,21 +1,18 @@
 /** The `endpoint` commands query each server individually, for example for its health. */
 import { Option } from "commander";
 import { encodeText } from "../../host/text.ts";
-import { REQUEST_OPTIONS, splitEndpoints, type Remote, withRemote } from "../remote.ts";
+import { withRemote, type Remote } from "../remote.ts";
 import { isPermissionDeniedError, isInvalidTokenError } from "../../wire/auth-errors.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
-import { type CommandLine, parseInteger } from "../command-line.ts";
-import { isJson, type CliCommand, type ProcessIo, printResult, defineCommand } from "../command.ts";
+import { parseInteger, isJson, printResult, type CommandLine, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, toExitError, type ExitCode } from "../exit.ts";
-import { formatSize } from "../output.ts";
-import { formatRows, resultCommand } from "../result-command.ts";
+import { formatSize, formatRows, joinLines } from "../output.ts";
+import { splitEndpoints, serverCommand } from "../connection.ts";
 
 interface EndpointResult<T> {
   readonly endpoint: string;
   readonly response?: T;
-  readonly error?: string;
-  /** The exit status for the error, or EXIT.ok if there was none. */
-  readonly code: ExitCode;
+  readonly failure?: ExitError;
   readonly tookMs: number;
 }
 
@@ -24,14 +21,20 @@ async function printResponses<T>(
   results: readonly EndpointResult<T>[],
   line: CommandLine,
   io: ProcessIo,
-  format: { readonly header: readonly string[]; toJson(response: T): object; toRow(response: T): (string | number)[] },
+  toJson: (response: T) => object,
+  columns: Readonly<Record<string, (response: T) => string | number | undefined>>,
 ): Promise<ExitCode> {
-  const json = results.map(({ endpoint, response, error }) => ({ endpoint, error, ...(response && format.toJson(response)) }));
-  const rows = results.flatMap(({ endpoint, response }) => (response ? [[endpoint, ...format.toRow(response)]] : []));
-  await printResult(line, io, json, rows.length === 0 ? "" : formatRows([["endpoint", ...format.header], ...rows]));
-  const failures = results.filter(({ error }) => error !== undefined);
-  if (!isJson(line, io)) for (const { endpoint, error } of failures) io.printStderr(`${endpoint}: ${error}`);
-  return failures[0]?.code ?? EXIT.ok;
+  const json = results.map(({ endpoint, response, failure }) => ({
+    endpoint,
+    error: failure?.message,
+    ...(response && toJson(response)),
+  }));
+  const rows = results.flatMap(({ endpoint, response }) =>
+    response ? [[endpoint, ...Object.values(columns).map((cellOf) => cellOf(response) ?? "")]] : [],
+  );
+  await printResult(line, io, json, rows.length === 0 ? "" : formatRows([["endpoint", ...Object.keys(columns)], ...rows]));
+  for (const { endpoint, error } of json) if (error !== undefined && !isJson(line, io)) io.printStderr(`${endpoint}: ${error}`);
+  return results.find(({ failure }) => failure !== undefined)?.failure?.code ?? EXIT.ok;
 }
 
 /** Calls each endpoint separately or, with --cluster, every member. */
@@ -45,12 +48,11 @@ export async function callEachEndpoint<T>(
   );
   const callOne = async (endpoint: string, remote: Remote): Promise<EndpointResult<T>> => {
     const startedAt = performance.now();
-    try {
-      return { endpoint, response: await call(remote), code: EXIT.ok, tookMs: performance.now() - startedAt };
-    } catch (error) {
-      const { code, message } = toExitError(error, false);
-      return { endpoint, error: message, code, tookMs: performance.now() - startedAt };
-    }
+    const outcome = await call(remote).then(
+      (response) => ({ response }),
+      (error: unknown) => ({ failure: toExitError(error, false) }),
+    );
+    return { endpoint, ...outcome, tookMs: performance.now() - startedAt };
   };
   return Promise.all(endpoints.map((endpoint) => withRemote(line, io, (remote) => callOne(endpoint, remote), [endpoint])));
 }
@@ -65,35 +67,30 @@ async function memberEndpoints(seed: Remote, io: ProcessIo): Promise<readonly st
 }
 
 const CLUSTER_OPTION = new Option("--cluster", "Query all cluster members, not only those in --endpoints");
-export const endpointStatus: CliCommand = defineCommand("endpoint status", REQUEST_OPTIONS)
+
+const status = serverCommand("endpoint status")
   .description("Show the status of each endpoint.")
   .addOption(CLUSTER_OPTION)
   .runs(async (line, io) => {
     const results = await callEachEndpoint(line, io, (remote) => remote.call("etcdserverpb.Maintenance", "Status", {}));
-    const header = ["id", "version", "data", "role", "term", "index", "applied", "errors"];
     for (const { endpoint, response } of isJson(line, io) ? [] : results)
       for (const warning of response?.warnings ?? []) io.printStderr(`${endpoint}: ${warning}`);
-    return printResponses(results, line, io, { header, toJson: statusJson, toRow: statusRow });
+    return printResponses(results, line, io, statusJson, {
+      id: ({ header }) => header?.member_id,
+      version: ({ version }) => version,
+      data: ({ dbSize }) => formatSize(dbSize),
+      role: roleOf,
+      term: ({ raftTerm }) => raftTerm,
+      index: ({ raftIndex }) => raftIndex,
+      applied: ({ raftAppliedIndex }) => raftAppliedIndex,
+      errors: ({ errors }) => errors.join(", "),
+    });
   });
 
 type Status = ProtoMessage<"etcdserverpb.StatusResponse">;
 
 const roleOf = ({ leader, header, isLearner }: Status): string =>
   leader === header?.member_id ? "leader" : isLearner ? "learner" : "follower";
-
-function statusRow(status: Status): (string | number)[] {
-  const { header, version, dbSize, raftTerm, raftIndex, raftAppliedIndex, errors } = status;
-  return [
-    header?.member_id ?? "",
-    version,
-    formatSize(dbSize),
-    roleOf(status),
-    raftTerm,
-    raftIndex,
-    raftAppliedIndex,
-    errors.join(", "),
-  ];
-}
 
 export function statusJson(response: Status): object {
   return {
@@ -111,7 +108,7 @@ export function statusJson(response: Status): object {
     revision: response.header?.revision,
     errors: response.errors,
     featureLevels: response.featureLevels,
-    ...(response.warnings.length === 0 ? {} : { warnings: response.warnings }),
+    warnings: response.warnings.length === 0 ? undefined : response.warnings,
   };
 }
 
@@ -131,36 +128,33 @@ async function checkQuorum(remote: Remote): Promise<void> {
   }
 }
 
-export const endpointHealth: CliCommand = resultCommand("endpoint health", REQUEST_OPTIONS)
+const health = serverCommand("endpoint health")
   .description("Check each endpoint with a linearizable read. Exits with status 1 if any check fails.")
   .addOption(CLUSTER_OPTION)
   .runs(async (line, io) => {
     const results = await callEachEndpoint(line, io, checkQuorum);
-    const lines = results.map(({ endpoint, error, tookMs }) =>
-      error === undefined
-        ? `${endpoint} is healthy: responded in ${tookMs.toFixed(1)} ms\n`
-        : `${endpoint} is unhealthy: ${error}\n`,
+    const lines = results.map(({ endpoint, failure, tookMs }) =>
+      failure === undefined
+        ? `${endpoint} is healthy: responded in ${tookMs.toFixed(1)} ms`
+        : `${endpoint} is unhealthy: ${failure.message}`,
     );
-    const json = results.map(({ endpoint, error, tookMs }) => {
-      return { endpoint, healthy: error === undefined, tookMs: Math.round(tookMs * 10) / 10, error };
+    const json = results.map(({ endpoint, failure, tookMs }) => {
+      return { endpoint, healthy: failure === undefined, tookMs: Math.round(tookMs * 10) / 10, error: failure?.message };
     });
-    return { json, text: lines.join(""), code: json.every(({ healthy }) => healthy) ? EXIT.ok : EXIT.negative };
+    return { json, text: joinLines(lines), isNegative: json.some(({ healthy }) => !healthy) };
   });
 
-export const endpointHashKv: CliCommand = defineCommand("endpoint hashkv", REQUEST_OPTIONS)
+const hashKv = serverCommand("endpoint hashkv")
   .description("Print a hash of each endpoint's data. Different hashes at the same revision mean that a member has diverged.")
   .option("--rev <revision>", "Revision at which to hash the data. Default: the latest on each endpoint", parseInteger)
   .addOption(CLUSTER_OPTION)
   .runs(async (line, io) => {
     const revision = line.number("rev") ?? 0;
-    const results = await callEachEndpoint(line, io, (remote) => remote.call("etcdserverpb.Maintenance", "HashKV", { revision }));
-    return printResponses(results, line, io, {
-      header: ["hash", "revision"],
-      toJson: ({ hash, hash_revision, compact_revision }) => ({
-        hash,
-        revision: hash_revision,
-        compactRevision: compact_revision,
-      }),
-      toRow: ({ hash, hash_revision }) => [hash, hash_revision],
+    const results = await callEachEndpoint(line, io, async (remote) => {
+      const response = await remote.call("etcdserverpb.Maintenance", "HashKV", { revision });
+      return { hash: response.hash, revision: response.hash_revision, compactRevision: response.compact_revision };
     });
+    return printResponses(results, line, io, (json) => json, { hash: ({ hash }) => hash, revision: (each) => each.revision });
   });
+
+export const endpointCommands: readonly CliCommand[] = [status, health, hashKv];

@@ -1,17 +1,15 @@
 /** `history` shows the versions of keys, with their timestamps and authors. */
 import type { KeyVersion } from "../../features/undo/api.ts";
-import { withClient } from "../client.ts";
-import { printResult, type CliCommand, defineCommand } from "../command.ts";
-import { EXIT, usageError } from "../exit.ts";
-import { jsonBytes, jsonKey, formatBytes, formatTable, formatCell } from "../output.ts";
-import { NAMESPACE_OPTION } from "../result-command.ts";
-import { REQUEST_OPTIONS } from "../remote.ts";
-import { parseInteger, choiceOption } from "../command-line.ts";
+import { withClient, NAMESPACE_OPTION } from "../client.ts";
+import { printResult, parseInteger, choiceOption, type CliCommand } from "../command.ts";
+import { EXIT } from "../exit.ts";
+import { jsonBytes, jsonKey, formatTable, formatCell } from "../output.ts";
+import { serverCommand } from "../connection.ts";
 
 /** Default number of versions that `history` prints, so that a frequently written key does not flood the terminal. */
 const HISTORY_LIMIT_DEFAULT = 100;
 
-export const history: CliCommand = defineCommand("history <key>", REQUEST_OPTIONS)
+export const history: CliCommand = serverCommand("history <key>")
   .description("Show the retained versions of KEY, with the time and author of each. Exits with status 1 if there are none.")
   .notes(
     "The kind is put, delete, expiry (TTL elapsed) or revocation (lease revoked). The author is - if no user made the change: auth",
@@ -26,33 +24,25 @@ export const history: CliCommand = defineCommand("history <key>", REQUEST_OPTION
     ]),
   )
   .addOption(NAMESPACE_OPTION)
-  .runs((line, io) => {
-    const name = line.positional("key");
+  .runs(async (line, io) => {
+    const name = line.nonEmptyPositional("key");
     const isPrefix = line.flag("prefix");
-    const isOldestFirst = line.text("order") === "ascend";
-    const limit = line.number("limit") ?? HISTORY_LIMIT_DEFAULT;
-    if (name === "") throw usageError("KEY must not be empty");
-    if (limit < 0) throw usageError("--limit cannot be negative");
-    return withClient(line, io, async ({ client, signal }) => {
+    const limit = line.number("limit", { min: 0 }) ?? HISTORY_LIMIT_DEFAULT;
+    const { versions, more } = await withClient(line, io, (client, signal) => {
       const all = client.history(isPrefix ? { prefix: name } : name, { signal });
-      const { versions, more } = await selectVersions(all, limit || Number.POSITIVE_INFINITY, isOldestFirst);
-      const json = versions.map(({ revision, writtenAt: time, key, kind, value, author }) => {
-        return { revision, time, key: isPrefix ? jsonKey(key) : undefined, kind, value: value && jsonBytes(value), author };
-      });
-      const rows = versions.map(({ revision, writtenAt: time, key, kind, value, author }) => [
-        String(revision),
-        time?.toISOString() ?? "-",
-        kind,
-        formatCell(author ?? "-"),
-        ...(isPrefix ? [formatCell(key)] : []),
-        formatCell(value === undefined ? "" : formatBytes(value)),
-      ]);
-      const header = ["revision", "time", "kind", "author", ...(isPrefix ? ["key"] : []), "value"];
-      await printResult(line, io, { versions: json, more }, rows.length === 0 ? "" : formatTable([header, ...rows]));
-      if (more) io.printStderr(`showing only ${limit} versions; use --limit 0 to show all`);
-      if (versions.length === 0 && !isPrefix && name.endsWith("/")) io.printStderr("use --prefix to show the keys under KEY");
-      return versions.length === 0 ? EXIT.negative : EXIT.ok;
+      return selectVersions(all, limit || Number.POSITIVE_INFINITY, line.text("order") === "ascend");
     });
+    const json = versions.map(({ revision, writtenAt: time, key, kind, value, author }) => {
+      return { revision, time, key: isPrefix ? jsonKey(key) : undefined, kind, value: value && jsonBytes(value), author };
+    });
+    const rows = versions.map(({ revision, writtenAt, key, kind, value = "", author = "-" }) => {
+      return [revision, writtenAt?.toISOString() ?? "-", kind, ...[author, ...(isPrefix ? [key] : []), value].map(formatCell)];
+    });
+    const header = ["revision", "time", "kind", "author", ...(isPrefix ? ["key"] : []), "value"];
+    await printResult(line, io, { versions: json, more }, rows.length === 0 ? "" : formatTable([header, ...rows]));
+    if (more) io.printStderr(`showing only ${limit} versions; use --limit 0 to show all`);
+    if (versions.length === 0 && !isPrefix && name.endsWith("/")) io.printStderr("use --prefix to show the keys under KEY");
+    return versions.length === 0 ? EXIT.negative : EXIT.ok;
   });
 
 /** Keeps at most twice `limit` versions in memory. Those from before the start of history arrive in key order. */

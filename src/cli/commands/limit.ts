@@ -1,33 +1,15 @@
-/** Commands for user and prefix limits. etcd has no RPCs for them, so they use the connect() protocol. */
+/** Commands for user and prefix limits. */
 import { Option } from "commander";
-import { unpackRemoteResponse, type RemoteResponse } from "../../wire/remote-protocol.ts";
-import type { MessageInit } from "../../wire/schema/messages.ts";
 import type { LimitTarget, LimitStatus, UsageLimits } from "../../client/auth.ts";
-import { createLimitsChange } from "../../client/auth/auth-calls.ts";
-import { toLimitStatuses } from "../../client/calls/limit-errors.ts";
-import { rejectionError } from "../../client/calls/rejection-errors.ts";
-import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { LIMIT_NAMES } from "../../core/kv/auth/usage-limits.ts";
-import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { ResultReader } from "../../core/kv/results/result.ts";
-import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
-import { fromWire } from "../../errors.ts";
-import { GrpcStatus, RpcError } from "../../rpc/index.ts";
+import { EngineError } from "../../errors.ts";
 import { USER_LEASES_MAX, USER_SESSIONS_MAX, USER_SCANS_MAX } from "../../core/limits.ts";
-import { type CommandLine, parseInteger } from "../command-line.ts";
-import type { CliCommand, ProcessIo } from "../command.ts";
-import { EXIT, ExitError, usageError } from "../exit.ts";
+import { parseInteger, type CommandLine, type CliCommand, type ProcessIo } from "../command.ts";
+import { EXIT, ExitError, usageError, negativeError, toExitError } from "../exit.ts";
 import { jsonBytes, formatBytes, escapeControlChars, formatSize, formatTable } from "../output.ts";
-import type { Remote } from "../remote.ts";
-import { withTimeoutSignal } from "../timeout-signal.ts";
-import { authChangeCommand, requireName } from "./role.ts";
-import { remoteCommand } from "../result-command.ts";
+import { withClient, type ClientUse } from "../client.ts";
+import { serverCommand } from "../connection.ts";
 
-/**
- * Extra time for the response to a `limit` command to arrive. The member itself responds within the
- * call's timeout.
- */
-const LIMIT_RESPONSE_GRACE_MS = 500;
 /** In the order of LIMIT_NAMES. */
 const LIMIT_OPTIONS: readonly Option[] = [
   new Option("--max-bytes <n>", "Maximum total size of keys and values, in bytes"),
@@ -39,53 +21,22 @@ const LIMIT_OPTIONS: readonly Option[] = [
   new Option("--max-scans <n>", `Maximum number of open scans per member. Users only. Default: ${USER_SCANS_MAX}`),
 ].map((option) => option.argParser(parseInteger));
 
-/** Sends one request on a dedicated stream and resolves to the response. */
-async function sendRequest<K extends RemoteResponse["kind"]>(
-  { remote, io }: { readonly remote: Remote; readonly io: ProcessIo },
-  request: MessageInit<"d_engine.remote.Request">,
-  kind: K,
-): Promise<RemoteResponse & { readonly kind: K }> {
-  const signal = withTimeoutSignal(io.signal, remote.timeoutMs + LIMIT_RESPONSE_GRACE_MS);
-  const requestWithId = { ...request, id: 1, timeout_ms: remote.timeoutMs };
-  try {
-    for await (const message of remote.stream("d_engine.remote.Remote", "Calls", requestWithId, { signal })) {
-      const response = unpackRemoteResponse(message);
-      if (response.kind === "failed") throw fromWire(response.error);
-      if (response.kind === kind) return response as RemoteResponse & { readonly kind: K };
-    }
-  } catch (error) {
-    if (RpcError.is(error) && error.code === GrpcStatus.UNIMPLEMENTED)
-      throw new ExitError(EXIT.rejected, "user and prefix limits require a d-engine server", { cause: error });
-    if (!signal.aborted || io.signal.aborted) throw error;
-  }
-  const isWrite = kind === "written";
-  throw new ExitError(
-    isWrite ? EXIT.mayHaveApplied : EXIT.unavailable,
-    `no response from the server${isWrite ? " (the change may have been applied)" : ""}`,
+/** Reports errors with the API's messages, because etcd has no limits and so no messages for them. */
+function withLimits<T>(line: CommandLine, io: ProcessIo, use: ClientUse<T>): Promise<T> {
+  return withClient(line, io, (client, signal) =>
+    use(client, signal).catch((error: unknown) => {
+      if (EngineError.is(error, "UNSUPPORTED"))
+        throw new ExitError(EXIT.rejected, "user and prefix limits require a d-engine server");
+      if (EngineError.is(error, "NOT_FOUND")) throw negativeError(`${describeSubject(parseSubject(line))} not found`);
+      throw EngineError.is(error, "UNAUTHENTICATED") ? error : toExitError(error, true);
+    }),
   );
-}
-
-export async function inspectMember(
-  remote: Remote,
-  io: ProcessIo,
-): Promise<(RemoteResponse & { readonly kind: "inspect" })["inspection"]> {
-  return (await sendRequest({ remote, io }, { inspect: true }, "inspect")).inspection;
-}
-
-async function setLimits(remote: Remote, io: ProcessIo, subject: LimitTarget, limits: UsageLimits): Promise<void> {
-  const batch = new CommandBatch(256, undefined, FEATURE_LEVEL);
-  batch.changeAuth(createLimitsChange(subject, limits));
-  const write = { commands: batch.finish().subarray(BATCH_PREFIX_BYTES) };
-  const reader = new ResultReader((await sendRequest({ remote, io }, { write }, "written")).results);
-  if (!reader.next() || reader.rejection === undefined) return;
-  if (reader.rejection.code === "userNotFound") throw new ExitError(EXIT.negative, `${describeSubject(subject)} not found`);
-  throw rejectionError(reader.rejection);
 }
 
 function parseSubject(line: CommandLine): LimitTarget {
   const kind = line.positional("kind");
   if (kind !== "user" && kind !== "prefix") throw usageError(`KIND must be user or prefix, not ${JSON.stringify(kind)}`);
-  return kind === "user" ? { user: requireName(line, "name") } : { prefix: requireName(line, "name") };
+  return kind === "user" ? { user: line.nonEmptyPositional("name") } : { prefix: line.nonEmptyPositional("name") };
 }
 
 function describeSubject(subject: LimitTarget): string {
@@ -117,11 +68,11 @@ export function limitsJson(statuses: readonly LimitStatus[]): unknown {
   }));
 }
 
-const limitSet = authChangeCommand("limit set <kind> <name>")
+const limitSet = serverCommand("limit set <kind> <name>")
   .description("Replace all limits on a user or prefix. KIND is user or prefix.")
   .notes("An omitted limit reverts to its default, or to unlimited. A user's usage includes all keys that the user may write.")
   .addOptions(LIMIT_OPTIONS)
-  .runs(async (remote, line, io) => {
+  .runs(async (line, io) => {
     const subject = parseSubject(line);
     if (!LIMIT_OPTIONS.some((option) => line.has(option.name())))
       throw usageError("specify a limit, such as --max-bytes or --max-keys");
@@ -129,25 +80,23 @@ const limitSet = authChangeCommand("limit set <kind> <name>")
     if (userOnlyOption !== undefined && !("user" in subject))
       throw usageError(`--${userOnlyOption} applies only to users, not to prefixes`);
     const limits: UsageLimits = Object.fromEntries(LIMIT_NAMES.map((name, i) => [name, line.number(LIMIT_OPTIONS[i]!.name())]));
-    await setLimits(remote, io, subject, limits);
-    return { json: { target: subject, limits }, text: `limits set for ${describeSubject(subject)}` };
+    await withLimits(line, io, (client, signal) => client.auth.setLimits(subject, limits, { signal }));
+    return { json: { target: subject, limits }, text: `limits set for ${describeSubject(subject)}\n` };
   });
 
-const limitDelete = authChangeCommand("limit delete <kind> <name>")
+const limitDelete = serverCommand("limit delete <kind> <name>")
   .description("Remove all limits on a user or prefix. KIND is user or prefix.")
-  .runs(async (remote, line, io) => {
+  .runs(async (line, io) => {
     const subject = parseSubject(line);
-    await setLimits(remote, io, subject, {});
-    return { json: { target: subject }, text: `limits removed for ${describeSubject(subject)}` };
+    await withLimits(line, io, (client, signal) => client.auth.setLimits(subject, {}, { signal }));
+    return { json: { target: subject }, text: `limits removed for ${describeSubject(subject)}\n` };
   });
 
-const limitList: CliCommand = remoteCommand("limit list")
+const limitList = serverCommand("limit list")
   .description("List the limits and usage of users and prefixes. Users without the root role see only their own.")
   .notes("Watch and operation counts are those of the responding member.")
-  .runs(async (remote, _line, io) => {
-    // A linearizable call, so that the member has applied all earlier limit changes.
-    await remote.call("etcdserverpb.Auth", "AuthStatus", {});
-    const limits = toLimitStatuses((await inspectMember(remote, io)).limits);
+  .runs(async (line, io) => {
+    const limits = await withLimits(line, io, (client, signal) => client.auth.limits({ signal }));
     return { json: limitsJson(limits), text: formatTable(limitRows(limits)) };
   });
 

@@ -1,21 +1,21 @@
-/** The `member` commands show and change cluster membership. */
-import { isPermissionDeniedError } from "../../wire/auth-errors.ts";
-import { GrpcStatus, RpcError } from "../../rpc/index.ts";
-import { REQUEST_OPTIONS, type Remote, withRemote } from "../remote.ts";
+/** Commands that show and change the cluster: its members, its leader and its feature level. */
+import { GrpcStatus } from "../../rpc/index.ts";
+import { withRemote, ignorePermissionDenied, hasRpcStatus, remoteCommand, type Remote } from "../remote.ts";
 import { NO_ID, type ProtoMessage } from "../../wire/schema/messages.ts";
-import type { CommandLine } from "../command-line.ts";
-import { isJson, CliCommand, type ProcessIo, defineCommand } from "../command.ts";
-import { EXIT, usageError } from "../exit.ts";
+import { isJson, CliCommand, printResult, type CommandLine, type ProcessIo, type CommandResult, type Run } from "../command.ts";
+import { EXIT, usageError, ExitError, type ExitCode } from "../exit.ts";
 import { formatTable } from "../output.ts";
-import { abortableSleep } from "../abortable-sleep.ts";
+import { callEachEndpoint } from "./endpoint.ts";
+import { REQUEST_OPTIONS } from "../connection.ts";
+import { abortableSleep } from "../waiting.ts";
 
 /** How long `member list --watch` keeps reconnecting after the server is lost, which covers a server restart. */
 const MEMBER_WATCH_RECONNECT_TIMEOUT_MS = 30_000;
 /** Delay between the reconnection attempts of `member list --watch`. */
 const MEMBER_WATCH_RECONNECT_INTERVAL_MS = 200;
 
-type Member = ProtoMessage<"etcdserverpb.Member">;
-type MemberList = { readonly members: readonly Member[] };
+type MemberList = Pick<ProtoMessage<"etcdserverpb.MemberListResponse">, "members">;
+const CLUSTER_SERVICE = "d_engine.server.cluster.ClusterManagementService";
 /** Alarm action and alarm type values in etcd's API. */
 const ALARM_DEACTIVATE = 2;
 const ALARM_CORRUPT = 2;
@@ -24,7 +24,7 @@ const ALARM_CORRUPT = 2;
  * Resolves a member ID or name. An argument that could be either is treated as a name if a member
  * has that name, unless it is also the ID of a different member.
  */
-export async function resolveMemberId(remote: Remote, nameOrId: string): Promise<string> {
+async function resolveMemberId(remote: Remote, nameOrId: string): Promise<string> {
   // A full ID needs no lookup, so it also works where the member list is out of date.
   if (/^[0-9a-f]{16}$/.test(nameOrId)) return nameOrId;
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
@@ -41,42 +41,28 @@ export async function resolveMemberId(remote: Remote, nameOrId: string): Promise
 }
 
 /** `unreachable` is undefined if it is unknown. */
-async function printMembers(
-  members: readonly Member[],
-  line: CommandLine,
-  io: ProcessIo,
-  unreachable?: readonly string[],
-): Promise<void> {
-  if (isJson(line, io)) {
-    const json = members.map(({ ID, name, peerURLs, clientURLs, isLearner }) => ({
-      id: ID,
-      name,
-      peerUrls: peerURLs,
-      clientUrls: clientURLs,
-      role: isLearner ? "learner" : "voter",
-      reachable: unreachable && !unreachable.includes(ID),
-    }));
-    return io.print(`${JSON.stringify(json)}\n`);
-  }
-  const rows = members.map(({ ID, name, peerURLs, clientURLs, isLearner }) => [
-    ID,
+function describeMembers({ members }: MemberList, unreachable?: readonly string[]): CommandResult {
+  const json = members.map(({ ID, name, peerURLs, clientURLs, isLearner }) => ({
+    id: ID,
     name,
-    `${isLearner ? "learner" : "voter"}${unreachable?.includes(ID) === true ? " (unreachable)" : ""}`,
-    peerURLs.join(",") || "none",
-    clientURLs.join(","),
-  ]);
-  return io.print(formatTable([["id", "name", "role", "peer urls", "client urls"], ...rows]));
+    peerUrls: peerURLs,
+    clientUrls: clientURLs,
+    role: isLearner ? "learner" : "voter",
+    reachable: unreachable && !unreachable.includes(ID),
+  }));
+  const rows = json.map(({ id, name, peerUrls, clientUrls, role, reachable }) => {
+    return [id, name, reachable === false ? `${role} (unreachable)` : role, peerUrls.join(",") || "none", clientUrls.join(",")];
+  });
+  return { json, text: formatTable([["id", "name", "role", "peer urls", "client urls"], ...rows]) };
 }
 
 /**
  * Lists the members, and marks those that the server cannot reach. This needs no quorum, because it is most useful after quorum
  * loss.
  */
-async function listMembers(remote: Remote, line: CommandLine, io: ProcessIo): Promise<void> {
+async function listMembers(remote: Remote, io: ProcessIo): Promise<CommandResult> {
   // etcd allows Status only to root.
-  const status = await remote.call("etcdserverpb.Maintenance", "Status", {}).catch((error: unknown) => {
-    if (!isPermissionDeniedError(error)) throw error;
-  });
+  const status = await remote.call("etcdserverpb.Maintenance", "Status", {}).catch(ignorePermissionDenied);
   const hasLeader = status?.leader !== NO_ID;
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: hasLeader });
   if (!hasLeader) io.printStderr("this server has no leader; the member list may be stale");
@@ -84,31 +70,33 @@ async function listMembers(remote: Remote, line: CommandLine, io: ProcessIo): Pr
     status?.membersWithoutPeerUrls.includes(member.ID) === true ? { ...member, peerURLs: [] } : member,
   );
   // etcd reports neither feature levels nor unreachable members.
-  await printMembers(listed, line, io, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
+  return describeMembers({ members: listed }, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
 }
 
 /** Prints the members now and after each change, until interrupted. */
-async function watchMembers(remote: Remote, line: CommandLine, io: ProcessIo): Promise<void> {
+async function watchMembers(remote: Remote, line: CommandLine, io: ProcessIo): Promise<ExitCode> {
   const { signal } = io;
   /** When the server was lost. Undefined before the first response and while connected. */
   let lostAt: number | undefined;
   let hasPrinted = false;
   while (!signal.aborted) {
     try {
-      for await (const _ of remote.stream("d_engine.client.RaftClientService", "WatchMembership", {}, { signal })) {
+      for await (const _ of remote.stream("d_engine.client.RaftClientService", "WatchMembership", {})) {
         if (hasPrinted && !isJson(line, io)) await io.print("\n");
-        await listMembers(remote, line, io);
+        const { json, text } = await listMembers(remote, io);
+        await printResult(line, io, json, text);
         hasPrinted = true;
         lostAt = undefined;
       }
     } catch (error) {
-      if (signal.aborted) return;
+      if (signal.aborted) break;
       lostAt ??= performance.now();
-      const isUnavailable = RpcError.is(error) && error.code === GrpcStatus.UNAVAILABLE;
+      const isUnavailable = hasRpcStatus(error, GrpcStatus.UNAVAILABLE);
       if (!isUnavailable || !hasPrinted || performance.now() - lostAt > MEMBER_WATCH_RECONNECT_TIMEOUT_MS) throw error;
       await abortableSleep(MEMBER_WATCH_RECONNECT_INTERVAL_MS, signal);
     }
   }
+  return EXIT.ok;
 }
 
 const selectedId = (remote: Remote, line: CommandLine): Promise<string> => resolveMemberId(remote, line.positional("name-or-id"));
@@ -116,46 +104,40 @@ const selectedId = (remote: Remote, line: CommandLine): Promise<string> => resol
 type MemberChange = (remote: Remote, line: CommandLine) => Promise<MemberList>;
 
 function memberCommand(usage: string): CliCommand<MemberChange> {
-  return new CliCommand<MemberChange>(usage, (change) => async (line, io) => {
-    const { members } = await withRemote(line, io, (remote) => change(remote, line));
-    await printMembers(members, line, io);
-    return EXIT.ok;
-  }).addOptions(REQUEST_OPTIONS);
+  const toRun =
+    (change: MemberChange): Run =>
+    (line, io) =>
+      withRemote(line, io, async (remote) => describeMembers(await change(remote, line)));
+  return new CliCommand(usage, toRun).addOptions(REQUEST_OPTIONS);
 }
 
-/** Makes a membership change that etcd's API does not offer. */
-async function changeMember(remote: Remote, change: string, id: string, replacement?: string): Promise<MemberList> {
-  await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", {
+/** Makes a membership change that etcd's API does not offer. `by` names a replacement. */
+async function changeMember(remote: Remote, line: CommandLine, change: string, by?: string): Promise<MemberList> {
+  const request = {
     change,
-    id: await resolveMemberId(remote, id),
-    by: replacement === undefined ? NO_ID : await resolveMemberId(remote, replacement),
-  });
+    id: await selectedId(remote, line),
+    by: by === undefined ? NO_ID : await resolveMemberId(remote, by),
+  };
+  await remote.call(CLUSTER_SERVICE, "ChangeMember", request);
   return remote.call("etcdserverpb.Cluster", "MemberList", {});
 }
 
-/**
- * Uses etcd's MemberRemove only against a real etcd, because that RPC does not report why a removal was
- * rejected. Lists the members first, since the server may be the member being removed.
- */
-async function removeMember(remote: Remote, id: string): Promise<MemberList> {
-  const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
+/** Resolves with false if the server is a real etcd. Its own calls for these changes do not report why one was rejected. */
+async function tryChangeMember(remote: Remote, change: "remove" | "moveLeader", id: string): Promise<boolean> {
   try {
-    await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", { change: "remove", id });
-    return { members: members.filter(({ ID }) => ID !== id) };
+    await remote.call(CLUSTER_SERVICE, "ChangeMember", { change, id });
+    return true;
   } catch (error) {
-    if (!RpcError.is(error) || error.code !== GrpcStatus.UNIMPLEMENTED) throw error;
-    return remote.call("etcdserverpb.Cluster", "MemberRemove", { ID: id });
+    if (hasRpcStatus(error, GrpcStatus.UNIMPLEMENTED)) return false;
+    throw error;
   }
 }
 
 export const memberCommands: readonly CliCommand[] = [
-  defineCommand("member list", REQUEST_OPTIONS)
+  remoteCommand("member list")
     .description("List the members, marking those that the server cannot reach.")
     .option("--watch", "Print the list again after each change, until interrupted")
-    .runs(async (line, io) => {
-      await withRemote(line, io, (remote) => (line.flag("watch") ? watchMembers : listMembers)(remote, line, io));
-      return EXIT.ok;
-    }),
+    .runs((remote, line, io) => (line.flag("watch") ? watchMembers(remote, line, io) : listMembers(remote, io))),
   memberCommand("member add <url>")
     .description("Add a member to the cluster. URL is its peer URL.")
     .notes(
@@ -167,13 +149,19 @@ export const memberCommands: readonly CliCommand[] = [
     ),
   memberCommand("member remove <name-or-id>")
     .description("Remove a member from the cluster.")
-    .runs(async (remote, line) => removeMember(remote, await selectedId(remote, line))),
+    .runs(async (remote, line) => {
+      const id = await selectedId(remote, line);
+      // List the members first, since the server may be the member being removed.
+      const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
+      if (await tryChangeMember(remote, "remove", id)) return { members: members.filter(({ ID }) => ID !== id) };
+      return remote.call("etcdserverpb.Cluster", "MemberRemove", { ID: id });
+    }),
   memberCommand("member demote <name-or-id>")
     .description("Demote a voter to a learner.")
-    .runs((remote, line) => changeMember(remote, "demote", line.positional("name-or-id"))),
+    .runs((remote, line) => changeMember(remote, line, "demote")),
   memberCommand("member replace <name-or-id> <by>")
     .description("Remove a member and promote the learner BY in its place.")
-    .runs((remote, line) => changeMember(remote, "replace", line.positional("name-or-id"), line.positional("by"))),
+    .runs((remote, line) => changeMember(remote, line, "replace", line.positional("by"))),
   memberCommand("member promote <name-or-id>")
     .description("Promote a learner to a voter.")
     .runs(async (remote, line) => remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: await selectedId(remote, line) })),
@@ -181,19 +169,38 @@ export const memberCommands: readonly CliCommand[] = [
     .description("Resynchronize a diverged member (CORRUPT alarm) from the leader and wait for completion.")
     .notes("The repair continues after --timeout elapses. Run the command again to keep waiting.")
     .runs(async (remote, line) => {
-      await remote.call("etcdserverpb.Maintenance", "Alarm", {
-        action: ALARM_DEACTIVATE,
-        memberID: await selectedId(remote, line),
-        alarm: ALARM_CORRUPT,
-      });
+      const memberID = await selectedId(remote, line);
+      await remote.call("etcdserverpb.Maintenance", "Alarm", { action: ALARM_DEACTIVATE, memberID, alarm: ALARM_CORRUPT });
       return remote.call("etcdserverpb.Cluster", "MemberList", {});
     }),
   memberCommand("member update <name-or-id> <url>")
     .description("Update the peer URL of a member.")
-    .runs(async (remote, line) =>
-      remote.call("etcdserverpb.Cluster", "MemberUpdate", {
-        ID: await selectedId(remote, line),
-        peerURLs: [line.positional("url")],
-      }),
-    ),
+    .runs(async (remote, line) => {
+      const request = { ID: await selectedId(remote, line), peerURLs: [line.positional("url")] };
+      return remote.call("etcdserverpb.Cluster", "MemberUpdate", request);
+    }),
 ];
+
+export const moveLeader: CliCommand = remoteCommand("move-leader <name-or-id>")
+  .description("Transfer leadership to a voter.")
+  .runs(async (remote, line, io) => {
+    const id = await selectedId(remote, line);
+    if (!(await tryChangeMember(remote, "moveLeader", id))) await moveEtcdLeader(id, line, io);
+    return { json: { leader: id }, text: `leadership transferred to ${id}\n` };
+  });
+
+/** In etcd, only the leader accepts the request. */
+async function moveEtcdLeader(targetID: string, line: CommandLine, io: ProcessIo): Promise<void> {
+  const results = await callEachEndpoint(line, io, (remote) => remote.call("etcdserverpb.Maintenance", "Status", {}));
+  const leader = results.find(({ response }) => response !== undefined && response.leader === response.header?.member_id);
+  if (leader === undefined)
+    throw new ExitError(EXIT.rejected, "none of the reachable endpoints is the leader; list all members in --endpoints");
+  await withRemote(line, io, (remote) => remote.call("etcdserverpb.Maintenance", "MoveLeader", { targetID }), [leader.endpoint]);
+}
+
+export const upgradeFinish: CliCommand = remoteCommand("upgrade finish")
+  .description("Enable the new features of the version that all members run. After this, no member can be downgraded.")
+  .runs(async (remote) => {
+    const { feature_level: featureLevel } = await remote.call(CLUSTER_SERVICE, "FinishUpgrade", {});
+    return { json: { featureLevel }, text: `cluster is at feature level ${featureLevel}\n` };
+  });

@@ -1,9 +1,9 @@
 /** `recover` starts a new cluster from one member's disk, for disaster recovery after quorum loss. */
-import { createInterface } from "node:readline";
 import type { RecoveryCandidate, RecoveryComparison } from "../../engine/recover.ts";
-import { OUTPUT_OPTION, printResult, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
+import { OUTPUT_OPTION, defineCommand, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
+import { readReply } from "../input.ts";
 
 // The engine is loaded lazily, so that other commands start faster.
 export const survivorInspect: CliCommand = defineCommand("survivor inspect <directory...>", [OUTPUT_OPTION])
@@ -14,8 +14,7 @@ export const survivorInspect: CliCommand = defineCommand("survivor inspect <dire
     // Sequentially, because each inspection needs as much memory as a member.
     for (const directory of line.rest) survivors.push(await inspectRecoveryCandidate(directory, io.signal));
     const comparison = compareRecoveryCandidates(survivors);
-    await printResult(line, io, reportToJson(survivors, comparison), formatReport(survivors, comparison));
-    return EXIT.ok;
+    return { json: reportToJson(survivors, comparison), text: formatReport(survivors, comparison) };
   });
 
 export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
@@ -37,7 +36,9 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
     const dataDir = line.text("data-dir");
     const recovered = await recoverWithConfirmation({ from, signal: io.signal, dataDir }, async (survivor) => {
       io.printStderr(formatReport([survivor], compareRecoveryCandidates([survivor])).trimEnd());
-      return !needsConfirmation || promptForConfirmation(io);
+      if (!needsConfirmation) return true;
+      io.printStderr("Create a new cluster from this data? Members of the old cluster can never rejoin it. Type yes to confirm:");
+      return (await readReply(io)) === "yes";
     });
     if (recovered === undefined) {
       io.printStderr("aborted: nothing was changed");
@@ -46,35 +47,15 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
     const { clusterId, revision, keys, oldDataDir, warnings = [] } = recovered;
     for (const warning of warnings) io.printStderr(warning);
     const summary = `created single-member cluster ${clusterId} with ${keys} keys at revision ${revision} in ${dataDir ?? from}`;
-    await printResult(line, io, recovered, `${summary}\nthe old member's data is preserved in ${oldDataDir}\n`);
-    return EXIT.ok;
+    return { json: recovered, text: `${summary}\nthe old member's data is preserved in ${oldDataDir}\n` };
   });
 
-/** Only "yes" confirms. End of input or a signal counts as no. */
-async function promptForConfirmation({ stdin, signal, printStderr }: ProcessIo): Promise<boolean> {
-  printStderr("Create a new cluster from this data? Members of the old cluster can never rejoin it. Type yes to confirm:");
-  const lines = createInterface({ input: stdin, signal });
-  for await (const line of lines) return line.trim().toLowerCase() === "yes";
-  return false;
-}
-
-const formatLastEntryTime = ({ lastEntryAt }: RecoveryCandidate): string =>
-  lastEntryAt === undefined ? "unknown" : new Date(lastEntryAt).toISOString();
-
 function formatReport(survivors: readonly RecoveryCandidate[], { best, missing, hasQuorum }: RecoveryComparison): string {
-  const rows = survivors.map((survivor) => {
-    const { directory, identity, last, stored, revision, keys } = survivor;
-    return [
-      directory,
-      `${identity.name} (${identity.memberId})`,
-      identity.clusterId,
-      String(last.term),
-      String(last.index),
-      formatLastEntryTime(survivor),
-      String(revision),
-      String(keys),
-      `entry ${stored.index}, revision ${stored.revision}`,
-    ];
+  const rows = survivors.map(({ directory, identity, last, lastEntryAt, stored, revision, keys }) => {
+    const member = `${identity.name} (${identity.memberId})`;
+    const written = lastEntryAt === undefined ? "unknown" : new Date(lastEntryAt).toISOString();
+    const state = `entry ${stored.index}, revision ${stored.revision}`;
+    return [directory, member, identity.clusterId, last.term, last.index, written, revision, keys, state];
   });
   const tableText = formatTable([
     ["directory", "member", "cluster", "term", "last entry", "written", "revision", "keys", "stored state"],

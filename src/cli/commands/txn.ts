@@ -1,12 +1,13 @@
 /** `txn` parses a transaction from text and runs it. */
 import { decodeText, encodeText } from "../../host/text.ts";
-import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
-import { readStdin, type CliCommand } from "../command.ts";
-import { EXIT, usageError } from "../exit.ts";
+import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
+import type { CliCommand } from "../command.ts";
+import { usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
-import { kvToJson, formatBytes } from "../output.ts";
-import { parseLeaseId } from "./put.ts";
-import { remoteCommand } from "../result-command.ts";
+import { jsonKeyValue, formatPair } from "../output.ts";
+import { parseLeaseId } from "./lease.ts";
+import { readStdin } from "../input.ts";
+import { remoteCommand } from "../remote.ts";
 
 /** Maximum number of lines that `txn` parses. The server applies its own limit on operations. */
 const TXN_INPUT_LINES_MAX = 10_000;
@@ -29,7 +30,7 @@ export const txn: CliCommand = remoteCommand("txn")
     return {
       json: { succeeded: response.succeeded, revision: response.header?.revision, results: response.responses.map(resultJson) },
       text: `${response.succeeded ? "SUCCESS" : "FAILURE"}\n${response.responses.map(resultText).join("")}`,
-      code: response.succeeded ? EXIT.ok : EXIT.negative,
+      isNegative: !response.succeeded,
     };
   });
 
@@ -52,24 +53,15 @@ interface Line {
   readonly text: string;
 }
 
-const TARGETS: Readonly<Record<string, number>> = {
-  ver: 0,
-  version: 0,
-  c: 1,
-  create: 1,
-  m: 2,
-  mod: 2,
-  val: 3,
-  value: 3,
-  lease: 4,
-};
+/** The names of each comparison target, at the index of its wire value. */
+const TARGETS = [/^ver(?:sion)?$/, /^c(?:reate)?$/, /^m(?:od)?$/, /^val(?:ue)?$/, /^lease$/];
 const RESULTS: Readonly<Record<string, number>> = { "=": 0, ">": 1, "<": 2, "!=": 3 };
 
 function parseCompare({ number, text }: Line): MessageInit<"etcdserverpb.Compare"> {
   const match = /^([a-z]+)\(\s*("(?:[^"\\]|\\.)*"|'[^']*'|[^)]*?)\s*\)\s*(!=|=|<|>)\s*(.+)$/.exec(text);
   const [, name = "", key = "", operator = "", value = ""] = match ?? [];
-  const target = TARGETS[name];
-  if (match === null || target === undefined)
+  const target = TARGETS.findIndex((names) => names.test(name));
+  if (target < 0)
     throw usageError(`line ${number}: invalid comparison ${JSON.stringify(text)}; expected a form such as value("a") = "1"`);
   const keyToken = singleToken({ number, text: key }, "key");
   const valueToken = singleToken({ number, text: value }, "operand");
@@ -142,12 +134,17 @@ function unescapeBytes(text: string): Uint8Array {
 function resultJson(response: ProtoMessage<"etcdserverpb.ResponseOp">): unknown {
   const { response_put: put, response_range: range, response_delete_range: deleted } = response;
   if (put !== undefined) return { put: true };
-  if (range !== undefined) return { kvs: range.kvs.map((kv) => kvToJson(kv, true)), count: range.count };
+  if (range !== undefined) return { kvs: range.kvs.map(kvToJson), count: range.count };
   return { deleted: deleted?.deleted ?? 0 };
+}
+
+function kvToJson(kv: ProtoMessage<"mvccpb.KeyValue">): object {
+  const { key, create_revision: createRevision, mod_revision: modRevision, lease } = kv;
+  return jsonKeyValue({ ...kv, keyBytes: key, createRevision, modRevision, lease: lease === NO_ID ? undefined : lease });
 }
 
 function resultText(response: ProtoMessage<"etcdserverpb.ResponseOp">): string {
   const { response_range: range, response_delete_range: deleted } = response;
-  if (range !== undefined) return `\n${range.kvs.map((kv) => `${formatBytes(kv.key)}\n${formatBytes(kv.value)}\n`).join("")}`;
+  if (range !== undefined) return `\n${range.kvs.map((kv) => formatPair(kv.key, kv.value)).join("")}`;
   return deleted === undefined ? "\nOK\n" : `\n${deleted.deleted}\n`;
 }

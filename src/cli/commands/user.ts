@@ -1,12 +1,13 @@
 /** The `user` commands show and change users, their passwords and their roles. */
 import { Option } from "commander";
-import type { CommandLine } from "../command-line.ts";
-import type { CliCommand, ProcessIo } from "../command.ts";
+import type { CommandLine, CliCommand, ProcessIo } from "../command.ts";
 import { usageError } from "../exit.ts";
-import { splitUser } from "../credentials.ts";
-import { readPassword } from "../password-input.ts";
-import { authChangeCommand, joinLines, requireName, exitIfNotFound, readRole } from "./role.ts";
-import { remoteCommand } from "../result-command.ts";
+import { splitUser, serverCommand } from "../connection.ts";
+import { readPassword } from "../input.ts";
+import { exitIfNotFound, readRole } from "./role.ts";
+import { withClient, clientCommand } from "../client.ts";
+import { joinLines } from "../output.ts";
+import { remoteCommand } from "../remote.ts";
 
 export const PASSWORD_OPTIONS: readonly Option[] = [
   new Option("--new-user-password <password>", "New password for the user"),
@@ -32,7 +33,7 @@ function requireNonEmptyPassword(password: string): string {
 }
 
 export const userCommands: readonly CliCommand[] = [
-  authChangeCommand("user add <name>")
+  remoteCommand("user add <name>")
     .description("Add a user with no roles. NAME may be given as NAME:PASSWORD.")
     .notes(...PASSWORD_NOTES)
     .addOptions(PASSWORD_OPTIONS)
@@ -48,69 +49,67 @@ export const userCommands: readonly CliCommand[] = [
       const hasPasswordOption = line.has("new-user-password");
       if (hasNoPassword && hasPasswordOption) throw usageError("--no-password and --new-user-password are mutually exclusive");
       // As in etcdctl, a name may contain a colon if a flag specifies the password.
-      const argument = requireName(line, "name");
+      const argument = line.nonEmptyPositional("name");
       const { name, password: inline } =
         hasNoPassword || hasPasswordOption ? { name: argument, password: undefined } : splitUser(argument);
       if (name === "") throw usageError("NAME must not be empty");
       const password = hasNoPassword ? "" : requireNonEmptyPassword(inline ?? (await readNewPassword(name, line, io)));
       await remote.call("etcdserverpb.Auth", "UserAdd", { name, password, options: { no_password: hasNoPassword } });
-      return { json: { user: name }, text: `user ${name} created` };
+      return { json: { user: name }, text: `user ${name} created\n` };
     }),
 
-  authChangeCommand("user delete <name>")
+  serverCommand("user delete <name>")
     .description("Delete a user. Exits with status 1 if the user does not exist.")
-    .runs(async (remote, line) => {
-      const name = requireName(line, "name");
-      await exitIfNotFound(remote.call("etcdserverpb.Auth", "UserDelete", { name }), `user ${name}`);
-      return { json: { user: name }, text: `user ${name} deleted` };
+    .runs(async (line, io) => {
+      const name = line.nonEmptyPositional("name");
+      const deletion = withClient(line, io, (client, signal) => client.auth.deleteUser(name, { signal }));
+      await exitIfNotFound(`user ${name}`, deletion);
+      return { json: { user: name }, text: `user ${name} deleted\n` };
     }),
 
   remoteCommand("user get <name>")
     .description("Show the roles of a user. Exits with status 1 if the user does not exist.")
     .option("--detail", "Also show the permissions of each role")
     .runs(async (remote, line) => {
-      const name = requireName(line, "name");
-      const { roles } = await exitIfNotFound(remote.call("etcdserverpb.Auth", "UserGet", { name }), `user ${name}`);
-      if (!line.flag("detail")) {
-        return { json: { user: name, roles }, text: joinLines(roles) };
-      }
-      const details = [];
-      for (const role of roles) details.push(await readRole(remote, role));
-      const text = details.flatMap(({ json, permissions }) => [json.role, ...permissions.map((permission) => `  ${permission}`)]);
+      const name = line.nonEmptyPositional("name");
+      const { roles } = await exitIfNotFound(`user ${name}`, remote.call("etcdserverpb.Auth", "UserGet", { name }));
+      if (!line.flag("detail")) return { json: { user: name, roles }, text: joinLines(roles) };
+      const details = await Promise.all(roles.map((role) => readRole(remote, role)));
+      const text = details.flatMap(({ lines }, at) => [roles[at]!, ...lines.map((permission) => `  ${permission}`)]);
       return { json: { user: name, roles: details.map(({ json }) => json) }, text: joinLines(text) };
     }),
 
-  remoteCommand("user list")
+  clientCommand("user list")
     .description("List all users.")
-    .runs(async (remote) => {
-      const { users } = await remote.call("etcdserverpb.Auth", "UserList", {});
+    .runs(async (client, _line, signal) => {
+      const users = (await client.auth.users({ signal })).map(({ name }) => name);
       return { json: users, text: joinLines(users) };
     }),
 
-  authChangeCommand("user passwd <name>")
+  remoteCommand("user passwd <name>")
     .description("Change a user's password. The user's tokens are invalidated.")
     .notes(...PASSWORD_NOTES)
     .addOptions(PASSWORD_OPTIONS)
     .runs(async (remote, line, io) => {
-      const name = requireName(line, "name");
+      const name = line.nonEmptyPositional("name");
       const password = requireNonEmptyPassword(await readNewPassword(name, line, io));
       await remote.call("etcdserverpb.Auth", "UserChangePassword", { name, password });
-      return { json: { user: name }, text: `password updated for user ${name}` };
+      return { json: { user: name }, text: `password updated for user ${name}\n` };
     }),
 
-  authChangeCommand("user grant-role <name> <role>")
+  serverCommand("user grant-role <name> <role>")
     .description("Grant a role to a user.")
-    .runs(async (remote, line) => {
-      const [user, role] = [requireName(line, "name"), requireName(line, "role")];
-      await remote.call("etcdserverpb.Auth", "UserGrantRole", { user, role });
-      return { json: { user, role }, text: `granted role ${role} to user ${user}` };
+    .runs(async (line, io) => {
+      const [user, role] = [line.nonEmptyPositional("name"), line.nonEmptyPositional("role")];
+      await withClient(line, io, (client, signal) => client.auth.grantRole(user, role, { signal }));
+      return { json: { user, role }, text: `granted role ${role} to user ${user}\n` };
     }),
 
-  authChangeCommand("user revoke-role <name> <role>")
+  serverCommand("user revoke-role <name> <role>")
     .description("Revoke a role from a user.")
-    .runs(async (remote, line) => {
-      const [user, role] = [requireName(line, "name"), requireName(line, "role")];
-      await remote.call("etcdserverpb.Auth", "UserRevokeRole", { name: user, role });
-      return { json: { user, role }, text: `revoked role ${role} from user ${user}` };
+    .runs(async (line, io) => {
+      const [user, role] = [line.nonEmptyPositional("name"), line.nonEmptyPositional("role")];
+      await withClient(line, io, (client, signal) => client.auth.revokeRole(user, role, { signal }));
+      return { json: { user, role }, text: `revoked role ${role} from user ${user}\n` };
     }),
 ];

@@ -2,14 +2,14 @@
 import { decodeText } from "../../host/text.ts";
 import type { WatchEvent } from "../../client/watch.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import { toGrpcError, doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
-import { isJson, type CliCommand, type ProcessIo, defineCommand } from "../command.ts";
-import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
-import { parseKeyRange, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
-import { jsonBytes, jsonKeyValue, formatBytes } from "../output.ts";
-import { REQUEST_OPTIONS } from "../remote.ts";
+import { toGrpcError, untilInterrupted, type ClientUse } from "../client.ts";
+import { isJson, parseInteger, type CliCommand, type ProcessIo } from "../command.ts";
+import { EXIT, ExitError } from "../exit.ts";
+import { parseKeyRange, RANGE_OPTIONS, clientTargetOf, isEmptyKeyRange } from "../key-range.ts";
+import { jsonBytes, jsonKeyValue, formatBytes, formatPair } from "../output.ts";
 import { signalCommand, spawnCommand, describeSpawnError } from "../child-command.ts";
-import { parseInteger } from "../command-line.ts";
+import { serverCommand } from "../connection.ts";
+import { onAbort } from "../../host/cancellation.ts";
 
 /**
  * Largest value passed in ETCD_WATCH_VALUE. Operating systems limit the size of the environment, so
@@ -17,7 +17,7 @@ import { parseInteger } from "../command-line.ts";
  */
 const WATCH_ENV_VALUE_BYTES_MAX = 65_536;
 
-export const watch: CliCommand = defineCommand("watch [key] [end] [command...]", REQUEST_OPTIONS)
+export const watch: CliCommand = serverCommand("watch [key] [end] [command...]")
   .description("Watch keys and print each event until interrupted. A command given after -- is run for each event.")
   .notes(
     "The command receives the event as JSON on standard input. Its environment contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE",
@@ -30,26 +30,22 @@ export const watch: CliCommand = defineCommand("watch [key] [end] [command...]",
   .option("--prev-kv", "Also print the previous key-value pair of each event")
   .option("--count <n>", "Exit after this many events", parseInteger)
   .runs(async (line, io) => {
-    const target = clientTargetOf(parseKeyRange(line));
+    const range = parseKeyRange(line);
     // connect() accepts an empty range, which would never have an event. etcd's Watch rejects it.
-    if (typeof target === "object" && "end" in target && Buffer.compare(Buffer.from(target.start), Buffer.from(target.end!)) >= 0)
-      throw new ExitError(EXIT.rejected, "watch canceled: mvcc: watcher range is empty");
-    const maxCount = line.number("count") ?? Number.POSITIVE_INFINITY;
-    if (maxCount < 1) throw usageError("--count must be at least 1");
-    const startRevision = line.number("rev") ?? 0;
-    if (startRevision < 0) throw usageError("--rev cannot be negative");
-    const json = isJson(line, io);
+    if (isEmptyKeyRange(range)) throw new ExitError(EXIT.rejected, "watch canceled: mvcc: watcher range is empty");
+    const maxCount = line.number("count", { min: 1 }) ?? Number.POSITIVE_INFINITY;
     /** The first revision that has not been printed completely. 0 means now. */
-    let nextRevision = startRevision;
-    const follow = async ({ client, signal }: CommandClient): Promise<ExitCode> => {
-      const watcher = client.watch(target, { fromRevision: nextRevision || undefined, prevKv: line.flag("prev-kv"), signal });
+    let nextRevision = line.number("rev", { min: 0 }) ?? 0;
+    const follow: ClientUse = async (client, signal) => {
+      const options = { fromRevision: nextRevision || undefined, prevKv: line.flag("prev-kv"), signal };
+      const watcher = client.watch(clientTargetOf(range), options);
       let count = 0;
       try {
         nextRevision = (await watcher.ready()).revision + 1;
         for await (const batch of watcher) {
           const { revision } = batch;
           for (const event of batch.kind === "events" ? batch.events : []) {
-            await io.print(json ? formatEventJson(event, revision) : formatEventText(event));
+            await io.print(isJson(line, io) ? formatEventJson(event, revision) : formatEventText(event));
             if (line.rest.length > 0) await runCommandForEvent(event, revision, line.rest, io);
             if (++count >= maxCount) return EXIT.ok;
             signal.throwIfAborted();
@@ -66,7 +62,7 @@ export const watch: CliCommand = defineCommand("watch [key] [end] [command...]",
       io.printStderr(
         `${reason}: the watch will ${nextRevision === 0 ? "start" : `resume at revision ${nextRevision}`} once a server responds`,
       );
-    return withClient(line, io, follow, { onConnectionLost }).catch((error: unknown) => doneIfInterrupted(error, io));
+    return untilInterrupted(line, io, follow, { onConnectionLost });
   });
 
 function toWatchExitError(error: unknown): unknown {
@@ -87,13 +83,12 @@ function getEventKv(event: WatchEvent): { readonly keyBytes: Uint8Array; readonl
 
 function formatEventText(event: WatchEvent): string {
   const pairs = event.prevKv === undefined ? [getEventKv(event)] : [event.prevKv, getEventKv(event)];
-  return `${event.kind.toUpperCase()}\n${pairs.map(({ keyBytes, value }) => `${formatBytes(keyBytes)}\n${formatBytes(value)}\n`).join("")}`;
+  return `${event.kind.toUpperCase()}\n${pairs.map(({ keyBytes, value }) => formatPair(keyBytes, value)).join("")}`;
 }
 
 function formatEventJson(event: WatchEvent, revision: number): string {
-  const prevKv = event.prevKv === undefined ? {} : { prevKv: jsonKeyValue(event.prevKv) };
   const pair = event.kind === "put" ? jsonKeyValue(event.kv) : { key: jsonBytes(event.keyBytes) };
-  return `${JSON.stringify({ kind: event.kind, revision, ...pair, ...prevKv })}\n`;
+  return `${JSON.stringify({ kind: event.kind, revision, ...pair, prevKv: event.prevKv && jsonKeyValue(event.prevKv) })}\n`;
 }
 
 /** Runs the command for one event and resolves when it exits. Failures are reported on stderr. */
@@ -109,12 +104,9 @@ async function runCommandForEvent(event: WatchEvent, revision: number, command: 
   };
   await new Promise<void>((resolve) => {
     const child = spawnCommand(file, args, { env: environment, stdio: ["pipe", "inherit", "inherit"] });
-    const terminate = (): void => {
-      signalCommand(child, "SIGTERM");
-    };
-    io.signal.addEventListener("abort", terminate, { once: true });
+    const stopListening = onAbort(io.signal, () => signalCommand(child, "SIGTERM"));
     const settle = (message: string | undefined): void => {
-      io.signal.removeEventListener("abort", terminate);
+      stopListening();
       if (message !== undefined) io.printStderr(message);
       resolve();
     };

@@ -6,36 +6,21 @@
  * name, regardless of its configured name.
  */
 import { lookup, resolveSrv } from "node:dns/promises";
-import { parseAddress } from "../../host/address.ts";
+import { parseAddress, type Address } from "../../host/address.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { parseListenUrl } from "../../engine/settings/listen-urls.ts";
-import type { Config, ConfigEntry, Notice } from "../../engine/settings/setting.ts";
+import type { Config, Notice } from "../../engine/settings/setting.ts";
 import { SettingsReader } from "../../engine/settings/settings-reader.ts";
-
-/** An SRV record's target, without the trailing dot. */
-interface SrvTarget {
-  readonly host: string;
-  readonly port: number;
-}
-
-export interface DiscoveryResult {
-  readonly config: Config;
-  readonly notices: readonly Notice[];
-}
-
-/** The member that owns a data directory, and the member list that it was bootstrapped with. */
-export interface ExistingMember {
-  readonly phase: string;
-  readonly name: string;
-  readonly bootstrap: Readonly<Record<string, string>> | undefined;
-}
+import { withSettings, DEFAULT_SOURCE, type NoticedConfig } from "./load-config.ts";
+import { formatCountOf } from "../output.ts";
+import type { readMemberIdentity } from "../../engine/member-identity.ts";
 
 /**
  * Returns the settings with the members discovered through DNS. As in etcd, discovery is skipped if
  * the data directory already belongs to a member, which keeps its identity. Rejects with an
  * ExitError.
  */
-export async function discoverMembers(config: Config, existing: ExistingMember | undefined): Promise<DiscoveryResult> {
+export async function discoverMembers(config: Config, existing: ReturnType<typeof readMemberIdentity>): Promise<NoticedConfig> {
   const settings = new SettingsReader(config);
   const domain = settings.text("discovery-srv");
   if (domain === undefined) return { config, notices: [] };
@@ -46,7 +31,7 @@ export async function discoverMembers(config: Config, existing: ExistingMember |
     const { name, bootstrap } = existing;
     const address = bootstrap?.[name];
     const advertised = address === undefined ? {} : { "initial-advertise-peer-urls": [`${scheme}://${address}`] };
-    return { config: withOverrides(config, { name, ...advertised }), notices: [] };
+    return { config: withSettings(config, "discovery-srv", { name, ...advertised }), notices: [] };
   }
   const suffix = settings.text("discovery-srv-name");
   const record = `_etcd-server${scheme === "https" ? "-ssl" : ""}${suffix === undefined ? "" : `-${suffix}`}._tcp.${domain}`;
@@ -56,18 +41,19 @@ export async function discoverMembers(config: Config, existing: ExistingMember |
   const selfIndex = await findSelfIndex(settings, targets);
   if (selfIndex === undefined) {
     const reason = `none of ${urls.join(", ")} matches initial-advertise-peer-urls`;
-    throw new ExitError(EXIT.usage, `discovery-srv: this member is not listed in ${record}: ${reason}`);
+    throw usageError(`discovery-srv: this member is not listed in ${record}: ${reason}`);
   }
   const name = names[selfIndex]!;
   const configuredName = config.get("name");
-  const count = names.length === 1 ? "1 member" : `${names.length} members`;
-  const notices: Notice[] = [{ level: "info", text: `discovered ${count} in ${record}: ${urls.join(", ")}` }];
-  if (configuredName !== undefined && configuredName.source !== "default" && configuredName.value !== name) {
+  const notices: Notice[] = [
+    { level: "info", text: `discovered ${formatCountOf(names.length, "member")} in ${record}: ${urls.join(", ")}` },
+  ];
+  if (configuredName !== undefined && configuredName.source !== DEFAULT_SOURCE && configuredName.value !== name) {
     const text = `using member name ${name} from DNS instead of the configured name ${String(configuredName.value)}`;
     notices.push({ level: "warn", text });
   }
   return {
-    config: withOverrides(config, {
+    config: withSettings(config, "discovery-srv", {
       name,
       "initial-cluster": urls.map((url, i) => `${names[i]}=${url}`).join(","),
       "initial-advertise-peer-urls": [urls[selfIndex]!],
@@ -76,15 +62,8 @@ export async function discoverMembers(config: Config, existing: ExistingMember |
   };
 }
 
-function withOverrides(config: Config, values: Readonly<Record<string, ConfigEntry["value"]>>): Config {
-  return new Map([
-    ...config,
-    ...Object.entries(values).map(([name, value]) => [name, { value, source: "discovery-srv" }] as const),
-  ]);
-}
-
 /** Returns the targets sorted, so that all members agree whatever order the name server uses. */
-async function resolveTargets(record: string): Promise<readonly SrvTarget[]> {
+async function resolveTargets(record: string): Promise<readonly Address[]> {
   try {
     const records = await resolveSrv(record);
     const targets = records.map(({ name, port }) => ({ host: name.toLowerCase().replace(/\.$/, ""), port }));
@@ -102,8 +81,8 @@ async function resolveTargets(record: string): Promise<readonly SrvTarget[]> {
  * Names each target by its first label (infra0 for infra0.example.com) if those are unique, and
  * otherwise by its host, or host and port.
  */
-function deriveMemberNames(targets: readonly SrvTarget[]): readonly string[] {
-  const strategies: readonly ((target: SrvTarget) => string)[] = [({ host }) => host.split(".")[0]!, ({ host }) => host];
+function deriveMemberNames(targets: readonly Address[]): readonly string[] {
+  const strategies: readonly ((target: Address) => string)[] = [({ host }) => host.split(".")[0]!, ({ host }) => host];
   for (const strategy of strategies) {
     const names = targets.map(strategy);
     if (new Set(names).size === names.length) return names;
@@ -115,25 +94,21 @@ function deriveMemberNames(targets: readonly SrvTarget[]): readonly string[] {
  * Returns this member's index among the targets, matched by host name and port or else by resolved
  * address.
  */
-async function findSelfIndex(settings: SettingsReader, targets: readonly SrvTarget[]): Promise<number | undefined> {
-  const [setting, urls] = ["initial-advertise-peer-urls", "listen-peer-urls"]
-    .map((name) => [name, settings.list(name) ?? []] as const)
-    .find(([, values]) => values.length > 0) ?? ["listen-peer-urls", []];
-  const ownAddresses = urls
-    .map((url) => parseAddress(parseListenUrl(url, setting).address))
-    .filter((address) => address !== undefined);
+async function findSelfIndex(settings: SettingsReader, targets: readonly Address[]): Promise<number | undefined> {
+  const setting = settings.list("initial-advertise-peer-urls")?.length ? "initial-advertise-peer-urls" : "listen-peer-urls";
+  const ownAddresses = (settings.list(setting) ?? []).flatMap((url) => parseAddress(parseListenUrl(url, setting).address) ?? []);
   const indexByName = targets.findIndex(({ host, port }) =>
     ownAddresses.some((address) => address.host === host && address.port === port),
   );
   if (indexByName >= 0) return indexByName;
-  const addresses = new Set((await Promise.all(ownAddresses.map(({ host, port }) => resolveAddresses({ host, port })))).flat());
+  const addresses = new Set((await Promise.all(ownAddresses.map(resolveAddresses))).flat());
   const targetAddresses = await Promise.all(targets.map(resolveAddresses));
   const index = targetAddresses.findIndex((values) => values.some((address) => addresses.has(address)));
   return index < 0 ? undefined : index;
 }
 
 /** Returns an empty list if the name does not resolve yet. */
-async function resolveAddresses({ host, port }: SrvTarget): Promise<readonly string[]> {
+async function resolveAddresses({ host, port }: Address): Promise<readonly string[]> {
   const found = await lookup(host, { all: true }).catch(() => []);
   return found.map(({ address }) => `${address} ${port}`);
 }

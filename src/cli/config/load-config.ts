@@ -20,10 +20,10 @@ import {
 } from "../../engine/settings/setting.ts";
 import { DISCOVERY_PEER_PORT } from "../../engine/limits.ts";
 import { closestMatch } from "../../host/closest-match.ts";
-import type { CommandLine } from "../command-line.ts";
-import { ExitError, usageError } from "../exit.ts";
+import { ExitError, usageError, errnoOf } from "../exit.ts";
 import { environmentNames, findSetting, SETTINGS, isObsoleteVariable } from "./settings.ts";
 import { readFileSync } from "../../host/node-files.ts";
+import type { CommandLine, ProcessIo } from "../command.ts";
 
 /** Maximum size of a configuration file. A larger file is assumed to have been named by mistake. */
 const CONFIG_FILE_BYTES_MAX = 1 << 20;
@@ -43,21 +43,21 @@ const NON_SETTING_VARIABLES = new Set([
 export const DEFAULT_SOURCE = "default";
 const NANOSECONDS_IN_MS = 1e6;
 
+export interface NoticedConfig {
+  readonly config: Config;
+  readonly notices: readonly Notice[];
+}
+
 /**
  * Throws SettingError or ExitError (usage), naming the source of the invalid value. In every source, an empty value
  * counts as unset.
  */
-export function loadConfig(
-  line: CommandLine,
-  environment: Readonly<Record<string, string | undefined>>,
-): { readonly config: Config; readonly notices: readonly Notice[] } {
+export function loadConfig(line: CommandLine, environment: ProcessIo["environment"]): NoticedConfig {
   const config = new Map<string, ConfigEntry>();
+  const set = (setting: Setting, text: string, origin: string, source = origin): void =>
+    void config.set(setting.name, { value: parseSettingValue(setting, text, origin), source });
   for (const setting of SETTINGS)
-    if (setting.defaultValue !== undefined)
-      config.set(setting.name, {
-        value: parseSettingValue(setting, String(setting.defaultValue), setting.name),
-        source: DEFAULT_SOURCE,
-      });
+    if (setting.defaultValue !== undefined) set(setting, String(setting.defaultValue), setting.name, DEFAULT_SOURCE);
   const file = line.text("config-file") ?? environment["D_ENGINE_CONFIG_FILE"] ?? environment["ETCD_CONFIG_FILE"];
   if (file !== undefined) readConfigFile(file, config);
   const notices = [...unknownVariables(environment)];
@@ -68,7 +68,7 @@ export function loadConfig(
         const text = name.startsWith(prefix) ? environment[name] : undefined;
         if (text === undefined || text === "") continue;
         try {
-          config.set(setting.name, { value: parseSettingValue(setting, text, name), source: name });
+          set(setting, text, name);
         } catch (error) {
           if (!(error instanceof SettingError && isObsoleteVariable(name))) throw error;
           notices.push({ level: "warn", text: `${error.message}; the variable is ignored, as in etcd 3.7` });
@@ -80,13 +80,18 @@ export function loadConfig(
     for (const name of [setting.name, ...(setting.aliases ?? [])]) {
       if (!line.has(name)) continue;
       const text = setting.kind === "flag" ? String(line.flag(name)) : (line.text(name) ?? "");
-      if (text !== "") config.set(setting.name, { value: parseSettingValue(setting, text, `--${name}`), source: "flag" });
+      if (text !== "") set(setting, text, `--${name}`, "flag");
     }
   }
   if (!config.has("data-dir"))
     config.set("data-dir", { value: defaultDataDir(String(config.get("name")?.value)), source: DEFAULT_SOURCE });
   if (config.has("discovery")) applyDiscoveryDefaults(config);
   return { config, notices: [...notices, ...ignoredSettingNotices(config)] };
+}
+
+/** Returns a copy in which these settings have the given source. */
+export function withSettings(config: Config, source: string, values: Readonly<Record<string, SettingValue>>): Config {
+  return new Map([...config, ...Object.entries(values).map(([name, value]) => [name, { value, source }] as const)]);
 }
 
 /** A setting that is deleted here gets its default from Engine.open. */
@@ -114,7 +119,7 @@ function defaultDataDir(name: string): string {
 
 const didYouMean = (suggestion: string | undefined): string => (suggestion === undefined ? "" : `; did you mean ${suggestion}?`);
 
-function unknownVariables(environment: Readonly<Record<string, string | undefined>>): readonly Notice[] {
+function unknownVariables(environment: ProcessIo["environment"]): readonly Notice[] {
   const known = SETTINGS.flatMap(environmentNames);
   return Object.keys(environment).flatMap((name) => {
     const hasKnownPrefix = name.startsWith("D_ENGINE_") || (name.startsWith("ETCD_") && !name.startsWith("ETCD_WATCH_"));
@@ -140,32 +145,25 @@ function ignoredSettingNotices(config: Config): readonly Notice[] {
 }
 
 function readConfigFile(file: string, config: Map<string, ConfigEntry>): void {
-  const source = path.basename(file);
   let parsed: unknown;
   try {
     if (statSync(file).size > CONFIG_FILE_BYTES_MAX)
       throw usageError(`configuration file ${file} exceeds ${CONFIG_FILE_BYTES_MAX >> 20} MiB`);
-    const text = readFileSync(file, "utf8");
-    parsed = parseFile(file, text);
+    parsed = parseFile(file, readFileSync(file, "utf8"));
   } catch (cause) {
     if (cause instanceof ExitError) throw cause;
-    throw usageError(`failed to read configuration file ${file}: ${(cause as NodeJS.ErrnoException).code ?? String(cause)}`);
+    throw usageError(`failed to read configuration file ${file}: ${errnoOf(cause)}`);
   }
   if (parsed === null || parsed === undefined) return;
   if (typeof parsed !== "object" || Array.isArray(parsed))
     throw usageError(`${file}: expected a mapping of settings, as in "name: value"`);
+  const names = SETTINGS.map(({ name }) => name);
   for (const [name, value] of flattenSections(parsed as Record<string, unknown>)) {
     const setting = findSetting(name);
-    if (setting === undefined) {
-      const suggestion = closestMatch(
-        name,
-        SETTINGS.map((item) => item.name),
-      );
-      throw usageError(`${file}: unknown setting ${name}${didYouMean(suggestion)}`);
-    }
+    if (setting === undefined) throw usageError(`${file}: unknown setting ${name}${didYouMean(closestMatch(name, names))}`);
     // etcd's sample configuration has settings without a value, such as "discovery:".
     if (value === null || value === "") continue;
-    config.set(setting.name, { value: parseFileValue(setting, value, `${file}: ${name}`), source });
+    config.set(setting.name, { value: parseFileValue(setting, value, `${file}: ${name}`), source: path.basename(file) });
   }
 }
 

@@ -15,9 +15,9 @@ import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
 import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
-import { parseClientListeners } from "./client-config.ts";
 import { parseAuthOptions } from "./auth-config.ts";
-import { parsePeerOptions } from "./peer-config.ts";
+import { parseClientListeners, parsePeerOptions } from "./listener-config.ts";
+import type { LogRecord } from "../../client/settings.ts";
 
 /** Allowed message overhead on top of max-request-bytes, the same as in etcd. */
 const GRPC_OVERHEAD_BYTES = 524_288;
@@ -27,7 +27,9 @@ export interface NodeConfig {
   readonly serve: ServeOptions;
   /** Metrics-only listeners, in the format of serve()'s `listen` option. */
   readonly metrics: readonly string[];
-  readonly logLevel: "debug" | "info" | "warn" | "error";
+  /** The absolute path of the data directory. Undefined if the data is kept in memory. */
+  readonly directory: string | undefined;
+  readonly logLevel: LogRecord["level"];
   readonly logFormat: "text" | "json" | undefined;
   readonly logOutputs: readonly string[];
   /** Whether the member must already have data. */
@@ -41,7 +43,7 @@ export interface NodeConfig {
   readonly forcesNewCluster: boolean;
   /** The members listed in initial-cluster. */
   readonly members: MemberAddressList | undefined;
-  /** Certificates that have yet to be generated (config/auto-tls.ts). */
+  /** Certificates that have yet to be generated. */
   readonly selfSignedCertificates: readonly SelfSignedCertificateRequest[];
   readonly notices: readonly Notice[];
 }
@@ -91,6 +93,7 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
       serverThreads: settings.number("server-threads", { min: 1, max: SERVER_THREADS_MAX }),
     },
     metrics,
+    directory: member.dataDir === "memory:" ? undefined : path.resolve(String(member.dataDir)),
     logLevel: settings.flag("debug") ? "debug" : ((settings.text("log-level") as NodeConfig["logLevel"] | undefined) ?? "info"),
     logFormat: settings.text("log-format") as NodeConfig["logFormat"],
     logOutputs: settings.list("log-outputs") ?? [],
@@ -115,18 +118,13 @@ function parseProgressNotifyMs(settings: SettingsReader): number | undefined {
  */
 export async function withOwnCertificates(settings: NodeConfig, isPersistent: boolean): Promise<NodeConfig> {
   const { engine, serve, selfSignedCertificates } = settings;
-  const dataDir = isPersistent && engine.dataDir !== "memory:" ? path.resolve(String(engine.dataDir)) : undefined;
   let { tls } = serve;
   let { peer } = engine;
   for (const request of selfSignedCertificates) {
     // oxlint-disable-next-line no-await-in-loop -- at most two certificates
-    const files = await ensureSelfSignedCertificate(request, dataDir);
+    const files = await ensureSelfSignedCertificate(request, isPersistent ? settings.directory : undefined);
     if (request.use === "client") tls = { ...tls, ...files };
     else if (peer !== undefined) peer = { ...peer, tls: { ...peer.tls, ...files } };
   }
-  return {
-    ...settings,
-    engine: { ...engine, peer },
-    serve: { ...serve, tls },
-  };
+  return { ...settings, engine: { ...engine, peer }, serve: { ...serve, tls } };
 }

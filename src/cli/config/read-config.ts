@@ -12,18 +12,16 @@ import { resolveOptions } from "../../engine/options/resolve-options.ts";
 import type { Config, Notice } from "../../engine/settings/setting.ts";
 import { resolveServeOptions } from "../../server/serve-options.ts";
 import { SELF_SIGNED_DIRECTORY } from "../certificates/self-signed-certificate.ts";
-import type { CommandLine } from "../command-line.ts";
-import type { ProcessIo } from "../command.ts";
+import type { CommandLine, ProcessIo } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { toStartupError } from "../start-error.ts";
 import { discoverMembers } from "./discovery.ts";
-import { DEFAULT_SOURCE, loadConfig } from "./load-config.ts";
+import { DEFAULT_SOURCE, loadConfig, withSettings, type NoticedConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
+import type { MemberAddressList } from "../../engine/settings/peer-settings.ts";
 
-export interface ValidatedConfig {
-  readonly config: Config;
+interface ValidatedConfig extends NoticedConfig {
   readonly settings: NodeConfig;
-  readonly notices: readonly Notice[];
   /** Whether the data directory was produced by `etcdutl snapshot restore` and has yet to be imported. */
   readonly importsEtcd: boolean;
 }
@@ -36,7 +34,6 @@ export async function readConfig(line: CommandLine, { environment }: ProcessIo, 
   const loaded = loadConfig(line, environment);
   const dataDir = String(loaded.config.get("data-dir")?.value);
   const existing = readMemberIdentity(dataDir);
-  const { notices } = loaded;
   const importsEtcd = dataDir !== "memory:" && isEtcdDataDir(dataDir);
   const config = importsEtcd
     ? await withRestoredMembers(loaded.config, path.resolve(dataDir))
@@ -47,7 +44,12 @@ export async function readConfig(line: CommandLine, { environment }: ProcessIo, 
   const mayRejoin = isRemoved(existing) && config.get("if-wiped")?.value === "replace";
   const hasCluster = existing !== undefined && existing.phase !== "joining" && existing.phase !== "bootstrapping";
   const requested = buildNodeConfig(discovered.config, hasCluster && !mayRejoin);
-  if (dataDir !== "memory:") checkDirectory(path.resolve(dataDir), requested);
+  const { directory, isExistingCluster, engine } = requested;
+  if (directory !== undefined && isExistingCluster && (engine.join ?? engine.discovery) === undefined && !hasData(directory))
+    throw new ExitError(
+      EXIT.rejected,
+      `initial-cluster-state is existing, but ${directory} is empty and neither join nor initial-cluster lists another member to join`,
+    );
   const settings = await withOwnCertificates(requested, isServing);
   try {
     resolveOptions(settings.engine);
@@ -55,28 +57,14 @@ export async function readConfig(line: CommandLine, { environment }: ProcessIo, 
   } catch (error) {
     throw toStartupError(error);
   }
-  const mismatch = !hasCluster || hasJoined(existing) ? undefined : checkInitialCluster(existing.bootstrap, settings);
-  return {
-    config,
-    settings,
-    importsEtcd,
-    notices: [...notices, ...discovered.notices, ...settings.notices, ...(mismatch === undefined ? [] : [mismatch])],
-  };
+  const mismatch = !hasCluster || hasJoined(existing) ? [] : checkInitialCluster(existing.bootstrap, settings);
+  return { config, settings, importsEtcd, notices: [...loaded.notices, ...discovered.notices, ...settings.notices, ...mismatch] };
 }
 
 /** An existing member keeps its name unless one is set explicitly. */
 function withStoredName(config: Config, name: string | undefined): Config {
   if (name === undefined || config.get("name")?.source !== DEFAULT_SOURCE) return config;
-  return new Map([...config, ["name", { value: name, source: "data-dir" }]]);
-}
-
-function checkDirectory(dataDir: string, { isExistingCluster, engine }: NodeConfig): void {
-  if (isExistingCluster && (engine.join ?? engine.discovery) === undefined && !hasData(dataDir)) {
-    throw new ExitError(
-      EXIT.rejected,
-      `initial-cluster-state is existing, but ${dataDir} is empty and neither join nor initial-cluster lists another member to join`,
-    );
-  }
+  return withSettings(config, "data-dir", { name });
 }
 
 /**
@@ -120,30 +108,22 @@ function isEtcdDataDir(directory: string): boolean {
   return !has("identity") && (has("member", "wal") || has("member", "snap"));
 }
 
-/**
- * Warns if initial-cluster differs from the list that this member was bootstrapped with. As in
- * etcd, the stored list wins. Returns undefined if they match.
- */
-function checkInitialCluster(
-  stored: Readonly<Record<string, string>> | undefined,
-  { engine, members }: NodeConfig,
-): Notice | undefined {
-  if (members === undefined) return undefined;
+/** Warns if initial-cluster differs from the list that this member was bootstrapped with. As in etcd, the stored list wins. */
+function checkInitialCluster(stored: MemberAddressList | undefined, { engine, members }: NodeConfig): readonly Notice[] {
+  if (members === undefined) return [];
   const storedMembers = stored ?? { [engine.name ?? ""]: "" };
   const names = Object.keys(members);
   // A member that was bootstrapped alone had no peer address.
   const isSame =
     names.length === Object.keys(storedMembers).length &&
     names.every((name) => (stored === undefined ? name in storedMembers : members[name] === storedMembers[name]));
-  if (isSame) return undefined;
+  if (isSame) return [];
   const bootstrappedWith = stored === undefined ? "this member alone" : formatMembers(stored);
-  return {
-    level: "warn",
-    text: `initial-cluster ${formatMembers(members)} is ignored: it applies only to new data directories, and this member was bootstrapped with ${bootstrappedWith}`,
-  };
+  const text = `initial-cluster ${formatMembers(members)} is ignored: it applies only to new data directories, and this member was bootstrapped with ${bootstrappedWith}`;
+  return [{ level: "warn", text }];
 }
 
-function formatMembers(members: Readonly<Record<string, string>>): string {
+function formatMembers(members: MemberAddressList): string {
   return Object.entries(members)
     .map(([name, address]) => `${name}=${address}`)
     .join(",");

@@ -51,12 +51,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
   },
   { name: "cert-file", kind: "text", value: "FILE", help: "TLS certificate presented to clients" },
   { name: "key-file", kind: "text", value: "FILE", help: "Private key for cert-file" },
-  {
-    name: "trusted-ca-file",
-    kind: "text",
-    value: "FILE",
-    help: "Require client certificates signed by this CA",
-  },
+  { name: "trusted-ca-file", kind: "text", value: "FILE", help: "Require client certificates signed by this CA" },
   { name: "auto-tls", kind: "flag", help: "Generate a self-signed certificate, stored in data-dir, if cert-file is not set" },
   {
     name: "client-cert-auth",
@@ -146,12 +141,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
   },
   { name: "oidc-allow-root", kind: "flag", help: "Honor the root role for OIDC tokens" },
   { name: "oidc-ca-file", kind: "text", value: "FILE", help: "CA used to verify the OIDC issuer's certificate" },
-  {
-    name: "cipher-suites",
-    kind: "list",
-    value: "NAMES",
-    help: "Cipher suites allowed for TLS 1.2 clients, by their Go names",
-  },
+  { name: "cipher-suites", kind: "list", value: "NAMES", help: "Cipher suites allowed for TLS 1.2 clients, by their Go names" },
   {
     name: "tls-min-version",
     kind: "text",
@@ -275,204 +265,167 @@ const SERVER_SETTINGS: readonly Setting[] = [
 ];
 
 /**
- * Defines etcd settings that are ignored for a common reason. `equivalentValues` lists the values that match
- * what this server does anyway.
+ * Defines etcd settings that are ignored for a common reason. Each is given as NAME, or as NAME=VALUE|VALUE with the values that
+ * match what this server does anyway.
  */
-function ignored(
-  ignoredReason: string,
-  kind: SettingKind,
-  names: Readonly<Record<string, readonly string[]>>,
-): readonly Setting[] {
-  return Object.entries(names).map(([name, equivalentValues]) => ({
-    name,
-    kind,
-    help: "",
-    ignoredReason,
-    ...(equivalentValues.length === 0 ? {} : { equivalentValues }),
-  }));
+function ignored(ignoredReason: string, kind: SettingKind, settings: readonly string[]): readonly Setting[] {
+  return settings.map((setting) => {
+    const [name = "", values] = setting.split("=");
+    return { name, kind, help: "", ignoredReason, ...(values === undefined ? {} : { equivalentValues: values.split("|") }) };
+  });
 }
 
 /** Defines etcd settings that are rejected unless they have one of the listed values. */
-function rejected(
-  ignoredReason: string,
-  kind: SettingKind,
-  names: Readonly<Record<string, readonly string[]>>,
-): readonly Setting[] {
-  return ignored(ignoredReason, kind, names).map((setting) => ({ ...setting, isStrict: true }));
+function rejected(ignoredReason: string, kind: SettingKind, settings: readonly string[]): readonly Setting[] {
+  return ignored(ignoredReason, kind, settings).map((setting) => ({ ...setting, isStrict: true }));
 }
 
-const NONE: readonly string[] = [];
-const OFF: readonly string[] = ["false"];
-const ON: readonly string[] = ["true"];
+/** Adds the names that these settings had before etcd 3.6. */
+const withExperimental = (...settings: string[]): string[] => [...settings, ...settings.map((each) => `experimental-${each}`)];
 
 const IGNORED: readonly Setting[] = [
-  ...ignored("the WAL is stored in the data directory and truncated based on its size", "text", {
-    "snapshot-count": NONE,
-    "snapshot-catchup-entries": NONE,
-    "experimental-snapshot-catchup-entries": NONE,
-    "experimental-snapshot-catch-up-entries": NONE,
-    "max-snapshots": NONE,
-    "max-wals": NONE,
-  }),
-  ...ignored("d-engine does not use bbolt; its storage batches writes and reclaims space automatically", "text", {
-    "backend-batch-interval": ["0s"],
-    "backend-batch-limit": ["0"],
-    "backend-bbolt-freelist-type": NONE,
-    "experimental-backend-bbolt-freelist-type": NONE,
-    "bootstrap-defrag-threshold-megabytes": ["0"],
-    "experimental-bootstrap-defrag-threshold-megabytes": ["0"],
-  }),
-  ...ignored("d-engine does not use bbolt; its storage needs no defragmentation", "flag", {
-    "experimental-stop-grpc-service-on-defrag": OFF,
-    "experimental-txn-mode-write-with-shared-buffer": ON,
-  }),
-  ...ignored("compaction always runs incrementally, interleaved with other work", "text", {
-    "compaction-batch-limit": ["0"],
-    "experimental-compaction-batch-limit": ["0"],
-    "compaction-sleep-interval": ["0s"],
-    "experimental-compaction-sleep-interval": ["0s"],
-  }),
-  ...ignored("checksums are verified on every disk read, and members run a corruption check every ten minutes", "text", {
-    "corrupt-check-time": ["0s"],
-    "experimental-corrupt-check-time": ["0s"],
-    "compact-hash-check-time": NONE,
-    "experimental-compact-hash-check-time": NONE,
-  }),
-  ...ignored("checksums are verified on every disk read, and members run a corruption check every ten minutes", "flag", {
-    "experimental-initial-corrupt-check": OFF,
-    "experimental-compact-hash-check-enabled": OFF,
-  }),
-  ...ignored("etcd's gated features are either always enabled or not implemented", "text", { "feature-gates": NONE }),
-  ...ignored("leases always keep their remaining TTL across leader changes", "flag", {
-    "experimental-enable-lease-checkpoint": ON,
-    "experimental-enable-lease-checkpoint-persist": ON,
-  }),
-  ...ignored("pre-vote is always enabled", "flag", { "pre-vote": ON }),
-  ...ignored("a starting member always waits a full election timeout for a leader", "flag", {
-    "initial-election-tick-advance": OFF,
-  }),
-  ...ignored("membership changes that would cause quorum loss are always rejected", "flag", { "strict-reconfig-check": ON }),
-  ...ignored("any of the up to 64 members may be learners", "text", { "max-learners": NONE }),
-  ...ignored("peer TLS always uses mutual authentication", "flag", { "peer-client-cert-auth": ON }),
-  ...ignored("a peer's certificate is not checked against its source address", "flag", {
-    "peer-skip-client-san-verification": NONE,
-    "experimental-peer-skip-client-san-verification": NONE,
-    "skip-client-san-verification": NONE,
-  }),
-  ...ignored("peer connections detect dead peers automatically", "text", {
-    "raft-read-timeout": NONE,
-    "raft-write-timeout": NONE,
-  }),
-  ...ignored("client keepalive pings are not rate-limited", "text", { "grpc-keepalive-min-time": NONE }),
-  ...ignored("a port can always be reused once its listener has closed, and is never shared with another process", "flag", {
-    "socket-reuse-address": NONE,
-    "socket-reuse-port": OFF,
-  }),
-  ...ignored("the gateway runs inside the server and needs no client certificate", "text", {
-    "client-cert-file": NONE,
-    "client-key-file": NONE,
-  }),
-  ...ignored("there is a single logger, configured by log-format and log-level", "text", {
-    logger: ["zap", "capnslog"],
-    "log-package-levels": NONE,
-  }),
-  ...ignored("it applies to enable-log-rotation, and d-engine does not rotate its log files", "text", {
-    "log-rotation-config-json": NONE,
-  }),
-  ...ignored("the set of metrics is fixed", "text", { metrics: ["basic"] }),
-  ...ignored("pprof is not available; use node --inspect to profile", "flag", { "enable-pprof": OFF }),
-  ...ignored("distributed tracing is not supported", "flag", {
-    "enable-distributed-tracing": OFF,
-    "experimental-enable-distributed-tracing": OFF,
-  }),
-  ...ignored("distributed tracing is not supported", "text", {
-    "distributed-tracing-address": NONE,
-    "distributed-tracing-instance-id": NONE,
-    "distributed-tracing-sampling-rate": ["0"],
-    "distributed-tracing-service-name": NONE,
-    "experimental-distributed-tracing-address": NONE,
-    "experimental-distributed-tracing-instance-id": NONE,
-    "experimental-distributed-tracing-sampling-rate": ["0"],
-    "experimental-distributed-tracing-service-name": NONE,
-  }),
-  ...ignored("the slow-request log covers whole requests, including apply; set slow-request-threshold", "text", {
-    "warning-apply-duration": NONE,
-    "experimental-warning-apply-duration": NONE,
-  }),
-  ...ignored("memory is not locked, so swapping slows this member down", "flag", {
-    "memory-mlock": OFF,
-    "experimental-memory-mlock": OFF,
-  }),
-  ...ignored("cluster downgrades are not supported", "text", {
-    "downgrade-check-time": NONE,
-    "experimental-downgrade-check-time": NONE,
-  }),
-  ...ignored("only the etcd v3 API is supported", "text", { "v2-deprecation": NONE }),
-  ...ignored("etcd also ignores it", "flag", { "next-cluster-version-compatible": OFF }),
-  ...ignored("etcd also ignores it", "ignored", {
-    "cluster-active-size": NONE,
-    "cluster-remove-delay": NONE,
-    "cluster-sync-interval": NONE,
-    config: NONE,
-    force: NONE,
-    "max-result-buffer": NONE,
-    "max-retry-attempts": NONE,
-    "peer-election-timeout": NONE,
-    "peer-heartbeat-interval": NONE,
-    "retry-interval": NONE,
-    snapshot: NONE,
-    "test.coverprofile": NONE,
-    "test.outputdir": NONE,
-    v: NONE,
-    vv: NONE,
-  }),
-  ...ignored("d-engine has no proxy mode and does not use a discovery service", "text", {
-    "discovery-fallback": NONE,
-    "discovery-cacert": NONE,
-    "discovery-cert": NONE,
-    "discovery-key": NONE,
-    "discovery-user": NONE,
-    "discovery-password": NONE,
-    "discovery-dial-timeout": NONE,
-    "discovery-request-timeout": NONE,
-    "discovery-keepalive-time": NONE,
-    "discovery-keepalive-timeout": NONE,
-    "proxy-failure-wait": NONE,
-    "proxy-refresh-interval": NONE,
-    "proxy-dial-timeout": NONE,
-    "proxy-write-timeout": NONE,
-    "proxy-read-timeout": NONE,
-  }),
-  ...ignored("d-engine has no proxy mode and does not use a discovery service", "flag", {
-    "discovery-insecure-transport": ON,
-    "discovery-insecure-skip-tls-verify": OFF,
-  }),
+  ...ignored("the WAL is stored in the data directory and truncated based on its size", "text", [
+    "snapshot-count",
+    ...withExperimental("snapshot-catchup-entries"),
+    "experimental-snapshot-catch-up-entries",
+    "max-snapshots",
+    "max-wals",
+  ]),
+  ...ignored("d-engine does not use bbolt; its storage batches writes and reclaims space automatically", "text", [
+    "backend-batch-interval=0s",
+    "backend-batch-limit=0",
+    ...withExperimental("backend-bbolt-freelist-type"),
+    ...withExperimental("bootstrap-defrag-threshold-megabytes=0"),
+  ]),
+  ...ignored("d-engine does not use bbolt; its storage needs no defragmentation", "flag", [
+    "experimental-stop-grpc-service-on-defrag=false",
+    "experimental-txn-mode-write-with-shared-buffer=true",
+  ]),
+  ...ignored("compaction always runs incrementally, interleaved with other work", "text", [
+    ...withExperimental("compaction-batch-limit=0"),
+    ...withExperimental("compaction-sleep-interval=0s"),
+  ]),
+  ...ignored("checksums are verified on every disk read, and members run a corruption check every ten minutes", "text", [
+    ...withExperimental("corrupt-check-time=0s"),
+    ...withExperimental("compact-hash-check-time"),
+  ]),
+  ...ignored("checksums are verified on every disk read, and members run a corruption check every ten minutes", "flag", [
+    "experimental-initial-corrupt-check=false",
+    "experimental-compact-hash-check-enabled=false",
+  ]),
+  ...ignored("etcd's gated features are either always enabled or not implemented", "text", ["feature-gates"]),
+  ...ignored("leases always keep their remaining TTL across leader changes", "flag", [
+    "experimental-enable-lease-checkpoint=true",
+    "experimental-enable-lease-checkpoint-persist=true",
+  ]),
+  ...ignored("pre-vote is always enabled", "flag", ["pre-vote=true"]),
+  ...ignored("a starting member always waits a full election timeout for a leader", "flag", [
+    "initial-election-tick-advance=false",
+  ]),
+  ...ignored("membership changes that would cause quorum loss are always rejected", "flag", ["strict-reconfig-check=true"]),
+  ...ignored("any of the up to 64 members may be learners", "text", ["max-learners"]),
+  ...ignored("peer TLS always uses mutual authentication", "flag", ["peer-client-cert-auth=true"]),
+  ...ignored("a peer's certificate is not checked against its source address", "flag", [
+    ...withExperimental("peer-skip-client-san-verification"),
+    "skip-client-san-verification",
+  ]),
+  ...ignored("peer connections detect dead peers automatically", "text", ["raft-read-timeout", "raft-write-timeout"]),
+  ...ignored("client keepalive pings are not rate-limited", "text", ["grpc-keepalive-min-time"]),
+  ...ignored("a port can always be reused once its listener has closed, and is never shared with another process", "flag", [
+    "socket-reuse-address",
+    "socket-reuse-port=false",
+  ]),
+  ...ignored("the gateway runs inside the server and needs no client certificate", "text", [
+    "client-cert-file",
+    "client-key-file",
+  ]),
+  ...ignored("there is a single logger, configured by log-format and log-level", "text", [
+    "logger=zap|capnslog",
+    "log-package-levels",
+  ]),
+  ...ignored("it applies to enable-log-rotation, and d-engine does not rotate its log files", "text", [
+    "log-rotation-config-json",
+  ]),
+  ...ignored("the set of metrics is fixed", "text", ["metrics=basic"]),
+  ...ignored("pprof is not available; use node --inspect to profile", "flag", ["enable-pprof=false"]),
+  ...ignored("distributed tracing is not supported", "flag", withExperimental("enable-distributed-tracing=false")),
+  ...ignored(
+    "distributed tracing is not supported",
+    "text",
+    withExperimental(
+      "distributed-tracing-address",
+      "distributed-tracing-instance-id",
+      "distributed-tracing-sampling-rate=0",
+      "distributed-tracing-service-name",
+    ),
+  ),
+  ...ignored(
+    "the slow-request log covers whole requests, including apply; set slow-request-threshold",
+    "text",
+    withExperimental("warning-apply-duration"),
+  ),
+  ...ignored("memory is not locked, so swapping slows this member down", "flag", withExperimental("memory-mlock=false")),
+  ...ignored("cluster downgrades are not supported", "text", withExperimental("downgrade-check-time")),
+  ...ignored("only the etcd v3 API is supported", "text", ["v2-deprecation"]),
+  ...ignored("etcd also ignores it", "flag", ["next-cluster-version-compatible=false"]),
+  ...ignored("etcd also ignores it", "ignored", [
+    "cluster-active-size",
+    "cluster-remove-delay",
+    "cluster-sync-interval",
+    "config",
+    "force",
+    "max-result-buffer",
+    "max-retry-attempts",
+    "peer-election-timeout",
+    "peer-heartbeat-interval",
+    "retry-interval",
+    "snapshot",
+    "test.coverprofile",
+    "test.outputdir",
+    "v",
+    "vv",
+  ]),
+  ...ignored("d-engine has no proxy mode and does not use a discovery service", "text", [
+    "discovery-fallback",
+    "discovery-cacert",
+    "discovery-cert",
+    "discovery-key",
+    "discovery-user",
+    "discovery-password",
+    "discovery-dial-timeout",
+    "discovery-request-timeout",
+    "discovery-keepalive-time",
+    "discovery-keepalive-timeout",
+    "proxy-failure-wait",
+    "proxy-refresh-interval",
+    "proxy-dial-timeout",
+    "proxy-write-timeout",
+    "proxy-read-timeout",
+  ]),
+  ...ignored("d-engine has no proxy mode and does not use a discovery service", "flag", [
+    "discovery-insecure-transport=true",
+    "discovery-insecure-skip-tls-verify=false",
+  ]),
 ];
 
 const REJECTED: readonly Setting[] = [
   ...rejected(
     "d-engine does not use a discovery service. Use discovery, or list the members in initial-cluster or in DNS with discovery-srv",
     "text",
-    {
-      "discovery-endpoints": NONE,
-      "discovery-proxy": NONE,
-      "discovery-token": NONE,
-    },
+    ["discovery-endpoints", "discovery-proxy", "discovery-token"],
   ),
-  ...rejected("only the etcd v3 API is supported", "flag", { "enable-v2": OFF }),
-  ...rejected("only the etcd v3 API is supported", "text", { "experimental-enable-v2v3": NONE }),
-  ...rejected("d-engine has no proxy mode", "text", { proxy: ["off"] }),
+  ...rejected("only the etcd v3 API is supported", "flag", ["enable-v2=false"]),
+  ...rejected("only the etcd v3 API is supported", "text", ["experimental-enable-v2v3"]),
+  ...rejected("d-engine has no proxy mode", "text", ["proxy=off"]),
   ...rejected(
     "the WAL and the data are stored and verified together, and take a few GiB at most. Remove wal-dir and put data-dir on the fast disk",
     "text",
-    { "wal-dir": NONE },
+    ["wal-dir"],
   ),
   ...rejected(
     "d-engine does not rotate its logs. Remove the setting, and have logrotate move the files and send SIGHUP to reopen them",
     "flag",
-    {
-      "enable-log-rotation": OFF,
-    },
+    ["enable-log-rotation=false"],
   ),
 ];
 
@@ -511,3 +464,13 @@ export const isObsoleteVariable = (variable: string): boolean =>
   /^ETCD_(?:EXPERIMENTAL_\w+|DEBUG|DISCOVERY_PROXY|ENABLE_V2|NEXT_CLUSTER_VERSION_COMPATIBLE|PROXY|SKIP_CLIENT_SAN_VERIFICATION)$/.test(
     variable,
   );
+
+/**
+ * An etcd command line, such as `etcd --name n1`, has no subcommand. If the first option is a
+ * server setting, `serve` is implied. The exception is --data-dir followed by a command.
+ */
+export function isEtcdCommandLine(args: readonly string[]): boolean {
+  const [, name, equals] = /^--?([^=]+)(=?)/.exec(args[0] ?? "") ?? [];
+  if (args[0]?.startsWith("--") === true && name === "data-dir" && /^[a-z]/.test(args[equals === "" ? 2 : 1] ?? "")) return false;
+  return name === "config-file" || findSetting(name ?? "") !== undefined;
+}

@@ -53,8 +53,7 @@ export interface MetricsListeners {
 
 /** Listens on all addresses. If one fails, closes the others and rejects with an ExitError. */
 export async function openMetricsListeners(server: Server, { metrics: urls, serve }: NodeConfig): Promise<MetricsListeners> {
-  const httpOptions = typeof serve.http === "object" ? serve.http : {};
-  const { allowedHosts = [], allowedOrigins = [] } = httpOptions;
+  const { allowedHosts = [], allowedOrigins = [] } = typeof serve.http === "object" ? serve.http : {};
   const guard = { allowedHosts, allowedOrigins, advertised: (): readonly string[] => serve.advertise ?? [] };
   const memory = {
     bodies: new BodyBudget(METRICS_BODY_BYTES_MAX, METRICS_BODIES_BYTES_MAX),

@@ -10,7 +10,7 @@ import { listenAt } from "../../host/node-listener.ts";
 import { parseListenAddress, sharePort, type ListenAddress } from "../../server/listen-addresses.ts";
 import { formatAddress, type Address } from "../../host/address.ts";
 import type { NodeConfig } from "../config/node-config.ts";
-import { EXIT, ExitError } from "../exit.ts";
+import { EXIT, ExitError, usageError, errnoOf } from "../exit.ts";
 
 /**
  * Interval between attempts to bind a port that is still in use at startup. It is short, so that a
@@ -24,21 +24,20 @@ const PORT_POLL_MS = 20;
  */
 export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs: number): Promise<void> {
   const deadline = performance.now() + waitMs;
-  const listeners: readonly (readonly [setting: string, places: readonly string[]])[] = [
-    ["listen-client-urls", typeof serve.listen === "object" ? serve.listen : []],
-    ["listen-metrics-urls", metrics],
-    ["listen-peer-urls", engine.peer?.listen ? engine.peer.listen.split(",") : []],
-  ];
+  const listeners = {
+    "listen-client-urls": typeof serve.listen === "object" ? serve.listen : [],
+    "listen-metrics-urls": metrics,
+    "listen-peer-urls": engine.peer?.listen ? engine.peer.listen.split(",") : [],
+  };
   const claimed = new Map<string, readonly [setting: string, endpoint: ListenAddress]>();
-  for (const [setting, texts] of listeners) {
+  for (const [setting, texts] of Object.entries(listeners)) {
     for (const text of texts) {
       const endpoint = parseListenAddress(text, false);
       if (endpoint?.kind !== "tcp" || endpoint.port === 0) continue;
       const address = formatAddress(endpoint);
       const [otherSetting, otherEndpoint] = claimed.get(address) ?? [];
       if (otherSetting === setting && setting === "listen-client-urls" && sharePort(endpoint, otherEndpoint!)) continue;
-      if (otherSetting !== undefined)
-        throw new ExitError(EXIT.usage, `${setting}: ${address} is already used by ${otherSetting}`);
+      if (otherSetting !== undefined) throw usageError(`${setting}: ${address} is already used by ${otherSetting}`);
       claimed.set(address, [setting, endpoint]);
       // oxlint-disable-next-line no-await-in-loop -- the next listener may use the same port on another address
       await tryPort(endpoint, deadline).catch((error: unknown) => {
@@ -50,18 +49,13 @@ export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs:
 
 /** Rejects with the listen error. Retries until `deadline` while the port is in use. */
 async function tryPort(endpoint: Address, deadline: number): Promise<void> {
-  for (;;) {
-    try {
-      // oxlint-disable-next-line no-await-in-loop -- attempts are sequential
-      const { servers } = await listenAt(createServer, endpoint, { exclusive: true });
-      // oxlint-disable-next-line no-await-in-loop -- as above
-      await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
-      return;
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== "EADDRINUSE" || performance.now() >= deadline) throw error;
-    }
-    // oxlint-disable-next-line no-await-in-loop -- as above
+  try {
+    const { servers } = await listenAt(createServer, endpoint, { exclusive: true });
+    await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
+  } catch (error) {
+    if (errnoOf(error) !== "EADDRINUSE" || performance.now() >= deadline) throw error;
     await sleep(PORT_POLL_MS);
+    await tryPort(endpoint, deadline);
   }
 }
 

@@ -5,9 +5,9 @@ import type { AuthChange } from "../../core/kv/auth/auth-change.ts";
 import { ROOT } from "../../core/kv/auth/auth-store.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Engine } from "../../index.ts";
-import { abortableSleep } from "../abortable-sleep.ts";
 import { writeRecoveryResponse, consumeRecoveryRequest } from "../root-recovery.ts";
 import type { ServerLog } from "./server-log.ts";
+import { abortableSleep } from "../waiting.ts";
 
 /** Interval at which the server polls for recovery requests, which also rate-limits attempts. */
 const RECOVERY_REQUEST_POLL_MS = 1_000;
@@ -36,12 +36,11 @@ export async function pollRecoveryRequests(
     }
   };
   const pollLoop = async (): Promise<void> => {
-    for (
+    for (;;) {
       await abortableSleep(RECOVERY_REQUEST_POLL_MS, signal);
-      !signal.aborted;
-      await abortableSleep(RECOVERY_REQUEST_POLL_MS, signal)
-    )
+      if (signal.aborted) return;
       await poll();
+    }
   };
   await poll();
   void pollLoop();

@@ -14,8 +14,7 @@ import { openEngine } from "../../engine/open-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { EngineError } from "../../errors.ts";
 import { serve as startServer, type Server } from "../../server/serve.ts";
-import type { CommandLine } from "../command-line.ts";
-import type { ProcessIo } from "../command.ts";
+import type { CommandLine, ProcessIo } from "../command.ts";
 import { type NodeConfig, withOwnCertificates } from "../config/node-config.ts";
 import { readConfig } from "../config/read-config.ts";
 import { EXIT, ExitError, toExitError, type ExitCode } from "../exit.ts";
@@ -27,7 +26,7 @@ import { checkPorts } from "./port-check.ts";
 import { createServerLog, type ServerLog } from "./server-log.ts";
 import { translateOptionNames, toStartupError } from "../start-error.ts";
 import { measureFsyncMs } from "./fsync-latency.ts";
-import { abortableSleep } from "../abortable-sleep.ts";
+import { abortableSleep } from "../waiting.ts";
 
 /**
  * Interval for checking and renewing auto-tls certificates. They are valid for at least a year, so
@@ -66,12 +65,12 @@ export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCo
   for (const { level, text } of notices) log.write(level, text);
   try {
     // A process that still holds the directory also holds the ports.
-    const hasWaited = await waitForDataDir(settings.engine, log, io.signal);
+    const hasWaited = await waitForDataDir(settings, log, io.signal);
     if (io.signal.aborted) return EXIT.ok;
     // Check the ports first, because opening the engine may bootstrap a new cluster.
     await checkPorts(settings, hasWaited ? PORT_RELEASE_WAIT_MS : 0);
-    if (importsEtcd) await importEtcd(settings.engine, log, io.signal);
-    if (settings.forcesNewCluster) await forceNewCluster(settings.engine, log, io.signal);
+    if (importsEtcd) await importEtcd(settings, log, io.signal);
+    if (settings.forcesNewCluster) await forceNewCluster(settings, log, io.signal);
     await runServer(settings, log, io);
     return EXIT.ok;
   } catch (error) {
@@ -87,13 +86,9 @@ export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCo
  * Waits while another process holds the data directory, until wait-for-dir elapses or a signal
  * arrives. Returns whether it had to wait. Rejects with IN_USE if the directory is still held.
  */
-async function waitForDataDir(
-  { dataDir, waitForDirMs = 0 }: NodeConfig["engine"],
-  log: ServerLog,
-  signal: AbortSignal,
-): Promise<boolean> {
-  if (waitForDirMs === 0) return false;
-  const directory = path.resolve(String(dataDir));
+async function waitForDataDir({ directory, engine }: NodeConfig, log: ServerLog, signal: AbortSignal): Promise<boolean> {
+  const { waitForDirMs = 0 } = engine;
+  if (waitForDirMs === 0 || directory === undefined) return false;
   const deadline = performance.now() + waitForDirMs;
   for (let hasWaited = false; ; hasWaited = true) {
     // oxlint-disable-next-line no-await-in-loop -- polling is sequential
@@ -106,28 +101,22 @@ async function waitForDataDir(
   }
 }
 
-async function importEtcd(
-  { dataDir, name, bootstrap }: NodeConfig["engine"],
-  log: ServerLog,
-  signal: AbortSignal,
-): Promise<void> {
+async function importEtcd({ engine }: NodeConfig, log: ServerLog, signal: AbortSignal): Promise<void> {
+  const { dataDir, name, bootstrap } = engine;
   const directory = path.resolve(String(dataDir));
   const { importEtcdDirectory } = await import("../../engine/etcd-import.ts");
   const { warnings = [], ...imported } = (await importEtcdDirectory(directory, { name, bootstrap, signal })) ?? {};
   for (const warning of warnings) log.write("warn", warning);
-  log.write(
-    "info",
-    `imported the etcd snapshot; ${path.join(directory, "member")} is no longer used and can be removed`,
-    imported,
-  );
+  const message = `imported the etcd snapshot; ${path.join(directory, "member")} is no longer used and can be removed`;
+  log.write("info", message, imported);
 }
 
 /**
  * Creates a new single-member cluster from this member's data. This happens at most once: other
  * members may have joined since, so a later start with the same setting is a no-op.
  */
-async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog, signal: AbortSignal): Promise<void> {
-  const directory = path.resolve(String(dataDir));
+async function forceNewCluster({ engine }: NodeConfig, log: ServerLog, signal: AbortSignal): Promise<void> {
+  const directory = path.resolve(String(engine.dataDir));
   const { isRecovered, recoverEngine } = await import("../../engine/recover.ts");
   if (isRecovered(directory)) {
     log.write(
@@ -145,9 +134,8 @@ async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog
 
 /** Resolves once a signal has stopped the server and leadership has been transferred. */
 async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): Promise<void> {
-  const isPersistent = settings.engine.dataDir !== "memory:";
-  const dataDir = isPersistent ? path.resolve(String(settings.engine.dataDir)) : "memory: not persisted";
-  const syncMs = isPersistent ? measureFsyncMs(dataDir) : undefined;
+  const { directory } = settings;
+  const syncMs = directory === undefined ? undefined : measureFsyncMs(directory);
   const engine = await openEngine({
     ...settings.engine,
     closeTimeoutMs: settings.engine.closeTimeoutMs ?? platformCloseTimeoutMs(io.environment),
@@ -171,14 +159,23 @@ async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): P
   try {
     server = await startServer(engine, settings.serve);
     metrics = await openMetricsListeners(server, settings);
-    reloadCertificatesOnHangup(engine, log, io);
+    // The engine logs the result of each reload.
+    io.onHangup(() => {
+      if (internalsOf(engine)?.certificates.reload() === 0) log.write("info", "received SIGHUP: no certificates to reload");
+    });
     flushCompileCache();
-    announceStartup(io, log, { engine, settings, dataDir, syncMs, server, metrics: metrics.addresses });
+    announceStartup(io, log, { engine, settings, syncMs, server, metrics: metrics.addresses });
     if (syncMs !== undefined && syncMs > SLOW_FSYNC_MS)
       log.write("warn", "slow disk: every write waits for fsync", { syncMs: Math.round(syncMs * 100) / 100 });
-    const recover = async (): Promise<void> =>
-      isPersistent ? pollRecoveryRequests(engine, dataDir, log, closing.signal) : undefined;
-    announceReady(engine, { urls: resolveClientUrls(settings, server), recover }, log, io);
+    const urls = resolveClientUrls(settings, server);
+    const onReady = async (): Promise<void> => {
+      // First, so that a root password set by `auth recover` already works when the server announces itself.
+      if (directory !== undefined) await pollRecoveryRequests(engine, directory, log, closing.signal);
+      announceReady(urls, log);
+      notifyReady(io, log);
+    };
+    // If the server stops before it is ready, the reason is logged elsewhere.
+    engine.waitReady({ timeoutMs: Number.POSITIVE_INFINITY, signal: io.signal }).then(onReady, () => {});
     await waitForShutdown(engine, io.signal);
     leave = settings.leavesOnStop;
     log.write(
@@ -196,36 +193,14 @@ async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): P
   }
 }
 
-/** Reloads the peer and client certificates on SIGHUP. The engine logs each result. */
-function reloadCertificatesOnHangup(engine: Engine, log: ServerLog, io: ProcessIo): void {
-  io.onHangup(() => {
-    if (internalsOf(engine)?.certificates.reload() === 0) log.write("info", "received SIGHUP: no certificates to reload");
-  });
-}
-
-/**
- * Logs that a quorum is available. As with etcd, programs that start the server may wait for this
- * line. `recover` runs first, so that a root password set by `auth recover` already works by then.
- */
-function announceReady(
-  engine: Engine,
-  { urls, recover }: { readonly urls: readonly string[]; readonly recover: () => Promise<void> },
-  log: ServerLog,
-  io: ProcessIo,
-): void {
+/** Logs that a quorum is available. As with etcd, programs that start the server may wait for this line. */
+function announceReady(urls: readonly string[], log: ServerLog): void {
   const stripScheme = (url: string): string => url.replace(/^https?:\/\//, "");
-  engine.waitReady({ timeoutMs: Number.POSITIVE_INFINITY, signal: io.signal }).then(
-    async () => {
-      await recover();
-      log.write("info", "ready to serve client requests", { addresses: urls.map(stripScheme).join(", ") });
-      for (const url of urls) {
-        const security = /^(?:https|unixs):/.test(url) ? "securely" : "insecurely";
-        log.write("info", `serving client traffic ${security}`, { address: stripScheme(url) });
-      }
-      notifyReady(io, log);
-    },
-    () => {}, // Stopped before becoming ready; the reason is logged elsewhere.
-  );
+  log.write("info", "ready to serve client requests", { addresses: urls.map(stripScheme).join(", ") });
+  for (const url of urls) {
+    const security = /^(?:https|unixs):/.test(url) ? "securely" : "insecurely";
+    log.write("info", `serving client traffic ${security}`, { address: stripScheme(url) });
+  }
 }
 
 /** Resolves on a signal. Rejects if the member fails or is removed. */

@@ -9,10 +9,11 @@ import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { escapeControlChars } from "../output.ts";
+import type { LogRecord } from "../../client/settings.ts";
 
-export type LogFields = Readonly<Record<string, string | number | boolean>>;
-export type LogLevel = "debug" | "info" | "warn" | "error";
-export type LogFormat = "text" | "json";
+type LogFields = LogRecord["fields"];
+type LogLevel = LogRecord["level"];
+type LogFormat = "text" | "json";
 
 export interface ServerLog {
   readonly format: LogFormat;
@@ -91,6 +92,6 @@ export function logFailure(message: string, args: readonly string[], io: Process
   const [, flag] = /(?:^| )--?log-format[= ](\S+)/.exec(args.join(" ")) ?? [];
   const format = flag ?? io.environment["D_ENGINE_LOG_FORMAT"] ?? io.environment["ETCD_LOG_FORMAT"] ?? defaultLogFormat(io);
   if (format !== "json") return false;
-  createServerLog(io, { logLevel: "error", logFormat: "json", logOutputs: ["stderr"] }).write("error", message);
+  io.printStderr(formatLine("json", "error", message, {}));
   return true;
 }

@@ -16,7 +16,6 @@ import type { ServerLog } from "./server-log.ts";
 interface StartupInfo {
   readonly engine: Engine;
   readonly settings: NodeConfig;
-  readonly dataDir: string;
   /** Latency of a small synced write. Undefined for in-memory storage. */
   readonly syncMs: number | undefined;
   readonly server: Server;
@@ -28,7 +27,8 @@ interface StartupInfo {
 const SINGLE_THREAD_NOTICE = "running a single server thread: more require Linux, Node 22.12 or later, and a TCP port";
 
 export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo): void {
-  const { engine, settings, dataDir, syncMs, server, metrics } = info;
+  const { engine, settings, syncMs, server, metrics } = info;
+  const dataDir = settings.directory ?? "memory: not persisted";
   const clients = resolveClientUrls(settings, server);
   const members = settings.engine.peer?.listen || undefined;
   const dashboard = describeDashboard(settings, clients);
@@ -55,24 +55,20 @@ export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo
     return;
   }
   const sync = syncMs === undefined ? "" : ` (fsync latency ${syncMs.toFixed(syncMs < 10 ? 2 : 0)} ms)`;
-  io.printStderr(
-    [
-      `d-engine ${VERSION} (etcd API ${ETCD_VERSION}): member ${engine.name} (${engine.memberId}) ${engine.clusterId === "" ? "waiting for its cluster" : `of cluster ${engine.clusterId}`}`,
-      `  data     ${dataDir}${sync}`,
-      `  clients  ${clients.join(", ")}`,
-      ...(hasFewerThreads
-        ? [`  threads  ${SINGLE_THREAD_NOTICE}`]
-        : serverThreads === 1
-          ? []
-          : [`  threads  ${serverThreads} server threads`]),
-      ...(members === undefined ? [] : [`  members  ${members}`]),
-      ...(metrics.length === 0 ? [] : [`  metrics  ${metrics.join(", ")}`]),
-      ...(settings.engine.unsafeNoFsync === true ? ["  FSYNC IS DISABLED: acknowledged writes are lost on power failure"] : []),
-      ...(dashboard === undefined ? [] : [`dashboard: ${dashboard}`]),
-      "try, in another terminal:",
-      ...commandsToTry(io, clients, settings).map((command) => `  ${command}`),
-    ].join("\n"),
-  );
+  const lines = [
+    `d-engine ${VERSION} (etcd API ${ETCD_VERSION}): member ${engine.name} (${engine.memberId}) ${engine.clusterId === "" ? "waiting for its cluster" : `of cluster ${engine.clusterId}`}`,
+    `  data     ${dataDir}${sync}`,
+    `  clients  ${clients.join(", ")}`,
+    hasFewerThreads && `  threads  ${SINGLE_THREAD_NOTICE}`,
+    serverThreads !== 1 && `  threads  ${serverThreads} server threads`,
+    members !== undefined && `  members  ${members}`,
+    metrics.length > 0 && `  metrics  ${metrics.join(", ")}`,
+    settings.engine.unsafeNoFsync === true && "  FSYNC IS DISABLED: acknowledged writes are lost on power failure",
+    dashboard !== undefined && `dashboard: ${dashboard}`,
+    "try, in another terminal:",
+    ...commandsToTry(io, clients, settings).map((command) => `  ${command}`),
+  ];
+  io.printStderr(lines.filter((line) => line !== false).join("\n"));
 }
 
 /** Returns the client URLs in configuration order, with any OS-assigned ports filled in. */
@@ -85,20 +81,14 @@ export function resolveClientUrls(settings: NodeConfig, server: Server): readonl
 
 /** Returns the dashboard's URL, or undefined if no browser can open it. */
 function describeDashboard({ serve }: NodeConfig, clients: readonly string[]): string | undefined {
-  const { availability } = resolveDashboardPolicy(
-    serve.http,
-    clients.flatMap((url) => parseListenAddress(url, false) ?? []),
-  );
+  const addresses = clients.flatMap((url) => parseListenAddress(url, false) ?? []);
+  const { availability } = resolveDashboardPolicy(serve.http, addresses);
   const url = clients.find((client) => client.startsWith("http"))?.replace(/\/\/(?:0\.0\.0\.0|\[::\]):/, "//localhost:");
   if (url === undefined || availability === "off") return undefined;
   return availability === "on" ? `${url}/` : `${url}/ (only while auth is enabled; see --dashboard)`;
 }
 
-function commandsToTry(
-  io: ProcessIo,
-  clients: readonly string[],
-  { serve, selfSignedCertificates }: NodeConfig,
-): readonly string[] {
+function commandsToTry(io: ProcessIo, clients: readonly string[], { serve, selfSignedCertificates }: NodeConfig): string[] {
   const url = clients.find((candidate) => !candidate.startsWith("unix")) ?? clients[0] ?? "";
   const [, socket] = /^unixs?:(.*)$/s.exec(url) ?? [];
   const hasTls = /^(?:https|unixs):/.test(url);

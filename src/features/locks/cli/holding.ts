@@ -1,34 +1,130 @@
-/** Holds a lock or a leadership for the commands `lock` and `elect`. */
+/** `lock` and `elect` hold a lock or a leadership, and `elect --listen` observes an election. */
 import { once } from "node:events";
-import { Option } from "commander";
 import type { Client } from "../../../client/client.ts";
-import type { Leadership } from "../api.ts";
+import type { Leadership, Election } from "../api.ts";
 import { KEY_LOST_REASON } from "../client/candidate.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { TIMER_MS_MAX } from "../../../host/clock.ts";
-import { toGrpcError, withClient } from "../../../cli/client.ts";
-import { type CommandLine, parseInteger } from "../../../cli/command-line.ts";
-import type { ProcessIo } from "../../../cli/command.ts";
+import {
+  toGrpcError,
+  withClient,
+  TTL_OPTION,
+  untilInterrupted,
+  TTL_SECONDS_DEFAULT,
+  type ClientUse,
+} from "../../../cli/client.ts";
+import { printResult, type CommandLine, type ProcessIo, type CliCommand, type CommandOutcome } from "../../../cli/command.ts";
 import { EXIT, ExitError, usageError, withAuthHint, type ExitCode } from "../../../cli/exit.ts";
-import { CLI_LEASE_TTL_SECONDS_DEFAULT } from "../../../cli/limits.ts";
+import { constants } from "node:os";
+import { signalCommand, spawnCommand, describeSpawnError } from "../../../cli/child-command.ts";
+import { jsonBytes, formatPair } from "../../../cli/output.ts";
+import { serverCommand, parseTimeoutMs } from "../../../cli/connection.ts";
 
 /**
  * Timeout for the calls that `lock` and `elect` make after losing the lock. The servers are
  * probably unreachable by then, so the CLI does not wait for a full --timeout.
  */
 const LOST_LOCK_CALL_TIMEOUT_MS = 500;
-export const TTL_OPTION: Option = new Option(
-  "--ttl <seconds>",
-  "Lease TTL: how long after this process dies another can take over. Default: 10",
-).argParser(parseInteger);
-
+/** Largest accepted safety margin of `lock`: a day, beyond which a value is probably a typo. */
+const LOCK_MARGIN_MS_MAX = 86_400_000;
+/** The client considers a lock lost when this fraction of its TTL remains. */
+const MARGIN_SHARE = 0.1;
 const NOT_RENEWED_REASON = "lease could not be renewed in time";
 
-export interface LockHold {
+interface LockHold {
   readonly lock: Leadership;
   readonly ttlMs: number;
   /** Aborted when the command is interrupted or the lock is lost. */
   readonly signal: AbortSignal;
+}
+
+export const lockCommand: CliCommand = serverCommand("lock <name> [command...]")
+  .description(
+    "Acquire a lock and run COMMAND while holding it. Exits with the status of COMMAND. Without COMMAND, hold the lock until interrupted.",
+  )
+  .notes(
+    "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. If the lock is lost, COMMAND receives SIGTERM a tenth of --ttl",
+    "before another client can acquire the lock, and SIGKILL as soon as one can. d-engine then exits with status 4.",
+    "On Windows, COMMAND and its descendants are terminated instead of receiving SIGTERM.",
+  )
+  .addOption(TTL_OPTION)
+  .runs(async (line, io) => {
+    const name = line.nonEmptyPositional("name");
+    return withLockHold(line, io, { name, value: "" }, async (holding) => {
+      if (line.rest.length > 0) return (await runWhileLocked(line.rest, holding, io)) as ExitCode;
+      const { key, token } = holding.lock;
+      await printResult(line, io, { key, token }, `${key}\n`);
+      return holdUntilAborted(holding);
+    });
+  });
+
+/** Runs the command while the lock is held, and resolves to its exit status. */
+async function runWhileLocked(
+  command: readonly string[],
+  { lock: heldLock, ttlMs, signal }: LockHold,
+  io: ProcessIo,
+): Promise<number> {
+  const [file = "", ...args] = command;
+  if (signal.aborted) return EXIT.negative;
+  const env = { ...io.environment, D_ENGINE_LOCK_KEY: heldLock.key, D_ENGINE_LOCK_TOKEN: String(heldLock.token) };
+  const child = spawnCommand(file, args, { env, stdio: "inherit" });
+  const marginMs = Math.min(ttlMs * MARGIN_SHARE, LOCK_MARGIN_MS_MAX);
+  // Record when the lease expires, because remainingMs() returns 0 once the lock is lost. If this process was suspended past the
+  // expiry, the command must be killed without waiting for another margin.
+  let expiresAt = 0;
+  const recordDeadline = (): void => {
+    const remainingMs = heldLock.remainingMs();
+    if (remainingMs > 0) expiresAt = performance.now() + remainingMs + marginMs;
+  };
+  recordDeadline();
+  let timer = setInterval(recordDeadline, marginMs);
+  const terminate = (): void => signalCommand(child, "SIGTERM");
+  const scheduleKill = (): void => {
+    clearInterval(timer);
+    timer = setTimeout(() => signalCommand(child, "SIGKILL"), Math.max(0, Math.min(marginMs, expiresAt - performance.now())));
+  };
+  signal.addEventListener("abort", terminate);
+  heldLock.signal.addEventListener("abort", scheduleKill);
+  try {
+    return await new Promise((resolve, reject) => {
+      child.once("error", (error) => reject(usageError(describeSpawnError(file, error))));
+      child.once("exit", (code, cause) => resolve(code ?? 128 + (cause === null ? 0 : constants.signals[cause])));
+    });
+  } finally {
+    clearTimeout(timer);
+    signal.removeEventListener("abort", terminate);
+    heldLock.signal.removeEventListener("abort", scheduleKill);
+  }
+}
+
+export const electCommand: CliCommand = serverCommand("elect <election> [value]")
+  .description(
+    "Campaign in ELECTION and lead until interrupted. Reports when elected, and publishes VALUE to observers. With --listen, only observe the election.",
+  )
+  .option("-l, --listen", "Print the current leader and each leader change")
+  .addOption(TTL_OPTION)
+  .runs(async (line, io) => {
+    const name = line.nonEmptyPositional("election");
+    const value = line.optionalPositional("value");
+    if (line.flag("listen") && value !== undefined) throw usageError("VALUE cannot be used with --listen");
+    if (!line.flag("listen") && value === undefined)
+      throw usageError("missing argument VALUE, which observers see while this process is the leader");
+    if (value === undefined)
+      return untilInterrupted(line, io, (client, signal) => observe(client.election(name), signal, line, io));
+    return withLockHold(line, io, { name, value }, async (holding) => {
+      const { key, token } = holding.lock;
+      await printResult(line, io, { key, value, token }, `${key}\n${value}\n`);
+      return holdUntilAborted(holding);
+    });
+  });
+
+async function observe(election: Election, signal: AbortSignal, line: CommandLine, io: ProcessIo): Promise<ExitCode> {
+  // An observer waits out any outage, but the command must fail if there is no quorum to begin with.
+  await election.leader({ signal });
+  for await (const kv of election.watchLeader({ signal }))
+    if (kv !== undefined)
+      await printResult(line, io, { key: jsonBytes(kv.keyBytes), value: jsonBytes(kv.value) }, formatPair(kv.keyBytes, kv.value));
+  return EXIT.ok;
 }
 
 /**
@@ -36,44 +132,40 @@ export interface LockHold {
  * as in etcdctl. Resolves with EXIT.negative if the wait is interrupted, and rejects with an
  * ExitError if the lock is lost.
  */
-export function withLockHold(
+function withLockHold(
   line: CommandLine,
   io: ProcessIo,
   { name, value }: { readonly name: string; readonly value: string },
   use: (hold: LockHold) => Promise<ExitCode>,
-): Promise<ExitCode> {
-  const ttlMs = (line.number("ttl") ?? CLI_LEASE_TTL_SECONDS_DEFAULT) * 1_000;
+): Promise<CommandOutcome> {
+  const ttlMs = (line.number("ttl") ?? TTL_SECONDS_DEFAULT) * 1_000;
   if (ttlMs < 1_000) throw usageError("--ttl must be at least 1 second");
-  return withClient(
-    line,
-    io,
-    async ({ client, timeoutMs, signal }) => {
-      const election = client.election(name);
-      // A campaign waits out any outage, but the command must fail if there is no quorum to begin with.
-      await election.leader({ signal });
-      const lock = await election.campaign({ value, ttlMs, signal }).catch((error: unknown) => {
-        if (io.signal.aborted) return undefined;
-        throw signal.aborted ? lostError(name, NOT_RENEWED_REASON) : error;
+  const hold: ClientUse = async (client, signal) => {
+    const election = client.election(name);
+    // A campaign waits out any outage, but the command must fail if there is no quorum to begin with.
+    await election.leader({ signal });
+    const lock = await election.campaign({ value, ttlMs, signal }).catch((error: unknown) => {
+      if (io.signal.aborted) return undefined;
+      throw signal.aborted ? lostError(name, NOT_RENEWED_REASON) : error;
+    });
+    if (lock === undefined) return EXIT.negative;
+    try {
+      const code = await use({ lock, ttlMs, signal: AbortSignal.any([io.signal, lock.signal]) });
+      if (lock.signal.aborted) throw lostError(name, await diagnoseLoss(client, lock));
+      return code;
+    } finally {
+      const wasLost = lock.signal.aborted;
+      await lock.resign({ timeoutMs: wasLost ? LOST_LOCK_CALL_TIMEOUT_MS : parseTimeoutMs(line) }).catch((error: unknown) => {
+        if (!wasLost)
+          io.printStderr(`failed to release ${name}, which may stay held until its lease expires: ${messageOf(error)}`);
       });
-      if (lock === undefined) return EXIT.negative;
-      try {
-        const code = await use({ lock, ttlMs, signal: AbortSignal.any([io.signal, lock.signal]) });
-        if (lock.signal.aborted) throw lostError(name, await diagnoseLoss(client, lock));
-        return code;
-      } finally {
-        const wasLost = lock.signal.aborted;
-        await lock.resign({ timeoutMs: wasLost ? LOST_LOCK_CALL_TIMEOUT_MS : timeoutMs }).catch((error: unknown) => {
-          if (!wasLost)
-            io.printStderr(`failed to release ${name}, which may stay held until its lease expires: ${messageOf(error)}`);
-        });
-      }
-    },
-    { maxOutageMs: Math.min(ttlMs, TIMER_MS_MAX) },
-  );
+    }
+  };
+  return withClient(line, io, hold, { maxOutageMs: Math.min(ttlMs, TIMER_MS_MAX) });
 }
 
 /** Resolves when the command is interrupted or the lock is lost. */
-export async function holdUntilAborted({ signal }: LockHold): Promise<ExitCode> {
+async function holdUntilAborted({ signal }: LockHold): Promise<ExitCode> {
   if (!signal.aborted) await once(signal, "abort");
   return EXIT.ok;
 }

@@ -3,8 +3,8 @@ import type { Client } from "../../../client/client.ts";
 import type { Queue } from "../api.ts";
 import { messageOf } from "../../../errors.ts";
 import { EncodedValue } from "../client/job-records.ts";
-import type { CommandLine } from "../../../cli/command-line.ts";
 import { usageError } from "../../../cli/exit.ts";
+import type { CommandLine } from "../../../cli/command.ts";
 
 /** Maximum nesting of a job's value that is printed. JSON.stringify() overflows the stack at a few thousand levels. */
 const PRINTED_JSON_DEPTH_MAX = 1_000;
@@ -13,7 +13,7 @@ export function queueOf(client: Client, line: CommandLine): Queue {
   return client.queue(line.positional("queue"));
 }
 
-export function formatTime(time: Date | undefined): string {
+export function formatJobTime(time: Date | undefined): string {
   return time?.toISOString() ?? "";
 }
 

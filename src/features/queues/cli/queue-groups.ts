@@ -1,12 +1,11 @@
 /** Commands for the groups of a queue. */
-import { parseDurationMs } from "../../../engine/settings/setting.ts";
-import type { CliCommand } from "../../../cli/command.ts";
-import { escapeControlChars } from "../../../cli/output.ts";
-import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
-import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
-import { formatTime, parseSettings, queueOf } from "./queue-arguments.ts";
+import type { CliCommand, CommandResult } from "../../../cli/command.ts";
+import { escapeControlChars, formatColumns } from "../../../cli/output.ts";
+import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
+import { parseSettings, queueOf, formatJobTime } from "./queue-arguments.ts";
+import { recipeCommand } from "../../../cli/client.ts";
 
-function changed(name: string, how: string): { json: object; text: string } {
+function changed(name: string, how: string): CommandResult {
   return { json: { name }, text: `group ${escapeControlChars(name)} ${how}\n` };
 }
 
@@ -16,18 +15,16 @@ export const groupCommands: readonly CliCommand[] = [
     .addOptions(PAGE_OPTIONS)
     .runs(async (client, line, signal) => {
       const page = await queueOf(client, line).listGroups(pageOf(line, signal));
-      const rows = page.groups.map(
-        ({ name, waiting, running, concurrency, rateLimit: { max, windowMs }, isPaused, resumesAt }) => [
-          name,
-          waiting,
-          running,
-          Number.isFinite(concurrency) ? concurrency : "",
-          Number.isFinite(max) ? `${max} per ${windowMs} ms` : "",
-          resumesAt === undefined ? (isPaused ? "yes" : "no") : `until ${formatTime(resumesAt)}`,
-        ],
-      );
-      const text = formatRows([["GROUP", "WAITING", "RUNNING", "CONCURRENCY", "RATE LIMIT", "PAUSED"], ...rows]);
-      return { json: page, text, warning: pageWarning(page) };
+      const text = formatColumns(page.groups, {
+        GROUP: ({ name }) => name,
+        WAITING: ({ waiting }) => waiting,
+        RUNNING: ({ running }) => running,
+        CONCURRENCY: ({ concurrency }) => (Number.isFinite(concurrency) ? concurrency : ""),
+        "RATE LIMIT": ({ rateLimit: { max, windowMs } }) => (Number.isFinite(max) ? `${max} per ${windowMs} ms` : ""),
+        PAUSED: ({ isPaused, resumesAt }) =>
+          resumesAt === undefined ? (isPaused ? "yes" : "no") : `until ${formatJobTime(resumesAt)}`,
+      });
+      return pageResult(page, text);
     }),
   recipeCommand("queue configure-group <queue> <group> <json>")
     .description("Replace the limits of GROUP.")
@@ -40,9 +37,7 @@ export const groupCommands: readonly CliCommand[] = [
     .description("Stop the jobs of GROUP from starting.")
     .option("--for <time>", "Duration of the pause, such as 5m. Default: until it is resumed")
     .runs(async (client, line) => {
-      const duration = line.text("for");
-      const forMs = duration === undefined ? undefined : parseDurationMs(duration, "--for");
-      await queueOf(client, line).pauseGroup(line.positional("group"), { forMs });
+      await queueOf(client, line).pauseGroup(line.positional("group"), { forMs: line.durationMs("for") });
       return changed(line.positional("group"), "paused");
     }),
   recipeCommand("queue resume-group <queue> <group>")

@@ -1,11 +1,11 @@
 /** Commands for the stored schedules of a queue. */
 import { parseDurationMs } from "../../../engine/settings/setting.ts";
 import type { CliCommand } from "../../../cli/command.ts";
-import { EXIT, ExitError } from "../../../cli/exit.ts";
-import { escapeControlChars } from "../../../cli/output.ts";
-import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
-import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
-import { formatTime, parsePayload, queueOf, toPrintable } from "./queue-arguments.ts";
+import { negativeError } from "../../../cli/exit.ts";
+import { escapeControlChars, formatColumns } from "../../../cli/output.ts";
+import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
+import { parsePayload, queueOf, toPrintable, formatJobTime } from "./queue-arguments.ts";
+import { recipeCommand } from "../../../cli/client.ts";
 
 export const jobScheduleCommands: readonly CliCommand[] = [
   recipeCommand("queue list-schedules <queue>")
@@ -13,15 +13,14 @@ export const jobScheduleCommands: readonly CliCommand[] = [
     .addOptions(PAGE_OPTIONS)
     .runs(async (client, line, signal) => {
       const page = await queueOf(client, line).listSchedules(pageOf(line, signal));
-      const rows = page.schedules.map(({ name, when, timeZone, nextAt, lastJobId, skipped, lastSkipReason }) => [
-        name,
-        typeof when === "string" ? `${when} (${timeZone})` : `every ${when.everyMs} ms`,
-        formatTime(nextAt),
-        lastJobId ?? "",
-        skipped === 0 ? "" : `${skipped} (${lastSkipReason})`,
-      ]);
-      const text = formatRows([["SCHEDULE", "WHEN", "NEXT", "LAST JOB", "SKIPPED"], ...rows]);
-      return { json: { ...page, schedules: page.schedules.map(toPrintable) }, text, warning: pageWarning(page) };
+      const text = formatColumns(page.schedules, {
+        SCHEDULE: ({ name }) => name,
+        WHEN: ({ when, timeZone }) => (typeof when === "string" ? `${when} (${timeZone})` : `every ${when.everyMs} ms`),
+        NEXT: ({ nextAt }) => formatJobTime(nextAt),
+        "LAST JOB": ({ lastJobId }) => lastJobId,
+        SKIPPED: ({ skipped, lastSkipReason }) => (skipped === 0 ? "" : `${skipped} (${lastSkipReason})`),
+      });
+      return pageResult({ ...page, schedules: page.schedules.map(toPrintable) }, text);
     }),
   recipeCommand("queue upsert-schedule <queue> <name> <when> <json>")
     .description("Create or replace a schedule that adds jobs whose payload is JSON.")
@@ -39,8 +38,7 @@ export const jobScheduleCommands: readonly CliCommand[] = [
     .description("Remove a schedule. Its jobs remain.")
     .runs(async (client, line) => {
       const name = line.positional("name");
-      if (!(await queueOf(client, line).removeSchedule(name)))
-        throw new ExitError(EXIT.negative, `schedule ${JSON.stringify(name)} not found`);
+      if (!(await queueOf(client, line).removeSchedule(name))) throw negativeError(`schedule ${JSON.stringify(name)} not found`);
       return { json: { name }, text: `schedule ${escapeControlChars(name)} removed\n` };
     }),
 ];

@@ -2,22 +2,17 @@
 import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import type { QueueJob, QueueJobContext } from "../api.ts";
-import { parseDurationMs } from "../../../engine/settings/setting.ts";
 import { messageOf } from "../../../errors.ts";
 import { onAbort } from "../../../host/cancellation.ts";
 import { TIMER_MS_MAX } from "../../../host/clock.ts";
 import { describeSpawnError, signalCommand, spawnCommand } from "../../../cli/child-command.ts";
-import { withClient } from "../../../cli/client.ts";
-import { parseInteger } from "../../../cli/command-line.ts";
-import { defineCommand, type CliCommand, type ProcessIo } from "../../../cli/command.ts";
+import { withClient, TTL_OPTION, NAMESPACE_OPTION, TTL_SECONDS_DEFAULT, type ClientUse } from "../../../cli/client.ts";
+import { parseInteger, type CliCommand, type ProcessIo } from "../../../cli/command.ts";
 import { EXIT, usageError } from "../../../cli/exit.ts";
-import { TTL_OPTION } from "../../locks/cli/holding.ts";
-import { CLI_LEASE_TTL_SECONDS_DEFAULT } from "../../../cli/limits.ts";
 import { escapeControlChars, formatCell } from "../../../cli/output.ts";
-import { REQUEST_OPTIONS } from "../../../cli/remote.ts";
-import { NAMESPACE_OPTION } from "../../../cli/result-command.ts";
 import { queueOf } from "./queue-arguments.ts";
 import { JOB_RESULT_BYTES_MAX } from "../limits.ts";
+import { serverCommand } from "../../../cli/connection.ts";
 
 /** The time between SIGTERM and SIGKILL for a job's program. By default, a lost job may run elsewhere after a second. */
 const JOB_KILL_DELAY_MS = 500;
@@ -25,10 +20,10 @@ const JOB_KILL_DELAY_MS = 500;
 const JOB_STDERR_TAIL_BYTES = 400;
 /** EX_DATAERR of sysexits.h. */
 const NO_RETRY_STATUS = 65;
-/** In a group of its own, a program is spared the terminal's Ctrl-C, and can be stopped with its descendants. */
+/** In a process group of its own, a program is spared the terminal's Ctrl-C, and can be stopped with its descendants. */
 const HAS_PROCESS_GROUPS = process.platform !== "win32";
 
-export const workCommand: CliCommand = defineCommand("queue work <queue> [command...]", REQUEST_OPTIONS)
+export const workCommand: CliCommand = serverCommand("queue work <queue> [command...]")
   .description("Run COMMAND for each job of QUEUE, until interrupted.")
   .notes(
     "COMMAND reads the payload as JSON from stdin. D_ENGINE_JOB_ID, D_ENGINE_JOB_GROUP, D_ENGINE_JOB_ATTEMPT and D_ENGINE_JOB_TOKEN are set.",
@@ -43,9 +38,8 @@ export const workCommand: CliCommand = defineCommand("queue work <queue> [comman
   .runs(async (line, io) => {
     if (line.rest.length === 0)
       throw usageError("specify the program to run, as in: d-engine queue work mail -- python3 send.py");
-    const grace = line.text("grace");
-    const graceMs = grace === undefined ? undefined : parseDurationMs(grace, "--grace");
-    const [concurrency, ttl = CLI_LEASE_TTL_SECONDS_DEFAULT] = [line.number("concurrency"), line.number("ttl")];
+    const graceMs = line.durationMs("grace");
+    const [concurrency, ttl = TTL_SECONDS_DEFAULT] = [line.number("concurrency"), line.number("ttl")];
     if (concurrency === 0 || ttl === 0) throw usageError("--concurrency and --ttl must be at least 1");
     const onError = (error: unknown, { jobId }: { readonly jobId?: string }): void =>
       io.printStderr(
@@ -53,7 +47,7 @@ export const workCommand: CliCommand = defineCommand("queue work <queue> [comman
       );
     const children = new Set<ChildProcess>();
     // A second interrupt exits at once.
-    const killAll = (): void => children.forEach((child) => signalGroup(child, "SIGKILL"));
+    const killAll = (): void => children.forEach((child) => signalProcessGroup(child, "SIGKILL"));
     process.once("exit", killAll);
     const unrunnable = new AbortController();
     const run = async (job: QueueJob, context: QueueJobContext): Promise<unknown> => {
@@ -80,21 +74,17 @@ export const workCommand: CliCommand = defineCommand("queue work <queue> [comman
         children.delete(child);
       }
     };
-    return await withClient(
-      line,
-      io,
-      async ({ client, signal }) => {
-        const queue = queueOf(client, line);
-        // A worker retries forever, but the command must fail if the user may not read the queue.
-        await queue.counts({ signal });
-        const worker = queue.work({ concurrency, ttlMs: ttl * 1_000, onError }, run);
-        await new Promise<void>((resolve) => onAbort(AbortSignal.any([signal, unrunnable.signal]), resolve));
-        await worker.close({ graceMs });
-        unrunnable.signal.throwIfAborted();
-        return EXIT.ok;
-      },
-      { maxOutageMs: TIMER_MS_MAX },
-    ).finally(() => process.off("exit", killAll));
+    const work: ClientUse = async (client, signal) => {
+      const queue = queueOf(client, line);
+      // A worker retries forever, but the command must fail if the user may not read the queue.
+      await queue.counts({ signal });
+      const worker = queue.work({ concurrency, ttlMs: ttl * 1_000, onError }, run);
+      await new Promise<void>((resolve) => onAbort(AbortSignal.any([signal, unrunnable.signal]), resolve));
+      await worker.close({ graceMs });
+      unrunnable.signal.throwIfAborted();
+      return EXIT.ok;
+    };
+    return await withClient(line, io, work, { maxOutageMs: TIMER_MS_MAX }).finally(() => process.off("exit", killAll));
   });
 
 async function waitForResult(child: ChildProcess, input: string, context: QueueJobContext, io: ProcessIo): Promise<unknown> {
@@ -111,10 +101,10 @@ async function waitForResult(child: ChildProcess, input: string, context: QueueJ
     process.stderr.write(chunk, () => child.stderr!.resume());
   });
   const undo = onAbort(context.signal, () => {
-    signalGroup(child, "SIGTERM");
+    signalProcessGroup(child, "SIGTERM");
     setTimeout(() => {
-      signalGroup(child, "SIGKILL");
-      // A descendant that has left the group may still hold the pipes.
+      signalProcessGroup(child, "SIGKILL");
+      // A descendant that has left the process group may still hold the pipes.
       for (const stream of child.stdio) stream?.destroy();
     }, JOB_KILL_DELAY_MS);
   });
@@ -138,7 +128,7 @@ function parseOutput(text: string): unknown {
   }
 }
 
-function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
+function signalProcessGroup(child: ChildProcess, signal: NodeJS.Signals): void {
   if (child.pid === undefined) return;
   try {
     if (HAS_PROCESS_GROUPS) process.kill(-child.pid, signal);

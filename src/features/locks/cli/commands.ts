@@ -2,12 +2,12 @@
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { InspectionPage, LockHolder, LockInfo } from "../../../client/inspection.ts";
 import { SEMAPHORES_PREFIX } from "../client/semaphore.ts";
-import type { CliCommand } from "../../../cli/command.ts";
-import { EXIT, ExitError } from "../../../cli/exit.ts";
-import { formatAgeOf, formatCell } from "../../../cli/output.ts";
-import { formatRows, type CommandResult, recipeCommand } from "../../../cli/result-command.ts";
-import { parseInteger } from "../../../cli/command-line.ts";
-import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+import { parseInteger, type CliCommand, type CommandResult, type FeatureCli } from "../../../cli/command.ts";
+import { negativeError } from "../../../cli/exit.ts";
+import { formatAgeOf, formatCell, formatRows } from "../../../cli/output.ts";
+import { PAGE_OPTIONS, pageOf, emptyPageResult, pageResult } from "../../../cli/paging.ts";
+import { recipeCommand } from "../../../cli/client.ts";
+import { lockCommand, electCommand } from "./holding.ts";
 
 const HOLDER_COLUMNS = ["holder lease", "token", "held for", "waiting", "longest wait", "owner"];
 
@@ -19,12 +19,10 @@ const locks = recipeCommand("lock-holder list [prefix]")
     const page = await client.inspect.locks({ prefix: line.optionalPositional("prefix"), ...pageOf(line, signal) });
     const listed = page.locks.filter(({ kind }) => kind !== "semaphore");
     const result = describeLocks(listed, page, ["kind", "mode"], ({ kind }, holder) => [kind, holder?.mode ?? ""]);
-    const failures = listed.map(({ name, failures: count, lastFailure }) => {
-      return lastFailure === undefined
-        ? ""
-        : formatRows([[formatCell(`${name} is failing (${count}x): ${describeStoredError(lastFailure.error)}`)]]);
-    });
-    return { ...result, text: result.text + failures.join("") };
+    const failures = listed.flatMap(({ name, failures: count, lastFailure }) =>
+      lastFailure === undefined ? [] : [[`${name} is failing (${count}x): ${describeStoredError(lastFailure.error)}`]],
+    );
+    return { ...result, text: result.text + formatRows(failures) };
   });
 
 const semaphores = recipeCommand("semaphore list [prefix]")
@@ -54,12 +52,10 @@ function describeLocks(
       formatCell(holder?.owner ?? ""),
     ]),
   );
-  return {
-    json: { ...page, locks: listed },
-    text: rows.length === 0 ? "" : formatRows([["name", ...columns, ...HOLDER_COLUMNS], ...rows]),
-    warning: pageWarning(page),
-    code: rows.length === 0 && page.cursor === undefined ? EXIT.negative : EXIT.ok,
-  };
+  const json = { ...page, locks: listed };
+  return rows.length === 0
+    ? emptyPageResult(json)
+    : pageResult(json, formatRows([["name", ...columns, ...HOLDER_COLUMNS], ...rows]));
 }
 
 function releaseCommand(noun: "lock" | "semaphore", summary: string): CliCommand {
@@ -73,14 +69,17 @@ function releaseCommand(noun: "lock" | "semaphore", summary: string): CliCommand
       const name = line.positional("name");
       const path = noun === "semaphore" ? SEMAPHORES_PREFIX + name : name;
       if (!(await client.admin.forceRelease(path, { token: line.number("fencing-token"), signal })))
-        throw new ExitError(EXIT.negative, `${noun} ${JSON.stringify(name)} has no such holder`);
+        throw negativeError(`${noun} ${JSON.stringify(name)} has no such holder`);
       return { json: { name, isReleasing: true }, text: formatRows([[`releasing ${noun} ${formatCell(name)}`]]) };
     });
 }
 
-export const lockListCommands: readonly CliCommand[] = [
-  locks,
-  releaseCommand("lock", "Take a lock, an election or a task away from its holder."),
-  semaphores,
-  releaseCommand("semaphore", "Take the permits of a semaphore away from their holders."),
-];
+export const locksCli: FeatureCli = {
+  coordination: [lockCommand, electCommand],
+  inspection: [
+    locks,
+    releaseCommand("lock", "Take a lock, an election or a task away from its holder."),
+    semaphores,
+    releaseCommand("semaphore", "Take the permits of a semaphore away from their holders."),
+  ],
+};

@@ -1,10 +1,10 @@
-/** The options that locate a continuous backup. */
+/** Locates a continuous backup, and reads a backup file. */
 import { Option } from "commander";
 import type { BackupLocation } from "../backup/options.ts";
 import { messageOf } from "../errors.ts";
-import { usageError } from "./exit.ts";
+import { usageError, ExitError, EXIT, errnoOf } from "./exit.ts";
 import { readFileSync } from "../host/node-files.ts";
-import type { CommandLine } from "./command-line.ts";
+import type { CommandLine } from "./command.ts";
 
 export const BACKUP_LOCATION_OPTIONS: readonly Option[] = [
   new Option("--encryption-key-file <file>", "File with the key that the continuous backup is encrypted with"),
@@ -21,5 +21,20 @@ export function readBackupLocation(url: string, line: CommandLine): BackupLocati
     return { url, encryptionKey: file === undefined ? undefined : readFileSync(file, "utf8") };
   } catch (error) {
     throw usageError(`failed to read --encryption-key-file: ${messageOf(error)}`);
+  }
+}
+
+/** Reports a system error of `use` as a usage error that names the file. */
+export async function withBackupFile<T>(file: string, use: (file: string) => Promise<T>): Promise<T> {
+  try {
+    return await use(file);
+  } catch (error) {
+    const { syscall, code } = error as NodeJS.ErrnoException;
+    if (syscall === undefined) throw error;
+    const hint =
+      code === "EISDIR" || file.includes("://")
+        ? "; a continuous backup is specified as s3://BUCKET/PREFIX or file:///DIRECTORY"
+        : "";
+    throw new ExitError(EXIT.usage, `failed to read ${file}: ${errnoOf(error)}${hint}`, { cause: error });
   }
 }

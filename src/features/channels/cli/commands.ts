@@ -1,13 +1,11 @@
 /** Commands that publish to a channel and subscribe to one. */
 import type { ChannelEvent } from "../api.ts";
-import { EngineError, messageOf } from "../../../errors.ts";
-import { doneIfInterrupted, withClient, type CommandClient } from "../../../cli/client.ts";
-import { parseInteger } from "../../../cli/command-line.ts";
-import { defineCommand, isJson, type CliCommand } from "../../../cli/command.ts";
-import { EXIT, usageError, type ExitCode } from "../../../cli/exit.ts";
+import { messageOf } from "../../../errors.ts";
+import { NAMESPACE_OPTION, recipeCommand, untilInterrupted, rethrowAsUsageError, type ClientUse } from "../../../cli/client.ts";
+import { parseInteger, isJson, type FeatureCli } from "../../../cli/command.ts";
+import { EXIT, usageError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatCell } from "../../../cli/output.ts";
-import { REQUEST_OPTIONS } from "../../../cli/remote.ts";
-import { NAMESPACE_OPTION, recipeCommand } from "../../../cli/result-command.ts";
+import { serverCommand } from "../../../cli/connection.ts";
 
 const publish = recipeCommand("channel publish <channel> <message>")
   .description("Publish MESSAGE, which is JSON, to the current subscribers of a channel.")
@@ -24,30 +22,25 @@ const publish = recipeCommand("channel publish <channel> <message>")
     return { json: {}, text: "published\n" };
   });
 
-const subscribe = defineCommand("channel subscribe <channel>", REQUEST_OPTIONS)
+const subscribe = serverCommand("channel subscribe <channel>")
   .description("Print the messages of a channel until interrupted.")
   .notes('Each line has a channel and a message, or is "gap" if messages may have been lost.')
   .addOption(NAMESPACE_OPTION)
   .option("--prefix", "Subscribe to all channels whose names start with CHANNEL")
   .option("--count <n>", "Exit after this many messages", parseInteger)
   .runs(async (line, io) => {
-    let remaining = line.number("count") ?? Number.POSITIVE_INFINITY;
-    if (remaining < 1) throw usageError("--count must be at least 1");
-    const follow = async ({ client, signal }: CommandClient): Promise<ExitCode> => {
-      try {
-        const subscription = client.channel(line.positional("channel")).subscribe({ prefix: line.flag("prefix"), signal });
-        await subscription.ready();
-        io.printStderr("subscribed");
-        for await (const event of subscription) {
-          await io.print(`${formatEvent(event, isJson(line, io))}\n`);
-          if (event.kind === "message" && --remaining === 0) break;
-        }
-        return EXIT.ok;
-      } catch (error) {
-        throw EngineError.is(error, "INVALID_ARGUMENT") ? usageError(error.message) : error;
+    let remaining = line.number("count", { min: 1 }) ?? Number.POSITIVE_INFINITY;
+    const follow: ClientUse = async (client, signal) => {
+      const subscription = client.channel(line.positional("channel")).subscribe({ prefix: line.flag("prefix"), signal });
+      await subscription.ready();
+      io.printStderr("subscribed");
+      for await (const event of subscription) {
+        await io.print(`${formatEvent(event, isJson(line, io))}\n`);
+        if (event.kind === "message" && --remaining === 0) break;
       }
+      return EXIT.ok;
     };
-    return withClient(line, io, follow).catch((error: unknown) => doneIfInterrupted(error, io));
+    return untilInterrupted(line, io, (client, signal) => follow(client, signal).catch(rethrowAsUsageError));
   });
 
 function formatEvent(event: ChannelEvent, asJson: boolean): string {
@@ -62,4 +55,4 @@ function formatEvent(event: ChannelEvent, asJson: boolean): string {
   }
 }
 
-export const channelCommands: readonly CliCommand[] = [publish, subscribe];
+export const channelsCli: FeatureCli = { inspection: [publish, subscribe] };

@@ -1,27 +1,33 @@
 /** Commands that inspect distributions and change their items. */
 import { DISTRIBUTIONS_PREFIX } from "../client/distribution-keys.ts";
-import type { CliCommand } from "../../../cli/command.ts";
-import { escapeControlChars } from "../../../cli/output.ts";
-import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
-import { PAGE_OPTIONS, readNamePage, pageOf, pageWarning } from "../../../cli/paging.ts";
+import type { CliCommand, FeatureCli } from "../../../cli/command.ts";
+import { escapeControlChars, formatRows } from "../../../cli/output.ts";
+import { PAGE_OPTIONS, pageOf, CLI_LISTING_MAX, pageResult } from "../../../cli/paging.ts";
+import { recipeCommand } from "../../../cli/client.ts";
+import { decodeCursor, encodeCursor } from "../../../client/cursor.ts";
+import { readRecipeNames } from "../../../client/scope/recipe-names.ts";
+import { checkNumber } from "../../../client/validation.ts";
 
 const list = recipeCommand("distribution list")
   .description("Show the number of items and replicas of each distribution.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
-    const page = await readNamePage(client, DISTRIBUTIONS_PREFIX, pageOf(line, signal));
+    const { limit, cursor } = pageOf(line, signal);
+    checkNumber(limit, "limit", { min: 1, max: CLI_LISTING_MAX });
+    const after = cursor === undefined ? undefined : Buffer.from(decodeCursor("names", cursor)).toString();
+    const names = await readRecipeNames(client, DISTRIBUTIONS_PREFIX, limit + 1, { after, signal });
+    const next = names.length > limit ? encodeCursor("names", Buffer.from(names[limit - 1]!)) : undefined;
     const distributions = [];
-    for (const name of page.names) {
+    for (const name of names.slice(0, limit)) {
       const { replicas, vacancies, unowned } = await client.distribution(name).status();
       const items = replicas.reduce((sum, replica) => sum + replica.items.length, unowned.length);
       distributions.push({ name, items, unowned: unowned.length, replicas: replicas.length, vacancies });
     }
     const rows = distributions.map((row) => [row.name, row.items, row.unowned, row.replicas, row.vacancies]);
-    return {
-      json: { distributions, cursor: page.cursor },
-      warning: pageWarning(page),
-      text: formatRows([["NAME", "ITEMS", "UNOWNED", "REPLICAS", "VACANCIES"], ...rows]),
-    };
+    return pageResult(
+      { distributions, cursor: next },
+      formatRows([["NAME", "ITEMS", "UNOWNED", "REPLICAS", "VACANCIES"], ...rows]),
+    );
   });
 
 const get = recipeCommand("distribution get <name>")
@@ -47,9 +53,11 @@ function changeCommand(method: "add" | "remove", summary: string, outcome: strin
     });
 }
 
-export const distributionCommands: readonly CliCommand[] = [
-  list,
-  get,
-  changeCommand("add", "Add ITEM to a distribution. One of the replicas starts working on it.", "added"),
-  changeCommand("remove", "Remove ITEM from a distribution. Its owner stops working on it.", "removed"),
-];
+export const distributionsCli: FeatureCli = {
+  inspection: [
+    list,
+    get,
+    changeCommand("add", "Add ITEM to a distribution. One of the replicas starts working on it.", "added"),
+    changeCommand("remove", "Remove ITEM from a distribution. Its owner stops working on it.", "removed"),
+  ],
+};

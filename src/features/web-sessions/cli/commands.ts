@@ -2,26 +2,20 @@
 import { Lister, parseListOptions } from "../../../client/listings/lister.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import { readWebSessionStores, WebSessionStore } from "../client/web-session-store.ts";
-import type { CliCommand } from "../../../cli/command.ts";
-import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
-import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
+import type { FeatureCli } from "../../../cli/command.ts";
+import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
+import { recipeCommand } from "../../../cli/client.ts";
+import { formatRows, formatNameInNamespace } from "../../../cli/output.ts";
 
 const list = recipeCommand("session-store list")
   .description("Show the size of each store of web sessions, and the size up to which it accepts new ones.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
     const scope = scopeOf(client);
-    const json = await readWebSessionStores(
-      new Lister(scope, scope.namespace),
-      parseListOptions("webSessions", pageOf(line, signal)),
-    );
-    const rows = json.stores.map(({ name, namespace, sessions, bytes, maxBytes }) => [
-      namespace === "" ? name : `${name} (in ${namespace})`,
-      sessions,
-      bytes,
-      maxBytes,
-    ]);
-    return { json, warning: pageWarning(json), text: formatRows([["STORE", "SESSIONS", "BYTES", "MAX BYTES"], ...rows]) };
+    const options = parseListOptions("webSessions", pageOf(line, signal));
+    const json = await readWebSessionStores(new Lister(scope, scope.namespace), options);
+    const rows = json.stores.map((store) => [formatNameInNamespace(store), store.sessions, store.bytes, store.maxBytes]);
+    return pageResult(json, formatRows([["STORE", "SESSIONS", "BYTES", "MAX BYTES"], ...rows]));
   });
 
 const clear = recipeCommand("session-store clear <store>")
@@ -32,4 +26,4 @@ const clear = recipeCommand("session-store clear <store>")
     return { json: { cleared: store }, text: `session store ${JSON.stringify(store)} is empty\n` };
   });
 
-export const sessionStoreCommands: readonly CliCommand[] = [list, clear];
+export const webSessionsCli: FeatureCli = { inspection: [list, clear] };

@@ -1,14 +1,48 @@
-/** Reads passwords from a terminal without echo, or else from stdin, one per line. */
-import type { Readable } from "node:stream";
+/** Reads values, replies and passwords from stdin. On a terminal, a password is not echoed. */
+import { createInterface } from "node:readline";
+import { addAbortSignal, type Readable } from "node:stream";
 import { setImmediate } from "node:timers/promises";
 import type { ReadStream } from "node:tty";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, ExitError, usageError } from "./exit.ts";
 
+/** Maximum size of a value read from standard input. No server accepts a larger request. */
+const STDIN_BYTES_MAX = 64 << 20;
 /** Maximum length of a password line. It only stops runaway input: bcrypt accepts at most 72 bytes. */
 const PASSWORD_INPUT_BYTES_MAX = 4_096;
 /** In raw mode, the terminal delivers these keys as bytes instead of acting on them. */
 const KEYS = { interrupt: 3, endOfInput: 4, backspace: 8, lineFeed: 10, enter: 13, eraseLine: 21, erase: 127 };
+
+/** Reads all of stdin. Rejects with an ExitError if it is too large or a signal interrupts the read. */
+export async function readStdin(io: ProcessIo): Promise<Uint8Array> {
+  const chunks: Buffer[] = [];
+  let bytes = 0;
+  const stdin = addAbortSignal(io.signal, io.stdin);
+  if (io.isTerminal.stdin) io.printStderr("reading from standard input; press Ctrl-D to finish");
+  try {
+    for await (const chunk of stdin) {
+      const buffer = Buffer.from(chunk as Uint8Array | string);
+      chunks.push(buffer);
+      bytes += buffer.length;
+      if (bytes > STDIN_BYTES_MAX) throw new ExitError(EXIT.usage, `standard input exceeds ${STDIN_BYTES_MAX >> 20} MiB`);
+    }
+  } catch (error) {
+    if (io.signal.aborted) throw new ExitError(EXIT.unavailable, "interrupted", { cause: error });
+    throw error;
+  }
+  return Buffer.concat(chunks);
+}
+
+/** Reads the reply to a question, trimmed and in lowercase. It is empty after a signal or at the end of input. */
+export async function readReply({ stdin, signal }: ProcessIo): Promise<string> {
+  const lines = createInterface({ input: stdin, signal });
+  try {
+    for await (const reply of lines) return reply.trim().toLowerCase();
+    return "";
+  } finally {
+    lines.close();
+  }
+}
 
 /**
  * Reads one line, leaving the rest of stdin for the command. `prompt` is shown only on a

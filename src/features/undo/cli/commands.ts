@@ -2,23 +2,28 @@
 import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
 import { addAbortSignal } from "node:stream";
 import { Option } from "commander";
 import type { Client } from "../../../client/client.ts";
 import type { KeyRange } from "../../../client/kv.ts";
 import type { RevertOptions, RevertPlan } from "../api.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
-import { BACKUP_LOCATION_OPTIONS, isBackupUrl, readBackupLocation } from "../../../cli/backup-location.ts";
-import { withClient, type CommandClient } from "../../../cli/client.ts";
-import { type CommandLine, parseInteger } from "../../../cli/command-line.ts";
-import { isJson, printResult, type CliCommand, type ProcessIo, defineCommand } from "../../../cli/command.ts";
-import { EXIT, ExitError, toExitError, usageError, type ExitCode } from "../../../cli/exit.ts";
+import { BACKUP_LOCATION_OPTIONS, isBackupUrl, readBackupLocation, withBackupFile } from "../../../cli/backup-source.ts";
+import { withClient, NAMESPACE_OPTION, type ClientUse } from "../../../cli/client.ts";
+import {
+  parseInteger,
+  isJson,
+  defineCommand,
+  type CommandLine,
+  type ProcessIo,
+  type CommandOutcome,
+  type FeatureCli,
+} from "../../../cli/command.ts";
+import { EXIT, toExitError, usageError, negativeError } from "../../../cli/exit.ts";
 import { formatBytes, formatCell, formatTable, jsonBytes, jsonKey } from "../../../cli/output.ts";
-import { NAMESPACE_OPTION } from "../../../cli/result-command.ts";
-import { REQUEST_OPTIONS } from "../../../cli/remote.ts";
-import { withFile } from "../../../cli/commands/snapshot-file.ts";
 import { open, rm } from "../../../host/node-files.ts";
+import { REQUEST_OPTIONS } from "../../../cli/connection.ts";
+import { readReply } from "../../../cli/input.ts";
 
 /** Number of changes, and of skipped keys, that the preview of `revert` lists. More would scroll the summary out of sight. */
 const REVERT_PREVIEW_ROWS_MAX = 100;
@@ -38,18 +43,15 @@ function rangeOf(line: CommandLine): KeyRange {
 }
 
 /** Reports errors with the API's messages, which say more than etcd's. */
-function withKeys(line: CommandLine, io: ProcessIo, use: (connected: CommandClient) => Promise<ExitCode>): Promise<ExitCode> {
-  return withClient(line, io, async (connected) => {
-    try {
-      return await use(connected);
-    } catch (error) {
-      if (EngineError.is(error) && API_MESSAGE_CODES.includes(error.code)) throw toExitError(error, false);
-      throw error;
-    }
-  });
+function withKeys(line: CommandLine, io: ProcessIo, use: ClientUse): Promise<CommandOutcome> {
+  return withClient(line, io, (client, signal) =>
+    use(client, signal).catch((error: unknown) => {
+      throw EngineError.is(error) && API_MESSAGE_CODES.includes(error.code) ? toExitError(error, false) : error;
+    }),
+  );
 }
 
-const revert: CliCommand = defineCommand("revert", CLIENT_OPTIONS)
+const revert = defineCommand("revert", CLIENT_OPTIONS)
   .description(
     "Preview and restore the earlier values of a prefix, as new writes. Exits with status 1 if a key changed meanwhile.",
   )
@@ -68,7 +70,7 @@ const revert: CliCommand = defineCommand("revert", CLIENT_OPTIONS)
     const backup = source !== undefined && isBackupUrl(source) ? readBackupLocation(source, line) : undefined;
     for (const name of backup === undefined ? BACKUP_LOCATION_OPTIONS.map((option) => option.name()) : [])
       if (line.text(name) !== undefined) throw usageError(`--${name} requires the URL of a continuous backup in --from`);
-    return withKeys(line, io, async ({ client, signal }) => {
+    return withKeys(line, io, async (client, signal) => {
       const preview = (from: RevertOptions["from"]): Promise<RevertPlan> =>
         client.planRevert(range, { to: /^\d+$/.test(to) ? Number(to) : to, from, timeline: line.text("timeline"), signal });
       const plan = await (
@@ -86,8 +88,7 @@ const revert: CliCommand = defineCommand("revert", CLIENT_OPTIONS)
         for (const key of conflicts) await io.print(`kept ${formatCell(key)}, which changed after the preview\n`);
         await io.print(`applied ${applied} of ${plan.changes.length} changes\n`);
       }
-      if (isWanted && !isConfirmed)
-        throw new ExitError(EXIT.negative, "nothing was changed; use --yes to apply without confirmation");
+      if (isWanted && !isConfirmed) throw negativeError("nothing was changed; use --yes to apply without confirmation");
       return conflicts.length > 0 ? EXIT.negative : EXIT.ok;
     });
   });
@@ -116,7 +117,7 @@ async function withSnapshot<T>(
   const { Engine } = await import("../../../index.ts");
   const dataDir = await mkdtemp(join(tmpdir(), "d-engine-revert-"));
   try {
-    await withFile(file, (from) => Engine.restore({ from, dataDir, bumpRevision: 0, signal }));
+    await withBackupFile(file, (from) => Engine.restore({ from, dataDir, bumpRevision: 0, signal }));
     const engine = await Engine.open({ env: false, dataDir, history: "forever" });
     const namespace = line.text("namespace");
     try {
@@ -153,33 +154,27 @@ function formatPreview({ toRevision, writtenAt, changes, skipped }: RevertPlan):
 async function confirm(io: ProcessIo): Promise<boolean> {
   if (!io.isTerminal.stdin) return false;
   await io.print("Apply these changes? [y/N] ");
-  const lines = createInterface({ input: io.stdin, signal: io.signal });
-  try {
-    for await (const reply of lines) return /^y(es)?$/i.test(reply.trim());
-    return false;
-  } finally {
-    lines.close();
-  }
+  return ["y", "yes"].includes(await readReply(io));
 }
 
-const exportKeys: CliCommand = defineCommand("export", CLIENT_OPTIONS)
+const exportKeys = defineCommand("export", CLIENT_OPTIONS)
   .description("Print the keys of a prefix as JSON lines, all from one revision.")
   .addOptions(RANGE_OPTIONS)
   .option("--rev <revision>", "Revision to export. Default: the current one", parseInteger)
   .runs((line, io) => {
     const range = rangeOf(line);
-    return withKeys(line, io, async ({ client, signal }) => {
+    return withKeys(line, io, async (client, signal) => {
       for await (const text of client.export(range, { revision: line.number("rev"), signal })) await io.print(text);
       return EXIT.ok;
     });
   });
 
-const importKeys: CliCommand = defineCommand("import [file]", CLIENT_OPTIONS)
+const importKeys = defineCommand("import [file]", CLIENT_OPTIONS)
   .description("Write the JSON lines in FILE or on standard input. Exits with status 1 if a key was kept with another value.")
   .option("--overwrite", "Replace keys that exist with another value")
   .option("--dry-run", "Validate and count without writing")
   .runs((line, io) =>
-    withKeys(line, io, async ({ client, signal }) => {
+    withKeys(line, io, async (client, signal) => {
       const file = line.optionalPositional("file") ?? "-";
       const fail = (error: unknown): never => {
         throw usageError(`failed to read ${file}: ${messageOf(error)}`);
@@ -191,9 +186,8 @@ const importKeys: CliCommand = defineCommand("import [file]", CLIENT_OPTIONS)
         return fail(error);
       });
       const counts = Object.entries(result).map(([outcome, count]) => `${count} ${outcome}`);
-      await printResult(line, io, result, `${counts.join(", ")}\n`);
-      return result.conflicts > 0 ? EXIT.negative : EXIT.ok;
+      return { json: result, text: `${counts.join(", ")}\n`, isNegative: result.conflicts > 0 };
     }),
   );
 
-export const undoCommands: readonly CliCommand[] = [revert, exportKeys, importKeys];
+export const undoCli: FeatureCli = { keys: [revert, exportKeys, importKeys] };

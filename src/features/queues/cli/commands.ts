@@ -2,20 +2,19 @@
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { JobInfo, JobState } from "../api.ts";
 import { JOB_STATES } from "../client/job-store.ts";
-import { type CommandLine, parseInteger } from "../../../cli/command-line.ts";
-import type { CliCommand } from "../../../cli/command.ts";
+import { parseInteger, type CommandLine, type CliCommand, type FeatureCli } from "../../../cli/command.ts";
 import { parseDurationMs } from "../../../engine/settings/setting.ts";
-import { EXIT, ExitError, usageError } from "../../../cli/exit.ts";
-import { escapeControlChars } from "../../../cli/output.ts";
-import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
-import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
-import { formatTime, parsePayload, parseSettings, queueOf, toPrintable } from "./queue-arguments.ts";
+import { ExitError, usageError, negativeError } from "../../../cli/exit.ts";
+import { escapeControlChars, formatRows, formatNameInNamespace, formatColumns, formatCountOf } from "../../../cli/output.ts";
+import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
+import { parsePayload, parseSettings, queueOf, toPrintable, formatJobTime } from "./queue-arguments.ts";
 import { groupCommands } from "./queue-groups.ts";
 import { jobScheduleCommands } from "./queue-schedules.ts";
 import { workCommand } from "./queue-work.ts";
+import { recipeCommand } from "../../../cli/client.ts";
 
 function notFound(what: string, line: CommandLine): ExitError {
-  return new ExitError(EXIT.negative, `${what} ${JSON.stringify(line.positional("id"))} not found`);
+  return negativeError(`${what} ${JSON.stringify(line.positional("id"))} not found`);
 }
 
 const list = recipeCommand("queue list [queue]")
@@ -28,16 +27,13 @@ const list = recipeCommand("queue list [queue]")
         ? await client.inspect.queues(pageOf(line, signal))
         : { queues: [{ name: only, namespace: "", ...(await client.queue(only).counts()) }], cursor: undefined };
     const rows = json.queues.map((queue) => [
-      queue.namespace === "" ? queue.name : `${queue.name} (in ${queue.namespace})`,
+      formatNameInNamespace(queue),
       ...JOB_STATES.map((state) => queue[state]),
       queue.workers,
       queue.isPaused ? "yes" : "no",
     ]);
-    return {
-      json,
-      text: formatRows([["QUEUE", ...JOB_STATES.map((state) => state.toUpperCase()), "WORKERS", "PAUSED"], ...rows]),
-      warning: pageWarning(json),
-    };
+    const header = ["QUEUE", ...JOB_STATES.map((state) => state.toUpperCase()), "WORKERS", "PAUSED"];
+    return pageResult(json, formatRows([header, ...rows]));
   });
 
 const jobs = recipeCommand("queue list-jobs <queue> [state]")
@@ -46,23 +42,16 @@ const jobs = recipeCommand("queue list-jobs <queue> [state]")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
     const state = line.optionalPositional("state") as JobState | undefined;
-    const page = await queueOf(client, line).list({
-      ...pageOf(line, signal),
-      state,
-      order: line.flag("newest") ? "newest" : "oldest",
+    const order = line.flag("newest") ? "newest" : "oldest";
+    const page = await queueOf(client, line).list({ ...pageOf(line, signal), state, order });
+    const text = formatColumns(page.jobs, {
+      ID: (job) => job.id,
+      STATE: (job) => job.state,
+      ADDED: (job) => formatJobTime(job.addedAt),
+      ATTEMPTS: (job) => job.attemptsMade,
+      "LAST ERROR": (job) => describeStoredError(job.errors.at(-1)),
     });
-    const rows = page.jobs.map((job) => [
-      job.id,
-      job.state,
-      formatTime(job.addedAt),
-      job.attemptsMade,
-      describeStoredError(job.errors.at(-1)),
-    ]);
-    return {
-      json: { ...page, jobs: page.jobs.map(toPrintable) },
-      text: formatRows([["ID", "STATE", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]),
-      warning: pageWarning(page),
-    };
+    return pageResult({ ...page, jobs: page.jobs.map(toPrintable) }, text);
   });
 
 function describeJob(job: JobInfo): string {
@@ -70,10 +59,10 @@ function describeJob(job: JobInfo): string {
     ["id", job.id],
     ["state", job.isCanceling ? "active, being canceled" : job.state],
     ["priority", job.priority],
-    ["added", formatTime(job.addedAt)],
-    ["due", formatTime(job.dueAt)],
-    ["started", formatTime(job.startedAt)],
-    ["finished", formatTime(job.finishedAt)],
+    ["added", formatJobTime(job.addedAt)],
+    ["due", formatJobTime(job.dueAt)],
+    ["started", formatJobTime(job.startedAt)],
+    ["finished", formatJobTime(job.finishedAt)],
     ["duration", job.durationMs === undefined ? "" : `${job.durationMs} ms`],
     ["group", job.group ?? ""],
     ["key", job.key ?? ""],
@@ -82,7 +71,7 @@ function describeJob(job: JobInfo): string {
     ["stalls", job.stalls],
     ["data", JSON.stringify(job.data) ?? ""],
     ["result", JSON.stringify(job.result) ?? ""],
-    ...job.errors.map((error) => ["error", `${formatTime(error.failedAt)} ${describeStoredError(error)}`]),
+    ...job.errors.map((error) => ["error", `${formatJobTime(error.failedAt)} ${describeStoredError(error)}`]),
   ];
   return formatRows(rows.filter(([, value]) => value !== ""));
 }
@@ -109,8 +98,7 @@ const add = recipeCommand("queue add <queue> <json>")
   .option("--priority <n>", "Lower numbers run first. Default: 0")
   .option("--max-attempts <n>", "Maximum number of attempts. Default: 3", parseInteger)
   .runs(async (client, line) => {
-    const delay = line.text("delay");
-    const delayMs = delay === undefined ? 0 : parseDurationMs(delay, "--delay");
+    const delayMs = line.durationMs("delay") ?? 0;
     const [unique, throttle, debounce] = ["unique", "throttle", "debounce"].map((name) => line.text(name));
     const options = {
       id: line.text("id"),
@@ -136,7 +124,7 @@ const retry = recipeCommand("queue retry <queue> [id]")
     if ((id === undefined) !== line.flag("all")) throw usageError("specify either ID or --all");
     if (id !== undefined && !(await queue.retry(id))) throw notFound("failed job", line);
     const retried = id === undefined ? await queue.retryAll() : 1;
-    return { json: { retried }, text: `retried ${retried} ${retried === 1 ? "job" : "jobs"}\n` };
+    return { json: { retried }, text: `retried ${formatCountOf(retried, "job")}\n` };
   });
 
 const remove = recipeCommand("queue remove <queue> [id]")
@@ -148,7 +136,7 @@ const remove = recipeCommand("queue remove <queue> [id]")
     if ((id === undefined) === (state === undefined)) throw usageError("specify either ID or --all");
     if (id !== undefined && !(await queue.remove(id))) throw notFound("job", line);
     const removed = state === undefined ? 1 : await queue.removeAll({ state });
-    return { json: { removed }, text: `removed ${removed} ${removed === 1 ? "job" : "jobs"}\n` };
+    return { json: { removed }, text: `removed ${formatCountOf(removed, "job")}\n` };
   });
 
 function jobCommand(action: "cancel" | "promote", summary: string, wanted: string, done: string): CliCommand {
@@ -165,16 +153,15 @@ const workers = recipeCommand("queue list-workers <queue>")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
     const page = await queueOf(client, line).listWorkers(pageOf(line, signal));
-    const rows = page.workers.map((each) => [
-      each.id,
-      each.owner,
-      each.state,
-      each.active,
-      each.concurrency ?? "",
-      formatTime(each.startedAt),
-    ]);
-    const text = formatRows([["LEASE", "OWNER", "STATE", "ACTIVE", "CONCURRENCY", "STARTED"], ...rows]);
-    return { json: page, text, warning: pageWarning(page) };
+    const text = formatColumns(page.workers, {
+      LEASE: (worker) => worker.id,
+      OWNER: (worker) => worker.owner,
+      STATE: (worker) => worker.state,
+      ACTIVE: (worker) => worker.active,
+      CONCURRENCY: (worker) => worker.concurrency,
+      STARTED: (worker) => formatJobTime(worker.startedAt),
+    });
+    return pageResult(page, text);
   });
 
 const configure = recipeCommand("queue configure <queue> [json]")
@@ -213,21 +200,23 @@ function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
     });
 }
 
-export const queueCommands: readonly CliCommand[] = [
-  list,
-  jobs,
-  get,
-  add,
-  workCommand,
-  retry,
-  remove,
-  jobCommand("cancel", "Cancel an unfinished job. If it is active, its handler is aborted.", "unfinished job", "canceled"),
-  jobCommand("promote", "Make a delayed job due now.", "delayed job", "promoted"),
-  workers,
-  ...groupCommands,
-  ...jobScheduleCommands,
-  configure,
-  deleteQueue,
-  pauseCommand("pause", "Stop all workers from claiming jobs. Active jobs continue."),
-  pauseCommand("resume", "Allow workers to claim jobs again."),
-];
+export const queuesCli: FeatureCli = {
+  inspection: [
+    list,
+    jobs,
+    get,
+    add,
+    workCommand,
+    retry,
+    remove,
+    jobCommand("cancel", "Cancel an unfinished job. If it is active, its handler is aborted.", "unfinished job", "canceled"),
+    jobCommand("promote", "Make a delayed job due now.", "delayed job", "promoted"),
+    workers,
+    ...groupCommands,
+    ...jobScheduleCommands,
+    configure,
+    deleteQueue,
+    pauseCommand("pause", "Stop all workers from claiming jobs. Active jobs continue."),
+    pauseCommand("resume", "Allow workers to claim jobs again."),
+  ],
+};

@@ -4,7 +4,7 @@ import { setImmediate } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { until } from "../host/test/until.ts";
-import { withTimeoutSignal } from "./timeout-signal.ts";
+import { withTimeoutSignal } from "./waiting.ts";
 
 test("a time limit expires even after a garbage collection", async () => {
   setFlagsFromString("--expose-gc");

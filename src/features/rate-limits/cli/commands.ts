@@ -2,11 +2,11 @@
 import type { Client } from "../../../client/client.ts";
 import type { RateLimitWindow } from "../api.ts";
 import type { WindowLimiter } from "../client/window-limiter.ts";
-import { type CommandLine, parseInteger } from "../../../cli/command-line.ts";
-import type { CliCommand } from "../../../cli/command.ts";
-import { EXIT, ExitError, usageError } from "../../../cli/exit.ts";
-import { formatRows, recipeCommand } from "../../../cli/result-command.ts";
-import { PAGE_OPTIONS, pageOf, pageWarning } from "../../../cli/paging.ts";
+import { parseInteger, type CommandLine, type FeatureCli } from "../../../cli/command.ts";
+import { ExitError, usageError, negativeError } from "../../../cli/exit.ts";
+import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
+import { recipeCommand } from "../../../cli/client.ts";
+import { formatRows, formatColumns, formatNameInNamespace, formatCountOf } from "../../../cli/output.ts";
 
 /** Default number of keys that `rate-limit top` shows: about one screen. */
 const CLI_RATE_LIMIT_KEYS_DEFAULT = 20;
@@ -17,7 +17,7 @@ function limiterOf(client: Client, line: CommandLine): WindowLimiter {
 }
 
 function noWindow(key: string): ExitError {
-  return new ExitError(EXIT.negative, `key ${JSON.stringify(key)} has no open window`);
+  return negativeError(`key ${JSON.stringify(key)} has no open window`);
 }
 
 function formatWindows(windows: readonly (RateLimitWindow & { readonly key: string })[]): string {
@@ -30,8 +30,7 @@ const list = recipeCommand("rate-limit list")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
     const json = await client.inspect.rateLimiters(pageOf(line, signal));
-    const rows = json.limiters.map(({ name, namespace, keys }) => [namespace === "" ? name : `${name} (in ${namespace})`, keys]);
-    return { json, warning: pageWarning(json), text: formatRows([["LIMITER", "KEYS"], ...rows]) };
+    return pageResult(json, formatColumns(json.limiters, { LIMITER: formatNameInNamespace, KEYS: ({ keys }) => keys }));
   });
 
 const top = recipeCommand("rate-limit top <limiter>")
@@ -65,7 +64,7 @@ const reset = recipeCommand("rate-limit reset <limiter> [key]")
     if ((key === undefined) !== line.flag("all")) throw usageError("specify either KEY or --all");
     if (key !== undefined && !(await limiter.reset(key))) throw noWindow(key);
     const count = key === undefined ? await limiter.resetAll() : 1;
-    return { json: { reset: count }, text: `reset ${count} ${count === 1 ? "key" : "keys"}\n` };
+    return { json: { reset: count }, text: `reset ${formatCountOf(count, "key")}\n` };
   });
 
-export const rateLimitCommands: readonly CliCommand[] = [list, top, get, reset];
+export const rateLimitsCli: FeatureCli = { inspection: [list, top, get, reset] };

@@ -1,3 +1,11 @@
+/** Waits that a signal ends early. */
+import { setTimeout as sleep } from "node:timers/promises";
+
+/** Resolves after `ms`, or as soon as the signal aborts. Never rejects. */
+export function abortableSleep(ms: number, signal: AbortSignal): Promise<void> {
+  return sleep(ms, undefined, { signal }).catch(() => {});
+}
+
 /**
  * Returns a signal that aborts with `signal`, or after `timeoutMs`. `AbortSignal.timeout()` cannot
  * be used here: `AbortSignal.any()` of Node.js 20 holds it weakly, so a garbage collection cancels it.
