@@ -1,4 +1,5 @@
 /** Tests how the commands that use connect() choose a server, and what they do when it goes down. */
+import { once } from "node:events";
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -10,11 +11,15 @@ import { Engine } from "../index.ts";
 import { ListeningServer } from "../rpc/test/listening-server.ts";
 import { serve, type Server } from "../server/index.ts";
 import { startServed } from "../server/test/wire.ts";
-import { EXIT } from "./exit.ts";
+import { EXIT, toExitError } from "./exit.ts";
 import { createCliClient, startCommand } from "./test/cli-client.ts";
 import { run } from "./test/run-cli.ts";
 import { MEMBER_TLS } from "../transport/test/certificates.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { withClient, type ClientUse } from "./client.ts";
+import type { ProcessIo } from "./command.ts";
+import { serverCommand } from "./connection.ts";
+import { abortedError } from "../client/calls/client-context.ts";
 
 const SOON = { timeout: 120_000 };
 
@@ -78,4 +83,16 @@ test("a CA in the environment does not prevent the use of an http endpoint", asy
     environment,
   });
   assert.deepEqual([code, stderr], [EXIT.ok, ""]);
+});
+
+test("a write that is in doubt when the command gives up on the servers may have been applied", SOON, async (context) => {
+  const { address, server } = await startServed(context, {}, { thread: "inline" });
+  const { line } = serverCommand("write").parseLine(["--endpoints", address]);
+  const io = { environment: {}, signal: new AbortController().signal } as ProcessIo;
+  const writeInDoubt: ClientUse = async (_client, signal) => {
+    await Promise.all([once(signal, "abort"), server.close({ graceMs: 0 })]);
+    throw abortedError(signal, true);
+  };
+  const error = await withClient(line, io, writeInDoubt, { maxOutageMs: 1 }).catch((thrown: unknown) => thrown);
+  assert.equal(toExitError(error, true).code, EXIT.mayHaveApplied);
 });

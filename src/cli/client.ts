@@ -71,7 +71,8 @@ export async function withClient<T>(
     const namespace = line.text("namespace");
     return await use(namespace === undefined ? client : client.namespace(namespace), signal);
   } catch (error) {
-    if (EngineError.is(error, "ABORTED") && unreachable.signal.aborted) throw unreachable.signal.reason;
+    if (EngineError.is(error, "ABORTED") && unreachable.signal.aborted)
+      throw unavailable(messageOf(unreachable.signal.reason), error.mayHaveApplied);
     if (client !== undefined || !EngineError.is(error, "INVALID_ARGUMENT")) throw toGrpcError(error);
     const { argument, reason } = error.details;
     const flags = argument === "endpoints" ? "--endpoints" : argument.startsWith("tls") ? "--cacert, --cert or --key" : argument;
@@ -157,8 +158,8 @@ function isSecure(endpoint: string): boolean {
   }
 }
 
-function unavailable(reason: string): RpcError {
-  return new RpcError(GrpcStatus.UNAVAILABLE, reason, { mayHaveRun: false });
+function unavailable(reason: string, mayHaveRun = false): RpcError {
+  return new RpcError(GrpcStatus.UNAVAILABLE, reason, { mayHaveRun });
 }
 
 /** Maps an engine error to the error that a server would have returned over gRPC. */
