@@ -23,7 +23,7 @@ const LAYERS = {
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
   node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol node client",
-  doctor: "client",
+  doctor: "protocol client",
   engine:
     "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup features/client.ts features/metrics.ts",
   wire: "errors.ts core core/kv host rpc protocol",
