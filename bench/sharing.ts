@@ -10,7 +10,7 @@ import { median, round, summarize } from "./report.ts";
 import type { SharingMemberCommand } from "./sharing-member.ts";
 
 const CALLERS = 100;
-/** The owner is killed in a steady state, not while the survivor is still starting. */
+/** The host is killed in a steady state, not while the survivor is still starting. */
 const SETTLE_MS = 500;
 const KEYS = createKeys(10_000);
 const VALUE = Buffer.alloc(VALUE_BYTES, 1);
@@ -39,9 +39,9 @@ export async function measureSharing(context: BenchContext): Promise<void> {
   }
 }
 
-/** Both clients run alternately in this process, against the same owner. */
-async function compareThroughput({ quick, print, goals }: BenchContext, dataDir: string, owner: Member): Promise<void> {
-  await using remote = await connect(await owner.request<string>({ kind: "serve" }));
+/** Both clients run alternately in this process, against the same host. */
+async function compareThroughput({ quick, print, goals }: BenchContext, dataDir: string, host: Member): Promise<void> {
+  await using remote = await connect(await host.request<string>({ kind: "serve" }));
   await using attached = await Engine.open({ dataDir });
   const measure = async (client: Client): Promise<number> => {
     const { operations, seconds, failures } = await runLoad({ clients: CALLERS, seconds: quick ? 0.5 : 1.5 }, (caller, count) =>
@@ -72,20 +72,20 @@ async function compareTakeover(
   }
   const trials: { readonly pauseMs: number; readonly openMs: number; readonly firstWriteMs: number }[] = [];
   while (trials.length < (quick ? 3 : 15)) {
-    const owner = await start();
-    const cold = await owner.request<{ readonly openMs: number; readonly firstWriteMs: number }>({ kind: "open" });
+    const host = await start();
+    const cold = await host.request<{ readonly openMs: number; readonly firstWriteMs: number }>({ kind: "open" });
     const survivor = await start();
     await survivor.request({ kind: "open" });
     await sleep(SETTLE_MS);
-    trials.push({ ...cold, pauseMs: await survivor.request<number>({ kind: "kill", pid: owner.pid }) });
-    await Promise.all([owner.kill(), survivor.kill()]);
+    trials.push({ ...cold, pauseMs: await survivor.request<number>({ kind: "kill", pid: host.pid }) });
+    await Promise.all([host.kill(), survivor.kill()]);
   }
   const [pause, open, firstWrite] = (["pauseMs", "openMs", "firstWriteMs"] as const).map((field) =>
     round(median(trials.map((trial) => trial[field]))),
   );
-  print(`\nKilling the owner of ${round(KEYS.length)} keys`);
+  print(`\nKilling the host of ${round(KEYS.length)} keys`);
   print(`  pause ${pause} ms; a cold Engine.open takes ${open} ms, or ${firstWrite} ms with its first write`);
   print(`  pause relative to the latter: ${round(median(trials.map(({ pauseMs, firstWriteMs }) => pauseMs / firstWriteMs)))}`);
   const ratios = trials.map(({ pauseMs, openMs }) => pauseMs / openMs);
-  goals.push(summarize("pause when the owner is killed", ratios, { unit: "x cold open", required: 1.2, comparison: "atMost" }));
+  goals.push(summarize("pause when the host is killed", ratios, { unit: "x cold open", required: 1.2, comparison: "atMost" }));
 }

@@ -1,6 +1,6 @@
 /**
  * Attaches another thread to an engine that this process has already opened. The thread gets the
- * same kind of client, with its own channel to the same node. Its calls, watches and leases are its
+ * same kind of client, with its own port to the same node. Its calls, watches and leases are its
  * own and end with it. Closing it affects neither the node nor other threads, and it closes when
  * the node stops.
  *

@@ -53,7 +53,7 @@ import { findTracing } from "../host/node-tracing.ts";
 const AUDIT_FLUSH_MS_MAX = 1_000;
 /** Portion of `closeTimeoutMs`, at most a tenth, that leaving or sealing must leave for stopping the node. */
 const NODE_STOP_MS_MAX = 1_000;
-/** How often an owner that is short of time checks whether the attached processes have closed too. */
+/** How often a host that is short of time checks whether the attached processes have closed too. */
 const SUCCESSOR_POLL_MS = 10;
 const ENGINE_CLOSE_OPTIONS: ReadonlySet<string> = new Set([...CLOSE_OPTIONS, "leave"]);
 

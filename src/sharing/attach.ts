@@ -30,7 +30,7 @@ export interface AttachOptions {
  * Resolves with undefined if no node responds. Rejects with INVALID_ARGUMENT if the options
  * conflict, and like openProcessConnection().
  */
-export async function attachToOwner({
+export async function attachToHost({
   directory,
   settings,
   timeoutMs,
@@ -50,12 +50,12 @@ export async function attachToOwner({
     signal?.removeEventListener("abort", abort);
   });
   if (connection === undefined) return undefined;
-  const { owner, status } = connection;
+  const { host, status } = connection;
   let warning: LogRecord | undefined;
   try {
     if (successor !== undefined) {
       const options = Object.fromEntries(Object.entries(successor.options).map(([name, text]) => [name, digestOption(text)]));
-      warning = compareNodeOptions({ name: successor.name, options }, { name: status.name, options: owner.options }, owner.pid);
+      warning = compareNodeOptions({ name: successor.name, options }, { name: status.name, options: host.options }, host.pid);
     }
   } catch (error) {
     controller.abort();
@@ -71,18 +71,18 @@ export async function attachToOwner({
   };
   const engine = await openEmbeddedEngine(port, clock, {
     ...settings,
-    ...owner.limits,
+    ...host.limits,
     peerCertificate: undefined,
     peerAdmission: undefined,
     // The engine that runs the node already reports its state.
     log: settings.log && ((record) => (port.isHost && record.level === "info" ? undefined : settings.log!(record))),
-    sharing: { ...settings.sharing, runsNode: () => port.isHost, member: () => port.host, handOver },
+    sharing: { ...settings.sharing, runsNode: () => port.isHost, member: () => port.member, handOver },
   });
   const internals: EngineInternals = internalsOf(engine)!;
   // Several batches must fit in the session's window at once.
   internals.context.calls.limitBatches({ calls: CLIENT_SESSION.window / 4, bytes: CALL_BATCH_BYTES_MAX });
-  log({ level: "info", message: "attached to the node", fields: { pid: owner.pid } });
+  log({ level: "info", message: "attached to the node", fields: { pid: host.pid } });
   if (warning !== undefined) log(warning);
-  EmbeddedEngine.addCloseHooks(engine, { onClosed: () => port.closeHost() });
+  EmbeddedEngine.addCloseHooks(engine, { onClosed: () => port.closeMember() });
   return engine;
 }

@@ -62,7 +62,7 @@ export class AttachedData {
   /** For each new connection and each of its statuses, before anything relies on them. */
   checkNode(connection: ProcessConnection): void {
     const previous = this.#connection;
-    const isNewNode = connection.owner.nodeId !== previous.owner.nodeId;
+    const isNewNode = connection.host.nodeId !== previous.host.nodeId;
     if (isNewNode) this.#checkLineage();
     this.#connection = connection;
     this.#clusterId ||= previous.status.clusterId;
@@ -80,7 +80,7 @@ export class AttachedData {
   }
 
   #listNode(): void {
-    const { nodeId } = this.#connection.owner;
+    const { nodeId } = this.#connection.host;
     if (!this.#isGuest && extendLineage(this.#dataDir, nodeId)) this.#listedNodeId = nodeId;
   }
 

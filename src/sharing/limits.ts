@@ -1,4 +1,4 @@
 /** The limits and timeouts that several files of src/sharing share. */
 
 /** How often Engine.open checks whether that process is done. */
-export const OWNER_POLL_MS = 10;
+export const HOST_POLL_MS = 10;

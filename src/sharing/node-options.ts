@@ -48,12 +48,12 @@ export interface OptionsOfProcess {
 }
 
 /** Throws INVALID_ARGUMENT if they conflict, and otherwise returns a warning if they differ. Neither reveals a value. */
-export function compareNodeOptions(own: OptionsOfProcess, owner: OptionsOfProcess, pid: number): LogRecord | undefined {
-  const names = [...new Set([...Object.keys(own.options), ...Object.keys(owner.options)])].sort();
-  const differing = names.filter((name) => own.options[name] !== owner.options[name]);
+export function compareNodeOptions(own: OptionsOfProcess, host: OptionsOfProcess, pid: number): LogRecord | undefined {
+  const names = [...new Set([...Object.keys(own.options), ...Object.keys(host.options)])].sort();
+  const differing = names.filter((name) => own.options[name] !== host.options[name]);
   const conflicts = differing.filter((name) => IDENTITY_OR_SECURITY.test(name));
   // Discovery adds a suffix to a name that another replica has.
-  if (own.name !== undefined && own.name !== owner.name && own.name !== owner.name?.replace(/-[0-9a-f]{6}$/, ""))
+  if (own.name !== undefined && own.name !== host.name && own.name !== host.name?.replace(/-[0-9a-f]{6}$/, ""))
     conflicts.unshift("name");
   if (conflicts.length > 0)
     throw invalidArgument(

@@ -4,12 +4,12 @@ import type { Engine } from "../engine/engine.ts";
 import { resolveOptions } from "../engine/options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
 import { PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
-import { attachToOwner } from "./attach.ts";
-import { isOwnDirectory, tryBecomeOwner } from "./ownership.ts";
+import { attachToHost } from "./attach.ts";
+import { isOwnDirectory, tryBecomeHost } from "./hosting.ts";
 
 /**
  * Resolves with undefined if no application has the directory open. Rejects with UNAVAILABLE if one does
- * but its node does not respond in time, and like attachToOwner().
+ * but its node does not respond in time, and like attachToHost().
  */
 export async function openGuestEngine(dataDir: string, timeoutMs: number): Promise<Engine | undefined> {
   // The commands that the CLI runs under a lock can outlive it.
@@ -17,9 +17,9 @@ export async function openGuestEngine(dataDir: string, timeoutMs: number): Promi
   if (node.directory === undefined) return undefined;
   const directory = join(node.directory, PROCESSES_DIRECTORY);
   let isDenied = false;
-  const engine = await attachToOwner({ directory, settings, timeoutMs, onDenied: () => (isDenied = true) });
+  const engine = await attachToHost({ directory, settings, timeoutMs, onDenied: () => (isDenied = true) });
   if (engine !== undefined || isDenied || !isOwnDirectory(directory)) return engine;
-  const election = await tryBecomeOwner(directory);
+  const election = await tryBecomeHost(directory);
   election?.release();
   if (election !== undefined) return undefined;
   const message = `an application has opened ${node.directory}, but is not ready. It may be recovering its data, waiting for a cluster (discovery) or paused: check its log`;

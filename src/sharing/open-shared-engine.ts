@@ -23,19 +23,19 @@ import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
-import { OWNER_POLL_MS } from "./limits.ts";
+import { HOST_POLL_MS } from "./limits.ts";
 import { acquireLocalEngines, type LocalEngine, type LocalEngines } from "./local-engines.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
-import { isOwnDirectory, openOwner, removeIfEmpty, tryBecomeOwner } from "./ownership.ts";
+import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost } from "./hosting.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
 
 /**
  * How long Engine.open waits for a process that is starting or stopping the node, unless
  * `waitForDirMs` is longer. It covers the recovery of the largest data directory.
  */
-const OWNER_WAIT_MS = 120_000;
-/** Consecutive denials after which the owner counts as another user's. A race to create the user's secret can cause a few. */
-const OWNER_DENIALS_MAX = 20;
+const HOST_WAIT_MS = 120_000;
+/** Consecutive denials after which the host counts as another user's. A race to create the user's secret can cause a few. */
+const HOST_DENIALS_MAX = 20;
 /**
  * Maximum number of separate engines that one process has on one directory. Hot reloading opens one
  * per edit and closes none, so further calls of Engine.open return the newest again.
@@ -113,12 +113,12 @@ async function openOrAttach(
   described: NodeOptionValues,
 ): Promise<EmbeddedEngine> {
   const clock = createNodeClock();
-  // With discovery, the owner itself may wait indefinitely for a cluster.
-  const waitMs = resolved.discovery === undefined ? Math.max(OWNER_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
+  // With discovery, the host itself may wait indefinitely for a cluster.
+  const waitMs = resolved.discovery === undefined ? Math.max(HOST_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
   const deadline = clock.now() + waitMs;
   const { name } = options;
   const takeOver = async (signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined> => {
-    const election = await tryBecomeOwner(directory);
+    const election = await tryBecomeHost(directory);
     if (election === undefined) return undefined;
     try {
       onElected();
@@ -130,15 +130,15 @@ async function openOrAttach(
     const settings = { ...resolved.settings, audit: undefined, sharing: {} };
     // The caller's signal aborts only Engine.open.
     const discovery = resolved.discovery && { ...resolved.discovery, signal };
-    return await openOwner(directory, election, { ...resolved, settings, discovery }, described, standby);
+    return await openHost(directory, election, { ...resolved, settings, discovery }, described, standby);
   };
   let denials = 0;
-  while (clock.now() < deadline && denials < OWNER_DENIALS_MAX) {
+  while (clock.now() < deadline && denials < HOST_DENIALS_MAX) {
     let isDenied = false;
     throwIfCallAborted(resolved.discovery?.signal);
     // Root can reach the socket of another user, but could never take over.
     if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
-      const { attachToOwner } = await import("./attach.ts");
+      const { attachToHost } = await import("./attach.ts");
       const followsRecovery = resolved.discovery?.rejoins === true;
       const successor = {
         name,
@@ -147,7 +147,7 @@ async function openOrAttach(
         followsRecovery,
         preload: () => preloadNodeThread(resolved.workerUrl),
       };
-      const engine = await attachToOwner({
+      const engine = await attachToHost({
         directory,
         settings: resolved.settings,
         timeoutMs: deadline - clock.now(),
@@ -160,12 +160,12 @@ async function openOrAttach(
     denials = isDenied ? denials + 1 : 0;
     let election: DataDirectoryLock | undefined;
     try {
-      election = await tryBecomeOwner(directory);
+      election = await tryBecomeHost(directory);
     } catch (error) {
       return await openUnshared(resolved, error);
     }
-    if (election !== undefined) return await openOwner(directory, election, resolved, described);
-    await new Promise<void>((resolve) => clock.setTimer(OWNER_POLL_MS, resolve));
+    if (election !== undefined) return await openHost(directory, election, resolved, described);
+    await new Promise<void>((resolve) => clock.setTimer(HOST_POLL_MS, resolve));
   }
   const at = String(options.dataDir);
   const holder = denials > 0 ? "of another user, or with other privileges" : `that has not responded for ${waitMs} ms`;

@@ -114,7 +114,7 @@ interface LeaseRecord {
   readonly isOwn: boolean;
 }
 
-/** Runs in the process that owns the node, and is idle while no other process has a record. */
+/** Runs in the host, and is idle while no other process has a record. */
 export class LeaseReaper {
   readonly #directory: string;
   readonly #client: Pick<Engine, "leases" | "state">;
@@ -172,7 +172,7 @@ export class LeaseReaper {
   /** Resolves with whether other processes remain to be watched. */
   async #sweep(): Promise<boolean> {
     const records = await Promise.all(this.#listSecrets().map((secret) => this.#readRecord(secret)));
-    // Nothing will ever confirm the exit of an unknown process, so each new owner drops such records once they have no leases.
+    // Nothing will ever confirm the exit of an unknown process, so each new host drops such records once they have no leases.
     const due = records.filter(({ state }) => state === "exited" || (state === "unknown" && this.#isFirstSweep));
     // A call that waits for a quorum would keep the process alive in spite of unref().
     const { kind } = this.#client.state;
@@ -241,6 +241,6 @@ function removeRecord(directory: string, secret: string): void {
     rmSync(`${directory}/${socketName(secret)}`, { force: true });
     rmSync(recordPath(directory, secret), { force: true });
   } catch {
-    // A later owner removes it.
+    // A later host removes it.
   }
 }

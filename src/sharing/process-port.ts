@@ -74,16 +74,16 @@ export class ProcessPort implements NodePort {
   #connection: ProcessConnection;
   #connecting: Promise<ProcessConnection> | undefined;
   #receive: (messages: readonly FromNode[]) => void = () => {};
-  #host: Engine | undefined;
+  #member: Engine | undefined;
   #standby: StandbyThread | undefined;
   #takingOver: Promise<boolean> | undefined;
   /** State that each new node must be given again. */
   #authSubscription: Call<"subscribeAuth"> | undefined;
   #announcement: Call<"announce"> | undefined;
-  /** Why the node has stopped permanently. Like the owner's engine, this one then stays failed. */
+  /** Why the node has stopped permanently. Like the host's engine, this one then stays failed. */
   #failure: EngineError | undefined;
   #keepAliveTimer: Timer | undefined;
-  /** Whether an owner has left it to this process to close the node, and no other has taken that on since. */
+  /** Whether a host has left it to this process to close the node, and no other has taken that on since. */
   #isLeftInCharge = false;
   #onIdle: (() => void) | undefined;
 
@@ -115,13 +115,13 @@ export class ProcessPort implements NodePort {
     this.ref();
   }
 
-  get host(): Engine | undefined {
-    return this.#host;
+  get member(): Engine | undefined {
+    return this.#member;
   }
 
   /** Whether the node runs in this process. */
   get isHost(): boolean {
-    return this.#host !== undefined;
+    return this.#member !== undefined;
   }
 
   onMessages(receive: (messages: readonly FromNode[]) => void): void {
@@ -162,7 +162,7 @@ export class ProcessPort implements NodePort {
     this.#leaseRenewer.close();
     this.#router.close();
     this.unref();
-    await this.#closeHostAfterTakeover();
+    await this.#closeMemberAfterTakeover();
   }
 
   #connect(): Promise<ProcessConnection> {
@@ -187,7 +187,7 @@ export class ProcessPort implements NodePort {
           throw error;
         }
         this.#adopt(connection);
-        this.#options.log({ level: "info", message: "attached to the node", fields: { pid: connection.owner.pid } });
+        this.#options.log({ level: "info", message: "attached to the node", fields: { pid: connection.host.pid } });
         this.#onStatus(connection.status);
         return connection;
       })
@@ -227,11 +227,11 @@ export class ProcessPort implements NodePort {
     const { clock, controller, log } = this.#options;
     try {
       assert(this.#connection.isEnded, "a process takes over only after losing its node");
-      const host = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
-      if (host === undefined) return false;
+      const member = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
+      if (member === undefined) return false;
       // The thread of an earlier node has crashed.
-      this.#host?.close().catch(() => {}); // It can no longer seal, which the new node does.
-      this.#host = host.unref();
+      this.#member?.close().catch(() => {}); // It can no longer seal, which the new node does.
+      this.#member = member.unref();
       return true;
     } catch (error) {
       if (controller.signal.aborted) return false;
@@ -248,7 +248,7 @@ export class ProcessPort implements NodePort {
     this.#onStatus({ ...this.#connection.status, state, role: "follower", leader: undefined, ready: false });
     this.#options.controller.abort();
     this.#standby?.close();
-    this.#host?.close({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
+    this.#member?.close({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
   }
 
   #onStatus(status: NodeStatus): void {
@@ -280,7 +280,7 @@ export class ProcessPort implements NodePort {
     if (this.#router.isAwaited) await new Promise<void>((resolve) => (this.#onIdle = resolve));
     if (this.#failure === undefined) await new Promise<void>((resolve) => this.#router.drain(REMOTE_CLOSE_DRAIN_MS, resolve));
     try {
-      // An owner that closed at the same time has left it to this process to close the node for good (succession.ts).
+      // A host that closed at the same time has left it to this process to close the node for good (succession.ts).
       for (this.#connection.close(); !(await this.#connection.ended) && this.#mustSucceed();) {
         this.#isLeftInCharge = true;
         (await this.#connect()).close();
@@ -289,7 +289,7 @@ export class ProcessPort implements NodePort {
     } catch {
       // The failure of the takeover has been logged.
     }
-    await this.#closeHostAfterTakeover();
+    await this.#closeMemberAfterTakeover();
     this.#data.close();
     this.#receive([{ kind: "closed" }]);
   }
@@ -298,21 +298,21 @@ export class ProcessPort implements NodePort {
     return this.#options.successor !== undefined && this.#failure === undefined;
   }
 
-  async #closeHostAfterTakeover(): Promise<void> {
+  async #closeMemberAfterTakeover(): Promise<void> {
     await this.#takingOver?.catch(() => {});
     this.#standby?.close();
-    await this.closeHost().catch(() => {}); // The engine's close hook reports a failed seal.
+    await this.closeMember().catch(() => {}); // The engine's close hook reports a failed seal.
   }
 
   /** Closes the node if it runs in this process, within the same deadline. Idempotent. Rejects like Engine.close. */
-  async closeHost(): Promise<void> {
-    if (this.#host === undefined) {
+  async closeMember(): Promise<void> {
+    if (this.#member === undefined) {
       if (!this.#isLeftInCharge || !this.#options.seals || this.closing?.options?.leave === false) return;
       const message =
         "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; keep this data directory and start a replica with it";
       throw new EngineError("UNAVAILABLE", message, { reason: "unsealed" }, { mayHaveApplied: true });
     }
-    internalsOf(this.#host)!.scope.deadline!.start(this.closing?.startedAt);
-    await this.#host.close(this.closing?.options);
+    internalsOf(this.#member)!.scope.deadline!.start(this.closing?.startedAt);
+    await this.#member.close(this.closing?.options);
   }
 }

@@ -248,7 +248,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     bug: "An attached engine reported that it was ready while the process that ran its node was suspended.",
     foundBy: BLACK_BOX,
     file: "test/integration/shared-directory.integration.test.ts",
-    test: "an attached engine is not ready while its owner is paused",
+    test: "an attached engine is not ready while its host is paused",
   },
   {
     area: "Keys, watches and clients",

@@ -12,7 +12,7 @@ import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
 import { NO_SIGNALS } from "../support/platform.ts";
-import { disconnectPausedHolder, findOwner, killOwners, startSharing, waitForSweep } from "../support/sharing.ts";
+import { disconnectPausedHolder, findHost, killHosts, startSharing, waitForSweep } from "../support/sharing.ts";
 import { openGuestEngine } from "../../src/sharing/open-guest.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
@@ -36,8 +36,8 @@ async function assertReleased(engine: Engine): Promise<void> {
   assert.ok(await engine.get("explicit"), "an explicit lease keeps its TTL");
 }
 
-test("processes that start together share one node, and survive kills of its owner under load", TIMEOUT, (t) =>
-  killOwners(t, newDirectory(), 2),
+test("processes that start together share one node, and survive kills of its host under load", TIMEOUT, (t) =>
+  killHosts(t, newDirectory(), 2),
 );
 
 /** Collects the threads that this thread starts. One that has exited has the ID -1. */
@@ -51,29 +51,29 @@ function recordThreads(t: TestContext): readonly Worker[] {
 
 test("one attached engine at a time preloads the node's thread, and takes over with it", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
-  const owner = await startSharing(t, { dataDir });
+  const host = await startSharing(t, { dataDir });
   const threads = recordThreads(t);
   const [first, second] = [await open(t, dataDir), await open(t, dataDir)];
   await second.put("k", "");
   assert.equal(threads.length, 1);
   await first.close();
   await until(() => threads[0]!.threadId === -1 && threads.length === 2);
-  await owner.kill();
+  await host.kill();
   await second.put("k", "");
   await (await open(t, dataDir)).put("k", "");
-  assert.equal(threads.length, 2, "neither the takeover nor an engine in the owner's process starts a thread");
+  assert.equal(threads.length, 2, "neither the takeover nor an engine in the host's process starts a thread");
 });
 
 test("a standby does not use a thread whose file has been replaced", TIMEOUT, async (t) => {
   const [dataDir, files] = [newDirectory(), newDirectory()];
   for (const name of ["worker.mjs", "disk-worker.mjs"]) cpSync(repoPath(`dist/${name}`), path.join(files, name));
   const workerUrl = path.join(files, "worker.mjs");
-  const owner = await startSharing(t, { dataDir });
+  const host = await startSharing(t, { dataDir });
   const threads = recordThreads(t);
   const engine = await open(t, dataDir, { workerUrl });
   cpSync(workerUrl, `${workerUrl}.new`);
   renameSync(`${workerUrl}.new`, workerUrl);
-  await owner.kill();
+  await host.kill();
   await engine.put("k", "");
   assert.equal(threads.length, 2);
   await until(() => threads[0]!.threadId === -1);
@@ -123,19 +123,19 @@ test("a paused process keeps its locks although its connection has closed", PAUS
   await assertReleased(engine);
 });
 
-test("an attached engine is not ready while its owner is paused, and its calls fail fast", PAUSES, async (t) => {
+test("an attached engine is not ready while its host is paused, and its calls fail fast", PAUSES, async (t) => {
   const dataDir = newDirectory();
-  const owner = await startSharing(t, { dataDir });
+  const host = await startSharing(t, { dataDir });
   const engine = await open(t, dataDir);
   await engine.increment("count");
-  owner.signal("SIGSTOP");
+  host.signal("SIGSTOP");
   const pending = engine.increment("count");
   await until(() => !engine.health().ready);
   assert.ok(engine.health().live && !engine.isLeader());
-  assert.match(engine.health().reasons.join(), new RegExp(`process ${owner.pid}, which runs the node, does not respond`));
+  assert.match(engine.health().reasons.join(), new RegExp(`process ${host.pid}, which runs the node, does not respond`));
   await assert.rejects(engine.put("k", "", { timeoutMs: 50 }), { mayHaveApplied: false });
   await assert.rejects(engine.get("k", { timeoutMs: 10 }), { code: "UNAVAILABLE" });
-  owner.signal("SIGCONT");
+  host.signal("SIGCONT");
   assert.equal(await pending, 2);
   await until(() => engine.health().ready);
 });
@@ -162,14 +162,14 @@ test(
   },
 );
 
-test("a blocked owner delays no other process, and a blocked process keeps its locks", TIMEOUT, async (t) => {
+test("a blocked host delays no other process, and a blocked process keeps its locks", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
-  const owner = await startSharing(t, { dataDir });
-  owner.request({ kind: "block", ms: ttlMs }).catch(() => {});
+  const host = await startSharing(t, { dataDir });
+  host.request({ kind: "block", ms: ttlMs }).catch(() => {});
   const attached = await startSharing(t, { dataDir });
   await attached.request({ kind: "hold", ttlMs: 4_000 });
   assert.equal(await attached.request({ kind: "block", ms: 4_200 }), true);
-  assert.equal(await findOwner(dataDir), owner.pid);
+  assert.equal(await findHost(dataDir), host.pid);
 });
 
 test("the workers of node:cluster share the directory, and exit once they have closed it", TIMEOUT, async (t) => {
@@ -215,10 +215,10 @@ test("under node --watch, a singleton starts without waiting for its predecessor
 
 test("an attached engine reports the node's revision and log indexes", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
-  const owner = await open(t, dataDir);
+  const host = await open(t, dataDir);
   const attached = (await openGuestEngine(dataDir, 60_000))!;
   t.after(() => attached.close());
-  const { revision } = await owner.put("a", "1");
+  const { revision } = await host.put("a", "1");
   const metrics = await attached.metrics();
   assert.match(metrics, new RegExp(`^etcd_debugging_mvcc_current_revision ${revision}$`, "m"));
   assert.match(metrics, /^etcd_server_proposals_applied_total [1-9]/m);

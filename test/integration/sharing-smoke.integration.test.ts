@@ -6,23 +6,23 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const OWNER = `import("d-engine").then(async ({ Engine }) => {
+const HOST = `import("d-engine").then(async ({ Engine }) => {
   const engine = await Engine.open({ dataDir: process.argv[1] });
-  await engine.put("owner", "1");
+  await engine.put("host", "1");
   console.log("open");
   process.stdin.resume();
 })`;
 
 test("an engine attaches to another process, and takes over when it is killed", { timeout: 240_000 }, async (context) => {
   const dataDir = temporaryDirectory();
-  const owner = new CliProcess(context, ["-e", OWNER, dataDir], { command: [process.execPath], cwd: ROOT });
-  await owner.waitForOutput(/^open$/m);
+  const host = new CliProcess(context, ["-e", HOST, dataDir], { command: [process.execPath], cwd: ROOT });
+  await host.waitForOutput(/^open$/m);
   const engine = await Engine.open({ dataDir });
   context.after(() => engine.close());
   const options = { timeoutMs: 100_000 };
   await engine.put("attached", "1", options);
-  owner.child.kill("SIGKILL");
-  await owner.exited;
+  host.child.kill("SIGKILL");
+  await host.exited;
   await engine.put("successor", "1", options);
-  for (const key of ["owner", "attached", "successor"]) assert.equal((await engine.get(key, options))?.version, 1, key);
+  for (const key of ["host", "attached", "successor"]) assert.equal((await engine.get(key, options))?.version, 1, key);
 });

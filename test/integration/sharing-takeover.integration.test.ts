@@ -1,4 +1,4 @@
-/** What may happen to a shared data directory, and on Windows to its pipe, between one owner and the next. */
+/** What may happen to a shared data directory, and on Windows to its pipe, between one host and the next. */
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -71,14 +71,14 @@ function blockUntil(isDone: () => boolean): void {
   }
 }
 
-/** Calls `change` after the owner has closed and before the attached engine notices, which must then fail. */
+/** Calls `change` after the host has closed and before the attached engine notices, which must then fail. */
 async function assertFailsAfter(t: TestContext, found: RegExp, change: (dataDir: string) => void): Promise<string> {
   const dataDir = newDirectory();
   copyData(original, dataDir);
-  const owner = await startSharing(t, { dataDir });
+  const host = await startSharing(t, { dataDir });
   const engine = await open(t, dataDir);
   const lock = await engine.lock("lock", { ttlMs: 3_600_000 });
-  owner.request({ kind: "close" }).catch(() => {});
+  host.request({ kind: "close" }).catch(() => {});
   const isLocked = (name: string): boolean => name.startsWith("lock");
   blockUntil(
     () => ![dataDir, path.join(dataDir, "processes")].some((each) => existsSync(each) && readdirSync(each).some(isLocked)),
@@ -125,7 +125,7 @@ test("a takeover fails on older files, and applies no pending write to them", TI
 
 const importEngine = `const { Engine } = await import(${JSON.stringify(import.meta.resolve("d-engine"))});`;
 
-test("an engine does not attach to older files on which a new owner has passed its revision", TIMEOUT, async (t) => {
+test("an engine does not attach to older files on which a new host has passed its revision", TIMEOUT, async (t) => {
   await assertFailsAfter(t, /found revision 2 /, (dataDir) => {
     rollBackWithinLineage(dataDir);
     const done = path.join(newDirectory(), "done");
@@ -139,7 +139,7 @@ test("an engine does not attach to older files on which a new owner has passed i
   });
 });
 
-test("a takeover fails on an older copy that an earlier owner has taken past the engine's revision", TIMEOUT, async (t) => {
+test("a takeover fails on an older copy that an earlier host has taken past the engine's revision", TIMEOUT, async (t) => {
   const diverged = newDirectory();
   copyData(original, diverged);
   const other = await open(t, diverged);
@@ -178,7 +178,7 @@ test("a program that holds the pipe's file does not stall the node", PIPES, asyn
 });
 
 for (const responseBytes of [0, 64]) {
-  test(`an impostor on a dead owner's pipe that sends ${responseBytes} bytes gets only a nonce`, PIPES, async (t) => {
+  test(`an impostor on a dead host's pipe that sends ${responseBytes} bytes gets only a nonce`, PIPES, async (t) => {
     const dataDir = newDirectory();
     await (await startSharing(t, { dataDir })).kill();
     const directory = realpathSync.native(path.join(dataDir, "processes"));

@@ -72,9 +72,9 @@ function interceptResponses(t: TestContext, dataDir: string): { isDropping: bool
 test("an attached engine has the whole interface, before and after it takes over", TIMEOUT, async (t) => {
   // The path is too long for a socket address.
   const dataDir = path.join(newDirectory(), "x".repeat(120));
-  const owner = await open(t, dataDir);
+  const host = await open(t, dataDir);
   const engine = await open(t, dataDir);
-  assert.deepEqual([engine.name, engine.memberId], [owner.name, owner.memberId]);
+  assert.deepEqual([engine.name, engine.memberId], [host.name, host.memberId]);
   await engine.auth.addRole({ name: "writer", permissions: [{ target: { prefix: "mine/" }, access: "readwrite" }] });
   await engine.auth.addUser({ name: "ann", roles: ["writer"] });
   const ann = engine.as("ann");
@@ -98,8 +98,8 @@ test("an attached engine has the whole interface, before and after it takes over
     await assert.rejects(engine.as("nobody").get("large"));
     assert.equal(await remote.increment("remote"), round);
     assert.match(await engine.metrics(), new RegExp(`^etcd_server_has_leader 1$.*^d_engine_runs_node ${round - 1}$`, "ms"));
-    await owner.close();
-    await assert.rejects(owner.get("large"), { code: "CLOSED" });
+    await host.close();
+    await assert.rejects(host.get("large"), { code: "CLOSED" });
   }
   await ann.get("mine/count");
   await engine.auth.revokeRole("ann", "writer");
@@ -111,9 +111,9 @@ test("an attached engine has the whole interface, before and after it takes over
   await open(t, dataDir, { exclusive: true });
 });
 
-test("a write whose response was lost with its owner is applied once, and the watch resumes", TIMEOUT, async (t) => {
+test("a write whose response was lost with its host is applied once, and the watch resumes", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
-  const owner = await open(t, dataDir);
+  const host = await open(t, dataDir);
   const responses = interceptResponses(t, dataDir);
   const engine = await open(t, dataDir);
   const watch = engine.watch("count");
@@ -121,8 +121,8 @@ test("a write whose response was lost with its owner is applied once, and the wa
   await engine.increment("count");
   responses.isDropping = true;
   const pending = engine.increment("count");
-  await until(async () => (await owner.get("count"))?.text() === "2");
-  await owner.close();
+  await until(async () => (await host.get("count"))?.text() === "2");
+  await host.close();
   assert.equal(await pending, 2);
   assert.equal(await engine.increment("count"), 3);
   const values: string[] = [];
@@ -133,20 +133,20 @@ test("a write whose response was lost with its owner is applied once, and the wa
   assert.deepEqual(values, ["1", "2", "3"]);
 });
 
-test("large results that were lost with their owner are returned in full", TIMEOUT, async (t) => {
+test("large results that were lost with their host are returned in full", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
-  const owner = await open(t, dataDir);
+  const host = await open(t, dataDir);
   const value = "v".repeat(1_000);
-  await Promise.all(Array.from({ length: 10_000 }, (_, i) => owner.put(`keys/${i}`, value)));
-  await owner.put("large", value.repeat(1_000));
+  await Promise.all(Array.from({ length: 10_000 }, (_, i) => host.put(`keys/${i}`, value)));
+  await host.put("large", value.repeat(1_000));
   const responses = interceptResponses(t, dataDir);
   const engine = await open(t, dataDir);
   await engine.put("first", "");
   responses.isDropping = true;
   const replaced = engine.put("large", "", { prevKv: true });
   const deleted = engine.delete({ prefix: "keys/" }, { prevKv: true });
-  await until(async () => (await owner.count({ prefix: "keys/" })) === 0);
-  await owner.close();
+  await until(async () => (await host.count({ prefix: "keys/" })) === 0);
+  await host.close();
   assert.equal((await replaced).prevKv?.value.length, 1_000_000);
   assert.equal((await deleted).prevKvs?.filter((kv) => kv.text() === value).length, 10_000);
 });
@@ -154,7 +154,7 @@ test("large results that were lost with their owner are returned in full", TIMEO
 test("a version with another protocol cannot attach, and fails the engines that it strands", TIMEOUT, async (t) => {
   const newer = await importCopy(NEXT_VERSION, ["protocol: 4,", "protocol: 5,"], ["protocol !== 4", "protocol !== 5"]);
   const dataDir = newDirectory();
-  const owner = await open(t, dataDir);
+  const host = await open(t, dataDir);
   const message = /process \d+ runs the node with d-engine \S+, which cannot share a data directory with 99\.0\.0/;
   await assert.rejects(open(t, dataDir, {}, newer), { code: "INCOMPATIBLE", message });
   // An upgrade has replaced this engine's files, so it cannot take over.
@@ -162,7 +162,7 @@ test("a version with another protocol cannot attach, and fails the engines that 
   writeFileSync(workerUrl, "");
   const stranded = await open(t, dataDir, { workerUrl });
   rmSync(workerUrl);
-  await owner.close();
+  await host.close();
   await open(t, dataDir, {}, newer);
   await assert.rejects(stranded.put("k", ""), { code: "UNAVAILABLE", message: /d-engine 99\.0\.0, which cannot share/ });
   assert.equal(stranded.state.kind === "failed" && stranded.state.error.code, "INCOMPATIBLE");
@@ -189,11 +189,11 @@ test("options that conflict on identity or security are an error, and other diff
   await engine.put("large", new Uint8Array(10_000));
 });
 
-test("only the owner's user can reach the socket, and an exclusive engine shares nothing", TIMEOUT, async (t) => {
+test("only the host's user can reach the socket, and an exclusive engine shares nothing", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   mkdirSync(path.join(dataDir, "processes"));
   chmodSync(path.join(dataDir, "processes"), 0o777);
-  const owner = await open(t, dataDir);
+  const host = await open(t, dataDir);
   // Windows has no modes. node-private-pipe.test.ts covers what protects the node there.
   if (process.platform !== "win32")
     assert.deepEqual(
@@ -201,7 +201,7 @@ test("only the owner's user can reach the socket, and an exclusive engine shares
       [0o700, 0o600],
     );
   await assert.rejects(open(t, dataDir, { exclusive: true }), { code: "IN_USE" });
-  await owner.close();
+  await host.close();
   await open(t, dataDir, { exclusive: true });
   await assert.rejects(open(t, dataDir), { code: "IN_USE" });
 });
@@ -267,17 +267,17 @@ test(
   async (t) => {
     const link = path.join(newDirectory(), "current");
     symlinkSync(newDirectory(), link);
-    const [owner, engine] = [await open(t, path.join(link, "data")), await open(t, path.join(link, "data"))];
+    const [host, engine] = [await open(t, path.join(link, "data")), await open(t, path.join(link, "data"))];
     await engine.put("k", "v");
     fs.unlinkSync(link);
     symlinkSync(newDirectory(), link);
-    await owner.close();
+    await host.close();
     assert.equal((await engine.get("k"))?.text(), "v");
   },
 );
 
 test(
-  "an owner whose directory was moved leaves the socket of the next owner alone",
+  "a host whose directory was moved leaves the socket of the next host alone",
   unlessWindows("Windows does not move a directory that is in use"),
   async (t) => {
     const dataDir = newDirectory();
@@ -289,7 +289,7 @@ test(
   },
 );
 
-test("an election is repeated if the previous owner removes its directory meanwhile", TIMEOUT, async (t) => {
+test("an election is repeated if the previous host removes its directory meanwhile", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   // No await separates the check of the directory from the bind, so the removal has to be injected.
   const { lstatSync } = fs;
@@ -336,7 +336,7 @@ test("with discovery, an engine attaches only to the node that stays", TIMEOUT, 
   const options = { discovery: `dns:localhost:${absent.split(":")[1]}`, peer: { listen, joinKey: "k".repeat(32) } };
   const stop = new AbortController();
   t.after(() => stop.abort());
-  const owner = open(t, dataDir, { ...options, signal: stop.signal });
+  const host = open(t, dataDir, { ...options, signal: stop.signal });
   await until(() => existsSync(socketOf(dataDir)));
   const attached = open(t, dataDir, { ...options, signal: stop.signal }).then((engine) => engine.clusterId);
   await assert.rejects(open(t, dataDir, { ...options, signal: AbortSignal.timeout(500) }), { code: "ABORTED" });
@@ -344,7 +344,7 @@ test("with discovery, an engine attaches only to the node that stays", TIMEOUT, 
   assert.equal(status.code, 3);
   assert.match(status.stderr, /is not ready.*waiting for a cluster/);
   assert.equal((await run(["bootstrap", "--data-dir", dataDir, "--timeout", "60s"])).code, 0);
-  assert.equal(await attached, (await owner).clusterId);
+  assert.equal(await attached, (await host).clusterId);
 });
 
 test("closing an engine ends a takeover that is waiting for its bucket", TIMEOUT, async (t) => {
@@ -353,11 +353,11 @@ test("closing an engine ends a takeover that is waiting for its bucket", TIMEOUT
   const options = { discovery: pathToFileURL(bucket).href, peer: { listen, joinKey: "k".repeat(32) } };
   let isWaiting = false;
   const log = ({ message }: LogRecord): void => void (isWaiting ||= message === "waiting for a cluster");
-  const owner = await open(t, dataDir, options);
+  const host = await open(t, dataDir, options);
   const engine = await open(t, dataDir, { ...options, closeTimeoutMs: 500, log });
   renameSync(bucket, `${bucket}-away`);
   writeFileSync(bucket, "");
-  await owner.close();
+  await host.close();
   await until(() => isWaiting);
   await engine.close();
   await until(() => !existsSync(path.join(dataDir, "processes")));
@@ -409,8 +409,8 @@ class RawClient {
 
 test("the node serves the messages of version 1.0.0-rc.1, and survives those that it does not know", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
-  const owner = await open(t, dataDir);
-  await owner.put("k", "v");
+  const host = await open(t, dataDir);
+  await host.put("k", "v");
   const hello = { kind: "hello", protocol: 4, isSuccessor: false };
   const client = await RawClient.open(dataDir);
   let call = (await client.request(hello, "opened"))["firstCall"] as number;
@@ -449,5 +449,5 @@ test("the node serves the messages of version 1.0.0-rc.1, and survives those tha
     socket.write(garbage);
     await until(() => socket.closed);
   }
-  assert.equal((await owner.get("k"))?.text(), "v");
+  assert.equal((await host.get("k"))?.text(), "v");
 });

@@ -13,7 +13,7 @@ import { checkTakeover, setUp, startThree, TIMEOUT, ttlMs } from "./takeover-fix
 
 const EXIT = { kind: "end", ending: "process.exit()" } as const;
 const IN_CONTAINERS = { ...TIMEOUT, skip: !canStartContainers() && "cannot create a PID namespace" };
-/** Longer than the interval at which the owner of a directory looks for dead processes. */
+/** Longer than the interval at which the host of a directory looks for dead processes. */
 const SWEEP_MS = 1_500;
 
 async function untilExited(contender: Contender): Promise<void> {
@@ -64,13 +64,13 @@ test("the work of an engine in a worker thread moves when that thread fails", TI
   await checkTakeover(contenders, first!, others, "an uncaught exception");
 });
 
-for (const role of ["owner", "attached process"]) {
+for (const role of ["host", "attached process"]) {
   test(
     `if a later exit listener throws, the ${role} goes on without its work, and keeps its own leases`,
     TIMEOUT,
     async (context) => {
       const { contenders, engine } = setUp(context);
-      const early = role === "owner" ? undefined : await open(context, engine);
+      const early = role === "host" ? undefined : await open(context, engine);
       const holder = await contenders.start("holder", { engine });
       const observer = early ?? (await open(context, engine));
       await contenders.hold(holder, ["lock"]);
@@ -122,11 +122,11 @@ test(
   IN_CONTAINERS,
   async (context) => {
     const { contenders, engine } = setUp(context);
-    const owner = await contenders.start("owner", { engine }, { launcher: IN_CONTAINER });
+    const host = await contenders.start("host", { engine }, { launcher: IN_CONTAINER });
     const holder = await contenders.start("holder", { engine }, { launcher: IN_CONTAINER });
     await contenders.hold(holder, ["lock"]);
     execFileSync("sh", ["-c", `kill -STOP $(cat /proc/${holder.pid}/task/${holder.pid}/children)`]);
-    await owner.kill();
+    await host.kill();
     const next = await contenders.start("next", { engine }, { launcher: IN_CONTAINER });
     await next.request({ kind: "compete", work: ["lock"] });
     await assert.rejects(contenders.waitFor([next], "lock", SWEEP_MS), /timed out/);

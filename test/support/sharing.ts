@@ -28,7 +28,7 @@ export async function startSharing(
 }
 
 /** Returns the PID of the process that runs the node. */
-export async function findOwner(dataDir: string): Promise<number> {
+export async function findHost(dataDir: string): Promise<number> {
   for (;;) {
     const error = await checkDirectoryInUse(dataDir);
     assert.ok(error !== undefined, "no process runs the node");
@@ -37,8 +37,8 @@ export async function findOwner(dataDir: string): Promise<number> {
   }
 }
 
-/** Keeps three processes under load, and replaces the owner this many times. */
-export async function killOwners(
+/** Keeps three processes under load, and replaces the host this many times. */
+export async function killHosts(
   t: TestContext,
   dataDir: string,
   kills: number,
@@ -56,15 +56,15 @@ export async function killOwners(
       assert.deepEqual(violations, [], `after ${kill} kills: ${violations.join("; ")}`);
     }
     if (kill === kills) break;
-    const pid = await findOwner(dataDir);
-    const owner = processes.find((running) => running.pid === pid)!;
-    await owner.kill();
-    processes = [...processes.filter((running) => running !== owner), await start()];
+    const pid = await findHost(dataDir);
+    const host = processes.find((running) => running.pid === pid)!;
+    await host.kill();
+    processes = [...processes.filter((running) => running !== host), await start()];
   }
   await Promise.all(processes.map((running) => running.kill()));
 }
 
-/** Waits until the owner has checked all processes, which it has once it has cleaned up after one more. */
+/** Waits until the host has checked all processes, which it has once it has cleaned up after one more. */
 export async function waitForSweep(t: TestContext, dataDir: string): Promise<void> {
   const list = (): string[] => readdirSync(path.join(dataDir, "processes")).filter((name) => name.startsWith("leases-"));
   for (let sweep = 0; sweep < 2; sweep++) {
@@ -76,17 +76,17 @@ export async function waitForSweep(t: TestContext, dataDir: string): Promise<voi
   }
 }
 
-/** Pauses a process that holds a lock and a job, replaces the owner, and checks that it keeps both. */
+/** Pauses a process that holds a lock and a job, replaces the host, and checks that it keeps both. */
 export async function disconnectPausedHolder(
   t: TestContext,
   dataDir: string,
   build: Partial<ProcessOptions> = {},
 ): Promise<{ readonly engine: Engine; readonly paused: SharingProcess }> {
-  const owner = await startSharing(t, { dataDir }, build);
+  const host = await startSharing(t, { dataDir }, build);
   const paused = await startSharing(t, { dataDir }, build);
   await paused.request({ kind: "hold", ttlMs: 3_600_000 });
   paused.signal("SIGSTOP");
-  await owner.kill();
+  await host.kill();
   await startSharing(t, { dataDir }, build);
   const engine = await Engine.open({ dataDir, timeoutMs: 60_000 });
   t.after(() => engine.close());

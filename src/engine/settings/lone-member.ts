@@ -12,7 +12,7 @@ export function warnIfAlone(engine: Engine, options: EngineOptions, platform: Ho
   // Another copy of the package has opened this engine, and has warned.
   if (internals === undefined) return;
   const { status, settings } = internals;
-  // A member that has peers may omit the options. An attached process would repeat its owner's warning.
+  // A member that has peers may omit the options. An attached process would repeat its host's warning.
   const isAlone = (discovery ?? bootstrap ?? join) === undefined && status.node.members.members.length === 1;
   if (!isAlone || options.dataDir === "memory:" || isBuildStep(options) || settings.sharing?.runsNode?.() === false) return;
   if (peer === undefined && platform === undefined) return;

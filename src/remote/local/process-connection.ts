@@ -70,7 +70,7 @@ export function openProcessConnection(options: ProcessConnectionOptions): Promis
 export class ProcessConnection extends ConnectionEmitter implements MemberConnection {
   readonly protocol = "local";
   /** Both are set by the handshake, before the connection is handed out. */
-  owner!: ProcessWelcome;
+  host!: ProcessWelcome;
   status!: NodeStatus;
   revision = 0;
   readonly bytesReceived = 0;
@@ -119,7 +119,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   }
 
   get limits(): MemberLimits {
-    return { ...this.owner.limits, maxMessageBytes: PROCESS_CALL_BYTES_MAX };
+    return { ...this.host.limits, maxMessageBytes: PROCESS_CALL_BYTES_MAX };
   }
 
   send(call: ToNode): void {
@@ -140,7 +140,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
       if (this.isEnded) return;
       if (this.#silentIntervals === 0) this.#write({ kind: "ping" });
       if (this.#silentIntervals++ === LOCAL_SILENT_INTERVALS_MAX) {
-        const problem = `process ${this.owner.pid}, which runs the node, does not respond; resume or kill it`;
+        const problem = `process ${this.host.pid}, which runs the node, does not respond; resume or kill it`;
         const status = (this.#statusBeforeSilence = this.status);
         onSilent(problem);
         this.#setStatus({
@@ -194,7 +194,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     const message = frame.message as ToProcess;
     this.revision = Math.max(this.revision, frame.revision);
     if (message.kind === "welcome") {
-      this.owner = message;
+      this.host = message;
       if (message.protocol !== PROCESS_PROTOCOL) this.#onHandshake(incompatibleError(message));
     } else if (message.kind === "opened") {
       this.status = message.status;

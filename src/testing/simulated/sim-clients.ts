@@ -94,8 +94,8 @@ export class SimClients {
       client.deliver(onEnd);
       member.deliver(() => serverStream.close());
     };
-    const toMember = this.#createChannel(client, member, onBroken);
-    const toClient = this.#createChannel(member, client, onBroken);
+    const toMember = this.#createPipe(client, member, onBroken);
+    const toClient = this.#createPipe(member, client, onBroken);
     const hangUp = (): void => toClient(onEnd);
     const serverStream = new RemoteStream({
       engine: internalsOf(node.engine!)!,
@@ -130,7 +130,7 @@ export class SimClients {
   }
 
   /** Returns one direction of a stream. Delivery is ordered, so a lost message blocks later ones. */
-  #createChannel(from: SimProcess, to: SimProcess, onBroken: () => void): (deliver: () => void, bytes?: number) => void {
+  #createPipe(from: SimProcess, to: SimProcess, onBroken: () => void): (deliver: () => void, bytes?: number) => void {
     const { network, scheduler } = this.#cluster;
     const pending: (() => void)[] = [];
     let [arrivesAt, busyUntil, pendingBytes] = [0, 0, 0];

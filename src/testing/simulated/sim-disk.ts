@@ -45,7 +45,7 @@ export class SimDisk {
   #isHung = false;
   #hangsAt: DiskRequest["kind"] | undefined;
   #onPowerLost: (() => void) | undefined;
-  #channel: DiskChannel | undefined;
+  #port: SimDiskPort | undefined;
 
   constructor(options: { readonly scheduler: SimScheduler; readonly random: SimRandom; readonly segmentBytes: number }) {
     this.#scheduler = options.scheduler;
@@ -94,7 +94,7 @@ export class SimDisk {
     this.#hangsAt = undefined;
     if (!this.#isHung) return;
     this.#isHung = false;
-    this.#channel?.resume();
+    this.#port?.resume();
   }
 
   /**
@@ -121,34 +121,34 @@ export class SimDisk {
       segmentBytes: this.segmentBytes,
       now: () => this.#scheduler.now,
     });
-    this.#channel = new DiskChannel(this, process, server, this.#random);
-    return this.#channel;
+    this.#port = new SimDiskPort(this, process, server, this.#random);
+    return this.#port;
   }
 
   /** Simulates power loss. The current request is interrupted, and unsynced data survives at random. */
   crash(): void {
-    this.#channel?.interrupt();
-    this.#channel = undefined;
+    this.#port?.interrupt();
+    this.#port = undefined;
     this.#isHung = false;
     this.fileSystem.crash();
   }
 
   /** The process was killed but the machine keeps running, so everything written survives. */
   endProcess(): void {
-    this.#channel?.interrupt();
-    this.#channel = undefined;
+    this.#port?.interrupt();
+    this.#port = undefined;
     this.fileSystem.endProcess();
   }
 
   wipe(): void {
-    this.#channel = undefined;
+    this.#port = undefined;
     this.fileSystem.wipe();
     this.fileSystem.clearFaults();
   }
 }
 
 /** The requests of one process, ordered by the production queue. */
-class DiskChannel implements DiskPort {
+class SimDiskPort implements DiskPort {
   readonly #disk: SimDisk;
   readonly #process: SimProcess;
   readonly #queue: DiskQueue;

@@ -15,7 +15,7 @@ const SIM_THREAD_DELAY_MS_MAX = 0.1;
 
 /** Wraps a port to delay its messages in both directions. All pending messages arrive together. */
 export function delayPort(port: NodePort, process: SimProcess, random: SimRandom): NodePort {
-  const delayedChannel = <T>(deliver: (messages: readonly T[]) => void): ((messages: readonly T[]) => void) => {
+  const delayed = <T>(deliver: (messages: readonly T[]) => void): ((messages: readonly T[]) => void) => {
     let pending: T[] = [];
     return (messages) => {
       const isFirst = pending.length === 0;
@@ -28,10 +28,10 @@ export function delayPort(port: NodePort, process: SimProcess, random: SimRandom
       });
     };
   };
-  const toNode = delayedChannel<ToNode>((messages) => port.post(messages));
+  const toNode = delayed<ToNode>((messages) => port.post(messages));
   return {
     post: toNode,
-    onMessages: (receive) => port.onMessages(delayedChannel<FromNode>(receive)),
+    onMessages: (receive) => port.onMessages(delayed<FromNode>(receive)),
     onExit: (listener) => port.onExit((reason) => process.deliverAfter(SIM_THREAD_DELAY_MS_MAX, () => listener(reason))),
     ref: () => port.ref(),
     unref: () => port.unref(),

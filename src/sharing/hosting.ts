@@ -1,5 +1,5 @@
 /**
- * Elects the process that runs a data directory's node, and runs it. The election is a lock on the
+ * Elects the host, the process that runs a data directory's node, and runs it. The election is a lock on the
  * `processes` subdirectory. It is separate from the node's lock on the data directory, which alone
  * protects the data, so that a loser starts no thread, and knows that a socket will appear.
  */
@@ -21,23 +21,23 @@ import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
 import { Succession } from "../protocol/processes/succession.ts";
 import { lockOnThisHost, type DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { VERSION } from "../version.ts";
-import { OWNER_POLL_MS } from "./limits.ts";
+import { HOST_POLL_MS } from "./limits.ts";
 import type { NodeOptionValues } from "./node-options.ts";
 import { LeaseReaper } from "./process-leases.ts";
 
 /** Attempts at an election on Windows, which denies access to a directory or file while another process deletes or scans it. */
 const ELECTION_ATTEMPTS_MAX = 100;
 /**
- * How long a new owner waits for the data directory's lock after a crash. The kernel closes the
+ * How long a new host waits for the data directory's lock after a crash. The kernel closes the
  * sockets of a killed process one at a time.
  */
-const DEAD_OWNER_WAIT_MS = 1_000;
+const DEAD_HOST_WAIT_MS = 1_000;
 
 /**
  * Creates the directory if its parent exists. Resolves with undefined if another process has won.
  * Rejects if the directory is another user's, or cannot be created or locked.
  */
-export async function tryBecomeOwner(directory: string): Promise<DataDirectoryLock | undefined> {
+export async function tryBecomeHost(directory: string): Promise<DataDirectoryLock | undefined> {
   if (process.platform !== "win32") return await runElection(directory);
   for (let attempt = 1; ; attempt++) {
     try {
@@ -48,7 +48,7 @@ export async function tryBecomeOwner(directory: string): Promise<DataDirectoryLo
       const { code } = error as NodeJS.ErrnoException;
       if ((code !== "EPERM" && code !== "EBUSY") || attempt === ELECTION_ATTEMPTS_MAX) throw error;
     }
-    await new Promise((resolve) => setTimeout(resolve, OWNER_POLL_MS));
+    await new Promise((resolve) => setTimeout(resolve, HOST_POLL_MS));
   }
 }
 
@@ -75,7 +75,7 @@ async function runElection(directory: string): Promise<DataDirectoryLock | undef
       },
     };
   } catch (error) {
-    // The previous owner may just have removed the directory.
+    // The previous host may just have removed the directory.
     const errno = EngineError.is(error, "DISK_FAILED") ? error.details.errno : (error as NodeJS.ErrnoException).code;
     if (errno === "ENOENT" || EngineError.is(error, "IN_USE")) return undefined;
     // libuv reports a bind in a missing directory as EACCES. Another contender may already have created it again.
@@ -110,7 +110,7 @@ export function removeIfEmpty(directory: string): void {
 }
 
 /** Starts the node and lets other processes attach. Releases `election` when the node has stopped or has failed to open. */
-export async function openOwner(
+export async function openHost(
   directory: string,
   election: DataDirectoryLock,
   resolved: ResolvedOptions,
@@ -121,7 +121,7 @@ export async function openOwner(
   const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = settings;
   const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
   const description = { pid: process.pid, nodeId: randomId(createNodeRandom()), version: VERSION, options, limits };
-  const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_OWNER_WAIT_MS : 0);
+  const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_HOST_WAIT_MS : 0);
   retireDeadListener(`${directory}/${NODE_SOCKET}`);
   const isProvisional = resolved.discovery !== undefined;
   let succession: Succession;
@@ -168,7 +168,7 @@ export async function openOwner(
       settings: { ...settings, sharing },
       openPort,
     });
-    assert(current !== undefined, "the owner's node listens for other processes");
+    assert(current !== undefined, "the host's node listens for other processes");
     if (isProvisional) current.acceptProcesses!();
     const { status } = internalsOf(engine)!;
     reaper = new LeaseReaper(directory, engine, createNodeClock(), ({ level, message, fields }) =>

@@ -3,16 +3,16 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { copyPackage } from "../support/edited-package.ts";
-import { disconnectPausedHolder, killOwners } from "../support/sharing.ts";
+import { disconnectPausedHolder, killHosts } from "../support/sharing.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-test("the survivors of 100 kills of the owner lose no call, watch event or lock", { timeout: 900_000 }, (t) =>
-  killOwners(t, temporaryDirectory(), 100),
+test("the survivors of 100 kills of the host lose no call, watch event or lock", { timeout: 900_000 }, (t) =>
+  killHosts(t, temporaryDirectory(), 100),
 );
 
 /** A kill hits a call in flight only by chance, but the check ends at the first violation. */
 const killUnderLoad = (t: TestContext, dataDir: string, build: { readonly program: URL }): Promise<void> =>
-  killOwners(t, dataDir, 100, build);
+  killHosts(t, dataDir, 100, build);
 
 for (const [name, check, violation, edit] of [
   [
