@@ -8,62 +8,17 @@ import type { Client } from "../client/client.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { EngineError } from "../errors.ts";
-import { WORK_CONTROL } from "../client/work-control.ts";
+import { WORK_CONTROL, type WorkControl } from "../client/work-control.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
+import { isResolvedHandle, isService, findCrashRule, type StreamMethod, type CrashRule } from "./crash-rules.ts";
 
-/** Parts of an engine whose methods are wrapped like the engine's own. */
-const SERVICES: ReadonlySet<string | symbol> = new Set([
-  "leases",
-  "maintenance",
-  "cluster",
-  "auth",
-  "inspect",
-  "admin",
-  "internalCalls",
-  "webSessions",
-]);
-/** Lease and collection methods that return synchronously, even after a crash. */
-const SYNC_METHODS: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp", "addOp"]);
-/** View methods that also return synchronously after a crash, because a view keeps its last state. */
-const VIEW_READS: ReadonlySet<string | symbol> = new Set(["get", "has", "range", "stalenessMs", Symbol.iterator]);
-/** Methods that return a handle synchronously. They throw after a crash. */
-const HANDLES: ReadonlySet<string | symbol> = new Set([
-  "election",
-  "semaphore",
-  "singleton",
-  "schedule",
-  "distribute",
-  "distribution",
-  "collection",
-  "namespace",
-  "as",
-  "queue",
-  "rateLimiter",
-  "channel",
-  "work",
-]);
-/** An object with one of these methods is a stream or a handle, although it is not disposable. */
-const HANDLE_METHODS = [
-  Symbol.asyncIterator,
-  "next",
-  "campaign",
-  "putOp",
-  "addOp",
-  "consume",
-  "ownerOf",
-  "withPermit",
-  "publish",
-];
-/** The results of isLeader(), leader() and health() after the machine has crashed. */
-const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
-  ["isLeader", false],
-  ["leader", undefined],
-  ["health", { live: false, ready: false, reasons: ["the machine crashed"] }],
-]);
-/** Methods that return a stream. After a crash, reading from the stream rejects. */
-const STREAMS: ReadonlySet<string | symbol> = new Set([
-  ...["scan", "watch", "watchMembers", "watchState", "watchLeader", "watchChanges", "history", "export", "subscribe"],
-  Symbol.asyncIterator,
+/** The path from a client to the calls of a session store, which no public type describes. */
+const INTERNAL_SERVICES: ReadonlySet<string | symbol> = new Set([WORK_CONTROL, "internalCalls", "webSessions"]);
+/** These succeed after a crash, which has left nothing to close. */
+const CLOSING_METHODS: ReadonlySet<string | symbol> = new Set<keyof (Client & WorkControl)>([
+  "close",
+  "closeWork",
+  Symbol.asyncDispose,
 ]);
 
 export interface DrivenEngine<C extends Client = Engine> {
@@ -86,34 +41,40 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
     rejects.add(reject);
     return () => rejects.delete(reject);
   };
-  const crashedStream = { next: () => Promise.reject(crashError()), [Symbol.asyncIterator]: (): unknown => crashedStream };
-  const wrapResult = (result: unknown): unknown => {
+  const fail = (): Promise<never> => Promise.reject(crashError());
+  const succeed = (): Promise<void> => Promise.resolve();
+  const crashedStream: Readonly<Record<StreamMethod, () => unknown>> = {
+    next: fail,
+    return: fail,
+    throw: fail,
+    ready: fail,
+    requestProgress: fail,
+    close: succeed,
+    [Symbol.asyncDispose]: succeed,
+    [Symbol.asyncIterator]: () => crashedStream,
+  };
+  const afterCrash = (name: string | symbol, rule: CrashRule | undefined): unknown => {
+    if (typeof rule === "object") return rule.result;
+    if (rule === "handle") throw crashError();
+    if (rule !== undefined) return rule === "self" ? proxy : crashedStream;
+    return CLOSING_METHODS.has(name) ? succeed() : fail();
+  };
+  const wrapHandle = (value: unknown): unknown => (isResolvedHandle(value) && value !== target ? wrap(value) : value);
+  const wrapResult = (result: unknown, rule: CrashRule | undefined): unknown => {
     if (result === target) return proxy;
     if (typeof result !== "object" || result === null) return result;
     if ("then" in result) return driver.wait((result as Promise<unknown>).then(wrapHandle), onCrash).catch(rethrowToCaller);
-    return HANDLE_METHODS.some((name) => name in result) ? wrap(result) : wrapHandle(result);
+    return rule === "stream" || rule === "handle" || Symbol.asyncIterator in result ? wrap(result) : wrapHandle(result);
   };
-  /** Wraps values that have methods of their own, for example a lease. */
-  const wrapHandle = (value: unknown): unknown =>
-    typeof value === "object" && value !== null && (Symbol.asyncDispose in value || "toRevision" in value) && value !== target
-      ? wrap(value)
-      : value;
   const wrap = <T extends object>(object: T): T =>
     new Proxy(object, {
       get: (_, name) => {
         const value: unknown = Reflect.get(object, name, object);
-        if (typeof value !== "function") return SERVICES.has(name) || name === WORK_CONTROL ? wrap(value as object) : value;
-        if (SYNC_METHODS.has(name) || ("stalenessMs" in object && VIEW_READS.has(name))) return value.bind(object) as unknown;
-        return (...parameters: readonly unknown[]): unknown => {
-          if (hasCrashed) {
-            if (RESULTS_AFTER_CRASH.has(name)) return RESULTS_AFTER_CRASH.get(name);
-            if (HANDLES.has(name)) throw crashError();
-            if (name === "ref" || name === "unref") return proxy;
-            if (name === "close" || name === "closeWork" || name === Symbol.asyncDispose) return Promise.resolve();
-            return STREAMS.has(name) ? crashedStream : Promise.reject(crashError());
-          }
-          return wrapResult(Reflect.apply(value, object, parameters));
-        };
+        if (typeof value !== "function") return isService(name) || INTERNAL_SERVICES.has(name) ? wrap(value as object) : value;
+        const rule = findCrashRule(object, object === (target as object), name);
+        if (rule === "local") return value.bind(object) as unknown;
+        return (...parameters: readonly unknown[]): unknown =>
+          hasCrashed ? afterCrash(name, rule) : wrapResult(Reflect.apply(value, object, parameters), rule);
       },
     });
   const proxy = wrap(target);

@@ -144,6 +144,27 @@ test("acknowledged writes survive a crash of all members, and calls to a crashed
   }
 });
 
+test("after a crash, each method of an engine and of its handles ends in the way that its type promises", async () => {
+  await using cluster = await createTestCluster({ seed: 3, nodes: 1 });
+  const engine = cluster.engine("n1");
+  const [queue, election, view] = [engine.queue("mail"), engine.election("chair"), await engine.view("a")];
+  const worker = queue.work(() => {});
+  await cluster.crash("n1");
+  const closed = { code: "CLOSED" };
+  for (const stream of [queue.watchJob("1"), engine.maintenance.snapshot(), election.watchLeader(), view.watchChanges()])
+    await assert.rejects(async () => {
+      for await (const _ of stream) assert.fail("a crashed machine delivered an item");
+    }, closed);
+  await using watch = engine.watch("a");
+  await assert.rejects(watch.ready(), closed);
+  // An engine and a view have synchronous methods of these names.
+  await assert.rejects(election.leader(), closed);
+  await assert.rejects(queue.get("1"), closed);
+  assert.deepEqual([engine.leader(), view.get("a"), worker.setConcurrency(2)], [undefined, undefined, undefined]);
+  assert.throws(() => engine.namespace("a/"), closed);
+  assert.equal(engine.unref(), engine);
+});
+
 test("a paused leader is replaced, a full disk is reported, and both recover", async () => {
   const cluster = await createTestCluster({ seed: 4, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   try {

@@ -1,0 +1,142 @@
+/**
+ * What each method of a test cluster's engine, and of the handles that it returns, does once the machine has crashed.
+ * A method that returns a promise rejects, and needs no rule. The types derive all others from the public interfaces,
+ * so a missing or wrong rule is a compile error.
+ */
+import type { Client } from "../client/client.ts";
+import type { WorkControl } from "../client/work-control.ts";
+import type { Engine } from "../engine/engine.ts";
+import type { RemoteClient } from "../remote/options.ts";
+
+/**
+ *   "stream"    It returns a stream, and reading from that rejects.
+ *   "handle"    It would return a handle, and throws.
+ *   "self"      It returns the engine.
+ *   "local"     It needs no machine, and still runs.
+ *   { result }  It returns that.
+ */
+export type CrashRule = "stream" | "handle" | "self" | "local" | { readonly result: unknown };
+
+type Stream = AsyncIterable<unknown> | AsyncIterator<unknown>;
+type AnyFunction = (...parameters: never[]) => unknown;
+type MethodOf<T> = { [K in keyof T]-?: NonNullable<T[K]> extends AnyFunction ? [K, ReturnType<NonNullable<T[K]>>] : never };
+/** The name and the result of each method. */
+type Methods<T> = T extends unknown ? MethodOf<T>[keyof T] : never;
+/** A handle is an object with a method that waits. */
+type Handles<T> = T extends Promise<unknown> | AnyFunction | string | number | boolean | symbol | undefined
+  ? never
+  : [Extract<Methods<T>, [unknown, Promise<unknown> | Stream]>] extends [never]
+    ? never
+    : T;
+/** The name and the type of each property that holds a handle. */
+type Services<T> = T extends unknown
+  ? { [K in keyof T]-?: [Handles<T[K]>] extends [never] ? never : [K, Handles<T[K]>] }[keyof T]
+  : never;
+type HandlesIn<Member> = Member extends [unknown, infer Value] ? Handles<Awaited<Value>> : never;
+type WithChildren<T> = T | HandlesIn<Methods<T> | Services<T>>;
+/** The longest path leads from a client through a collection, a view and its changes to their iterator. */
+type AnyHandle = WithChildren<WithChildren<WithChildren<WithChildren<Client | WorkControl>>>>;
+
+/** No rule fits a name that returns a promise from one handle and something else from another. */
+type RuleFor<Result> = [Extract<Result, Promise<unknown>>] extends [never]
+  ? [Result] extends [Stream]
+    ? "stream"
+    : [Handles<Result>] extends [never]
+      ? "local" | { readonly result: Result }
+      : "handle" | "self"
+  : never;
+/** Nor does one fit a promise of a handle that isResolvedHandle() would miss. */
+type NeedingRule<Method> = Method extends [unknown, Promise<infer Value>]
+  ? [Handles<Value>] extends [ResolvedHandle]
+    ? never
+    : Method
+  : Method;
+type NameOf<Member> = Member extends [infer Name extends PropertyKey, unknown] ? Name : never;
+type ResultOf<Method, Name> = Method extends [Name, infer Result] ? Result : never;
+type Rules<T> = { readonly [Name in NameOf<NeedingRule<Methods<T>>>]: RuleFor<ResultOf<Methods<T>, Name>> };
+
+type ResolvedHandle = AsyncDisposable | { readonly toRevision: unknown };
+type AnyView = { stalenessMs(): number };
+
+/** The methods that a stream must have after a crash. */
+export type StreamMethod = NameOf<Methods<Extract<AnyHandle, Stream>>>;
+
+const ROOT_RULES: Rules<Omit<Engine & RemoteClient, keyof Client>> = {
+  as: "handle",
+  watchState: "stream",
+  watchLeader: "stream",
+  onShutdown: "local",
+  ref: "self",
+  unref: "self",
+  isLeader: { result: false },
+  leader: { result: undefined },
+  health: { result: { live: false, ready: false, reasons: ["the machine crashed"] } },
+};
+
+/** A view keeps its last state. */
+const VIEW_RULES: Rules<Extract<AnyHandle, AnyView>> = {
+  get: "local",
+  has: "local",
+  range: "local",
+  stalenessMs: "local",
+  [Symbol.iterator]: "local",
+  watchChanges: "stream",
+};
+
+const RULES: Rules<Exclude<AnyHandle, AnyView>> = {
+  channel: "handle",
+  collection: "handle",
+  distribute: "handle",
+  distribution: "handle",
+  election: "handle",
+  namespace: "handle",
+  queue: "handle",
+  rateLimiter: "handle",
+  schedule: "handle",
+  semaphore: "handle",
+  singleton: "handle",
+  work: "handle",
+  export: "stream",
+  history: "stream",
+  scan: "stream",
+  snapshot: "stream",
+  subscribe: "stream",
+  watch: "stream",
+  watchJob: "stream",
+  watchLeader: "stream",
+  watchMembers: "stream",
+  [Symbol.asyncIterator]: "stream",
+  abandon: "local",
+  addOp: "local",
+  deleteOp: "local",
+  holdWork: "local",
+  key: "local",
+  remainingMs: "local",
+  setConcurrency: "local",
+  throwIfLost: "local",
+};
+
+const SERVICES: Readonly<Record<NameOf<Services<AnyHandle>>, true>> = {
+  admin: true,
+  auth: true,
+  cluster: true,
+  inspect: true,
+  leases: true,
+  maintenance: true,
+};
+
+/** `isRoot` is true for the engine or remote client itself. */
+export function findCrashRule(handle: object, isRoot: boolean, name: string | symbol): CrashRule | undefined {
+  const tables = [isRoot ? ROOT_RULES : {}, "stalenessMs" in handle ? VIEW_RULES : RULES];
+  return (tables.find((rules) => Object.hasOwn(rules, name)) as Record<typeof name, CrashRule> | undefined)?.[name];
+}
+
+/** Returns whether a property of this name holds a handle. */
+export function isService(name: string | symbol): boolean {
+  return Object.hasOwn(SERVICES, name);
+}
+
+/** Tells a handle, such as a lease, from the data with which other promises resolve. */
+export function isResolvedHandle(value: unknown): value is ResolvedHandle {
+  return typeof value === "object" && value !== null && (Symbol.asyncDispose in value || "toRevision" in value);
+}
