@@ -55,6 +55,9 @@ function encryptionHeadersOf(parameters: URLSearchParams): Readonly<Record<strin
   };
 }
 
+/** The cause of an UNAUTHENTICATED that only other settings can fix, unlike the failure of a provider. */
+export class MissingCredentialsError extends Error {}
+
 /**
  * Returns a function that gets credentials from the callback, else from the environment, else from the AWS
  * provider chain. It rejects with UNAUTHENTICATED.
@@ -69,7 +72,7 @@ export function createCredentialsLoader(
       provider ??= env["AWS_ACCESS_KEY_ID"] ? () => readCredentials(env) : await loadProviderChain();
       const { accessKeyId, secretAccessKey, sessionToken, expiration } = await provider();
       if (typeof accessKeyId !== "string" || typeof secretAccessKey !== "string" || secretAccessKey === "")
-        throw new Error("the access key ID or the secret access key is missing");
+        throw new MissingCredentialsError("the access key ID or the secret access key is missing");
       return {
         accessKeyId,
         secretAccessKey,
@@ -96,7 +99,7 @@ async function loadProviderChain(): Promise<() => Promise<S3Credentials>> {
   const chain = ((loadAwsCredentials as () => unknown)() ??
     (await import(/* webpackIgnore: true */ /* @vite-ignore */ PROVIDER_CHAIN_PACKAGE).catch((cause: unknown) => {
       const advice = `set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or install ${PROVIDER_CHAIN_PACKAGE} to use profiles and IAM roles`;
-      throw new Error(advice, { cause });
+      throw new MissingCredentialsError(advice, { cause });
     }))) as { defaultProvider(options: { readonly ignoreCache: boolean }): () => Promise<S3Credentials> };
   // A provider keeps credentials without an expiration for good, and the SDK caches files for the whole process.
   // Both would hide a rotation, and the bucket has a cache of its own.

@@ -1,5 +1,6 @@
 /** Decides which errors a starting replica waits out. */
 import { EngineError, messageOf } from "../../errors.ts";
+import { MissingCredentialsError } from "../../backup/buckets/bucket-environment.ts";
 
 /** Ends a step that cannot go on yet. Any other error ends the discovery. */
 export class Wait extends Error {
@@ -23,7 +24,7 @@ export function remote<T>(request: Promise<T>): Promise<T> {
 
 /** Returns whether the bucket has rejected this replica's settings. An expired token or a failing provider may recover. */
 export function isBucketMisconfigured(error: unknown): boolean {
-  if (EngineError.is(error, "UNAUTHENTICATED")) return /access key is missing|set AWS_ACCESS_KEY_ID/.test(error.message);
+  if (EngineError.is(error, "UNAUTHENTICATED")) return error.cause instanceof MissingCredentialsError;
   if (EngineError.is(error, "PERMISSION_DENIED")) return !/Expired|TokenRefreshRequired|TimeTooSkewed/.test(error.message);
   return EngineError.is(error, "NOT_FOUND");
 }
