@@ -494,7 +494,7 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   if (isExposed && !isEncrypted && peer.insecure !== true) {
     throw invalidArgument(
       "peer.tls",
-      "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey, or insecure: true",
+      "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey (D_ENGINE_JOIN_KEY), or insecure: true",
     );
   }
   if (isExposed && peer.tls?.optional === true && peer.insecure !== true)
@@ -532,7 +532,7 @@ function resolveDialOnlyPeer(peer: PeerOptions): ResolvedPeer {
   if (!isVerified && peer.insecure !== true)
     throw invalidArgument(
       "peer.tls",
-      "whoever responds at a peer's address can rewrite the log: dialing requires tls, a joinKey, or insecure: true",
+      "whoever responds at a peer's address can rewrite the log: dialing requires tls, a joinKey (D_ENGINE_JOIN_KEY), or insecure: true",
     );
   const certificate = peer.tls && readPeerCertificate(peer.tls, undefined);
   const tls = certificate === undefined ? joinKeys : toPeerTlsConfig(certificate);

@@ -180,8 +180,11 @@ test("invalid and unsafe variables are rejected by name, before anything is crea
     [{ D_ENGINE_BACKUP_INTERVAL: "5s" }, /require D_ENGINE_BACKUP_URL/],
     [{ D_ENGINE_JOIN_KEY: KEY, D_ENGINE_JOIN_KEY_FILE: "key" }, /D_ENGINE_JOIN_KEY and D_ENGINE_JOIN_KEY_FILE are mutually/],
     [{ D_ENGINE_INITIAL_CLUSTER_STATE: "existing" }, /neither D_ENGINE_JOIN nor D_ENGINE_INITIAL_CLUSTER lists/],
-    [{ D_ENGINE_LISTEN_PEER_URLS: "https://127.0.0.1:2380" }, /requires D_ENGINE_PEER_CERT_FILE or D_ENGINE_JOIN_KEY_FILE/],
-    [exposed, /requires tls, a joinKey, or insecure: true \(the environment sets D_ENGINE_LISTEN_PEER_URLS\)/],
+    [
+      { D_ENGINE_LISTEN_PEER_URLS: "https://127.0.0.1:2380" },
+      /requires D_ENGINE_PEER_CERT_FILE, D_ENGINE_JOIN_KEY or D_ENGINE_JOIN_KEY_FILE/,
+    ],
+    [exposed, /a joinKey \(D_ENGINE_JOIN_KEY\), or insecure: true \(the environment sets D_ENGINE_LISTEN_PEER_URLS\)/],
     [{ ...exposed, D_ENGINE_JOIN_KEY: "hunter2" }, /^(?!.*hunter2).*at least 32 characters/],
     [{ D_ENGINE_DISCOVERY_SRV: "example.org" }, /D_ENGINE_DISCOVERY_SRV applies only to `d-engine serve`/],
     [{ D_ENGINE_DATA_DIR: `${dataDir}-other` }, /but D_ENGINE_DATA_DIR is .*pass env: false/],

@@ -104,7 +104,7 @@ function mergeSettings(options: OpenOptions, settings: SettingsReader): OpenOpti
       Object.assign(merged, { [name]: overlay(fromVariables, fromCode) });
   }
   if (isSecure && (merged.peer?.tls ?? merged.peer?.joinKey) === undefined)
-    throw new SettingError("https in listen-peer-urls requires peer-cert-file or join-key-file");
+    throw new SettingError("https in listen-peer-urls requires peer-cert-file, join-key or join-key-file");
   return merged;
 }
 
