@@ -57,6 +57,7 @@ const CHUNKS = {
     "client/client-core",
     "client/close-deadline",
     "client/operations",
+    "client/option-rules",
     "client/traced-operations",
     "client/data/local-internal-calls",
     "core/key-spans",

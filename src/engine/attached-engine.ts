@@ -23,10 +23,7 @@ export interface EngineHandle {
   readonly settings: Omit<EngineSettings, "log" | "peerCertificate">;
 }
 
-/**
- * Returns whether other threads can attach to this engine. They cannot if its node runs inline or
- * the engine is itself attached.
- */
+/** Other threads cannot attach if the node runs inline, or if the engine is itself attached. */
 export function canAttach(engine: Engine): boolean {
   return internalsOf(engine)?.attach !== undefined;
 }
@@ -35,10 +32,8 @@ export function canAttach(engine: Engine): boolean {
 export function createEngineHandle(engine: Engine): EngineHandle {
   const internals = internalsOf(engine);
   if (internals?.attach === undefined) {
-    throw new EngineError("UNSUPPORTED", "cannot attach another thread: the engine's node does not run on its own thread", {
-      feature: "attach",
-      server: "engine",
-    });
+    const message = "cannot attach another thread: the engine's node does not run on its own thread";
+    throw new EngineError("UNSUPPORTED", message, { feature: "attach", server: "engine" });
   }
   if (internals.context.isClosed) throw new EngineError("CLOSED", "engine is closed", {});
   // Functions cannot cross threads, so only the thread that opened the node logs its messages,
@@ -59,9 +54,6 @@ export function getHandleTransferList({ port, settings }: EngineHandle): Message
  * and with CLOSED or UNAVAILABLE if the node stops or has failed.
  */
 export function attachEngine({ port, settings }: EngineHandle): Promise<Engine> {
-  return openEmbeddedEngine(openAttachedPort(port), createNodeClock(), {
-    ...settings,
-    log: undefined,
-    peerCertificate: undefined,
-  });
+  const attached = { ...settings, log: undefined, peerCertificate: undefined };
+  return openEmbeddedEngine(openAttachedPort(port), createNodeClock(), attached);
 }

@@ -21,10 +21,7 @@ export class ClientAddresses {
     this.#calls = calls;
   }
 
-  /**
-   * Adds a server's addresses. Only valid ones are advertised, up to 16 across all servers. Returns
-   * a function that removes them.
-   */
+  /** Adds a server's valid addresses, and returns a function that removes them. */
   add(addresses: readonly string[]): () => void {
     const list = addresses.filter(isClientAddress);
     this.#lists.add(list);

@@ -1,7 +1,9 @@
-/** Checks, before the engine is opened, whether another process still holds a data directory. */
-import { EngineError } from "../errors.ts";
+/** Locks a data directory that no node of this process has open. */
+import { EngineError, asEngineError } from "../errors.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "../storage/data-directory-lock.ts";
+import { FileError } from "../host/file-system.ts";
+import { diskError } from "../storage/storage-errors.ts";
 
 /**
  * Returns the error that opening the directory would fail with, or undefined if it is free. The
@@ -14,5 +16,17 @@ export async function checkDirectoryInUse(dataDir: string): Promise<EngineError<
   } catch (error) {
     if (EngineError.is(error, "IN_USE")) return error;
     throw error;
+  }
+}
+
+/** Rejects with IN_USE if the directory stays locked for `waitMs`, or with the error of `action` as an EngineError. */
+export async function withDirectoryLock<T>(directory: string, action: () => T | Promise<T>, waitMs = 0): Promise<T> {
+  const lock = await lockDataDirectory(directory, createNodeRandom(), waitMs);
+  try {
+    return await action();
+  } catch (error) {
+    throw FileError.is(error) ? diskError(error, 0) : asEngineError(error);
+  } finally {
+    lock.release();
   }
 }

@@ -14,12 +14,11 @@ import { createAuditLog } from "./audit/audit-writer.ts";
 import type { EngineCloseOptions, Engine } from "./engine.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
-import { exposeInternals, internalsOf } from "./engine-internals.ts";
+import { exposeInternals, internalsOf, loggerOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { gauge } from "./metrics/prometheus-format.ts";
 import { usageMetrics } from "./metrics/usage-metrics.ts";
-import { NodeClient } from "./node-client.ts";
-import { openNodeClient } from "./node-opening.ts";
+import { NodeClient, openNodeClient } from "./node-client.ts";
 import type { Client, Recipes } from "../client/client.ts";
 import { addRecipes } from "../features/client.ts";
 import type { RecipeHost, Scope } from "../client/scope/scope.ts";
@@ -35,8 +34,7 @@ import { UsageMeters } from "./auth/usage-meters.ts";
 import { type Operations, createOperations } from "../client/operations.ts";
 import { checkFlag } from "../client/validation.ts";
 import { ClientCore } from "../client/client-core.ts";
-import type { CertificateManager } from "./certificates/certificate-manager.ts";
-import { watchCertificates } from "./certificates/certificate-watcher.ts";
+import { CertificateManager } from "./certificates/certificate-manager.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import type { ShutdownHandler } from "../client/background-work.ts";
 import { CloseDeadline } from "../client/close-deadline.ts";
@@ -45,11 +43,9 @@ import { LockTimes } from "../features/locks/client/lock-times.ts";
 import { lazyCoordinationMetrics } from "./metrics/lazy-metrics.ts";
 import { traceOperations } from "../client/traced-operations.ts";
 import { findTracing } from "../host/node-tracing.ts";
+import { assert } from "../core/assert.ts";
 
-/**
- * Time allowed for flushing the audit log when the engine closes, so that a blocked destination
- * cannot use up `closeTimeoutMs`.
- */
+/** A blocked destination of the audit log must not use up `closeTimeoutMs`. */
 const AUDIT_FLUSH_MS_MAX = 1_000;
 /** Portion of `closeTimeoutMs`, at most a tenth, that leaving or sealing must leave for stopping the node. */
 const NODE_STOP_MS_MAX = 1_000;
@@ -100,17 +96,13 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   /** The engine then leaves its cluster when it closes, unless it is told otherwise. */
   static setDeparture(engine: EmbeddedEngine, departure: Departure): void {
+    assert(engine.#departure === undefined, "an engine belongs to one replica");
     engine.#departure = departure;
   }
 
   /** Hooks run in the order in which they were added. */
   static addCloseHooks(engine: EmbeddedEngine, hooks: CloseHooks): void {
     engine.#closeHooks.push(hooks);
-  }
-
-  /** The engine then takes one more close(). */
-  static retain(engine: EmbeddedEngine): void {
-    engine.#scope.references++;
   }
 
   /** See Uploader.flush(). */
@@ -120,13 +112,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   /** The engine flushes and stops the backup when it closes. */
   static startBackup(engine: EmbeddedEngine, start: (host: BackupHost) => RunningBackup): void {
-    const { context, status, attach } = internalsOf(engine)!;
-    engine.#backup = start({
-      calls: context.calls,
-      clock: context.clock,
-      attach,
-      log: ({ level, message, fields }) => status.log(level, message, fields),
-    });
+    assert(engine.#backup === undefined, "an engine has at most one uploader");
+    const { context, attach } = internalsOf(engine)!;
+    engine.#backup = start({ calls: context.calls, clock: context.clock, attach, log: loggerOf(engine) });
   }
 
   constructor(port: NodePort, clock: Clock, settings: EngineSettings, random: Random, opened: Opened) {
@@ -157,13 +145,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...record) => status.log("warn", ...record) });
     if (audit !== undefined) context.calls.observeWrite = (batch, waiter, caller) => auditedWaiter(audit, batch, waiter, caller);
     const thread = Math.floor((opened.firstCall ?? 0) / CALL_IDS_PER_THREAD);
-    this.#authCache = new AuthCache(
-      context,
-      random,
-      settings.meterMemory && new UsageMeters(settings.meterMemory, thread),
-      audit,
-    );
-    this.#certificates = watchCertificates(settings, context, status);
+    const meters = settings.meterMemory && new UsageMeters(settings.meterMemory, thread);
+    this.#authCache = new AuthCache(context, random, meters, audit);
+    this.#certificates = new CertificateManager(settings, context, status);
     const tracing = findTracing();
     defineMethods(this, traceOperations(createOperations({ context, status, reads, watches, heldLeases, random }), tracing));
     const host: RecipeHost = {
@@ -191,11 +175,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     this.#scope = addRecipes(this, host, { internalCalls: new LocalInternalCalls(context, tracing) });
     exposeInternals(this, {
       settings,
-      context,
-      status,
-      reads,
-      watches,
-      heldLeases,
+      ...core,
       authCache: this.#authCache,
       scope: this.#scope,
       addresses: new ClientAddresses(context.calls),
@@ -220,11 +200,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       case "sharedGrowth":
         return core.reads.shared?.add(message.growth);
       case "inspect": {
-        const { inspection } = message;
-        return core.receive({
-          ...message,
-          inspection: { ...inspection, limits: this.#authCache.rateLimiter.withUsage(inspection.limits) },
-        });
+        const limits = this.#authCache.rateLimiter.withUsage(message.inspection.limits);
+        return core.receive({ ...message, inspection: { ...message.inspection, limits } });
       }
       default:
         core.receive(message);
@@ -298,9 +275,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       await new Promise<void>((resolve) => clock.setTimer(SUCCESSOR_POLL_MS, resolve));
     const timeoutMs = Math.max(0, endsAt - clock.now());
     // If another process goes on running the member, the backup and the membership are its concern.
-    await (
-      this.#sharing?.handOver?.(options) === true ? this.#core.lifecycle.close(timeoutMs) : this.#closeMember(options, timeoutMs)
-    ).catch(onError);
+    const isHandedOver = this.#sharing?.handOver?.(options) === true;
+    await (isHandedOver ? this.#core.lifecycle.close(timeoutMs) : this.#closeMember(options, timeoutMs)).catch(onError);
     for (const hooks of this.#closeHooks) await Promise.resolve(hooks.onClosed()).catch(onError);
     this.#scope.signals?.onClosed();
     if (errors.length > 0) throw errors[0];

@@ -10,10 +10,10 @@ import type { Scope } from "../client/scope/scope.ts";
 import type { AuthCache } from "./auth/auth-cache.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
 import type { ClientCore } from "../client/client-core.ts";
+import type { LogRecord } from "../client/settings.ts";
 
 export { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../core/latency-histogram.ts";
 
-/** The parts of an embedded engine. */
 export interface EngineInternals extends Pick<ClientCore, "context" | "status" | "reads" | "watches" | "heldLeases"> {
   readonly settings: EngineSettings;
   /** Authorizes users' calls on this thread. */
@@ -38,4 +38,9 @@ export function exposeInternals(engine: Engine, parts: EngineInternals): void {
 /** Returns undefined unless `engine` is an embedded engine from this copy of the package. */
 export function internalsOf(engine: Engine): EngineInternals | undefined {
   return internals.get(engine);
+}
+
+/** The logger adds the names of members, and never throws. */
+export function loggerOf(engine: Engine): (record: LogRecord) => void {
+  return ({ level, message, fields }) => internals.get(engine)!.status.log(level, message, fields);
 }

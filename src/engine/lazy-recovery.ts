@@ -21,8 +21,7 @@ export async function restoreLazily(
   // A stream that fails before it is read would otherwise crash the process. Reading it reports the error.
   const from = (options as RestoreOptions | undefined)?.from;
   if (from instanceof EventEmitter) from.once("error", () => {});
-  const { restoreEngine } = await import("./restore.ts");
-  return await restoreEngine(options);
+  return await (await import("./restore.ts")).restoreEngine(options);
 }
 
 /** An HTTP response has a `url` too, but is a stream. */
@@ -32,6 +31,5 @@ function isFromBucket(options: RestoreOptions | BucketRestoreOptions): options i
 }
 
 export async function recoverLazily(options: RecoverOptions): Promise<RecoverResult> {
-  const { recoverEngine } = await import("./recover.ts");
-  return await recoverEngine(options);
+  return await (await import("./recover.ts")).recoverEngine(options);
 }

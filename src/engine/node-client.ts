@@ -1,16 +1,16 @@
-/**
- * Base class for clients of an in-process node, exposing its identity, state and leader. The
- * embedded engine and the custom state machine client add their own calls.
- */
+/** What the clients of an in-process node have in common: the embedded engine, and that of a custom state machine. */
+import type { Engine } from "./engine.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { NodePort } from "../protocol/messages.ts";
+import type { NodePort, FromNode, Opened } from "../protocol/messages.ts";
 import type { EngineState, LeaderInfo } from "../client/cluster.ts";
 import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 import type { CallOptions, ClusterId } from "../client/kv.ts";
 import { type ClientContext, throwIfCallAborted } from "../client/calls/client-context.ts";
-import { EngineError } from "../errors.ts";
+import { EngineError, fromWire } from "../errors.ts";
 import { withPeerProblems } from "../protocol/peer-problems.ts";
 import { onAbort } from "../host/cancellation.ts";
+import type { ClientSettings } from "../client/settings.ts";
+import { logOrWarn } from "./urgent-log.ts";
 
 const STALLED = "stalled: writes have not been applied for several seconds; check the disks and the network";
 
@@ -59,7 +59,7 @@ export abstract class NodeClient {
     return this.#status.node.role === "leader" && (kind === "ready" || kind === "full");
   }
 
-  health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] } {
+  health(): ReturnType<Engine["health"]> {
     const state = this.#status.state.value;
     const { peerProblems, isStalled } = this.#status.node;
     const isServing = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
@@ -91,28 +91,18 @@ export abstract class NodeClient {
       for await (const state of this.#status.state.subscribe(waitController.signal)) {
         const leader = this.leader();
         if ((state.kind === "ready" || state.kind === "full") && leader !== undefined) return leader;
-        if (state.kind === "failed")
-          throw new EngineError(
-            "UNAVAILABLE",
-            `node has failed: ${state.error.message}`,
-            { reason: "failed" },
-            { cause: state.error },
-          );
+        if (state.kind === "failed") {
+          const { error: cause } = state;
+          throw new EngineError("UNAVAILABLE", `node has failed: ${cause.message}`, { reason: "failed" }, { cause });
+        }
         if (state.kind === "removed")
           throw new EngineError("UNAVAILABLE", "node was removed from the cluster", { reason: "removed" });
         if (state.kind === "closed") break;
       }
       throwIfCallAborted(signal);
-      if (waitController.signal.aborted)
-        throw new EngineError(
-          "TIMEOUT",
-          withPeerProblems(`timed out after ${timeoutMs} ms waiting for a leader`, this.#status.node.peerProblems),
-          {
-            timeoutMs,
-            waitedFor: "leader",
-          },
-        );
-      throw new EngineError("CLOSED", "the engine is closed", {});
+      if (!waitController.signal.aborted) throw new EngineError("CLOSED", "the engine is closed", {});
+      const message = withPeerProblems(`timed out after ${timeoutMs} ms waiting for a leader`, this.#status.node.peerProblems);
+      throw new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "leader" });
     } finally {
       timer?.cancel();
       undo();
@@ -129,11 +119,44 @@ export abstract class NodeClient {
     return this;
   }
 
+  abstract receive(message: FromNode): void;
+  abstract onExit(reason: string | undefined): void;
   abstract close(): Promise<void>;
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
+}
+
+/** Waits for the node to open, then creates its client. `log` receives the startup messages. Rejects like Engine.open. */
+export function openNodeClient<T extends NodeClient>(
+  port: NodePort,
+  create: (opened: Opened) => T,
+  log?: ClientSettings["log"],
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    let client: T | undefined;
+    let hasFailed = false;
+    port.onMessages((messages) => {
+      for (const message of messages) {
+        if (client !== undefined) client.receive(message);
+        else if (message.kind === "opened") resolve((client = create(message)));
+        else if (message.kind === "log") {
+          const { level, message: text, fields } = message;
+          logOrWarn(log, { level, message: text, fields }, message.isUrgent && text);
+        } else if (message.kind === "openFailed") {
+          hasFailed = true;
+          const fail = (): void => reject(fromWire(message.error));
+          port.terminate().then(fail, fail);
+        }
+      }
+    });
+    port.onExit((reason) => {
+      if (client !== undefined) return client.onExit(reason);
+      const message = `node thread exited during startup: ${reason ?? "unknown reason"}`;
+      if (!hasFailed) reject(new EngineError("INTERNAL", message, { invariant: "node thread does not exit during startup" }));
+    });
+  });
 }
 
 function describeState(state: EngineState): string {

@@ -52,10 +52,7 @@ export async function openResolvedEngine(resolved: ResolvedOptions): Promise<Emb
   return engine;
 }
 
-/**
- * Starts a node, on its own thread or inline. `openMachine` opens a custom state machine on this
- * thread. Rejects like Engine.open.
- */
+/** `openMachine` opens a custom state machine on this thread. Rejects like Engine.open. */
 export async function openNode(
   { node: requested, thread, workerUrl, openPort }: ResolvedOptions,
   openMachine?: OpenStateMachine<void>,

@@ -9,17 +9,14 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import { tallyVotes } from "../core/raft/quorum.ts";
-import { asEngineError, invalidArgument } from "../errors.ts";
+import { invalidArgument } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Identity } from "../node/context/node-context.ts";
 import { readSurvivingMember, type SurvivingMember } from "../node/disaster-recovery.ts";
 import { chooseRevisionBump } from "../node/membership/start-revision.ts";
-import { lockDataDirectory } from "../storage/data-directory-lock.ts";
 import { replaceMember } from "../storage/member-replacement.ts";
-import { diskError } from "../storage/storage-errors.ts";
-import { FileError } from "../host/file-system.ts";
 import { openStorage } from "../storage/thread/disk-client.ts";
 import { openInlineDisk } from "../storage/thread/disk-thread.ts";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
@@ -30,6 +27,7 @@ import { readMemberIdentity } from "./member-identity.ts";
 import type { RecoverOptions, RecoverResult } from "./restore-options.ts";
 import { checkEmptyDirectory, yieldUnlessAborted, createMemberDirectory } from "./restore.ts";
 import { rmSync } from "../host/node-files.ts";
+import { withDirectoryLock } from "./directory-in-use.ts";
 
 /** Describes a survivor's state, to help an operator choose between survivors. */
 export interface RecoveryCandidate extends Pick<
@@ -75,19 +73,13 @@ export async function recoverWithConfirmation(options: RecoverOptions, confirm: 
     if (inPlace && isRecoveryInterrupted(from)) return resumeRecovery(from, signal);
     const source = await readMemberState(from, signal);
     if (!(await confirm(toRecoveryCandidate(from, source)))) return undefined;
-    // An existing staging directory can only be left over from an interrupted recovery that changed nothing else, so it is safe
-    // to remove.
+    // It can only be left over from an interrupted recovery that changed nothing else.
     if (inPlace) rmSync(stagingDir, { recursive: true, force: true });
     const directory = inPlace ? stagingDir : dataDir;
     const { name } = source.identity;
     const { bumpRevision, warnings } = chooseRevisionBump(source.kv, createNodeClock().wallNow());
-    const revision = await createMemberDirectory(directory, {
-      backup: { ...source, isReserved: true },
-      name,
-      bootstrap: undefined,
-      bumpRevision,
-      signal,
-    });
+    const backup = { ...source, isReserved: true };
+    const revision = await createMemberDirectory(directory, { backup, name, bootstrap: undefined, bumpRevision, signal });
     const { clusterId } = readMemberIdentity(directory)!;
     const oldDataDir = inPlace ? installStagedMember(from) : from;
     return { revision, keys: source.keys, clusterId, oldDataDir, ...(warnings.length === 0 ? {} : { warnings }) };
@@ -130,13 +122,9 @@ export function compareRecoveryCandidates(candidates: readonly RecoveryCandidate
     );
   const isPresent = (id: string): boolean => candidates.some((candidate) => candidate.identity.memberId === id);
   const isVoter = (id: string): boolean => configuration.incoming.includes(id) || configuration.outgoing.includes(id);
-  return {
-    best: best!,
-    missing: configuration.members
-      .filter(({ id }) => isVoter(id) && !isPresent(id))
-      .toSorted((a, b) => (a.name < b.name ? -1 : 1)),
-    hasQuorum: tallyVotes(configuration, isPresent) === "won",
-  };
+  const missing = configuration.members.filter(({ id }) => isVoter(id) && !isPresent(id));
+  missing.sort((a, b) => (a.name < b.name ? -1 : 1));
+  return { best: best!, missing, hasQuorum: tallyVotes(configuration, isPresent) === "won" };
 }
 
 function resolveExistingDirectory(from: string | URL): string {
@@ -144,17 +132,6 @@ function resolveExistingDirectory(from: string | URL): string {
   if (directory === undefined || !existsSync(directory))
     throw invalidArgument("from", `directory ${String(from)} does not exist`);
   return directory;
-}
-
-async function withDirectoryLock<T>(directory: string, action: () => Promise<T>): Promise<T> {
-  const lock = await lockDataDirectory(directory, createNodeRandom());
-  try {
-    return await action();
-  } catch (error) {
-    throw FileError.is(error) ? diskError(error, 0) : asEngineError(error);
-  } finally {
-    lock.release();
-  }
 }
 
 async function readMemberState(directory: string, signal: AbortSignal | undefined): Promise<SurvivingMember> {
@@ -168,17 +145,8 @@ async function readMemberState(directory: string, signal: AbortSignal | undefine
 
 function toRecoveryCandidate(directory: string, source: SurvivingMember): RecoveryCandidate {
   const { identity, configuration, last, stored, lastEntryAt, keys, kv } = source;
-  return {
-    directory,
-    identity,
-    configuration,
-    last,
-    stored,
-    lastEntryAt,
-    keys,
-    revision: kv.revision,
-    warning: getRecoveryWarning(identity),
-  };
+  const warning = getRecoveryWarning(identity);
+  return { directory, identity, configuration, last, stored, lastEntryAt, keys, revision: kv.revision, warning };
 }
 
 function getRecoveryWarning({ isDiverged, removedFrom }: Identity): string | undefined {

@@ -4,9 +4,9 @@
  * in short steps on the caller's thread. On failure or abort, everything it created is removed.
  */
 // oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
-import { existsSync, lstatSync, readdirSync, type Stats } from "node:fs";
-// oxlint-disable-next-line no-restricted-imports -- the default member name is the hostname, as in Engine.open
-import { hostname, tmpdir } from "node:os";
+import { existsSync, lstatSync, readdirSync } from "node:fs";
+// oxlint-disable-next-line no-restricted-imports -- a stream is spooled before any node exists
+import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { EngineError, asEngineError, invalidArgument } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
@@ -17,28 +17,29 @@ import { writeRestoredMember, type InitialState } from "../node/membership/resto
 import { chooseRevisionBump } from "../node/membership/start-revision.ts";
 import { LOCK_FILE } from "../storage/data-directory-lock.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
-import { MEMBER_NAME_LENGTH_MAX } from "../core/limits.ts";
-import { checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
+import { checkSignal } from "../client/validation.ts";
 import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
 import { abortedError, throwIfCallAborted } from "../client/calls/client-context.ts";
-import { resolveDirectory } from "./options/resolve-options.ts";
+import { resolveDirectory, defaultMemberName } from "./options/resolve-options.ts";
 import type { LoadedSnapshotFile } from "../snapshot-file/snapshot-reader.ts";
 import type { SnapshotInput } from "../snapshot-file/snapshot-input.ts";
 import type { Revision } from "../client/kv.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { rmSync } from "../host/node-files.ts";
 import { onAbort } from "../host/cancellation.ts";
+import { checkedLater, integerIn, readOptions, type OptionRules } from "../client/option-rules.ts";
+import { bestEffort } from "../host/best-effort.ts";
 
 const clock: Clock = createNodeClock();
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
-  "from",
-  "dataDir",
-  "bootstrap",
-  "name",
-  "bumpRevision",
-  "skipHashCheck",
-  "signal",
-]);
+const OPTIONS: OptionRules<RestoreOptions> = {
+  from: checkedLater,
+  dataDir: checkedLater,
+  bootstrap: checkedLater,
+  name: checkMemberName,
+  bumpRevision: integerIn(0),
+  skipHashCheck: checkedLater,
+  signal: checkSignal,
+};
 
 /**
  * Rejects with CORRUPT (including the offset) or INCOMPATIBLE for a bad backup, and with
@@ -50,7 +51,7 @@ export async function restoreEngine(options: RestoreOptions): Promise<RestoreRes
   const { from, skipHashCheck = false } = options;
   let spoolDirectory = directory;
   while (!existsSync(spoolDirectory) && dirname(spoolDirectory) !== spoolDirectory) spoolDirectory = dirname(spoolDirectory);
-  const backup = await loadSnapshotAbortable(from, signal, { skipHashCheck, spoolDirectory });
+  const backup = await loadSnapshot(from, signal, skipHashCheck, spoolDirectory);
   const byTime =
     options.bumpRevision === undefined && !backup.isFromEtcd
       ? chooseRevisionBump(backup.kv, clock.wallNow(), backup.bumpedBy)
@@ -71,7 +72,8 @@ export async function createMemberDirectory(directory: string, member: MemberSee
     return await writeMember(directory, member);
   } catch (error) {
     // On IN_USE the directory belongs to another process or call, so leave its files alone.
-    if (!EngineError.is(error, "IN_USE")) removeCreatedFiles(directory, existed);
+    // If the disk has failed, opening will reject the leftover files.
+    if (!EngineError.is(error, "IN_USE")) bestEffort(() => removeCreatedFiles(directory, existed));
     throw asEngineError(error);
   }
 }
@@ -82,13 +84,14 @@ export function inspectSnapshotFile(
   signal?: AbortSignal,
   skipHashCheck = false,
 ): Promise<Omit<LoadedSnapshotFile, "kv">> {
-  return loadSnapshotAbortable(from, signal, { skipHashCheck, spoolDirectory: tmpdir() });
+  return loadSnapshot(from, signal, skipHashCheck, tmpdir());
 }
 
-async function loadSnapshotAbortable(
+async function loadSnapshot(
   from: SnapshotInput,
   signal: AbortSignal | undefined,
-  input: { readonly skipHashCheck: boolean; readonly spoolDirectory: string },
+  skipHashCheck: boolean,
+  spoolDirectory: string,
 ): Promise<LoadedSnapshotFile> {
   throwIfCallAborted(signal);
   let undo = (): void => {};
@@ -99,7 +102,8 @@ async function loadSnapshotAbortable(
   try {
     // Loaded lazily, because a recovery reads no backup.
     const { loadSnapshotInput } = await import("../snapshot-file/snapshot-input.ts");
-    return await loadSnapshotInput(from, { ...input, random: createNodeRandom(), pause: () => yieldUnlessAborted(signal), stop });
+    const pause = (): Promise<void> => yieldUnlessAborted(signal);
+    return await loadSnapshotInput(from, { skipHashCheck, spoolDirectory, random: createNodeRandom(), pause, stop });
   } finally {
     undo();
   }
@@ -111,22 +115,17 @@ export async function yieldUnlessAborted(signal: AbortSignal | undefined): Promi
   throwIfCallAborted(signal);
 }
 
-interface CheckedRestore {
+interface RestoredMember {
   readonly name: string;
-  readonly bootstrap: Readonly<Record<string, string>> | undefined;
-  readonly directory: string;
+  readonly bootstrap: RestoreOptions["bootstrap"];
   readonly signal: AbortSignal | undefined;
 }
 
-export function checkRestore(options: RestoreOptions): CheckedRestore {
+export function checkRestore(options: RestoreOptions): RestoredMember & { readonly directory: string } {
   if (typeof options !== "object" || options === null)
     throw invalidArgument("options", "must be an object with from and dataDir");
-  checkOptions(options, KNOWN_OPTIONS, "options");
-  const { name, bumpRevision, skipHashCheck, signal } = options;
-  checkSignal(signal);
+  const { name, skipHashCheck, signal } = readOptions(options, OPTIONS);
   throwIfCallAborted(signal);
-  if (name !== undefined) checkMemberName(name, "name");
-  checkNumber(bumpRevision, "bumpRevision", { min: 0 });
   if (skipHashCheck !== undefined && typeof skipHashCheck !== "boolean")
     throw invalidArgument("skipHashCheck", "must be a boolean");
   const directory = resolveDirectory(options.dataDir);
@@ -134,20 +133,20 @@ export function checkRestore(options: RestoreOptions): CheckedRestore {
   const bootstrap = options.bootstrap === undefined ? undefined : { ...options.bootstrap };
   // The listen address is checked against the list later, when the member is opened.
   const address = bootstrap?.[name ?? ""] ?? "";
-  if (bootstrap !== undefined)
-    checkBootstrap(bootstrap, { name, peer: { listen: address, advertise: address, isAdvertised: true, tls: undefined } });
+  const peer = { listen: address, advertise: address, isAdvertised: true, tls: undefined };
+  if (bootstrap !== undefined) checkBootstrap(bootstrap, name, peer);
   checkEmptyDirectory(directory);
-  return { name: name ?? (hostname().slice(0, MEMBER_NAME_LENGTH_MAX) || "node"), bootstrap, directory, signal };
+  return { name: name ?? defaultMemberName(), bootstrap, directory, signal };
 }
 
-interface MemberSeed extends Pick<CheckedRestore, "name" | "bootstrap" | "signal"> {
+interface MemberSeed extends RestoredMember {
   readonly bumpRevision: number;
   readonly backup: InitialState;
 }
 
 /** Returns whether the directory exists. Throws if it is not empty. */
 export function checkEmptyDirectory(directory: string): boolean {
-  const stats: Stats | undefined = lstatSync(directory, { throwIfNoEntry: false });
+  const stats = lstatSync(directory, { throwIfNoEntry: false });
   if (stats === undefined) return false;
   if (!stats.isDirectory() && !stats.isSymbolicLink())
     throw invalidArgument("dataDir", `${directory} is a file; specify a new or empty directory`);
@@ -165,11 +164,10 @@ async function writeMember(directory: string, { signal, ...member }: MemberSeed)
   try {
     const { identity, log } = storage.recovered;
     // The directory was empty when it was checked, so these files were written concurrently.
-    if (identity !== undefined || log !== undefined)
-      throw new EngineError("IN_USE", `${directory} was initialized concurrently by another process or call`, {
-        resource: "dataDir",
-        location: directory,
-      });
+    if (identity !== undefined || log !== undefined) {
+      const message = `${directory} was initialized concurrently by another process or call`;
+      throw new EngineError("IN_USE", message, { resource: "dataDir", location: directory });
+    }
     return await writeRestoredMember({ ...member, storage, random: createNodeRandom(), pause: () => yieldUnlessAborted(signal) });
   } finally {
     await storage.close();
@@ -178,11 +176,6 @@ async function writeMember(directory: string, { signal, ...member }: MemberSeed)
 
 /** Removes everything in the directory. This call created all of it, because the directory was empty before it was locked. */
 function removeCreatedFiles(directory: string, existed: boolean): void {
-  try {
-    if (!existed) return rmSync(directory, { recursive: true, force: true });
-    for (const name of listContents(directory)) rmSync(join(directory, name), { recursive: true, force: true });
-  } catch {
-    // The disk has failed. Opening will reject the leftover files, and the caller gets the original
-    // error.
-  }
+  if (!existed) return rmSync(directory, { recursive: true, force: true });
+  for (const name of listContents(directory)) rmSync(join(directory, name), { recursive: true, force: true });
 }

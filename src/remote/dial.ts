@@ -44,9 +44,8 @@ export function createDial(settings: ConnectSettings, credentials: Credentials, 
       return connection;
     } catch (error) {
       channel.close();
-      throw EngineError.is(error)
-        ? error
-        : noEndpointError(messageOf(RpcError.is(error) ? (error.cause ?? error) : error), error);
+      if (EngineError.is(error)) throw error;
+      throw noEndpointError(messageOf(RpcError.is(error) ? (error.cause ?? error) : error), error);
     }
   };
 }

@@ -10,17 +10,11 @@
 // oxlint-disable-next-line no-restricted-imports -- see above
 import { ADDRCONFIG, promises as dns } from "node:dns";
 import { isIP } from "node:net";
-import type { Clock } from "../host/clock.ts";
+import { raceTimer, type Clock } from "../host/clock.ts";
 
-/**
- * How long a connection attempt waits for a lookup if it has earlier addresses to fall back on, so
- * that slow DNS barely delays a reconnect.
- */
+/** With earlier addresses to fall back on, a connection attempt waits only this long for a lookup. */
 const DNS_FRESH_WAIT_MS = 100;
-/**
- * Minimum pause between lookups of a name, each of which takes a thread of libuv's pool. After a
- * slow lookup, the pause is as long as the lookup.
- */
+/** Minimum pause between lookups of a name. After a slow lookup, the pause is as long as the lookup. */
 const DNS_LOOKUP_INTERVAL_MS_MIN = 250;
 /** Maximum number of cached host names: twice the number of configured and discovered endpoints. */
 const DNS_CACHE_NAMES_MAX = 256;
@@ -37,8 +31,8 @@ const systemLookup: Lookup = async (host) => (await dns.lookup(host, { all: true
 
 interface HostEntry {
   addresses: readonly string[];
-  error: unknown;
-  pending: Promise<void> | undefined;
+  error?: unknown;
+  pending?: Promise<void> | undefined;
   nextLookupAt: number;
   /** How many times the addresses have been returned. Used to rotate them. */
   uses: number;
@@ -68,28 +62,16 @@ export class HostResolver {
     if (!isHostName(host)) return undefined;
     const entry = this.#refresh(host);
     const { pending } = entry;
-    if (pending !== undefined) await (entry.addresses.length === 0 ? pending : this.#waitBriefly(pending));
+    if (pending !== undefined)
+      await (entry.addresses.length === 0 ? pending : raceTimer(this.#clock, DNS_FRESH_WAIT_MS, pending));
     const { addresses, error } = entry;
     if (addresses.length === 0) throw error;
     const first = entry.uses++ % addresses.length;
     return [...addresses.slice(first), ...addresses.slice(0, first)];
   }
 
-  #waitBriefly(pending: Promise<void>): Promise<void> {
-    return new Promise((resolve) => {
-      const timer = this.#clock.setTimer(DNS_FRESH_WAIT_MS, resolve);
-      void pending.then(() => (timer.cancel(), resolve()));
-    });
-  }
-
   #refresh(host: string): HostEntry {
-    const entry = this.#cache.get(host) ?? {
-      addresses: [],
-      error: undefined,
-      pending: undefined,
-      nextLookupAt: -Infinity,
-      uses: 0,
-    };
+    const entry = this.#cache.get(host) ?? { addresses: [], nextLookupAt: -Infinity, uses: 0 };
     this.#cache.delete(host);
     this.#cache.set(host, entry);
     if (this.#cache.size > DNS_CACHE_NAMES_MAX) this.#cache.delete(this.#cache.keys().next().value!);

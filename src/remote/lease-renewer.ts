@@ -9,11 +9,9 @@ import type { CallId, ToNode } from "../protocol/messages.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
 import { revokeAtExit } from "../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager, type KeepAliveCall } from "../protocol/leases/lease-keep-alive.ts";
+import { assert } from "../core/assert.ts";
 
-/**
- * Maximum interval between runs of the keep-alive loop, so that it detects a machine suspend, which
- * timers do not.
- */
+/** The keep-alive loop runs at least this often, so that it detects a suspend of the machine, which timers do not. */
 const REMOTE_KEEP_ALIVE_POLL_MS = 1_000;
 
 /** A thread that renews leases over its own connection. */
@@ -109,6 +107,7 @@ export class LeaseRenewer implements RenewalThreadEvents {
   }
 
   onConnected(): void {
+    assert(this.#thread !== undefined, "only a running thread takes over the renewals");
     this.#isDelegated = true;
     for (const call of this.#leases.keys()) this.#keepAlive.release(call);
   }
@@ -118,11 +117,8 @@ export class LeaseRenewer implements RenewalThreadEvents {
   }
 
   onExit(reason: string): void {
-    this.#options.log({
-      level: "error",
-      message: "lease renewal thread exited; renewing on the calling thread",
-      fields: { reason },
-    });
+    const message = "lease renewal thread exited; renewing on the calling thread";
+    this.#options.log({ level: "error", message, fields: { reason } });
     if (this.#isDelegated) for (const lease of this.#leases.values()) this.#keepAlive.add(lease);
     this.#stopThread();
     this.#schedule();

@@ -4,35 +4,14 @@ import { Worker } from "node:worker_threads";
 import { threadEnvironment } from "../host/node-compile-cache.ts";
 import { checkThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { VERSION } from "../version.ts";
-import type { Credentials } from "./grpc/credentials.ts";
 import type { LeaseWorkerEvent, LeaseWorkerMessage, LeaseWorkerData } from "./lease-worker.ts";
-import type { ConnectSettings } from "./options.ts";
 import type { RenewalThread, RenewalThreadEvents } from "./lease-renewer.ts";
+import type { LogRecord } from "../client/settings.ts";
 
 /** Throws INVALID_ARGUMENT if the thread's file is missing. */
 export function startLeaseThread(
-  { log, auth, signal: _signal, ...settings }: ConnectSettings,
-  credentials: Credentials,
-  addresses: readonly string[],
-  events: RenewalThreadEvents,
-): RenewalThread {
-  // A function cannot be sent to a worker, so this thread calls it and forwards each token.
-  const plainAuth = auth !== undefined && "token" in auth ? { token: credentials.token ?? "" } : auth;
-  const { post, stop } = startLeaseWorker({ settings: { ...settings, auth: plainAuth }, addresses }, log, events);
-  credentials.onToken = (token) => post({ token });
-  return {
-    post,
-    stop: () => {
-      credentials.onToken = undefined;
-      stop();
-    },
-  };
-}
-
-/** Throws INVALID_ARGUMENT if the thread's file is missing. */
-export function startLeaseWorker(
   target: LeaseWorkerData["target"],
-  log: ConnectSettings["log"],
+  log: (record: LogRecord) => void,
   events: RenewalThreadEvents,
 ): RenewalThread & { post(message: LeaseWorkerMessage): void } {
   const file = leaseThreadFile();

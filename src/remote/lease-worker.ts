@@ -57,7 +57,7 @@ if (port !== null) {
     const options = { ...target, clock, isSuccessor: false, signal: new AbortController().signal };
     router = createLocalRouter({ clock, random }, () => reconnectToNode(options), listener);
   } else {
-    const settings = { ...target.settings, log, signal: undefined };
+    const settings = { ...target.settings, log };
     credentials = new Credentials(settings, clock);
     const addresses = new EndpointList(settings.endpoints, settings.auth !== undefined);
     addresses.setDiscovered(target.addresses);

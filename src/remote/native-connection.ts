@@ -21,13 +21,8 @@ type Request = MessageInit<"d_engine.remote.Request">;
 /** Maximum size of a request excluding its packed payload. */
 export const REQUEST_OVERHEAD_BYTES = 128;
 
-/** The underlying stream. */
-export interface CallStream {
-  /** Changes whenever anything is received, even part of a message. */
-  readonly bytesReceived: number;
+export interface CallStream extends Pick<MemberConnection, "bytesReceived" | "flush" | "close"> {
   send(request: Request): void;
-  flush?(): void;
-  close(): void;
 }
 
 export interface CallStreamListener {
@@ -122,12 +117,8 @@ class NativeConnection extends ConnectionEmitter implements MemberConnection, Ca
 /** Validates the fields up front, because they are used later where an error could not be caught. */
 function checkStatus(status: NodeStatus): NodeStatus {
   const { state, members } = status;
-  if (
-    typeof state.kind !== "string" ||
-    state.kind === "failed" ||
-    (state.kind === "full" && typeof state.error.message !== "string")
-  )
-    throw new TypeError("member is not in a serving state");
+  const isMalformed = typeof state.kind !== "string" || (state.kind === "full" && typeof state.error.message !== "string");
+  if (isMalformed || state.kind === "failed") throw new TypeError("member is not in a serving state");
   checkTypes("string", [status.memberId, status.clusterId, status.role, status.leader ?? ""]);
   checkTypes("number", [status.term, members.index, members.featureLevel]);
   checkTypes("boolean", [status.ready]);
@@ -157,12 +148,9 @@ function toRequest(call: ToNode): Request {
     return { id: call.call, timeout_ms: toWireTimeoutMs(call), write };
   }
   const id = "call" in call ? call.call : 0;
-  return {
-    id,
-    timeout_ms: "timeoutMs" in call ? toWireTimeoutMs(call) : 0,
-    freshness: toFreshness(call),
-    ...toRequestBody(call),
-  };
+  // The others have no arguments: members, leases, inspect and cancel.
+  const body = REQUEST_BODIES[call.kind]?.(call as never) ?? { [call.kind]: true };
+  return { id, timeout_ms: "timeoutMs" in call ? toWireTimeoutMs(call) : 0, freshness: toFreshness(call), ...body };
 }
 
 function toFreshness(call: ToNode): Request["freshness"] {
@@ -175,49 +163,26 @@ function toFreshness(call: ToNode): Request["freshness"] {
   };
 }
 
-function toRequestBody(call: ToNode): Request {
-  switch (call.kind) {
-    case "read":
-      return { read: { keys: call.reads, revision: call.revision, mod_revisions: call.modRevisions } };
-    case "readTxn":
-      return { read_txn: call.txn };
-    case "listing":
-      return { listing: call.query };
-    case "lookup":
-      return { lookup: { key: call.key, query: call.query, wait_ms: call.waitMs } };
-    case "range":
-      return { range: toRangeBody(call) };
-    case "watch":
-      return { watch: toWatchBody(call) };
-    case "publish":
-      return { publish: { batch: call.batch, publisher: call.publisher } };
-    case "subscribe":
-      return { subscribe: call.interval };
-    case "receive":
-      return { receive: { subscription: call.subscription, max_bytes: call.maxBytes } };
-    case "lease":
-      return { lease: { id: call.lease, keys: call.keys } };
-    case "authInfo":
-      return { accounts: call.list };
-    case "revisions":
-      return { revisions: { revisions: call.revisions, keys: call.keys } };
-    case "revisionAt":
-      return { revision_at: call.timeMs };
-    case "diagnostics":
-      return { diagnostics: call.sinceMs };
-    case "hash":
-      return { hash: call.revision };
-    case "snapshot":
-      return { snapshot: call.snapshot, etcd_cluster_id: call.etcdClusterId ?? "" };
-    case "moveLeader":
-      return { move_leader: call.to ?? "" };
-    case "changeMember":
-      return { change: { ...call.change, peer_address: "peerAddress" in call.change ? call.change.peerAddress : "" } };
-    default:
-      // The calls without arguments: members, leases, inspect and cancel.
-      return { [call.kind]: true };
-  }
-}
+const REQUEST_BODIES: { readonly [Kind in ToNode["kind"]]?: (call: Call<Kind>) => Request } = {
+  read: (call) => ({ read: { keys: call.reads, revision: call.revision, mod_revisions: call.modRevisions } }),
+  readTxn: ({ txn }) => ({ read_txn: txn }),
+  listing: ({ query }) => ({ listing: query }),
+  lookup: ({ key, query, waitMs }) => ({ lookup: { key, query, wait_ms: waitMs } }),
+  range: (call) => ({ range: toRangeBody(call) }),
+  watch: (call) => ({ watch: toWatchBody(call) }),
+  publish: ({ batch, publisher }) => ({ publish: { batch, publisher } }),
+  subscribe: ({ interval }) => ({ subscribe: interval }),
+  receive: ({ subscription, maxBytes }) => ({ receive: { subscription, max_bytes: maxBytes } }),
+  lease: ({ lease, keys }) => ({ lease: { id: lease, keys } }),
+  authInfo: ({ list }) => ({ accounts: list }),
+  revisions: ({ revisions, keys }) => ({ revisions: { revisions, keys } }),
+  revisionAt: ({ timeMs }) => ({ revision_at: timeMs }),
+  diagnostics: ({ sinceMs }) => ({ diagnostics: sinceMs }),
+  hash: ({ revision }) => ({ hash: revision }),
+  snapshot: ({ snapshot, etcdClusterId = "" }) => ({ snapshot, etcd_cluster_id: etcdClusterId }),
+  moveLeader: ({ to = "" }) => ({ move_leader: to }),
+  changeMember: ({ change }) => ({ change: { ...change, peer_address: "peerAddress" in change ? change.peerAddress : "" } }),
+};
 
 function toRangeBody({ request, maxBytes, pin, pinned }: Call<"range">): Request["range"] {
   const writer = new ByteWriter();

@@ -27,8 +27,14 @@ export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lo
   };
   const credentials = new Credentials(settings, backgroundClock);
   const resolver = new HostResolver(backgroundClock, lookup);
-  const startThread: RemoteHost["startThread"] = (addresses, events) =>
-    startLeaseThread(settings, credentials, addresses, events);
+  const startThread: RemoteHost["startThread"] = (addresses, events) => {
+    const { log, auth, signal: _, ...plain } = settings;
+    // A function cannot be sent to a worker, so this thread calls it and forwards each token.
+    const plainAuth = auth !== undefined && "token" in auth ? { token: credentials.token ?? "" } : auth;
+    const thread = startLeaseThread({ settings: { ...plain, auth: plainAuth }, addresses }, log, events);
+    credentials.onToken = (token) => thread.post({ token });
+    return thread;
+  };
   return openRemoteClient(settings, {
     clock: backgroundClock,
     recipeClock: clock,

@@ -1,33 +1,28 @@
 /** The options of connect(), with their validation and defaults, and the type of the client that it returns. */
 import { TOKEN_LENGTH_MAX } from "../wire/limits.ts";
-import {
-  checkChoice,
-  checkFlag,
-  checkLeaseTiming,
-  checkNumber,
-  checkOptions,
-  checkSignal,
-  checkTimeout,
-  describeValue,
-} from "../client/validation.ts";
+import { checkFlag, checkLeaseTiming, checkOptions, checkSignal, checkTimeout, describeValue } from "../client/validation.ts";
 import type { ShutdownHandler } from "../client/background-work.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
-import { warnIfTtlIsShort, type LogRecord } from "../client/settings.ts";
+import { warnIfTtlIsShort, callLogger, type LogRecord } from "../client/settings.ts";
 import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, RECIPE_TTL_MS_DEFAULT } from "../client/limits.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
+import {
+  checkedLater,
+  choiceOf,
+  integerIn,
+  numberIn,
+  FUNCTION_RULE,
+  HOST_NAME_RULE,
+  readOptions,
+  type DefinedOptions,
+  type OptionRules,
+} from "../client/option-rules.ts";
 
 /** Maximum number of endpoints passed to connect(). One that responds is enough, because the rest are discovered. */
 const CONNECT_ENDPOINTS_MAX = 64;
-/** Default timeout for connecting to one member, short enough to try another within the deadline of a call. */
-const REMOTE_CONNECT_TIMEOUT_MS_DEFAULT = 2_000;
-/**
- * Default of `pingTimeoutMs`: the time after which a silent member is presumed dead and the client
- * fails over.
- */
-const REMOTE_PING_TIMEOUT_MS_DEFAULT = 5_000;
 /** The election timeout that connect() assumes when it checks its `ttlMs`. It is the default of both d-engine and etcd. */
 const REMOTE_ELECTION_TIMEOUT_MS = 1_000;
 
@@ -129,108 +124,82 @@ export interface ConnectOptions {
 }
 
 /** Validated options with defaults applied. */
-export interface ConnectSettings {
+export interface ConnectSettings
+  extends Required<Omit<DefinedOptions<ConnectOptions>, OptionalSetting | "tls">>, Pick<ConnectOptions, OptionalSetting> {
   /** Each has a scheme, which determines whether it uses TLS. */
   readonly endpoints: readonly string[];
-  readonly discoverMembers: boolean;
   readonly tls: ConnectTlsOptions;
-  readonly auth: ConnectAuthOptions | undefined;
-  readonly protocol: "auto" | "etcd";
-  readonly consistency: Consistency;
-  readonly connectTimeoutMs: number;
-  readonly waitForServerMs: number;
-  readonly signal: AbortSignal | undefined;
-  readonly timeoutMs: number;
-  readonly closeTimeoutMs: number | undefined;
-  readonly ttlMs: number;
-  readonly releaseOnExit: boolean;
-  readonly pingTimeoutMs: number;
-  readonly thread: "worker" | "inline";
   /** Whether the caller passed `log`. */
   readonly hasLog: boolean;
   /** Never throws. */
   readonly log: (record: LogRecord) => void;
 }
 
-const TIMEOUT_OPTIONS = ["connectTimeoutMs", "waitForServerMs", "timeoutMs", "pingTimeoutMs"];
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
-  "endpoints",
-  "discoverMembers",
-  "tls",
-  "auth",
-  "protocol",
-  "consistency",
-  ...TIMEOUT_OPTIONS,
-  "ttlMs",
-  "releaseOnExit",
-  "thread",
-  "log",
-  "signal",
-  "handleSignals",
-  "closeTimeoutMs",
-]);
-const KNOWN_TLS: ReadonlySet<string> = new Set(["ca", "cert", "key", "serverName", "rejectUnauthorized"]);
+type OptionalSetting = "auth" | "signal" | "handleSignals" | "closeTimeoutMs";
+
+const OPTIONS: OptionRules<ConnectOptions> = {
+  endpoints: checkedLater,
+  discoverMembers: checkFlag,
+  tls: checkedLater,
+  auth: checkedLater,
+  protocol: choiceOf("auto", "etcd"),
+  consistency: choiceOf("linearizable", "lease", "eventual"),
+  connectTimeoutMs: integerIn(10, TIMER_MS_MAX),
+  waitForServerMs: numberIn(0, Number.POSITIVE_INFINITY),
+  timeoutMs: checkTimeout,
+  pingTimeoutMs: integerIn(10, TIMER_MS_MAX),
+  ttlMs: (ttlMs) => checkLeaseTiming({ ttlMs, maxAppLagMs: undefined }, 1),
+  releaseOnExit: checkFlag,
+  thread: choiceOf("worker", "inline"),
+  log: FUNCTION_RULE,
+  signal: checkSignal,
+  handleSignals: checkFlag,
+  closeTimeoutMs: numberIn(0, CLOSE_TIMEOUT_MS_MAX),
+};
+const DEFAULTS = {
+  discoverMembers: true,
+  protocol: "auto",
+  consistency: "linearizable",
+  connectTimeoutMs: 2_000, // Short enough to try another member within the deadline of a call.
+  waitForServerMs: 0,
+  timeoutMs: CALL_TIMEOUT_MS_DEFAULT,
+  pingTimeoutMs: 5_000,
+  ttlMs: RECIPE_TTL_MS_DEFAULT,
+  releaseOnExit: true,
+  thread: "worker",
+} as const;
+const TLS_OPTIONS: OptionRules<ConnectTlsOptions> = {
+  ca: checkedLater,
+  cert: checkedLater,
+  key: checkedLater,
+  serverName: HOST_NAME_RULE,
+  rejectUnauthorized: checkFlag,
+};
 const KNOWN_AUTH: ReadonlySet<string> = new Set(["username", "password", "token"]);
-const TIMEOUT_RANGE = { min: 10, max: TIMER_MS_MAX };
 
 /** Throws INVALID_ARGUMENT. */
 export function resolveConnectOptions(input: ConnectOptions | string): ConnectSettings {
   if (Array.isArray(input))
     throw invalidArgument("options", "must not be an array; use { endpoints: [...] } for multiple addresses");
-  const options: Partial<ConnectOptions> = typeof input === "string" ? { endpoints: [input] } : (input ?? {});
-  checkOptions(options, KNOWN_OPTIONS, "options");
-  const { endpoints, tls, auth, protocol = "auto", consistency = "linearizable", thread = "worker", log } = options;
-  const {
-    connectTimeoutMs = REMOTE_CONNECT_TIMEOUT_MS_DEFAULT,
-    timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
-    pingTimeoutMs = REMOTE_PING_TIMEOUT_MS_DEFAULT,
-    ttlMs = RECIPE_TTL_MS_DEFAULT,
-    releaseOnExit = true,
-    waitForServerMs = 0,
-    discoverMembers = true,
-    signal,
-    closeTimeoutMs,
-  } = options;
+  const given: Partial<ConnectOptions> = typeof input === "string" ? { endpoints: [input] } : (input ?? {});
+  // Missing endpoints are reported before invalid options, such as the `protocol` of a URL object.
+  checkOptions(given, new Set(Object.keys(OPTIONS)), "options");
+  const { endpoints } = given;
   if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > CONNECT_ENDPOINTS_MAX)
     throw invalidArgument(
       "endpoints",
       `must be an array of 1 to ${CONNECT_ENDPOINTS_MAX} addresses, got ${describeValue(endpoints)}`,
     );
-  checkFlag(discoverMembers, "discoverMembers");
-  checkChoice(protocol, "protocol", ["auto", "etcd"]);
-  checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
-  checkChoice(thread, "thread", ["worker", "inline"]);
-  checkNumber(connectTimeoutMs, "connectTimeoutMs", TIMEOUT_RANGE);
-  checkNumber(pingTimeoutMs, "pingTimeoutMs", TIMEOUT_RANGE);
-  checkNumber(waitForServerMs, "waitForServerMs", { min: 0, max: Number.POSITIVE_INFINITY, integer: false });
-  checkSignal(signal);
-  checkFlag(options.handleSignals, "handleSignals");
-  checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: CLOSE_TIMEOUT_MS_MAX, integer: false });
-  checkTimeout(timeoutMs);
-  checkLeaseTiming({ ttlMs, maxAppLagMs: undefined }, 1);
-  checkFlag(releaseOnExit, "releaseOnExit");
-  if (log !== undefined && typeof log !== "function")
-    throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
-  warnIfTtlIsShort(ttlMs, REMOTE_ELECTION_TIMEOUT_MS, log);
+  const { tls, auth, log, ...options } = { ...DEFAULTS, ...readOptions(given, OPTIONS) };
+  warnIfTtlIsShort(options.ttlMs, REMOTE_ELECTION_TIMEOUT_MS, log);
   return {
+    ...options,
     endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),
-    discoverMembers,
     tls: tls === undefined || tls === true ? {} : checkTls(tls),
     auth: auth === undefined ? undefined : checkAuth(auth),
-    protocol,
-    consistency,
-    connectTimeoutMs,
-    waitForServerMs,
-    signal,
-    closeTimeoutMs,
-    timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER),
-    ttlMs,
-    releaseOnExit,
-    pingTimeoutMs,
-    thread,
+    timeoutMs: Math.min(options.timeoutMs, Number.MAX_SAFE_INTEGER),
     hasLog: log !== undefined,
-    // A logger that throws or rejects must not stop the client.
-    log: (record) => void (async () => log?.(record))().catch(() => {}),
+    log: (record) => callLogger(log, record),
   };
 }
 
@@ -245,14 +214,11 @@ function withScheme(endpoint: unknown, hasTls: boolean): string {
   }
 }
 
-function checkTls(tls: ConnectTlsOptions): ConnectTlsOptions {
-  checkOptions(tls, KNOWN_TLS, "tls");
-  const { ca, cert, key, serverName, rejectUnauthorized = true } = tls;
-  checkFlag(rejectUnauthorized, "tls.rejectUnauthorized");
-  if ((cert === undefined) !== (key === undefined)) throw invalidArgument("tls", "cert and key must be specified together");
-  if (serverName !== undefined && (typeof serverName !== "string" || serverName === ""))
-    throw invalidArgument("tls.serverName", `must be a host name, got ${describeValue(serverName)}`);
-  return { ca, cert, key, serverName, rejectUnauthorized };
+function checkTls(options: ConnectTlsOptions): ConnectTlsOptions {
+  const tls = readOptions(options, TLS_OPTIONS, "tls");
+  if ((tls.cert === undefined) !== (tls.key === undefined))
+    throw invalidArgument("tls", "cert and key must be specified together");
+  return tls;
 }
 
 /** The error never includes the value, which is secret. */

@@ -38,10 +38,7 @@ import type { Calls } from "../client/calls/calls.ts";
 import { traceOperations, type Propagate } from "../client/traced-operations.ts";
 import type { Tracing } from "../host/tracing.ts";
 
-/**
- * How long the first DNS lookups may take before connectTimeoutMs starts anyway, so that a slow
- * resolver does not use up that timeout.
- */
+/** `connectTimeoutMs` starts after the first DNS lookups, so that a slow resolver does not use it up, or after this long. */
 const DNS_INITIAL_LOOKUP_MS_MAX = 30_000;
 /** Maximum number of open watches per client, which bounds the memory that a leak of watches can use. */
 const REMOTE_WATCHES_MAX = 100_000;
@@ -140,7 +137,7 @@ class RemotePort implements NodePort, RouterListener {
   readonly #onAbort = (): void => this.#reject(abortedError(this.#settings.signal!, false));
 
   #reject(error: EngineError): void {
-    this.#close();
+    void this.terminate();
     this.#settle(rejectWithCallerStack(error));
   }
 
@@ -168,11 +165,10 @@ class RemotePort implements NodePort, RouterListener {
 
   onConnection(connection: MemberConnection, isRestored: boolean): void {
     const core = (this.#core ??= this.#open(connection));
-    const { watches } = core;
-    watches.progressError = connection.progressError;
+    core.watches.progressError = connection.progressError;
     core.receive({ kind: "status", status: connection.status });
     if (!isRestored) return;
-    watches.onRestored();
+    core.watches.onRestored();
     // The cluster was restored from a backup, which may contain a lease but not the lock that was acquired with it.
     this.#leaseRenewer.loseAll();
   }
@@ -296,17 +292,13 @@ class RemotePort implements NodePort, RouterListener {
   }
 
   terminate(): Promise<void> {
-    this.#close();
-    return Promise.resolve();
-  }
-
-  #close(): void {
     this.#isClosed = true;
     this.#updateKeepAlive();
     this.#stopConnecting();
     this.#leaseRenewer.close();
     this.#router.close();
     this.#host.close();
+    return Promise.resolve();
   }
 
   // No-ops that only apply to a node thread. Responses go straight to the client's core.
@@ -324,10 +316,8 @@ function getMaxBatchBytes({ maxMessageBytes }: MemberLimits): number {
   return Math.min(CALL_BATCH_BYTES_MAX, Math.floor(maxMessageBytes / 8));
 }
 
-function clientSettingsOf(
-  { consistency, timeoutMs, closeTimeoutMs, releaseOnExit, log }: ConnectSettings,
-  limits: MemberLimits,
-): ClientSettings {
+function clientSettingsOf(settings: ConnectSettings, limits: MemberLimits): ClientSettings {
+  const { consistency, timeoutMs, closeTimeoutMs, releaseOnExit, log } = settings;
   return {
     ...limits,
     maxRequestBytes: Math.min(limits.maxRequestBytes, limits.maxMessageBytes - getMaxBatchBytes(limits) - REQUEST_OVERHEAD_BYTES),

@@ -7,21 +7,18 @@ import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts
 import type { EngineSettings } from "../engine/options/resolve-options.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { digestOption } from "../protocol/processes/option-digest.ts";
-import { openProcessConnection } from "../remote/local/process-connection.ts";
+import { openProcessConnection, type ProcessConnectionOptions } from "../remote/local/process-connection.ts";
 import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
 import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";
 import { ProcessPort, type Successor } from "./process-port.ts";
+import { onAbort } from "../host/cancellation.ts";
 
-export interface AttachOptions {
-  /** The `processes` subdirectory. */
-  readonly directory: string;
+export interface AttachOptions extends Pick<ProcessConnectionOptions, "directory" | "onDenied"> {
   readonly settings: EngineSettings;
   /** How long a node that has accepted the connection may take to respond. */
   readonly timeoutMs: number;
   /** Ends the wait for that response early. */
   readonly signal?: AbortSignal | undefined;
-  /** Called if the node belongs to another user. */
-  readonly onDenied?: () => void;
   /** Omitted by a guest, which never runs the node. */
   readonly successor?: OptionsOfProcess & Successor;
 }
@@ -30,32 +27,25 @@ export interface AttachOptions {
  * Resolves with undefined if no node responds. Rejects with INVALID_ARGUMENT if the options
  * conflict, and like openProcessConnection().
  */
-export async function attachToHost({
-  directory,
-  settings,
-  timeoutMs,
-  signal,
-  onDenied,
-  successor,
-}: AttachOptions): Promise<EmbeddedEngine | undefined> {
-  if (signal?.aborted === true) return undefined;
+export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngine | undefined> {
+  const { directory, settings, timeoutMs, signal, onDenied, successor } = options;
   const clock = createNodeClock();
   const controller = new AbortController();
   const abort = (): void => controller.abort();
   const timer = clock.setTimer(timeoutMs, abort);
-  signal?.addEventListener("abort", abort);
+  const undo = onAbort(signal, abort);
   const opening = openProcessConnection({ directory, isSuccessor: successor !== undefined, signal: controller.signal, onDenied });
   const connection = await opening.finally(() => {
     timer.cancel();
-    signal?.removeEventListener("abort", abort);
+    undo();
   });
   if (connection === undefined) return undefined;
   const { host, status } = connection;
   let warning: LogRecord | undefined;
   try {
     if (successor !== undefined) {
-      const options = Object.fromEntries(Object.entries(successor.options).map(([name, text]) => [name, digestOption(text)]));
-      warning = compareNodeOptions({ name: successor.name, options }, { name: status.name, options: host.options }, host.pid);
+      const digests = Object.fromEntries(Object.entries(successor.options).map(([name, text]) => [name, digestOption(text)]));
+      warning = compareNodeOptions({ name: successor.name, options: digests }, { ...host, name: status.name }, host.pid);
     }
   } catch (error) {
     controller.abort();
@@ -65,8 +55,8 @@ export async function attachToHost({
   const log = ({ level, message, fields }: LogRecord): void => internals.status.log(level, message, fields);
   const seals = successor?.options["discovery"] !== undefined && successor.options["backup.url"] !== undefined;
   const port = new ProcessPort({ seals, directory, clock, connection, controller, successor, log });
-  const handOver = (options: EngineCloseOptions | undefined): boolean => {
-    port.closing = { options, startedAt: internals.scope.deadline!.start() };
+  const handOver = (closeOptions: EngineCloseOptions | undefined): boolean => {
+    port.closing = { options: closeOptions, startedAt: internals.scope.deadline!.start() };
     return true;
   };
   const engine = await openEmbeddedEngine(port, clock, {

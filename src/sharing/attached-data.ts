@@ -9,6 +9,7 @@ import { EngineError } from "../errors.ts";
 import type { ProcessConnection } from "../remote/local/process-connection.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
 import { extendLineage, readLineage } from "./lineage.ts";
+import { bestEffort } from "../host/best-effort.ts";
 
 /** The checks throw INCOMPATIBLE, or the OS error if they cannot decide. */
 export class AttachedData {
@@ -31,11 +32,8 @@ export class AttachedData {
     this.#dataDir = dataDir;
     this.#connection = connection;
     this.#listNode();
-    try {
-      this.#descriptor = openSync(dataDir, "r");
-    } catch {
-      // Not every runtime can open a directory on Windows. The other checks remain.
-    }
+    // Not every runtime can open a directory on Windows. The other checks remain.
+    this.#descriptor = bestEffort(() => openSync(dataDir, "r"));
   }
 
   checkDirectory(): void {

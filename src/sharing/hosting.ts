@@ -6,7 +6,7 @@
 import { chmodSync, existsSync, lstatSync, mkdirSync, rmdirSync, type Stats } from "node:fs";
 import { assert } from "../core/assert.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
-import { internalsOf } from "../engine/engine-internals.ts";
+import { loggerOf } from "../engine/engine-internals.ts";
 import { openResolvedEngine } from "../engine/open-engine.ts";
 import type { ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
@@ -21,16 +21,15 @@ import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
 import { Succession } from "../protocol/processes/succession.ts";
 import { lockOnThisHost, type DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { VERSION } from "../version.ts";
-import { HOST_POLL_MS } from "./limits.ts";
 import type { NodeOptionValues } from "./node-options.ts";
 import { LeaseReaper } from "./process-leases.ts";
+import { bestEffort } from "../host/best-effort.ts";
 
+/** How often a process checks on another that is starting or stopping the node. */
+export const HOST_POLL_MS = 10;
 /** Attempts at an election on Windows, which denies access to a directory or file while another process deletes or scans it. */
 const ELECTION_ATTEMPTS_MAX = 100;
-/**
- * How long a new host waits for the data directory's lock after a crash. The kernel closes the
- * sockets of a killed process one at a time.
- */
+/** The lock on the data directory outlasts a crash briefly, because the kernel closes sockets one at a time. */
 const DEAD_HOST_WAIT_MS = 1_000;
 
 /**
@@ -94,19 +93,11 @@ function isOwn(stats: Stats | undefined): boolean {
 }
 
 function readStats(path: string): Stats | undefined {
-  try {
-    return lstatSync(path);
-  } catch {
-    return undefined;
-  }
+  return bestEffort(() => lstatSync(path));
 }
 
 export function removeIfEmpty(directory: string): void {
-  try {
-    rmdirSync(directory);
-  } catch {
-    // Other processes use it.
-  }
+  bestEffort(() => rmdirSync(directory));
 }
 
 /** Starts the node and lets other processes attach. Releases `election` when the node has stopped or has failed to open. */
@@ -162,18 +153,11 @@ export async function openHost(
       handOver: () => succession.resign(),
       onRejoining,
     };
-    const engine = await openResolvedEngine({
-      ...resolved,
-      node: { ...node, waitForDirMs },
-      settings: { ...settings, sharing },
-      openPort,
-    });
+    const hosted = { ...resolved, node: { ...node, waitForDirMs }, settings: { ...settings, sharing }, openPort };
+    const engine = await openResolvedEngine(hosted);
     assert(current !== undefined, "the host's node listens for other processes");
     if (isProvisional) current.acceptProcesses!();
-    const { status } = internalsOf(engine)!;
-    reaper = new LeaseReaper(directory, engine, createNodeClock(), ({ level, message, fields }) =>
-      status.log(level, message, fields),
-    );
+    reaper = new LeaseReaper(directory, engine, createNodeClock(), loggerOf(engine));
     reaper.wake();
     // Its backoff would otherwise add up to a second to the wait for a quorum.
     void (async () => {

@@ -6,6 +6,7 @@
 import type { Engine } from "../engine/engine.ts";
 import type { Declarations } from "../client/scope/declarations.ts";
 import type { NodeOptionValues } from "./node-options.ts";
+import { assert } from "../core/assert.ts";
 
 export interface LocalEngine {
   readonly engine: Engine;
@@ -30,5 +31,9 @@ export function acquireLocalEngines(directory: string): { readonly local: LocalE
   const local = registry.get(directory) ?? { declarations: new Map(), engines: new Set(), users: 0 };
   registry.set(directory, local);
   local.users++;
-  return { local, release: () => void (--local.users === 0 && registry.delete(directory)) };
+  const release = (): void => {
+    assert(local.users > 0, "each engine releases its directory once");
+    if (--local.users === 0) registry.delete(directory);
+  };
+  return { local, release };
 }

@@ -2,16 +2,14 @@
 import { existsSync, realpathSync } from "node:fs";
 import { join } from "node:path";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
-import type { LogRecord } from "../client/settings.ts";
 import { checkFlag } from "../client/validation.ts";
 import { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
-import { internalsOf } from "../engine/engine-internals.ts";
+import { internalsOf, loggerOf } from "../engine/engine-internals.ts";
 import { checkEngineOptions, openResolvedEngine } from "../engine/open-engine.ts";
 import type { EngineOptions } from "../engine/options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
 import type { OpenOptions } from "../engine/options/open-options.ts";
-import { warnIfAlone } from "../engine/settings/lone-member.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
@@ -23,11 +21,13 @@ import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
-import { HOST_POLL_MS } from "./limits.ts";
 import { acquireLocalEngines, type LocalEngine, type LocalEngines } from "./local-engines.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
-import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost } from "./hosting.ts";
+import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost, HOST_POLL_MS } from "./hosting.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
+import { logOrWarn } from "../engine/urgent-log.ts";
+import { describeMissingNetwork, type HostingPlatform } from "../host/hosting-platform.ts";
+import type { Successor } from "./process-port.ts";
 
 /**
  * How long Engine.open waits for a process that is starting or stopping the node, unless
@@ -58,14 +58,7 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
   return await (handler?.open(input!.signal, (signal) => open({ ...input, signal })) ?? open(input));
 }
 
-/**
- * Resolves once the node has recovered the data directory and is participating in its cluster. It
- * does not wait for a quorum, so three nodes can be opened sequentially. With `discovery`, it
- * waits until the replica is ready, and may also reject with ABORTED or UNSUPPORTED, and with UNAUTHENTICATED,
- * PERMISSION_DENIED or NOT_FOUND for a wrong join key, wrong credentials or a missing bucket. Rejects with
- * INVALID_ARGUMENT, IN_USE (directory or port), CORRUPT, INCOMPATIBLE, OVERLOADED, NO_SPACE or
- * DISK_FAILED.
- */
+/** Settles like Engine.open. */
 async function openSharedEngine(options: EngineOptions, resolved: ResolvedOptions, handler?: SignalHandler): Promise<Engine> {
   if (isBuildStep(options)) return await openForBuildStep(options);
   const { directory: dataDir, unsafeNoFsync } = resolved.node;
@@ -95,8 +88,8 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
     // A symbolic link may point elsewhere by the time of a takeover.
     const node = { ...resolved.node, directory: realPath };
     const engine = await openOrAttach(directory, { ...options, dataDir }, { ...resolved, node, settings }, described);
-    if (settings.releaseOnExit) leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), (record) => log(engine, record));
-    const entry: LocalEngine = { engine, options: described, retain: () => EmbeddedEngine.retain(engine) };
+    if (settings.releaseOnExit) leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), loggerOf(engine));
+    const entry: LocalEngine = { engine, options: described, retain: () => void internalsOf(engine)!.scope.references++ };
     local.engines.add(entry);
     EmbeddedEngine.addCloseHooks(engine, { onClosing: () => void local.engines.delete(entry), onClosed });
     return engine;
@@ -116,8 +109,8 @@ async function openOrAttach(
   // With discovery, the host itself may wait indefinitely for a cluster.
   const waitMs = resolved.discovery === undefined ? Math.max(HOST_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
   const deadline = clock.now() + waitMs;
-  const { name } = options;
-  const takeOver = async (signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined> => {
+  const signal = resolved.discovery?.signal;
+  const takeOver: Successor["takeOver"] = async (closing, onElected, standby) => {
     const election = await tryBecomeHost(directory);
     if (election === undefined) return undefined;
     try {
@@ -129,32 +122,22 @@ async function openOrAttach(
     // The hidden engine serves no users and runs no recipes.
     const settings = { ...resolved.settings, audit: undefined, sharing: {} };
     // The caller's signal aborts only Engine.open.
-    const discovery = resolved.discovery && { ...resolved.discovery, signal };
+    const discovery = resolved.discovery && { ...resolved.discovery, signal: closing };
     return await openHost(directory, election, { ...resolved, settings, discovery }, described, standby);
   };
+  const followsRecovery = resolved.discovery?.rejoins === true;
+  const preload = (): StandbyThread => preloadNodeThread(resolved.workerUrl);
+  const successor = { name: options.name, options: described, takeOver, followsRecovery, preload };
   let denials = 0;
   while (clock.now() < deadline && denials < HOST_DENIALS_MAX) {
     let isDenied = false;
-    throwIfCallAborted(resolved.discovery?.signal);
+    throwIfCallAborted(signal);
     // Root can reach the socket of another user, but could never take over.
     if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
       const { attachToHost } = await import("./attach.ts");
-      const followsRecovery = resolved.discovery?.rejoins === true;
-      const successor = {
-        name,
-        options: described,
-        takeOver,
-        followsRecovery,
-        preload: () => preloadNodeThread(resolved.workerUrl),
-      };
-      const engine = await attachToHost({
-        directory,
-        settings: resolved.settings,
-        timeoutMs: deadline - clock.now(),
-        signal: resolved.discovery?.signal,
-        onDenied: () => (isDenied = true),
-        successor,
-      });
+      const timeoutMs = deadline - clock.now();
+      const onDenied = (): boolean => (isDenied = true);
+      const engine = await attachToHost({ directory, settings: resolved.settings, timeoutMs, signal, onDenied, successor });
       if (engine !== undefined) return engine;
     }
     denials = isDenied ? denials + 1 : 0;
@@ -175,11 +158,7 @@ async function openOrAttach(
 /** The node usually fails for the same cause, and reports it properly. If not, it should run. */
 async function openUnshared(resolved: ResolvedOptions, cause: unknown): Promise<EmbeddedEngine> {
   const engine = await openResolvedEngine(resolved);
-  log(engine, {
-    level: "warn",
-    message: "other processes cannot share the data directory",
-    fields: { reason: messageOf(cause) },
-  });
+  internalsOf(engine)!.status.log("warn", "other processes cannot share the data directory", { reason: messageOf(cause) });
   return engine;
 }
 
@@ -197,12 +176,30 @@ function reopenNewest(local: LocalEngines, name: string | undefined, options: No
 async function openForBuildStep({ log: onLog, thread, workerUrl }: EngineOptions): Promise<Engine> {
   const resolved = resolveOptions({ dataDir: "memory:", thread, workerUrl, log: onLog });
   const engine = await openResolvedEngine(resolved);
-  internalsOf(engine)!.scope.holdWork();
+  const { scope, status } = internalsOf(engine)!;
+  scope.holdWork();
   const message = "build step: using an empty in-memory store that joins no cluster and runs no background work";
-  log(engine, { level: "warn", message, fields: {} });
+  status.log("warn", message, {});
   return engine.unref();
 }
 
-function log(engine: Engine, { level, message, fields }: LogRecord): void {
-  internalsOf(engine)!.status.log(level, message, fields);
+/** The locks of a replica that runs a cluster of its own exclude no other replica. */
+function warnIfAlone(engine: Engine, options: EngineOptions, platform: HostingPlatform | undefined): void {
+  const { discovery, bootstrap, join, peer, log } = options;
+  const internals = internalsOf(engine);
+  // Another copy of the package has opened this engine, and has warned.
+  if (internals === undefined) return;
+  const { status, settings } = internals;
+  // A member that has peers may omit the options. An attached process would repeat its host's warning.
+  const isAlone = (discovery ?? bootstrap ?? join) === undefined && status.node.members.members.length === 1;
+  if (!isAlone || options.dataDir === "memory:" || isBuildStep(options) || settings.sharing?.runsNode?.() === false) return;
+  if (peer === undefined && platform === undefined) return;
+  const cause = peer === undefined ? `it runs on ${platform!.name}` : "it has peer options";
+  const remedy =
+    platform?.network === "none"
+      ? describeMissingNetwork(platform)
+      : "Set `discovery`, and check that its URL is not undefined or empty";
+  const optOut = peer === undefined ? "pass env: false" : "remove the peer options, or list only this member in `bootstrap`";
+  const message = `this engine is a cluster of its own, and shares no locks or data with other replicas: ${cause}, but has no \`discovery\`, \`join\` or \`bootstrap\`. ${remedy}. If a single instance is intended, ${optOut}`;
+  logOrWarn(log, { level: "warn", message, fields: {} }, message);
 }

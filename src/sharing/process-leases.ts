@@ -22,6 +22,7 @@ import { checkProcess, ownProcessIdentity, type ProcessIdentity, type ProcessSta
 import { RUNTIME } from "../host/node-runtime.ts";
 import { randomSecret, type Random } from "../host/random.ts";
 import { readFileSync, rmSync, writeFileSync } from "../host/node-files.ts";
+import { bestEffort } from "../host/best-effort.ts";
 
 /** First interval between checks for dead processes after a connection has closed, which precedes the exit only slightly. */
 const EXIT_CHECK_MS_MIN = 5;
@@ -66,7 +67,7 @@ export class ProcessLeaseIds {
     this.#cipher = this.#addSecret();
   }
 
-  readonly next = (): LeaseId => {
+  next(): LeaseId {
     for (;;) {
       if (this.#count === LEASE_IDS_PER_SECRET) {
         this.#cipher = this.#addSecret();
@@ -77,7 +78,7 @@ export class ProcessLeaseIds {
       // etcd's clients expect a positive ID, which half of the blocks are.
       if (high > 0 && high < 2 ** 31) return wordsToHex(high, low);
     }
-  };
+  }
 
   close(): void {
     for (const secret of this.#secrets) removeRecord(this.#directory, secret);
@@ -149,6 +150,7 @@ export class LeaseReaper {
 
   async #run(): Promise<void> {
     if (this.#isClosed) return;
+    assert(!this.#isSweeping, "sweeps do not overlap");
     this.#timer?.cancel();
     this.#isSweeping = true;
     this.#isSweepDue = false;
@@ -171,7 +173,8 @@ export class LeaseReaper {
 
   /** Resolves with whether other processes remain to be watched. */
   async #sweep(): Promise<boolean> {
-    const records = await Promise.all(this.#listSecrets().map((secret) => this.#readRecord(secret)));
+    const secrets = readdirSync(this.#directory).flatMap((name) => RECORD_NAME.exec(name)?.[1] ?? []);
+    const records = await Promise.all(secrets.map((secret) => this.#readRecord(secret)));
     // Nothing will ever confirm the exit of an unknown process, so each new host drops such records once they have no leases.
     const due = records.filter(({ state }) => state === "exited" || (state === "unknown" && this.#isFirstSweep));
     // A call that waits for a quorum would keep the process alive in spite of unref().
@@ -185,12 +188,8 @@ export class LeaseReaper {
       for (let i = 0; i < held.length; i += REVOCATIONS_IN_FLIGHT_MAX)
         await Promise.all(held.slice(i, i + REVOCATIONS_IN_FLIGHT_MAX).map((id) => this.#revoke(id)));
       removeRecord(this.#directory, secret);
-      if (held.length > 0)
-        this.#log({
-          level: "info",
-          message: "released the locks and tasks of a dead process",
-          fields: { pid, leases: held.length },
-        });
+      const fields = { pid, leases: held.length };
+      if (held.length > 0) this.#log({ level: "info", message: "released the locks and tasks of a dead process", fields });
     }
     this.#isFirstSweep = false;
     return records.some(({ state, isOwn }) => state === "running" && !isOwn);
@@ -204,10 +203,6 @@ export class LeaseReaper {
     }
   }
 
-  #listSecrets(): string[] {
-    return readdirSync(this.#directory).flatMap((name) => RECORD_NAME.exec(name)?.[1] ?? []);
-  }
-
   async #readRecord(secret: string): Promise<LeaseRecord> {
     try {
       const record = JSON.parse(readFileSync(recordPath(this.#directory, secret), "utf8")) as StoredRecord;
@@ -218,12 +213,8 @@ export class LeaseReaper {
       return { secret, pid, state, isOwn: scope === ownProcessIdentity().scope && pid === ownProcessIdentity().pid };
     } catch (error) {
       // A power failure can leave the file empty. One that cannot be read now is checked again.
-      return {
-        secret,
-        pid: 0,
-        state: (error as NodeJS.ErrnoException).syscall === undefined ? "unknown" : "running",
-        isOwn: false,
-      };
+      const state = (error as NodeJS.ErrnoException).syscall === undefined ? "unknown" : "running";
+      return { secret, pid: 0, state, isOwn: false };
     }
   }
 }
@@ -236,11 +227,8 @@ function generatedWith(secret: string, leases: readonly LeaseId[]): LeaseId[] {
   });
 }
 
+/** If this fails, a later host removes it. */
 function removeRecord(directory: string, secret: string): void {
-  try {
-    rmSync(`${directory}/${socketName(secret)}`, { force: true });
-    rmSync(recordPath(directory, secret), { force: true });
-  } catch {
-    // A later host removes it.
-  }
+  const paths = [`${directory}/${socketName(secret)}`, recordPath(directory, secret)];
+  bestEffort(() => paths.forEach((path) => rmSync(path, { force: true })));
 }

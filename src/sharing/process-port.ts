@@ -16,10 +16,10 @@ import { nodeStoppedError, removedError } from "../node/shutdown.ts";
 import { getResponseId, type Call } from "../protocol/call-table.ts";
 import type { FromNode, NodePort, NodeStatus, ToNode } from "../protocol/messages.ts";
 import { LeaseRenewer } from "../remote/lease-renewer.ts";
-import { startLeaseWorker } from "../remote/lease-thread.ts";
+import { startLeaseThread } from "../remote/lease-thread.ts";
 import { REMOTE_CLOSE_DRAIN_MS } from "../remote/limits.ts";
 import { createLocalRouter, reconnectToNode } from "../remote/local/local-router.ts";
-import type { ProcessConnection } from "../remote/local/process-connection.ts";
+import { leaderlessStatus, type ProcessConnection } from "../remote/local/process-connection.ts";
 import type { Router } from "../remote/routing/router.ts";
 import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { AttachedData } from "./attached-data.ts";
@@ -65,6 +65,8 @@ function isPermanent(error: unknown): boolean {
 export class ProcessPort implements NodePort {
   /** Passed on to the node's engine, if that is in this process when this one closes. */
   closing: { readonly options: EngineCloseOptions | undefined; readonly startedAt: number } | undefined;
+  /** The hidden engine, once this process has taken over. */
+  member: Engine | undefined;
   readonly canRevokeAtExit: boolean = hasThreadFile(leaseThreadFile());
   readonly #options: ProcessPortOptions;
   readonly #data: AttachedData;
@@ -74,7 +76,6 @@ export class ProcessPort implements NodePort {
   #connection: ProcessConnection;
   #connecting: Promise<ProcessConnection> | undefined;
   #receive: (messages: readonly FromNode[]) => void = () => {};
-  #member: Engine | undefined;
   #standby: StandbyThread | undefined;
   #takingOver: Promise<boolean> | undefined;
   /** State that each new node must be given again. */
@@ -109,19 +110,15 @@ export class ProcessPort implements NodePort {
       log,
       write: (write) => this.#router.write(write),
       onLost: (call) => this.#receive([{ kind: "lost", call }]),
-      startThread: this.canRevokeAtExit ? (events) => startLeaseWorker({ directory }, log, events) : undefined,
+      startThread: this.canRevokeAtExit ? (events) => startLeaseThread({ directory }, log, events) : undefined,
       threadIdleMs: LEASE_THREAD_IDLE_MS,
     });
     this.ref();
   }
 
-  get member(): Engine | undefined {
-    return this.#member;
-  }
-
   /** Whether the node runs in this process. */
   get isHost(): boolean {
-    return this.#member !== undefined;
+    return this.member !== undefined;
   }
 
   onMessages(receive: (messages: readonly FromNode[]) => void): void {
@@ -217,10 +214,9 @@ export class ProcessPort implements NodePort {
     const { clock, log } = this.#options;
     connection.monitor(withUnrefTimers(clock), (message) => log({ level: "warn", message, fields: {} }));
     for (const call of [this.#authSubscription, this.#announcement]) if (call !== undefined) connection.send(call);
-    void connection.ended.then(() => {
-      const state = { kind: "starting", phase: "locking", progress: 0 } as const;
-      this.#onStatus({ ...connection.status, state, role: "follower", leader: undefined, ready: false });
-    });
+    void connection.ended.then(() =>
+      this.#onStatus(leaderlessStatus(connection.status, { kind: "starting", phase: "locking", progress: 0 })),
+    );
   }
 
   async #takeOver(successor: Successor): Promise<boolean> {
@@ -230,8 +226,8 @@ export class ProcessPort implements NodePort {
       const member = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
       if (member === undefined) return false;
       // The thread of an earlier node has crashed.
-      this.#member?.close().catch(() => {}); // It can no longer seal, which the new node does.
-      this.#member = member.unref();
+      this.member?.close().catch(() => {}); // It can no longer seal, which the new node does.
+      this.member = member.unref();
       return true;
     } catch (error) {
       if (controller.signal.aborted) return false;
@@ -244,11 +240,10 @@ export class ProcessPort implements NodePort {
 
   /** Fails this engine, and leaves the directory to others. */
   #abandon(failure: EngineError): void {
-    const state = { kind: "failed", error: toWire(failure) } as const;
-    this.#onStatus({ ...this.#connection.status, state, role: "follower", leader: undefined, ready: false });
+    this.#onStatus(leaderlessStatus(this.#connection.status, { kind: "failed", error: toWire(failure) }));
     this.#options.controller.abort();
     this.#standby?.close();
-    this.#member?.close({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
+    this.member?.close({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
   }
 
   #onStatus(status: NodeStatus): void {
@@ -306,13 +301,13 @@ export class ProcessPort implements NodePort {
 
   /** Closes the node if it runs in this process, within the same deadline. Idempotent. Rejects like Engine.close. */
   async closeMember(): Promise<void> {
-    if (this.#member === undefined) {
+    if (this.member === undefined) {
       if (!this.#isLeftInCharge || !this.#options.seals || this.closing?.options?.leave === false) return;
       const message =
         "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; keep this data directory and start a replica with it";
       throw new EngineError("UNAVAILABLE", message, { reason: "unsealed" }, { mayHaveApplied: true });
     }
-    internalsOf(this.#member)!.scope.deadline!.start(this.closing?.startedAt);
-    await this.#member.close(this.closing?.options);
+    internalsOf(this.member)!.scope.deadline!.start(this.closing?.startedAt);
+    await this.member.close(this.closing?.options);
   }
 }

@@ -18,16 +18,17 @@ import type { RemoteClient } from "../remote/options.ts";
 export type CrashRule = "stream" | "handle" | "self" | "local" | { readonly result: unknown };
 
 type Stream = AsyncIterable<unknown> | AsyncIterator<unknown>;
-type AnyFunction = (...parameters: never[]) => unknown;
-type MethodOf<T> = { [K in keyof T]-?: NonNullable<T[K]> extends AnyFunction ? [K, ReturnType<NonNullable<T[K]>>] : never };
+/** Covers the results of up to two overloads. */
+type Method<Name, F> = F extends { (...parameters: never): infer A; (...parameters: never): infer B } ? [Name, A | B] : never;
 /** The name and the result of each method. */
-type Methods<T> = T extends unknown ? MethodOf<T>[keyof T] : never;
-/** A handle is an object with a method that waits. */
-type Handles<T> = T extends Promise<unknown> | AnyFunction | string | number | boolean | symbol | undefined
-  ? never
-  : [Extract<Methods<T>, [unknown, Promise<unknown> | Stream]>] extends [never]
+type Methods<T> = T extends unknown ? { [Name in keyof T]-?: Method<Name, T[Name]> }[keyof T] : never;
+/** A handle is an object with a method that waits. A single `any` among them would disable all checks. */
+type Handles<T> = unknown extends T ? never : HandlesOf<Exclude<Extract<T, object>, PromiseLike<unknown> | AbortSignal>>;
+type HandlesOf<T> = T extends unknown
+  ? [Extract<Methods<T>, [unknown, PromiseLike<unknown> | Stream]>] extends [never]
     ? never
-    : T;
+    : T
+  : never;
 /** The name and the type of each property that holds a handle. */
 type Services<T> = T extends unknown
   ? { [K in keyof T]-?: [Handles<T[K]>] extends [never] ? never : [K, Handles<T[K]>] }[keyof T]
@@ -38,7 +39,7 @@ type WithChildren<T> = T | HandlesIn<Methods<T> | Services<T>>;
 type AnyHandle = WithChildren<WithChildren<WithChildren<WithChildren<Client | WorkControl>>>>;
 
 /** No rule fits a name that returns a promise from one handle and something else from another. */
-type RuleFor<Result> = [Extract<Result, Promise<unknown>>] extends [never]
+type RuleFor<Result> = [Extract<Result, PromiseLike<unknown>>] extends [never]
   ? [Result] extends [Stream]
     ? "stream"
     : [Handles<Result>] extends [never]
@@ -46,13 +47,9 @@ type RuleFor<Result> = [Extract<Result, Promise<unknown>>] extends [never]
       : "handle" | "self"
   : never;
 /** Nor does one fit a promise of a handle that isResolvedHandle() would miss. */
-type NeedingRule<Method> = Method extends [unknown, Promise<infer Value>]
-  ? [Handles<Value>] extends [ResolvedHandle]
-    ? never
-    : Method
-  : Method;
+type NeedingRule<M> = M extends [unknown, PromiseLike<infer Value>] ? ([Handles<Value>] extends [ResolvedHandle] ? never : M) : M;
 type NameOf<Member> = Member extends [infer Name extends PropertyKey, unknown] ? Name : never;
-type ResultOf<Method, Name> = Method extends [Name, infer Result] ? Result : never;
+type ResultOf<M, Name> = M extends [Name, infer Result] ? Result : never;
 type Rules<T> = { readonly [Name in NameOf<NeedingRule<Methods<T>>>]: RuleFor<ResultOf<Methods<T>, Name>> };
 
 type ResolvedHandle = AsyncDisposable | { readonly toRevision: unknown };

@@ -18,20 +18,13 @@ import { WALL_EPOCH_MS } from "./simulated/sim-process.ts";
 import { decodeRaftMessage } from "../transport/message-codec.ts";
 import { TimeDriver } from "./simulated/time-driver.ts";
 import { preloadInspection } from "../engine/metrics/lazy-metrics.ts";
+import { FUNCTION_RULE } from "../client/option-rules.ts";
 
-/** Maximum number of log entries whose terms inspect() returns. */
 const TEST_CLUSTER_LOG_TERMS_MAX = 64;
-/** Maximum number of nodes in a test cluster, which are named n1 to n9. */
+/** Their names have one digit. */
 const TEST_CLUSTER_NODES_MAX = 9;
-/**
- * leader() and settle() time out after this long, or after TEST_CLUSTER_WAIT_ELECTIONS election
- * timeouts if that is longer.
- */
+/** leader() and settle() time out after this long, or after this many election timeouts if that is longer. */
 const TEST_CLUSTER_WAIT_MS_MIN = 120_000;
-/**
- * Number of election timeouts that leader() and settle() wait at least, so that their deadline
- * scales with a long election timeout.
- */
 const TEST_CLUSTER_WAIT_ELECTIONS = 30;
 
 export interface TestClusterOptions {
@@ -163,19 +156,14 @@ export async function createTestCluster(options: TestClusterOptions = {}): Promi
     throw invalidArgument("nodes", `must be an integer from 1 to ${TEST_CLUSTER_NODES_MAX}, got ${String(nodes)}`);
   if (!Number.isSafeInteger(seed)) throw invalidArgument("seed", `must be an integer, got ${String(seed)}`);
   checkChoice(time, "time", ["virtual", "real", "manual"]);
-  if (onMessage !== undefined && typeof onMessage !== "function")
-    throw invalidArgument("onMessage", `must be a function, got ${describeValue(onMessage)}`);
+  if (onMessage !== undefined) FUNCTION_RULE(onMessage, "onMessage");
   for (const name of RESERVED_ENGINE_OPTIONS)
     if (Object.hasOwn(options.engine ?? {}, name))
       throw invalidArgument(`engine.${name}`, "must not be set, because the test cluster sets it for each engine");
   const machines = new SimCluster({ seed, nodes, engine: options.engine ?? {} });
   if (onMessage !== undefined) observeMessages(machines, onMessage);
-  const cluster = new VirtualCluster(
-    machines,
-    seed,
-    time === "real" ? "real" : "virtual",
-    Math.max(TEST_CLUSTER_WAIT_MS_MIN, TEST_CLUSTER_WAIT_ELECTIONS * (options.engine?.electionTimeoutMs ?? 0)),
-  );
+  const maxWaitMs = Math.max(TEST_CLUSTER_WAIT_MS_MIN, TEST_CLUSTER_WAIT_ELECTIONS * (options.engine?.electionTimeoutMs ?? 0));
+  const cluster = new VirtualCluster(machines, seed, time === "real" ? "real" : "virtual", maxWaitMs);
   await cluster.open(time === "manual");
   return cluster;
 }
@@ -196,8 +184,7 @@ class VirtualCluster implements TestCluster {
     this.seed = seed;
     this.#maxWaitMs = maxWaitMs;
     this.#cluster = cluster;
-    const driver = new TimeDriver(cluster.scheduler, time);
-    this.#driver = driver;
+    const driver = (this.#driver = new TimeDriver(cluster.scheduler, time));
     this.#simClients = new SimClients(cluster);
     cluster.onOpened = (node, engine) => {
       this.#engines.set(node.name, createDrivenEngine(engine, driver));
@@ -238,8 +225,7 @@ class VirtualCluster implements TestCluster {
   }
 
   engine(name: string): Engine {
-    const node = this.#node(name);
-    const driven = this.#engines.get(node.name);
+    const driven = this.#engines.get(this.#node(name).name);
     if (driven === undefined) throw invalidArgument("name", `${name} is down`);
     return driven.engine;
   }
@@ -272,13 +258,12 @@ class VirtualCluster implements TestCluster {
 
   async #waitUntil(condition: () => boolean, deadline: number, problem: string): Promise<void> {
     const { scheduler } = this.#cluster;
-    // A long wait polls less often, so that a hopeless one fails quickly.
-    for (
-      const startedAt = scheduler.now;
-      scheduler.now <= deadline;
-      await this.#driver.sleep(1 + Math.floor((scheduler.now - startedAt) / 1_000))
-    )
+    const startedAt = scheduler.now;
+    while (scheduler.now <= deadline) {
       if (condition()) return;
+      // A long wait polls less often, so that a hopeless one fails quickly.
+      await this.#driver.sleep(1 + Math.floor((scheduler.now - startedAt) / 1_000));
+    }
     const states = this.#cluster.nodes.map(
       ({ name, engine, process }) => `${name} is ${process?.isPaused === true ? "paused" : (engine?.state.kind ?? "down")}`,
     );
@@ -371,8 +356,7 @@ class VirtualCluster implements TestCluster {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#close();
-    return this.#closing;
+    return (this.#closing ??= this.#close());
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -381,9 +365,7 @@ class VirtualCluster implements TestCluster {
 
   async #close(): Promise<void> {
     this.#driver.leaveManualMode();
-    for (const node of this.#cluster.nodes) {
-      if (node.process?.isPaused === true) this.#cluster.resume(node);
-    }
+    for (const node of this.#cluster.nodes) if (node.process?.isPaused === true) this.#cluster.resume(node);
     await Promise.all(this.#clients.map((client) => client.close()));
     await Promise.all(this.engines.map((engine) => engine.close()));
     for (const node of this.#cluster.nodes) this.#cluster.kill(node);
@@ -396,13 +378,10 @@ class VirtualCluster implements TestCluster {
   }
 
   #node(name: string): SimNode {
-    const node = this.#cluster.nodes.find((item) => item.name === name);
-    if (node === undefined)
-      throw invalidArgument(
-        "name",
-        `unknown node ${name}: the nodes are ${this.#cluster.nodes.map((item) => item.name).join(", ")}`,
-      );
-    return node;
+    const { nodes } = this.#cluster;
+    const node = nodes.find((item) => item.name === name);
+    if (node !== undefined) return node;
+    throw invalidArgument("name", `unknown node ${name}: the nodes are ${nodes.map((item) => item.name).join(", ")}`);
   }
 }
 

@@ -6,8 +6,7 @@
  * Each acknowledged command must appear exactly once, at the position that its response gave, and
  * all other responses must be consistent with the list.
  */
-import { openEmbeddedRaftNode } from "../../src/engine/raft-node/embedded-raft-node.ts";
-import { resolveRaftOptions } from "../../src/engine/raft-node/open-raft-node.ts";
+import { openEmbeddedRaftNode, resolveRaftOptions } from "../../src/engine/raft-node/open-raft-node.ts";
 import type { RaftNode } from "../../src/engine/raft-node/raft-node.ts";
 import { EngineError } from "../../src/errors.ts";
 import { RecordingMachine, type RecordingResult } from "../../src/node/user-machine/test/recording-machine.ts";
@@ -95,7 +94,6 @@ class RaftSimulation {
 
   #kind(seed: number): SimNodeKind<RaftNode> {
     return {
-      state: "user",
       resolve: (options) => resolveRaftOptions({ ...options, thread: "inline", stateMachine: () => new RecordingMachine() }),
       openStateMachine: () => {
         const machine = new RecordingMachine({ isAsync: (seed + this.#machines.length) % 2 === 0 });

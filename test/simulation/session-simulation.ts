@@ -271,7 +271,6 @@ class SessionSimulation {
       engine: { electionTimeoutMs, heartbeatMs },
       node: { minSnapshotLogBytes, store },
       kind: {
-        state: undefined,
         resolve: resolveOptions,
         open: (port, clock, settings, ids) =>
           SessionEngine.open(port, (wrappedPort) => openEmbeddedEngine(wrappedPort, clock, settings, ids)),

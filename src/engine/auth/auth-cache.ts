@@ -33,15 +33,9 @@ import { randomSecret, type Random } from "../../host/random.ts";
  * quorum for longer rejects all users.
  */
 export const AUTH_CACHE_STALE_MS_MAX = 10_000;
-/**
- * Interval at which the auth cache catches up with the leader while authorization is in effect.
- * Several attempts fit within AUTH_CACHE_STALE_MS_MAX.
- */
+/** Several attempts to catch up with the leader must fit within AUTH_CACHE_STALE_MS_MAX. */
 const AUTH_CACHE_REFRESH_MS = 1_000;
-/**
- * How long a call waits for the auth cache to catch up with the leader; the same as the timeout of
- * any server call.
- */
+/** The same as the timeout of any server call. */
 const AUTH_CACHE_CATCH_UP_TIMEOUT_MS = 7_000;
 /**
  * Maximum number of calls that wait for the auth cache to catch up. Every denied call waits once.
@@ -103,14 +97,9 @@ export class AuthCache {
     if (this.#subscription !== undefined) return this.#subscription.opened;
     const { calls } = this.#context;
     const call = calls.newId();
+    const request = (): ToNode => ({ kind: "subscribeAuth", call });
     const subscribe = async (): Promise<unknown> =>
-      calls.requestWithId(
-        call,
-        AUTH_CACHE_CATCH_UP_TIMEOUT_MS,
-        () => ({ kind: "subscribeAuth", call }),
-        false,
-        RESERVED_CALLS.authCache,
-      ).reply;
+      calls.requestWithId(call, AUTH_CACHE_CATCH_UP_TIMEOUT_MS, request, false, RESERVED_CALLS.authCache).reply;
     const opened = subscribe().then(
       () => {},
       (error: unknown) => {
@@ -123,10 +112,7 @@ export class AuthCache {
     return opened;
   }
 
-  /**
-   * Returns whether the caller is unrestricted because auth is disabled, in which case required
-   * permissions need not be computed.
-   */
+  /** True if auth is disabled for the caller, whose required permissions then need not be computed. */
   isUnrestricted(caller: Caller): boolean {
     return this.#staleness === "none" && !requiresAuthorization(this.authStore, caller);
   }
@@ -180,10 +166,7 @@ export class AuthCache {
     if (denial !== undefined) throw denial;
   }
 
-  /**
-   * Authorizes against the current copy without catching up. Used to recheck an admitted read when
-   * its response arrives.
-   */
+  /** Authorizes without catching up, as when the response to an admitted read arrives. */
   check(caller: Caller, required: readonly RequiredPermission[]): EngineError | undefined {
     const denial = authorize(this.authStore, caller, required);
     return denial && denialError(denial);

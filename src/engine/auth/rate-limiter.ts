@@ -32,7 +32,6 @@ interface CountedWatch {
 
 const NO_LIMITS: readonly UsageLimit[] = [];
 
-/** One per auth cache. */
 export class UserRateLimiter {
   readonly #authCache: { readonly authStore: AuthStore };
   readonly #clock: Clock;

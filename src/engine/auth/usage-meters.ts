@@ -17,11 +17,9 @@ import type { UsageLimit } from "../../core/kv/auth/usage-limits.ts";
 import { USAGE_LIMITS_MAX } from "../../core/limits.ts";
 import type { LimitUsage } from "../../protocol/messages.ts";
 import { ATTACHMENTS_MAX } from "../../protocol/limits.ts";
+import { assert } from "../../core/assert.ts";
 
-/**
- * Burst window of maxOperationsPerSecond: after this much idle time, a full second's worth of
- * operations may arrive together.
- */
+/** After this much idle time, a full second's worth of operations may arrive together. */
 const RATE_LIMIT_BURST_MS = 1_000;
 
 /** Word offsets within a slot. SINCE identifies the limit that the other words belong to. */
@@ -43,6 +41,7 @@ export class UsageMeters {
 
   /** `thread` is 0 for the thread that opened the node, and otherwise the attachment number. */
   constructor(memory: SharedArrayBuffer, thread: number) {
+    assert(thread < ROWS, "every attached thread has a row of its own");
     this.memory = memory;
     this.#words = new BigInt64Array(memory, 0, WORDS * USAGE_LIMITS_MAX);
     this.#watches = new Int32Array(memory, WORDS_BYTES);

@@ -11,7 +11,6 @@ import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { isLongLivedCall, isWaitingCall } from "../../protocol/call-table.ts";
 import { subscriptionLostError } from "../../protocol/subscription-lost-error.ts";
-import type { AuditLog } from "../audit/audit-log.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { authError } from "../../client/calls/auth-errors.ts";
 import { ClientContext } from "../../client/calls/client-context.ts";
@@ -32,21 +31,11 @@ import { chargeCommands, applyRateLimits } from "./rate-limited-calls.ts";
 
 /** Returns a context in which the engine's calls run as `caller`. */
 export function createUserContext(engineContext: ClientContext, authCache: AuthCache, caller: Caller): ClientContext<UserCalls> {
-  return new ClientContext({
-    calls: new UserCalls(engineContext, authCache, caller),
-    clock: engineContext.clock,
-    settings: engineContext.settings,
-  });
+  const { clock, settings } = engineContext;
+  return new ClientContext({ calls: new UserCalls(engineContext, authCache, caller), clock, settings });
 }
 
-/** An unbatched request. */
-interface UserRequest {
-  readonly call: CallId;
-  readonly request: ToNode;
-  readonly required: readonly RequiredPermission[];
-  readonly timeoutMs: number;
-  readonly isWrite: boolean;
-}
+type Reply<K extends FromNode["kind"]> = InFlightCall<K>["reply"];
 
 export class UserCalls extends CallSender implements WatchPermissions {
   readonly caller: Caller;
@@ -54,7 +43,6 @@ export class UserCalls extends CallSender implements WatchPermissions {
   readonly #calls: Calls;
   readonly #clock: Clock;
   readonly #authCache: AuthCache;
-  readonly #audit: AuditLog | undefined;
   /** In-flight requests that must be reported to the audit log. */
   readonly #auditedCalls = new Map<CallId, AuditedCall>();
   /** Requests waiting on the auth cache. */
@@ -77,7 +65,6 @@ export class UserCalls extends CallSender implements WatchPermissions {
     this.#calls = calls;
     this.#clock = clock;
     this.#authCache = authCache;
-    this.#audit = authCache.audit;
   }
 
   get featureLevel(): number {
@@ -139,9 +126,10 @@ export class UserCalls extends CallSender implements WatchPermissions {
     const call = this.#calls.newId();
     const request = createRequest(call);
     const required = permissionsForCall(request);
-    if (this.#audit === undefined) return this.#request<K>({ call, request, required, timeoutMs, isWrite });
-    const audited = new AuditedCall(this.#audit, this.caller, request, required);
-    const { reply } = this.#request<K>({ call, request, required, timeoutMs, isWrite });
+    const { audit } = this.#authCache;
+    const audited = audit && new AuditedCall(audit, this.caller, request, required);
+    const reply = this.#request<K>(call, request, required, timeoutMs, isWrite);
+    if (audited === undefined) return { call, reply };
     this.#auditedCalls.set(call, audited);
     void reply.then(
       (response) => this.#auditedCalls.delete(call) && audited.onResponse(response),
@@ -150,8 +138,14 @@ export class UserCalls extends CallSender implements WatchPermissions {
     return { call, reply };
   }
 
-  #request<K extends FromNode["kind"]>({ call, request: message, required, timeoutMs, isWrite }: UserRequest): InFlightCall<K> {
-    const send = (): InFlightCall<K>["reply"] => {
+  #request<K extends FromNode["kind"]>(
+    call: CallId,
+    message: ToNode,
+    required: readonly RequiredPermission[],
+    timeoutMs: number,
+    isWrite: boolean,
+  ): Reply<K> {
+    const send = (): Reply<K> => {
       const { reply } = this.#calls.requestWithId<K>(call, timeoutMs, () => this.#prepareRequest(message, required), isWrite);
       if (isWrite) return reply;
       if (message.kind === "subscribe") this.#trackSubscription(call, required);
@@ -161,11 +155,11 @@ export class UserCalls extends CallSender implements WatchPermissions {
     const mustCatchUp = requiresCatchUp(message);
     const isOrdered = message.kind === "snapshot" || message.kind === "write" || message.kind === "publish";
     const previous = isOrdered ? this.#lastOrdered : undefined;
-    if (previous === undefined && !mustCatchUp && this.allows(required)) return { call, reply: send() };
+    if (previous === undefined && !mustCatchUp && this.allows(required)) return send();
     this.#awaitingAuthorization.add(call);
     const authorized = this.#admitWithin(timeoutMs, required, mustCatchUp);
     const admitted = previous === undefined ? authorized : Promise.all([previous, authorized]);
-    const reply = new Promise<Awaited<InFlightCall<K>["reply"]>>((resolve) => {
+    return new Promise<Awaited<Reply<K>>>((resolve) => {
       const sent = admitted
         .then(() => {
           if (this.#awaitingAuthorization.has(call)) resolve(send());
@@ -179,7 +173,6 @@ export class UserCalls extends CallSender implements WatchPermissions {
         });
       if (isOrdered) this.#lastOrdered = Promise.all([previous, sent]);
     });
-    return { call, reply };
   }
 
   /** Like a watch, a long poll ends as soon as its caller loses the permission. */
@@ -198,10 +191,8 @@ export class UserCalls extends CallSender implements WatchPermissions {
   /** A subscription counts as a watch. After a revocation, the subscriber gets the denial when it subscribes again. */
   #trackSubscription(call: CallId, required: readonly RequiredPermission[]): void {
     try {
-      this.#subscriptions.set(
-        call,
-        this.trackWatch(required, () => this.send({ kind: "cancel", call })),
-      );
+      const untrack = this.trackWatch(required, () => this.send({ kind: "cancel", call }));
+      this.#subscriptions.set(call, untrack);
     } catch (error) {
       this.#calls.cancel(call);
       throw error;
@@ -245,14 +236,8 @@ export class UserCalls extends CallSender implements WatchPermissions {
   #admitWithin(timeoutMs: number, required: readonly RequiredPermission[], mustCatchUp: boolean): Promise<void> {
     return new Promise((resolve, reject) => {
       const timer = this.#clock.setTimer(Math.min(timeoutMs, TIMER_MS_MAX), () => {
-        const details = { timeoutMs, waitedFor: "leader" } as const;
-        reject(
-          new EngineError(
-            "TIMEOUT",
-            `timed out after ${timeoutMs} ms waiting for the leader to confirm the user's permissions`,
-            details,
-          ),
-        );
+        const message = `timed out after ${timeoutMs} ms waiting for the leader to confirm the user's permissions`;
+        reject(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "leader" }));
       });
       void this.#authCache
         .admit(this.caller, required, mustCatchUp)
@@ -319,7 +304,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
 
   /** Audits the error if it is a denial, and returns it. */
   #auditError<T>(operation: string, required: readonly RequiredPermission[], error: T): T {
-    auditDenial(this.#audit, { caller: this.caller, operation, required }, error);
+    auditDenial(this.#authCache.audit, { caller: this.caller, operation, required }, error);
     return error;
   }
 

@@ -5,27 +5,26 @@
  * operator action is logged.
  */
 import { messageOf } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
-import type { EncodedCertificateStatus, ToNode } from "../../protocol/messages.ts";
+import type { Timer } from "../../host/clock.ts";
+import type { EncodedCertificateStatus } from "../../protocol/messages.ts";
 import { getPeerPortWarning, type PeerAdmission } from "./peer-port-warning.ts";
 import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";
+import type { ClientContext } from "../../client/calls/client-context.ts";
+import type { StatusTracker } from "../../client/cluster/status-tracker.ts";
+import { toPeerTlsConfig, type PeerCertificateConfig } from "./peer-certificate.ts";
 
 /** Interval at which certificate files are polled for renewals. The documentation of peer.tls promises this value. */
 const CERTIFICATE_POLL_INTERVAL_MS = 5_000;
-/**
- * Shorter polling interval used after a change, because new files are loaded only once two
- * consecutive polls see the same contents.
- */
+/** The interval after a change, because new files are loaded only once two polls in a row agree. */
 const CERTIFICATE_SETTLE_MS = 1_000;
 
-export interface CertificateManagerOptions {
-  readonly clock: Clock;
-  readonly peerAdmission: PeerAdmission;
-  readonly send: (message: ToNode) => void;
-  readonly log: (level: "info" | "warn" | "error", message: string, fields: Readonly<Record<string, string>>) => void;
+export interface CertificateSettings {
+  /** The peer certificate. The thread that opened the node watches its files. */
+  readonly peerCertificate: PeerCertificateConfig | undefined;
+  /** Who is admitted on the peer port. Set only on the thread that opened the node. */
+  readonly peerAdmission?: PeerAdmission | undefined;
 }
 
-/** Handle for one of the engine's certificates. */
 export interface CertificateHandle {
   /** Reloads the files now. On failure, throws INVALID_ARGUMENT and keeps the old certificate. */
   reload(): void;
@@ -35,7 +34,9 @@ export interface CertificateHandle {
 
 /** One per engine. */
 export class CertificateManager {
-  readonly #options: CertificateManagerOptions;
+  readonly #context: ClientContext;
+  readonly #status: StatusTracker;
+  readonly #peerAdmission: PeerAdmission;
   /** Maps each certificate to the last warning logged for it. */
   readonly #watched = new Map<WatchedCertificate, string | undefined>();
   #lastReport = JSON.stringify({ certificates: [] });
@@ -44,8 +45,29 @@ export class CertificateManager {
   #peerPortCheck: { readonly caPems: string; readonly warning: string | undefined } | undefined;
   #timer: Timer | undefined;
 
-  constructor(options: CertificateManagerOptions) {
-    this.#options = options;
+  /** Starts with the peer certificates, if there are any. */
+  constructor(
+    { peerCertificate, peerAdmission = "members" }: CertificateSettings,
+    context: ClientContext,
+    status: StatusTracker,
+  ) {
+    this.#context = context;
+    this.#status = status;
+    this.#peerAdmission = peerAdmission;
+    if (peerCertificate !== undefined) this.#addPeerCertificate(peerCertificate);
+    this.setAuthEnabled(status.node.isAuthEnabled === true);
+  }
+
+  /** The node presents them, so it is sent each renewal. */
+  #addPeerCertificate(presented: PeerCertificateConfig): void {
+    const present = (renewed: Partial<PeerCertificateConfig>): void => {
+      presented = { ...presented, ...renewed };
+      this.#context.calls.send({ kind: "reloadPeerTls", tls: toPeerTlsConfig(presented) });
+    };
+    const { source, current, client } = presented;
+    this.add({ use: "members", source, current, onRenewed: (renewed) => present({ current: renewed }) });
+    if (client === undefined) return;
+    this.add({ use: "members", ...client, onRenewed: (renewed) => present({ client: { ...client, current: renewed } }) });
   }
 
   add(options: WatchedCertificateOptions): CertificateHandle {
@@ -61,17 +83,14 @@ export class CertificateManager {
     };
   }
 
-  /**
-   * Reloads all certificates now. If one fails, logs the error and keeps the old certificate.
-   * Returns the number of certificates.
-   */
+  /** Returns the number of certificates. One that fails to load is logged, and stays as it was. */
   reload(): number {
     for (const watched of this.#watched.keys()) {
       try {
         this.#reload(watched);
       } catch (error) {
         const reason = messageOf(error);
-        this.#options.log("error", "failed to reload certificates; keeping the current ones", { use: watched.use, reason });
+        this.#status.log("error", "failed to reload certificates; keeping the current ones", { use: watched.use, reason });
       }
     }
     return this.#watched.size;
@@ -85,20 +104,19 @@ export class CertificateManager {
     this.#report();
   }
 
-  /** Stops watching the files when the engine closes. */
   close(): void {
     this.#watched.clear();
     this.#timer?.cancel();
   }
 
   #reload(watched: WatchedCertificate): void {
-    watched.reload(this.#options.clock.wallNow());
+    watched.reload(this.#context.clock.wallNow());
     this.#logRenewed(watched);
     this.#report();
   }
 
   #poll(): void {
-    const wallMs = this.#options.clock.wallNow();
+    const wallMs = this.#context.clock.wallNow();
     let isChanging = false;
     for (const watched of this.#watched.keys()) {
       const outcome = watched.poll(wallMs);
@@ -110,13 +128,13 @@ export class CertificateManager {
   }
 
   #logRenewed(watched: WatchedCertificate): void {
-    const { use, expiresAtMs } = watched.status(this.#options.clock.wallNow());
-    this.#options.log("info", "reloaded certificates", { use, expires: new Date(expiresAtMs).toISOString() });
+    const { use, expiresAtMs } = watched.status(this.#context.clock.wallNow());
+    this.#status.log("info", "reloaded certificates", { use, expires: new Date(expiresAtMs).toISOString() });
   }
 
   /** Reports any changes to the node and the log. */
   #report(): void {
-    const wallMs = this.#options.clock.wallNow();
+    const wallMs = this.#context.clock.wallNow();
     const certificates: EncodedCertificateStatus[] = [];
     for (const [watched, lastWarning] of this.#watched) {
       const status = watched.status(wallMs);
@@ -125,13 +143,13 @@ export class CertificateManager {
       this.#watched.set(watched, status.warning);
       if (status.warning === undefined) continue;
       const expires = new Date(status.expiresAtMs).toISOString();
-      this.#options.log("warn", "certificates need attention", { use: status.use, reason: status.warning, expires });
+      this.#status.log("warn", "certificates need attention", { use: status.use, reason: status.warning, expires });
     }
     const peerPortWarning = this.#isAuthEnabled ? this.#checkPeerPort() : undefined;
     const report = JSON.stringify({ certificates, peerPortWarning });
     if (report === this.#lastReport) return;
     this.#lastReport = report;
-    this.#options.send({ kind: "certificates", certificates, peerPortWarning });
+    this.#context.calls.send({ kind: "certificates", certificates, peerPortWarning });
   }
 
   /** Returns the warning, logging it if it is new. The CAs are compared only when they change. */
@@ -144,8 +162,8 @@ export class CertificateManager {
     const trusted = { members: joinCaPems("members"), clients: joinCaPems("clients") };
     const caPems = JSON.stringify(trusted);
     if (caPems === this.#peerPortCheck?.caPems) return this.#peerPortCheck.warning;
-    const warning = getPeerPortWarning(this.#options.peerAdmission, trusted);
-    if (warning !== undefined && warning !== this.#peerPortCheck?.warning) this.#options.log("warn", warning, {});
+    const warning = getPeerPortWarning(this.#peerAdmission, trusted);
+    if (warning !== undefined && warning !== this.#peerPortCheck?.warning) this.#status.log("warn", warning, {});
     this.#peerPortCheck = { caPems, warning };
     return warning;
   }
@@ -153,7 +171,7 @@ export class CertificateManager {
   #schedulePoll(delayMs: number): void {
     this.#timer?.cancel();
     if (this.#watched.size === 0) return;
-    this.#timer = this.#options.clock.setTimer(delayMs, () => this.#poll());
+    this.#timer = this.#context.clock.setTimer(delayMs, () => this.#poll());
     this.#timer.unref?.();
   }
 }

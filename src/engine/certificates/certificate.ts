@@ -22,19 +22,13 @@ export interface CertificateSource {
   readonly cert: string | Uint8Array;
   readonly key: string | Uint8Array;
   readonly ca: string | Uint8Array | undefined;
-  /**
-   * Certificate revocation lists (CRLs), as a path or PEM. Listed certificates are rejected even
-   * though `ca` signed them.
-   */
+  /** Revocation lists. The certificates in them are rejected even though `ca` signed them. */
   readonly crl?: string | Uint8Array | undefined;
   /** Whether the certificate must chain to `ca`, as is required for members. */
   readonly mustChainToCa: boolean;
   /** "server" for accepting connections, "client" for initiating them. */
   readonly uses: readonly CertificatePurpose[];
-  /**
-   * The host that others connect to, which the certificate must cover. If undefined, any name is
-   * accepted.
-   */
+  /** The host that the certificate must cover, if any. */
   readonly host: string | undefined;
 }
 
@@ -57,6 +51,12 @@ export interface Certificate extends CertificatePems {
   readonly revoked: ReadonlySet<string>;
 }
 
+export interface LoadedCertificate {
+  readonly source: CertificateSource;
+  /** The certificate in use, as read from `source`. */
+  readonly current: Certificate;
+}
+
 /** Reads and validates all parts. Throws INVALID_ARGUMENT naming the invalid part. */
 export function readCertificate(source: CertificateSource): Certificate {
   return checkCertificate(readCertificatePems(source), source);
@@ -72,10 +72,7 @@ export function readCertificatePems({ option, cert, key, ca, crl }: CertificateS
   };
 }
 
-/**
- * Throws INVALID_ARGUMENT if a part is not a certificate or key, is truncated, or does not match
- * the others.
- */
+/** Throws INVALID_ARGUMENT if a part is malformed or does not match the others. */
 export function checkCertificate(pems: CertificatePems, source: CertificateSource): Certificate {
   const { option, host, mustChainToCa, uses } = source;
   const [leaf, ...intermediates] = parseCertificates(pems.cert, `${option}.cert`);
@@ -142,10 +139,7 @@ function checkKey(leaf: X509Certificate, key: string, option: string): void {
   if (!matches) throw invalidArgument(`${option}.key`, "private key does not match the certificate");
 }
 
-/**
- * Returns the chain from the leaf up through the known CAs. During CA rotation several issuers may
- * match, in which case the one that expires last is used.
- */
+/** Starts with the leaf. During CA rotation several issuers may match, and the one that expires last is used. */
 function buildChain(leaf: X509Certificate, candidates: readonly X509Certificate[]): readonly X509Certificate[] {
   const chain = [leaf];
   for (let last = leaf; !isSelfSigned(last) && chain.length < CERTIFICATE_CHAIN_LENGTH_MAX; chain.push(last)) {

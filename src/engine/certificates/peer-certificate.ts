@@ -6,21 +6,22 @@ import { invalidArgument } from "../../errors.ts";
 import { certificateRules } from "../../host/certificate-rules.ts";
 import type { TlsConfig } from "../../transport/peer-tls.ts";
 import { checkFlag, checkOptions, describeValue } from "../../client/validation.ts";
-import { readCertificate, type Certificate, type CertificateSource } from "./certificate.ts";
+import { readCertificate, type CertificateSource, type LoadedCertificate, type CertificatePems } from "./certificate.ts";
+import { checkedLater, HOST_NAME_RULE, readOptions, type OptionRules } from "../../client/option-rules.ts";
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
-  "cert",
-  "key",
-  "ca",
-  "crl",
-  "client",
-  "certNames",
-  "certHosts",
-  "certUris",
-  "optional",
-  "serverName",
-  "rejectUnauthorized",
-]);
+const OPTIONS: OptionRules<PeerTlsOptions> = {
+  cert: checkedLater,
+  key: checkedLater,
+  ca: checkedLater,
+  crl: checkedLater,
+  client: checkedLater,
+  certNames: checkCertNames,
+  certHosts: checkCertNames,
+  certUris: checkCertUris,
+  optional: checkFlag,
+  serverName: HOST_NAME_RULE,
+  rejectUnauthorized: checkFlag,
+};
 const KNOWN_CLIENT_OPTIONS: ReadonlySet<string> = new Set(["cert", "key"]);
 
 /** The `peer.tls` option. */
@@ -78,36 +79,15 @@ export interface PeerTlsOptions {
 }
 
 /** The validated option with its files loaded, as plain data. */
-export interface PeerCertificateConfig extends Omit<PeerTlsOptions, "cert" | "key" | "ca" | "crl" | "client"> {
-  readonly source: CertificateSource;
-  readonly current: Certificate;
+export interface PeerCertificateConfig extends LoadedCertificate, Omit<PeerTlsOptions, keyof CertificatePems | "client"> {
   /** The certificate for outgoing peer connections, if it is a separate one. */
-  readonly client: { readonly source: CertificateSource; readonly current: Certificate } | undefined;
+  readonly client: LoadedCertificate | undefined;
 }
 
 /** `host` is the host at which peers reach this member, if they do. Throws INVALID_ARGUMENT. */
 export function readPeerCertificate(tls: PeerTlsOptions, host: string | undefined): PeerCertificateConfig {
-  checkOptions(tls, KNOWN_OPTIONS, "peer.tls");
-  const {
-    cert,
-    key,
-    ca,
-    crl,
-    client,
-    certNames,
-    certHosts,
-    certUris,
-    serverName,
-    rejectUnauthorized = true,
-    optional = false,
-  } = tls;
-  if (serverName !== undefined && (typeof serverName !== "string" || serverName === ""))
-    throw invalidArgument("peer.tls.serverName", `must be a host name, got ${describeValue(serverName)}`);
-  checkFlag(rejectUnauthorized, "peer.tls.rejectUnauthorized");
-  checkCertNames(certNames, "peer.tls.certNames");
-  checkCertNames(certHosts, "peer.tls.certHosts");
-  checkCertUris(certUris, "peer.tls.certUris");
-  checkFlag(optional, "peer.tls.optional");
+  const { cert, key, ca, crl, client, ...rest } = readOptions(tls, OPTIONS, "peer.tls") as PeerTlsOptions;
+  const { certNames, certHosts, certUris, serverName, rejectUnauthorized = true, optional = false } = rest;
   if ((optional || !rejectUnauthorized) && (crl ?? certNames ?? certHosts ?? certUris) !== undefined)
     throw invalidArgument(
       optional ? "peer.tls.optional" : "peer.tls.rejectUnauthorized",
@@ -123,35 +103,17 @@ export function readPeerCertificate(tls: PeerTlsOptions, host: string | undefine
     uses: !rejectUnauthorized ? [] : client === undefined ? ["server", "client"] : ["server"],
     host: rejectUnauthorized ? (serverName ?? (certUris === undefined ? host : undefined)) : undefined,
   };
-  return {
-    source,
-    current: readCertificate(source),
-    client: client === undefined ? undefined : readClientCertificate(client, source),
-    serverName,
-    certNames,
-    certHosts,
-    certUris,
-    optional,
-    rejectUnauthorized,
-  };
+  const current = readCertificate(source);
+  return { ...rest, optional, rejectUnauthorized, source, current, client: readClientCertificate(client, source) };
 }
 
-function readClientCertificate(
-  client: NonNullable<PeerTlsOptions["client"]>,
-  { ca, mustChainToCa }: CertificateSource,
-): PeerCertificateConfig["client"] {
+function readClientCertificate(client: PeerTlsOptions["client"], server: CertificateSource): LoadedCertificate | undefined {
+  if (client === undefined) return undefined;
   checkOptions(client, KNOWN_CLIENT_OPTIONS, "peer.tls.client");
-  const { cert, key } = client;
+  const { ca, mustChainToCa } = server;
+  const uses = mustChainToCa ? (["client"] as const) : [];
   // Used only for outgoing connections, so it need not cover this host.
-  const source: CertificateSource = {
-    option: "peer.tls.client",
-    cert,
-    key,
-    ca,
-    mustChainToCa,
-    uses: mustChainToCa ? ["client"] : [],
-    host: undefined,
-  };
+  const source = { option: "peer.tls.client", cert: client.cert, key: client.key, ca, mustChainToCa, uses, host: undefined };
   return { source, current: readCertificate(source) };
 }
 
@@ -173,19 +135,10 @@ export function checkCertUris(uris: readonly string[] | undefined, argument: str
     );
 }
 
-/** Returns the TLS configuration for the transport. */
 export function toPeerTlsConfig(config: PeerCertificateConfig): TlsConfig {
   const { current, client, serverName, optional, rejectUnauthorized } = config;
   const { cert, key, ca, revoked } = current;
   const rules = certificateRules({ names: config.certNames, hosts: config.certHosts, uris: config.certUris, revoked });
-  return {
-    cert,
-    key,
-    ca: ca ?? cert,
-    client: client === undefined ? undefined : { cert: client.current.cert, key: client.current.key },
-    rules,
-    optional,
-    serverName,
-    rejectUnauthorized,
-  };
+  const clientPems = client && { cert: client.current.cert, key: client.current.key };
+  return { cert, key, ca: ca ?? cert, client: clientPems, rules, optional, serverName, rejectUnauthorized };
 }

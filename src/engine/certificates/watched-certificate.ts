@@ -16,35 +16,26 @@ import {
   type Certificate,
   type CertificateSource,
   type CertificatePems,
+  type LoadedCertificate,
 } from "./certificate.ts";
 import { isPem } from "../../host/node-pem.ts";
 import { DAY_MS, HOUR_MS } from "../../host/time-units.ts";
+import { bestEffort } from "../../host/best-effort.ts";
 
-/**
- * Warnings start three weeks before a certificate expires, or later if
- * CERTIFICATE_EXPIRY_WARNING_FRACTION of its lifetime is shorter.
- */
+/** Warnings start this long before a certificate expires. */
 const CERTIFICATE_EXPIRY_WARNING_MS = 21 * DAY_MS;
-/**
- * A certificate with a lifetime under twelve weeks causes warnings only in this final fraction of
- * it, so that short-lived ones do not warn constantly.
- */
+/** They are limited to this final fraction of its lifetime, so that a short-lived one does not warn constantly. */
 const CERTIFICATE_EXPIRY_WARNING_FRACTION = 0.25;
 
-export interface WatchedCertificateOptions {
+export interface WatchedCertificateOptions extends LoadedCertificate {
   readonly use: EncodedCertificateStatus["use"];
-  readonly source: CertificateSource;
-  /** The certificate currently in use, as read from `source`. */
-  readonly current: Certificate;
   /** Switches new connections to the new certificate. Open connections are unaffected. */
   readonly onRenewed: (certificate: Certificate) => void;
 }
 
-/**
- * One certificate for one purpose. It has no timer; the caller passes in the wall-clock time in
- * milliseconds.
- */
+/** It has no timer. The caller passes in the wall-clock time. */
 export class WatchedCertificate {
+  readonly use: EncodedCertificateStatus["use"];
   readonly #options: WatchedCertificateOptions;
   #current: Certificate;
   /** The contents seen by the last poll, if they differ from those in use. */
@@ -53,12 +44,9 @@ export class WatchedCertificate {
   #loadError: string | undefined;
 
   constructor(options: WatchedCertificateOptions) {
+    this.use = options.use;
     this.#options = options;
     this.#current = options.current;
-  }
-
-  get use(): EncodedCertificateStatus["use"] {
-    return this.#options.use;
   }
 
   /** The trusted CAs, as PEM. */
@@ -104,14 +92,10 @@ export class WatchedCertificate {
   }
 
   status(wallMs: number): EncodedCertificateStatus {
-    const { use } = this.#options;
-    return { use, expiresAtMs: this.#current.expiresAtMs, warning: this.#warning(wallMs) };
+    return { use: this.use, expiresAtMs: this.#current.expiresAtMs, warning: this.#warning(wallMs) };
   }
 
-  /**
-   * Returns the current warning. Its text changes only when the status does, which is at most daily
-   * until shortly before expiry.
-   */
+  /** Its text changes only when the status does, which is at most daily until shortly before expiry. */
   #warning(wallMs: number): string | undefined {
     const { validFromMs, expiresAtMs } = this.#current;
     if (this.#loadError !== undefined) return `failed to load new certificate files: ${this.#loadError}`;
@@ -142,23 +126,16 @@ export class WatchedCertificate {
   }
 }
 
-/** Returns whether the source can be reloaded. Inline PEM never changes. */
+/** Inline PEM never changes. */
 function isReloadable({ cert, key, ca, crl }: CertificateSource): boolean {
   const paths = [cert, key, ca, crl].filter((part) => typeof part === "string").filter((part) => !isPem(part));
   return paths.length > 0 && !paths.some(isStream);
 }
 
-/**
- * Returns whether the path is a pipe, socket or device. These can be read only once, and reading
- * again would block this thread forever.
- */
+/** A pipe, socket or device can be read only once. Reading it again would block this thread forever. */
 function isStream(path: string): boolean {
-  try {
-    const stats = statSync(path);
-    return stats.isFIFO() || stats.isSocket() || stats.isCharacterDevice();
-  } catch {
-    return false; // Reading the file will report the error.
-  }
+  const stats = bestEffort(() => statSync(path)); // Reading the file will report the error.
+  return stats !== undefined && (stats.isFIFO() || stats.isSocket() || stats.isCharacterDevice());
 }
 
 function joinPems({ cert, key, ca = "", crl = "" }: CertificatePems): string {

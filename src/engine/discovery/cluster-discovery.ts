@@ -49,6 +49,7 @@ import { isBucketMisconfigured, remote, toWait, Wait } from "./wait.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { internalsOf } from "../engine-internals.ts";
 import { Cancellation } from "../../host/cancellation.ts";
+import { assert } from "../../core/assert.ts";
 
 /** How often a starting replica asks its node whether a peer has admitted it. Far less than a request to the bucket takes. */
 const ADMISSION_POLL_MS = 10;
@@ -72,7 +73,7 @@ export interface DiscoveryHost extends WaitReporterHost, Pick<PredecessorReaderO
 export async function discoverCluster(host: DiscoveryHost): Promise<Replica> {
   const discovery = new ClusterDiscovery(host);
   return await discovery.run().catch((error: unknown) => {
-    throw discovery.explain(error);
+    throw discovery.waits.explain(error);
   });
 }
 
@@ -86,12 +87,12 @@ interface AwaitedCluster {
 }
 
 class ClusterDiscovery {
+  readonly waits: WaitReporter;
   readonly #host: DiscoveryHost;
   readonly #directory: ReplicaDirectory;
   /** The record of this replica in a cluster that it prepares. */
   readonly #self: InitialMember;
   readonly #store: StoreVerifier | undefined;
-  readonly #waits: WaitReporter;
   #hasOpened = false;
   #hasJustClaimed = false;
   /** Whether this process has sent a claim or run a node. */
@@ -105,15 +106,11 @@ class ClusterDiscovery {
 
   constructor(host: DiscoveryHost) {
     this.#host = host;
-    this.#waits = new WaitReporter(host, describeBootstrap(host.discovery, host.disk.path));
+    this.waits = new WaitReporter(host, describeBootstrap(host.discovery, host.disk.path));
     this.#directory = new ReplicaDirectory(host.disk, host.random);
     this.#store = host.ledger && new StoreVerifier({ ...host, bucket: host.ledger.bucket });
     const name = host.node.name || host.node.defaultName;
     this.#self = { name, peerAddress: host.node.peer!.advertise, needsClusterLease: host.discovery.recoversAutomatically };
-  }
-
-  explain(error: unknown): unknown {
-    return this.#waits.explain(error);
   }
 
   async run(): Promise<Replica> {
@@ -134,7 +131,7 @@ class ClusterDiscovery {
       } catch (error) {
         if (!(error instanceof Wait)) throw error;
         throwIfCallAborted(this.#host.discovery.signal);
-        this.#waits.report(error);
+        this.waits.report(error);
         delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
         const cancellation = new Cancellation();
         const undo = cancellation.cancelOnAbort(discovery.signal);
@@ -317,6 +314,8 @@ class ClusterDiscovery {
     }
     const predecessor = await this.#loadPredecessor(ledger);
     const { clusterId, sealedIndex } = newest;
+    const isWatched = this.#waiting?.nonce === newest.nonce;
+    assert(sealedIndex !== undefined || isWatched, "an unsealed cluster is watched before it is replaced");
     const sealed =
       sealedIndex === undefined ? undefined : (known ?? (await remote(predecessor.readSealed(clusterId, sealedIndex))));
     if (sealed === undefined && sealedIndex !== undefined && clusterId !== discovery.abandonCluster) {
@@ -342,9 +341,10 @@ class ClusterDiscovery {
 
   /** The disk that sealed a cluster may be its only complete copy, so it is kept until the backup has been replayed. */
   async #succeedOrRepair(ledger: Ledger, sealed: Generation, identity: Identity): Promise<void> {
-    const { backup, clock, discovery } = this.#host;
+    const { backup, clock, discovery, log } = this.#host;
     const { clusterId, sealedIndex } = sealed;
-    const reading = (await this.#loadPredecessor(ledger)).readSealed(clusterId, sealedIndex!);
+    assert(sealedIndex !== undefined, "only a sealed cluster is succeeded without loss");
+    const reading = (await this.#loadPredecessor(ledger)).readSealed(clusterId, sealedIndex);
     const state = await remote(
       reading.catch((error: unknown) => {
         if (EngineError.is(error, "CORRUPT")) return undefined;
@@ -359,11 +359,7 @@ class ClusterDiscovery {
     if (backup === undefined) throw new Wait(`cluster ${clusterId} was sealed, but this replica has no backup settings`);
     if (clock.now() < this.#repairedAt + DISCOVERY_REPAIR_INTERVAL_MS)
       throw new Wait(`${backup.bucket.url} cannot be restored even after a repair; check what deletes or changes its objects`);
-    this.#host.log({
-      level: "warn",
-      message: "repairing the sealed backup from this data directory",
-      fields: { cluster: clusterId },
-    });
+    log({ level: "warn", message: "repairing the sealed backup from this data directory", fields: { cluster: clusterId } });
     await this.#open(sealed, identity);
     this.#repairedAt = clock.now();
   }
@@ -397,7 +393,7 @@ class ClusterDiscovery {
 
   /** Runs a node until it is ready. Returns nothing if the situation has changed, and the node is closed. */
   async #open(generation: Generation | undefined, identity: Identity | undefined): Promise<Replica | void> {
-    const { ledger, node, backup } = this.#host;
+    const { ledger, node, backup, discovery, random, log } = this.#host;
     if (generation !== undefined) await this.#directory.saveLedgerCluster(identity, generation.clusterId);
     const isClaimant = identity?.phase === "pending";
     const join = isClaimant && generation !== undefined ? [this.#self.peerAddress] : await this.#findAddresses(generation);
@@ -416,26 +412,21 @@ class ClusterDiscovery {
     this.#hasOpened = this.#mayHaveCluster = true;
     const isInherited = generation !== undefined && identity !== undefined && identity.incarnation === this.#inherited;
     const run = isInherited ? this.#claimRun(ledger!, last!, engine) : this.#readOwnRun(generation);
+    const onOfferFailed = (error: unknown): void =>
+      log({ level: "error", message: "failed to upload this replica's copy", fields: { reason: messageOf(error) } });
     const replica = new Replica(engine, {
       node,
       ledger,
+      backup,
       store: this.#store,
       generation,
-      recoversAutomatically: this.#host.discovery.recoversAutomatically,
+      recoversAutomatically: discovery.recoversAutomatically,
       run: run.catch(() => undefined),
-      author: randomId(this.#host.random),
-      offerCopy: () =>
-        this.#offerCopy(ledger!).catch((error: unknown) =>
-          this.#host.log({
-            level: "error",
-            message: "failed to upload this replica's copy",
-            fields: { reason: messageOf(error) },
-          }),
-        ),
-      backup,
+      author: randomId(random),
+      offerCopy: () => this.#offerCopy(ledger!).catch(onOfferFailed),
     });
     let leave = false;
-    const stopWatching = this.#waits.watchNode(() => this.#inspect(replica, generation, join));
+    const stopWatching = this.waits.watchNode(() => this.#inspect(replica, generation, join));
     try {
       const isReady = await Promise.all([run, remote(replica.checkWins())])
         .then(([claimed]) => claimed !== undefined && this.#waitUntilReady(replica, generation, join))
@@ -460,10 +451,8 @@ class ClusterDiscovery {
 
   /** A joining node does not know its cluster yet. */
   async #readOwnRun(generation: Generation | undefined): Promise<MemberRun> {
-    return this.#directory.readRun({
-      incarnation: this.#directory.readIdentity()!.incarnation,
-      clusterId: generation?.clusterId ?? "",
-    });
+    const { incarnation } = this.#directory.readIdentity()!;
+    return this.#directory.readRun({ incarnation, clusterId: generation?.clusterId ?? "" });
   }
 
   /** Returns undefined if the next step must look again. The claim stops a twin, so it waits until the node and its peers have found none. */
@@ -500,7 +489,7 @@ class ClusterDiscovery {
       if (state.kind === "removed" || state.kind === "closed") return false;
       if (replica.status.isSealed === true) return this.#finishSeal(replica, generation?.sealedIndex !== undefined);
       if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
-      this.#waits.checkJoinKey(this.#inspect(replica, generation, join));
+      this.waits.checkJoinKey(this.#inspect(replica, generation, join));
       if (engine.leader() !== undefined) this.#waiting?.watch.onLeader();
       else if (await this.#hasChanged(replica, generation, join)) return false;
     }
@@ -509,11 +498,8 @@ class ClusterDiscovery {
   #inspect({ status }: Replica, generation: Generation | undefined, join: readonly string[]): WaitingNode {
     const { watch, reachedAt = Number.NEGATIVE_INFINITY, vanished } = this.#waiting ?? {};
     const leaderAt = watch?.evidenceAt ?? Number.NEGATIVE_INFINITY;
-    return {
-      status,
-      join,
-      cluster: generation && { clusterId: generation.clusterId, leaderAt, reachedAt, advice: vanished?.advice },
-    };
+    const cluster = generation && { clusterId: generation.clusterId, leaderAt, reachedAt, advice: vanished?.advice };
+    return { status, join, cluster };
   }
 
   async #finishSeal(replica: Replica, needsBase: boolean): Promise<false> {
@@ -547,14 +533,14 @@ class ClusterDiscovery {
         };
     } catch (error) {
       if (EngineError.is(error, "ABORTED")) throw error;
-      this.#waits.report(toWait(error));
+      this.waits.report(toWait(error));
     }
     return false;
   }
 
   #readNewest(ledger: Ledger): Promise<Generation | undefined> {
     // If the claim has succeeded, only this replica can seal that cluster.
-    return this.#waits.watchRead(ledger.url, ledger.readNewest(), this.#mayHaveCluster ? undefined : this.#host.discovery.signal);
+    return this.waits.watchRead(ledger.url, ledger.readNewest(), this.#mayHaveCluster ? undefined : this.#host.discovery.signal);
   }
 
   /** Like remote(), but rejects what only other settings can fix, unless the cluster may depend on this process by now. */

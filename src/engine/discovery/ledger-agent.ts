@@ -17,6 +17,7 @@ import { LeaderWatch } from "./leader-watch.ts";
 import { withoutSocketPaths, type Generation, type HeartbeatRecord, type Ledger, type MemberRun } from "./ledger.ts";
 import { isSuperseded } from "./run-claim.ts";
 import type { StoreVerifier } from "./store-verifier.ts";
+import { assert } from "../../core/assert.ts";
 
 /** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
 const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
@@ -194,10 +195,8 @@ export class LedgerAgent {
     if ((await ledger.readTiebreaker(this.generation.clusterId, tiebreaker)) !== winner) return;
     if (this.#store?.isFlawed === true) return;
     this.#report({ kind: "tiebreak", tiebreaker, winner });
-    if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0)
-      this.#internals.status.log("warn", "the bucket has broken the tie between two voters; only the winner can continue alone", {
-        winner,
-      });
+    const message = "the bucket has broken the tie between two voters; only the winner can continue alone";
+    if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0) this.#internals.status.log("warn", message, { winner });
   }
 
   #recordHeartbeat(): number | Promise<void> {
@@ -331,9 +330,10 @@ export class LedgerAgent {
   /** Returns false if the cluster or this run has a successor. Rejects like #verifyLedger(). */
   async #isCurrent(): Promise<boolean> {
     const { ledger } = this.#options;
+    assert(this.#run !== undefined, "a member relies on the ledger only once its run is recorded there");
     const [hasSuccessor, hasTwin, isRecorded] = await Promise.all([
       ledger.has(this.generation.number + 1, "claim"),
-      isSuperseded(ledger, this.#run!),
+      isSuperseded(ledger, this.#run),
       this.#verifyLedger(),
     ]);
     if (hasTwin) this.#onLost("a copy of this member's data directory has been started, and has taken its place", undefined);
@@ -388,9 +388,8 @@ export class LedgerAgent {
     const newest = await ledger.readNewest();
     if (claim !== undefined && claim.clusterId !== clusterId && newest?.clusterId !== clusterId) {
       const needsOperator = Math.abs((newest?.storedAtMs ?? 0) - (storedAtMs ?? 0)) > CLAIM_RACE_MS_MAX;
-      this.#onLost(`${ledger.url} has replaced this cluster, ${clusterId}, with ${claim.clusterId}. ${BUCKET_ADVICE}`, revision, {
-        needsOperator,
-      });
+      const reason = `${ledger.url} has replaced this cluster, ${clusterId}, with ${claim.clusterId}. ${BUCKET_ADVICE}`;
+      this.#onLost(reason, revision, { needsOperator });
       return false;
     }
     if (newest?.clusterId !== clusterId)

@@ -17,6 +17,7 @@ import { areDialable, formatMemberEndpoints, parseAddress, parseMemberEndpoints 
 import { encodeJson } from "../../host/text.ts";
 import { decodeFields } from "../../node/frames/join-frames.ts";
 import type { Recovery } from "../../protocol/ledger-messages.ts";
+import { assert } from "../../core/assert.ts";
 
 /** A ledger entry takes a few hundred bytes. A larger one is not parsed, because that could exhaust the application's heap. */
 export const LEDGER_ENTRY_BYTES_MAX: number = 16 << 10;
@@ -86,25 +87,21 @@ const FORMAT_VERSION = 4;
 
 /** Every method rejects as the bucket does, or with CORRUPT or INCOMPATIBLE for an object that it cannot read. */
 export class Ledger {
-  readonly #bucket: Bucket;
+  readonly bucket: Bucket;
 
   constructor(bucket: Bucket) {
-    this.#bucket = bucket;
+    this.bucket = bucket;
   }
 
   get url(): string {
-    return this.#bucket.url;
-  }
-
-  get bucket(): Bucket {
-    return this.#bucket;
+    return this.bucket.url;
   }
 
   /** Returns undefined if no generation was ever claimed. */
   async readNewest(): Promise<Generation | undefined> {
     const newest = { claim: 0, seal: 0 };
     let claimStoredAtMs: number | undefined;
-    await this.#bucket.list(GENERATIONS, ({ name, storedAtMs }) => {
+    await this.bucket.list(GENERATIONS, ({ name, storedAtMs }) => {
       const [, number, kind] = /^(\d{10})_(claim|seal)$/.exec(name.slice(GENERATIONS.length)) ?? [];
       if (kind === "claim" || kind === "seal") newest[kind] = Math.max(newest[kind], Number(number));
       if (kind === "claim" && Number(number) === newest.claim) claimStoredAtMs = storedAtMs;
@@ -143,21 +140,22 @@ export class Ledger {
   }
 
   has(number: number, kind: "claim" | "seal"): Promise<boolean> {
-    return this.#bucket.has(nameOf(number, kind));
+    return this.bucket.has(nameOf(number, kind));
   }
 
   /** Only reading the claim back shows who won, because an earlier attempt may have succeeded without a response. */
   async claim(number: number, claim: GenerationClaim): Promise<void> {
-    await this.#bucket.create(nameOf(number, "claim"), encodeJson({ version: FORMAT_VERSION, ...claim }));
+    assert(number >= 1, "generations count from 1");
+    await this.#create(nameOf(number, "claim"), claim);
   }
 
   async seal(number: number, seal: GenerationSeal): Promise<void> {
-    await this.#bucket.create(nameOf(number, "seal"), encodeJson({ version: FORMAT_VERSION, ...seal }));
+    await this.#create(nameOf(number, "seal"), seal);
   }
 
   /** Only readTiebreaker() shows who won. */
   async claimTiebreaker(clusterId: string, { tiebreaker, winner }: Tiebreak): Promise<void> {
-    await this.#bucket.create(tiebreakerName(clusterId, tiebreaker), encodeJson({ version: FORMAT_VERSION, winner }));
+    await this.#create(tiebreakerName(clusterId, tiebreaker), { winner });
   }
 
   /** Returns the winner, or undefined if there is none yet. */
@@ -170,7 +168,7 @@ export class Ledger {
 
   /** Records a run, unless its number is taken. Returns whether the record is this run's. */
   async claimRun(run: MemberRun): Promise<boolean> {
-    const isCreated = await this.#bucket.create(runName(run), encodeJson({ version: FORMAT_VERSION, nonce: run.nonce }));
+    const isCreated = await this.#create(runName(run), { nonce: run.nonce });
     return isCreated || (await this.#read(runName(run)))["nonce"] === run.nonce;
   }
 
@@ -206,15 +204,15 @@ export class Ledger {
 
   /** Returns false if the number is taken. */
   addHeartbeat(clusterId: string, { number, ...fields }: HeartbeatRecord): Promise<boolean> {
-    return this.#bucket.create(heartbeatName(clusterId, number), encodeJson({ version: FORMAT_VERSION, ...fields }));
+    return this.#create(heartbeatName(clusterId, number), fields);
   }
 
   removeHeartbeat(clusterId: string, number: number): Promise<void> {
-    return this.#bucket.delete(heartbeatName(clusterId, number));
+    return this.bucket.delete(heartbeatName(clusterId, number));
   }
 
   async addCopyOffer(clusterId: string, { term, index, fingerprint, timeMs }: CopyOffer): Promise<void> {
-    await this.#bucket.create(`discovery/copies/${clusterId}/${term}_${index}_${fingerprint}_${timeMs}`, Uint8Array.of(0x0a));
+    await this.bucket.create(`discovery/copies/${clusterId}/${term}_${index}_${fingerprint}_${timeMs}`, Uint8Array.of(0x0a));
   }
 
   /** Returns the most up-to-date log first (Raft 5.4.1). */
@@ -229,7 +227,7 @@ export class Ledger {
   async readAddresses(clusterId: string): Promise<readonly string[]> {
     const prefix = addressPrefix(clusterId);
     const addresses: string[] = [];
-    await this.#bucket.list(prefix, ({ name }) => {
+    await this.bucket.list(prefix, ({ name }) => {
       const address = name
         .slice(prefix.length)
         .replace(/_([0-9a-f]{2})/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)));
@@ -240,21 +238,25 @@ export class Ledger {
 
   /** A replica that only dials has none. */
   async addAddress(clusterId: string, address: string): Promise<void> {
-    if (address !== "") await this.#bucket.create(addressName(clusterId, address), Uint8Array.of(0x0a));
+    if (address !== "") await this.bucket.create(addressName(clusterId, address), Uint8Array.of(0x0a));
   }
 
   async removeAddress(clusterId: string, address: string): Promise<void> {
-    if (address !== "") await this.#bucket.delete(addressName(clusterId, address));
+    if (address !== "") await this.bucket.delete(addressName(clusterId, address));
   }
 
   /** Matches the names, without the prefix, against `pattern`, and ignores the others. */
   async #list(prefix: string, pattern: RegExp): Promise<readonly RegExpExecArray[]> {
     const matches: RegExpExecArray[] = [];
-    await this.#bucket.list(prefix, ({ name }) => {
+    await this.bucket.list(prefix, ({ name }) => {
       const match = pattern.exec(name.slice(prefix.length));
       if (match !== null) checkListingSize(this.url, matches.push(match));
     });
     return matches;
+  }
+
+  #create(name: string, fields: object): Promise<boolean> {
+    return this.bucket.create(name, encodeJson({ version: FORMAT_VERSION, ...fields }));
   }
 
   async #read(name: string): Promise<Readonly<Record<string, unknown>>> {
@@ -264,7 +266,7 @@ export class Ledger {
   }
 
   async #readIfPresent(name: string): Promise<Readonly<Record<string, unknown>> | undefined> {
-    const bytes = await this.#bucket.get(name);
+    const bytes = await this.bucket.get(name);
     if (bytes === undefined) return undefined;
     if (bytes.length > LEDGER_ENTRY_BYTES_MAX) throw this.#corruptError(name);
     const fields = decodeFields(bytes);
@@ -276,12 +278,8 @@ export class Ledger {
 
   #corruptError(name: string): EngineError {
     const path = `${this.url}/${name}`;
-    return new EngineError("CORRUPT", `${path} is missing or damaged`, {
-      path,
-      offset: 0,
-      expected: "a ledger entry",
-      found: "none",
-    });
+    const details = { path, offset: 0, expected: "a ledger entry", found: "none" };
+    return new EngineError("CORRUPT", `${path} is missing or damaged`, details);
   }
 }
 

@@ -1,4 +1,5 @@
 /** Implements Engine.open with `discovery`, on the real clock, disk and buckets. */
+import type { Storage } from "../../storage/storage.ts";
 import { createCredentialsLoader, resolveBucketAddress } from "../../backup/buckets/bucket-environment.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { openBucket } from "../../backup/buckets/open-bucket.ts";
@@ -9,7 +10,7 @@ import { createNodeRandom } from "../../host/node-random.ts";
 import { isOnVolume } from "../../host/node-volume.ts";
 import type { Random } from "../../host/random.ts";
 import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
-import type { PeerRequester } from "../../transport/peer-requester.ts";
+import { PeerRequester } from "../../transport/peer-requester.ts";
 import { withJoinKeyCertificate } from "../certificates/runtime-certificate.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import type { ResolvedOptions } from "../options/resolve-options.ts";
@@ -44,10 +45,8 @@ function withHostingPlatform({ node, backup, discovery, settings }: ResolvedOpti
   const { platform } = discovery!;
   // The cluster never depends on a learner.
   if (platform === undefined || node.staysLearner) return node;
-  const unsafeSettings = findUnsafeSettings(platform, {
-    hasBackup: backup !== undefined,
-    hasVolume: isOnVolume(node.directory!),
-  });
+  const hasVolume = isOnVolume(node.directory!);
+  const unsafeSettings = findUnsafeSettings(platform, { hasBackup: backup !== undefined, hasVolume });
   for (const message of unsafeSettings) logOrWarn(settings.log, { level: "warn", message, fields: {} }, message);
   return { ...node, release: platform.release || undefined, unsafeSettings };
 }
@@ -67,6 +66,10 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
   const bucket = discovery.bucketUrl === undefined ? backup?.bucket : connect(discovery.bucketUrl);
   const regions = bucket && watchRegions({ bucket, url: discovery.bucketUrl ?? location!.url, clock, log: settings.log });
   const closeBuckets = (): void => [regions, bucket, backup?.bucket].forEach((each) => each?.close());
+  const openStorage = async (): Promise<Storage> => {
+    const { openDiskStorage } = await import("../../storage/thread/disk-storage.ts");
+    return openDiskStorage({ directory, unsafeNoFsync, waitForDirMs, thread: "inline" });
+  };
   // Only a replica that has to wait needs it.
   let requester: Promise<PeerRequester> | undefined;
   try {
@@ -81,13 +84,7 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
         path: directory,
         fileSystem: createNodeFileSystem({ sync: !unsafeNoFsync }),
         lock: () => lockDataDirectory(directory, random, waitForDirMs),
-        openStorage: async () =>
-          (await import("../../storage/thread/disk-storage.ts")).openDiskStorage({
-            directory,
-            unsafeNoFsync,
-            waitForDirMs,
-            thread: "inline",
-          }),
+        openStorage,
       },
       open,
       sendRequest: async (address, request) => (await (requester ??= openRequester(node, clock, random))).send(address, request),

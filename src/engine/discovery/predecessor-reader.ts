@@ -55,7 +55,7 @@ export class PredecessorReader {
     const timeline = findLastWithBase(objects);
     let state: ReplayedState | undefined;
     try {
-      state = timeline && (await this.#replay(timeline));
+      state = timeline && (await replayTimeline(this.#reader!, timeline));
     } catch (error) {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
     }
@@ -126,11 +126,10 @@ export class PredecessorReader {
   async #findTimeline(clusterId: string): Promise<Timeline | undefined> {
     return findLastWithBase((await this.#reader?.list(`${clusterId}/`)) ?? []);
   }
+}
 
-  #replay(timeline: Timeline): Promise<ReplayedState> {
-    const reader = this.#reader!;
-    return replayPlan(reader, planRestore(reader.options.bucket.url, [timeline], reader.options.codec.keyId, {}), {});
-  }
+function replayTimeline(reader: BackupReader, timeline: Timeline): Promise<ReplayedState> {
+  return replayPlan(reader, planRestore(reader.options.bucket.url, [timeline], reader.options.codec.keyId, {}), {});
 }
 
 function findLastWithBase(objects: readonly ListedObject[]): Timeline | undefined {

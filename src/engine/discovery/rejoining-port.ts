@@ -15,6 +15,7 @@ import type { EngineCloseOptions } from "../engine.ts";
 import type { EngineSettings } from "../options/resolve-options.ts";
 import { logOrWarn } from "../urgent-log.ts";
 import type { Replica } from "./replica.ts";
+import { assert } from "../../core/assert.ts";
 
 export interface MemberOpening {
   readonly settings: EngineSettings;
@@ -39,20 +40,12 @@ export async function openRejoiningEngine(options: RejoiningOptions): Promise<Em
   const { clock, random, settings } = options;
   const port = new RejoiningPort(options);
   await port.join(options.signal);
-  const engine = await openEmbeddedEngine(
-    port,
-    clock,
-    {
-      ...settings,
-      logsStatus: false,
-      sharing: {
-        ...settings.sharing,
-        member: () => port.member,
-        handOver: (closeOptions) => ((port.closeOptions = closeOptions), true),
-      },
-    },
-    random,
-  );
+  const handOver = (closeOptions: EngineCloseOptions | undefined): boolean => {
+    port.closeOptions = closeOptions;
+    return true;
+  };
+  const sharing = { ...settings.sharing, member: () => port.member, handOver };
+  const engine = await openEmbeddedEngine(port, clock, { ...settings, logsStatus: false, sharing }, random);
   const onClosing = (): void => port.onClosing(scopeOf(engine).deadline!.start());
   EmbeddedEngine.addCloseHooks(engine, { onClosing, onClosed: () => port.closeMember() });
   return engine;
@@ -92,13 +85,10 @@ class RejoiningPort implements NodePort {
 
   async join(signal: AbortSignal | undefined): Promise<void> {
     const settings = { ...this.#options.settings, audit: undefined };
-    const replica = await this.#options.discover({
-      settings,
-      signal,
-      isRejoining: this.#replica !== undefined,
-      share: (port) => this.#share(port),
-    });
-    const { port } = (this.#node = this.#latest!);
+    const isRejoining = this.#replica !== undefined;
+    const replica = await this.#options.discover({ settings, signal, isRejoining, share: (port) => this.#share(port) });
+    assert(this.#latest?.status !== undefined, "the node of a ready replica has opened behind a shared port");
+    const { port } = (this.#node = this.#latest);
     this.#replica = replica;
     if (port.attach !== undefined) this.attach = () => this.#attach();
     if (!this.#isReferenced) port.unref();

@@ -162,11 +162,8 @@ export class ReplicaDirectory {
   }
 
   /** Turns an empty directory into the only member of a cluster that has yet to claim `generation`. */
-  async prepare(
-    { name, peerAddress, needsClusterLease }: InitialMember,
-    generation: number,
-    state: StartingState | undefined,
-  ): Promise<void> {
+  async prepare(self: InitialMember, generation: number, state: StartingState | undefined): Promise<void> {
+    const { name, peerAddress, needsClusterLease } = self;
     const random = this.#random;
     if (state === undefined) {
       const identity = createIdentity({ name, bootstrap: undefined }, random);
@@ -182,16 +179,8 @@ export class ReplicaDirectory {
       if (storage.recovered.identity !== undefined || storage.recovered.log !== undefined) throw this.#changedError();
       const { bumpRevision } = state;
       const backup = { ...state, digest: `${DIGEST} ${state.description.revision + bumpRevision}` };
-      await writeRestoredMember({
-        storage,
-        random,
-        backup,
-        name,
-        bootstrap: { [name]: peerAddress },
-        bumpRevision,
-        needsClusterLease,
-        pause: async () => {},
-      });
+      const member = { name, bootstrap: { [name]: peerAddress }, bumpRevision, needsClusterLease };
+      await writeRestoredMember({ ...member, storage, random, backup, pause: async () => {} });
       // The generation comes last, because it marks the directory as complete.
       await storage.saveIdentity(encodeIdentity({ ...this.readIdentity()!, generation, recovery: state.recovery }));
     } finally {

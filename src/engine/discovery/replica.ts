@@ -15,11 +15,11 @@ import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine-internals.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
-import { LedgerAgent } from "./ledger-agent.ts";
+import { LedgerAgent, type LedgerAgentOptions } from "./ledger-agent.ts";
 import type { Generation, Ledger, MemberRun } from "./ledger.ts";
-import { reportSealFailure } from "./seal-failure.ts";
 import { pruneSealedTimelines } from "./sealed-timelines.ts";
 import type { StoreVerifier } from "./store-verifier.ts";
+import { assert } from "../../core/assert.ts";
 
 /** How often the leader looks for expired timelines of sealed clusters, at two requests for each that is retained. */
 const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
@@ -28,16 +28,12 @@ const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
 /** How long an uncaught exception may wait for the replica to hand over its vote or seal. The application runs on meanwhile. */
 const DISCOVERY_RESIGN_MS_MAX = 5_000;
 
-export interface ReplicaContext {
+export interface ReplicaContext extends Pick<LedgerAgentOptions, "recoversAutomatically" | "run" | "author"> {
   readonly node: NodeOptions;
   /** Undefined with DNS and no backup. */
   readonly ledger: Ledger | undefined;
   readonly store: StoreVerifier | undefined;
   readonly generation: Generation | undefined;
-  readonly recoversAutomatically: boolean;
-  /** See LedgerAgentOptions. */
-  readonly run: Promise<MemberRun | undefined>;
-  readonly author: string;
   /** Uploads what the closed node's disk has beyond the backup. Never rejects. */
   offerCopy(): Promise<void>;
   readonly backup: { readonly bucket: Bucket; readonly retentionMs: number } | undefined;
@@ -72,16 +68,9 @@ export class Replica implements Departure {
     this.#clock = this.#internals.context.clock;
     this.#wakeup = new Wakeup(this.#clock);
     EmbeddedEngine.setDeparture(engine, this);
-    const { ledger, generation, recoversAutomatically, run, author } = context;
+    const { ledger, generation } = context;
     if (ledger === undefined || generation === undefined) return;
-    this.#agent = new LedgerAgent(this.#internals, {
-      ledger,
-      generation,
-      recoversAutomatically,
-      run,
-      author,
-      onEnded: () => this.#onEnded(),
-    });
+    this.#agent = new LedgerAgent(this.#internals, { ...context, ledger, generation, onEnded: () => this.#onEnded() });
     EmbeddedEngine.addCloseHooks(engine, { onClosing: () => this.onClosing(), onClosed: () => this.#onClosed() });
   }
 
@@ -111,6 +100,7 @@ export class Replica implements Departure {
 
   /** Starts the background work of a ready replica, whose run this is. */
   start(run: MemberRun): void {
+    assert(!this.#isStarted, "the background work of a replica starts once");
     this.#isStarted = true;
     this.#agent?.watchRun(run);
     this.#agent?.watchLeader();
@@ -283,4 +273,17 @@ export class Replica implements Departure {
     for (const address of published) if (!current.includes(address)) await ledger.removeAddress(clusterId, address);
     this.#published = version;
   }
+}
+
+/** Logs why the last replica has stopped without a sealed backup, and returns the error for close(). Never rejects. */
+async function reportSealFailure({ context, status }: EngineInternals, reason: string): Promise<EngineError> {
+  const inspect = async (): Promise<string | undefined> =>
+    (await context.calls.inspect(DISCOVERY_POLL_MS_MIN).reply).inspection.backup?.error;
+  const backupError = await raceTimer(context.clock, DISCOVERY_POLL_MS_MIN, inspect()).catch(() => undefined);
+  const reasons = backupError === undefined ? reason : `${reason}; ${backupError}`;
+  const message =
+    "failed to seal the backup; keep this data directory and start a replica with it, or the last writes may be lost";
+  status.log("error", message, { reason: reasons });
+  // A request that is still in flight may yet complete the seal.
+  return new EngineError("UNAVAILABLE", `${message}: ${reasons}`, { reason: "unsealed" }, { mayHaveApplied: true });
 }

@@ -10,6 +10,7 @@ import { loadSmallFile, saveSmallFile, type SmallFile } from "../../storage/smal
 import type { Generation } from "./ledger.ts";
 import type { ReplicaDisk } from "./replica-directory.ts";
 import { StoreProbe, type StoreProbeOptions } from "./store-probe.ts";
+import { assert } from "../../core/assert.ts";
 
 /** How often a running replica probes again, at 32 requests, in case the server has been replaced behind its name. */
 export const DISCOVERY_PROBE_INTERVAL_MS = 3_600_000;
@@ -64,6 +65,7 @@ export class StoreVerifier {
   /** Resolves once a node may run with the store that was met last. Rejects as the bucket does. */
   async verify(): Promise<void> {
     const fingerprint = this.#fingerprint;
+    assert(fingerprint !== "", "a store is met before it is verified");
     if (fingerprint === this.#remembered) return;
     await this.#runProbe();
     this.#remembered = fingerprint;

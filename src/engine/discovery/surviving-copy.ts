@@ -5,33 +5,26 @@
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { BACKUP_PART_BYTES, BACKUP_REPLAY_SLICE_BYTES } from "../../backup/limits.ts";
 import { ObjectCodec } from "../../backup/object-codec.ts";
-import { BackupReader } from "../../backup/restore/backup-reader.ts";
+import { BackupReader, type BackupReaderOptions } from "../../backup/restore/backup-reader.ts";
 import { fingerprintOf, readTimelines, Timeline, type Upload, type UploadHeader } from "../../backup/timeline.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { EngineError } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
-import { randomId, type Random } from "../../host/random.ts";
+import { randomId } from "../../host/random.ts";
 import { readSurvivingMember, type SurvivingMember } from "../../node/disaster-recovery.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { VERSION } from "../../version.ts";
 import type { CopyOffer, Ledger } from "./ledger.ts";
 import type { ReplicaDisk } from "./replica-directory.ts";
 
-export interface SurvivingCopyOptions {
+export interface SurvivingCopyOptions extends Pick<BackupReaderOptions, "clock" | "random"> {
   readonly ledger: Ledger;
   readonly backup: { readonly bucket: Bucket; readonly encryptionKey: string | undefined };
   readonly disk: ReplicaDisk;
-  readonly clock: Clock;
-  readonly random: Random;
 }
 
 /** Returns the uploaded base that an offer announced, if it is complete. */
-export function findOfferedBase(
-  timeline: Timeline | undefined,
-  keyId: string,
-  { index, fingerprint }: CopyOffer,
-): Upload | undefined {
-  return timeline?.bases(keyId).find((base) => base.last === index && base.fingerprint === fingerprint);
+export function findOfferedBase(timeline: Timeline | undefined, keyId: string, offer: CopyOffer): Upload | undefined {
+  return timeline?.bases(keyId).find((base) => base.last === offer.index && base.fingerprint === offer.fingerprint);
 }
 
 /** Returns the uploaded revision, or undefined if the disk has nothing more recent than the bucket. Rejects as both do. */
@@ -98,11 +91,8 @@ async function uploadBase(reader: BackupReader, timeline: Timeline, member: Surv
       bytes += chunk?.byteLength ?? 0;
     }
     const name = timeline.objectName(header, part, isLast);
-    const object = codec.encode(
-      name,
-      { featureLevel, writtenBy: VERSION, stateHash: isLast ? snapshot.hash : undefined },
-      chunks,
-    );
+    const stateHash = isLast ? snapshot.hash : undefined;
+    const object = codec.encode(name, { featureLevel, writtenBy: VERSION, stateHash }, chunks);
     await reader.request((bucket) => bucket.create(name, object));
   }
 }

@@ -85,11 +85,9 @@ export class WaitReporter {
     if (this.#causes.set(key, times).size > DISCOVERY_CAUSES_MAX) this.#causes.delete(this.#causes.keys().next().value!);
     times.since = Math.min(times.since, now);
     const isOverdue = now >= Math.max(this.#startedAt + patienceMs, times.since + minMs);
-    if (
-      isOverdue ? now < times.warnedAt + DISCOVERY_LOG_INTERVAL_MS : isRoutine || now < times.loggedAt + DISCOVERY_LOG_INTERVAL_MS
-    )
-      return;
-    times[isOverdue ? "warnedAt" : "loggedAt"] = now;
+    const lastAt = isOverdue ? "warnedAt" : "loggedAt";
+    if ((isRoutine === true && !isOverdue) || now < times[lastAt] + DISCOVERY_LOG_INTERVAL_MS) return;
+    times[lastAt] = now;
     const message = "waiting for a cluster";
     this.#host.log({ level: "warn", message, fields: { reason } }, isOverdue ? `${message}: ${reason}` : undefined);
   }
@@ -195,12 +193,8 @@ export class WaitReporter {
       : `${name} has no reachable leader${details}; watching it for ${LEADER_SILENCE_MS / 1_000} seconds. ${advice}`;
     // While some peer responds, the rest may be stale addresses, and the cluster may be electing a leader or being sealed.
     const isCutOff = problems.length >= (hasJoined ? 1 : join.length);
-    return {
-      key: `leader ${hasLeader}`,
-      reason,
-      patienceMs: isCutOff ? DISCOVERY_PATIENCE_MS : LEADER_SILENCE_MS,
-      isRoutine: true,
-    };
+    const patienceMs = isCutOff ? DISCOVERY_PATIENCE_MS : LEADER_SILENCE_MS;
+    return { key: `leader ${hasLeader}`, reason, patienceMs, isRoutine: true };
   }
 
   get #networkAdvice(): string {

@@ -10,43 +10,36 @@ import { INITIAL_MEMBERS_MAX } from "../../node/limits.ts";
 import type { PeerListener } from "../../node/context/node-options.ts";
 import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../../host/address.ts";
 import { describeValue } from "../../client/validation.ts";
+import { mustBe } from "../../client/option-rules.ts";
 
 /** Throws INVALID_ARGUMENT. */
-export function checkMemberName(name: unknown, argument: string): void {
-  if (!isMemberName(name)) {
-    throw invalidArgument(
-      argument,
-      `must be a string of 1 to 255 characters without control characters, "=" or ",", got ${describeValue(name)}`,
-    );
-  }
+export const checkMemberName: (name: unknown, argument: string) => void = mustBe(
+  'a string of 1 to 255 characters without control characters, "=" or ","',
+  isMemberName,
+);
+
+function isPeerAddress(text: unknown): boolean {
+  return (
+    typeof text === "string" &&
+    parseMemberEndpoints(text)?.every((endpoint) => "path" in endpoint || endpoint.port !== 0) === true
+  );
 }
 
 /** Throws INVALID_ARGUMENT. Returns a copy of the list. */
-export function checkJoin(
-  join: unknown,
-  local: { readonly peer: PeerListener | undefined; readonly bootstrap: unknown },
-): readonly string[] {
-  const isAddress = (text: unknown): boolean =>
-    typeof text === "string" &&
-    parseMemberEndpoints(text)?.every((endpoint) => "path" in endpoint || endpoint.port !== 0) === true;
-  if (!Array.isArray(join) || join.length === 0 || join.length > INITIAL_MEMBERS_MAX || !join.every(isAddress))
+export function checkJoin(join: unknown, peer: PeerListener | undefined, bootstrap: unknown): string[] {
+  if (!Array.isArray(join) || join.length === 0 || join.length > INITIAL_MEMBERS_MAX || !join.every(isPeerAddress))
     throw invalidArgument(
       "join",
       `must be an array of 1 to ${INITIAL_MEMBERS_MAX} "host:port" addresses, got ${describeValue(join)}`,
     );
-  if (local.peer === undefined) throw invalidArgument("peer", "peer.listen is required to join a cluster");
-  if (local.bootstrap !== undefined)
+  if (peer === undefined) throw invalidArgument("peer", "peer.listen is required to join a cluster");
+  if (bootstrap !== undefined)
     throw invalidArgument("join", "cannot be combined with `bootstrap`: a node either creates a cluster or joins one");
   return [...(join as readonly string[])];
 }
 
-export interface LocalMemberOptions {
-  readonly name: string | undefined;
-  readonly peer: PeerListener | undefined;
-}
-
 /** Throws INVALID_ARGUMENT. */
-export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, local: LocalMemberOptions): void {
+export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, name?: string, peer?: PeerListener): void {
   if (typeof bootstrap !== "object" || bootstrap === null || Array.isArray(bootstrap))
     throw invalidArgument("bootstrap", `must be { name: "host:port", ... }, got ${describeValue(bootstrap)}`);
   const entries = Object.entries(bootstrap);
@@ -54,16 +47,13 @@ export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, loca
     throw invalidArgument("bootstrap", `must have 1 to ${INITIAL_MEMBERS_MAX} members, got ${entries.length}`);
   for (const [member, address] of entries) {
     checkMemberName(member, "bootstrap");
-    const endpoints = typeof address === "string" ? parseMemberEndpoints(address) : undefined;
-    if (endpoints === undefined || endpoints.some((endpoint) => "port" in endpoint && endpoint.port === 0))
+    if (!isPeerAddress(address))
       throw invalidArgument("bootstrap", `address of ${member} must be "host:port", got ${describeValue(address)}`);
   }
   if (new Set(entries.map(([, address]) => address)).size !== entries.length)
     throw invalidArgument("bootstrap", "two members have the same address");
-  const { name, peer } = local;
-  if (name === undefined || !Object.hasOwn(bootstrap, name)) {
+  if (name === undefined || !Object.hasOwn(bootstrap, name))
     throw invalidArgument("name", `must be one of the members in \`bootstrap\`: ${entries.map(([member]) => member).join(", ")}`);
-  }
   if (entries.length > 1 && peer === undefined)
     throw invalidArgument("peer", "peer.listen is required for a multi-member cluster");
   if (peer !== undefined) checkLocalAddress(name, bootstrap[name] ?? "", peer);
@@ -78,16 +68,11 @@ function checkLocalAddress(name: string, address: string, peer: PeerListener): v
   if (parseMemberEndpoints(address)?.every(matchesConfigured) === true) return;
   const movedHint =
     "if the member has moved since the cluster was created, omit `bootstrap` and it will advertise its new address";
-  if (isAdvertised) {
-    throw invalidArgument(
-      "peer.advertise",
-      `${peer.advertise} does not match ${address}, which \`bootstrap\` lists for ${name} and peers will dial; make them the same, or, ${movedHint}`,
-    );
-  }
-  throw invalidArgument(
-    "peer.listen",
-    `${peer.listen} does not match ${address}, which \`bootstrap\` lists for ${name} and peers will dial; listen on that address, or set peer.advertise: "${address}" if it routes to this node; ${movedHint}`,
-  );
+  const mismatch = `does not match ${address}, which \`bootstrap\` lists for ${name} and peers will dial`;
+  if (isAdvertised)
+    throw invalidArgument("peer.advertise", `${peer.advertise} ${mismatch}; make them the same, or, ${movedHint}`);
+  const remedy = `listen on that address, or set peer.advertise: "${address}" if it routes to this node`;
+  throw invalidArgument("peer.listen", `${peer.listen} ${mismatch}; ${remedy}; ${movedHint}`);
 }
 
 function isSameAddress(a: MemberEndpoint, b: MemberEndpoint): boolean {

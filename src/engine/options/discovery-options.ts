@@ -1,13 +1,15 @@
 /** Validates the `discovery` option, and fills in the defaults that let every replica have the same options. */
 import { hostname, networkInterfaces, type NetworkInterfaceInfo } from "node:os";
 import { findBucketUrlProblem } from "../../backup/options.ts";
-import { checkSignal, describeValue } from "../../client/validation.ts";
+import { describeValue } from "../../client/validation.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
 import { formatMemberEndpoints, isWildcard, parseAddress } from "../../host/address.ts";
 import type { HostingPlatform } from "../../host/hosting-platform.ts";
 import { DISCOVERY_PEER_PORT } from "../limits.ts";
+import type { DefinedOptions } from "../../client/option-rules.ts";
+import type { EngineOptions } from "./engine-options.ts";
 
 /** How many of its machine's addresses a replica advertises per IP family. The list must fit in the name of a file. */
 const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;
@@ -29,34 +31,14 @@ export interface ResolvedDiscovery {
   readonly platform: HostingPlatform | undefined;
 }
 
-/** The options of Engine.open that matter here. */
-interface ReplicaOptions {
-  readonly discovery?: string | undefined;
-  readonly abandonCluster?: string | undefined;
-  readonly ifQuorumLost?: unknown;
-  readonly backup?: unknown;
-  readonly signal?: AbortSignal | undefined;
-  readonly dataDir: unknown;
-  readonly bootstrap?: unknown;
-  readonly join?: unknown;
-  readonly ifWiped?: unknown;
-  readonly store?: unknown;
-  readonly peer?:
-    | {
-        readonly listen?: string | false | undefined;
-        readonly advertise?: string | undefined;
-        readonly removeAfterMs?: number | undefined;
-      }
-    | undefined;
-}
+type ReplicaOptions = DefinedOptions<EngineOptions>;
 
 /** Throws INVALID_ARGUMENT. Without `discovery`, the options are returned as they are. */
-export function resolveDiscovery<T extends ReplicaOptions>(
-  options: T,
+export function resolveDiscovery(
+  options: ReplicaOptions,
   platform: HostingPlatform | undefined,
-): { readonly options: T; readonly discovery: ResolvedDiscovery | undefined } {
+): { readonly options: ReplicaOptions; readonly discovery: ResolvedDiscovery | undefined } {
   const { discovery: url, abandonCluster, ifQuorumLost = "wait", signal, peer = {} } = options;
-  checkSignal(signal);
   if (abandonCluster !== undefined && (url === undefined || !isMemberId(abandonCluster)))
     throw invalidArgument("abandonCluster", "requires `discovery`, and must be a cluster ID of 16 hexadecimal digits");
   if (ifQuorumLost !== "wait" && ifQuorumLost !== "recover")

@@ -5,10 +5,7 @@
 
 /** Upper limit on the default of limits.maxDataBytes, which is otherwise a quarter of the available memory. */
 const DEFAULT_DATA_BYTES_CEILING = 2 * 1024 ** 3;
-/**
- * Memory used by an idle watch, including the client's stream. The default of limits.maxWatches is
- * derived from it.
- */
+/** It includes the client's stream. */
 const IDLE_WATCH_BYTES = 8_192;
 
 /** Each limit is a fraction of the memory, clamped to a range. */

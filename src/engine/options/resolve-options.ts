@@ -2,7 +2,7 @@
 import { LEADER_PRIORITY_MAX } from "../../node/limits.ts";
 import { existsSync, statSync } from "node:fs";
 import { hostname } from "node:os";
-import { dirname, resolve } from "node:path";
+import { dirname, isAbsolute, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import {
   DATA_BYTES_MAX,
@@ -11,6 +11,7 @@ import {
   TXN_OPS_CEILING,
   COMMAND_BYTES_MAX,
   TXN_OPS_MAX,
+  MEMBER_NAME_LENGTH_MAX,
 } from "../../core/limits.ts";
 import { resolveBackup, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
@@ -18,20 +19,21 @@ import { detectHostingPlatform, type HostingPlatform } from "../../host/hosting-
 import { usableMemory, usableDataMemory } from "../../host/node-memory.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
-import { isLoopback, isWildcard, parseMemberEndpoints } from "../../host/address.ts";
+import { isLoopback, isWildcard, parseMemberEndpoints, type MemberEndpoint } from "../../host/address.ts";
 import type { JoinKeys } from "../../transport/join-key.ts";
 import { resolveAudit } from "../audit/audit-options.ts";
 import type { ThreadAuditSettings } from "../audit/audit-writer.ts";
 import { toPeerTlsConfig, readPeerCertificate, type PeerCertificateConfig } from "../certificates/peer-certificate.ts";
 import type { PeerAdmission } from "../certificates/peer-port-warning.ts";
 import {
-  checkChoice,
   checkFlag,
   checkLeaseTiming,
   checkNumber,
   checkOptions,
   checkTimeout,
   describeValue,
+  checkSignal,
+  checkChoice,
 } from "../../client/validation.ts";
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
 import { resolveDiscovery, type ResolvedDiscovery } from "./discovery-options.ts";
@@ -41,7 +43,6 @@ import type { ProcessListenerOptions } from "../../node/threads/process-listener
 import type { RecipeHost } from "../../client/scope/scope.ts";
 import { computeMemoryLimits } from "./memory-budget.ts";
 import { WATCHERS_CEILING, HISTORY_REVISIONS_MIN_DEFAULT } from "../limits.ts";
-import { resolveStore } from "./store-option.ts";
 import type { Engine } from "../engine.ts";
 import type { ClientSettings } from "../../client/settings.ts";
 import {
@@ -53,50 +54,35 @@ import {
   SCAN_PAGE_BYTES,
   CALL_TIMEOUT_MS_DEFAULT,
 } from "../../client/limits.ts";
-import type { CertificateSettings } from "../certificates/certificate-watcher.ts";
 import { readFileSync } from "../../host/node-files.ts";
-import type { EngineOptions, HistoryOptions, PeerOptions } from "./engine-options.ts";
+import type { EngineOptions, HistoryOptions, PeerOptions, LimitOptions } from "./engine-options.ts";
+import {
+  checkedLater,
+  mustBe,
+  choiceOf,
+  numberIn,
+  orInfinity,
+  FUNCTION_RULE,
+  integerIn,
+  readOptions,
+  type OptionRules,
+} from "../../client/option-rules.ts";
+import type { CertificateSettings } from "../certificates/certificate-manager.ts";
+import { bestEffort } from "../../host/best-effort.ts";
+import { HOUR_MS } from "../../host/time-units.ts";
 
 /** Minimum length of a join key. A shorter key could be brute-forced from a recorded handshake. */
 const JOIN_KEY_LENGTH_MIN = 32;
-/** Default election timeout, as in etcd. */
-const ELECTION_TIMEOUT_MS_DEFAULT = 1_000;
-/** Shortest election timeout. Timers are not precise enough for less. */
-const ELECTION_TIMEOUT_MS_MIN = 10;
-/** Longest election timeout. A larger value is probably in the wrong unit. */
-const ELECTION_TIMEOUT_MS_MAX = 600_000;
-/** Default heartbeat interval, as in etcd. */
-const HEARTBEAT_MS_DEFAULT = 100;
-/** Longest heartbeat interval. A larger value is probably in the wrong unit. */
-const HEARTBEAT_MS_MAX = 60_000;
-/** Upper limit of `waitForDirMs`, so that opening always ends. */
-const WAIT_FOR_DIR_MS_MAX = 3_600_000;
-/** Smallest `limits.maxRequestBytes`. Ordinary requests would not fit in less. */
-const REQUEST_BYTES_LIMIT_MIN = 1_024;
-/** Largest `limits.maxPendingCalls`. Each pending call holds memory. */
-const PENDING_CALLS_CEILING = 10_000_000;
 /** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
 const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
-/** Default for finishUpgradeAfterMs. It leaves one day in which any member can still be downgraded. */
+/** It leaves one day in which any member can still be downgraded. */
 const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
 /** Largest size at which the WAL rolls over to a new segment. */
 const WAL_SEGMENT_BYTES_DEFAULT = 64 << 20;
-/**
- * Default for history.maxAgeMs: automatic compaction retains revisions newer than this, subject to the
- * hard limits on count and size.
- */
 const HISTORY_MS_DEFAULT = 3_600_000;
-/** Default for history.maxRevisions: the hard limit on retained revisions, however recent they are. */
 const HISTORY_REVISIONS_MAX_DEFAULT = 1_000_000;
-/**
- * Default for peer.replaceAfterMs: a voter that is unreachable for this long is demoted and
- * replaced by a caught-up learner.
- */
 const REPLACE_AFTER_MS_DEFAULT = 600_000;
-/**
- * Default for peer.removeAfterMs: a learner that is unreachable for this long is removed. Removal
- * is permanent, so this is much longer than REPLACE_AFTER_MS_DEFAULT.
- */
+/** Removal is permanent, so this is much longer than REPLACE_AFTER_MS_DEFAULT. */
 const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
 /** Default for peer.replaceAfterMs, in election timeouts. Replicas that crash rarely return, and moving a vote is cheap. */
 const DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT = 5;
@@ -107,6 +93,8 @@ const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
  * snapshots; without a directory, the log is compacted sooner.
  */
 const SNAPSHOT_LOG_BYTES = 256 << 20;
+/** As in etcd. */
+const TIMING_DEFAULTS = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 
 /** The settings for the caller's thread. */
 export interface EngineSettings extends ClientSettings, CertificateSettings {
@@ -131,64 +119,68 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   };
 }
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
-  "dataDir",
-  "name",
-  "peer",
-  "bootstrap",
-  "bootstrapToken",
-  "join",
-  "discovery",
-  "abandonCluster",
-  "ifQuorumLost",
-  "signal",
-  "role",
-  "ifWiped",
-  "thread",
-  "workerUrl",
-  "exclusive",
-  "buildStep",
-  "waitForDirMs",
-  "unsafeNoFsync",
-  "store",
-  "electionTimeoutMs",
-  "heartbeatMs",
-  "consistency",
-  "allowConsistencyOverride",
-  "ttlMs",
-  "releaseOnExit",
-  "timeoutMs",
-  "closeTimeoutMs",
-  "finishUpgradeAfterMs",
-  "slowRequestMs",
-  "history",
-  "limits",
-  "log",
-  "audit",
-  "backup",
-]);
-const KNOWN_HISTORY: ReadonlySet<string> = new Set(["maxAgeMs", "minRevisions", "maxRevisions", "maxBytes"]);
-const KNOWN_PEER: ReadonlySet<string> = new Set([
-  "listen",
-  "advertise",
-  "tls",
-  "joinKey",
-  "insecure",
-  "replaceAfterMs",
-  "removeAfterMs",
-  "priority",
-  "zone",
-]);
-const KNOWN_LIMITS: ReadonlySet<string> = new Set([
-  "maxDataBytes",
-  "maxKeys",
-  "maxRequestBytes",
-  "maxPendingCalls",
-  "maxWatches",
-  "maxTxnOps",
-]);
+const OPTIONS: OptionRules<EngineOptions> = {
+  dataDir: checkedLater,
+  name: checkMemberName,
+  peer: checkedLater,
+  bootstrap: checkedLater,
+  bootstrapToken: mustBe("a non-empty string", (token) => typeof token === "string" && token !== ""),
+  join: checkedLater,
+  discovery: checkedLater,
+  abandonCluster: checkedLater,
+  ifQuorumLost: checkedLater,
+  signal: checkSignal,
+  role: choiceOf("voter", "learner"),
+  ifWiped: checkedLater,
+  thread: choiceOf("worker", "inline"),
+  workerUrl: checkedLater,
+  exclusive: checkFlag,
+  buildStep: checkFlag,
+  waitForDirMs: numberIn(0, HOUR_MS), // Opening must end.
+  unsafeNoFsync: checkFlag, // The string "false" is truthy, and must not disable fsync.
+  store: checkedLater,
+  electionTimeoutMs: numberIn(10, 600_000), // Timers are too imprecise for less, and more is probably in the wrong unit.
+  heartbeatMs: numberIn(1, 60_000),
+  consistency: choiceOf("linearizable", "lease", "eventual"),
+  allowConsistencyOverride: checkFlag,
+  ttlMs: checkedLater,
+  releaseOnExit: checkFlag,
+  timeoutMs: checkTimeout,
+  closeTimeoutMs: numberIn(0, CLOSE_TIMEOUT_MS_MAX),
+  finishUpgradeAfterMs: orInfinity(numberIn(0)),
+  slowRequestMs: orInfinity(numberIn(1)),
+  history: checkedLater,
+  limits: checkedLater,
+  log: FUNCTION_RULE,
+  audit: checkedLater,
+  backup: checkedLater,
+};
+const HISTORY_OPTIONS: OptionRules<HistoryOptions> = {
+  maxAgeMs: orInfinity(numberIn(0)),
+  minRevisions: checkedLater,
+  maxRevisions: integerIn(1),
+  maxBytes: integerIn(0),
+};
+const PEER_OPTIONS: OptionRules<PeerOptions> = {
+  listen: checkedLater,
+  advertise: checkedLater,
+  tls: checkedLater,
+  joinKey: checkedLater,
+  insecure: checkFlag,
+  replaceAfterMs: checkedLater,
+  removeAfterMs: checkedLater,
+  priority: integerIn(0, LEADER_PRIORITY_MAX),
+  zone: checkMemberName,
+};
+const LIMIT_OPTIONS: OptionRules<LimitOptions> = {
+  maxDataBytes: integerIn(1, DATA_BYTES_MAX),
+  maxKeys: integerIn(1, KEYS_MAX),
+  maxRequestBytes: integerIn(1_024, COMMAND_BYTES_MAX), // Ordinary requests would not fit in less.
+  maxPendingCalls: integerIn(1, 10_000_000), // Each holds memory.
+  maxWatches: integerIn(0, WATCHERS_CEILING),
+  maxTxnOps: integerIn(1, TXN_OPS_CEILING),
+};
 
-/** Validated options with defaults applied. */
 export interface ResolvedOptions {
   readonly node: NodeOptions;
   readonly settings: EngineSettings;
@@ -210,66 +202,22 @@ export function resolveOptions(
   platform: HostingPlatform | undefined = detectHostingPlatform(process.env),
 ): ResolvedOptions {
   if (typeof input !== "object" || input === null) throw invalidArgument("options", "must be an object with at least dataDir");
-  checkOptions(input, KNOWN_OPTIONS, "options");
-  const { options, discovery } = resolveDiscovery({ ...input }, platform);
-  checkOptions(options.limits, KNOWN_LIMITS, "limits");
-  const { name, consistency = "linearizable", thread = "worker", log } = options;
-  const limits = { ...options.limits };
-  const bootstrap = isRecord(options.bootstrap) ? { ...options.bootstrap } : options.bootstrap;
-  const {
-    electionTimeoutMs = ELECTION_TIMEOUT_MS_DEFAULT,
-    heartbeatMs = HEARTBEAT_MS_DEFAULT,
-    timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
-    closeTimeoutMs = options.discovery !== undefined && options.backup !== undefined
-      ? SEALING_CLOSE_TIMEOUT_MS_DEFAULT
-      : CLOSE_TIMEOUT_MS_DEFAULT,
-  } = options;
-  const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS_DEFAULT } = options;
-  const { maxRequestBytes = REQUEST_BYTES_MAX, maxPendingCalls = PENDING_CALLS_DEFAULT, maxTxnOps = TXN_OPS_MAX } = limits;
-  const memory = computeMemoryLimits(usableMemory(), usableDataMemory());
-  const { maxDataBytes = memory.maxDataBytes, maxKeys = KEYS_MAX, maxWatches = memory.maxWatches } = limits;
-  checkNumber(maxDataBytes, "limits.maxDataBytes", { min: 1, max: DATA_BYTES_MAX });
-  checkNumber(maxKeys, "limits.maxKeys", { min: 1, max: KEYS_MAX });
-  checkChoice(thread, "thread", ["worker", "inline"]);
-  // The string "false" is truthy and must not disable fsync.
-  checkFlag(options.unsafeNoFsync, "unsafeNoFsync");
-  checkFlag(options.exclusive, "exclusive");
-  checkFlag(options.buildStep, "buildStep");
-  checkNumber(options.waitForDirMs, "waitForDirMs", { min: 0, max: WAIT_FOR_DIR_MS_MAX, integer: false });
-  checkFlag(options.allowConsistencyOverride, "allowConsistencyOverride");
-  checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
-  checkNumber(heartbeatMs, "heartbeatMs", { min: 1, max: HEARTBEAT_MS_MAX, integer: false });
-  checkNumber(electionTimeoutMs, "electionTimeoutMs", {
-    min: ELECTION_TIMEOUT_MS_MIN,
-    max: ELECTION_TIMEOUT_MS_MAX,
-    integer: false,
-  });
+  const { options, discovery } = resolveDiscovery(readOptions({ ...input }, OPTIONS), platform);
+  const { name, consistency = "linearizable", electionTimeoutMs, heartbeatMs } = { ...TIMING_DEFAULTS, ...options };
   if (electionTimeoutMs < 3 * heartbeatMs)
     throw invalidArgument(
       "electionTimeoutMs",
       `must be at least three times heartbeatMs (${heartbeatMs}); otherwise a single late heartbeat triggers an election`,
     );
-  checkTimeout(timeoutMs);
   const minKeepAliveTtlMs = Math.ceil(3 * heartbeatMs);
-  const { ttlMs = RECIPE_TTL_MS_DEFAULT, releaseOnExit = true } = options;
-  if (options.ttlMs !== undefined) checkLeaseTiming({ ttlMs, maxAppLagMs: undefined }, minKeepAliveTtlMs);
-  checkFlag(releaseOnExit, "releaseOnExit");
-  checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: CLOSE_TIMEOUT_MS_MAX, integer: false });
-  if (options.slowRequestMs !== Number.POSITIVE_INFINITY)
-    checkNumber(options.slowRequestMs, "slowRequestMs", { min: 1, integer: false });
-  if (finishUpgradeAfterMs !== Number.POSITIVE_INFINITY)
-    checkNumber(finishUpgradeAfterMs, "finishUpgradeAfterMs", { min: 0, integer: false });
-  checkNumber(maxRequestBytes, "limits.maxRequestBytes", { min: REQUEST_BYTES_LIMIT_MIN, max: COMMAND_BYTES_MAX });
-  checkNumber(maxPendingCalls, "limits.maxPendingCalls", { min: 1, max: PENDING_CALLS_CEILING });
-  checkNumber(maxTxnOps, "limits.maxTxnOps", { min: 1, max: TXN_OPS_CEILING });
-  checkNumber(maxWatches, "limits.maxWatches", { min: 0, max: WATCHERS_CEILING });
-  if (log !== undefined && typeof log !== "function")
-    throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
-  if (name !== undefined) checkMemberName(name, "name");
-  const directory = resolveDirectory(options.dataDir);
-  const { listener: peer, certificate: peerCertificate } = resolvePeer(options.peer);
-  const join = options.join === undefined ? [] : checkJoin(options.join, { peer, bootstrap });
-  checkChoice(options.role, "role", ["voter", "learner"]);
+  if (options.ttlMs !== undefined) checkLeaseTiming({ ttlMs: options.ttlMs, maxAppLagMs: undefined }, minKeepAliveTtlMs);
+  const limits = readOptions(options.limits, LIMIT_OPTIONS, "limits");
+  const memory = computeMemoryLimits(usableMemory(), usableDataMemory());
+  const { maxDataBytes = memory.maxDataBytes, maxWatches = memory.maxWatches, maxRequestBytes = REQUEST_BYTES_MAX } = limits;
+  const directory = resolveDirectory(options.dataDir!);
+  const { listener: peer, certificate: peerCertificate } = options.peer === undefined ? {} : resolvePeer(options.peer);
+  const bootstrap = isRecord(options.bootstrap) ? { ...options.bootstrap } : options.bootstrap;
+  const join = options.join === undefined ? [] : checkJoin(options.join, peer, bootstrap);
   const onlyDials = peer?.advertise === "";
   if (onlyDials && ((discovery ?? options.join) === undefined || options.role === "voter"))
     throw invalidArgument(
@@ -277,32 +225,29 @@ export function resolveOptions(
       'a node that does not listen is a learner: it requires `discovery` or `join`, and cannot have the role "voter"',
     );
   checkChoice(options.ifWiped, "ifWiped", ["fail", "replace"]);
-  if (bootstrap !== undefined) checkBootstrap(bootstrap, { name, peer });
-  const { bootstrapToken } = options;
-  if (bootstrapToken !== undefined && (typeof bootstrapToken !== "string" || bootstrapToken === ""))
-    throw invalidArgument("bootstrapToken", `must be a non-empty string, got ${describeValue(bootstrapToken)}`);
+  if (bootstrap !== undefined) checkBootstrap(bootstrap, name, peer);
+  const replicaAbsenceMs = Math.max(PEER_AUTOPILOT_DELAY_MS_MIN, DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT * electionTimeoutMs);
+  const maySeal = discovery !== undefined && options.backup !== undefined;
   return {
     node: {
       directory,
       name: name ?? "",
-      defaultName: discovery?.defaultName ?? (hostname().slice(0, 255) || "node"),
+      defaultName: discovery?.defaultName ?? defaultMemberName(),
       peer,
       bootstrap,
-      bootstrapToken,
+      bootstrapToken: options.bootstrapToken,
       join,
       staysLearner: options.role === "learner" || onlyDials,
       replacesLostDisk: options.ifWiped === "replace",
       replaceAfterMs: resolveUnreachableMs(
         options.peer,
         "replaceAfterMs",
-        discovery === undefined
-          ? REPLACE_AFTER_MS_DEFAULT
-          : Math.max(PEER_AUTOPILOT_DELAY_MS_MIN, DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT * electionTimeoutMs),
+        discovery ? replicaAbsenceMs : REPLACE_AFTER_MS_DEFAULT,
       ),
       removeAfterMs: resolveUnreachableMs(options.peer, "removeAfterMs", REMOVE_AFTER_MS_DEFAULT),
       priority: options.peer?.priority ?? 0,
       zone: options.peer?.zone,
-      finishUpgradeAfterMs,
+      finishUpgradeAfterMs: options.finishUpgradeAfterMs ?? FINISH_UPGRADE_AFTER_MS_DEFAULT,
       slowRequestMs: options.slowRequestMs,
       unsafeNoFsync: options.unsafeNoFsync ?? false,
       waitForDirMs: options.waitForDirMs ?? 0,
@@ -311,7 +256,7 @@ export function resolveOptions(
       consistency,
       ...resolveHistory(options.history, maxDataBytes),
       maxDataBytes,
-      maxKeys,
+      maxKeys: limits.maxKeys ?? KEYS_MAX,
       indexBytesFree: limits.maxDataBytes === undefined ? memory.indexBytesFree : undefined,
       minPinnedHistoryBytes: memory.minPinnedHistoryBytes,
       maxLogMemoryBytes: memory.maxLogMemoryBytes,
@@ -333,27 +278,31 @@ export function resolveOptions(
       maxWatches,
       watchCreditBytes: WATCH_WINDOW_BYTES,
       scanPageBytes: SCAN_PAGE_BYTES,
-      timeoutMs: timeoutMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : timeoutMs,
-      closeTimeoutMs,
+      timeoutMs: Math.min(options.timeoutMs ?? CALL_TIMEOUT_MS_DEFAULT, Number.MAX_SAFE_INTEGER),
+      closeTimeoutMs: options.closeTimeoutMs ?? (maySeal ? SEALING_CLOSE_TIMEOUT_MS_DEFAULT : CLOSE_TIMEOUT_MS_DEFAULT),
       isDeadlineKnown: options.closeTimeoutMs !== undefined,
-      maxPendingCalls,
+      maxPendingCalls: limits.maxPendingCalls ?? PENDING_CALLS_DEFAULT,
       maxRequestBytes,
-      maxTxnOps,
+      maxTxnOps: limits.maxTxnOps ?? TXN_OPS_MAX,
       maxResponseBytes: memory.maxResponseBytes,
       minKeepAliveTtlMs,
-      ttlMs,
-      releaseOnExit,
-      log,
+      ttlMs: options.ttlMs ?? RECIPE_TTL_MS_DEFAULT,
+      releaseOnExit: options.releaseOnExit ?? true,
+      log: options.log,
       peerCertificate,
       hasPeerTls: peer?.tls !== undefined && peerCertificate?.optional !== true,
       peerAdmission: getPeerAdmission(options.peer),
       audit: resolveAudit(options.audit),
     },
-    thread,
+    thread: options.thread ?? "worker",
     workerUrl: resolveWorkerUrl(options.workerUrl),
     backup: resolveBackup(options.backup),
     discovery,
   };
+}
+
+export function defaultMemberName(): string {
+  return hostname().slice(0, MEMBER_NAME_LENGTH_MAX) || "node";
 }
 
 function getPeerAdmission(peer: PeerOptions | undefined): PeerAdmission {
@@ -369,54 +318,37 @@ function isRecord(value: unknown): boolean {
 type HistorySettings = Pick<NodeOptions, "historyMs" | "minHistoryRevisions" | "maxHistoryRevisions" | "maxHistoryBytes">;
 
 function resolveHistory(history: HistoryOptions | "forever" | undefined, maxDataBytes: number): HistorySettings {
-  if (history === "forever") {
-    const unlimited = Number.MAX_SAFE_INTEGER;
-    return {
-      historyMs: Number.POSITIVE_INFINITY,
-      minHistoryRevisions: 0,
-      maxHistoryRevisions: unlimited,
-      maxHistoryBytes: unlimited,
-    };
-  }
+  const unlimited = Number.MAX_SAFE_INTEGER;
+  if (history === "forever") history = { maxAgeMs: Infinity, minRevisions: 0, maxRevisions: unlimited, maxBytes: unlimited };
   if (history !== undefined && (typeof history !== "object" || history === null))
     throw invalidArgument(
       "history",
       `must be { maxAgeMs, minRevisions, maxRevisions, maxBytes } or "forever", got ${describeValue(history)}`,
     );
-  checkOptions(history, KNOWN_HISTORY, "history");
   const {
     maxAgeMs = HISTORY_MS_DEFAULT,
     maxRevisions = HISTORY_REVISIONS_MAX_DEFAULT,
+    minRevisions = Math.min(HISTORY_REVISIONS_MIN_DEFAULT, maxRevisions),
     maxBytes = Math.floor(maxDataBytes / 2),
-  } = history ?? {};
-  if (maxAgeMs !== Number.POSITIVE_INFINITY) checkNumber(maxAgeMs, "history.maxAgeMs", { min: 0, integer: false });
-  checkNumber(maxRevisions, "history.maxRevisions", { min: 1 });
-  const { minRevisions = Math.min(HISTORY_REVISIONS_MIN_DEFAULT, maxRevisions) } = history ?? {};
+  } = readOptions(history, HISTORY_OPTIONS, "history");
   checkNumber(minRevisions, "history.minRevisions", { min: 0, max: maxRevisions });
-  checkNumber(maxBytes, "history.maxBytes", { min: 0 });
   return { historyMs: maxAgeMs, minHistoryRevisions: minRevisions, maxHistoryRevisions: maxRevisions, maxHistoryBytes: maxBytes };
 }
 
 function resolveWorkerUrl(workerUrl: string | URL | undefined): URL | undefined {
   if (workerUrl === undefined) return undefined;
-  try {
-    const url = workerUrl instanceof URL || workerUrl.startsWith("file:") ? new URL(workerUrl) : pathToFileURL(workerUrl);
-    if (statSync(url).isFile()) return url;
-  } catch {
-    // Fall through to the error below.
-  }
+  const url = bestEffort(() =>
+    workerUrl instanceof URL || workerUrl.startsWith("file:") ? new URL(workerUrl) : pathToFileURL(workerUrl),
+  );
+  if (url !== undefined && bestEffort(() => statSync(url).isFile()) === true) return url;
   throw invalidArgument("workerUrl", `must be the path or file: URL of an existing file, got ${describeValue(workerUrl)}`);
 }
 
 /** Returns an absolute path, or undefined for "memory:". Throws INVALID_ARGUMENT. */
 export function resolveDirectory(dataDir: string | URL): string | undefined {
   if (dataDir instanceof URL) {
-    let path: string;
-    try {
-      path = fileURLToPath(dataDir);
-    } catch {
-      throw invalidArgument("dataDir", `must be a file: URL, got ${dataDir.href}`);
-    }
+    const path = bestEffort(() => fileURLToPath(dataDir));
+    if (path === undefined) throw invalidArgument("dataDir", `must be a file: URL, got ${dataDir.href}`);
     return checkDirectory(path);
   }
   if (typeof dataDir !== "string" || dataDir === "" || dataDir === ":memory:" || dataDir.includes("\0"))
@@ -449,39 +381,30 @@ function checkDirectory(path: string): string {
   throw invalidArgument("dataDir", `${path} is a project's directory, because it has a package.json; ${advice}`);
 }
 
-function resolveUnreachableMs(
-  peer: PeerOptions | undefined,
-  option: "replaceAfterMs" | "removeAfterMs",
-  defaultMs: number,
-): number {
-  const ms = peer?.[option] ?? defaultMs;
+function resolveUnreachableMs(peer: PeerOptions = {}, option: "replaceAfterMs" | "removeAfterMs", defaultMs: number): number {
+  const ms = peer[option] ?? defaultMs;
   if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, `peer.${option}`, { min: PEER_AUTOPILOT_DELAY_MS_MIN, integer: false });
   return ms;
 }
 
+const PROTECTION_ADVICE = "requires tls, a joinKey (D_ENGINE_JOIN_KEY), or insecure: true";
+
 interface ResolvedPeer {
-  readonly listener: PeerListener | undefined;
+  readonly listener: PeerListener;
   readonly certificate: PeerCertificateConfig | undefined;
 }
 
-function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
-  if (peer === undefined) return { listener: undefined, certificate: undefined };
-  checkOptions(peer, KNOWN_PEER, "peer");
-  checkFlag(peer.insecure, "peer.insecure");
-  checkNumber(peer.priority, "peer.priority", { min: 0, max: LEADER_PRIORITY_MAX });
-  if (peer.zone !== undefined) checkMemberName(peer.zone, "peer.zone");
+function resolvePeer(options: PeerOptions): ResolvedPeer {
+  const peer = readOptions(options, PEER_OPTIONS, "peer");
   if (peer.listen === false) return resolveDialOnlyPeer(peer);
   if (peer.listen === undefined)
     throw invalidArgument(
       "peer.listen",
       'must be "host:port", because `discovery` is not set. If it should be, set D_ENGINE_DISCOVERY, or check the variable that holds its URL',
     );
-  const listen = typeof peer.listen === "string" ? parseMemberEndpoints(peer.listen) : undefined;
-  if (listen === undefined) throw invalidArgument("peer.listen", `must be "host:port", got ${describeValue(peer.listen)}`);
+  const listen = parsePeerAddress(peer.listen, "peer.listen");
   const advertise = peer.advertise ?? peer.listen;
-  const advertised = typeof advertise === "string" ? parseMemberEndpoints(advertise) : undefined;
-  if (advertised === undefined)
-    throw invalidArgument("peer.advertise", `must be "host:port", got ${describeValue(peer.advertise)}`);
+  const advertised = parsePeerAddress(advertise, "peer.advertise");
   const hosts = advertised.flatMap((address) => ("host" in address ? [address.host] : []));
   if (hosts.some(isWildcard))
     throw invalidArgument(
@@ -491,37 +414,29 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   const isExposed = listen.some((address) => "host" in address && !isLoopback(address.host));
   const joinKeys = checkJoinKeys(peer);
   const isEncrypted = peer.tls !== undefined || joinKeys !== undefined;
-  if (isExposed && !isEncrypted && peer.insecure !== true) {
-    throw invalidArgument(
-      "peer.tls",
-      "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey (D_ENGINE_JOIN_KEY), or insecure: true",
-    );
+  if (peer.insecure !== true) {
+    const risk = "anyone who can reach the peer port";
+    if (isExposed && !isEncrypted)
+      throw invalidArgument("peer.tls", `${risk} can rewrite the log: listening beyond loopback ${PROTECTION_ADVICE}`);
+    if (isExposed && peer.tls?.optional === true)
+      throw invalidArgument("peer.tls.optional", `true lets ${risk} rewrite the log, so it requires insecure: true`);
+    if (peer.tls?.rejectUnauthorized === false)
+      throw invalidArgument("peer.tls.rejectUnauthorized", `false lets ${risk} rewrite the log, so it requires insecure: true`);
   }
-  if (isExposed && peer.tls?.optional === true && peer.insecure !== true)
-    throw invalidArgument(
-      "peer.tls.optional",
-      "true lets anyone who can reach the peer port rewrite the log, so it requires insecure: true",
-    );
-  if (peer.tls?.rejectUnauthorized === false && peer.insecure !== true)
-    throw invalidArgument(
-      "peer.tls.rejectUnauthorized",
-      "false lets anyone who can reach the peer port rewrite the log, so it requires insecure: true",
-    );
   if (isEncrypted && [...listen, ...advertised].some((address) => "path" in address))
     throw invalidArgument(
       joinKeys === undefined ? "peer.tls" : "peer.joinKey",
       "peer connections over a Unix socket are not encrypted; omit this option or listen on a TCP address",
     );
   const certificate = peer.tls === undefined ? undefined : readPeerCertificate(peer.tls, hosts[0] ?? "");
-  return {
-    listener: {
-      listen: peer.listen,
-      advertise,
-      isAdvertised: peer.advertise !== undefined,
-      tls: certificate === undefined ? joinKeys : toPeerTlsConfig(certificate),
-    },
-    certificate,
-  };
+  const tls = certificate === undefined ? joinKeys : toPeerTlsConfig(certificate);
+  return { listener: { listen: peer.listen, advertise, isAdvertised: peer.advertise !== undefined, tls }, certificate };
+}
+
+function parsePeerAddress(text: unknown, argument: string): readonly MemberEndpoint[] {
+  const endpoints = typeof text === "string" ? parseMemberEndpoints(text) : undefined;
+  if (endpoints === undefined) throw invalidArgument(argument, `must be "host:port", got ${describeValue(text)}`);
+  return endpoints;
 }
 
 function resolveDialOnlyPeer(peer: PeerOptions): ResolvedPeer {
@@ -530,10 +445,7 @@ function resolveDialOnlyPeer(peer: PeerOptions): ResolvedPeer {
   const isVerified =
     joinKeys !== undefined || (peer.tls !== undefined && peer.tls.rejectUnauthorized !== false && peer.tls.optional !== true);
   if (!isVerified && peer.insecure !== true)
-    throw invalidArgument(
-      "peer.tls",
-      "whoever responds at a peer's address can rewrite the log: dialing requires tls, a joinKey (D_ENGINE_JOIN_KEY), or insecure: true",
-    );
+    throw invalidArgument("peer.tls", `whoever responds at a peer's address can rewrite the log: dialing ${PROTECTION_ADVICE}`);
   const certificate = peer.tls && readPeerCertificate(peer.tls, undefined);
   const tls = certificate === undefined ? joinKeys : toPeerTlsConfig(certificate);
   return { listener: { listen: undefined, advertise: "", isAdvertised: true, tls }, certificate };
@@ -554,17 +466,22 @@ function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {
   throw invalidArgument("peer.joinKey", reason);
 }
 
+/** Without the file, names are resolved as given. */
 function readSearchDomains(): readonly string[] {
-  try {
-    const lines = readFileSync("/etc/resolv.conf", "utf8").split("\n");
-    return (
-      lines
-        .findLast((line) => /^\s*search\s/.test(line))
-        ?.trim()
-        .split(/\s+/)
-        .slice(1) ?? []
-    );
-  } catch {
-    return []; // No such file on this system; resolve names as given.
-  }
+  const lines = bestEffort(() => readFileSync("/etc/resolv.conf", "utf8").split("\n"));
+  const search = lines?.findLast((line) => /^\s*search\s/.test(line));
+  return search?.trim().split(/\s+/).slice(1) ?? [];
+}
+
+/** A module is normalized to a specifier that import() accepts. */
+function resolveStore(store: EngineOptions["store"] = "segments"): NodeOptions["store"] {
+  if (store === "segments" || store === "memory") return store;
+  if (typeof store !== "object" || store === null)
+    throw invalidArgument("store", `must be "segments", "memory" or { module }, got ${describeValue(store)}`);
+  checkOptions(store, new Set(["module", "options"]), "store");
+  const { module, options } = store;
+  if (module instanceof URL) return { module: module.href, options };
+  if (typeof module !== "string" || module === "" || module.startsWith("."))
+    throw invalidArgument("store.module", "must be a file: URL, an absolute path or a package name");
+  return { module: isAbsolute(module) ? pathToFileURL(module).href : module, options };
 }

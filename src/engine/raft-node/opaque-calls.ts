@@ -24,7 +24,7 @@ interface OpenBatch {
   readonly timeoutMs: number;
   /** Undefined for commands. */
   readonly consistency: Consistency | undefined;
-  readonly maxStalenessMs?: number | undefined;
+  readonly maxStalenessMs: number | undefined;
 }
 
 /** One per node. */
@@ -37,38 +37,34 @@ export class OpaqueCalls {
     this.#calls = calls;
     calls.collectBatches = () => {
       this.#seal(this.#commands);
-      this.#commands = undefined;
       this.#seal(this.#queries);
-      this.#queries = undefined;
+      this.#commands = this.#queries = undefined;
     };
   }
 
   /** Copies the bytes immediately. Throws if the call must be rejected. */
   propose(command: Uint8Array, timeoutMs: number, waiter: OpaqueWaiter): void {
     this.#calls.admit();
-    if (this.#commands === undefined || !canAppend(this.#commands, timeoutMs)) {
-      this.#seal(this.#commands);
-      this.#commands = { batch: new OpaqueBatch(), waiters: [], timeoutMs, consistency: undefined };
-    }
-    this.#commands.batch.add(command);
-    this.#commands.waiters.push(waiter);
+    const { batch, waiters } = (this.#commands = this.#batchFor(this.#commands, timeoutMs));
+    batch.add(command);
+    waiters.push(waiter);
   }
 
   /** Like propose(), for a query. */
   read(query: Uint8Array, { consistency, maxStalenessMs, timeoutMs }: Freshness, waiter: OpaqueWaiter): void {
     this.#calls.admit();
-    let openBatch = this.#queries;
-    if (
-      openBatch?.consistency !== consistency ||
-      openBatch.maxStalenessMs !== maxStalenessMs ||
-      !canAppend(openBatch, timeoutMs)
-    ) {
-      this.#seal(openBatch);
-      openBatch = { batch: new OpaqueBatch(0), waiters: [], timeoutMs, consistency, maxStalenessMs };
-      this.#queries = openBatch;
-    }
-    openBatch.batch.add(query);
-    openBatch.waiters.push(waiter);
+    const { batch, waiters } = (this.#queries = this.#batchFor(this.#queries, timeoutMs, consistency, maxStalenessMs));
+    batch.add(query);
+    waiters.push(waiter);
+  }
+
+  /** Returns the open batch if such a call can join it. Otherwise, sends it and starts another. */
+  #batchFor(open: OpenBatch | undefined, timeoutMs: number, consistency?: Consistency, maxStalenessMs?: number): OpenBatch {
+    const isAlike = open?.timeoutMs === timeoutMs && open.consistency === consistency && open.maxStalenessMs === maxStalenessMs;
+    if (isAlike && open.batch.bytes <= CALL_BATCH_BYTES_MAX && open.waiters.length < OPAQUE_COMMANDS_MAX) return open;
+    this.#seal(open);
+    const batch = consistency === undefined ? new OpaqueBatch() : new OpaqueBatch(0);
+    return { batch, waiters: [], timeoutMs, consistency, maxStalenessMs };
   }
 
   #seal(openBatch: OpenBatch | undefined): void {
@@ -90,10 +86,6 @@ export class OpaqueCalls {
       succeed: (message) => deliverResults(message, waiters),
     });
   }
-}
-
-function canAppend({ batch, waiters, timeoutMs }: OpenBatch, callTimeoutMs: number): boolean {
-  return timeoutMs === callTimeoutMs && batch.bytes <= CALL_BATCH_BYTES_MAX && waiters.length < OPAQUE_COMMANDS_MAX;
 }
 
 function deliverResults(message: FromNode, waiters: readonly OpaqueWaiter[]): void {

@@ -1,20 +1,30 @@
-/**
- * Implements RaftNode.open: starts a node with a custom state machine, on its own thread or inline,
- * and returns a client for it.
- */
+/** Implements RaftNode.open, and the client for a node with a custom state machine. */
+import { types } from "node:util";
 import { isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
 import { invalidArgument } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import type { StateMachineModule, NodeOptions } from "../../node/context/node-options.ts";
 import type { OpenStateMachine } from "../../node/context/state-machine.ts";
-import { checkOptions, describeValue } from "../../client/validation.ts";
-import { resolveOptions, type ResolvedOptions } from "../options/resolve-options.ts";
-import { openEmbeddedRaftNode } from "./embedded-raft-node.ts";
+import { checkOptions, describeValue, CALL_OPTIONS } from "../../client/validation.ts";
+import { resolveOptions, type ResolvedOptions, type EngineSettings } from "../options/resolve-options.ts";
 import { openNode } from "../open-engine.ts";
-import type { RaftNode, RaftNodeOptions } from "./raft-node.ts";
+import type { RaftNode, RaftNodeOptions, ProposeResult, QueryOptions } from "./raft-node.ts";
+import { Calls } from "../../client/calls/calls.ts";
+import { ClientContext } from "../../client/calls/client-context.ts";
+import { postOrFail } from "../../client/calls/post-messages.ts";
+import type { Members } from "../../client/cluster.ts";
+import { StatusTracker } from "../../client/cluster/status-tracker.ts";
+import type { CallOptions, Bytes } from "../../client/common-types.ts";
+import { Lifecycle } from "../../client/lifecycle.ts";
+import { CertificateManager } from "../certificates/certificate-manager.ts";
+import { openNodeClient, NodeClient } from "../node-client.ts";
+import { OpaqueCalls } from "./opaque-calls.ts";
+import type { Clock } from "../../host/clock.ts";
+import type { NodePort, Opened, ToNode, FromNode } from "../../protocol/messages.ts";
 
 const KNOWN_MODULE: ReadonlySet<string> = new Set(["module", "options"]);
+const KNOWN_READ: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "maxStalenessMs"]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set(["maxRequestBytes", "maxPendingCalls"]);
 
 /**
@@ -37,10 +47,9 @@ export function resolveRaftOptions(
   const { stateMachine, ...options } = input;
   checkOptions(options.limits, KNOWN_LIMITS, "limits");
   const resolved = resolveOptions(options);
-  if (resolved.settings.audit !== undefined)
-    throw invalidArgument("audit", "is not supported with a custom state machine, which has no users");
-  if (resolved.backup !== undefined) throw invalidArgument("backup", "is not supported with a custom state machine");
-  if (resolved.discovery !== undefined) throw invalidArgument("discovery", "is not supported with a custom state machine");
+  const unsupported = "is not supported with a custom state machine";
+  if (resolved.settings.audit !== undefined) throw invalidArgument("audit", `${unsupported}, which has no users`);
+  for (const name of ["backup", "discovery"] as const) if (resolved[name] !== undefined) throw invalidArgument(name, unsupported);
   const isFunction = typeof stateMachine === "function";
   if (isFunction && resolved.thread !== "inline")
     throw invalidArgument(
@@ -78,4 +87,74 @@ function resolveUrl(module: unknown): string {
     "stateMachine.module",
     `must be a file: URL or an absolute path, such as new URL("./machine.js", import.meta.url), got ${describeValue(module)}`,
   );
+}
+
+/** Waits for the node to open. Rejects like RaftNode.open. */
+export function openEmbeddedRaftNode(port: NodePort, clock: Clock, settings: EngineSettings): Promise<EmbeddedRaftNode> {
+  return openNodeClient(port, (opened) => new EmbeddedRaftNode(port, clock, settings, opened));
+}
+
+/** See the RaftNode interface for method documentation. */
+export class EmbeddedRaftNode extends NodeClient implements RaftNode {
+  readonly #context: ClientContext;
+  readonly #status: StatusTracker;
+  readonly #calls: OpaqueCalls;
+  readonly #lifecycle: Lifecycle;
+
+  constructor(port: NodePort, clock: Clock, settings: EngineSettings, opened: Opened) {
+    const { maxPendingCalls, maxRequestBytes } = settings;
+    const post = (messages: readonly ToNode[]): void => postOrFail(port, messages, (failure) => this.receive(failure));
+    const calls = new Calls({ clock, maxPendingCalls, maxRequestBytes, post });
+    const context = new ClientContext({ calls, clock, settings });
+    const status = new StatusTracker(context, opened.status);
+    super(port, context, status);
+    this.#context = context;
+    this.#status = status;
+    this.#calls = new OpaqueCalls(calls);
+    const certificates = new CertificateManager(settings, context, status);
+    const stopWatching = (): void => certificates.close();
+    this.#lifecycle = new Lifecycle({ port, context, status, onClosing: stopWatching, closeStreams: stopWatching });
+  }
+
+  receive(message: FromNode): void {
+    if (message.kind === "status") this.#status.onStatus(message.status, this.#lifecycle.isClosing);
+    else if (message.kind === "log") this.#status.log(message.level, message.message, message.fields);
+    else if (message.kind === "closed") this.#lifecycle.onClosed();
+    else this.#context.calls.receive(message);
+  }
+
+  onExit(reason: string | undefined): void {
+    this.#lifecycle.onExit(reason);
+  }
+
+  members(options?: CallOptions): Promise<Members> {
+    return this.#status.readMembers(options);
+  }
+
+  async propose(command: Uint8Array, options: CallOptions = {}): Promise<ProposeResult> {
+    const bytes = this.#checkBytes(command, "command");
+    const { signal, timeoutMs } = this.#context.checkCall(options);
+    return this.#context.abortable<ProposeResult>(signal, true, (resolve, reject) => {
+      this.#calls.propose(bytes, timeoutMs, { onResult: (result, index) => resolve({ index, result }), reject });
+    });
+  }
+
+  async read(query: Uint8Array, options: QueryOptions = {}): Promise<Bytes> {
+    const freshness = this.#context.checkRead(options, KNOWN_READ);
+    const bytes = this.#checkBytes(query, "query");
+    return this.#context.abortable<Bytes>(options.signal, false, (resolve, reject) => {
+      this.#calls.read(bytes, freshness, { onResult: resolve, reject });
+    });
+  }
+
+  #checkBytes(bytes: Uint8Array, argument: string): Uint8Array {
+    if (!types.isUint8Array(bytes)) throw invalidArgument(argument, `must be a Uint8Array, got ${describeValue(bytes)}`);
+    const max = this.#context.settings.maxRequestBytes;
+    if (bytes.byteLength <= max) return bytes;
+    throw invalidArgument(argument, `must be at most ${max} bytes (limits.maxRequestBytes), got ${bytes.byteLength}`);
+  }
+
+  close(): Promise<void> {
+    return this.#lifecycle.close();
+  }
 }

@@ -1,12 +1,12 @@
 /** Maps settings to the options of Engine.open, except for those in peer-settings.ts. */
 import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
 import { HOUR_MS } from "../../host/time-units.ts";
-import { HISTORY_REVISIONS_MIN_DEFAULT, WATCHERS_CEILING } from "../limits.ts";
+import { HISTORY_REVISIONS_MIN_DEFAULT, WATCHERS_CEILING, AUDIT_BUFFER_BYTES_MIN, AUDIT_BUFFER_BYTES_MAX } from "../limits.ts";
 import type { EngineOptions, HistoryOptions } from "../options/engine-options.ts";
-import { parseAuditOptions } from "./audit-config.ts";
-import { parseBackupOptions } from "./backup-config.ts";
 import { parseDurationMs, SettingError } from "./setting.ts";
 import type { SettingsReader } from "./settings-reader.ts";
+import type { BackupOptions } from "../../backup/options.ts";
+import type { AuditRule, AuditOptions } from "../audit/audit-options.ts";
 
 /** An option is undefined if its setting is unset. Throws SettingError. */
 export function parseMemberOptions(
@@ -46,10 +46,7 @@ function parseQuota(settings: SettingsReader): number | undefined {
   return quota === 0 ? undefined : quota < 0 ? DATA_BYTES_MAX : quota;
 }
 
-/**
- * Maps etcd's auto-compaction settings to history retention. A bare number is hours, or revisions
- * if auto-compaction-mode says so.
- */
+/** As in etcd, a bare number is hours, or revisions if auto-compaction-mode says so. */
 function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "forever" | undefined {
   const retention = settings.text("auto-compaction-retention");
   if (retention === undefined) return undefined;
@@ -69,4 +66,54 @@ function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "foreve
     ? Number(retention) * HOUR_MS
     : parseDurationMs(retention, "auto-compaction-retention");
   return { maxAgeMs };
+}
+
+/** Maps each key in the setting to the rule list that it appends to. */
+const RULE_FIELDS: ReadonlyMap<string, keyof AuditRule> = new Map([
+  ["user", "users"],
+  ["operation", "operations"],
+  ["prefix", "prefixes"],
+  ["outcome", "outcomes"],
+] as const);
+
+/** Returns undefined unless audit-log is set. */
+function parseAuditOptions(settings: SettingsReader): AuditOptions | undefined {
+  const to = settings.text("audit-log");
+  const omit = settings.list("audit-omit")?.map(parseAuditRule);
+  const maxBufferBytes = settings.number("audit-max-buffer-bytes", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
+  const maxRejectionsPerSecond = settings.number("audit-max-rejections-per-second", { min: 1 });
+  if (to !== undefined) return { to, omit, maxBufferBytes, maxRejectionsPerSecond };
+  // Reject audit settings without audit-log, or an operator could assume that audit logging is on.
+  if ((omit ?? maxBufferBytes ?? maxRejectionsPerSecond) !== undefined)
+    throw new SettingError("audit log settings require audit-log");
+  return undefined;
+}
+
+/** Parses a rule such as "user=a&user=b&prefix=/c/". "%26" escapes "&", and "%2C" escapes ",". */
+function parseAuditRule(text: string): AuditRule {
+  const rule: Record<string, string[]> = {};
+  for (const [key, value] of new URLSearchParams(text.replaceAll("+", "%2B"))) {
+    const field = RULE_FIELDS.get(key);
+    if (field === undefined || value === "")
+      throw new SettingError(
+        `audit-omit: invalid rule ${JSON.stringify(text)}: expected only user=, operation=, prefix= and outcome=, each with a value`,
+      );
+    (rule[field] ??= []).push(value);
+  }
+  return rule;
+}
+
+/** Returns undefined unless backup-url is set. */
+function parseBackupOptions(settings: SettingsReader): BackupOptions | undefined {
+  const url = settings.text("backup-url");
+  const options = {
+    encryptionKey: settings.secret("backup-encryption-key"),
+    intervalMs: settings.number("backup-interval"),
+    baseIntervalMs: settings.number("backup-base-interval"),
+    retentionMs: settings.durationOrNever("backup-retention"),
+  };
+  if (url !== undefined) return { url, ...options };
+  // An operator could otherwise assume that backups are on.
+  if (Object.values(options).some((value) => value !== undefined)) throw new SettingError("backup settings require backup-url");
+  return undefined;
 }

@@ -4,6 +4,7 @@ import type { PeerOptions } from "../options/engine-options.ts";
 import { parseListenUrl, type ListenUrl } from "./listen-urls.ts";
 import { SettingError } from "./setting.ts";
 import type { SettingsReader } from "./settings-reader.ts";
+import type { PeerTlsOptions } from "../certificates/peer-certificate.ts";
 
 /** Member addresses by name, in the format that Engine.open expects. */
 export type MemberAddressList = Readonly<Record<string, string>>;
@@ -70,14 +71,8 @@ export function parsePeerSettings(settings: SettingsReader, members: MemberAddre
   return { peer, listenUrls, advertisedUrls, isSecure, isTlsOptional };
 }
 
-/**
- * Returns the certificate that this member presents on outgoing peer connections. It may be valid
- * for client authentication only.
- */
-function parsePeerClientCert(
-  settings: SettingsReader,
-  peerCertFile: string | undefined,
-): NonNullable<PeerOptions["tls"]>["client"] {
+/** The certificate for outgoing peer connections may be valid for client authentication only. */
+function parsePeerClientCert(settings: SettingsReader, peerCertFile: string | undefined): PeerTlsOptions["client"] {
   const cert = settings.text("peer-client-cert-file");
   const key = settings.text("peer-client-key-file");
   checkBothOrNeither(settings, "peer-client-cert-file", "peer-client-key-file");
@@ -104,18 +99,12 @@ const SETTING_BY_RULE: Readonly<Record<string, string>> = {
   crl: "peer-crl-file",
 };
 
-function parseCertRules(
-  settings: SettingsReader,
-): Pick<NonNullable<PeerOptions["tls"]>, "certHosts" | "certNames" | "certUris" | "crl"> {
+function parseCertRules(settings: SettingsReader): Pick<PeerTlsOptions, "certHosts" | "certNames" | "certUris" | "crl"> {
   const certHosts = readAllowList(settings, "peer-cert-allowed-hostname");
   const certNames = readAllowList(settings, "peer-cert-allowed-cn");
   checkMutuallyExclusive("peer-cert-allowed-cn", certNames, "peer-cert-allowed-hostname", certHosts);
-  return {
-    certHosts,
-    certNames,
-    certUris: readAllowList(settings, "peer-cert-allowed-uri"),
-    crl: settings.text("peer-crl-file"),
-  };
+  const certUris = readAllowList(settings, "peer-cert-allowed-uri");
+  return { certHosts, certNames, certUris, crl: settings.text("peer-crl-file") };
 }
 
 /** Returns undefined if every name is allowed. */
@@ -161,10 +150,7 @@ export function parseBootstrapMembers(list: string | undefined, name: string): M
   return members;
 }
 
-/**
- * Returns the addresses through which this node joins a cluster, or undefined if it joins none.
- * `existing` lists the members of an existing cluster.
- */
+/** Returns undefined if this node joins no cluster. `existing` lists the members of an existing one. */
 export function parseJoinAddresses(
   settings: SettingsReader,
   existing: MemberAddressList | undefined,

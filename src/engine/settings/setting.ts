@@ -16,7 +16,6 @@ export interface Setting {
   readonly choices?: readonly string[];
   /** Other values that etcd accepts, each mapped to one of `choices`. */
   readonly synonyms?: Readonly<Record<string, string>>;
-  /** The default value. */
   readonly defaultValue?: string | number | boolean;
   /** Why the setting has no effect here. Included in the log message. */
   readonly ignoredReason?: string;
@@ -58,15 +57,9 @@ export const variableName = (setting: string, prefix = "D_ENGINE_"): string =>
 export const isServiceLink = (variable: string): boolean =>
   /_(?:SERVICE_HOST|SERVICE_PORT_\w+|PORT|PORT_\d+_\w+)$/.test(variable);
 
-/** The boolean flag values that Go programs accept. */
-const FLAG_VALUES: Readonly<Record<string, boolean>> = {
-  ...Object.fromEntries(["1", "t", "T", "true", "TRUE", "True"].map((text) => [text, true])),
-  ...Object.fromEntries(["0", "f", "F", "false", "FALSE", "False"].map((text) => [text, false])),
-};
-
-/** Returns undefined if the text is not a boolean. */
+/** Accepts the values that Go programs accept. Returns undefined for any other. */
 export const parseBooleanFlag = (text: string): boolean | undefined =>
-  Object.hasOwn(FLAG_VALUES, text) ? FLAG_VALUES[text] : undefined;
+  /^(?:1|t|T|true|TRUE|True)$/.test(text) ? true : /^(?:0|f|F|false|FALSE|False)$/.test(text) ? false : undefined;
 
 /** Returns whether an ignored setting's value matches what this server does anyway. */
 export function matchesBuiltInBehavior({ kind, equivalentValues = [] }: Setting, text: string): boolean {

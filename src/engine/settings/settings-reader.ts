@@ -1,5 +1,4 @@
 /** Typed accessors for settings. Also collects notices about them. */
-// oxlint-disable-next-line no-restricted-imports -- key files are read once, before the node starts
 import { messageOf } from "../../errors.ts";
 import { SettingError, type Config, type Notice } from "./setting.ts";
 import { readFileSync } from "../../host/node-files.ts";
@@ -28,10 +27,7 @@ export class SettingsReader {
    * Returns a number, in milliseconds for durations. Throws SettingError if it is below `min`.
    * A value above `max` is clamped, with a warning.
    */
-  number(
-    name: string,
-    { min = 0, max = Number.MAX_SAFE_INTEGER }: { readonly min?: number; readonly max?: number } = {},
-  ): number | undefined {
+  number(name: string, { min = 0, max = Number.MAX_SAFE_INTEGER }: { min?: number; max?: number } = {}): number | undefined {
     const value = this.#config.get(name)?.value as number | undefined;
     if (value === undefined) return undefined;
     if (value < min) throw new SettingError(`${name} must be at least ${min}, not ${value}`);

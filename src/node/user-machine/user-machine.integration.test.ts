@@ -5,8 +5,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { test } from "node:test";
-import { openEmbeddedRaftNode, type EmbeddedRaftNode } from "../../engine/raft-node/embedded-raft-node.ts";
-import { resolveRaftOptions } from "../../engine/raft-node/open-raft-node.ts";
+import { openEmbeddedRaftNode, resolveRaftOptions, type EmbeddedRaftNode } from "../../engine/raft-node/open-raft-node.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import type { RaftNodeOptions } from "../../engine/raft-node/raft-node.ts";
 import { EngineError } from "../../errors.ts";

@@ -65,11 +65,8 @@ export class EtcdCalls {
     service: S,
     name: Name,
   ): ClientCall<RequestOf<Methods<S>[Name]>, ResponseOf<Methods<S>[Name]>> {
-    const method = untypedMethod(`etcdserverpb.${service}`, name) as Method<
-      RequestOf<Methods<S>[Name]>,
-      ResponseOf<Methods<S>[Name]>,
-      "bidi"
-    >;
+    type Row = Methods<S>[Name];
+    const method = untypedMethod(`etcdserverpb.${service}`, name) as Method<RequestOf<Row>, ResponseOf<Row>, "bidi">;
     return this.connection.channel.stream(method, { timeoutMs: this.remainingMs });
   }
 

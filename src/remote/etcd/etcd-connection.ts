@@ -1,7 +1,4 @@
-/**
- * A member connection that speaks etcd's protocol, translating node calls into etcd requests and
- * the responses back.
- */
+/** A member connection that translates node calls into etcd's protocol, and the responses back. */
 import type { UnaryNodeCall, Call } from "../../protocol/call-table.ts";
 import type { MemberLimits } from "../../wire/remote-protocol.ts";
 import { permissionsForCall } from "../../protocol/call-permissions.ts";
@@ -22,10 +19,7 @@ import { changeEtcdMember, readEtcdStatus, type EtcdMembers, type EtcdStatus } f
 import { EtcdWatch } from "./etcd-watch.ts";
 import { readSingleCommand, writeToEtcd } from "./etcd-writes.ts";
 
-/**
- * Minimum TTL of a kept-alive lease on etcd, which does not report its own minimum. It is three
- * times etcd's default heartbeat interval.
- */
+/** Three times the default heartbeat interval of etcd, which does not report its own minimum. */
 const ETCD_KEEP_ALIVE_TTL_MS_MIN = 300;
 /** After a graceful GOAWAY, writes in flight have this long to complete. New calls wait meanwhile. */
 const ETCD_DRAIN_MS_MAX = 2_000;
@@ -161,11 +155,7 @@ class EtcdMemberConnection extends ConnectionEmitter implements MemberConnection
       this.#releaseWritesFor(call);
       this.emit(message);
     };
-    const watch = new EtcdWatch(request, {
-      connection: this.#connection,
-      canRequestProgress: this.progressError === undefined,
-      respond,
-    });
+    const watch = new EtcdWatch(request, this.#connection, this.progressError === undefined, respond);
     this.#watches.set(call, watch);
     if (request.fromRevision === undefined) this.#holdWritesFor(call);
     try {
@@ -276,8 +266,6 @@ function describeCall(call: UnaryNodeCall): FailedEtcdCall {
 function checkProgressSupport(version: string | undefined): EngineError | undefined {
   const [major = 3, minor = 6, patch = 0] = version?.split(".").map((part) => Number.parseInt(part, 10)) ?? [];
   if (major > 3 || minor > 5 || (minor === 5 && patch >= 13) || (minor === 4 && patch >= 31)) return undefined;
-  return unsupportedByEtcd(
-    "watch.requestProgress",
-    `progress notifications are unreliable in version ${version}; upgrade to 3.4.31 or 3.5.13`,
-  );
+  const advice = `progress notifications are unreliable in version ${version}; upgrade to 3.4.31 or 3.5.13`;
+  return unsupportedByEtcd("watch.requestProgress", advice);
 }

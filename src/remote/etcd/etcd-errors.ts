@@ -1,6 +1,6 @@
 /** Maps etcd's errors, which are distinguishable only by their messages, to the engine's. */
 import { compactedError, rejectionError } from "../../client/calls/rejection-errors.ts";
-import { asEngineError, EngineError, invalidArgument } from "../../errors.ts";
+import { asEngineError, EngineError, invalidArgument, overLimitError } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { REMOTE_RESPONSE_BYTES_MAX } from "../limits.ts";
@@ -39,28 +39,17 @@ export async function translateEtcdError(cause: unknown, etcd: EtcdCalls, call: 
   const options = { mayHaveApplied: access !== "read" && mayHaveRun };
   // etcd also sees the call's deadline, and reports its expiry in several ways. A connection timeout is a different failure and
   // must not match.
-  if (
-    code === GrpcStatus.DEADLINE_EXCEEDED ||
-    etcd.remainingMs <= 1 ||
-    /(?<!connection )timed out|deadline exceeded/.test(message)
-  )
+  const saysTimeout = /(?<!connection )timed out|deadline exceeded/.test(message);
+  if (code === GrpcStatus.DEADLINE_EXCEEDED || etcd.remainingMs <= 1 || saysTimeout)
     return new EngineError("TIMEOUT", `etcd did not respond within ${timeoutMs} ms`, { timeoutMs, waitedFor: "quorum" }, options);
-  if (code === GrpcStatus.RESOURCE_EXHAUSTED)
-    return new EngineError(
-      "OVERLOADED",
-      message,
-      { limit: "responseBytes", max: REMOTE_RESPONSE_BYTES_MAX, retryAfterMs: 0 },
-      options,
-    );
+  const limit = { limit: "responseBytes", max: REMOTE_RESPONSE_BYTES_MAX, retryAfterMs: 0 };
+  if (code === GrpcStatus.RESOURCE_EXHAUSTED) return new EngineError("OVERLOADED", message, limit, options);
   if (isEtcdBusy(cause)) return new EngineError("UNAVAILABLE", message, { reason: "noLeader" }, options);
   return new EngineError("REJECTED", message, { reason: message }, options);
 }
 
-function translateRejection(
-  { message, code }: RpcError,
-  etcd: EtcdCalls,
-  { access, lease = "" }: FailedEtcdCall,
-): EngineError | undefined {
+function translateRejection({ message, code }: RpcError, etcd: EtcdCalls, call: FailedEtcdCall): EngineError | undefined {
+  const { access, lease = "" } = call;
   const mentions = (text: string): boolean => message.includes(text);
   if (mentions("lease not found")) return rejectionError({ code: "leaseNotFound", max: 0, lease });
   if (mentions("lease already exists")) return rejectionError({ code: "leaseExists", max: 0, lease });
@@ -68,8 +57,7 @@ function translateRejection(
   if (mentions("future revision")) return rejectionError({ code: "future", max: etcd.connection.revision, lease });
   if (mentions("member not found")) return new EngineError("NOT_FOUND", message, { resource: "member", id: "" });
   if (mentions("permission denied")) return new EngineError("PERMISSION_DENIED", message, { access });
-  if (mentions("too many requests"))
-    return new EngineError("OVERLOADED", message, { limit: "etcd", max: 0, retryAfterMs: RETRY_AFTER_QUEUE_MS });
+  if (mentions("too many requests")) return overLimitError(message, "etcd", 0, RETRY_AFTER_QUEUE_MS);
   // etcd applies the write that exceeds its quota, and then returns this error.
   if (mentions("space exceeded"))
     return new EngineError("NO_SPACE", message, { resource: "quota", used: 0, max: 0 }, { mayHaveApplied: true });

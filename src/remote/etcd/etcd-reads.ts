@@ -66,15 +66,8 @@ export async function readEtcdRange(etcd: EtcdCalls, call: Call<"range">): Promi
   const response = await read(firstLimit);
   const { kvs, count, more } = response;
   const revision = request.revision ?? revisionOfResponse(response);
-  return {
-    kind: "range",
-    call: call.call,
-    kvs: writeEtcdKvs(new ByteWriter(), kvs).take(),
-    returned: kvs.length,
-    count,
-    more,
-    revision,
-  };
+  const packed = writeEtcdKvs(new ByteWriter(), kvs).take();
+  return { kind: "range", call: call.call, kvs: packed, returned: kvs.length, count, more, revision };
 }
 
 export async function readEtcdTxn(etcd: EtcdCalls, call: Call<"readTxn">): Promise<FromNode> {
@@ -92,21 +85,13 @@ export async function readEtcdLease(etcd: EtcdCalls, { call, lease, keys: wantsK
     packed.u32(key.length);
     packed.raw(key);
   }
-  return {
-    kind: "lease",
-    call,
-    info: { ttlMs: grantedTTL * 1_000, remainingMs: TTL * 1_000, keys: packed.take(), count: keys.length },
-  };
+  const info = { ttlMs: grantedTTL * 1_000, remainingMs: TTL * 1_000, keys: packed.take(), count: keys.length };
+  return { kind: "lease", call, info };
 }
 
 export async function readEtcdLeases(etcd: EtcdCalls, { call }: Call<"leases">): Promise<FromNode> {
   await etcd.catchUp();
   const ids = (await etcd.request("Lease", "LeaseLeases", {})).leases.map(({ ID }) => ID);
-  return {
-    kind: "leases",
-    call,
-    count: ids.length,
-    idHigh: Uint32Array.from(ids, leaseHigh),
-    idLow: Uint32Array.from(ids, leaseLow),
-  };
+  const [idHigh, idLow] = [Uint32Array.from(ids, leaseHigh), Uint32Array.from(ids, leaseLow)];
+  return { kind: "leases", call, count: ids.length, idHigh, idLow };
 }

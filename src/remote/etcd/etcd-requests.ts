@@ -23,11 +23,11 @@ const RESULTS = ["equal", "greater", "less", "not"];
 const SORTS = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS = ["none", "ascending", "descending"];
 
-/** `feature` is what the caller requested, and `advice` the alternative. */
 export function unversionedUnsupported(): EngineError {
   return unsupportedByEtcd("session stores, queues and rate limiters", "they require a d-engine server");
 }
 
+/** `feature` is what the caller requested, and `advice` the alternative. */
 export function unsupportedByEtcd(feature: string, advice: string): EngineError {
   return new EngineError("UNSUPPORTED", `etcd does not support ${feature}: ${advice}`, { feature, server: "etcd" });
 }
@@ -61,15 +61,8 @@ export function toEtcdRange(request: RangeRequest): MessageInit<"etcdserverpb.Ra
   };
 }
 
-export function toEtcdPut({
-  key,
-  value,
-  lease,
-  ttlMs,
-  prevKv,
-  ignoreValue,
-  ignoreLease,
-}: TxnPut): MessageInit<"etcdserverpb.PutRequest"> {
+export function toEtcdPut(put: TxnPut): MessageInit<"etcdserverpb.PutRequest"> {
+  const { key, value, lease, ttlMs, prevKv, ignoreValue, ignoreLease } = put;
   if (ttlMs !== undefined) throw unsupportedByEtcd("ttlMs on a key", "grant a lease and attach the key to it");
   return { key, value, lease, prev_kv: prevKv, ignore_value: ignoreValue, ignore_lease: ignoreLease };
 }

@@ -80,11 +80,8 @@ async function hasLeader(etcd: EtcdCalls): Promise<boolean> {
 
 /** Supports remove and promote. etcd lacks the other changes or gives them different semantics. */
 export async function changeEtcdMember(etcd: EtcdCalls, change: ClusterChange): Promise<void> {
-  if (change.what === "remove") await etcd.request("Cluster", "MemberRemove", { ID: change.id });
-  else if (change.what === "promote") await etcd.request("Cluster", "MemberPromote", { ID: change.id });
-  else
-    throw unsupportedByEtcd(
-      `cluster.${change.what === "update" ? "updateAddress" : change.what}`,
-      "use etcdctl to change the membership",
-    );
+  const { what } = change;
+  if (what === "remove") await etcd.request("Cluster", "MemberRemove", { ID: change.id });
+  else if (what === "promote") await etcd.request("Cluster", "MemberPromote", { ID: change.id });
+  else throw unsupportedByEtcd(`cluster.${what === "update" ? "updateAddress" : what}`, "use etcdctl to change the membership");
 }

@@ -19,9 +19,8 @@ import { toEtcdKeys } from "./etcd-requests.ts";
 import { packEtcdEvents, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 
-/** A large revision is delivered in fragments of at most this many events, as a node does. */
+/** A large revision is delivered in fragments of at most this many events and bytes, as a node does. */
 const ETCD_WATCH_FRAGMENT_EVENTS = 8_192;
-/** A large revision is delivered in fragments of at most this many bytes, as a node does. */
 const ETCD_WATCH_FRAGMENT_BYTES = 2 << 20;
 /**
  * On servers that do not support progress requests, the delay before a new watch reports its last
@@ -35,17 +34,11 @@ type Response = ProtoMessage<"etcdserverpb.WatchResponse">;
 /** etcd's filter values, which name the event type to exclude. */
 const FILTERS = { puts: [1], deletes: [0] };
 
-export interface EtcdWatchOptions {
-  readonly connection: EtcdConnection;
-  /** False for etcd versions whose progress response can overtake events. */
-  readonly canRequestProgress: boolean;
-  respond(message: FromNode): void;
-}
-
 export class EtcdWatch {
   readonly etcd: EtcdCalls;
   readonly #request: Call<"watch">;
-  readonly #options: EtcdWatchOptions;
+  readonly #canRequestProgress: boolean;
+  readonly #respond: (message: FromNode) => void;
   /** Set while the watch is registered with etcd. */
   #stream: ClientCall<MessageInit<"etcdserverpb.WatchRequest">, Response> | undefined;
   /** All events up to this revision have been delivered. Undefined until the watch is registered. */
@@ -62,10 +55,17 @@ export class EtcdWatch {
   #timer: Timer | undefined;
   #isClosed = false;
 
-  constructor(request: Call<"watch">, options: EtcdWatchOptions) {
-    this.etcd = new EtcdCalls(options.connection, Number.POSITIVE_INFINITY);
+  /** `canRequestProgress` is false for etcd versions whose progress response can overtake events. */
+  constructor(
+    request: Call<"watch">,
+    connection: EtcdConnection,
+    canRequestProgress: boolean,
+    respond: (message: FromNode) => void,
+  ) {
+    this.etcd = new EtcdCalls(connection, Number.POSITIVE_INFINITY);
     this.#request = request;
-    this.#options = options;
+    this.#canRequestProgress = canRequestProgress;
+    this.#respond = respond;
     this.#creditBytes = request.creditBytes;
   }
 
@@ -99,7 +99,7 @@ export class EtcdWatch {
   #register(revision: number): void {
     if (this.#deliveredRevision !== undefined) return;
     this.#deliveredRevision = revision;
-    this.#options.respond({ kind: "watchCreated", call: this.#request.call, revision });
+    this.#respond({ kind: "watchCreated", call: this.#request.call, revision });
     this.#armProgress();
   }
 
@@ -107,7 +107,7 @@ export class EtcdWatch {
     const update = createWatchMessage(this.#request.call, fields);
     if (!update.more) this.#deliveredRevision = Math.max(this.#deliveredRevision ?? 0, update.revision);
     this.#creditBytes -= WATCH_MESSAGE_OVERHEAD_BYTES + update.bytes.length;
-    this.#options.respond(update);
+    this.#respond(update);
     this.#armProgress();
   }
 
@@ -149,13 +149,8 @@ export class EtcdWatch {
     if (this.etcd.connection.channel.hasToken) await this.etcd.revision();
     this.#openedAt = this.etcd.connection.clock.now();
     const stream = this.etcd.open("Watch", "Watch");
-    const createRequest = {
-      ...toEtcdKeys(interval),
-      start_revision: startRevision,
-      prev_kv: prevKv,
-      filters: only && FILTERS[only],
-    };
-    stream.send({ create_request: { ...createRequest, fragment: true, progress_notify: true } });
+    const scope = { ...toEtcdKeys(interval), start_revision: startRevision, filters: only && FILTERS[only] };
+    stream.send({ create_request: { ...scope, prev_kv: prevKv, fragment: true, progress_notify: true } });
     for await (const response of stream) {
       if (this.#isClosed) break;
       this.#stream = response.canceled ? undefined : stream;
@@ -176,12 +171,8 @@ export class EtcdWatch {
       const { key, value, mod_revision: revision } = event.kv!;
       const bytes = key.length + value.length + (event.prev_kv?.value.length ?? 0);
       const isSameRevision = this.#events[0]?.kv!.mod_revision === revision;
-      if (
-        !isSameRevision ||
-        this.#events.length === ETCD_WATCH_FRAGMENT_EVENTS ||
-        this.#eventBytes + bytes > ETCD_WATCH_FRAGMENT_BYTES
-      )
-        this.#flushEvents(isSameRevision);
+      const isFull = this.#events.length === ETCD_WATCH_FRAGMENT_EVENTS || this.#eventBytes + bytes > ETCD_WATCH_FRAGMENT_BYTES;
+      if (!isSameRevision || isFull) this.#flushEvents(isSameRevision);
       this.#events.push(event);
       this.#eventBytes += bytes;
     }
@@ -193,13 +184,8 @@ export class EtcdWatch {
     if (events.length === 0) return;
     this.#events = [];
     this.#eventBytes = 0;
-    this.#emit({
-      type: "events",
-      revision: events[0]!.kv!.mod_revision,
-      bytes: packEtcdEvents(events),
-      count: events.length,
-      more,
-    });
+    const revision = events[0]!.kv!.mod_revision;
+    this.#emit({ type: "events", revision, bytes: packEtcdEvents(events), count: events.length, more });
   }
 
   #armProgress(): void {
@@ -221,7 +207,7 @@ export class EtcdWatch {
       await this.#waitForCredit();
       if (this.#stream !== undefined && this.#events.length === 0 && this.#progressTarget !== undefined) {
         if (this.#deliveredRevision! >= this.#progressTarget) this.#emitProgress();
-        else if (this.#options.canRequestProgress) this.#stream.send({ progress_request: {} });
+        else if (this.#canRequestProgress) this.#stream.send({ progress_request: {} });
         else if (this.etcd.connection.clock.now() >= this.#openedAt + ETCD_WATCH_SETTLE_MS) this.#emitProgress();
       }
       if (this.#progressTarget !== undefined) await this.etcd.pause();
@@ -240,13 +226,8 @@ export class EtcdWatch {
   }
 }
 
-/**
- * Returns the error for a watch that etcd canceled. All but two reasons are retryable on another
- * connection.
- */
+/** etcd has canceled the watch. All but two of its reasons are retryable on another connection. */
 function cancellationError(reason: string): RpcError {
-  return new RpcError(
-    /permission denied|range is empty/.test(reason) ? GrpcStatus.INVALID_ARGUMENT : GrpcStatus.UNAVAILABLE,
-    reason,
-  );
+  const isPermanent = /permission denied|range is empty/.test(reason);
+  return new RpcError(isPermanent ? GrpcStatus.INVALID_ARGUMENT : GrpcStatus.UNAVAILABLE, reason);
 }

@@ -18,20 +18,13 @@ import type { ConnectSettings, ConnectTlsOptions } from "../options.ts";
 import type { Credentials, LogIn } from "./credentials.ts";
 import { REMOTE_RESPONSE_BYTES_MAX } from "../limits.ts";
 
-/**
- * Limit on the total size of incomplete or unread responses on one connection: four responses of
- * the maximum size.
- */
+/** The incomplete or unread responses of one connection may add up to four of the largest. */
 const REMOTE_UNREAD_BYTES_MAX = 512 << 20;
-/**
- * Maximum number of tokens tried per call. Users and roles may change again after reauthentication,
- * so one retry is not always enough.
- */
+/** Users and roles may change again after reauthentication, so one retry of a call is not always enough. */
 const TOKEN_ATTEMPTS_MAX = 3;
 const AUTHENTICATE = clientMethod("etcdserverpb.Auth", "Authenticate");
 
 export class GrpcChannel {
-  /** Called when the connection is lost. */
   onLost: (() => void) | undefined;
   /** If set, it is called instead of `onLost` for a graceful GOAWAY, and the channel stays open. */
   onDraining: (() => void) | undefined;
@@ -41,12 +34,8 @@ export class GrpcChannel {
   #renewing: Promise<void> | undefined;
 
   /** Connects lazily, on the first call. Throws INVALID_ARGUMENT if the certificates cannot be read. */
-  constructor(
-    address: string,
-    ipAddresses: readonly string[] | undefined,
-    { tls, connectTimeoutMs }: ConnectSettings,
-    credentials: Credentials,
-  ) {
+  constructor(address: string, ipAddresses: readonly string[] | undefined, settings: ConnectSettings, credentials: Credentials) {
+    const { tls, connectTimeoutMs } = settings;
     this.#credentials = credentials;
     this.#loginTimeoutMs = connectTimeoutMs;
     this.#rpc = new RpcClient({
@@ -70,7 +59,6 @@ export class GrpcChannel {
     });
   }
 
-  /** Number of bytes received. */
   get bytesReceived(): number {
     return this.#rpc.bytesRead;
   }
@@ -150,10 +138,6 @@ export function readClientTls(tls: ConnectTlsOptions): ConnectionOptions {
 }
 
 function unauthenticatedError(cause: RpcError): EngineError {
-  return new EngineError(
-    "UNAUTHENTICATED",
-    `server rejected the credentials: ${cause.message}`,
-    { reason: cause.message },
-    { cause },
-  );
+  const reason = cause.message;
+  return new EngineError("UNAUTHENTICATED", `server rejected the credentials: ${reason}`, { reason }, { cause });
 }

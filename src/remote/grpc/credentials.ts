@@ -3,23 +3,14 @@ import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { isToken, TOKEN_FORMAT, type ConnectSettings } from "../options.ts";
+import { bestEffort } from "../../host/best-effort.ts";
 
-/**
- * How often the application's token function is called if the token has no known expiry. A JWT is
- * refreshed halfway through its remaining lifetime instead.
- */
+/** For a token without a known expiry. A JWT is refreshed halfway through its remaining lifetime instead. */
 const TOKEN_REFRESH_INTERVAL_MS = 60_000;
-/**
- * Minimum interval between calls to the token function, unless a server rejects the token. It is
- * also the retry delay after the function fails.
- */
+/** It also applies after the token function has failed, but not after a server has rejected the token. */
 const TOKEN_REFRESH_INTERVAL_MS_MIN = 500;
-/**
- * Initial backoff before a rejected password is retried, because the server throttles an address
- * that keeps sending a wrong password.
- */
+/** A rejected password is retried with backoff, because the server throttles an address that keeps sending a wrong one. */
 const LOGIN_BACKOFF_MS_MIN = 1_000;
-/** Maximum backoff before a rejected password is retried. The backoff doubles from LOGIN_BACKOFF_MS_MIN. */
 const LOGIN_BACKOFF_MS_MAX = 30_000;
 
 /** Returns a token for the user, or undefined if the server does not require one. */
@@ -60,10 +51,6 @@ export class Credentials {
     this.#timer?.cancel();
   }
 
-  /**
-   * Backs off after a rejection, because the server throttles all of a user's authentications from
-   * an address that keeps sending a wrong password.
-   */
   async #logIn(logIn: () => ReturnType<LogIn>): Promise<void> {
     const rejection = this.#rejection;
     if (rejection !== undefined && this.#clock.now() < rejection.at + rejection.backoffMs) throw rejection.error;
@@ -113,15 +100,9 @@ export class Credentials {
   }
 }
 
-/**
- * Returns a JWT's expiry in milliseconds since the epoch (RFC 7519, 4.1.4), or undefined for other
- * tokens.
- */
+/** In milliseconds since the epoch (RFC 7519, 4.1.4). Undefined for other tokens. */
 function parseJwtExpiry(token: string): number | undefined {
-  try {
-    const { exp } = JSON.parse(Buffer.from(token.split(".")[1] ?? "", "base64url").toString()) as { readonly exp?: unknown };
-    return typeof exp === "number" ? exp * 1_000 : undefined;
-  } catch {
-    return undefined;
-  }
+  const payload = Buffer.from(token.split(".")[1] ?? "", "base64url").toString();
+  const exp = bestEffort(() => (JSON.parse(payload) as { readonly exp?: unknown }).exp);
+  return typeof exp === "number" ? exp * 1_000 : undefined;
 }

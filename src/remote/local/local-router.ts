@@ -1,8 +1,7 @@
 /** Routes calls to whichever process currently runs the node of a data directory. */
 import type { Clock } from "../../host/clock.ts";
-import type { Random } from "../../host/random.ts";
 import { noEndpointError } from "../routing/member-connection.ts";
-import { Router, type RouterListener } from "../routing/router.ts";
+import { Router, type RouterListener, type RouterOptions } from "../routing/router.ts";
 import { openProcessConnection, type ProcessConnection, type ProcessConnectionOptions } from "./process-connection.ts";
 
 /** Shortest interval at which an attached engine looks for the next node. It adds to the pause of a takeover. */
@@ -42,7 +41,7 @@ export async function reconnectToNode(options: ReconnectOptions): Promise<Proces
 
 /** `connect` is called once at the start, and again whenever its connection has ended or it has failed. */
 export function createLocalRouter(
-  { clock, random }: { readonly clock: Clock; readonly random: Random },
+  { clock, random }: Pick<RouterOptions, "clock" | "random">,
   connect: () => Promise<ProcessConnection>,
   listener: RouterListener,
 ): Router {

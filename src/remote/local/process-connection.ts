@@ -80,7 +80,6 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   onNotice: ((message: FromNode & { readonly kind: "status" | "authUpdate" }) => void) | undefined;
   /** Which successor the node has chosen as its standby, if any. */
   standby: StandbyNotice["standby"] | undefined;
-  /** Called when `standby` changes. */
   onStandby: (() => void) | undefined;
   readonly #socket: Socket;
   readonly #onHandshake: (error?: EngineError) => void;
@@ -143,14 +142,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
         const problem = `process ${this.host.pid}, which runs the node, does not respond; resume or kill it`;
         const status = (this.#statusBeforeSilence = this.status);
         onSilent(problem);
-        this.#setStatus({
-          ...status,
-          state: { kind: "noQuorum" },
-          role: "follower",
-          leader: undefined,
-          ready: false,
-          peerProblems: [problem],
-        });
+        this.#setStatus({ ...leaderlessStatus(status, { kind: "noQuorum" }), peerProblems: [problem] });
       }
       this.monitor(clock, onSilent);
     });
@@ -236,9 +228,12 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
 }
 
 function incompatibleError({ pid, version, protocol }: ProcessWelcome): EngineError {
-  return new EngineError(
-    "INCOMPATIBLE",
-    `process ${pid} runs the node with d-engine ${version}, which cannot share a data directory with ${VERSION}; stop it first`,
-    { resource: "process protocol", found: String(protocol), supported: String(PROCESS_PROTOCOL) },
-  );
+  const message = `process ${pid} runs the node with d-engine ${version}, which cannot share a data directory with ${VERSION}; stop it first`;
+  const details = { resource: "process protocol", found: String(protocol), supported: String(PROCESS_PROTOCOL) };
+  return new EngineError("INCOMPATIBLE", message, details);
+}
+
+/** Returns the status to report for a node that cannot be reached. */
+export function leaderlessStatus(status: NodeStatus, state: NodeStatus["state"]): NodeStatus {
+  return { ...status, state, role: "follower", leader: undefined, ready: false };
 }

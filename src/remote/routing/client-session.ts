@@ -14,10 +14,7 @@ import type { Clock } from "../../host/clock.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import { readClocks } from "../../protocol/leases/lease-deadline.ts";
 
-/**
- * How long a client waits before it tries to open a session again if the cluster's session table is
- * full. Until then, it writes without deduplication.
- */
+/** While the cluster's session table is full, a client writes without deduplication, and tries again this often. */
 const SESSION_OPEN_RETRY_MS = 10_000;
 
 type PackedWrite = Pick<InternalWrite, "record" | "commands">;
@@ -101,10 +98,7 @@ export class ClientSession {
     return this.#id !== undefined;
   }
 
-  /**
-   * Returns the write that closes the session and frees its capacity, or undefined if there is no
-   * session.
-   */
+  /** Closing frees the session's capacity. Returns undefined if there is no session. */
   createCloseWrite(): PackedWrite | undefined {
     if (this.#id === undefined) return undefined;
     const batch = new CommandBatch(256);

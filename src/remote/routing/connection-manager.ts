@@ -10,21 +10,16 @@ import type { Random } from "../../host/random.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import { nextBackoff, withJitter } from "../../host/backoff.ts";
 import type { EndpointList } from "./endpoint-list.ts";
-import { ConnectionRace } from "./connection-race.ts";
+import { raceConnections } from "./connection-race.ts";
 import { noEndpointError, type Dial, type MemberConnection } from "./member-connection.ts";
 import { monitorLiveness, type LivenessOptions } from "./liveness-monitor.ts";
+import { assert } from "../../core/assert.ts";
 
 /** First step of the exponential backoff between attempts to find a member. The first attempt starts immediately. */
 const RECONNECT_BACKOFF_MS_MIN = 20;
-/**
- * Maximum backoff between searches while the client has no member with a leader. It is short
- * because calls are waiting.
- */
+/** Short, because calls wait while the client has no member with a leader. */
 const RECONNECT_BACKOFF_MS_MAX = 500;
-/**
- * Maximum backoff when searching for the leader while a follower still serves calls. It can be long
- * because the leader only saves a hop.
- */
+/** The limit while a follower serves calls. It can be long, because the leader only saves a hop. */
 const LEADER_SEARCH_BACKOFF_MS_MAX = 30_000;
 /**
  * How long a switch to the leader waits for writes on the old connection to drain before it is
@@ -41,7 +36,6 @@ export interface ConnectionManagerOptions extends LivenessOptions {
   log(record: LogRecord): void;
 }
 
-/** The consumer of the chosen connection. */
 export interface ConnectionConsumer {
   /** Whether calls are awaiting responses. */
   readonly isWaiting: boolean;
@@ -155,10 +149,8 @@ export class ConnectionManager {
   #scheduleSearch(): void {
     const { clock, random } = this.#options;
     if (this.#candidateAddresses().length === 0) return;
-    const backoffMs = Math.min(
-      this.#backoffMs,
-      this.connection?.status.ready === true ? LEADER_SEARCH_BACKOFF_MS_MAX : RECONNECT_BACKOFF_MS_MAX,
-    );
+    const maxMs = this.connection?.status.ready === true ? LEADER_SEARCH_BACKOFF_MS_MAX : RECONNECT_BACKOFF_MS_MAX;
+    const backoffMs = Math.min(this.#backoffMs, maxMs);
     this.#backoffMs = nextBackoff(backoffMs, RECONNECT_BACKOFF_MS_MIN, LEADER_SEARCH_BACKOFF_MS_MAX);
     // Jitter keeps the clients of a failed member from all reconnecting at once.
     this.#search = clock.setTimer(withJitter(backoffMs, random), () => this.#race());
@@ -167,19 +159,17 @@ export class ConnectionManager {
   #race(): void {
     const { clock, dial, connectTimeoutMs } = this.#options;
     const seenRevision = this.revision;
-    this.#search = new ConnectionRace({
+    this.#search = raceConnections({
       clock,
       dial,
       seenRevision,
       addresses: this.#candidateAddresses(),
       timeoutMs: connectTimeoutMs,
       validate: (connection, address) => this.#checkCandidate(connection, address),
-      onWon: (connection, address) =>
-        this.#onCandidateFound({
-          connection,
-          address,
-          isRestored: this.#isOtherCluster(connection) || connection.revision < seenRevision,
-        }),
+      onWon: (connection, address) => {
+        const isRestored = this.#isOtherCluster(connection) || connection.revision < seenRevision;
+        this.#onCandidateFound({ connection, address, isRestored });
+      },
       onFailed: (error) => {
         this.lastError = error;
         this.#postpone();
@@ -201,6 +191,8 @@ export class ConnectionManager {
   }
 
   #onCandidateFound(candidate: ConnectionCandidate): void {
+    assert(!this.#isClosed, "a closed client adopts no connection");
+    assert(this.#pendingSwitch === undefined, "one search runs at a time");
     if (this.connection?.status.ready !== true || this.#consumer.canSwitch) return this.#switchTo(candidate);
     this.#pendingSwitch = candidate;
     this.#search = this.#options.clock.setTimer(LEADER_SWITCH_DRAIN_MS_MAX, () => this.#postpone());
@@ -229,10 +221,8 @@ export class ConnectionManager {
     this.#address = address;
     this.#clusterId = cluster;
     this.#connectedAt = this.#options.clock.now();
-    this.#unavailableSince = Math.min(
-      this.#unavailableSince ?? this.#connectedAt,
-      this.#connectedAt - (connection.leaderlessMs ?? 0),
-    );
+    const leaderlessSince = this.#connectedAt - (connection.leaderlessMs ?? 0);
+    this.#unavailableSince = Math.min(this.#unavailableSince ?? this.#connectedAt, leaderlessSince);
     this.#searchGoal = "";
     const onUnresponsive = (): void => this.#onLost(noEndpointError(`${address} stopped responding`));
     this.#stopLivenessCheck = monitorLiveness(connection, this.#options, () => this.#consumer.isWaiting, onUnresponsive);

@@ -1,7 +1,7 @@
 /** Races staggered connection attempts to several addresses, and keeps the first acceptable connection. */
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
-import { noEndpointError, type Dial, type MemberConnection } from "./member-connection.ts";
+import { noEndpointError, type Dial, type MemberConnection, type DialOptions } from "./member-connection.ts";
 
 /**
  * Delay before the next address is dialed in parallel, so that a hung endpoint does not hold up the
@@ -9,13 +9,10 @@ import { noEndpointError, type Dial, type MemberConnection } from "./member-conn
  */
 const DIAL_STAGGER_MS = 100;
 
-export interface RaceOptions {
+export interface RaceOptions extends Omit<DialOptions, "signal"> {
   readonly clock: Clock;
   readonly dial: Dial;
   readonly addresses: readonly string[];
-  readonly seenRevision: number;
-  /** Timeout per address. */
-  readonly timeoutMs: number;
   /** Returns why a connection is unacceptable, or undefined. */
   validate(connection: MemberConnection, address: string): string | undefined;
   onWon(connection: MemberConnection, address: string): void;
@@ -23,69 +20,59 @@ export interface RaceOptions {
   onFailed(error: EngineError): void;
 }
 
-/** Starts immediately and calls back asynchronously. Requires at least one address. */
-export class ConnectionRace {
-  readonly #options: RaceOptions;
-  /** Attempts in flight, each with its timeout timer. */
-  readonly #attempts = new Map<AbortController, Timer>();
-  readonly #reasons: string[] = [];
-  #authError: EngineError | undefined;
-  #staggerTimer: Timer | undefined;
-  #nextAddressIndex = 0;
+/** Starts immediately and calls back asynchronously, unless it is canceled first. Requires at least one address. */
+export function raceConnections(options: RaceOptions): Pick<Timer, "cancel"> {
+  const { clock, dial, addresses, seenRevision, timeoutMs } = options;
+  const undialed = [...addresses];
+  /** Attempts in flight, each with its timeout. */
+  const attempts = new Map<AbortController, Timer>();
+  const reasons: string[] = [];
+  let authError: EngineError | undefined;
+  let staggerTimer: Timer | undefined;
 
-  constructor(options: RaceOptions) {
-    this.#options = options;
-    this.#dialNext();
+  /** Returns false if the attempt had already finished. */
+  function finish(attempt: AbortController): boolean {
+    attempts.get(attempt)?.cancel();
+    return attempts.delete(attempt);
   }
 
-  /** Aborts all attempts. No callbacks fire afterwards. */
-  cancel(): void {
-    this.#staggerTimer?.cancel();
-    for (const attempt of [...this.#attempts.keys()]) if (this.#finish(attempt)) attempt.abort();
+  function cancel(): void {
+    staggerTimer?.cancel();
+    for (const attempt of [...attempts.keys()]) if (finish(attempt)) attempt.abort();
   }
 
-  #dialNext(): void {
-    const { clock, dial, addresses, seenRevision, timeoutMs } = this.#options;
-    this.#staggerTimer?.cancel();
-    const address = addresses[this.#nextAddressIndex];
+  function dialNext(): void {
+    staggerTimer?.cancel();
+    const address = undialed.shift();
     if (address === undefined) return;
-    this.#nextAddressIndex++;
-    this.#staggerTimer = clock.setTimer(Math.min(DIAL_STAGGER_MS, timeoutMs / 8 / addresses.length), () => this.#dialNext());
+    staggerTimer = clock.setTimer(Math.min(DIAL_STAGGER_MS, timeoutMs / 8 / addresses.length), dialNext);
     const attempt = new AbortController();
     const fail = (error: unknown): void => {
-      if (!this.#finish(attempt)) return;
+      if (!finish(attempt)) return;
       attempt.abort();
-      this.#onFailed(address, error);
+      onFailed(address, error);
     };
     const timer = clock.setTimer(timeoutMs, () => fail(`no response within ${timeoutMs} ms`));
-    this.#attempts.set(attempt, timer);
+    attempts.set(attempt, timer);
     dial(address, { seenRevision, timeoutMs, signal: attempt.signal }).then((connection) => {
-      if (this.#finish(attempt)) this.#onConnected(connection, address);
-      else connection.close();
+      if (!finish(attempt)) return connection.close();
+      const problem = options.validate(connection, address);
+      if (problem !== undefined) {
+        connection.close();
+        return onFailed(address, problem);
+      }
+      cancel();
+      options.onWon(connection, address);
     }, fail);
   }
 
-  /** Returns false if the attempt had already finished. */
-  #finish(attempt: AbortController): boolean {
-    this.#attempts.get(attempt)?.cancel();
-    return this.#attempts.delete(attempt);
+  function onFailed(address: string, error: unknown): void {
+    if (EngineError.is(error, "UNAUTHENTICATED")) authError = error;
+    reasons.push(`${address}: ${messageOf(error)}`);
+    dialNext();
+    if (attempts.size === 0) options.onFailed(authError ?? noEndpointError(`no endpoint is available (${reasons.join("; ")})`));
   }
 
-  #onConnected(connection: MemberConnection, address: string): void {
-    const problem = this.#options.validate(connection, address);
-    if (problem !== undefined) {
-      connection.close();
-      return this.#onFailed(address, problem);
-    }
-    this.cancel();
-    this.#options.onWon(connection, address);
-  }
-
-  #onFailed(address: string, error: unknown): void {
-    if (EngineError.is(error, "UNAUTHENTICATED")) this.#authError = error;
-    this.#reasons.push(`${address}: ${messageOf(error)}`);
-    this.#dialNext();
-    if (this.#attempts.size === 0)
-      this.#options.onFailed(this.#authError ?? noEndpointError(`no endpoint is available (${this.#reasons.join("; ")})`));
-  }
+  dialNext();
+  return { cancel };
 }

@@ -1,7 +1,8 @@
 /** The addresses that a client may dial: the configured endpoints and those discovered from members. */
 import { isLoopback, isWildcard } from "../../host/address.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
-import { parseEndpoint, type EndpointAddress } from "../../rpc/grpc/address.ts";
+import { parseEndpoint } from "../../rpc/grpc/address.ts";
+import { bestEffort } from "../../host/best-effort.ts";
 
 /** Maximum number of endpoints discovered from the membership; the same as the number that may be configured. */
 const DISCOVERED_ENDPOINTS_MAX = 64;
@@ -30,7 +31,6 @@ export class EndpointList {
     return this.#configured.includes(address);
   }
 
-  /** Replaces the discovered addresses. */
   setDiscovered(addresses: readonly string[]): void {
     this.#discovered = this.#filterUsable(addresses);
   }
@@ -45,13 +45,8 @@ export class EndpointList {
   }
 
   #isUsable(address: string): boolean {
-    let endpoint: EndpointAddress;
-    try {
-      endpoint = parseEndpoint(address, false);
-    } catch {
-      return false;
-    }
-    if (this.#needsTls && !endpoint.isTls) return false;
+    const endpoint = bestEffort(() => parseEndpoint(address, false));
+    if (endpoint === undefined || (this.#needsTls && !endpoint.isTls)) return false;
     // A local address advertised by a remote member would reach an unrelated process on this
     // machine.
     return endpoint.path === undefined && !isWildcard(endpoint.host) && (this.#isLocal || !isLoopback(endpoint.host));

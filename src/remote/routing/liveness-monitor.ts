@@ -6,15 +6,9 @@
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { MemberConnection } from "./member-connection.ts";
 
-/**
- * Number of liveness checks per `pingTimeoutMs` or `connectTimeoutMs`, whichever is shorter.
- * Silence is counted in checks so that a blocked application does not count against the member.
- */
+/** Checks per `pingTimeoutMs` or `connectTimeoutMs`, whichever is shorter. */
 const LIVENESS_CHECKS_PER_TIMEOUT = 10;
-/**
- * Fraction of the connect timeout that a ping may take while calls are waiting. The rest is left
- * for the next connection.
- */
+/** A ping may take this much of the connect timeout while calls are waiting. The rest is left for the next connection. */
 const LIVENESS_PING_TIMEOUT_FRACTION = 0.6;
 
 export interface LivenessOptions {
@@ -23,10 +17,7 @@ export interface LivenessOptions {
   readonly connectTimeoutMs: number;
 }
 
-/**
- * `isAwaited` returns whether calls are waiting on the connection. Returns a function that stops
- * monitoring.
- */
+/** `isAwaited` returns whether calls are waiting on the connection. Call the result to stop. */
 export function monitorLiveness(
   connection: MemberConnection,
   options: LivenessOptions,
@@ -44,11 +35,8 @@ export function monitorLiveness(
     silentMs = connection.bytesReceived === receivedCount ? silentMs + intervalMs : 0;
     isPingPending &&= silentMs > 0;
     receivedCount = connection.bytesReceived;
-    if (
-      silentMs + intervalMs >= pingTimeoutMs ||
-      (isPingPending && isAwaited() && sincePingMs >= connectTimeoutMs * LIVENESS_PING_TIMEOUT_FRACTION)
-    )
-      return onDead();
+    const isPingLate = isPingPending && isAwaited() && sincePingMs >= connectTimeoutMs * LIVENESS_PING_TIMEOUT_FRACTION;
+    if (isPingLate || silentMs + intervalMs >= pingTimeoutMs) return onDead();
     timer = clock.setTimer(intervalMs, check);
     // etcd reports its leader only on request, so ping periodically even while responses are
     // arriving.

@@ -8,6 +8,7 @@ import type { FromNode, WatchUpdate } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { MemberConnection } from "./member-connection.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
+import { assert } from "../../core/assert.ts";
 
 export class ResumableWatch {
   readonly #request: Call<"watch">;
@@ -102,6 +103,7 @@ export class ResumableWatch {
     const { type, revision, count, more, bytes } = message;
     const deliveredCount = this.#partial?.type === type && this.#partial.revision === revision ? this.#partial.count : 0;
     const sentBefore = deliveredCount === 0 ? 0 : this.#resentCount;
+    assert(sentBefore <= deliveredCount, "the reader has every item that this connection has sent");
     this.#resentCount = sentBefore + count;
     this.#partial = more ? { type, revision, count: Math.max(deliveredCount, this.#resentCount) } : undefined;
     const duplicates = Math.min(count, deliveredCount - sentBefore);

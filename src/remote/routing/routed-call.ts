@@ -6,10 +6,7 @@ import type { FromNode } from "../../protocol/messages.ts";
 import type { DeadlineItem } from "../../core/deadline-heap.ts";
 import type { WriteSequence } from "./client-session.ts";
 
-/**
- * Returns whether the member rejected a call because of the connection's token, in which case
- * nothing was applied.
- */
+/** If the member has rejected the connection's token, nothing was applied. */
 export function isTokenRejection(response: FromNode): boolean {
   if (response.kind !== "written") return response.kind === "failed" && response.error.code === "UNAUTHENTICATED";
   // All commands of a write have the same caller, so checking the first is enough.

@@ -11,7 +11,7 @@
 import { assert, InvariantError } from "../../core/assert.ts";
 import { isWaitingCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
 import { REMOTE_REQUEST_WAIT_MS_MAX, REMOTE_STREAM_CALLS_MAX } from "../../wire/limits.ts";
-import { EngineError, fromWire, toWire, asEngineError } from "../../errors.ts";
+import { EngineError, fromWire, toWire, asEngineError, overLimitError } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
@@ -24,25 +24,13 @@ import { ResumableWatch } from "./resumable-watch.ts";
 import { isTokenRejection, RoutedCall } from "./routed-call.ts";
 import { StreamResetRecovery } from "./stream-reset-recovery.ts";
 
-/**
- * Extra time for a member's timeout response to arrive before the client times the call out itself,
- * since the member knows best why the call took too long.
- */
+/** The client waits this much longer for a member's timeout response, which says best why the call took too long. */
 const ROUTER_TIMEOUT_GRACE_MS = 100;
-/**
- * Maximum bytes of queued and in-flight writes of a remote client. Further writes are rejected with
- * OVERLOADED, which bounds memory while the cluster is unreachable.
- */
+/** Limits the memory of queued and in-flight writes while the cluster is unreachable. */
 const ROUTER_PENDING_WRITE_BYTES_MAX = 256 << 20;
-/**
- * Maximum number of calls in flight, applied separately to changes and to other calls. Each gets
- * half of the stream's limit so that neither starves the other.
- */
+/** Changes and other calls each get half of the stream's limit, so that neither starves the other. */
 const ROUTER_IN_FLIGHT_CALLS_MAX = REMOTE_STREAM_CALLS_MAX / 2;
-/**
- * No more writes are sent while this many write bytes are in flight. The rest stay queued, where
- * they can still fail with the guarantee that they were not applied.
- */
+/** Further writes stay queued, where they can still fail with the guarantee that they were not applied. */
 const ROUTER_IN_FLIGHT_BYTES_MAX = 8 << 20;
 /** Delay before reopening a watch that a member could not serve. A new connection reopens it sooner. */
 const ROUTER_WATCH_RETRY_MS = 500;
@@ -54,7 +42,6 @@ export interface RouterOptions extends ConnectionManagerOptions {
   readonly isTrusted?: boolean;
 }
 
-/** The consumer whose calls are routed. */
 export interface RouterListener {
   onResponse(response: FromNode): void;
   /** Called with each new connection. After a restore, the router has dropped all watches. */
@@ -230,8 +217,8 @@ export class Router implements ConnectionConsumer {
       if (routed.needsLeader) return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" });
     }
     if (!routed.isChange || this.#pendingWriteBytes + writeBytesOf(routed) <= ROUTER_PENDING_WRITE_BYTES_MAX) return undefined;
-    const details = { limit: "pendingBytes", max: ROUTER_PENDING_WRITE_BYTES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-    return new EngineError("OVERLOADED", `pending writes exceed ${ROUTER_PENDING_WRITE_BYTES_MAX} bytes`, details);
+    const max = ROUTER_PENDING_WRITE_BYTES_MAX;
+    return overLimitError(`pending writes exceed ${max} bytes`, "pendingBytes", max, RETRY_AFTER_QUEUE_MS);
   }
 
   #enqueue(routed: RoutedCall): void {
@@ -250,10 +237,8 @@ export class Router implements ConnectionConsumer {
 
   #checkAccounting(): void {
     const { size } = this.#calls;
-    assert(
-      this.#queuedChanges.size + this.#queuedOthers.size + this.#inFlight.size <= size,
-      "only pending calls are queued or in flight",
-    );
+    const queued = this.#queuedChanges.size + this.#queuedOthers.size;
+    assert(queued + this.#inFlight.size <= size, "only pending calls are queued or in flight");
     assert(this.#deadlines.size === size, "every pending call has a deadline");
     assert(this.#inFlightChanges >= 0 && this.#inFlightChanges <= this.#inFlight.size, "changes in flight are counted once");
     assert(this.#inFlightBytes <= this.#pendingWriteBytes, "bytes in flight are also pending");
@@ -275,13 +260,8 @@ export class Router implements ConnectionConsumer {
     // applied.
     if (isSwitching || !connection.status.ready) return;
     for (const routed of this.#queuedChanges) {
-      if (
-        this.#inFlightChanges >= ROUTER_IN_FLIGHT_CALLS_MAX ||
-        this.#inFlightBytes >= ROUTER_IN_FLIGHT_BYTES_MAX ||
-        !this.#resetRecovery.admits(routed)
-      )
-        break;
-      if (!this.#assignSequenceNumbers(routed, connection)) break;
+      if (this.#inFlightChanges >= ROUTER_IN_FLIGHT_CALLS_MAX || this.#inFlightBytes >= ROUTER_IN_FLIGHT_BYTES_MAX) break;
+      if (!this.#resetRecovery.admits(routed) || !this.#assignSequenceNumbers(routed, connection)) break;
       this.#send(routed, connection);
     }
   }
@@ -398,10 +378,6 @@ export class Router implements ConnectionConsumer {
     this.#pump();
   }
 
-  /**
-   * Retries a watch that the member cannot serve right now, after a delay or on the next
-   * connection, whichever comes first.
-   */
   #scheduleReopen(watch: ResumableWatch): void {
     watch.detach();
     this.#reopenTimer ??= this.#options.clock.setTimer(ROUTER_WATCH_RETRY_MS, () => {

@@ -10,15 +10,9 @@ import { EngineError } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { RoutedCall } from "./routed-call.ts";
 
-/**
- * Maximum bytes of resent calls in flight after a proxy reset the stream, so that they do not
- * exceed the proxy's body limit again. A larger request is sent alone.
- */
+/** Maximum bytes of suspects in flight. A larger request is sent alone. */
 const STREAM_RESET_WINDOW_BYTES = 64 << 10;
-/**
- * A stream reset is attributed to a request only if it is this many times larger than everything
- * sent before it on the stream.
- */
+/** A request is blamed only if it is this many times larger than everything before it on the stream. */
 const STREAM_RESET_DOMINANCE_FACTOR = 16;
 
 export class StreamResetRecovery {

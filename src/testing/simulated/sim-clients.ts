@@ -20,17 +20,10 @@ import { ANONYMOUS, type Caller } from "../../core/kv/auth/caller.ts";
 
 /** Delay before lost bytes on a simulated client stream are retransmitted, as in TCP. */
 const SIM_CLIENT_RETRANSMIT_MS = 200;
-/**
- * A simulated client stream breaks after the same message is lost this many times, which takes a
- * minute at SIM_CLIENT_RETRANSMIT_MS.
- */
+/** A stream breaks after the same message is lost this many times, which takes a minute. */
 const SIM_CLIENT_LOSSES_MAX = 300;
-/** Maximum size of a message from a simulated client. The same limit as a real server's. */
+/** A real server's limits on one message, and on the responses and writes in flight on one stream. */
 const SIM_CLIENT_MESSAGE_BYTES_MAX = 2 << 20;
-/**
- * Budget for the responses and the writes in flight on one simulated client stream. The same limit
- * as a real server's.
- */
 const SIM_CLIENT_CALLS_BYTES_MAX = 64 << 20;
 
 const clientUrl = ({ name }: SimNode): string => `http://${name}:2379`;
@@ -72,10 +65,7 @@ export class SimClients {
     return openRemoteClient(settings, { clock: process.clock, random: this.#random.split(name), dial, close: () => {} });
   }
 
-  /**
-   * Makes a running member advertise its address. This writes to the log, so it is deferred until
-   * the first client.
-   */
+  /** Advertising a member's address writes to the log, so it is deferred until the first client. */
   serve(node: SimNode): void {
     const { engine, process } = node;
     if (this.names.length === 0 || engine === undefined || process === undefined || this.#streams.has(process)) return;

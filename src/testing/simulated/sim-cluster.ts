@@ -35,13 +35,12 @@ export interface SimNodeClient {
 
 /** The kind of node in a cluster. The default is key-value. */
 export interface SimNodeKind<E extends SimNodeClient> {
-  readonly state: "user" | undefined;
   resolve(options: EngineOptions): ResolvedOptions;
   openStateMachine?(): Promise<StateMachine>;
   open(port: NodePort, clock: Clock, settings: EngineSettings, ids: SimRandom): Promise<E>;
 }
 
-const ENGINE: SimNodeKind<Engine> = { state: undefined, resolve: resolveOptions, open: openEmbeddedEngine };
+const ENGINE: SimNodeKind<Engine> = { resolve: resolveOptions, open: openEmbeddedEngine };
 
 export interface SimClusterOptions<E extends SimNodeClient = Engine> {
   readonly seed: number;
@@ -71,15 +70,12 @@ export interface SimNode<E extends SimNodeClient = Engine> {
   readonly disk: SimDisk;
   /** How many times the node has been opened. */
   boot: number;
-  /** How many times its machine has lost power. */
   powerLosses: number;
   /** Undefined while the machine is down. */
   process: SimProcess | undefined;
   /** Undefined until the node is open. */
   engine: E | undefined;
-  /** Why the last open failed. */
   openError: Error | undefined;
-  /** Exposes the running node's internal state. */
   inspect: (() => NodeInternals) | undefined;
 }
 
@@ -101,26 +97,18 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     // Without a kind, E is the default type.
     this.#kind = options.kind ?? (ENGINE as unknown as SimNodeKind<E>);
     this.random = new SimRandom(options.seed);
-    this.network = new SimNetwork({ scheduler: this.scheduler, random: this.random.split("network") });
+    const { scheduler } = this;
+    const { clockDrift: drift = 0, segmentBytes = 64 << 10 } = options;
+    this.network = new SimNetwork({ scheduler, random: this.random.split("network") });
     const names = Array.from({ length: options.nodes }, (_, i) => `n${i + 1}`);
     const initialMemberCount = options.nodes - (options.joiners ?? 0);
     this.bootstrap = Object.fromEntries(names.slice(0, initialMemberCount).map((name) => [name, addressOf(name)]));
     const clocks = this.random.split("clocks");
-    const drift = options.clockDrift ?? 0;
     this.nodes = names.map((name) => ({
       name,
       memberId: "",
-      machine: new SimMachine({
-        name,
-        scheduler: this.scheduler,
-        rate: 1 + clocks.between(-drift, drift),
-        originMs: clocks.below(1_000_000),
-      }),
-      disk: new SimDisk({
-        scheduler: this.scheduler,
-        random: this.random.split(`disk ${name}`),
-        segmentBytes: options.segmentBytes ?? 64 << 10,
-      }),
+      machine: new SimMachine({ name, scheduler, rate: 1 + clocks.between(-drift, drift), originMs: clocks.below(1_000_000) }),
+      disk: new SimDisk({ scheduler, random: this.random.split(`disk ${name}`), segmentBytes }),
       boot: 0,
       powerLosses: 0,
       process: undefined,
@@ -261,12 +249,8 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     const port = await openInlineNode(this.createEnvironment(node, process), { ...nodeOptions, ...this.#options.node, priority });
     const delays = this.random.split(`boundary ${node.name} ${node.boot}`);
     const ids = this.random.split(`application ${node.name} ${node.boot}`);
-    return this.#kind.open(
-      delayPort(port, process, delays),
-      process.applicationClock,
-      { ...settings, ...this.#options.settings },
-      ids,
-    );
+    const clientSettings = { ...settings, ...this.#options.settings };
+    return this.#kind.open(delayPort(port, process, delays), process.applicationClock, clientSettings, ids);
   }
 }
 

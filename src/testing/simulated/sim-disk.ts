@@ -12,15 +12,9 @@ import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 import type { InlineAppendHost } from "../../storage/log/inline-appender.ts";
 
-/**
- * A crash interrupts the current disk request after a random number of file operations below this,
- * so that it can fall in the middle of the request.
- */
+/** A crash lets the current request complete fewer file operations than this, so that it can fall in the middle. */
 const SIM_CRASH_OPERATIONS_MAX = 12;
-/**
- * Delay before an idle simulated disk runs its next step of background work. Longer than a request
- * on a healthy disk.
- */
+/** Delay before an idle disk runs a step of background work. Longer than a request on a healthy disk. */
 const SIM_DISK_BACKGROUND_MS = 2;
 
 /** Request latency. */
@@ -39,10 +33,11 @@ export const DISK_DIRECTORY = "/data";
 export class SimDisk {
   readonly fileSystem: SimFileSystem;
   speed: DiskSpeed = HEALTHY_DISK;
+  /** Whether requests hang. They continue when the disk is released. */
+  isHung = false;
   readonly segmentBytes: number;
   readonly #scheduler: SimScheduler;
   readonly #random: SimRandom;
-  #isHung = false;
   #hangsAt: DiskRequest["kind"] | undefined;
   #onPowerLost: (() => void) | undefined;
   #port: SimDiskPort | undefined;
@@ -52,11 +47,6 @@ export class SimDisk {
     this.#random = options.random;
     this.segmentBytes = options.segmentBytes;
     this.fileSystem = new SimFileSystem({ random: options.random.split("sectors") });
-  }
-
-  /** Whether requests hang. They continue when the disk is released. */
-  get isHung(): boolean {
-    return this.#isHung;
   }
 
   /**
@@ -69,13 +59,13 @@ export class SimDisk {
       now: () => process.clock.now(),
       forcesDiskThread: () =>
         this.speed.maxMs + (this.speed.syncMs ?? 0) > HEALTHY_DISK.maxMs ||
-        this.#isHung ||
+        this.isHung ||
         (this.#hangsAt ?? this.#onPowerLost) !== undefined,
     };
   }
 
   hang(): void {
-    this.#isHung = true;
+    this.isHung = true;
   }
 
   /** Hangs the next request of this kind, and all later ones, until the disk is released. */
@@ -92,8 +82,8 @@ export class SimDisk {
 
   release(): void {
     this.#hangsAt = undefined;
-    if (!this.#isHung) return;
-    this.#isHung = false;
+    if (!this.isHung) return;
+    this.isHung = false;
     this.#port?.resume();
   }
 
@@ -129,7 +119,7 @@ export class SimDisk {
   crash(): void {
     this.#port?.interrupt();
     this.#port = undefined;
-    this.#isHung = false;
+    this.isHung = false;
     this.fileSystem.crash();
   }
 
@@ -153,7 +143,7 @@ class SimDiskPort implements DiskPort {
   readonly #process: SimProcess;
   readonly #queue: DiskQueue;
   readonly #random: SimRandom;
-  #replies: DiskReply[] = [];
+  readonly #replies: DiskReply[] = [];
   #onReply: ((reply: DiskReply) => void) | undefined;
   #isBusy = false;
   /** A step came due while the disk was hung. */
@@ -180,10 +170,9 @@ class SimDiskPort implements DiskPort {
 
   /** Runs all pending requests immediately, without delivering their responses. */
   close(): Promise<void> {
-    if (!this.#isClosed) {
-      this.#isClosed = true;
-      while (!this.#queue.isEmpty) this.#queue.runOne();
-    }
+    const wasOpen = !this.#isClosed;
+    this.#isClosed = true;
+    while (wasOpen && !this.#queue.isEmpty) this.#queue.runOne();
     return Promise.resolve();
   }
 
@@ -233,8 +222,7 @@ class SimDiskPort implements DiskPort {
     } catch (error) {
       if (!(error instanceof SimulatedCrash)) throw error;
       this.#isClosed = true;
-      this.#disk.powerLost();
-      return;
+      return this.#disk.powerLost();
     }
     const syncingMs = (this.#syncs - syncs) * (this.#disk.speed.syncMs ?? 0);
     if (syncingMs > 0) this.#process.deliverAfter(syncingMs, () => this.#finishStep());
@@ -244,15 +232,10 @@ class SimDiskPort implements DiskPort {
   #finishStep(): void {
     if (this.#isClosed) return;
     this.#isBusy = false;
-    if (this.#replies.length > 0) {
-      const replies = this.#replies;
-      this.#replies = [];
-      // Leave a window between the work and its response in which the process can be paused or
-      // killed.
-      this.#process.deliverAfter(this.#random.fraction() * 0.05, () => {
-        for (const reply of replies) this.#onReply?.(reply);
-      });
-    }
+    const replies = this.#replies.splice(0);
+    // Leave a window between the work and its response in which the process can be paused or killed.
+    if (replies.length > 0)
+      this.#process.deliverAfter(this.#random.fraction() * 0.05, () => replies.forEach((reply) => this.#onReply?.(reply)));
     this.#scheduleStep();
   }
 }

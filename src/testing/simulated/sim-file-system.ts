@@ -9,7 +9,7 @@
 import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
 
-export const SIM_SECTOR_BYTES = 512;
+const SIM_SECTOR_BYTES = 512;
 
 /** The mutating operations, plus "read" for all others. Crash points count only mutating operations. */
 export type SimOperation = "create" | "write" | "dataSync" | "rename" | "remove" | "syncDirectory" | "read";
@@ -28,16 +28,11 @@ export class SimulatedCrash extends Error {
 /** Sector writes are atomic, so "garbage" is corruption, and happens only if a test chooses it. */
 export type SectorOutcome = "old" | "new" | "garbage";
 
+/** What happens to unsynced writes. By default, each choice is random. */
 export interface CrashChoices {
-  /**
-   * Decides the fate of one unsynced sector. `unsynced` numbers all of them in a fixed order.
-   * Default: random.
-   */
+  /** Decides the fate of one sector. `unsynced` numbers all of them in a fixed order. */
   sector?(path: string, sector: number, unsynced: number): SectorOutcome;
-  /**
-   * Decides whether an unsynced directory operation survives. They are numbered in call order.
-   * Default: random.
-   */
+  /** Decides whether a directory operation survives. They are numbered in call order. */
   entry?(operation: "create" | "rename" | "remove", path: string, unsynced: number): boolean;
 }
 
@@ -84,7 +79,7 @@ const ZEROS = new Uint8Array(SIM_SECTOR_BYTES);
 
 export class SimFileSystem implements FileSystem {
   readonly #random: Random;
-  readonly #directories = new Set<string>();
+  #directories = new Set<string>();
   #entries = new Map<string, Inode>();
   #durableEntries = new Map<string, Inode>();
   #unsyncedOperations: EntryOperation[] = [];
@@ -97,7 +92,8 @@ export class SimFileSystem implements FileSystem {
    * Overwriting sectors that a file already has always succeeds.
    */
   #capacity = Infinity;
-  readonly #counts: Record<SimOperation, number> = {
+  /** The number of calls so far, by kind. */
+  readonly counts: Record<SimOperation, number> = {
     create: 0,
     write: 0,
     dataSync: 0,
@@ -110,12 +106,11 @@ export class SimFileSystem implements FileSystem {
   constructor(options: { readonly random: Random }) {
     this.#random = options.random;
   }
+
   open(path: string, mode: "create" | "write" | "read"): FileHandle {
     if (mode !== "create") {
       this.#startOperation("read", path);
-      const inode = this.#entries.get(path);
-      if (inode === undefined) throw new FileError({ operation: "open", path, errno: "ENOENT" });
-      return this.#createHandle(path, inode, mode);
+      return this.#createHandle(path, this.#inode(path, "open"), mode);
     }
     this.#startOperation("create", path);
     if (this.#entries.has(path)) throw new FileError({ operation: "open", path, errno: "EEXIST" });
@@ -145,8 +140,7 @@ export class SimFileSystem implements FileSystem {
   rename(from: string, to: string): void {
     this.#startOperation("rename", to);
     if (this.#directories.has(from)) return this.#renameDirectory(from, to);
-    const inode = this.#entries.get(from);
-    if (inode === undefined) throw new FileError({ operation: "rename", path: from, errno: "ENOENT" });
+    const inode = this.#inode(from, "rename");
     this.#entries.delete(from);
     this.#entries.set(to, inode);
     this.#unsyncedOperations.push({ kind: "rename", from, path: to, inode });
@@ -164,9 +158,7 @@ export class SimFileSystem implements FileSystem {
       path: renamePath(operation.path),
       ...(operation.kind === "rename" ? { from: renamePath(operation.from) } : {}),
     }));
-    const directories = [...this.#directories];
-    this.#directories.clear();
-    for (const directory of directories) this.#directories.add(renamePath(directory));
+    this.#directories = new Set([...this.#directories].map(renamePath));
   }
 
   remove(path: string): void {
@@ -198,10 +190,8 @@ export class SimFileSystem implements FileSystem {
     }
     this.#unsyncedOperations = remaining;
   }
-  /**
-   * Schedules the calls described by `fault` to fail. Several faults may be scheduled, and each
-   * keeps its own count.
-   */
+
+  /** Several faults may be scheduled, and each keeps its own count. */
   fail(fault: SimFault): void {
     this.#faults.push({ fault, skip: fault.after ?? 0, remaining: fault.times ?? 1 });
   }
@@ -235,16 +225,12 @@ export class SimFileSystem implements FileSystem {
     }
     this.#unsyncedOperations = [];
     let unsynced = 0;
-    for (const [path, inode] of this.#durableEntries) {
-      unsynced = this.#losePower(path, inode, unsynced, choices);
-    }
+    for (const [path, inode] of this.#durableEntries) unsynced = this.#losePower(path, inode, unsynced, choices);
     this.#entries = new Map(this.#durableEntries);
     for (const path of this.#entries.keys())
       for (let directory = parentOf(path); directory !== ""; directory = parentOf(directory)) this.#directories.add(directory);
     this.#faults = [];
-    this.#operationsUntilCrash = Infinity;
-    this.#isPoweredOff = false;
-    this.#boot++;
+    this.endProcess();
   }
 
   /**
@@ -266,10 +252,8 @@ export class SimFileSystem implements FileSystem {
       changed[offset % SIM_SECTOR_BYTES]! ^= 1 << bit;
       return changed;
     };
-    const pending = inode.pending.get(sector);
-    if (pending !== undefined) inode.pending.set(sector, flip(pending));
-    const phantom = inode.phantom.get(sector);
-    if (phantom !== undefined) inode.phantom.set(sector, flip(phantom));
+    for (const unsynced of [inode.pending, inode.phantom])
+      if (unsynced.has(sector)) unsynced.set(sector, flip(unsynced.get(sector)!));
     inode.durable[sector] = flip(inode.durable[sector] ?? ZEROS);
   }
 
@@ -305,13 +289,14 @@ export class SimFileSystem implements FileSystem {
     this.#unsyncedOperations = [];
     this.#boot++;
   }
+
   /** Replaces the contents with those of another disk, like restoring a volume. */
   restore(other: SimFileSystem): void {
     this.wipe();
     const copy = other.clone();
     this.#entries = copy.#entries;
     this.#durableEntries = copy.#durableEntries;
-    for (const directory of copy.#directories) this.#directories.add(directory);
+    this.#directories = copy.#directories;
   }
 
   /** Returns the paths of all files, sorted. */
@@ -333,14 +318,9 @@ export class SimFileSystem implements FileSystem {
     return count;
   }
 
-  /** Returns the number of calls so far, by kind. */
-  get counts(): Readonly<Record<SimOperation, number>> {
-    return this.#counts;
-  }
-
   /** Returns the number of mutating calls so far. crashAfterOperations() counts from here. */
   get operations(): number {
-    const { read: _, ...mutating } = this.#counts;
+    const { read: _, ...mutating } = this.counts;
     return Object.values(mutating).reduce((sum, count) => sum + count, 0);
   }
 
@@ -349,14 +329,12 @@ export class SimFileSystem implements FileSystem {
     const copy = new SimFileSystem({ random });
     const copies = new Map<Inode, Inode>();
     const inodeCopy = (inode: Inode): Inode => {
-      let cloned = copies.get(inode);
-      if (cloned === undefined) {
-        cloned = { ...inode, durable: inode.durable.slice(), pending: new Map(inode.pending), phantom: new Map(inode.phantom) };
-        copies.set(inode, cloned);
-      }
-      return cloned;
+      const { durable, pending, phantom } = inode;
+      if (!copies.has(inode))
+        copies.set(inode, { ...inode, durable: durable.slice(), pending: new Map(pending), phantom: new Map(phantom) });
+      return copies.get(inode)!;
     };
-    for (const directory of this.#directories) copy.#directories.add(directory);
+    copy.#directories = new Set(this.#directories);
     for (const [path, inode] of this.#entries) copy.#entries.set(path, inodeCopy(inode));
     for (const [path, inode] of this.#durableEntries) copy.#durableEntries.set(path, inodeCopy(inode));
     copy.#unsyncedOperations = this.#unsyncedOperations.map((operation) =>
@@ -371,15 +349,16 @@ export class SimFileSystem implements FileSystem {
     copy.crash({ sector: () => "old", entry: () => false });
     return copy;
   }
-  #inode(path: string): Inode {
+
+  #inode(path: string, operation = "look"): Inode {
     const inode = this.#entries.get(path);
-    if (inode === undefined) throw new FileError({ operation: "look", path, errno: "ENOENT" });
+    if (inode === undefined) throw new FileError({ operation, path, errno: "ENOENT" });
     return inode;
   }
 
   #startOperation(operation: SimOperation, path: string): void {
     if (this.#isPoweredOff) throw new SimulatedCrash();
-    this.#counts[operation]++;
+    this.counts[operation]++;
     if (operation !== "read" && this.#operationsUntilCrash-- <= 0) {
       this.#isPoweredOff = true;
       throw new SimulatedCrash();
@@ -392,10 +371,7 @@ export class SimFileSystem implements FileSystem {
       const { fault } = planned;
       if (fault.operation !== operation || planned.remaining === 0) continue;
       if (fault.pathPart !== undefined && !path.includes(fault.pathPart)) continue;
-      if (planned.skip > 0) {
-        planned.skip--;
-        continue;
-      }
+      if (planned.skip-- > 0) continue;
       planned.remaining--;
       throw new FileError({ operation, path, errno: fault.errno });
     }
@@ -407,10 +383,7 @@ export class SimFileSystem implements FileSystem {
     return sectors;
   }
 
-  /**
-   * Returns the prefix of the bytes that fits on the disk. Files have no holes, so everything
-   * within a file's length is already allocated.
-   */
+  /** Files have no holes, so everything within a file's length is already allocated. */
   #fittingPrefix(inode: Inode, bytes: Uint8Array, position: number): Uint8Array {
     if (this.#capacity === Infinity) return bytes;
     const free = Math.max(0, this.#capacity - this.#usedSectors());
@@ -492,7 +465,7 @@ export class SimFileSystem implements FileSystem {
     inode.pending.clear();
     inode.phantom.clear();
     inode.bytes = inode.durableBytes = length;
-    inode.durable.length = Math.min(inode.durable.length, Math.ceil(length / SIM_SECTOR_BYTES));
+    inode.durable.length = Math.min(inode.durable.length, sectorCount(length));
     return unsynced;
   }
 
@@ -512,10 +485,7 @@ function parentOf(path: string): string {
 }
 
 function apply(entries: Map<string, Inode>, operation: EntryOperation): void {
-  if (operation.kind === "remove") {
-    entries.delete(operation.path);
-    return;
-  }
+  if (operation.kind === "remove") return void entries.delete(operation.path);
   if (operation.kind === "rename" && entries.get(operation.from) === operation.inode) entries.delete(operation.from);
   entries.set(operation.path, operation.inode);
 }
@@ -533,10 +503,8 @@ function readInode(inode: Inode, into: Uint8Array, position: number): number {
   for (let bytesRead = 0; bytesRead < count;) {
     const sectorOffset = (position + bytesRead) % SIM_SECTOR_BYTES;
     const chunkBytes = Math.min(SIM_SECTOR_BYTES - sectorOffset, count - bytesRead);
-    into.set(
-      readSector(inode, Math.floor((position + bytesRead) / SIM_SECTOR_BYTES)).subarray(sectorOffset, sectorOffset + chunkBytes),
-      bytesRead,
-    );
+    const sector = readSector(inode, Math.floor((position + bytesRead) / SIM_SECTOR_BYTES));
+    into.set(sector.subarray(sectorOffset, sectorOffset + chunkBytes), bytesRead);
     bytesRead += chunkBytes;
   }
   return count;
@@ -549,13 +517,9 @@ function writeInode(inode: Inode, bytes: Uint8Array, position: number): void {
     const chunkBytes = Math.min(SIM_SECTOR_BYTES - sectorOffset, bytes.byteLength - bytesWritten);
     const chunk = bytes.subarray(bytesWritten, bytesWritten + chunkBytes);
     const before = readSector(inode, sector);
-    if (before === ZEROS && isZero(chunk)) {
-      inode.pending.set(sector, ZEROS);
-    } else {
-      const content = before.slice();
-      content.set(chunk, sectorOffset);
-      inode.pending.set(sector, content);
-    }
+    const content = before === ZEROS && isZero(chunk) ? ZEROS : before.slice();
+    if (content !== ZEROS) content.set(chunk, sectorOffset);
+    inode.pending.set(sector, content);
     bytesWritten += chunkBytes;
   }
   inode.bytes = Math.max(inode.bytes, position + bytes.byteLength);
@@ -571,10 +535,7 @@ function truncateInode(inode: Inode, bytes: number): void {
   inode.durableBytes = Math.min(inode.durableBytes, bytes);
 }
 
-/**
- * Accepts at most one sector. Uses a native comparison, because preallocating segments dominates
- * the crash tests.
- */
+/** For at most one sector. The comparison is native, because preallocating segments dominates the crash tests. */
 function isZero(bytes: Uint8Array): boolean {
   return Buffer.compare(bytes, bytes.byteLength === SIM_SECTOR_BYTES ? ZEROS : ZEROS.subarray(0, bytes.byteLength)) === 0;
 }

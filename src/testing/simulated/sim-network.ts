@@ -27,25 +27,17 @@ import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 
-/** Initial backoff between dials of a simulated peer connection. Mirrors the real transport. */
+/** As in the real transport: the backoff between dials, and the delay after a rejected handshake. */
 const SIM_REDIAL_MS_MIN = 50;
-/** Maximum backoff between dials of a simulated peer connection. Mirrors the real transport. */
 const SIM_REDIAL_MS_MAX = 2_000;
-/** Delay before redialing a peer after a rejected handshake. Mirrors the real transport. */
 const SIM_REDIAL_REJECTED_MS = 5_000;
-/**
- * Maximum delay before a sender learns that the peer's process is gone or that its connection was
- * reset. Short, because the peer's machine still responds.
- */
+/** A sender learns this quickly of a reset, or that the peer's process is gone, because its machine still responds. */
 const SIM_RESET_DELAY_MS = 5;
 /** Timeout for a one-off request to a peer, whose process may be paused or may exit before it responds. */
 const SIM_REQUEST_TIMEOUT_MS = 5_000;
 /** Delay before a sender learns that the peer's machine has vanished. Long, because only its silence reveals that. */
 const SIM_SILENCE_MS = 10_000;
-/**
- * Bytes that can be in flight on a lane before send() rejects more. The real transport has the same
- * limits.
- */
+/** send() rejects more than this in flight, as in the real transport. */
 const SIM_LANE_BYTES_MAX: Readonly<Record<Lane, number>> = { urgent: 1 << 20, bulk: 40 << 20, snapshot: 34 << 20 };
 
 /** Faults for the frames in one direction between two members. */
@@ -77,14 +69,7 @@ export const HEALTHY_LINK: LinkFaults = {
   cut: false,
 };
 
-/** Counters for frames and connections. */
-export interface NetworkCounts {
-  sent: number;
-  lost: number;
-  duplicated: number;
-  reordered: number;
-  resets: number;
-}
+export type NetworkCounts = Record<"sent" | "lost" | "duplicated" | "reordered" | "resets", number>;
 
 interface EndpointOptions {
   readonly process: SimProcess;
@@ -142,25 +127,20 @@ export class SimNetwork {
    */
   partition(names: readonly string[], groups: readonly (readonly string[])[]): void {
     for (const from of names) {
-      for (const to of names) {
-        if (from === to) continue;
+      for (const to of names.filter((name) => name !== from)) {
         const isSameGroup = groups.some((group) => group.includes(from) && group.includes(to));
         this.setLinkFaults(from, to, { ...this.linkFaults(from, to), cut: !isSameGroup });
       }
     }
   }
 
-  /** Clears all network faults. */
   heal(): void {
     this.#faults = HEALTHY_LINK;
     this.#linkFaults.clear();
     this.#impostors.clear();
   }
 
-  /**
-   * Makes an impostor respond at a member's address while its process is down. Undefined removes
-   * the impostor.
-   */
+  /** It responds only while the member's process is down. Undefined removes it. */
   setImpostor(address: string, impostor: Impostor | undefined): void {
     if (impostor === undefined) this.#impostors.delete(address);
     else this.#impostors.set(address, impostor);
@@ -168,17 +148,12 @@ export class SimNetwork {
 
   /** @internal */
   impostorAt(address: string): Impostor | undefined {
-    return this.#impostors.get(address);
+    return this.endpointAt(address)?.isOpen === true ? undefined : this.#impostors.get(address);
   }
 
-  /**
-   * Resets the connections from one machine to another. Everything in flight is lost, and both
-   * sides redial.
-   */
+  /** Everything in flight from one machine to the other is lost, and both sides redial. */
   reset(from: string, to: string): void {
-    for (const endpoint of this.#endpoints.values()) {
-      if (endpoint.machineName === from) endpoint.resetTo(to);
-    }
+    for (const endpoint of this.#endpoints.values()) if (endpoint.machineName === from) endpoint.resetTo(to);
   }
 
   /** @internal */
@@ -279,21 +254,19 @@ export class SimEndpoint implements Transport {
     this.#connections = connections;
     for (const connection of dropped) {
       this.#disconnect(connection, "no longer a peer");
-      (connection.peer.address === "" ? connection.remote : this.#network.endpointAt(connection.peer.address))?.resetTo(
-        this.machineName,
-      );
+      const remote = connection.peer.address === "" ? connection.remote : this.#network.endpointAt(connection.peer.address);
+      remote?.resetTo(this.machineName);
     }
   }
 
   send(to: string, lane: Lane, frame: readonly Uint8Array[], written?: () => void): boolean {
     const connection = this.#connections.get(to);
     const copy = new Uint8Array(Buffer.concat(frame));
-    const isRejected =
+    if (
       !this.isOpen ||
-      connection === undefined ||
-      connection.state !== "up" ||
-      connection.pendingBytes[lane] + copy.byteLength > SIM_LANE_BYTES_MAX[lane];
-    if (isRejected) {
+      connection?.state !== "up" ||
+      connection.pendingBytes[lane] + copy.byteLength > SIM_LANE_BYTES_MAX[lane]
+    ) {
       if (written !== undefined) this.#process.deliverAfter(0, written);
       return false;
     }
@@ -305,8 +278,7 @@ export class SimEndpoint implements Transport {
         written();
       });
     }
-    const remote = connection.remote as SimEndpoint;
-    const faults = this.#network.linkFaults(this.machineName, remote.machineName);
+    const faults = this.#faultsTo(connection.remote!);
     connection.pendingBytes[lane] += copy.byteLength;
     this.#transmit(connection, lane, copy, faults, true);
     if (faults.duplicateRate > 0 && this.#random.chance(faults.duplicateRate)) {
@@ -321,7 +293,7 @@ export class SimEndpoint implements Transport {
   /** The pong returns on the same connection, so a cut in the other direction does not affect it. */
   ping(to: string): void {
     const { state, remote } = this.#connections.get(to) ?? {};
-    if (state !== "up" || remote === undefined || this.#network.linkFaults(this.machineName, remote.machineName).cut) return;
+    if (state !== "up" || remote === undefined || this.#faultsTo(remote).cut) return;
     const onPong = (): void => void (this.#closed || this.#events.onPong?.(to));
     remote.#process.deliver(() => void (remote.isOpen && this.#process.deliverAfter(this.roundTripMs(to), onPong)));
   }
@@ -331,7 +303,7 @@ export class SimEndpoint implements Transport {
     return new Promise((resolve, reject) => {
       const fail = (): void => reject(new EngineError("UNAVAILABLE", "no answer", { reason: "noEndpoint" }));
       const remote = this.#network.endpointAt(address);
-      const impostor = remote?.isOpen === true ? undefined : this.#network.impostorAt(address);
+      const impostor = this.#network.impostorAt(address);
       if (impostor !== undefined) return this.#process.deliverAfter(this.#delay(), () => resolve(impostor.response));
       if (remote === undefined) return this.#process.deliverAfter(this.#delay(), fail);
       // The other process may be paused, or may exit before it responds.
@@ -352,13 +324,13 @@ export class SimEndpoint implements Transport {
 
   /** A network that drops frames also breaks connections. */
   #isBroken(remote: SimEndpoint): boolean {
-    const { lossRate } = this.#network.linkFaults(this.machineName, remote.machineName);
+    const { lossRate } = this.#faultsTo(remote);
     return lossRate > 0 && this.#random.chance(lossRate);
   }
 
   /** Each request has its own connection, so requests and responses can be reordered. */
   #requestDelay(remote: SimEndpoint): number {
-    const { delayMinMs, delayMaxMs, reorderRate, reorderMs } = this.#network.linkFaults(this.machineName, remote.machineName);
+    const { delayMinMs, delayMaxMs, reorderRate, reorderMs } = this.#faultsTo(remote);
     const isLate = reorderRate > 0 && this.#random.chance(reorderRate);
     return this.#random.between(delayMinMs, delayMaxMs) + (isLate ? this.#random.fraction() * reorderMs : 0);
   }
@@ -367,11 +339,7 @@ export class SimEndpoint implements Transport {
   roundTripMs(to: string): number {
     const connection = this.#connections.get(to);
     if (connection?.state !== "up") return 0;
-    const { machineName } = connection.remote as SimEndpoint;
-    const links = [
-      this.#network.linkFaults(this.machineName, machineName),
-      this.#network.linkFaults(machineName, this.machineName),
-    ];
+    const links = [this.#faultsTo(connection.remote!), connection.remote!.#faultsTo(this)];
     return links.reduce((sum, { delayMinMs, delayMaxMs }) => sum + (delayMinMs + delayMaxMs) / 2, 0);
   }
 
@@ -416,18 +384,8 @@ export class SimEndpoint implements Transport {
       if (isCounted) connection.pendingBytes[lane] -= bytes.byteLength;
       if (isLost || connection.generation !== generation || !remote.isOpen) return;
       // A cut that began while the frame was in flight drops it too.
-      if (this.#network.linkFaults(this.machineName, remote.machineName).cut) {
-        this.#network.counts.lost++;
-        return;
-      }
-      remote.receive(from, lane, bytes);
-    });
-  }
-
-  /** @internal */
-  receive(from: string, lane: Lane, frame: Uint8Array): void {
-    this.#process.deliver(() => {
-      if (!this.#closed) this.#events.onFrame(from, lane, frame);
+      if (this.#faultsTo(remote).cut) this.#network.counts.lost++;
+      else remote.#deliver(() => remote.#events.onFrame(from, lane, bytes));
     });
   }
 
@@ -484,11 +442,10 @@ export class SimEndpoint implements Transport {
     // Whatever else is at a guessed address says nothing about the peer.
     if (address !== connection.peer.address && (remote?.isOpen !== true || remote.#hello().memberId !== connection.peer.id))
       return this.#redial(connection);
-    const impostor = remote?.isOpen === true ? undefined : this.#network.impostorAt(address);
+    const impostor = this.#network.impostorAt(address);
     if (impostor !== undefined) {
       this.#dialAfter(connection, SIM_REDIAL_REJECTED_MS);
-      this.#process.deliverAfter(this.#delay(), () => this.#events.onRejected(connection.peer.id, impostor.rejection));
-      return;
+      return this.#process.deliverAfter(this.#delay(), () => this.#events.onRejected(connection.peer.id, impostor.rejection));
     }
     if (remote === undefined || !remote.isOpen || !this.#canReach(remote)) {
       this.#redial(connection);
@@ -524,8 +481,7 @@ export class SimEndpoint implements Transport {
       const isProvisional = rejection.startsWith(PROVISIONAL_REJECTION);
       if (isProvisional) connection.attempts = Math.max(0, connection.attempts - 1);
       this.#dialAfter(connection, connection.wasDialedByPeer || isProvisional ? SIM_REDIAL_MS_MIN : SIM_REDIAL_REJECTED_MS);
-      this.#events.onRejected(connection.peer.id, rejection);
-      return;
+      return this.#events.onRejected(connection.peer.id, rejection);
     }
     const localRejection =
       remoteHello.memberId === connection.peer.id
@@ -534,8 +490,7 @@ export class SimEndpoint implements Transport {
     if (localRejection !== undefined) {
       this.#dialAfter(connection, SIM_REDIAL_REJECTED_MS);
       const from = this.#hello().memberId;
-      remote.#process.deliver(() => remote.#events.onRejected(from, localRejection));
-      return;
+      return remote.#process.deliver(() => remote.#events.onRejected(from, localRejection));
     }
     this.#establish(connection, remote, remoteHello);
     const hello = this.#hello();
@@ -550,24 +505,16 @@ export class SimEndpoint implements Transport {
     connection.redialMs = SIM_REDIAL_MS_MIN;
     for (const lane of ["urgent", "bulk", "snapshot"] as const) connection.arrival[lane] = this.#scheduler.now;
     connection.busyUntil = 0;
-    this.#watchRemote(connection);
+    this.#watchRemote(connection, remote);
     this.#events.onUp(connection.peer.id, remoteHello);
   }
 
-  /**
-   * Detects that the peer is gone: quickly if its machine still responds, and slowly if the machine
-   * has vanished.
-   */
-  #watchRemote(connection: SimPeerConnection): void {
-    const generation = connection.generation;
-    const remote = connection.remote as SimEndpoint;
+  #watchRemote(connection: SimPeerConnection, remote: SimEndpoint): void {
+    const { generation } = connection;
     remote.#exitListeners.push(() => {
-      if (connection.generation === generation)
-        this.#dropAfter(
-          connection,
-          this.#random.chance(this.#network.resetOnExitRate) ? SIM_RESET_DELAY_MS * this.#random.fraction() : SIM_SILENCE_MS,
-          "gone",
-        );
+      if (connection.generation !== generation) return;
+      const isReset = this.#random.chance(this.#network.resetOnExitRate);
+      this.#dropAfter(connection, isReset ? SIM_RESET_DELAY_MS * this.#random.fraction() : SIM_SILENCE_MS, "gone");
     });
   }
 
@@ -580,9 +527,7 @@ export class SimEndpoint implements Transport {
     this.#scheduler.after(delayMs, () => {
       if (connection.generation !== generation || connection.state !== "up" || !this.isOpen) return;
       this.#dialAfter(connection, connection.redialMs);
-      this.#process.deliver(() => {
-        if (!this.#closed) this.#events.onDown(connection.peer.id, reason);
-      });
+      this.#deliver(() => this.#events.onDown(connection.peer.id, reason));
     });
   }
 
@@ -600,18 +545,22 @@ export class SimEndpoint implements Transport {
     if (wasUp && this.isOpen) this.#process.deliverAfter(0, () => this.#events.onDown(connection.peer.id, reason));
   }
 
+  #faultsTo(remote: SimEndpoint): LinkFaults {
+    return this.#network.linkFaults(this.machineName, remote.machineName);
+  }
+
   #canReach(remote: SimEndpoint): boolean {
-    return (
-      !this.#network.linkFaults(this.machineName, remote.machineName).cut &&
-      !this.#network.linkFaults(remote.machineName, this.machineName).cut
-    );
+    return !this.#faultsTo(remote).cut && !remote.#faultsTo(this).cut;
   }
 
   /** Returns the part of a round trip that is due to distance, beyond that of a local network. */
-  #minRoundTripMs({ machineName }: SimEndpoint): number {
-    const { delayMinMs: outMs } = this.#network.linkFaults(this.machineName, machineName);
-    const { delayMinMs: backMs } = this.#network.linkFaults(machineName, this.machineName);
-    return Math.max(0, outMs + backMs - 2 * HEALTHY_LINK.delayMinMs);
+  #minRoundTripMs(remote: SimEndpoint): number {
+    return Math.max(0, this.#faultsTo(remote).delayMinMs + remote.#faultsTo(this).delayMinMs - 2 * HEALTHY_LINK.delayMinMs);
+  }
+
+  /** Runs the callback in the process, unless the transport has closed by then. */
+  #deliver(run: () => void): void {
+    this.#process.deliver(() => void (this.#closed || run()));
   }
 
   #delay(): number {
@@ -620,11 +569,6 @@ export class SimEndpoint implements Transport {
 }
 
 function assertUnchanged(parts: readonly Uint8Array[], copy: Uint8Array): void {
-  let offset = 0;
-  for (const part of parts) {
-    if (Buffer.compare(part, copy.subarray(offset, offset + part.byteLength)) !== 0) {
-      throw new Error("broken invariant: a sender changed the bytes of a frame before it was written");
-    }
-    offset += part.byteLength;
-  }
+  if (!Buffer.concat(parts).equals(copy))
+    throw new Error("broken invariant: a sender changed the bytes of a frame before it was written");
 }

@@ -20,10 +20,7 @@ import type { SimRandom } from "./sim-random.ts";
 const SIM_BACKLOG_EVENTS_MAX = 40_000;
 /** Maximum time spent per queued event while a resumed process catches up in random order. */
 const SIM_CATCH_UP_MS_MAX = 0.2;
-/**
- * How late a simulated timer fires. Real timers are never early and never exact, and this keeps
- * rounding from firing one early.
- */
+/** Real timers are never early and never exact, and this keeps rounding from firing one early. */
 const SIM_TIMER_LATENESS_MS = 0.001;
 /** The wall clocks of all simulations start at 2025-01-01. */
 export const WALL_EPOCH_MS = 1_735_689_600_000;
@@ -31,25 +28,16 @@ export const WALL_EPOCH_MS = 1_735_689_600_000;
 export class SimMachine {
   readonly name: string;
   readonly scheduler: SimScheduler;
-  /**
-   * Rate of the monotonic clock. For example, 1.02 runs 2% fast. Must be set before the clock is
-   * first read.
-   */
+  /** Rate of the monotonic clock. For example, 1.02 runs 2% fast. */
   readonly rate: number;
   /** Offset of the wall clock. Changing it makes the clock jump. */
   wallOffsetMs = 0;
-  /** How many times the machine was suspended. */
   suspendCount = 0;
   #sleptMs = 0;
   #suspendedAt: number | undefined;
   readonly #originMs: number;
 
-  constructor(options: {
-    readonly name: string;
-    readonly scheduler: SimScheduler;
-    readonly rate?: number;
-    readonly originMs?: number;
-  }) {
+  constructor(options: { name: string; scheduler: SimScheduler; rate?: number; originMs?: number }) {
     this.name = options.name;
     this.scheduler = options.scheduler;
     this.rate = options.rate ?? 1;
@@ -106,7 +94,7 @@ export class SimProcess {
    */
   readonly applicationClock: Clock;
   alive = true;
-  #paused = false;
+  isPaused = false;
   #pausesAtDefer = false;
   /** In arrival order. While the process catches up in random order, it dequeues by kind. */
   readonly #backlog: { readonly kind: BacklogKind; readonly run: () => void }[] = [];
@@ -115,17 +103,13 @@ export class SimProcess {
 
   constructor(machine: SimMachine) {
     this.machine = machine;
-    this.clock = new ProcessClock(this, { timer: "timer", deferred: "deferred" });
-    this.applicationClock = new ProcessClock(this, { timer: "application", deferred: "application" });
+    this.clock = this.#createClock("timer", "deferred");
+    this.applicationClock = this.#createClock("application", "application");
   }
 
   /** Whether the process's code can run now. */
   get isRunning(): boolean {
-    return this.alive && !this.#paused && !this.machine.isSuspended;
-  }
-
-  get isPaused(): boolean {
-    return this.#paused;
+    return this.alive && !this.isPaused && !this.machine.isSuspended;
   }
 
   /**
@@ -134,10 +118,7 @@ export class SimProcess {
    */
   deliver(run: () => void, kind: BacklogKind = "input"): void {
     if (!this.alive) return;
-    if (this.isRunning && this.#backlog.length === 0) {
-      run();
-      return;
-    }
+    if (this.isRunning && this.#backlog.length === 0) return run();
     // Timers are always kept. Without them, the process would never run again.
     if (this.#backlog.length >= SIM_BACKLOG_EVENTS_MAX && kind === "input") return;
     this.#backlog.push({ kind, run });
@@ -148,19 +129,12 @@ export class SimProcess {
   }
 
   pause(): void {
-    this.#paused = true;
+    this.isPaused = true;
   }
 
   /** Pauses the process at its next defer, so that it stops between two iterations. */
   pauseAtDefer(): void {
     this.#pausesAtDefer = true;
-  }
-
-  /** @internal */
-  onDefer(): void {
-    if (!this.#pausesAtDefer) return;
-    this.#pausesAtDefer = false;
-    this.machine.scheduler.after(0, () => this.pause());
   }
 
   /**
@@ -169,14 +143,9 @@ export class SimProcess {
    * kinds.
    */
   resume(random?: SimRandom): void {
-    this.#paused = false;
+    this.isPaused = false;
     this.#pausesAtDefer = false;
-    this.#catchUp(random);
-  }
-
-  /** Must be called when the machine wakes. */
-  wake(random?: SimRandom): void {
-    this.#catchUp(random);
+    this.wake(random);
   }
 
   /** Kills the process immediately. None of its code runs again. */
@@ -192,7 +161,8 @@ export class SimProcess {
     this.#killListeners.push(listener);
   }
 
-  #catchUp(random: SimRandom | undefined): void {
+  /** Works off the backlog. Must be called when the machine wakes. */
+  wake(random?: SimRandom): void {
     if (!this.isRunning || this.#backlog.length === 0) return;
     this.#catchUpOrder = random?.chance(0.7) === true ? { random, preferred: random.shuffle(BACKLOG_KINDS) } : undefined;
     this.machine.scheduler.after(0, () => this.#runNext());
@@ -219,80 +189,47 @@ export class SimProcess {
     }
     return 0;
   }
-}
 
-class ProcessClock implements Clock {
-  readonly #process: SimProcess;
-  readonly #kinds: { readonly timer: BacklogKind; readonly deferred: BacklogKind };
-
-  constructor(process: SimProcess, kinds: { readonly timer: BacklogKind; readonly deferred: BacklogKind }) {
-    this.#process = process;
-    this.#kinds = kinds;
+  #createClock(timerKind: BacklogKind, deferredKind: BacklogKind): Clock {
+    const { machine } = this;
+    return {
+      now: () => machine.now(),
+      wallNow: () => machine.wallNow(),
+      elapsedNow: () => machine.elapsedNow(),
+      setTimer: (delayMs, run) => this.#setTimer(timerKind, delayMs, run),
+      defer: (run) => {
+        if (deferredKind === "deferred" && this.#pausesAtDefer) {
+          this.#pausesAtDefer = false;
+          machine.scheduler.after(0, () => this.pause());
+        }
+        machine.scheduler.after(0, () => this.deliver(run, deferredKind));
+      },
+    };
   }
 
-  now(): number {
-    return this.#process.machine.now();
-  }
-
-  wallNow(): number {
-    return this.#process.machine.wallNow();
-  }
-
-  elapsedNow(): number {
-    return this.#process.machine.elapsedNow();
-  }
-
-  setTimer(delayMs: number, run: () => void): Timer {
-    return new ProcessTimer(this.#process, this.#kinds.timer, delayMs, run);
-  }
-
-  defer(run: () => void): void {
-    const process = this.#process;
-    const { deferred } = this.#kinds;
-    if (deferred === "deferred") process.onDefer();
-    process.machine.scheduler.after(0, () => process.deliver(run, deferred));
-  }
-}
-
-/** A timer on a machine's monotonic clock. It does not come due while that clock is stopped. */
-class ProcessTimer implements Timer {
-  readonly #process: SimProcess;
-  readonly #kind: BacklogKind;
-  readonly #deadline: number;
-  readonly #run: () => void;
-  #event: Timer | undefined;
-  #cancelled = false;
-
-  constructor(process: SimProcess, kind: BacklogKind, delayMs: number, run: () => void) {
-    this.#process = process;
-    this.#kind = kind;
+  /** The timer runs on the machine's monotonic clock, so it does not come due while that is stopped. */
+  #setTimer(kind: BacklogKind, delayMs: number, run: () => void): Timer {
+    const { machine } = this;
     // setTimeout never fires in the same event-loop tick, and treats NaN and negative delays as 0.
-    this.#deadline = process.machine.now() + (delayMs > 0 ? delayMs : 0);
-    this.#run = run;
-    this.#arm();
-  }
-
-  cancel(): void {
-    this.#cancelled = true;
-    this.#event?.cancel();
-  }
-
-  #arm(): void {
-    const { machine } = this.#process;
-    const remainingMs = (this.#deadline - machine.now()) / machine.rate;
-    this.#event = machine.scheduler.after((remainingMs > 0 ? remainingMs : 0) + SIM_TIMER_LATENESS_MS, () => this.#onDue());
-  }
-
-  #onDue(): void {
-    const { machine } = this.#process;
-    // The machine was or is suspended, so its clock is behind the scheduler's.
-    const isEarly = machine.now() < this.#deadline;
-    if (isEarly && !machine.isSuspended) this.#arm();
-    else if (isEarly) this.#process.deliver(() => this.#arm(), this.#kind);
-    else this.#process.deliver(() => this.#fire(), this.#kind);
-  }
-
-  #fire(): void {
-    if (!this.#cancelled) this.#run();
+    const deadline = machine.now() + (delayMs > 0 ? delayMs : 0);
+    let event: Timer;
+    let isCancelled = false;
+    const arm = (): void => {
+      const remainingMs = (deadline - machine.now()) / machine.rate;
+      event = machine.scheduler.after((remainingMs > 0 ? remainingMs : 0) + SIM_TIMER_LATENESS_MS, onDue);
+    };
+    const onDue = (): void => {
+      if (machine.now() >= deadline) this.deliver(() => void (isCancelled || run()), kind);
+      // The machine is or was suspended, so its clock is behind the scheduler's.
+      else if (machine.isSuspended) this.deliver(arm, kind);
+      else arm();
+    };
+    arm();
+    return {
+      cancel: () => {
+        isCancelled = true;
+        event.cancel();
+      },
+    };
   }
 }

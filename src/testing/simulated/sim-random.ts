@@ -6,7 +6,7 @@
 import type { Random } from "../../host/random.ts";
 
 /** FNV-1a over a string's UTF-16 code units, starting from `basis`. */
-export function hashText(text: string, basis: number = 0x811c9dc5): number {
+function hashText(text: string, basis: number = 0x811c9dc5): number {
   let hash = basis;
   for (let i = 0; i < text.length; i++) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193);
   return hash >>> 0;
@@ -73,9 +73,7 @@ export class SimRandom implements Random {
     const shuffled = [...items];
     for (let i = shuffled.length - 1; i > 0; i--) {
       const j = this.below(i + 1);
-      const swapped = shuffled[i] as T;
-      shuffled[i] = shuffled[j] as T;
-      shuffled[j] = swapped;
+      [shuffled[i], shuffled[j]] = [shuffled[j] as T, shuffled[i] as T];
     }
     return shuffled;
   }

@@ -7,10 +7,7 @@ import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 
-/**
- * Maximum delay of a message between the simulated application thread and node thread. Short, but
- * long enough for messages to arrive together and for the process to be paused in between.
- */
+/** Short, but long enough for messages to arrive together and for the process to be paused in between. */
 const SIM_THREAD_DELAY_MS_MAX = 0.1;
 
 /** Wraps a port to delay its messages in both directions. All pending messages arrive together. */

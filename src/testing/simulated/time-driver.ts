@@ -10,10 +10,7 @@ import { setTimeout } from "node:timers";
 import { invalidArgument } from "../../errors.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 
-/**
- * With real time, the maximum sleep between checks for due events, which bounds how late a newly
- * scheduled event runs.
- */
+/** With real time, this limits how late a newly scheduled event runs. */
 const SIM_REAL_TIME_POLL_MS_MAX = 20;
 
 export class TimeDriver {
@@ -73,10 +70,7 @@ export class TimeDriver {
 
   /** Waits until `condition` returns true, polling every millisecond. */
   async waitUntil(condition: () => boolean): Promise<void> {
-    while (!condition()) {
-      // oxlint-disable-next-line no-await-in-loop -- each poll must wait for virtual time to advance
-      await this.sleep(1);
-    }
+    while (!condition()) await this.sleep(1);
   }
 
   sleep(ms: number, signal?: AbortSignal): Promise<void> {
@@ -142,14 +136,9 @@ export class TimeDriver {
   async #runReal(): Promise<void> {
     while (!this.#isClosed) {
       const now = this.#realNow();
-      // oxlint-disable-next-line no-await-in-loop -- each step must finish before the next
       await this.#scheduler.run(() => this.#isClosed || (this.#scheduler.nextTime ?? Number.POSITIVE_INFINITY) > now);
       this.#scheduler.now = this.#realNow();
-      const sleepMs = Math.min(
-        SIM_REAL_TIME_POLL_MS_MAX,
-        (this.#scheduler.nextTime ?? Number.POSITIVE_INFINITY) - this.#scheduler.now,
-      );
-      // oxlint-disable-next-line no-await-in-loop -- each step must finish before the next
+      const sleepMs = Math.min(SIM_REAL_TIME_POLL_MS_MAX, (this.#scheduler.nextTime ?? Infinity) - this.#scheduler.now);
       await new Promise<void>((resolve) => void setTimeout(resolve, Math.max(0, sleepMs)));
     }
   }
