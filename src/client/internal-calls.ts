@@ -128,6 +128,11 @@ export class InternalCalls {
     return await this.lookUp(key, query, { signal, timeoutMs: options.timeoutMs });
   }
 
+  /** Resolves once the current tick's calls have been made, so that a feature can batch its lookups. */
+  endOfTick(): Promise<void> {
+    return new Promise((resolve) => this.context.clock.defer(resolve));
+  }
+
   async list<Item>(query: ListingQuery, options: ListingReadOptions): Promise<ListingResult<Item>> {
     const { context } = this;
     const { signal, consistency = "linearizable" } = options;

@@ -9,6 +9,7 @@ import { EngineError } from "../errors.ts";
 import type { ProcessConnection } from "../remote/local/process-connection.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
 import { extendLineage, readLineage } from "./lineage.ts";
+import { bestEffort } from "../host/best-effort.ts";
 
 /** The checks throw INCOMPATIBLE, or the OS error if they cannot decide. */
 export class AttachedData {
@@ -31,11 +32,8 @@ export class AttachedData {
     this.#dataDir = dataDir;
     this.#connection = connection;
     this.#listNode();
-    try {
-      this.#descriptor = openSync(dataDir, "r");
-    } catch {
-      // Not every runtime can open a directory on Windows. The other checks remain.
-    }
+    // Not every runtime can open a directory on Windows. The other checks remain.
+    this.#descriptor = bestEffort(() => openSync(dataDir, "r"));
   }
 
   checkDirectory(): void {
@@ -62,7 +60,7 @@ export class AttachedData {
   /** For each new connection and each of its statuses, before anything relies on them. */
   checkNode(connection: ProcessConnection): void {
     const previous = this.#connection;
-    const isNewNode = connection.owner.nodeId !== previous.owner.nodeId;
+    const isNewNode = connection.host.nodeId !== previous.host.nodeId;
     if (isNewNode) this.#checkLineage();
     this.#connection = connection;
     this.#clusterId ||= previous.status.clusterId;
@@ -80,7 +78,7 @@ export class AttachedData {
   }
 
   #listNode(): void {
-    const { nodeId } = this.#connection.owner;
+    const { nodeId } = this.#connection.host;
     if (!this.#isGuest && extendLineage(this.#dataDir, nodeId)) this.#listedNodeId = nodeId;
   }
 

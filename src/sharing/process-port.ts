@@ -16,10 +16,10 @@ import { nodeStoppedError, removedError } from "../node/shutdown.ts";
 import { getResponseId, type Call } from "../protocol/call-table.ts";
 import type { FromNode, NodePort, NodeStatus, ToNode } from "../protocol/messages.ts";
 import { LeaseRenewer } from "../remote/lease-renewer.ts";
-import { startLeaseWorker } from "../remote/lease-thread.ts";
+import { startLeaseThread } from "../remote/lease-thread.ts";
 import { REMOTE_CLOSE_DRAIN_MS } from "../remote/limits.ts";
 import { createLocalRouter, reconnectToNode } from "../remote/local/local-router.ts";
-import type { ProcessConnection } from "../remote/local/process-connection.ts";
+import { leaderlessStatus, type ProcessConnection } from "../remote/local/process-connection.ts";
 import type { Router } from "../remote/routing/router.ts";
 import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { AttachedData } from "./attached-data.ts";
@@ -65,6 +65,8 @@ function isPermanent(error: unknown): boolean {
 export class ProcessPort implements NodePort {
   /** Passed on to the node's engine, if that is in this process when this one closes. */
   closing: { readonly options: EngineCloseOptions | undefined; readonly startedAt: number } | undefined;
+  /** The hidden engine, once this process has taken over. */
+  member: Engine | undefined;
   readonly canRevokeAtExit: boolean = hasThreadFile(leaseThreadFile());
   readonly #options: ProcessPortOptions;
   readonly #data: AttachedData;
@@ -74,16 +76,15 @@ export class ProcessPort implements NodePort {
   #connection: ProcessConnection;
   #connecting: Promise<ProcessConnection> | undefined;
   #receive: (messages: readonly FromNode[]) => void = () => {};
-  #host: Engine | undefined;
   #standby: StandbyThread | undefined;
   #takingOver: Promise<boolean> | undefined;
   /** State that each new node must be given again. */
   #authSubscription: Call<"subscribeAuth"> | undefined;
   #announcement: Call<"announce"> | undefined;
-  /** Why the node has stopped permanently. Like the owner's engine, this one then stays failed. */
+  /** Why the node has stopped permanently. Like the host's engine, this one then stays failed. */
   #failure: EngineError | undefined;
   #keepAliveTimer: Timer | undefined;
-  /** Whether an owner has left it to this process to close the node, and no other has taken that on since. */
+  /** Whether a host has left it to this process to close the node, and no other has taken that on since. */
   #isLeftInCharge = false;
   #onIdle: (() => void) | undefined;
 
@@ -109,19 +110,15 @@ export class ProcessPort implements NodePort {
       log,
       write: (write) => this.#router.write(write),
       onLost: (call) => this.#receive([{ kind: "lost", call }]),
-      startThread: this.canRevokeAtExit ? (events) => startLeaseWorker({ directory }, log, events) : undefined,
+      startThread: this.canRevokeAtExit ? (events) => startLeaseThread({ directory }, log, events) : undefined,
       threadIdleMs: LEASE_THREAD_IDLE_MS,
     });
     this.ref();
   }
 
-  get host(): Engine | undefined {
-    return this.#host;
-  }
-
   /** Whether the node runs in this process. */
   get isHost(): boolean {
-    return this.#host !== undefined;
+    return this.member !== undefined;
   }
 
   onMessages(receive: (messages: readonly FromNode[]) => void): void {
@@ -162,7 +159,7 @@ export class ProcessPort implements NodePort {
     this.#leaseRenewer.close();
     this.#router.close();
     this.unref();
-    await this.#closeHostAfterTakeover();
+    await this.#closeMemberAfterTakeover();
   }
 
   #connect(): Promise<ProcessConnection> {
@@ -187,7 +184,7 @@ export class ProcessPort implements NodePort {
           throw error;
         }
         this.#adopt(connection);
-        this.#options.log({ level: "info", message: "attached to the node", fields: { pid: connection.owner.pid } });
+        this.#options.log({ level: "info", message: "attached to the node", fields: { pid: connection.host.pid } });
         this.#onStatus(connection.status);
         return connection;
       })
@@ -217,21 +214,20 @@ export class ProcessPort implements NodePort {
     const { clock, log } = this.#options;
     connection.monitor(withUnrefTimers(clock), (message) => log({ level: "warn", message, fields: {} }));
     for (const call of [this.#authSubscription, this.#announcement]) if (call !== undefined) connection.send(call);
-    void connection.ended.then(() => {
-      const state = { kind: "starting", phase: "locking", progress: 0 } as const;
-      this.#onStatus({ ...connection.status, state, role: "follower", leader: undefined, ready: false });
-    });
+    void connection.ended.then(() =>
+      this.#onStatus(leaderlessStatus(connection.status, { kind: "starting", phase: "locking", progress: 0 })),
+    );
   }
 
   async #takeOver(successor: Successor): Promise<boolean> {
     const { clock, controller, log } = this.#options;
     try {
       assert(this.#connection.isEnded, "a process takes over only after losing its node");
-      const host = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
-      if (host === undefined) return false;
+      const member = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
+      if (member === undefined) return false;
       // The thread of an earlier node has crashed.
-      this.#host?.close().catch(() => {}); // It can no longer seal, which the new node does.
-      this.#host = host.unref();
+      this.member?.close().catch(() => {}); // It can no longer seal, which the new node does.
+      this.member = member.unref();
       return true;
     } catch (error) {
       if (controller.signal.aborted) return false;
@@ -244,11 +240,10 @@ export class ProcessPort implements NodePort {
 
   /** Fails this engine, and leaves the directory to others. */
   #abandon(failure: EngineError): void {
-    const state = { kind: "failed", error: toWire(failure) } as const;
-    this.#onStatus({ ...this.#connection.status, state, role: "follower", leader: undefined, ready: false });
+    this.#onStatus(leaderlessStatus(this.#connection.status, { kind: "failed", error: toWire(failure) }));
     this.#options.controller.abort();
     this.#standby?.close();
-    this.#host?.close({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
+    this.member?.close({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
   }
 
   #onStatus(status: NodeStatus): void {
@@ -280,7 +275,7 @@ export class ProcessPort implements NodePort {
     if (this.#router.isAwaited) await new Promise<void>((resolve) => (this.#onIdle = resolve));
     if (this.#failure === undefined) await new Promise<void>((resolve) => this.#router.drain(REMOTE_CLOSE_DRAIN_MS, resolve));
     try {
-      // An owner that closed at the same time has left it to this process to close the node for good (succession.ts).
+      // A host that closed at the same time has left it to this process to close the node for good (succession.ts).
       for (this.#connection.close(); !(await this.#connection.ended) && this.#mustSucceed();) {
         this.#isLeftInCharge = true;
         (await this.#connect()).close();
@@ -289,7 +284,7 @@ export class ProcessPort implements NodePort {
     } catch {
       // The failure of the takeover has been logged.
     }
-    await this.#closeHostAfterTakeover();
+    await this.#closeMemberAfterTakeover();
     this.#data.close();
     this.#receive([{ kind: "closed" }]);
   }
@@ -298,21 +293,21 @@ export class ProcessPort implements NodePort {
     return this.#options.successor !== undefined && this.#failure === undefined;
   }
 
-  async #closeHostAfterTakeover(): Promise<void> {
+  async #closeMemberAfterTakeover(): Promise<void> {
     await this.#takingOver?.catch(() => {});
     this.#standby?.close();
-    await this.closeHost().catch(() => {}); // The engine's close hook reports a failed seal.
+    await this.closeMember().catch(() => {}); // The engine's close hook reports a failed seal.
   }
 
   /** Closes the node if it runs in this process, within the same deadline. Idempotent. Rejects like Engine.close. */
-  async closeHost(): Promise<void> {
-    if (this.#host === undefined) {
+  async closeMember(): Promise<void> {
+    if (this.member === undefined) {
       if (!this.#isLeftInCharge || !this.#options.seals || this.closing?.options?.leave === false) return;
       const message =
         "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; keep this data directory and start a replica with it";
       throw new EngineError("UNAVAILABLE", message, { reason: "unsealed" }, { mayHaveApplied: true });
     }
-    internalsOf(this.#host)!.scope.deadline!.start(this.closing?.startedAt);
-    await this.#host.close(this.closing?.options);
+    internalsOf(this.member)!.scope.deadline!.start(this.closing?.startedAt);
+    await this.member.close(this.closing?.options);
   }
 }

@@ -70,7 +70,7 @@ export function openProcessConnection(options: ProcessConnectionOptions): Promis
 export class ProcessConnection extends ConnectionEmitter implements MemberConnection {
   readonly protocol = "local";
   /** Both are set by the handshake, before the connection is handed out. */
-  owner!: ProcessWelcome;
+  host!: ProcessWelcome;
   status!: NodeStatus;
   revision = 0;
   readonly bytesReceived = 0;
@@ -80,7 +80,6 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   onNotice: ((message: FromNode & { readonly kind: "status" | "authUpdate" }) => void) | undefined;
   /** Which successor the node has chosen as its standby, if any. */
   standby: StandbyNotice["standby"] | undefined;
-  /** Called when `standby` changes. */
   onStandby: (() => void) | undefined;
   readonly #socket: Socket;
   readonly #onHandshake: (error?: EngineError) => void;
@@ -119,7 +118,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   }
 
   get limits(): MemberLimits {
-    return { ...this.owner.limits, maxMessageBytes: PROCESS_CALL_BYTES_MAX };
+    return { ...this.host.limits, maxMessageBytes: PROCESS_CALL_BYTES_MAX };
   }
 
   send(call: ToNode): void {
@@ -140,17 +139,10 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
       if (this.isEnded) return;
       if (this.#silentIntervals === 0) this.#write({ kind: "ping" });
       if (this.#silentIntervals++ === LOCAL_SILENT_INTERVALS_MAX) {
-        const problem = `process ${this.owner.pid}, which runs the node, does not respond; resume or kill it`;
+        const problem = `process ${this.host.pid}, which runs the node, does not respond; resume or kill it`;
         const status = (this.#statusBeforeSilence = this.status);
         onSilent(problem);
-        this.#setStatus({
-          ...status,
-          state: { kind: "noQuorum" },
-          role: "follower",
-          leader: undefined,
-          ready: false,
-          peerProblems: [problem],
-        });
+        this.#setStatus({ ...leaderlessStatus(status, { kind: "noQuorum" }), peerProblems: [problem] });
       }
       this.monitor(clock, onSilent);
     });
@@ -194,7 +186,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     const message = frame.message as ToProcess;
     this.revision = Math.max(this.revision, frame.revision);
     if (message.kind === "welcome") {
-      this.owner = message;
+      this.host = message;
       if (message.protocol !== PROCESS_PROTOCOL) this.#onHandshake(incompatibleError(message));
     } else if (message.kind === "opened") {
       this.status = message.status;
@@ -236,9 +228,12 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
 }
 
 function incompatibleError({ pid, version, protocol }: ProcessWelcome): EngineError {
-  return new EngineError(
-    "INCOMPATIBLE",
-    `process ${pid} runs the node with d-engine ${version}, which cannot share a data directory with ${VERSION}; stop it first`,
-    { resource: "process protocol", found: String(protocol), supported: String(PROCESS_PROTOCOL) },
-  );
+  const message = `process ${pid} runs the node with d-engine ${version}, which cannot share a data directory with ${VERSION}; stop it first`;
+  const details = { resource: "process protocol", found: String(protocol), supported: String(PROCESS_PROTOCOL) };
+  return new EngineError("INCOMPATIBLE", message, details);
+}
+
+/** Returns the status to report for a node that cannot be reached. */
+export function leaderlessStatus(status: NodeStatus, state: NodeStatus["state"]): NodeStatus {
+  return { ...status, state, role: "follower", leader: undefined, ready: false };
 }

@@ -12,15 +12,9 @@ import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 import type { InlineAppendHost } from "../../storage/log/inline-appender.ts";
 
-/**
- * A crash interrupts the current disk request after a random number of file operations below this,
- * so that it can fall in the middle of the request.
- */
+/** A crash lets the current request complete fewer file operations than this, so that it can fall in the middle. */
 const SIM_CRASH_OPERATIONS_MAX = 12;
-/**
- * Delay before an idle simulated disk runs its next step of background work. Longer than a request
- * on a healthy disk.
- */
+/** Delay before an idle disk runs a step of background work. Longer than a request on a healthy disk. */
 const SIM_DISK_BACKGROUND_MS = 2;
 
 /** Request latency. */
@@ -39,24 +33,20 @@ export const DISK_DIRECTORY = "/data";
 export class SimDisk {
   readonly fileSystem: SimFileSystem;
   speed: DiskSpeed = HEALTHY_DISK;
+  /** Whether requests hang. They continue when the disk is released. */
+  isHung = false;
   readonly segmentBytes: number;
   readonly #scheduler: SimScheduler;
   readonly #random: SimRandom;
-  #isHung = false;
   #hangsAt: DiskRequest["kind"] | undefined;
   #onPowerLost: (() => void) | undefined;
-  #channel: DiskChannel | undefined;
+  #port: SimDiskPort | undefined;
 
   constructor(options: { readonly scheduler: SimScheduler; readonly random: SimRandom; readonly segmentBytes: number }) {
     this.#scheduler = options.scheduler;
     this.#random = options.random;
     this.segmentBytes = options.segmentBytes;
     this.fileSystem = new SimFileSystem({ random: options.random.split("sectors") });
-  }
-
-  /** Whether requests hang. They continue when the disk is released. */
-  get isHung(): boolean {
-    return this.#isHung;
   }
 
   /**
@@ -69,13 +59,13 @@ export class SimDisk {
       now: () => process.clock.now(),
       forcesDiskThread: () =>
         this.speed.maxMs + (this.speed.syncMs ?? 0) > HEALTHY_DISK.maxMs ||
-        this.#isHung ||
+        this.isHung ||
         (this.#hangsAt ?? this.#onPowerLost) !== undefined,
     };
   }
 
   hang(): void {
-    this.#isHung = true;
+    this.isHung = true;
   }
 
   /** Hangs the next request of this kind, and all later ones, until the disk is released. */
@@ -92,9 +82,9 @@ export class SimDisk {
 
   release(): void {
     this.#hangsAt = undefined;
-    if (!this.#isHung) return;
-    this.#isHung = false;
-    this.#channel?.resume();
+    if (!this.isHung) return;
+    this.isHung = false;
+    this.#port?.resume();
   }
 
   /**
@@ -121,39 +111,39 @@ export class SimDisk {
       segmentBytes: this.segmentBytes,
       now: () => this.#scheduler.now,
     });
-    this.#channel = new DiskChannel(this, process, server, this.#random);
-    return this.#channel;
+    this.#port = new SimDiskPort(this, process, server, this.#random);
+    return this.#port;
   }
 
   /** Simulates power loss. The current request is interrupted, and unsynced data survives at random. */
   crash(): void {
-    this.#channel?.interrupt();
-    this.#channel = undefined;
-    this.#isHung = false;
+    this.#port?.interrupt();
+    this.#port = undefined;
+    this.isHung = false;
     this.fileSystem.crash();
   }
 
   /** The process was killed but the machine keeps running, so everything written survives. */
   endProcess(): void {
-    this.#channel?.interrupt();
-    this.#channel = undefined;
+    this.#port?.interrupt();
+    this.#port = undefined;
     this.fileSystem.endProcess();
   }
 
   wipe(): void {
-    this.#channel = undefined;
+    this.#port = undefined;
     this.fileSystem.wipe();
     this.fileSystem.clearFaults();
   }
 }
 
 /** The requests of one process, ordered by the production queue. */
-class DiskChannel implements DiskPort {
+class SimDiskPort implements DiskPort {
   readonly #disk: SimDisk;
   readonly #process: SimProcess;
   readonly #queue: DiskQueue;
   readonly #random: SimRandom;
-  #replies: DiskReply[] = [];
+  readonly #replies: DiskReply[] = [];
   #onReply: ((reply: DiskReply) => void) | undefined;
   #isBusy = false;
   /** A step came due while the disk was hung. */
@@ -180,10 +170,9 @@ class DiskChannel implements DiskPort {
 
   /** Runs all pending requests immediately, without delivering their responses. */
   close(): Promise<void> {
-    if (!this.#isClosed) {
-      this.#isClosed = true;
-      while (!this.#queue.isEmpty) this.#queue.runOne();
-    }
+    const wasOpen = !this.#isClosed;
+    this.#isClosed = true;
+    while (wasOpen && !this.#queue.isEmpty) this.#queue.runOne();
     return Promise.resolve();
   }
 
@@ -233,8 +222,7 @@ class DiskChannel implements DiskPort {
     } catch (error) {
       if (!(error instanceof SimulatedCrash)) throw error;
       this.#isClosed = true;
-      this.#disk.powerLost();
-      return;
+      return this.#disk.powerLost();
     }
     const syncingMs = (this.#syncs - syncs) * (this.#disk.speed.syncMs ?? 0);
     if (syncingMs > 0) this.#process.deliverAfter(syncingMs, () => this.#finishStep());
@@ -244,15 +232,10 @@ class DiskChannel implements DiskPort {
   #finishStep(): void {
     if (this.#isClosed) return;
     this.#isBusy = false;
-    if (this.#replies.length > 0) {
-      const replies = this.#replies;
-      this.#replies = [];
-      // Leave a window between the work and its response in which the process can be paused or
-      // killed.
-      this.#process.deliverAfter(this.#random.fraction() * 0.05, () => {
-        for (const reply of replies) this.#onReply?.(reply);
-      });
-    }
+    const replies = this.#replies.splice(0);
+    // Leave a window between the work and its response in which the process can be paused or killed.
+    if (replies.length > 0)
+      this.#process.deliverAfter(this.#random.fraction() * 0.05, () => replies.forEach((reply) => this.#onReply?.(reply)));
     this.#scheduleStep();
   }
 }

@@ -52,7 +52,7 @@ export class WebSessionStore {
     const name = mapKey(encodeKey(id));
     if (this.#batch === undefined || this.#batch.ids.size === WEB_SESSION_LOOKUP_MAX) {
       const ids = new Set<string>();
-      const records = new Promise<void>((resolve) => this.#scope.host.clock.defer(resolve)).then(() => {
+      const records = this.#scope.internalCalls.endOfTick().then(() => {
         this.#batch = undefined;
         return this.#lookUp({ ids: [...ids] });
       });
