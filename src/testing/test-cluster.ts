@@ -18,7 +18,6 @@ import { WALL_EPOCH_MS } from "./simulated/sim-process.ts";
 import { decodeRaftMessage } from "../transport/message-codec.ts";
 import { TimeDriver } from "./simulated/time-driver.ts";
 import { preloadInspection } from "../engine/feature-metrics.ts";
-import { preloadInspection } from "../engine/metrics/lazy-metrics.ts";
 import { FUNCTION_RULE } from "../client/option-rules.ts";
 
 const TEST_CLUSTER_LOG_TERMS_MAX = 64;

@@ -74,7 +74,8 @@ export function raceConnections(options: RaceOptions): Pick<Timer, "cancel"> {
     failures.push(error);
     reasons.push(`${address}: ${messageOf(error)}`);
     dialNext();
-    if (attempts.size === 0) options.onFailed(authError ?? noEndpointError(`no endpoint is available (${reasons.join("; ")})`), failures);
+    if (attempts.size === 0)
+      options.onFailed(authError ?? noEndpointError(`no endpoint is available (${reasons.join("; ")})`), failures);
   }
 
   dialNext();
