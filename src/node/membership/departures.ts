@@ -8,6 +8,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { LivenessCheck } from "./liveness-check.ts";
 import { hasCaughtUp, isMemberActive } from "./member-activity.ts";
+import { MEMBER_REJECTIONS } from "../../protocol/member-rejections.ts";
 
 /** A leaving leader keeps the leadership until no other voter has asked to leave for this many heartbeats. They ask in each. */
 const LEAVE_TRANSFER_HEARTBEATS = 3;
@@ -66,7 +67,7 @@ export class Departures {
     const learners = raft.configuration.members.filter(({ id, peerAddress }) => id !== raft.id && peerAddress !== "");
     if (now < this.#sealAt && learners.some(({ id }) => isMemberActive(raft, id))) return undefined;
     if (!seals && alive.length > 0) return undefined;
-    if (!seals) return `${raft.id} is the only voter`;
+    if (!seals) return MEMBER_REJECTIONS.onlyVoter(raft.id);
     raft.proposeSeal();
     return undefined;
   }

@@ -43,6 +43,7 @@ import type { LedgerLink } from "./ledger-link.ts";
 import { hasCaughtUp, isMemberActive, isPromotable } from "./member-activity.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
 import type { Probation } from "./probation.ts";
+import { MEMBER_REJECTIONS } from "../../protocol/member-rejections.ts";
 
 /** Maximum number of pending membership changes from local callers. */
 export const MEMBER_CHANGES_MAX = 64;
@@ -194,7 +195,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   /** Only the member itself knows whether its data is correct. */
   #requestRepair(call: CallId, change: MemberChange, raft: Raft): void {
     const { id } = change;
-    if (raft.configuration.members.every((member) => member.id !== id)) return this.#reject(call, `member ${id} not found`);
+    if (raft.configuration.members.every((member) => member.id !== id)) return this.#reject(call, MEMBER_REJECTIONS.notFound(id));
     this.#pending.get(call)!.wasSent = true;
     if (id !== raft.id) {
       const { send, bootId } = this.#context;
@@ -257,7 +258,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
    */
   #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): string | undefined {
     const { members } = raft.configuration;
-    if (members.every((member) => member.id !== id)) return `member ${id} not found`;
+    if (members.every((member) => member.id !== id)) return MEMBER_REJECTIONS.notFound(id);
     const isDialOnly = members.some((member) => member.id === id && member.peerAddress === "") && id !== raft.id;
     if (isDialOnly && this.#advertisedAddress(id) !== peerAddress) return `member ${id} does not listen at ${peerAddress}`;
     const isSame = this.#context.options.discovered === undefined ? endpointsOverlap : isSameListener;
@@ -363,17 +364,17 @@ function proposeChange(
   // Repairs are sent to the member itself.
   if (what === "repair") return undefined;
   if (what === "add") return proposeAddition(raft, change);
-  if (configuration.members.every((member) => member.id !== id)) return `member ${id} not found`;
+  if (configuration.members.every((member) => member.id !== id)) return MEMBER_REJECTIONS.notFound(id);
   if (what === "replace" && !configuration.learners.includes(change.by)) return `learner ${change.by} not found`;
   const nextConfiguration = applyChange(configuration, change);
-  if (nextConfiguration.voters.length === 0) return `${id} is the only voter`;
+  if (nextConfiguration.voters.length === 0) return MEMBER_REJECTIONS.onlyVoter(id);
   const promoted = what === "promote" ? id : what === "replace" ? change.by : undefined;
   if (configuration.members.some((member) => member.id === promoted && member.peerAddress === ""))
     return `learner ${promoted} does not listen for peers, so it cannot vote`;
-  if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return `learner ${promoted} has not caught up`;
+  if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return MEMBER_REJECTIONS.notCaughtUp(promoted);
   const reachable = nextConfiguration.voters.filter((voter) => isMemberActive(raft, voter)).length;
   if (2 * reachable <= nextConfiguration.voters.length)
-    return `only ${reachable} of the ${nextConfiguration.voters.length} resulting voters are reachable`;
+    return MEMBER_REJECTIONS.noQuorum(reachable, nextConfiguration.voters.length);
   if (!livenessCheck.isQuorumAlive(raft, nextConfiguration.voters)) return undefined;
   // A departing leader transfers leadership first, so that the others need not wait for an
   // election. The request is then resent, and the new leader proposes the change.
@@ -406,7 +407,7 @@ function findAddressConflict(members: readonly MemberRecord[], peerAddress: stri
   const conflicting = members.find((member) => member.id !== exceptId && endpointsOverlap(member.peerAddress, peerAddress));
   return conflicting === undefined
     ? undefined
-    : `member ${conflicting.name || conflicting.id} already exists at ${conflicting.peerAddress}`;
+    : MEMBER_REJECTIONS.addressInUse(conflicting.name || conflicting.id, conflicting.peerAddress);
 }
 
 function applyChange(
