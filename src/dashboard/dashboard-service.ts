@@ -1,21 +1,19 @@
 /** Serves the dashboard to requests whose origin has been checked and whose user is known. See decision 104. */
 import { FairQueue } from "../client/auth/fair-queue.ts";
-import { diagnose } from "../doctor/diagnose.ts";
 import { auditDenial } from "../engine/audit/audited-calls.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../host/limits.ts";
-import { COORDINATION_READS, COORDINATION_WRITES } from "./calls/coordination.ts";
-import { CallParams, type DashboardHandlers, type HandlerContext } from "./calls/handler.ts";
-import { HISTORY_READS, HISTORY_WRITES } from "../features/undo/dashboard/history-requests.ts";
-import { KEY_READS, KEY_WRITES } from "./calls/keys.ts";
-import { QUEUE_READS, QUEUE_WRITES } from "../features/queues/dashboard/queue-requests.ts";
+import { CLUSTER_CALLS } from "./calls/cluster.ts";
+import { CallParams, type HandlerContext, type Viewer, type AnyDashboardFeature } from "./calls/handler.ts";
+import { HISTORY_CALLS } from "./calls/history.ts";
+import { KEY_CALLS } from "./calls/keys.ts";
 import { DASHBOARD_CALL_TIMEOUT_MS } from "./limits.ts";
-import { CALL_CONTENT_TYPE, type DashboardCalls, type DashboardReads, type DashboardWrites } from "./protocol.ts";
+import { CALL_CONTENT_TYPE, type ClusterReads, type KeyReads, type HistoryReads, type KeyWrites } from "./protocol.ts";
 import { SECURITY_HEADERS, serveStaticFile, type DashboardExchange } from "./static-files.ts";
-import { describeSession, type Viewer } from "./viewer.ts";
-import { dateOf } from "../host/clock.ts";
+import { assert } from "../core/assert.ts";
+import { DASHBOARD_FEATURES, type FeatureReads, type FeatureWrites } from "../features/dashboard.ts";
 
 /** Calls in flight on one thread. Each holds its request and response, which can have a few megabytes. */
 const DASHBOARD_CALLS_MAX = 64;
@@ -23,42 +21,25 @@ const DASHBOARD_CALLS_MAX = 64;
 export const DASHBOARD_BULK_CALLS_MAX = 3;
 /** Calls in flight for one user, so that nobody can lock the others out. A browser opens six connections. */
 export const DASHBOARD_USER_CALLS_MAX = 24;
-const READS: DashboardHandlers<keyof DashboardReads> = {
-  session: (_params, { engine, viewer }) => describeSession(engine, viewer),
-  members: (_params, { client, signal }) => client.members({ signal }),
-  async diagnostics(params, { client, signal }) {
-    const diagnostics = await client.maintenance.diagnostics({ startAt: dateOf(params.number("sinceMs") + 1), signal });
-    return { ...diagnostics, findings: diagnose(diagnostics) };
-  },
-  ...KEY_READS,
-  ...HISTORY_READS,
-  ...COORDINATION_READS,
-  ...QUEUE_READS,
-};
-const WRITES: DashboardHandlers<keyof DashboardWrites> = {
-  ...KEY_WRITES,
-  ...HISTORY_WRITES,
-  ...COORDINATION_WRITES,
-  ...QUEUE_WRITES,
-};
+
+export interface DashboardReads extends ClusterReads, KeyReads, HistoryReads, FeatureReads {}
+export interface DashboardWrites extends KeyWrites, FeatureWrites {}
+export interface DashboardCalls extends DashboardReads, DashboardWrites {}
 
 type Handler = (params: CallParams<string>, context: HandlerContext) => Promise<unknown>;
-const HANDLERS: ReadonlyMap<string, Handler> = new Map(Object.entries({ ...READS, ...WRITES }));
 
-const BULK_CALLS: ReadonlySet<string> = new Set<keyof DashboardCalls>([
-  "history",
-  "changes",
-  "jobs",
-  "failures",
-  "previewJobs",
-  "changeJobs",
-  "summarize",
-  "export",
-  "previewImport",
-  "import",
-  "previewRevert",
-  "revert",
-]);
+const CALLS = new Map<string, { readonly handle: Handler; readonly isWrite: boolean; readonly isBulk: boolean }>();
+for (const { reads, writes, bulkCalls = [] } of [
+  CLUSTER_CALLS,
+  KEY_CALLS,
+  HISTORY_CALLS,
+  ...DASHBOARD_FEATURES,
+] as AnyDashboardFeature[]) {
+  for (const [name, handle] of [...Object.entries(reads), ...Object.entries(writes)]) {
+    assert(!CALLS.has(name), "the dashboard's calls have distinct names");
+    CALLS.set(name, { handle, isWrite: name in writes, isBulk: bulkCalls.includes(name) });
+  }
+}
 
 const RESULT_HEADERS = { ...SECURITY_HEADERS, "content-type": "application/json", "cache-control": "no-store" };
 
@@ -93,32 +74,31 @@ export class DashboardService {
   async serveCall(exchange: DashboardExchange, body: Uint8Array, viewer: Viewer): Promise<void> {
     if (exchange.header("content-type") !== CALL_CONTENT_TYPE)
       throw invalidArgument("Content-Type", `must be ${CALL_CONTENT_TYPE}`);
-    const name = exchange.query.get("call") ?? "";
-    const handler = HANDLERS.get(name);
-    if (handler === undefined) throw invalidArgument("call", "unknown to this version of d-engine; reload the page");
-    if (viewer.isReadOnly && name in WRITES) {
+    const call = CALLS.get(exchange.query.get("call") ?? "");
+    if (call === undefined) throw invalidArgument("call", "unknown to this version of d-engine; reload the page");
+    const engine = this.#engine;
+    const { authCache, context } = internalsOf(engine)!;
+    if (viewer.isReadOnly && call.isWrite) {
       const denial = new EngineError("PERMISSION_DENIED", "the dashboard is read-only", { access: "write" });
-      const { audit } = internalsOf(this.#engine)!.authCache;
-      auditDenial(audit, { caller: viewer.caller, operation: "Dashboard", required: [] }, denial);
+      auditDenial(authCache.audit, { caller: viewer.caller, operation: "Dashboard", required: [] }, denial);
       throw denial;
     }
     const params = new CallParams(body);
     const controller = new AbortController();
     const { signal } = controller;
     exchange.onDisconnect(() => controller.abort());
-    const deadline = internalsOf(this.#engine)!.context.clock.setTimer(DASHBOARD_CALL_TIMEOUT_MS, () => controller.abort());
+    const deadline = context.clock.setTimer(DASHBOARD_CALL_TIMEOUT_MS, () => controller.abort());
     try {
-      const run = async (): Promise<unknown> => handler(params, { engine: this.#engine, viewer, client: viewer.client, signal });
-      const result = await (BULK_CALLS.has(name) ? this.#bulkQueue.run({ source: viewer.caller.user, signal }, run) : run());
+      const run = async (): Promise<unknown> => call.handle(params, { ...viewer, engine, signal, features: DASHBOARD_FEATURES });
+      const result = await (call.isBulk ? this.#bulkQueue.run({ source: viewer.caller.user, signal }, run) : run());
       // An aborted stream ends early without an error, so the result of a read may be incomplete.
-      if (name in READS) signal.throwIfAborted();
+      if (!call.isWrite) signal.throwIfAborted();
       exchange.respond(200, RESULT_HEADERS, JSON.stringify(result ?? {}));
     } catch (error) {
       if (!signal.aborted) throw error;
       const details = { timeoutMs: DASHBOARD_CALL_TIMEOUT_MS, waitedFor: "queue" } as const;
-      throw new EngineError("TIMEOUT", "the request took too long; choose a narrower prefix", details, {
-        mayHaveApplied: name in WRITES,
-      });
+      const outcome = { mayHaveApplied: call.isWrite };
+      throw new EngineError("TIMEOUT", "the request took too long; choose a narrower prefix", details, outcome);
     } finally {
       deadline.cancel();
     }

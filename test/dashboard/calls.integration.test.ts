@@ -9,12 +9,7 @@ import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { dashboard, type DashboardGrant } from "d-engine/dashboard";
 import { DASHBOARD_PAGE_ROWS } from "../../src/dashboard/limits.ts";
-import {
-  CALL_CONTENT_TYPE,
-  type DashboardCalls,
-  type DashboardReads,
-  type DashboardWrites,
-} from "../../src/dashboard/protocol.ts";
+import { CALL_CONTENT_TYPE } from "../../src/dashboard/protocol.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { EncodedValue } from "../../src/features/queues/client/job-records.ts";
@@ -22,8 +17,14 @@ import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users
 import { startServed } from "../../src/server/test/wire.ts";
 import { APPLICATIONS, listen, openMemoryEngine } from "./applications.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
-import { DASHBOARD_BULK_CALLS_MAX, DASHBOARD_USER_CALLS_MAX } from "../../src/dashboard/dashboard-service.ts";
-import { DASHBOARD_PAGE_JOBS, DASHBOARD_SCAN_PAGES_MAX } from "../../src/features/queues/dashboard/queue-requests.ts";
+import {
+  DASHBOARD_BULK_CALLS_MAX,
+  DASHBOARD_USER_CALLS_MAX,
+  type DashboardCalls,
+  type DashboardReads,
+  type DashboardWrites,
+} from "../../src/dashboard/dashboard-service.ts";
+import { DASHBOARD_PAGE_JOBS, DASHBOARD_SCAN_PAGES_MAX } from "../../src/features/queues/dashboard/feature.ts";
 import { DASHBOARD_BODY_BYTES_MAX } from "../../src/server/mounted-dashboard.ts";
 
 type Headers = Readonly<Record<string, string>>;

@@ -9,26 +9,46 @@ import type { Engine } from "../../engine/engine.ts";
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { encodeText } from "../../host/text.ts";
 import { parseJson } from "../../wire/codec/json-codec.ts";
-import type { Base64, ByteString, DashboardCalls } from "../protocol.ts";
-import type { Viewer } from "../viewer.ts";
+import type { Base64, ByteString } from "../protocol.ts";
+import { permittedSpans } from "../../core/kv/auth/authorizer.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
 
 /** Maximum number of JSON values in a call, which bounds the cost of parsing it. */
 const DASHBOARD_BODY_FIELDS_MAX = 16;
 
-export interface HandlerContext {
-  readonly engine: Engine;
-  readonly viewer: Viewer;
+/** The user of the dashboard. */
+export interface Viewer {
+  readonly caller: Caller;
+  /** Authorizes and audits each call as `caller`. The dashboard itself decides nothing but `isReadOnly`. */
   readonly client: Client;
-  /** Aborts when the browser disconnects or the deadline passes. */
-  readonly signal: AbortSignal;
+  readonly isReadOnly: boolean;
 }
 
-export type DashboardHandlers<Names extends keyof DashboardCalls> = {
-  readonly [Name in Names]: (
-    params: CallParams<keyof DashboardCalls[Name][0] & string>,
-    context: HandlerContext,
-  ) => Promise<DashboardCalls[Name][1]>;
+export interface HandlerContext extends Viewer {
+  readonly engine: Engine;
+  /** Aborts when the browser disconnects or the deadline passes. */
+  readonly signal: AbortSignal;
+  readonly features: readonly AnyDashboardFeature[];
+}
+
+export type DashboardHandlers<Calls> = {
+  readonly [Name in keyof Calls]: Calls[Name] extends [infer Params, infer Result]
+    ? (params: CallParams<keyof Params & string>, context: HandlerContext) => Promise<Result>
+    : never;
 };
+
+/** A part of the dashboard's calls. features/dashboard.ts lists those of the features. */
+export interface DashboardFeature<Reads, Writes = unknown> {
+  readonly reads: DashboardHandlers<Reads>;
+  readonly writes: DashboardHandlers<Writes>;
+  /** The calls that read many values at once, of which only a few may run at a time. */
+  readonly bulkCalls?: readonly (keyof Reads | keyof Writes)[];
+  /** Returns whether a key holds bookkeeping, which the live feed hides. */
+  isInternalKey?(key: ByteString, value: Uint8Array | undefined): boolean;
+}
+
+export type AnyDashboardFeature = DashboardFeature<any, any>;
 
 /** The untrusted parameters of a call. Every method throws INVALID_ARGUMENT if its parameter is missing or malformed. */
 export class CallParams<Name extends string> {
@@ -100,4 +120,11 @@ export function spanToKeyRange([start, end]: Span): KeyRange {
 /** The data is no longer what the user saw. */
 export function staleViewError(reason: string): EngineError {
   return new EngineError("REJECTED", reason, { reason });
+}
+
+/** Returns the keys that the viewer may read or write, according to this member's auth cache. */
+export async function findViewerSpans({ engine, caller }: HandlerContext, access: "read" | "write"): Promise<readonly Span[]> {
+  const { authCache } = internalsOf(engine)!;
+  await authCache.open();
+  return authCache.isAdmin(caller) ? [["", AFTER_ALL_KEYS]] : permittedSpans(authCache.authStore, caller, access);
 }

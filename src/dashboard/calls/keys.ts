@@ -1,21 +1,19 @@
-/** The calls that browse, search, edit, export and import keys. */
+/** The calls that browse, search and edit keys. */
 import type { SearchOptions } from "../../client/inspection.ts";
 import type { Op } from "../../client/transaction.ts";
 import { mapKey } from "../../core/bytes.ts";
-import { clipSpan, prefixSpan } from "../../core/key-spans.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
-import { findSkipReason } from "../../features/undo/client/guarded-writes.ts";
-import { formatExportLine } from "../../features/undo/client/json-lines.ts";
-import { DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_CHUNK_BYTES, DASHBOARD_PAGE_ROWS } from "../limits.ts";
+import { DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_PAGE_ROWS } from "../limits.ts";
 import {
   encodeBase64,
-  spanToKeyRange,
   staleViewError,
   toByteString,
   type CallParams,
   type DashboardHandlers,
   type HandlerContext,
+  type DashboardFeature,
 } from "./handler.ts";
+import { RESERVED_SEGMENT } from "../../core/recipe-keys.ts";
+import type { KeyReads, KeyWrites } from "../protocol.ts";
 
 /** Keys that the preview of a deletion examines for leases and the state of recipes. */
 const DASHBOARD_SUMMARY_KEYS_MAX = 50_000;
@@ -27,7 +25,7 @@ const toPageOptions = (params: CallParams<"revision" | "cursor">, signal: AbortS
   signal,
 });
 
-export const KEY_READS: DashboardHandlers<"children" | "search" | "get" | "summarize" | "export" | "previewImport"> = {
+const reads: DashboardHandlers<KeyReads> = {
   async children(params, { client, signal }) {
     const sizes = params.flag("sizes");
     const timeoutMs = sizes ? DASHBOARD_CALL_TIMEOUT_MS : undefined;
@@ -60,28 +58,14 @@ export const KEY_READS: DashboardHandlers<"children" | "search" | "get" | "summa
     const revision = options.revision ?? first.revision;
     let [managed, examined] = [0, 0];
     for await (const { keyBytes, lease } of client.scan(range, { ...options, revision, limit: DASHBOARD_SUMMARY_KEYS_MAX })) {
-      if (lease !== undefined || findSkipReason(keyBytes) !== undefined) managed++;
+      if (lease !== undefined || mapKey(keyBytes).includes(RESERVED_SEGMENT)) managed++;
       examined++;
     }
     return { revision, count: first.count, sample: first.kvs.map(({ keyBytes }) => mapKey(keyBytes)), managed, examined };
   },
-
-  async export(params, { client, signal }) {
-    const span = prefixSpan(mapKey(params.key("prefix")));
-    const rest = clipSpan(span, [toByteString(params.optional("key", "start") ?? ""), span[1]]);
-    let lines = "";
-    for await (const kv of client.scan(spanToKeyRange(rest), { revision: params.optional("number", "revision"), signal })) {
-      if (lines.length >= DASHBOARD_CHUNK_BYTES) return { lines, next: mapKey(kv.keyBytes) };
-      lines += formatExportLine(kv);
-    }
-    return { lines, next: undefined };
-  },
-
-  previewImport: (params, { client, signal }) =>
-    client.import([params.base64("lines")], { ifExists: params.flag("overwrite") ? "overwrite" : "keep", dryRun: true, signal }),
 };
 
-export const KEY_WRITES: DashboardHandlers<"put" | "delete" | "restore" | "deletePrefix" | "import"> = {
+const writes: DashboardHandlers<KeyWrites> = {
   // An edit must not turn an ephemeral key into a permanent one.
   put: (params, context) =>
     writeIfUnchanged(params, context, {
@@ -92,22 +76,6 @@ export const KEY_WRITES: DashboardHandlers<"put" | "delete" | "restore" | "delet
 
   delete: (params, context) => writeIfUnchanged(params, context, { delete: params.key("key") }),
 
-  async restore(params, context) {
-    const { client, signal } = context;
-    const [key, revision] = [params.key("key"), params.number("revision")];
-    const old = await client.get(key, { revision, signal }).catch(async (error: unknown) => {
-      if (!EngineError.is(error, "COMPACTED")) throw error;
-      // A version outlives its revision if it was still current when the history was compacted.
-      const oldest = await client.get(key, { revision: error.details.compactRevision, signal });
-      if (oldest?.modRevision !== revision) throw error;
-      return oldest;
-    });
-    if (old === undefined) throw invalidArgument("revision", "the key did not exist at that revision");
-    if (findSkipReason(key, old, await client.get(key, { signal })) !== undefined)
-      throw invalidArgument("key", "cannot be reverted, because it has or had a lease, or belongs to a schedule");
-    await writeIfUnchanged(params, context, { put: key, value: old.value });
-  },
-
   async deletePrefix(params, { client, signal }) {
     // The client rejects an empty prefix, so no request can delete all keys.
     const range = { prefix: params.key("prefix") };
@@ -117,12 +85,11 @@ export const KEY_WRITES: DashboardHandlers<"put" | "delete" | "restore" | "delet
       throw staleViewError("keys were written since the preview, so nothing was deleted; review the new preview");
     return { deleted: result.results[0].deleted };
   },
-
-  import: (params, { client, signal }) =>
-    client.import([params.base64("lines")], { ifExists: params.flag("overwrite") ? "overwrite" : "keep", signal }),
 };
 
-async function writeIfUnchanged(
+export const KEY_CALLS: DashboardFeature<KeyReads, KeyWrites> = { reads, writes, bulkCalls: ["summarize"] };
+
+export async function writeIfUnchanged(
   params: CallParams<"key" | "modRevision">,
   { client, signal }: HandlerContext,
   op: Op,

@@ -8,8 +8,10 @@ import { hasCode } from "./state/api.ts";
 import { useQuery } from "./state/query.ts";
 import { loadSession, SessionContext } from "./state/session.ts";
 import { restoreTheme } from "./theme.ts";
+import { FeaturesContext } from "./components/slot.tsx";
+import { UI_FEATURES } from "../../features/ui.tsx";
 
-/** The same for the user's permissions, which also reveals a lost connection on screens that do not poll. */
+/** Pause between polls of the user's permissions, which also reveals a lost connection on screens that do not poll. */
 const SESSION_POLL_MS = 5_000;
 
 function App() {
@@ -35,4 +37,9 @@ function App() {
 }
 
 restoreTheme();
-render(<App />, document.querySelector("#app")!);
+render(
+  <FeaturesContext.Provider value={UI_FEATURES}>
+    <App />
+  </FeaturesContext.Provider>,
+  document.querySelector("#app")!,
+);

@@ -6,30 +6,32 @@ import { ActionButton, dialog, Dialog, DialogButton } from "./components/control
 import { Icon } from "./components/icon.tsx";
 import { Badge, Header, Notice, type Children, LinkButton, Button } from "./components/layout.tsx";
 import { LeasesScreen } from "./cluster/leases-screen.tsx";
-import { LocksScreen } from "../../features/locks/ui/locks-screen.tsx";
-import { SchedulesScreen } from "../../features/tasks/ui/schedules-screen.tsx";
 import { toSentence } from "./formats/units.ts";
 import { ChangesScreen } from "./keys/changes-screen.tsx";
 import { KeysScreen } from "./keys/keys-screen.tsx";
 import { logOut } from "./login.tsx";
-import { QueuesScreen } from "../../features/queues/ui/queues-screen.tsx";
 import { toast, useCall } from "./state/query.ts";
 import { linkTo, navigate, route } from "./state/route.ts";
 import { useSession } from "./state/session.ts";
 import { toggleTheme } from "./theme.ts";
+import type { ScreenEntry } from "./components/slot.tsx";
+import { UI_FEATURES } from "../../features/ui.tsx";
 
 /** How long a confirmation stays on screen. */
 const TOAST_MS = 6_000;
-const SCREENS = [
-  { id: "cluster", group: "Health", title: "Cluster", icon: "cluster", shortcut: "c", Screen: ClusterScreen },
-  { id: "slow", group: "Health", title: "Slow requests", icon: "clock", shortcut: "r", Screen: SlowScreen },
-  { id: "keys", group: "Data", title: "Keys", icon: "key", shortcut: "k", Screen: KeysScreen },
-  { id: "changes", group: "Data", title: "Live changes", icon: "pulse", shortcut: "w", Screen: ChangesScreen },
-  { id: "locks", group: "Coordination", title: "Locks", icon: "lock", shortcut: "l", Screen: LocksScreen },
-  { id: "leases", group: "Coordination", title: "Leases", icon: "hourglass", shortcut: "e", Screen: LeasesScreen },
-  { id: "schedules", group: "Coordination", title: "Schedules", icon: "calendar", shortcut: "s", Screen: SchedulesScreen },
-  { id: "queues", group: "Coordination", title: "Queues", icon: "queue", shortcut: "q", Screen: QueuesScreen },
-] as const;
+const LEASES: ScreenEntry = { id: "leases", title: "Leases", icon: "hourglass", shortcut: "e", Screen: LeasesScreen };
+const SECTIONS: Record<string, readonly ScreenEntry[]> = {
+  Health: [
+    { id: "cluster", title: "Cluster", icon: "cluster", shortcut: "c", Screen: ClusterScreen },
+    { id: "slow", title: "Slow requests", icon: "clock", shortcut: "r", Screen: SlowScreen },
+  ],
+  Data: [
+    { id: "keys", title: "Keys", icon: "key", shortcut: "k", Screen: KeysScreen },
+    { id: "changes", title: "Live changes", icon: "pulse", shortcut: "w", Screen: ChangesScreen },
+  ],
+  Coordination: UI_FEATURES.flatMap(({ screen }) => screen ?? []).toSpliced(1, 0, LEASES),
+};
+const SCREENS = Object.entries(SECTIONS).flatMap(([section, screens]) => screens.map((screen) => ({ ...screen, section })));
 
 export const Logo = () => (
   <span class="logo">
@@ -56,9 +58,9 @@ export function Shell({ connectionError }: { connectionError: Error | undefined 
       <header class="sidebar">
         <Logo />
         <nav aria-label="Screens">
-          {screens.map(({ id, group, title, icon }, at) => (
+          {screens.map(({ id, section, title, icon }, at) => (
             <>
-              {group !== screens[at - 1]?.group && <small>{group}</small>}
+              {section !== screens[at - 1]?.section && <small>{section}</small>}
               <a href={linkTo(id)} aria-current={id === screen ? "page" : undefined}>
                 <Icon name={icon} /> {title}
               </a>
@@ -94,7 +96,7 @@ export function Shell({ connectionError }: { connectionError: Error | undefined 
           ) : (
             <Header title="Not found" about="This screen does not exist, or requires the root role." />
           )}
-          {!isAdmin && current?.group === "Coordination" && <small>Only entries whose keys you may read are listed.</small>}
+          {!isAdmin && current?.section === "Coordination" && <small>Only entries whose keys you may read are listed.</small>}
           <Overlays />
         </ErrorBoundary>
       </main>

@@ -30,10 +30,8 @@ export function Chart({ title, timesMs, series, windowMs, format, steps, colors 
   const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);
   const [hovered, setHovered] = useState<number>();
-  const first = Math.max(
-    0,
-    timesMs.findIndex((atMs) => atMs >= timesMs.at(-1)! - windowMs),
-  );
+  const startMs = timesMs.at(-1)! - windowMs;
+  const first = timesMs.findLastIndex((atMs) => atMs < startMs) + 1;
   const columns = [timesMs, ...Object.values(series)].map((values) => values.slice(first));
 
   useEffect(() => {

@@ -1,4 +1,5 @@
 /** The cluster's health, members, load and recent events. */
+import type { ComponentChildren } from "preact";
 import {
   Badge,
   Card,
@@ -11,26 +12,22 @@ import {
   Table,
   Tabs,
   Tile,
+  Num,
   type Tone,
-  LinkButton,
 } from "../components/layout.tsx";
 import { formatBytes, formatCount, formatDuration, formatRate, formatTime, plural, toSentence } from "../formats/units.ts";
 import { CHART_HISTORY_MS, LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
 import { useCall } from "../state/query.ts";
-import { linkTo, route } from "../state/route.ts";
+import { route } from "../state/route.ts";
 import { useSession } from "../state/session.ts";
 import { Chart, WINDOWS_MS } from "./chart.tsx";
 import { listEntries, useCluster, type ClusterState } from "./diagnostics.ts";
 import { timeOf, toSeries, type MemberReport } from "./series.ts";
+import { Slot } from "../components/slot.tsx";
 
-/** The same for the failing schedules on the cluster screen, which take several reads each. */
-const TASKS_POLL_MS = 30_000;
 const POWERS_OF_TWO = Array.from({ length: 36 }, (_, power) => 2 ** power);
-const ERROR_LABELS = {
-  unreachable: "unreachable",
-  timeout: "not responding",
-  notStarted: "not started",
-};
+const ERROR_LABELS = { unreachable: "unreachable", timeout: "not responding", notStarted: "not started" };
+const REPORT_COLUMNS = ["#Lag", "#Sync p99", "#Event-loop delay", "#On disk", "#Uptime", "Version", "Certificate expiry"];
 const EVENT_TONES = { info: "neutral", warn: "warn", error: "bad" } as const;
 
 export const ClusterScreen = () => (useSession().isAdmin ? <Overview /> : <Membership />);
@@ -42,17 +39,7 @@ function Overview() {
     <>
       <Header
         title="Cluster"
-        about={
-          <>
-            As seen from {useSession().member}
-            {query.data && (
-              <>
-                {" "}
-                · ID <code>{query.data.clusterId}</code>
-              </>
-            )}
-          </>
-        }
+        about={[`As seen from ${useSession().member}`, query.data && [" · ID ", <code>{query.data.clusterId}</code>]]}
       >
         <Tabs label="Time range" param="last" options={[...WINDOWS_MS.keys()]} current={last} />
       </Header>
@@ -63,28 +50,14 @@ function Overview() {
             <Findings cluster={cluster} severity="critical" />
             <Charts cluster={cluster} windowMs={WINDOWS_MS.get(last) ?? CHART_HISTORY_MS} />
             <Card title="Members">
-              <Table
-                label="Members"
-                columns={[
-                  "Name",
-                  "Role",
-                  "Peer address",
-                  "#Lag",
-                  "#Sync p99",
-                  "#Event-loop delay",
-                  "#On disk",
-                  "#Uptime",
-                  "Version",
-                  "Certificate expiry",
-                ]}
-              >
+              <Table label="Members" columns={["Name", "Role", "Peer address", ...REPORT_COLUMNS]}>
                 {cluster.members.map((member) => (
-                  <MemberRow key={member.id} member={member} />
+                  <MemberRow key={member.id} {...member} />
                 ))}
               </Table>
             </Card>
             <Findings cluster={cluster} severity="warning" />
-            <FailingSchedules />
+            <Slot slot="clusterNotice" />
             <Events cluster={cluster} />
           </>
         )}
@@ -125,29 +98,16 @@ function Summary({ cluster: { members, leader, memberId, findings }, isStale }: 
 }
 
 function BackupTile({ report: { backup, backupLagMs } }: { report: MemberReport }) {
-  if (backup === undefined)
-    return (
-      <Tile name="Continuous backup" value="Off">
-        No backup URL is set
-      </Tile>
-    );
-  if (backup.error !== undefined)
-    return (
-      <Tile name="Continuous backup" value="Failing" tone="bad">
-        {backup.error}
-      </Tile>
-    );
-  if (backup.restorableRevision === undefined)
-    return (
-      <Tile name="Continuous backup" value="Starting" tone="warn">
-        {backup.url}
-      </Tile>
-    );
-  return (
-    <Tile name="Continuous backup" value={backupLagMs ? `${formatDuration(backupLagMs)} behind` : "Up to date"}>
-      <span title={backup.url}>Restorable to revision {formatCount(backup.restorableRevision)}</span>
+  const tile = (value: string, details: ComponentChildren, tone?: Tone) => (
+    <Tile name="Continuous backup" value={value} tone={tone}>
+      {details}
     </Tile>
   );
+  if (backup === undefined) return tile("Off", "No backup URL is set");
+  if (backup.error !== undefined) return tile("Failing", backup.error, "bad");
+  if (backup.restorableRevision === undefined) return tile("Starting", backup.url, "warn");
+  const details = <span title={backup.url}>Restorable to revision {formatCount(backup.restorableRevision)}</span>;
+  return tile(backupLagMs ? `${formatDuration(backupLagMs)} behind` : "Up to date", details);
 }
 
 function Findings({ cluster, severity }: { cluster: ClusterState; severity: "critical" | "warning" }) {
@@ -164,18 +124,6 @@ function Findings({ cluster, severity }: { cluster: ClusterState; severity: "cri
           </Notice>
         ))}
     </>
-  );
-}
-
-function FailingSchedules() {
-  const schedules = useCall("schedules", { prefix: "" }, TASKS_POLL_MS).data?.schedules ?? [];
-  const [first, ...others] = schedules.filter(({ consecutiveFailures, isPaused }) => consecutiveFailures > 0 && !isPaused);
-  if (first === undefined) return null;
-  return (
-    <Notice tone="warn" action={<LinkButton href={linkTo("schedules")}>Show schedules</LinkButton>}>
-      The last run of <strong>{first.name}</strong> {others.length > 0 && `and of ${plural(others.length, "other schedule")}`}{" "}
-      failed.
-    </Notice>
   );
 }
 
@@ -200,11 +148,7 @@ function Charts({ cluster, windowMs }: { cluster: ClusterState; windowMs: number
   );
 }
 
-function MemberRow({
-  member: { id, name, role, peerAddress, report, error, errorKind },
-}: {
-  member: ClusterState["members"][number];
-}) {
+function MemberRow({ id, name, role, peerAddress, report, error, errorKind }: ClusterState["members"][number]) {
   const certificate = report?.certificates.toSorted((a, b) => Date.parse(a.expiresAt) - Date.parse(b.expiresAt))[0];
   return (
     <tr>
@@ -212,35 +156,33 @@ function MemberRow({
         {name || id}
       </th>
       <td>
-        {errorKind ? (
-          <Badge tone="bad">{ERROR_LABELS[errorKind]}</Badge>
-        ) : (
-          <Badge tone={role === "leader" ? "good" : "neutral"}>{role}</Badge>
-        )}
+        <Badge tone={errorKind ? "bad" : role === "leader" ? "good" : "neutral"}>
+          {errorKind ? ERROR_LABELS[errorKind] : role}
+        </Badge>
       </td>
       <td class="nowrap">
         <code>{peerAddress || "–"}</code>
       </td>
       {report === undefined ? (
-        <td colSpan={7} class="muted">
+        <td colSpan={REPORT_COLUMNS.length} class="muted">
           {error}
         </td>
       ) : (
         <>
-          <td class="number">
+          <Num>
             {formatCount(report.lagEntries)} {report.lagEntries === 1 ? "entry" : "entries"}
-          </td>
-          <td class="number">{formatDuration(report.recentSyncs.p99Ms)}</td>
+          </Num>
+          <Num>{formatDuration(report.recentSyncs.p99Ms)}</Num>
           <td
             class="number"
             title={report.threads.map(({ thread, delayMs }) => `${thread}: ${formatDuration(delayMs)}`).join("\n")}
           >
             {formatDuration(Math.max(0, ...report.threads.map(({ delayMs }) => delayMs)))}
           </td>
-          <td class="number">{formatBytes(report.diskBytes)}</td>
-          <td class="number">
+          <Num>{formatBytes(report.diskBytes)}</Num>
+          <Num>
             <RelativeTime time={Date.parse(report.startedAt) - report.clockOffsetMs} isElapsed />
-          </td>
+          </Num>
           <td>{report.version}</td>
           <td>
             {certificate === undefined ? (

@@ -39,12 +39,6 @@ export function toSeries(reports: readonly MemberReport[]) {
       const values = intervals.get(atMs)!.flatMap((sample) => sample[field] ?? []);
       return values.length === 0 ? null : Math.max(...values);
     });
-  return {
-    timesMs,
-    writes: rate("writes"),
-    reads: rate("reads"),
-    p50: highest("p50Ms"),
-    p99: highest("p99Ms"),
-    bytes: highest("dataBytes"),
-  };
+  const latency = { p50: highest("p50Ms"), p99: highest("p99Ms") };
+  return { timesMs, writes: rate("writes"), reads: rate("reads"), ...latency, bytes: highest("dataBytes") };
 }

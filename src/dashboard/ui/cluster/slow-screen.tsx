@@ -1,6 +1,6 @@
 /** The slow requests of all members, and where their time went. */
 import { SearchBox } from "../components/controls.tsx";
-import { Badge, Card, Empty, Header, Loaded, Table } from "../components/layout.tsx";
+import { Badge, Card, Empty, Header, Loaded, Table, Num } from "../components/layout.tsx";
 import { formatDuration, formatTime, plural } from "../formats/units.ts";
 import { LOG_ROWS_MAX } from "../limits.ts";
 import { route } from "../state/route.ts";
@@ -73,9 +73,9 @@ function SlowRequests({ cluster }: { cluster: ClusterState }) {
                 .join(" · ")}
             </small>
           </td>
-          <td class="number">
+          <Num>
             <strong>{formatDuration(request.durationMs)}</strong>
-          </td>
+          </Num>
           <td>
             <span class="meter">
               {PHASES.map(([field], at) => (

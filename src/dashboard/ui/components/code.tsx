@@ -6,7 +6,7 @@ import { fromBase64, withoutStackedMarks } from "../formats/bytes.ts";
 import { renderValue, type Format } from "../formats/values.ts";
 import { SHOWN_LENGTH_MAX } from "../limits.ts";
 import { useQuery } from "../state/query.ts";
-import { Footnote, Loaded } from "./layout.tsx";
+import { Footnote, Loaded, Pre } from "./layout.tsx";
 
 /** Lines and characters of a value that are shown. */
 const SHOWN_LINES_MAX = 5_000;
@@ -37,9 +37,9 @@ export function Value({ value, format }: { value: Base64; format: Format }) {
     const isPlain = format === "Text" || format === "Hex" || text.length > HIGHLIGHT_LENGTH_MAX;
     return (
       <>
-        <pre class={format === "Hex" ? "code" : "code wrap"} role="group" aria-label="Value" tabIndex={0}>
+        <Pre class={format === "Hex" ? "code" : "code wrap"} label="Value">
           {isPlain ? shown || <span class="muted">(empty)</span> : highlight(shown)}
-        </pre>
+        </Pre>
         {text.length > shown.length && <Footnote>Only the start is shown. Download the value to see all of it.</Footnote>}
       </>
     );
@@ -63,12 +63,12 @@ export function Diff({ before = "", after = "" }: { before: Base64 | undefined; 
     if (lines.length === 0)
       return <Footnote>{before === after ? "The value is the same." : "Only the formatting differs."}</Footnote>;
     return (
-      <pre class="code wrap diff" role="group" aria-label="Difference" tabIndex={0}>
+      <Pre class="code wrap diff" label="Difference">
         {lines.map((line) => {
           const Line = line.startsWith("+") ? "ins" : line.startsWith("-") ? "del" : "span";
           return <Line>{`${line[0]} ${withoutStackedMarks(line.slice(1))}`}</Line>;
         })}
-      </pre>
+      </Pre>
     );
   });
   return <Loaded query={rendered}>{(content) => content}</Loaded>;

@@ -1,5 +1,5 @@
 /** Buttons, forms and dialogs. */
-import type { ComponentChildren } from "preact";
+import type { ComponentChildren, TargetedSubmitEvent } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { toSentence } from "../formats/units.ts";
 import { toast, useAction, type Action } from "../state/query.ts";
@@ -15,7 +15,11 @@ const hasUnsavedEdit = () => document.querySelector('[data-unsaved="true"]') !==
 addEventListener("hashchange", () => hasUnsavedEdit() || closeDialog());
 addEventListener("beforeunload", (event) => void (hasUnsavedEdit() && event.preventDefault()));
 
-export function DialogButton({ opens, kind, children }: Children & { opens: ComponentChildren; kind?: "primary" | "danger" }) {
+export function DialogButton({
+  opens,
+  kind,
+  children,
+}: Children & { opens: ComponentChildren; kind?: "primary" | "danger" | undefined }) {
   return (
     <button type="button" class={kind} aria-haspopup="dialog" onClick={() => dialog.set(opens)}>
       {children}
@@ -32,24 +36,20 @@ export function ActionButton({ action, done, children }: Children & { action: ()
   );
 }
 
-export function Form({
-  onSubmit,
-  children,
-  ...rest
-}: Children & { onSubmit: (field: (name: string) => string) => void; class?: string }) {
-  return (
-    <form
-      {...rest}
-      onSubmit={(event) => {
-        event.preventDefault();
-        const data = new FormData(event.currentTarget);
-        onSubmit((name) => String(data.get(name) ?? ""));
-      }}
-    >
-      {children}
-    </form>
-  );
+export function Form({ onSubmit, ...props }: Children & { onSubmit: (field: (name: string) => string) => void; class?: string }) {
+  const submit = (event: TargetedSubmitEvent<HTMLFormElement>) => {
+    event.preventDefault();
+    const data = new FormData(event.currentTarget);
+    onSubmit((name) => String(data.get(name) ?? ""));
+  };
+  return <form {...props} onSubmit={submit} />;
 }
+
+/** Returns the props of a text field that keep `value` up to date. */
+export const bindText = (value: string, set: (text: string) => void) => ({
+  value,
+  onInput: ({ currentTarget }: { currentTarget: { value: string } }) => set(currentTarget.value),
+});
 
 interface DialogProps extends Children {
   title: string;
@@ -102,16 +102,11 @@ export function SearchBox({ param, label }: { param: string; label: string }) {
   const value = route.use().params[param] ?? "";
   useLayoutEffect(() => void (input.current!.value = value), [value]);
   const apply = () => navigate(linkWith({ [param]: input.current!.value, cursor: undefined }));
+  const applyIfEmpty = () => input.current!.value === "" && apply();
   return (
     <Form class="search" onSubmit={apply}>
       <Icon name="search" />
-      <input
-        ref={input}
-        type="search"
-        aria-label={label}
-        placeholder={label}
-        onInput={() => input.current!.value === "" && apply()}
-      />
+      <input ref={input} type="search" aria-label={label} placeholder={label} onInput={applyIfEmpty} />
     </Form>
   );
 }

@@ -1,5 +1,5 @@
 /** The building blocks of every screen. */
-import type { ComponentChildren } from "preact";
+import { toChildArray, type ComponentChildren } from "preact";
 import { formatCount, formatDuration, formatTime, toSentence } from "../formats/units.ts";
 import { hasCode } from "../state/api.ts";
 import { refresh, type Query } from "../state/query.ts";
@@ -88,27 +88,52 @@ export function Loaded<T>({ query: { data, error }, children }: { query: Query<T
   );
 }
 
-/** A column whose name starts with "#" holds numbers. One without a name holds actions. */
-export function Table({ label, columns, children }: Children & { label: string; columns: readonly string[] }) {
+interface TableProps extends Children {
+  label: string;
+  /** A column whose name starts with "#" holds numbers. One without a name holds actions. */
+  columns: readonly string[];
+  /** Replaces a table without rows. */
+  empty?: ComponentChildren;
+  /** A footnote about the rows that are left out, if any are. */
+  more?: ComponentChildren;
+}
+
+export function Table({ label, columns, empty, more, children }: TableProps) {
+  if (empty && toChildArray(children).length === 0) return <>{empty}</>;
+  const header = columns.map((name) => (
+    <th scope="col" class={name.startsWith("#") ? "number" : undefined}>
+      {name.replace("#", "") || <span class="unseen">Actions</span>}
+    </th>
+  ));
   return (
-    <div class="scroll" role="group" aria-label={label} tabIndex={0}>
-      <table>
-        <thead>
-          <tr>
-            {columns.map((name) => (
-              <th scope="col" class={name.startsWith("#") ? "number" : undefined}>
-                {name.replace("#", "") || <span class="unseen">Actions</span>}
-              </th>
-            ))}
-          </tr>
-        </thead>
-        <tbody>{children}</tbody>
-      </table>
-    </div>
+    <>
+      <div class="scroll" role="group" aria-label={label} tabIndex={0}>
+        <table>
+          <thead>
+            <tr>{header}</tr>
+          </thead>
+          <tbody>{children}</tbody>
+        </table>
+      </div>
+      {more && <Footnote>{more}</Footnote>}
+    </>
   );
 }
 
-export function Tile({ name, value, tone, children }: Children & { name: string; value: ComponentChildren; tone?: Tone }) {
+/** A cell with a number. A narrow screen, which hides the header, shows `label` instead. */
+export const Num = ({ label, ...props }: Children & { label?: string }) => <td class="number" data-label={label} {...props} />;
+
+/** A block of text that the keyboard can scroll. */
+export const Pre = ({ label, ...props }: Children & { label: string; class: string }) => (
+  <pre role="group" aria-label={label} tabIndex={0} {...props} />
+);
+
+export function Tile({
+  name,
+  value,
+  tone,
+  children,
+}: Children & { name: string; value: ComponentChildren; tone?: Tone | undefined }) {
   return (
     <div class="card tile">
       <dt>{name}</dt>
@@ -139,20 +164,10 @@ export function Facts({ facts }: { facts: Readonly<Record<string, ComponentChild
   );
 }
 
+type TabsProps = Record<"label" | "param" | "current", string> & { options: readonly string[]; counts?: Record<string, unknown> };
+
 /** Links that set one parameter of the route. */
-export function Tabs({
-  label,
-  param,
-  options,
-  current,
-  counts,
-}: {
-  label: string;
-  param: string;
-  options: readonly string[];
-  current: string;
-  counts?: Readonly<Record<string, unknown>>;
-}) {
+export function Tabs({ label, param, options, current, counts }: TabsProps) {
   return (
     <nav class="tabs" aria-label={label}>
       {options.map((option) => (

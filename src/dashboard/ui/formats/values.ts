@@ -3,16 +3,11 @@ import { parse, stringify } from "yaml";
 import { NESTING_MAX, SHOWN_LENGTH_MAX } from "../limits.ts";
 import { toHexDump, toPrintable } from "./bytes.ts";
 import { decodeKubernetes, isKubernetes, type KubernetesSchema } from "./kubernetes.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
 
 export type Format = "Text" | "JSON" | "YAML" | "Hex" | "Kubernetes";
 
-export function isJsonDocument(text: string): boolean {
-  try {
-    return /^\s*[[{]/.test(text) && JSON.parse(text) !== undefined;
-  } catch {
-    return false;
-  }
-}
+export const isJsonDocument = (text: string) => /^\s*[[{]/.test(text) && bestEffort(() => JSON.parse(text)) !== undefined;
 
 /** Returns the formats that suit a value, best first. */
 export function listFormats(bytes: Uint8Array): readonly Format[] {

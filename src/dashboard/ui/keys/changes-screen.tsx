@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import type { VNode } from "preact";
 import { SearchBox } from "../components/controls.tsx";
-import { Card, Empty, Header, Loaded, Table, Button, Footnote } from "../components/layout.tsx";
+import { Card, Empty, Header, Loaded, Table, Button, Footnote, Num } from "../components/layout.tsx";
 import { parseKey, showExcerpt } from "../formats/bytes.ts";
 import { formatTime, plural } from "../formats/units.ts";
 import { LOG_ROWS_MAX, POLL_MS } from "../limits.ts";
@@ -32,7 +32,7 @@ export function ChangesScreen() {
     const rows = changes.map((change) => (
       <tr key={`${change.revision} ${change.key}`}>
         <td class="nowrap muted">{formatTime(change.writtenAt)}</td>
-        <td class="number">{change.revision}</td>
+        <Num>{change.revision}</Num>
         <td>
           <ChangeBadge kind={change.kind} />
         </td>
@@ -55,15 +55,17 @@ export function ChangesScreen() {
       );
     return { revision, hidden: hidden + (feed?.hidden ?? 0), rows: [...rows, ...(feed?.rows ?? [])].slice(0, LOG_ROWS_MAX) };
   };
+  const toggleInternal = () => navigate(linkWith({ internal: internal ? undefined : "1" }));
+  const empty = (
+    <Empty icon="pulse" title="Waiting for changes">
+      The next write{prefix && " under this prefix"} will appear here.
+    </Empty>
+  );
   return (
     <>
       <Header title="Live changes" about={isPaused ? "Paused" : "Writes and deletions as they happen, newest first"}>
         <label class="row">
-          <input
-            type="checkbox"
-            checked={internal}
-            onChange={() => navigate(linkWith({ internal: internal ? undefined : "1" }))}
-          />
+          <input type="checkbox" checked={internal} onChange={toggleInternal} />
           Show internal keys
         </label>
         <SearchBox param="prefix" label="Filter by prefix" />
@@ -73,15 +75,9 @@ export function ChangesScreen() {
         <Loaded query={useQuery([prefix, internal], load, isPaused ? undefined : POLL_MS)}>
           {({ rows, hidden }) => (
             <>
-              {rows.length === 0 ? (
-                <Empty icon="pulse" title="Waiting for changes">
-                  The next write{prefix && " under this prefix"} will appear here.
-                </Empty>
-              ) : (
-                <Table label="Changes" columns={COLUMNS}>
-                  {rows}
-                </Table>
-              )}
+              <Table label="Changes" columns={COLUMNS} empty={empty}>
+                {rows}
+              </Table>
               {hidden > 0 && (
                 <Footnote>
                   Hidden: {plural(hidden, "change")} to the internal keys of locks, schedules and other recipes.

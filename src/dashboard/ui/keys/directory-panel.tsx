@@ -1,28 +1,23 @@
 /** What uses the space in a directory, and the operations on all of its keys. */
 import type { ByteString } from "../../protocol.ts";
 import { DialogButton } from "../components/controls.tsx";
-import { Card, Empty, Facts, Footnote, Loaded, Meter, Table, LinkButton } from "../components/layout.tsx";
+import { Card, Empty, Facts, Footnote, Loaded, Meter, Table, LinkButton, Num } from "../components/layout.tsx";
 import { showKey } from "../formats/bytes.ts";
 import { formatBytes, formatCount } from "../formats/units.ts";
 import type { Query } from "../state/query.ts";
 import { linkTo } from "../state/route.ts";
 import { coversPrefix, useSession } from "../state/session.ts";
-import { DeletePrefixDialog, ExportDialog, RevertDialog } from "./bulk-dialogs.tsx";
 import { Breadcrumbs, linkToChild, nameIn } from "./links.tsx";
 import type { Listing } from "./listings.ts";
+import { Slot } from "../components/slot.tsx";
+import { DeletePrefixDialog } from "./key-dialogs.tsx";
 
 /** Entries in the breakdown of a directory by size. */
 const LARGEST_ENTRIES_SHOWN = 15;
 
-export function DirectoryPanel({
-  prefix,
-  revision,
-  query,
-}: {
-  prefix: ByteString;
-  revision: number | undefined;
-  query: Query<Listing>;
-}) {
+type Props = { prefix: ByteString; revision: number | undefined; query: Query<Listing> };
+
+export function DirectoryPanel({ prefix, revision, query }: Props) {
   const { readable, writable } = useSession();
   const canRead = coversPrefix(readable, prefix);
   const canWrite = canRead && coversPrefix(writable, prefix);
@@ -30,12 +25,7 @@ export function DirectoryPanel({
   const actions = (
     <>
       {revision === undefined && <LinkButton href={linkTo("changes", { prefix: showKey(prefix) })}>Watch</LinkButton>}
-      {canRead && hasKeys && <DialogButton opens={<ExportDialog prefix={prefix} revision={revision} />}>Export</DialogButton>}
-      {canWrite && revision !== undefined && (
-        <DialogButton kind="primary" opens={<RevertDialog prefix={prefix} revision={revision} />}>
-          Revert to this revision
-        </DialogButton>
-      )}
+      {canRead && <Slot slot="directoryAction" {...{ prefix, revision, hasKeys, canWrite }} />}
       {canWrite && hasKeys && revision === undefined && prefix !== "" && (
         <DialogButton kind="danger" opens={<DeletePrefixDialog prefix={prefix} />}>
           Delete all
@@ -83,8 +73,8 @@ function Usage({ prefix, listing: { children, cursor } }: { prefix: ByteString; 
                 <code>{nameIn(prefix, child.key)}</code>
               </a>
             </td>
-            <td class="number">{child.keys === undefined ? "…" : formatCount(child.keys)}</td>
-            <td class="number">{child.bytes === undefined ? "…" : formatBytes(child.bytes)}</td>
+            <Num>{child.keys === undefined ? "…" : formatCount(child.keys)}</Num>
+            <Num>{child.bytes === undefined ? "…" : formatBytes(child.bytes)}</Num>
             <td>
               <Meter fraction={isCounted ? child.bytes! / total("bytes") : 0} />
             </td>

@@ -1,16 +1,17 @@
-/** Creates, edits, deletes and reverts one key. Each write is guarded by the revision that the user saw. */
+/** Creates and edits one key, and deletes one or many. Each write is guarded by the revision that the user saw. */
 import { useState } from "preact/hooks";
 import { encodeText } from "../../../host/text.ts";
-import type { Base64, ByteString, StoredValue } from "../../protocol.ts";
+import type { Base64, ByteString, StoredValue, PrefixSummary } from "../../protocol.ts";
 import { Diff } from "../components/code.tsx";
-import { Dialog } from "../components/controls.tsx";
-import { Loaded, Notice, Button } from "../components/layout.tsx";
+import { Dialog, bindText } from "../components/controls.tsx";
+import { Loaded, Notice, Button, Table, Footnote } from "../components/layout.tsx";
 import { fromBase64, parseHex, parseKey, showKey, toBase64, toHex, toPrintable } from "../formats/bytes.ts";
 import { indentJson, isJsonDocument } from "../formats/values.ts";
 import { call, hasCode, type Json, type Result } from "../state/api.ts";
 import { useCall } from "../state/query.ts";
 import { navigate } from "../state/route.ts";
 import { linkToKey } from "./links.tsx";
+import { plural } from "../formats/units.ts";
 
 function toDraft(value: Base64) {
   const bytes = fromBase64(value);
@@ -49,13 +50,7 @@ export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<S
       {!stored && (
         <label>
           Key
-          <input
-            class="mono"
-            required
-            spellcheck={false}
-            value={keyText}
-            onInput={({ currentTarget }) => setKeyText(currentTarget.value)}
-          />
+          <input class="mono" required spellcheck={false} {...bindText(keyText, setKeyText)} />
         </label>
       )}
       <label>
@@ -65,8 +60,7 @@ export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<S
           class="mono"
           rows={conflict ? 6 : 12}
           spellcheck={false}
-          value={text}
-          onInput={({ currentTarget }) => setText(currentTarget.value)}
+          {...bindText(text, setText)}
         />
       </label>
       {isJson && (
@@ -104,19 +98,44 @@ export function DeleteDialog({ name, stored: { modRevision, lease } }: { name: B
   );
 }
 
-export function RestoreDialog({ name, value, revision }: { name: ByteString; value: Base64; revision: number }) {
-  const query = useCall("get", { key: name });
-  const restore = async () => {
-    await call("restore", { key: name, revision, modRevision: query.data!.stored?.modRevision ?? 0 });
-    navigate(linkToKey(name, { rev: undefined, tab: "history" }));
-    return `Reverted ${showKey(name)}`;
-  };
+export function KeySample({ summary: { sample, count, revision } }: { summary: PrefixSummary }) {
   return (
-    <Dialog title={`Revert ${showKey(name)} to revision ${revision}?`} confirm="Revert" action={query.data && restore}>
-      <p>The old value is written as a new version, with these changes:</p>
-      <div class="card short">
-        <Loaded query={query}>{({ stored }) => <Diff before={stored?.value} after={value} />}</Loaded>
-      </div>
+    <div class="card short">
+      <Table label="Preview" columns={[`${plural(count, "key")} at revision ${revision}`]}>
+        {sample.map((key) => (
+          <tr>
+            <td>
+              <code>{showKey(key)}</code>
+            </td>
+          </tr>
+        ))}
+      </Table>
+      {count > sample.length && <Footnote>The first {sample.length} are listed.</Footnote>}
+    </div>
+  );
+}
+
+export function DeletePrefixDialog({ prefix }: { prefix: ByteString }) {
+  const query = useCall("summarize", { prefix });
+  const { count = 0, revision = 0, managed = 0, examined = 0 } = query.data ?? {};
+  const remove = async () => `Deleted ${plural((await call("deletePrefix", { prefix, revision })).deleted, "key")}`;
+  return (
+    <Dialog
+      title={`Delete everything under ${showKey(prefix)}?`}
+      confirm={query.data ? `Delete ${plural(count, "key")}` : "Delete"}
+      isDestructive
+      action={count > 0 && remove}
+    >
+      <p>Nothing is deleted if a key under it is written after this preview. To undo the deletion, use time travel and revert.</p>
+      <Loaded query={query}>{(summary) => <KeySample summary={summary} />}</Loaded>
+      {(managed > 0 || examined < count) && (
+        <Notice tone="warn">
+          {managed > 0
+            ? `This includes ${examined < count ? "at least " : ""}${plural(managed, "key")}`
+            : "This may include keys"}{" "}
+          of leases, locks or schedules. Deleting those can break mutual exclusion, and cannot be reverted.
+        </Notice>
+      )}
     </Dialog>
   );
 }

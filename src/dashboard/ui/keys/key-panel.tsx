@@ -12,8 +12,9 @@ import type { Json } from "../state/api.ts";
 import { useCall } from "../state/query.ts";
 import { linkWith, route } from "../state/route.ts";
 import { coversKey, useSession } from "../state/session.ts";
-import { DeleteDialog, EditDialog, RestoreDialog } from "./key-dialogs.tsx";
+import { DeleteDialog, EditDialog } from "./key-dialogs.tsx";
 import { Breadcrumbs, directoryOf, nameIn } from "./links.tsx";
+import { Slot } from "../components/slot.tsx";
 
 const CHANGE_LABELS = { put: "put", delete: "deleted", expiry: "expired", revocation: "revoked" };
 
@@ -39,9 +40,7 @@ export function KeyPanel({ name, revision }: { name: ByteString; revision: numbe
             </DialogButton>
           </>
         ) : (
-          <DialogButton kind="primary" opens={<RestoreDialog name={name} value={stored.value} revision={stored.modRevision} />}>
-            Revert to this revision
-          </DialogButton>
+          <Slot slot="versionAction" name={name} value={stored.value} revision={stored.modRevision} isInHistory={false} />
         ))}
     </>
   );
@@ -97,10 +96,8 @@ function History({ name, canWrite }: { name: ByteString; canWrite: boolean }) {
   return (
     <Loaded query={useCall("history", { key: name })}>
       {({ versions, more }) => {
-        const at = Math.max(
-          0,
-          versions.findIndex(({ revision }) => String(revision) === version),
-        );
+        const selected = versions.findIndex(({ revision }) => String(revision) === version);
+        const at = Math.max(0, selected);
         const [shown, before] = [versions[at], versions[at + 1]];
         if (shown === undefined)
           return (
@@ -128,9 +125,7 @@ function History({ name, canWrite }: { name: ByteString; canWrite: boolean }) {
                 <div class="toolbar row between">
                   <span class="muted">{before ? `Changes since revision ${before.revision}` : "The oldest version shown"}</span>
                   {canWrite && at > 0 && shown.value !== undefined && (
-                    <DialogButton opens={<RestoreDialog name={name} value={shown.value} revision={shown.revision} />}>
-                      Revert to this version
-                    </DialogButton>
+                    <Slot slot="versionAction" name={name} value={shown.value} revision={shown.revision} isInHistory />
                   )}
                 </div>
                 <Diff before={before?.value} after={shown.value} />

@@ -38,15 +38,8 @@ export function KeyTree({ listings, expanded, selected, onExpand }: TreeProps) {
         if (directory) onExpand(directory, id !== selected || !expanded.includes(directory));
         navigate(id);
       };
-      rows.push({
-        id,
-        name: nameIn(prefix, child.key),
-        level,
-        icon: directory ? "folder" : "key",
-        bytes: child.bytes,
-        directory,
-        activate,
-      });
+      const icon = directory ? "folder" : "key";
+      rows.push({ id, name: nameIn(prefix, child.key), level, icon, bytes: child.bytes, directory, activate });
       if (directory && expanded.includes(directory)) addRows(directory, level + 1);
     }
     const name = error ? "Failed to load. Try again" : data === undefined ? "Loading…" : data.cursor && "Show more";
@@ -96,13 +89,9 @@ export function KeyTree({ listings, expanded, selected, onExpand }: TreeProps) {
             onClick={row.activate}
             onKeyDown={(event) => onKeyDown(event, row, at)}
           >
-            {directory ? (
-              <span class="twisty" onClick={toggle}>
-                <Icon name="chevron" />
-              </span>
-            ) : (
-              <span class="twisty" />
-            )}
+            <span class="twisty" onClick={directory ? toggle : undefined}>
+              {directory && <Icon name="chevron" />}
+            </span>
             {icon && <Icon name={icon} />}
             <span class={icon ? "label" : "label muted"}>{name}</span>
             <small>{bytes !== undefined && formatBytes(bytes)}</small>

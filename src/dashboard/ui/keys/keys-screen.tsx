@@ -1,6 +1,6 @@
 /** The key browser: a tree beside a directory, a key or search results, now or at an earlier revision. */
 import { useLayoutEffect, useState } from "preact/hooks";
-import { Dialog, DialogButton, SearchBox } from "../components/controls.tsx";
+import { Dialog, DialogButton, SearchBox, bindText } from "../components/controls.tsx";
 import { Icon } from "../components/icon.tsx";
 import { Header, Notice, LinkButton, Button } from "../components/layout.tsx";
 import { parseKey } from "../formats/bytes.ts";
@@ -9,7 +9,6 @@ import { call } from "../state/api.ts";
 import { refresh, useCall } from "../state/query.ts";
 import { linkWith, navigate, route } from "../state/route.ts";
 import { useSession } from "../state/session.ts";
-import { ImportDialog } from "./bulk-dialogs.tsx";
 import { DirectoryPanel } from "./directory-panel.tsx";
 import { EditDialog } from "./key-dialogs.tsx";
 import { KeyPanel } from "./key-panel.tsx";
@@ -17,6 +16,7 @@ import { KeyTree } from "./key-tree.tsx";
 import { directoryOf, linkToKey, linkToPrefix, listAncestors } from "./links.tsx";
 import { useListings } from "./listings.ts";
 import { SearchPanel } from "./search-panel.tsx";
+import { Slot } from "../components/slot.tsx";
 
 export function KeysScreen() {
   const { params } = route.use();
@@ -35,7 +35,7 @@ export function KeysScreen() {
         <DialogButton opens={<TimeTravelDialog />}>
           <Icon name="clock" /> Time travel
         </DialogButton>
-        {canWrite && <DialogButton opens={<ImportDialog />}>Import</DialogButton>}
+        {canWrite && <Slot slot="keysAction" />}
         {canWrite && (
           <DialogButton kind="primary" opens={<EditDialog name={prefix} />}>
             New key
@@ -92,7 +92,7 @@ function TimeTravelDialog() {
     <Dialog title="Browse the keys as they were" confirm="Browse" action={travel}>
       <label>
         Time or revision
-        <input required value={text} onInput={({ currentTarget }) => setText(currentTarget.value)} />
+        <input required {...bindText(text, setText)} />
       </label>
       <p class="muted">
         For example <code>10 minutes ago</code>, <code>14:02</code>, <code>2026-03-01 14:02</code> or <code>1500</code>. Nothing

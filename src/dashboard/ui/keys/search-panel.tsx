@@ -1,7 +1,7 @@
 /** The results of a search. Leaving the panel cancels the search on the server. */
 import type { ByteString } from "../../protocol.ts";
 import { Pager } from "../components/controls.tsx";
-import { Card, Empty, Loaded, Table, Tabs, LinkButton } from "../components/layout.tsx";
+import { Card, Empty, Loaded, Table, Tabs, LinkButton, Num } from "../components/layout.tsx";
 import { showKey } from "../formats/bytes.ts";
 import { formatBytes } from "../formats/units.ts";
 import { useCall } from "../state/query.ts";
@@ -49,8 +49,8 @@ export function SearchPanel({ text, prefix, revision }: { text: string; prefix: 
                         </small>
                       )}
                     </td>
-                    <td class="number">{formatBytes(bytes)}</td>
-                    <td class="number">{modRevision}</td>
+                    <Num>{formatBytes(bytes)}</Num>
+                    <Num>{modRevision}</Num>
                   </tr>
                 ))}
               </Table>

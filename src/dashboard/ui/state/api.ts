@@ -1,6 +1,9 @@
 /** Calls the server. */
-import { CALL_CONTENT_TYPE, type DashboardCalls } from "../../protocol.ts";
+import { CALL_CONTENT_TYPE } from "../../protocol.ts";
 import { Store } from "./store.ts";
+import type { DashboardCalls } from "../../dashboard-service.ts";
+import { INTERNAL_ERROR_TEXT } from "../../../host/internal-error.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
 
 /** A type as it arrives through JSON. */
 export type Json<T> = T extends Date ? string : T extends object ? { [K in keyof T]: Json<T[K]> } : T;
@@ -58,10 +61,10 @@ const PROXY_HINTS: Readonly<Record<number, string>> = {
 /** Returns the result of a call, or throws its CallError. */
 export function readResponse({ ok, status, headers }: Pick<Response, "ok" | "status" | "headers">, text: string): unknown {
   const type = headers.get("content-type") ?? "";
-  const result = type.startsWith("application/json") ? parseJson(text) : undefined;
+  const result = type.startsWith("application/json") ? bestEffort(() => JSON.parse(text)) : undefined;
   if (ok && result !== undefined) return result;
   // A gateway's JSON can have an `error` too.
-  if (typeof result?.mayHaveApplied === "boolean" || result?.error === "internal error") throw new CallError(result);
+  if (typeof result?.mayHaveApplied === "boolean" || result?.error === INTERNAL_ERROR_TEXT) throw new CallError(result);
   // A redirect has status 0.
   if (status < 400)
     throw new CallError({ error: "the response is not from the dashboard; your login may have expired, so reload the page" });
@@ -78,11 +81,3 @@ export function readResponse({ ok, status, headers }: Pick<Response, "ok" | "sta
 }
 
 const excerpt = (text: string) => text.trim().slice(0, 300);
-
-function parseJson(text: string) {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-}

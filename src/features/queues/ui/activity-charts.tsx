@@ -1,11 +1,11 @@
 /** A queue's throughput, waiting time and failures. */
-import type { QueueName } from "../../../dashboard/protocol.ts";
 import { Chart, WINDOWS_MS } from "../../../dashboard/ui/cluster/chart.tsx";
 import { Loaded } from "../../../dashboard/ui/components/layout.tsx";
 import { formatCompact, formatDuration } from "../../../dashboard/ui/formats/units.ts";
 import { CHART_HISTORY_MS, POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { serverNowMs } from "../../../dashboard/ui/state/session.ts";
+import type { QueueName } from "../dashboard/protocol.ts";
 
 /** A queue's intervals are merged into at most this many points, which smooths the longer ranges. */
 const QUEUE_CHART_POINTS_MAX = 60;

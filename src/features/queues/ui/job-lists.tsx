@@ -1,15 +1,38 @@
 /** A queue's jobs, by state or by error. */
-import type { JobFilter, QueueName } from "../../../dashboard/protocol.ts";
 import { Pager, SearchBox } from "../../../dashboard/ui/components/controls.tsx";
-import { Button, Card, Empty, Footnote, LinkButton, Loaded, Notice, RelativeTime, Table, Tabs } from "../../../dashboard/ui/components/layout.tsx";
+import {
+  Button,
+  Card,
+  Empty,
+  Footnote,
+  LinkButton,
+  Loaded,
+  Notice,
+  RelativeTime,
+  Table,
+  Tabs,
+  Num,
+} from "../../../dashboard/ui/components/layout.tsx";
 import { withoutStackedMarks } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatCount, formatDuration, plural } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { refresh, useCall } from "../../../dashboard/ui/state/query.ts";
 import { linkWith, route } from "../../../dashboard/ui/state/route.ts";
-import { Excerpt, formatAttempts, GroupLink, linkToQueue, NameLink, Progress, showName, StateBadge, STATES } from "./parts.tsx";
-import type { Job, QueueProps } from "./parts.tsx";
+import {
+  Excerpt,
+  formatAttempts,
+  linkToQueue,
+  NameLink,
+  ProgressBar,
+  showName,
+  StateBadge,
+  STATES,
+  GroupCell,
+  type Job,
+  type QueueProps,
+} from "./parts.tsx";
 import { BulkButtons } from "./queue-dialogs.tsx";
+import type { JobFilter, QueueName } from "../dashboard/protocol.ts";
 
 const TABS = ["all", ...STATES];
 
@@ -46,17 +69,16 @@ export function Jobs({ queue, counts, canWrite }: QueueProps) {
       <Loaded query={query}>
         {({ jobs, exact, examined, cursor: next }) => {
           const rows = exact ? [exact, ...jobs.filter(({ id }) => id !== exact.id)] : jobs;
+          const empty = (
+            <Empty icon="queue" title={`No ${isFiltered ? "matching " : ""}${state ?? ""} jobs${next ? " so far" : ""}`} />
+          );
           return (
             <>
-              {rows.length === 0 ? (
-                <Empty icon="queue" title={`No ${isFiltered ? "matching " : ""}${state ?? ""} jobs${next ? " so far" : ""}`} />
-              ) : (
-                <Table label="Jobs" columns={["Job", "State", "Group", "#Attempts", "#Duration", "Time"]}>
-                  {rows.map((job) => (
-                    <JobRow key={job.id} queue={queue} job={job} />
-                  ))}
-                </Table>
-              )}
+              <Table label="Jobs" columns={["Job", "State", "Group", "#Attempts", "#Duration", "Time"]} empty={empty}>
+                {rows.map((job) => (
+                  <JobRow key={job.id} queue={queue} job={job} />
+                ))}
+              </Table>
               {isFiltered && next && <Footnote>Searched {plural(examined, "job")}. The next page continues the search.</Footnote>}
               <Pager next={next} />
             </>
@@ -85,20 +107,14 @@ function JobRow({ queue, job }: { queue: QueueName; job: Job }) {
       </td>
       <td>
         {state === "active" && fraction !== undefined && !job.isCanceling ? (
-          <Progress fraction={fraction} />
+          <ProgressBar fraction={fraction} />
         ) : (
           <StateBadge job={job} />
         )}
       </td>
-      <td class="label-cell" data-label="Group">
-        <GroupLink queue={queue} group={job.group} />
-      </td>
-      <td class="number" data-label="Attempts">
-        {formatAttempts(job)}
-      </td>
-      <td class="number" data-label="Duration">
-        {formatDuration(job.durationMs)}
-      </td>
+      <GroupCell queue={queue} group={job.group} />
+      <Num label="Attempts">{formatAttempts(job)}</Num>
+      <Num label="Duration">{formatDuration(job.durationMs)}</Num>
       <td class="nowrap">
         <span class="muted">{event}</span> <RelativeTime time={time} />
       </td>
@@ -108,41 +124,36 @@ function JobRow({ queue, job }: { queue: QueueName; job: Job }) {
 
 export function Failures({ queue, canWrite }: QueueProps) {
   const { cursor } = route.use().params;
+  const empty = <Empty icon="queue" title="No failed jobs" />;
   return (
     <Card title="Failed jobs by error" actions={<Button onClick={refresh}>Refresh</Button>}>
       <Loaded query={useCall("failures", { ...queue, cursor })}>
-        {({ groups, more, examined, cursor: next }) => (
+        {({ groups: kinds, more, examined, cursor: next }) => (
           <>
-            {groups.length === 0 ? (
-              <Empty icon="queue" title="No failed jobs" />
-            ) : (
-              <Table label="Failures" columns={["Error", "#Jobs", "First", "Latest", ""]}>
-                {groups.map(({ pattern: error, count, firstAt, latest }) => (
-                  <tr key={error}>
-                    <td class="wide">
-                      <strong>{withoutStackedMarks(error)}</strong>
-                      <Excerpt text={latest.error} isError />
-                    </td>
-                    <td class="number" data-label="Jobs">
-                      {formatCount(count)}
-                    </td>
-                    <td data-label="First">
-                      <RelativeTime time={firstAt} />
-                    </td>
-                    <td data-label="Latest">
-                      <a href={linkToQueue(queue, { job: latest.id })}>
-                        <RelativeTime time={latest.finishedAt} />
-                      </a>
-                    </td>
-                    <td class="actions">
-                      <LinkButton href={linkToQueue(queue, { state: "failed", error, cursor })}>Show</LinkButton>{" "}
-                      {canWrite && <BulkButtons queue={queue} filter={{ state: "failed", error }} cursor={cursor} />}
-                    </td>
-                  </tr>
-                ))}
-              </Table>
-            )}
-            {more && <Notice tone="warn">Only the {groups.length} most recent kinds of error are listed.</Notice>}
+            <Table label="Failures" columns={["Error", "#Jobs", "First", "Latest", ""]} empty={empty}>
+              {kinds.map(({ pattern: error, count, firstAt, latest }) => (
+                <tr key={error}>
+                  <td class="wide">
+                    <strong>{withoutStackedMarks(error)}</strong>
+                    <Excerpt text={latest.error} isError />
+                  </td>
+                  <Num label="Jobs">{formatCount(count)}</Num>
+                  <td data-label="First">
+                    <RelativeTime time={firstAt} />
+                  </td>
+                  <td data-label="Latest">
+                    <a href={linkToQueue(queue, { job: latest.id })}>
+                      <RelativeTime time={latest.finishedAt} />
+                    </a>
+                  </td>
+                  <td class="actions">
+                    <LinkButton href={linkToQueue(queue, { state: "failed", error, cursor })}>Show</LinkButton>{" "}
+                    {canWrite && <BulkButtons queue={queue} filter={{ state: "failed", error }} cursor={cursor} />}
+                  </td>
+                </tr>
+              ))}
+            </Table>
+            {more && <Notice tone="warn">Only the {kinds.length} most recent kinds of error are listed.</Notice>}
             {(next ?? cursor) && (
               <Footnote>This page covers {plural(examined, "failed job")}. Later pages have older ones.</Footnote>
             )}

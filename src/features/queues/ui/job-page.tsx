@@ -1,7 +1,7 @@
 /** One job: its payload, progress, result and attempts. */
 import type { ComponentChildren } from "preact";
 import { describeStoredError } from "../../../client/stored-error.ts";
-import type { Base64, JobDetails } from "../../../dashboard/protocol.ts";
+import type { Base64 } from "../../../dashboard/protocol.ts";
 import { Value } from "../../../dashboard/ui/components/code.tsx";
 import { download } from "../../../dashboard/ui/components/controls.tsx";
 import {
@@ -13,6 +13,7 @@ import {
   Header,
   Loaded,
   RelativeTime,
+  Pre,
   type Children,
   type Tone,
 } from "../../../dashboard/ui/components/layout.tsx";
@@ -24,7 +25,7 @@ import { linkTo } from "../../../dashboard/ui/state/route.ts";
 import {
   formatAttempts,
   linkToQueue,
-  Progress,
+  ProgressBar,
   showFullName,
   showName,
   STATE_TONES,
@@ -32,13 +33,14 @@ import {
   type QueueProps,
 } from "./parts.tsx";
 import { JobButtons } from "./queue-dialogs.tsx";
+import type { JobDetails } from "../dashboard/protocol.ts";
 
-/** The same for the page of a job, which shows its progress. */
+/** The page polls more often than others, because it shows progress. */
 const JOB_POLL_MS = 1_000;
 
 type Props = { job: Json<JobDetails> };
 
-export function JobPage({ queue, id, canWrite }: QueueProps & { id: string }) {
+export function JobView({ queue, id, canWrite }: QueueProps & { id: string }) {
   const load = async (signal: AbortSignal, previous: Partial<Props> | undefined): Promise<Partial<Props>> => {
     const { job } = await call("job", { ...queue, id, fingerprint: previous?.job?.fingerprint }, signal);
     return job ? { job: { ...job, values: job.values ?? previous?.job?.values } } : {};
@@ -84,12 +86,12 @@ export function JobPage({ queue, id, canWrite }: QueueProps & { id: string }) {
                     <Card title="Progress">
                       {job.fraction !== undefined && (
                         <div class="toolbar">
-                          <Progress fraction={job.fraction} />
+                          <ProgressBar fraction={job.fraction} />
                         </div>
                       )}
-                      <pre class="code wrap" role="group" aria-label="Progress" tabIndex={0}>
+                      <Pre class="code wrap" label="Progress">
                         {withoutStackedMarks(job.progress)}
-                      </pre>
+                      </Pre>
                     </Card>
                   )}
                   <JsonCard title="Payload" value={job.values!.data}>
@@ -149,9 +151,9 @@ function Timeline({ job: { state, errors, addedAt, startedAt, dueAt, finishedAt,
         <Step tone="bad" title={`Attempt failed after ${formatSpan(error.startedAt, error.failedAt)}`} time={error.failedAt}>
           <p class="error">{withoutStackedMarks(describeStoredError(error))}</p>
           {error.stack && (
-            <pre class="code wrap muted" role="group" aria-label="Stack trace" tabIndex={0}>
+            <Pre class="code wrap muted" label="Stack trace">
               {withoutStackedMarks(error.stack)}
-            </pre>
+            </Pre>
           )}
         </Step>
       ))}
@@ -163,11 +165,7 @@ function Timeline({ job: { state, errors, addedAt, startedAt, dueAt, finishedAt,
           {
             waiting: "Waiting for its turn",
             delayed: "Due",
-            active: (
-              <>
-                Running for <RelativeTime time={startedAt} isElapsed />
-              </>
-            ),
+            active: ["Running for ", <RelativeTime time={startedAt} isElapsed />],
             completed: `Completed in ${formatDuration(durationMs)}`,
             failed: "Failed",
             canceled: "Canceled",

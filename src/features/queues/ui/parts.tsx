@@ -1,12 +1,12 @@
 /** What the queue screens share. */
 import type { JobState, QueueCounts } from "../api.ts";
-import type { JobSummary, QueueName } from "../../../dashboard/protocol.ts";
 import { ActionButton } from "../../../dashboard/ui/components/controls.tsx";
 import { Badge, Meter, type Tone } from "../../../dashboard/ui/components/layout.tsx";
 import { showKey, textToKey, withoutStackedMarks } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatCount, formatDuration } from "../../../dashboard/ui/formats/units.ts";
 import { call, type Json, type Result } from "../../../dashboard/ui/state/api.ts";
 import { linkTo, type RouteParams } from "../../../dashboard/ui/state/route.ts";
+import type { JobSummary, QueueName } from "../dashboard/protocol.ts";
 
 /** Characters of the name of a queue, job or group, beyond which its middle is left out. */
 const NAME_LENGTH_MAX = 64;
@@ -59,11 +59,17 @@ export const NameLink = ({ href, name }: { href: string; name: string }) => (
 export const GroupLink = ({ queue, group }: { queue: QueueName; group: string | undefined }) =>
   group === undefined ? <>–</> : <NameLink href={linkToQueue(queue, { state: "all", group })} name={group} />;
 
+export const GroupCell = (props: { queue: QueueName; group: string | undefined }) => (
+  <td class="label-cell" data-label="Group">
+    <GroupLink {...props} />
+  </td>
+);
+
 export const StateBadge = ({ job: { state, isCanceling } }: { job: Job }) => (
   <Badge tone={STATE_TONES[state]}>{isCanceling ? "canceling" : state}</Badge>
 );
 
-export const Progress = ({ fraction }: { fraction: number }) => (
+export const ProgressBar = ({ fraction }: { fraction: number }) => (
   <span class="row progress">
     <Meter fraction={fraction} /> {Math.floor(100 * fraction)}%
   </span>

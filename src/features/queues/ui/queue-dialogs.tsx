@@ -1,13 +1,13 @@
 /** The actions on jobs, and the dialogs that change limits and pause groups. */
 import { useState } from "preact/hooks";
 import type { JobRateLimit, JobState } from "../api.ts";
-import type { JobAction, JobDetails, JobFilter, QueueName } from "../../../dashboard/protocol.ts";
-import { ActionButton, Dialog, DialogButton } from "../../../dashboard/ui/components/controls.tsx";
+import { ActionButton, Dialog, DialogButton, bindText } from "../../../dashboard/ui/components/controls.tsx";
 import { Button, Footnote, Loaded, Notice, Table } from "../../../dashboard/ui/components/layout.tsx";
 import { formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
 import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { Excerpt, showName } from "./parts.tsx";
+import type { JobAction, JobDetails, JobFilter, QueueName } from "../dashboard/protocol.ts";
 
 const ACTIONS = {
   retry: { verb: "Retry", done: "Requeued", effect: "A retried job goes to the back of the queue, with all of its attempts." },
@@ -114,13 +114,7 @@ function useNumberField(label: string, initial: number | undefined, step: number
   const field = (
     <label>
       {label}
-      <input
-        type="number"
-        min={step === 1 ? 1 : 0.001}
-        step={step}
-        value={text}
-        onInput={(event) => setText(event.currentTarget.value)}
-      />
+      <input type="number" min={step === 1 ? 1 : 0.001} step={step} {...bindText(text, setText)} />
     </label>
   );
   return [field, text === "" ? undefined : Number(text)] as const;

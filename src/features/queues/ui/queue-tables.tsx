@@ -1,14 +1,15 @@
 /** A queue's groups, schedules and workers. */
 import type { ComponentChildren } from "preact";
 import { ActionButton, Dialog, DialogButton, Pager } from "../../../dashboard/ui/components/controls.tsx";
-import { Badge, Card, Empty, Loaded, RelativeTime, Table } from "../../../dashboard/ui/components/layout.tsx";
+import { Badge, Card, Empty, Loaded, RelativeTime, Table, Num } from "../../../dashboard/ui/components/layout.tsx";
 import { formatCount, formatDuration } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { call, type Result } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { route } from "../../../dashboard/ui/state/route.ts";
-import { Excerpt, formatLimit, formatRateLimit, GroupLink, linkToQueue, showName, type QueueProps } from "./parts.tsx";
+import { Excerpt, formatLimit, formatRateLimit, GroupLink, linkToQueue, showName, GroupCell, type QueueProps } from "./parts.tsx";
 import { LimitsDialog, PauseGroupDialog } from "./queue-dialogs.tsx";
+import type { WithCursor } from "../../../dashboard/protocol.ts";
 
 function Listing<Name extends "groups" | "jobSchedules" | "workers">(props: {
   queue: QueueProps["queue"];
@@ -22,24 +23,22 @@ function Listing<Name extends "groups" | "jobSchedules" | "workers">(props: {
   return (
     <Card>
       <Loaded query={useCall(name, { ...queue, cursor: route.use().params.cursor }, POLL_MS)}>
-        {(page) => {
-          const rows = children(page);
-          return (
-            <>
-              {rows.length === 0 ? (
-                <Empty icon="queue" title={`No ${label}`} example={example} />
-              ) : (
-                <Table label={label} columns={columns}>
-                  {rows}
-                </Table>
-              )}
-              <Pager next={(page as { cursor?: string }).cursor} />
-            </>
-          );
-        }}
+        {(page) => (
+          <>
+            <Table label={label} columns={columns} empty={<Empty icon="queue" title={`No ${label}`} example={example} />}>
+              {children(page)}
+            </Table>
+            <Pager next={(page as WithCursor).cursor} />
+          </>
+        )}
       </Loaded>
     </Card>
   );
+}
+
+function GroupStatus({ isPaused, running, waiting }: { isPaused: boolean; running: number; waiting: number }) {
+  if (isPaused) return <Badge tone="warn">paused</Badge>;
+  return running > 0 ? <Badge tone="good">running</Badge> : <Badge>{waiting > 0 ? "waiting" : "idle"}</Badge>;
 }
 
 export function Groups({ queue, settings, canWrite }: QueueProps) {
@@ -59,31 +58,17 @@ export function Groups({ queue, settings, canWrite }: QueueProps) {
                 <GroupLink queue={queue} group={group} />
               </th>
               <td class="nowrap">
-                {isPaused ? (
-                  <Badge tone="warn">paused</Badge>
-                ) : running > 0 ? (
-                  <Badge tone="good">running</Badge>
-                ) : (
-                  <Badge>{waiting > 0 ? "waiting" : "idle"}</Badge>
-                )}{" "}
+                <GroupStatus isPaused={isPaused} running={running} waiting={waiting} />{" "}
                 {resumesAt && (
                   <span class="muted">
                     resumes <RelativeTime time={resumesAt} />
                   </span>
                 )}
               </td>
-              <td class="number" data-label="Waiting">
-                {formatCount(waiting)}
-              </td>
-              <td class="number" data-label="Running">
-                {formatCount(running)}
-              </td>
-              <td class="number" data-label="Concurrency limit">
-                {formatLimit(concurrency)}
-              </td>
-              <td class="number" data-label="Rate limit">
-                {formatRateLimit(rateLimit)}
-              </td>
+              <Num label="Waiting">{formatCount(waiting)}</Num>
+              <Num label="Running">{formatCount(running)}</Num>
+              <Num label="Concurrency limit">{formatLimit(concurrency)}</Num>
+              <Num label="Rate limit">{formatRateLimit(rateLimit)}</Num>
               <td class="actions">
                 {canWrite && (
                   <>
@@ -139,16 +124,14 @@ export function Schedules({ queue, canWrite }: QueueProps) {
                   `Every ${formatDuration(when.everyMs ?? undefined)}`
                 )}
               </td>
-              <td class="label-cell" data-label="Group">
-                <GroupLink queue={queue} group={group} />
-              </td>
+              <GroupCell queue={queue} group={group} />
               <td data-label="Next job">
                 <RelativeTime time={nextAt} />
               </td>
               <td data-label="Last job">{lastJobId ? <a href={linkToQueue(queue, { job: lastJobId })}>Open</a> : "–"}</td>
-              <td class="number" data-label="Skipped">
+              <Num label="Skipped">
                 {formatCount(skipped)} {lastSkipReason && <small>last: {lastSkipReason}</small>}
-              </td>
+              </Num>
               <td class="actions">{canWrite && <DialogButton opens={confirm}>Remove</DialogButton>}</td>
             </tr>
           );
@@ -172,12 +155,8 @@ export function Workers({ queue }: QueueProps) {
             <td>
               <Badge tone={({ running: "good", closing: "warn", dead: "bad" } as const)[state]}>{state}</Badge>
             </td>
-            <td class="number" data-label="Active">
-              {formatCount(active)}
-            </td>
-            <td class="number" data-label="Concurrency">
-              {concurrency ?? "–"}
-            </td>
+            <Num label="Active">{formatCount(active)}</Num>
+            <Num label="Concurrency">{concurrency ?? "–"}</Num>
             <td data-label="Started">
               <RelativeTime time={startedAt} />
             </td>

@@ -2,7 +2,7 @@
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { LockHolder, LockInfo } from "../../../client/inspection.ts";
 import { Dialog, DialogButton, SearchBox } from "../../../dashboard/ui/components/controls.tsx";
-import { Badge, Card, Empty, Footnote, Header, Loaded, RelativeTime, Table } from "../../../dashboard/ui/components/layout.tsx";
+import { Badge, Card, Empty, Header, Loaded, RelativeTime, Table, Num } from "../../../dashboard/ui/components/layout.tsx";
 import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
 import { plural } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
@@ -10,11 +10,23 @@ import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { route } from "../../../dashboard/ui/state/route.ts";
 import { coversKey, useSession } from "../../../dashboard/ui/state/session.ts";
+import type { UiFeature } from "../../../dashboard/ui/components/slot.tsx";
+
+const COLUMNS = ["Name", "Kind", "Holder", "#Held for", "#Fencing token", "Waiting", ""];
+const EXAMPLE = 'await engine.withLock("locks/invoices", sendInvoices)';
+const MORE = "There are more locks. Filter by prefix to see them.";
 
 const ownerOf = ({ owner, lease }: { owner: string; lease: string }) => owner || `lease ${lease}`;
 
-export function LocksScreen() {
+export const LOCK_UI: UiFeature = { screen: { id: "locks", title: "Locks", icon: "lock", shortcut: "l", Screen: LocksScreen } };
+
+function LocksScreen() {
   const { prefix = "" } = route.use().params;
+  const empty = (
+    <Empty icon="lock" title={prefix ? "No locks with this prefix" : "No locks are held"} example={EXAMPLE}>
+      A lock appears here for as long as it is held.
+    </Empty>
+  );
   return (
     <>
       <Header title="Locks" about="Who holds each lock, election and semaphore, since when, and who is waiting">
@@ -22,26 +34,13 @@ export function LocksScreen() {
       </Header>
       <Card>
         <Loaded query={useCall("locks", { prefix }, POLL_MS)}>
-          {({ locks, cursor, isIncomplete }) =>
-            locks.length === 0 ? (
-              <Empty
-                icon="lock"
-                title={prefix ? "No locks with this prefix" : "No locks are held"}
-                example={'await engine.withLock("locks/invoices", sendInvoices)'}
-              >
-                A lock appears here for as long as it is held.
-              </Empty>
-            ) : (
-              <>
-                <Table label="Locks" columns={["Name", "Kind", "Holder", "#Held for", "#Fencing token", "Waiting", ""]}>
-                  {locks.map((lock) => (
-                    <LockRows key={lock.name} lock={lock} />
-                  ))}
-                </Table>
-                {(cursor || isIncomplete) && <Footnote>There are more locks. Filter by prefix to see them.</Footnote>}
-              </>
-            )
-          }
+          {({ locks, cursor, isIncomplete }) => (
+            <Table label="Locks" columns={COLUMNS} empty={empty} more={(cursor || isIncomplete) && MORE}>
+              {locks.map((lock) => (
+                <LockRows key={lock.name} lock={lock} />
+              ))}
+            </Table>
+          )}
         </Loaded>
       </Card>
     </>
@@ -78,12 +77,10 @@ function LockRows({ lock }: { lock: Json<LockInfo> }) {
           <td class="owner" data-label="Holder">
             {holder ? ownerOf(holder) : <span class="muted">Restarting</span>}
           </td>
-          <td class="number" data-label="Held for">
+          <Num label="Held for">
             <RelativeTime time={holder?.acquiredAt} isElapsed />
-          </td>
-          <td class="number" data-label="Token">
-            {holder?.token}
-          </td>
+          </Num>
+          <Num label="Token">{holder?.token}</Num>
           {at === 0 && (
             <td rowSpan={holders.length} class="nowrap">
               {lock.waiting === 0 ? (

@@ -6,16 +6,17 @@ import { describeStoredError } from "../../../client/stored-error.ts";
 import { checkChoice } from "../../../client/validation.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { encodeText } from "../../../host/text.ts";
-import * as limits from "../../../dashboard/limits.ts";
-import type { FailureGroup, JobAction, JobFilter, JobScan, JobSummary, QueueName } from "../../../dashboard/protocol.ts";
 import {
   encodeBase64,
   staleViewError,
   type CallParams,
   type DashboardHandlers,
   type HandlerContext,
+  type DashboardFeature,
 } from "../../../dashboard/calls/handler.ts";
 import { QUEUE_NAME_LENGTH_MAX } from "../../../client/limits.ts";
+import { DASHBOARD_PAGE_ROWS, DASHBOARD_EXCERPT_BYTES } from "../../../dashboard/limits.ts";
+import type { QueueReads, JobSummary, FailureKind, QueueWrites, QueueName, JobScan, JobFilter, JobAction } from "./protocol.ts";
 
 /** Jobs in one page, and in the preview of a bulk action. A search stops once it has at least as many. */
 export const DASHBOARD_PAGE_JOBS = 20;
@@ -26,10 +27,8 @@ const DASHBOARD_ERROR_PATTERN_LENGTH_MAX = 200;
 /** A multiple of three, so that fingerprints can be concatenated in base64. */
 const FINGERPRINT_BYTES = 12;
 
-export const QUEUE_READS: DashboardHandlers<
-  "queues" | "queue" | "activity" | "jobs" | "job" | "failures" | "previewJobs" | "groups" | "workers" | "jobSchedules"
-> = {
-  queues: (_params, { client, signal }) => client.inspect.queues({ limit: limits.DASHBOARD_PAGE_ROWS, signal }),
+const reads: DashboardHandlers<QueueReads> = {
+  queues: (_params, { client, signal }) => client.inspect.queues({ limit: DASHBOARD_PAGE_ROWS, signal }),
 
   async queue(params, context) {
     const [queue, { signal }] = [queueOf(params, context), context];
@@ -62,19 +61,19 @@ export const QUEUE_READS: DashboardHandlers<
   },
 
   async failures(params, context) {
-    const groups = new Map<string, FailureGroup>();
+    const kinds = new Map<string, FailureKind>();
     let more = false;
     const scan = await scanJobs(queueOf(params, context), { ...pageOf(params, context), state: "failed" }, (page) => {
       for (const job of page) {
         const pattern = errorPatternOf(job);
-        const group = groups.get(pattern);
-        if (group !== undefined) Object.assign(group, { count: group.count + 1, firstAt: job.finishedAt });
-        else if (groups.size === limits.DASHBOARD_PAGE_ROWS) more = true;
-        else groups.set(pattern, { pattern, count: 1, firstAt: job.finishedAt, latest: toJobSummary(job) });
+        const kind = kinds.get(pattern);
+        if (kind !== undefined) Object.assign(kind, { count: kind.count + 1, firstAt: job.finishedAt });
+        else if (kinds.size === DASHBOARD_PAGE_ROWS) more = true;
+        else kinds.set(pattern, { pattern, count: 1, firstAt: job.finishedAt, latest: toJobSummary(job) });
       }
       return false;
     });
-    return { ...scan, groups: [...groups.values()].toSorted((a, b) => b.count - a.count), more };
+    return { ...scan, groups: [...kinds.values()].toSorted((a, b) => b.count - a.count), more };
   },
 
   async previewJobs(params, context) {
@@ -99,9 +98,7 @@ export const QUEUE_READS: DashboardHandlers<
   },
 };
 
-export const QUEUE_WRITES: DashboardHandlers<
-  "pauseQueue" | "pauseGroup" | "setLimits" | "removeJobSchedule" | "changeJob" | "changeJobs"
-> = {
+const writes: DashboardHandlers<QueueWrites> = {
   pauseQueue: (params, context) =>
     queueOf(params, context)[params.flag("isPaused") ? "pause" : "resume"]({ signal: context.signal }),
 
@@ -138,7 +135,7 @@ export const QUEUE_WRITES: DashboardHandlers<
   async changeJobs(params, context) {
     const [queue, action, state] = [queueOf(params, context), readAction(params), params.text("state") as JobState];
     const selection = Buffer.from(params.base64("selection"));
-    const maxBytes = FINGERPRINT_BYTES * DASHBOARD_SCAN_PAGES_MAX * limits.DASHBOARD_PAGE_ROWS;
+    const maxBytes = FINGERPRINT_BYTES * DASHBOARD_SCAN_PAGES_MAX * DASHBOARD_PAGE_ROWS;
     const selected = new Set<string>();
     for (let at = 0; at < Math.min(selection.length, maxBytes); at += FINGERPRINT_BYTES)
       selected.add(selection.toString("base64", at, at + FINGERPRINT_BYTES));
@@ -153,9 +150,7 @@ export const QUEUE_WRITES: DashboardHandlers<
     ids.reverse();
     let changed = 0;
     while (ids.length > 0) {
-      const batch = ids
-        .splice(0, limits.DASHBOARD_PAGE_ROWS)
-        .map((id) => applyAction(queue, action, { id, state }, context.signal));
+      const batch = ids.splice(0, DASHBOARD_PAGE_ROWS).map((id) => applyAction(queue, action, { id, state }, context.signal));
       const outcomes = await Promise.allSettled(batch);
       changed += outcomes.filter((outcome) => outcome.status === "fulfilled" && outcome.value).length;
       for (const outcome of outcomes) {
@@ -169,13 +164,19 @@ export const QUEUE_WRITES: DashboardHandlers<
   },
 };
 
+export const QUEUE_DASHBOARD: DashboardFeature<QueueReads, QueueWrites> = {
+  reads,
+  writes,
+  bulkCalls: ["jobs", "failures", "previewJobs", "changeJobs"],
+};
+
 function queueOf(params: CallParams<keyof QueueName>, { client }: HandlerContext): Queue {
   const namespace = params.text("namespace");
   return (namespace === "" ? client : client.namespace(namespace)).queue(params.text("name"));
 }
 
 function pageOf(params: CallParams<"cursor">, { signal }: HandlerContext): PageOptions {
-  return { cursor: params.optional("text", "cursor"), limit: limits.DASHBOARD_PAGE_ROWS, signal };
+  return { cursor: params.optional("text", "cursor"), limit: DASHBOARD_PAGE_ROWS, signal };
 }
 
 /** Visits pages of jobs, newest first, until `visit` returns true. Only one page is in memory at a time. */
@@ -256,5 +257,5 @@ function toJson(value: unknown): string {
 }
 
 function toExcerpt(text: string): string {
-  return text.length > limits.DASHBOARD_EXCERPT_BYTES ? `${text.slice(0, limits.DASHBOARD_EXCERPT_BYTES)}...` : text;
+  return text.length > DASHBOARD_EXCERPT_BYTES ? `${text.slice(0, DASHBOARD_EXCERPT_BYTES)}...` : text;
 }

@@ -1,15 +1,19 @@
-/** Export, import, deletion and revert of many keys, each with a preview. */
+/** Export, import and revert of keys, each with a preview. */
 import { useState } from "preact/hooks";
-import { DASHBOARD_CHUNK_BYTES } from "../../limits.ts";
-import type { ByteString, PrefixSummary, RevertPreview } from "../../protocol.ts";
-import { Diff } from "../components/code.tsx";
-import { Dialog, download } from "../components/controls.tsx";
-import { Badge, Facts, Footnote, Loaded, Notice, Table } from "../components/layout.tsx";
-import { showKey, toBase64 } from "../formats/bytes.ts";
-import { formatBytes, formatCount, plural } from "../formats/units.ts";
-import { call } from "../state/api.ts";
-import { useCall, useQuery } from "../state/query.ts";
-import { linkWith, navigate } from "../state/route.ts";
+import { DASHBOARD_CHUNK_BYTES } from "../../../dashboard/limits.ts";
+import type { ByteString } from "../../../dashboard/protocol.ts";
+import { Diff } from "../../../dashboard/ui/components/code.tsx";
+import { Dialog, download, DialogButton } from "../../../dashboard/ui/components/controls.tsx";
+import { Badge, Facts, Footnote, Loaded } from "../../../dashboard/ui/components/layout.tsx";
+import { showKey, toBase64 } from "../../../dashboard/ui/formats/bytes.ts";
+import { formatBytes, formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
+import { call, type Result } from "../../../dashboard/ui/state/api.ts";
+import { useCall, useQuery } from "../../../dashboard/ui/state/query.ts";
+import { linkWith, navigate } from "../../../dashboard/ui/state/route.ts";
+import type { UiFeature, Slots } from "../../../dashboard/ui/components/slot.tsx";
+import { KeySample } from "../../../dashboard/ui/keys/key-dialogs.tsx";
+import { linkToKey } from "../../../dashboard/ui/keys/links.tsx";
+import type { RevertPreview } from "../dashboard/feature.ts";
 
 /** Maximum size of an export or import, which the browser holds in memory. */
 const DASHBOARD_FILE_BYTES_MAX = 256 << 20;
@@ -22,34 +26,51 @@ const describePrefix = (prefix: ByteString) => showKey(prefix) || "all keys";
 const tooLarge = (command: string) =>
   new Error(`the file exceeds ${formatBytes(DASHBOARD_FILE_BYTES_MAX)}; run d-engine ${command} instead`);
 
-function KeySample({ summary: { sample, count, revision } }: { summary: PrefixSummary }) {
+type RevertedChange = RevertPreview["sample"][number];
+
+export const UNDO_UI: UiFeature = {
+  keysAction: () => <DialogButton opens={<ImportDialog />}>Import</DialogButton>,
+  directoryAction: ({ prefix, revision, hasKeys, canWrite }) => (
+    <>
+      {hasKeys && <DialogButton opens={<ExportDialog prefix={prefix} revision={revision} />}>Export</DialogButton>}
+      {canWrite && revision !== undefined && (
+        <DialogButton kind="primary" opens={<RevertDialog prefix={prefix} revision={revision} />}>
+          Revert to this revision
+        </DialogButton>
+      )}
+    </>
+  ),
+  versionAction: (version) => (
+    <DialogButton kind={version.isInHistory ? undefined : "primary"} opens={<RestoreDialog {...version} />}>
+      Revert to this {version.isInHistory ? "version" : "revision"}
+    </DialogButton>
+  ),
+};
+
+function RestoreDialog({ name, value, revision }: Slots["versionAction"]) {
+  const query = useCall("get", { key: name });
+  const restore = async () => {
+    await call("restore", { key: name, revision, modRevision: query.data!.stored?.modRevision ?? 0 });
+    navigate(linkToKey(name, { rev: undefined, tab: "history" }));
+    return `Reverted ${showKey(name)}`;
+  };
   return (
-    <div class="card short">
-      <Table label="Preview" columns={[`${plural(count, "key")} at revision ${revision}`]}>
-        {sample.map((key) => (
-          <tr>
-            <td>
-              <code>{showKey(key)}</code>
-            </td>
-          </tr>
-        ))}
-      </Table>
-      {count > sample.length && <Footnote>The first {sample.length} are listed.</Footnote>}
-    </div>
+    <Dialog title={`Revert ${showKey(name)} to revision ${revision}?`} confirm="Revert" action={query.data && restore}>
+      <p>The old value is written as a new version, with these changes:</p>
+      <div class="card short">
+        <Loaded query={query}>{({ stored }) => <Diff before={stored?.value} after={value} />}</Loaded>
+      </div>
+    </Dialog>
   );
 }
 
-export function ExportDialog({ prefix, revision }: { prefix: ByteString; revision: number | undefined }) {
+function ExportDialog({ prefix, revision }: { prefix: ByteString; revision: number | undefined }) {
   const query = useCall("summarize", { prefix, revision });
   const save = async (signal: AbortSignal) => {
     const summary = query.data!;
     const parts: string[] = [];
     for (let start: ByteString | undefined = prefix, length = 0; start !== undefined;) {
-      const { lines, next }: { lines: string; next: ByteString | undefined } = await call(
-        "export",
-        { prefix, start, revision: summary.revision },
-        signal,
-      );
+      const { lines, next }: Result<"export"> = await call("export", { prefix, start, revision: summary.revision }, signal);
       if ((length += lines.length) > DASHBOARD_FILE_BYTES_MAX) throw tooLarge("export");
       parts.push(lines);
       start = next;
@@ -67,32 +88,7 @@ export function ExportDialog({ prefix, revision }: { prefix: ByteString; revisio
   );
 }
 
-export function DeletePrefixDialog({ prefix }: { prefix: ByteString }) {
-  const query = useCall("summarize", { prefix });
-  const { count = 0, revision = 0, managed = 0, examined = 0 } = query.data ?? {};
-  const remove = async () => `Deleted ${plural((await call("deletePrefix", { prefix, revision })).deleted, "key")}`;
-  return (
-    <Dialog
-      title={`Delete everything under ${showKey(prefix)}?`}
-      confirm={query.data ? `Delete ${plural(count, "key")}` : "Delete"}
-      isDestructive
-      action={count > 0 && remove}
-    >
-      <p>Nothing is deleted if a key under it is written after this preview. To undo the deletion, use time travel and revert.</p>
-      <Loaded query={query}>{(summary) => <KeySample summary={summary} />}</Loaded>
-      {(managed > 0 || examined < count) && (
-        <Notice tone="warn">
-          {managed > 0
-            ? `This includes ${examined < count ? "at least " : ""}${plural(managed, "key")}`
-            : "This may include keys"}{" "}
-          of leases, locks or schedules. Deleting those can break mutual exclusion, and cannot be reverted.
-        </Notice>
-      )}
-    </Dialog>
-  );
-}
-
-export function RevertDialog({ prefix, revision }: { prefix: ByteString; revision: number }) {
+function RevertDialog({ prefix, revision }: { prefix: ByteString; revision: number }) {
   const query = useCall("previewRevert", { prefix, revision });
   const { count = 0, skipped = 0, digest = "" } = query.data ?? {};
   const revert = async () => {
@@ -126,13 +122,7 @@ export function RevertDialog({ prefix, revision }: { prefix: ByteString; revisio
   );
 }
 
-function RevertedKey({
-  change: { key, kind, values },
-  startsOpen,
-}: {
-  change: RevertPreview["sample"][number];
-  startsOpen: boolean;
-}) {
+function RevertedKey({ change: { key, kind, values }, startsOpen }: { change: RevertedChange; startsOpen: boolean }) {
   const [isOpen, setOpen] = useState(startsOpen);
   return (
     <details open={isOpen} onToggle={({ currentTarget }) => setOpen(currentTarget.open)}>
@@ -167,7 +157,7 @@ async function sendFile(name: "previewImport" | "import", file: File, overwrite:
   return total;
 }
 
-export function ImportDialog() {
+function ImportDialog() {
   const [file, setFile] = useState<File>();
   const [overwrite, setOverwrite] = useState(false);
   const query = useQuery(

@@ -12,19 +12,28 @@ import {
   Loaded,
   RelativeTime,
   Table,
-  type Tone,
   LinkButton,
+  Notice,
+  Num,
+  type Tone,
 } from "../../../dashboard/ui/components/layout.tsx";
 import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
-import { formatCount, formatDuration, formatTime } from "../../../dashboard/ui/formats/units.ts";
+import { formatCount, formatDuration, formatTime, plural } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { linkTo, route } from "../../../dashboard/ui/state/route.ts";
 import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts";
+import type { UiFeature } from "../../../dashboard/ui/components/slot.tsx";
+
+/** Pause between polls of the failing schedules on the cluster screen, which take several reads each. */
+const TASKS_POLL_MS = 30_000;
 
 type Props = { schedule: Json<ScheduleInfo> };
 
+const COLUMNS = ["Name", "Status", "When", "Recent runs", "Last run", "Next run", ""];
+const EXAMPLE = 'engine.schedule("tasks/report", "0 3 * * *", sendReport)';
+const MORE = "There are more schedules. Filter by prefix to see them.";
 const RUN_TONES: Record<TaskRun["outcome"], Tone> = {
   running: "info",
   succeeded: "good",
@@ -33,10 +42,32 @@ const RUN_TONES: Record<TaskRun["outcome"], Tone> = {
   skipped: "neutral",
 };
 
-export function SchedulesScreen() {
+export const TASK_UI: UiFeature = {
+  screen: { id: "schedules", title: "Schedules", icon: "calendar", shortcut: "s", Screen: SchedulesScreen },
+  clusterNotice: FailingSchedules,
+};
+
+function FailingSchedules() {
+  const schedules = useCall("schedules", { prefix: "" }, TASKS_POLL_MS).data?.schedules ?? [];
+  const [first, ...others] = schedules.filter(({ consecutiveFailures, isPaused }) => consecutiveFailures > 0 && !isPaused);
+  if (first === undefined) return null;
+  return (
+    <Notice tone="warn" action={<LinkButton href={linkTo("schedules")}>Show schedules</LinkButton>}>
+      The last run of <strong>{first.name}</strong> {others.length > 0 && `and of ${plural(others.length, "other schedule")}`}{" "}
+      failed.
+    </Notice>
+  );
+}
+
+function SchedulesScreen() {
   const { name, prefix = "" } = route.use().params;
   const query = useCall("schedules", { prefix: name ?? prefix }, POLL_MS);
   const selected = query.data?.schedules.find((schedule) => schedule.name === name);
+  const empty = (
+    <Empty icon="calendar" title={name || prefix ? "No matching schedules" : "No schedules"} example={EXAMPLE}>
+      A schedule appears here once a replica has declared it.
+    </Empty>
+  );
   return (
     <>
       <Header title="Schedules" about="Each occurrence runs on one replica">
@@ -47,36 +78,19 @@ export function SchedulesScreen() {
         )}
       </Header>
       <Card
-        title={
-          selected && (
-            <>
-              <code>{name}</code> <Status schedule={selected} />
-            </>
-          )
-        }
+        title={selected && [<code>{name}</code>, " ", <Status schedule={selected} />]}
         actions={selected && <Actions schedule={selected} />}
       >
         <Loaded query={query}>
           {({ schedules, cursor, isIncomplete }) =>
             selected ? (
               <Runs schedule={selected} />
-            ) : schedules.length === 0 ? (
-              <Empty
-                icon="calendar"
-                title={name || prefix ? "No matching schedules" : "No schedules"}
-                example={'engine.schedule("tasks/report", "0 3 * * *", sendReport)'}
-              >
-                A schedule appears here once a replica has declared it.
-              </Empty>
             ) : (
-              <>
-                <Table label="Schedules" columns={["Name", "Status", "When", "Recent runs", "Last run", "Next run", ""]}>
-                  {schedules.map((schedule) => (
-                    <ScheduleRow key={schedule.name} schedule={schedule} />
-                  ))}
-                </Table>
-                {(cursor || isIncomplete) && <Footnote>There are more schedules. Filter by prefix to see them.</Footnote>}
-              </>
+              <Table label="Schedules" columns={COLUMNS} empty={empty} more={(cursor || isIncomplete) && MORE}>
+                {schedules.map((schedule) => (
+                  <ScheduleRow key={schedule.name} schedule={schedule} />
+                ))}
+              </Table>
             )
           }
         </Loaded>
@@ -161,6 +175,7 @@ function ScheduleRow({ schedule }: Props) {
 
 function Runs({ schedule }: Props) {
   const { runs, nextAt, lastSuccessAt, owner, replicas, totals } = schedule;
+  const empty = <Footnote>This schedule has not run yet.</Footnote>;
   return (
     <>
       <Facts
@@ -174,23 +189,19 @@ function Runs({ schedule }: Props) {
           "Failed or lost": formatCount(totals.failed + totals.lost),
         }}
       />
-      {runs.length === 0 ? (
-        <Footnote>This schedule has not run yet.</Footnote>
-      ) : (
-        <Table label="Recent runs" columns={["Started", "Outcome", "#Duration", "Replica", "Error"]}>
-          {runs.map((run) => (
-            <tr>
-              <td class="nowrap">{formatTime(run.startedAt)}</td>
-              <td class="nowrap">
-                <Badge tone={RUN_TONES[run.outcome]}>{run.outcome}</Badge> {run.isManual && <Badge>manual</Badge>}
-              </td>
-              <td class="number">{formatDuration(run.durationMs)}</td>
-              <td class="nowrap">{run.owner}</td>
-              <td class="wide">{describeStoredError(run.error)}</td>
-            </tr>
-          ))}
-        </Table>
-      )}
+      <Table label="Recent runs" columns={["Started", "Outcome", "#Duration", "Replica", "Error"]} empty={empty}>
+        {runs.map((run) => (
+          <tr>
+            <td class="nowrap">{formatTime(run.startedAt)}</td>
+            <td class="nowrap">
+              <Badge tone={RUN_TONES[run.outcome]}>{run.outcome}</Badge> {run.isManual && <Badge>manual</Badge>}
+            </td>
+            <Num>{formatDuration(run.durationMs)}</Num>
+            <td class="nowrap">{run.owner}</td>
+            <td class="wide">{describeStoredError(run.error)}</td>
+          </tr>
+        ))}
+      </Table>
     </>
   );
 }

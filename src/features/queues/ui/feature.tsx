@@ -1,9 +1,8 @@
 /** The overview of all queues, and the page of one. */
 import { useLayoutEffect } from "preact/hooks";
-import type { QueueName } from "../../../dashboard/protocol.ts";
 import { WINDOWS_MS } from "../../../dashboard/ui/cluster/chart.tsx";
 import { DialogButton } from "../../../dashboard/ui/components/controls.tsx";
-import { Card, Empty, Footnote, Header, Loaded, RelativeTime, Table, Tabs, Tile } from "../../../dashboard/ui/components/layout.tsx";
+import { Card, Empty, Header, Loaded, RelativeTime, Table, Tabs, Tile, Num } from "../../../dashboard/ui/components/layout.tsx";
 import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
@@ -12,15 +11,22 @@ import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { linkTo, route } from "../../../dashboard/ui/state/route.ts";
 import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts";
 import { ActivityCharts } from "./activity-charts.tsx";
-import { JobPage } from "./job-page.tsx";
+import { JobView } from "./job-page.tsx";
 import { Failures, Jobs } from "./job-lists.tsx";
 import { formatLimit, formatRateLimit, linkToQueue, NameLink, PauseButton, QueueStatus, showName, STATES } from "./parts.tsx";
 import { LimitsDialog } from "./queue-dialogs.tsx";
 import { Groups, Schedules, Workers } from "./queue-tables.tsx";
+import type { UiFeature } from "../../../dashboard/ui/components/slot.tsx";
+import type { QueueName } from "../dashboard/protocol.ts";
 
+const COLUMNS = ["Name", "Status", "#Longest wait", ...STATES.map((state) => `#${state[0]!.toUpperCase()}${state.slice(1)}`), ""];
 const VIEWS = { jobs: Jobs, failures: Failures, groups: Groups, schedules: Schedules, workers: Workers };
 
-export function QueuesScreen() {
+export const QUEUE_UI: UiFeature = {
+  screen: { id: "queues", title: "Queues", icon: "queue", shortcut: "q", Screen: QueuesScreen },
+};
+
+function QueuesScreen() {
   const { name, namespace = "", job } = route.use().params;
   // The link that had the focus is gone.
   useLayoutEffect(() => {
@@ -32,46 +38,25 @@ export function QueuesScreen() {
 
 function Overview() {
   const query = useCall("queues", {}, POLL_MS);
+  const empty = (
+    <Empty icon="queue" title="No queues" example={'await engine.queue("mail").add({ to: "ann@example.com" })'}>
+      A queue appears here once it has a job or a worker.
+    </Empty>
+  );
+  const more = ["There are more queues, which the totals omit. ", <code>d-engine queue list</code>, " shows them."];
   return (
     <>
       <Header title="Queues" about="Jobs by state, in all namespaces" />
       {query.data !== undefined && query.data.queues.length > 0 && <Totals {...query.data} />}
       <Card>
         <Loaded query={query}>
-          {({ queues, cursor, isIncomplete }) =>
-            queues.length === 0 ? (
-              <Empty icon="queue" title="No queues" example={'await engine.queue("mail").add({ to: "ann@example.com" })'}>
-                A queue appears here once it has a job or a worker.
-              </Empty>
-            ) : (
-              <>
-                <Table
-                  label="Queues"
-                  columns={[
-                    "Name",
-                    "Status",
-                    "#Longest wait",
-                    "#Waiting",
-                    "#Delayed",
-                    "#Active",
-                    "#Completed",
-                    "#Failed",
-                    "#Canceled",
-                    "",
-                  ]}
-                >
-                  {queues.map((info) => (
-                    <QueueRow key={info.prefix} info={info} />
-                  ))}
-                </Table>
-                {(cursor || isIncomplete) && (
-                  <Footnote>
-                    There are more queues, which the totals omit. <code>d-engine queue list</code> shows them.
-                  </Footnote>
-                )}
-              </>
-            )
-          }
+          {({ queues, cursor, isIncomplete }) => (
+            <Table label="Queues" columns={COLUMNS} empty={empty} more={(cursor || isIncomplete) && more}>
+              {queues.map((info) => (
+                <QueueRow key={info.prefix} info={info} />
+              ))}
+            </Table>
+          )}
         </Loaded>
       </Card>
     </>
@@ -112,9 +97,9 @@ function QueueRow({ info }: { info: Result<"queues">["queues"][number] }) {
       <td>
         <QueueStatus counts={info} />
       </td>
-      <td class="number" data-label="longest wait">
+      <Num label="longest wait">
         <RelativeTime time={oldestWaitingAt} isElapsed />
-      </td>
+      </Num>
       {STATES.map((state) => (
         <td data-label={state} class="number muted">
           {info[state] === 0 ? (
@@ -141,7 +126,7 @@ function QueuePage({ queue }: { queue: QueueName }) {
     <Loaded query={useCall("queue", queue, POLL_MS)}>
       {({ prefix, counts, settings }) => {
         const props = { queue, counts, settings, canWrite: coversPrefix(writable, textToKey(prefix)) };
-        if (job) return <JobPage {...props} id={job} />;
+        if (job) return <JobView {...props} id={job} />;
         const { globalConcurrency: concurrency, rateLimit } = settings;
         const about = (
           <>
@@ -149,12 +134,7 @@ function QueuePage({ queue }: { queue: QueueName }) {
             {queue.namespace && ` · in ${showName(queue.namespace)}`} · <QueueStatus counts={counts} />
             {concurrency && ` · ${formatLimit(concurrency)} at a time`}
             {rateLimit?.max && ` · ${formatRateLimit(rateLimit)}`}
-            {counts.oldestWaitingAt && (
-              <>
-                {" "}
-                · longest wait <RelativeTime time={counts.oldestWaitingAt} isElapsed />
-              </>
-            )}
+            {counts.oldestWaitingAt && [" · longest wait ", <RelativeTime time={counts.oldestWaitingAt} isElapsed />]}
           </>
         );
         return (

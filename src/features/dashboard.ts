@@ -1,0 +1,17 @@
+/** The features that add calls to the dashboard. features/ui.tsx lists their parts of the page. */
+import type { AnyDashboardFeature } from "../dashboard/calls/handler.ts";
+import { LOCK_DASHBOARD, type LockReads, type LockWrites } from "./locks/dashboard/feature.ts";
+import { QUEUE_DASHBOARD } from "./queues/dashboard/feature.ts";
+import type { QueueReads, QueueWrites } from "./queues/dashboard/protocol.ts";
+import { TASK_DASHBOARD, type TaskReads, type TaskWrites } from "./tasks/dashboard/feature.ts";
+import { UNDO_DASHBOARD, type UndoReads, type UndoWrites } from "./undo/dashboard/feature.ts";
+
+export const DASHBOARD_FEATURES: readonly AnyDashboardFeature[] = [
+  LOCK_DASHBOARD,
+  TASK_DASHBOARD,
+  QUEUE_DASHBOARD,
+  UNDO_DASHBOARD,
+];
+
+export type FeatureReads = LockReads & TaskReads & QueueReads & UndoReads;
+export type FeatureWrites = LockWrites & TaskWrites & QueueWrites & UndoWrites;

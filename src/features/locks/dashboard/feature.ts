@@ -1,0 +1,24 @@
+/** The dashboard's calls about locks. */
+import type { Client } from "../../../client/client.ts";
+import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
+import { staleViewError, type DashboardFeature } from "../../../dashboard/calls/handler.ts";
+import { DASHBOARD_PAGE_ROWS } from "../../../dashboard/limits.ts";
+
+export type LockReads = { locks: [{ prefix: string }, Awaited<ReturnType<Client["inspect"]["locks"]>>] };
+export type LockWrites = { forceRelease: [{ name: string; token: number }, void] };
+
+const STAMP_KEY = new RegExp(`/[\\da-f]{1,16}\\${STAMP_SUFFIX}$`);
+
+export const LOCK_DASHBOARD: DashboardFeature<LockReads, LockWrites> = {
+  reads: {
+    locks: (params, { client, signal }) =>
+      client.inspect.locks({ prefix: params.text("prefix"), limit: DASHBOARD_PAGE_ROWS, signal }),
+  },
+  writes: {
+    async forceRelease(params, { client, signal }) {
+      if (!(await client.admin.forceRelease(params.text("name"), { token: params.number("token"), signal })))
+        throw staleViewError("that holder has already released the lock");
+    },
+  },
+  isInternalKey: (key) => STAMP_KEY.test(key),
+};

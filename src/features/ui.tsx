@@ -1,0 +1,8 @@
+/** The features that add to the dashboard's page, in the order of its navigation. */
+import type { UiFeature } from "../dashboard/ui/components/slot.tsx";
+import { LOCK_UI } from "./locks/ui/feature.tsx";
+import { QUEUE_UI } from "./queues/ui/feature.tsx";
+import { TASK_UI } from "./tasks/ui/feature.tsx";
+import { UNDO_UI } from "./undo/ui/feature.tsx";
+
+export const UI_FEATURES: readonly UiFeature[] = [LOCK_UI, TASK_UI, QUEUE_UI, UNDO_UI];
