@@ -28,13 +28,10 @@ export const PUBLIC_REQUEST_BYTES_MAX = 8_192;
  * decoded, so that its error is the one that etcd returns.
  */
 export const PROTECTED_REQUEST_BYTES_MAX = 1_024;
-/**
- * Number of unauthenticated requests started per event-loop iteration. It is small so that a flood
- * cannot block the server thread.
- */
+/** Number of unauthenticated requests that start per event-loop iteration. */
 const UNAUTHENTICATED_STARTS_PER_ITERATION = 4;
 
-export interface AdmissionOptions {
+interface AdmissionOptions {
   readonly backend: Backend;
   readonly authenticator: Authenticator;
   readonly maxBytes: number;
@@ -60,7 +57,7 @@ export class RequestAdmission implements AdmissionControl {
   }
 
   get isActive(): boolean {
-    return this.#options.backend.internals.authCache.authStore.isEnabled;
+    return this.#options.backend.authCache.authStore.isEnabled;
   }
 
   admit(headers: RequestHeaders, evict: () => void): Ticket | undefined {
@@ -98,7 +95,7 @@ export class RequestAdmission implements AdmissionControl {
         onCancel: (callback) => (isReleased ? callback(CANCELLED) : (cancel = () => callback(CANCELLED))),
       });
       // Catch up with the leader before denying the request, because auth may just have been disabled.
-      const { authCache } = backend.internals;
+      const { authCache } = backend;
       if (authCache.check(login.caller, REQUIRES_USER) !== undefined) await authCache.admit(login.caller, REQUIRES_USER);
       share.release();
       return "authenticated";
@@ -116,8 +113,8 @@ export class RequestAdmission implements AdmissionControl {
       release,
       deny: () => {
         const caller = { ...ANONYMOUS, address: peer.address };
-        auditDenial(backend.internals.authCache.audit, { caller, operation: "Request", required: [] }, denial);
-        const error = denial === undefined ? createTooLargeError() : toWireError(denial);
+        auditDenial(backend.authCache.audit, { caller, operation: "Request", required: [] }, denial);
+        const error = denial === undefined ? new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, TOO_LARGE) : toWireError(denial);
         return RpcError.is(error) ? error : etcdError("tooManyRequests");
       },
     };
@@ -125,8 +122,4 @@ export class RequestAdmission implements AdmissionControl {
 }
 
 const CANCELLED = new RpcError(GrpcStatus.CANCELLED, "request cancelled");
-
-function createTooLargeError(): RpcError {
-  const message = `etcdserver: a request without credentials is limited to ${PUBLIC_REQUEST_BYTES_MAX} bytes`;
-  return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, message);
-}
+const TOO_LARGE = `etcdserver: a request without credentials is limited to ${PUBLIC_REQUEST_BYTES_MAX} bytes`;

@@ -14,13 +14,9 @@ export function validateAdvertisedUrls(urls: readonly string[]): void {
   if (urls.length > CLIENT_ADDRESSES_MAX) throw invalidArgument("advertise", `must have at most ${CLIENT_ADDRESSES_MAX} URLs`);
   for (const url of urls) {
     if (!URL.canParse(url)) throw invalidArgument("advertise", `each entry must be a URL, got ${JSON.stringify(url)}`);
-    if (!isClientAddress(url)) {
-      const quoted = JSON.stringify(String(url).slice(0, CLIENT_ADDRESS_BYTES_MAX));
-      throw invalidArgument(
-        "advertise",
-        `a URL must be at most ${CLIENT_ADDRESS_BYTES_MAX} bytes and contain no whitespace: ${quoted}`,
-      );
-    }
+    const rule = `a URL must be at most ${CLIENT_ADDRESS_BYTES_MAX} bytes and contain no whitespace`;
+    if (!isClientAddress(url))
+      throw invalidArgument("advertise", `${rule}: ${JSON.stringify(String(url).slice(0, CLIENT_ADDRESS_BYTES_MAX))}`);
     try {
       // etcd accepts port 0, which scripts use along with an ephemeral listener.
       parseEndpoint(url.replace(/:0$/, ":1"), false);

@@ -9,9 +9,10 @@
  */
 
 import { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../engine/engine-internals.ts";
+import { assert } from "../core/assert.ts";
 
 /** Number of gRPC status codes, from OK to UNAUTHENTICATED. */
-const STATUS_CODE_COUNT = 17;
+export const STATUS_CODE_COUNT = 17;
 /** The slots that do not belong to a method. */
 export const Total = { receivedBytes: 0, sentBytes: 1, evictions: 2, dashboardCalls: 3 } as const;
 type TotalSlot = (typeof Total)[keyof typeof Total];
@@ -23,7 +24,6 @@ const BUCKET_COUNT = LATENCY_BUCKETS_MS.length + 1;
  */
 const METHOD_SLOTS = 1 + STATUS_CODE_COUNT + BUCKET_COUNT + 1;
 
-/** Allocates counters for this many methods and server threads. */
 export function createCallCounters(methods: number, serverThreads: number): SharedArrayBuffer {
   return new SharedArrayBuffer(8 * (COMMON_SLOTS + methods * METHOD_SLOTS) * serverThreads);
 }
@@ -37,6 +37,7 @@ export class CallCounters {
   constructor(buffer: SharedArrayBuffer, thread: { readonly threadIndex: number; readonly serverThreads: number }) {
     this.#allSlots = new Float64Array(buffer);
     this.#stride = this.#allSlots.length / thread.serverThreads;
+    assert(thread.threadIndex < thread.serverThreads && Number.isInteger(this.#stride), "each thread has its own region");
     this.#threadSlots = this.#allSlots.subarray(thread.threadIndex * this.#stride, (thread.threadIndex + 1) * this.#stride);
   }
 
@@ -48,7 +49,6 @@ export class CallCounters {
     this.#threadSlots[COMMON_SLOTS + method * METHOD_SLOTS + 1 + code]!++;
   }
 
-  /** Records the latency of a completed call. */
   recordLatency(method: number, ms: number): void {
     const slot = COMMON_SLOTS + method * METHOD_SLOTS + 1 + STATUS_CODE_COUNT;
     this.#threadSlots[slot + latencyBucket(ms)]!++;

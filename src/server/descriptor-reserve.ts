@@ -18,10 +18,7 @@ import { getSocketDescriptor } from "./node-internals.ts";
 export const RESERVED_DESCRIPTORS_MIN = 32;
 /** Maximum number of file descriptors reserved for the node, so that a high open-file limit goes to clients. */
 const RESERVED_DESCRIPTORS_MAX = 256;
-/**
- * Minimum interval between warnings about connections refused for lack of file descriptors, so that
- * a flood does not fill the log.
- */
+/** Keeps a flood of refused connections from filling the log. */
 const DESCRIPTOR_WARNING_INTERVAL_MS = 60_000;
 
 /** Stands in for the descriptor of a socket that does not reveal it, at the cost of two system calls. */
@@ -37,7 +34,6 @@ function lowestFreeDescriptor(): number {
 
 /** Closes connections that would take a reserved descriptor. */
 export class DescriptorReserve {
-  /** The lowest reserved descriptor. */
   readonly #firstReserved: number;
   readonly #onRefused: () => void;
   #reportedAt = Number.NEGATIVE_INFINITY;

@@ -38,7 +38,6 @@ export class HandshakeTracker {
     });
   }
 
-  /** Destroys the connections. */
   destroyAll(): void {
     for (const { socket } of this.#sockets.values()) socket.destroy();
   }

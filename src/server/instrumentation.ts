@@ -5,28 +5,7 @@
  */
 import type { ServedMethod } from "./grpc/handlers.ts";
 import { GrpcStatus, DeferredResponse, RpcError, type DeferredResponseListener } from "../rpc/index.ts";
-import { Total, type CallCounters } from "./call-counters.ts";
-
-/** gRPC status code names, as the Go implementation spells them in metrics. */
-export const CODE_NAMES: readonly string[] = [
-  "OK",
-  "Canceled",
-  "Unknown",
-  "InvalidArgument",
-  "DeadlineExceeded",
-  "NotFound",
-  "AlreadyExists",
-  "PermissionDenied",
-  "ResourceExhausted",
-  "FailedPrecondition",
-  "Aborted",
-  "OutOfRange",
-  "Unimplemented",
-  "Internal",
-  "Unavailable",
-  "DataLoss",
-  "Unauthenticated",
-];
+import { Total, STATUS_CODE_COUNT, type CallCounters } from "./call-counters.ts";
 
 /** A millisecond clock that is read at most once per event-loop tick. */
 class CachedClock {
@@ -66,7 +45,7 @@ class CallObserver implements DeferredResponseListener {
   }
 
   onError(error: unknown): void {
-    this.#finish(RpcError.is(error) && error.code < CODE_NAMES.length ? error.code : GrpcStatus.UNKNOWN);
+    this.#finish(RpcError.is(error) && error.code < STATUS_CODE_COUNT ? error.code : GrpcStatus.UNKNOWN);
   }
 
   #finish(code: number): void {
@@ -104,18 +83,13 @@ export function instrumentMethod(served: ServedMethod, methodIndex: number, coun
         observer.onError(error);
         throw error;
       }
-      if (result instanceof DeferredResponse) {
-        result.observe(observer);
-        return result;
-      }
-      if (result instanceof Promise) {
+      if (result instanceof DeferredResponse) result.observe(observer);
+      else if (result instanceof Promise)
         result.then(
           () => observer.onResponse(),
           (error: unknown) => observer.onError(error),
         );
-        return result;
-      }
-      if (isUnary) observer.onResponse();
+      else if (isUnary) observer.onResponse();
       return result;
     },
   };

@@ -12,6 +12,7 @@ export const JWKS_REFRESH_MS = 300_000;
 export const WATCH_FRAGMENT_BYTES_MAX = 2_097_152;
 /** Server-side request timeout. As in etcd, 5 seconds plus two election timeouts. */
 export const SERVER_REQUEST_TIMEOUT_MS = 7_000;
+export const SERVER_CALL_OPTIONS: { readonly timeoutMs: number } = { timeoutMs: SERVER_REQUEST_TIMEOUT_MS };
 /**
  * Size of the first page read for a client. It is small because the client may never consume it;
  * each later page doubles, up to SERVER_RANGE_PAGE_BYTES.

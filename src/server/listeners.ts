@@ -13,9 +13,11 @@ import { sniffTls } from "../host/tls-sniffer.ts";
 import type { RpcServer } from "../rpc/index.ts";
 import { HandshakeTracker } from "./handshake-tracker.ts";
 import { sharePort, type ListenAddress } from "./listen-addresses.ts";
-import type { DescriptorReserve } from "./descriptor-reserve.ts";
-import type { ListenerTls } from "./serve-options.ts";
+import { DescriptorReserve } from "./descriptor-reserve.ts";
+import type { ListenerTls, ResolvedServeOptions } from "./serve-options.ts";
 import type { UnauthenticatedConnections } from "./unauthenticated-connections.ts";
+import { maxOpenFiles } from "../host/node-open-files.ts";
+import type { ServerThreadLog } from "./server-thread-log.ts";
 
 /** Timeout for a client's TLS handshake, and for its first bytes on a port that serves both plaintext and TLS. */
 const CLIENT_TLS_HANDSHAKE_TIMEOUT_MS = 10_000;
@@ -25,24 +27,20 @@ const CLIENT_TLS_HANDSHAKE_TIMEOUT_MS = 10_000;
  */
 const SNIFFING_CONNECTIONS_MAX = 1_024;
 
-type Log = (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
 type TcpListenAddress = ListenAddress & { readonly kind: "tcp" };
 
-export interface ListenersOptions {
+interface ListenerParts {
+  /** This thread's share. */
   readonly maxConnections: number;
-  /** Enables HTTP/1.1 alongside HTTP/2. */
-  readonly hasHttp: boolean;
-  readonly reserve: DescriptorReserve;
   readonly unauthenticated: UnauthenticatedConnections;
-  /** All addresses that will be opened. */
-  readonly addresses: readonly ListenAddress[];
-  readonly log: Log;
+  readonly log: ServerThreadLog;
 }
 
-/** The listeners of one server thread. */
 export class Listeners {
   readonly #rpc: RpcServer;
-  readonly #options: ListenersOptions;
+  readonly #options: ResolvedServeOptions;
+  readonly #parts: ListenerParts;
+  readonly #reserve: DescriptorReserve;
   readonly #listeners: NetServer[] = [];
   readonly #tlsServers: TlsServer[] = [];
   readonly #handshakes: HandshakeTracker[] = [];
@@ -52,21 +50,23 @@ export class Listeners {
   readonly #sniffingBudget: FairShare;
   readonly #rejectionLogLimiter = new LogRateLimiter();
   readonly #pipeAuthenticators: PipeAuthenticator[] = [];
-  /** The current certificates and client requirements. */
   #tls: ListenerTls | undefined;
 
-  constructor(rpc: RpcServer, options: ListenersOptions) {
+  constructor(rpc: RpcServer, options: ResolvedServeOptions, parts: ListenerParts) {
     this.#rpc = rpc;
     this.#options = options;
-    this.#sniffingBudget = new FairShare(Math.min(SNIFFING_CONNECTIONS_MAX, Math.ceil(options.unauthenticated.maxCount / 2)));
+    this.#parts = parts;
+    this.#tls = options.tls;
+    this.#sniffingBudget = new FairShare(Math.min(SNIFFING_CONNECTIONS_MAX, Math.ceil(parts.unauthenticated.maxCount / 2)));
+    const message = "refusing connections: remaining file descriptors are reserved for the node";
+    this.#reserve = new DescriptorReserve(() => parts.log("warn", message, { maxOpenFiles: maxOpenFiles() ?? 0 }));
   }
 
   /**
    * Listens on an address. With `reusePort`, other threads share it and the kernel distributes the
    * connections. Resolves with the address and its bound port, or rejects with the system error.
    */
-  async open(address: ListenAddress, tls: ListenerTls | undefined, reusePort = false): Promise<ListenAddress> {
-    this.#tls = tls;
+  async open(address: ListenAddress, reusePort: boolean): Promise<ListenAddress> {
     if (this.#openedAddresses.some((other) => sharePort(other, address))) return address;
     this.#openedAddresses.push(address);
     const { servers, port } = await listenAt(() => this.#create(address), address, reusePort ? { reusePort } : {});
@@ -80,10 +80,10 @@ export class Listeners {
       this.#pipeAuthenticators.push(authenticator);
       return createServer((socket) => authenticator.accept(socket, () => this.#accept(socket)));
     }
-    const isMixed = this.#options.addresses.some((other) => sharePort(other, address));
+    const isMixed = this.#options.listen.some((other) => sharePort(other, address));
     const listener = address.isSecure && !isMixed ? this.#createTls() : createServer({ noDelay: true });
-    listener.maxConnections = this.#options.maxConnections;
-    listener.on("connection", (socket: Socket) => this.#options.reserve.check(socket));
+    listener.maxConnections = this.#parts.maxConnections;
+    listener.on("connection", (socket: Socket) => this.#reserve.check(socket));
     if (isMixed) {
       const tlsServer = this.#createTls();
       listener.on("connection", (socket: Socket) => this.#sniff(socket, tlsServer));
@@ -117,12 +117,12 @@ export class Listeners {
   #logRejection(socket: Socket, error: string): void {
     const ip = socket.remoteAddress ?? "unknown";
     const times = this.#rejectionLogLimiter.record(`${ip} ${error}`, performance.now());
-    if (times > 0) this.#options.log("warn", "rejected connection on client endpoint", { ip, error, times });
+    if (times > 0) this.#parts.log("warn", "rejected connection on client endpoint", { ip, error, times });
   }
 
   #accept(socket: Socket): void {
     this.#rpc.accept(socket);
-    if (!socket.destroyed) this.#options.unauthenticated.add(socket);
+    if (!socket.destroyed) this.#parts.unauthenticated.add(socket);
   }
 
   #createTls(): TlsServer {
@@ -130,14 +130,14 @@ export class Listeners {
       noDelay: true,
       handshakeTimeout: CLIENT_TLS_HANDSHAKE_TIMEOUT_MS,
       ...this.#tls,
-      ALPNProtocols: this.#options.hasHttp ? ["h2", "http/1.1"] : ["h2"],
+      ALPNProtocols: this.#options.http === undefined ? ["h2"] : ["h2", "http/1.1"],
     });
     listener.on("tlsClientError", ({ code = "" }: NodeJS.ErrnoException, socket) => {
       // Health checks connect and close without a handshake.
       if (code.startsWith("ERR_SSL")) this.#logRejection(socket, code);
       socket.destroy();
     });
-    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#options.unauthenticated.maxCount / 2)));
+    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#parts.unauthenticated.maxCount / 2)));
     listener.on("secureConnection", (socket) => {
       if (!rejectByCertificateRules(socket, this.#tls)) this.#accept(socket);
     });

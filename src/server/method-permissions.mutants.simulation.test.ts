@@ -43,7 +43,7 @@ const MUTANTS: Readonly<Record<string, Edit>> = {
     "if (false &&",
   ),
   "an etcd range is authorized by its first key only": {
-    file: "server/method-permissions.ts",
+    file: "server/services/kv-requests.ts",
     find: "end.length === 0 ? key :",
     replace: "true ? key :",
   },

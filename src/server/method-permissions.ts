@@ -1,22 +1,15 @@
-/**
- * The authorization rules of all methods. A new method does not compile until it has an entry here.
- * docs/auth.md documents the same table.
- */
+/** The authorization rules of the kernel's methods. Each feature has its own. docs/auth.md documents them all. */
 import { prefixEnd } from "../core/bytes.ts";
 import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../core/kv/auth/authorizer.ts";
 import { isDeleteOnlyTxn, txnPermissions, writePermissions } from "../core/kv/commands/command-permissions.ts";
-import { etcdError } from "./grpc/etcd-errors.ts";
-import { readInterval } from "./grpc/intervals.ts";
-import { NO_ID, type MessageName, type ProtoMessage } from "../wire/schema/messages.ts";
+import { NO_ID, type ProtoMessage } from "../wire/schema/messages.ts";
 import type { ServiceName } from "../wire/schema/services.ts";
-import type { SERVICES } from "../wire/schema/tables.ts";
 import { parsePeerUrls } from "./services/cluster.ts";
 import { READ_KEYS_MAX } from "../wire/limits.ts";
-import { checkPutRequest, checkRangeRequest } from "./services/kv-requests.ts";
-import { candidateInterval } from "../features/locks/server/lock-queue.ts";
+import { checkPutRequest, checkRangeRequest, toKeyOrInterval } from "./services/kv-requests.ts";
 import { parseTxnRequest } from "./services/txn.ts";
-import { queueRule } from "../features/queues/server/queue-services.ts";
-import type { AuthorizationMode, Rule } from "./auth/rule.ts";
+import { anyUser, OPEN_RULE, type AuthorizationMode, type Rule } from "./auth/rule.ts";
+import type { ServiceRules } from "./server-feature.ts";
 
 /**
  * How long a connect() stream stays open after it loses its permission, so that responses to
@@ -24,52 +17,21 @@ import type { AuthorizationMode, Rule } from "./auth/rule.ts";
  */
 const REMOTE_STREAM_AUTH_GRACE_MS = 800;
 
-type RuleOf<Row> = Row extends readonly [infer Kind, infer Request extends MessageName, unknown]
-  ? Rule<Kind extends "bidi" ? unknown : ProtoMessage<Request>>
-  : never;
-
-type Rules = {
-  readonly [Service in ServiceName]: {
-    readonly [Name in keyof (typeof SERVICES)[Service]]: RuleOf<(typeof SERVICES)[Service][Name]>;
-  };
-};
-
-const OPEN: Rule<unknown> = { mode: "open", requiredPermissions: () => REQUIRES_NOTHING };
-const IN_BAND: Rule<unknown> = { mode: "inBand", requiredPermissions: () => REQUIRES_NOTHING };
-const anyUser = (mode: AuthorizationMode): Rule<unknown> => ({ mode, requiredPermissions: () => REQUIRES_USER });
 const admin = (mode: AuthorizationMode): Rule<unknown> => ({ mode, requiredPermissions: () => REQUIRES_ADMIN });
 const isOperation = (): boolean => true;
 const requireRead = (where: Parameters<typeof writePermissions>[0]): readonly RequiredPermission[] => [{ kind: "read", where }];
-
-function toKeyOrInterval({ key, range_end: end }: Record<"key" | "range_end", Uint8Array>): Parameters<typeof requireRead>[0] {
-  if (key.length === 0) throw etcdError("emptyKey");
-  return end.length === 0 ? key : readInterval(key, end);
-}
 
 function requiredForRange(request: ProtoMessage<"etcdserverpb.RangeRequest">): readonly RequiredPermission[] {
   checkRangeRequest(request);
   return requireRead(toKeyOrInterval(request));
 }
 
-const CANDIDATE: Rule<{ readonly name: Uint8Array }> = {
-  mode: "continuous",
-  isOperation,
-  isRecipe: true,
-  requiredPermissions: ({ name }) => writePermissions(candidateInterval(name), true),
-};
+export type KernelServiceName = Extract<
+  ServiceName,
+  `${"etcdserverpb" | "grpc" | `d_engine.${"client" | "server" | "remote"}`}.${string}`
+>;
 
-const LEADER_KEY: Rule<{ readonly leader?: { readonly key: Uint8Array } | undefined }> = {
-  mode: "write",
-  isRecipe: true,
-  requiredPermissions: ({ leader }) => {
-    if (leader === undefined) throw etcdError("leaderFieldMissing");
-    return writePermissions(leader.key, true);
-  },
-};
-
-const WORKER = queueRule("read", "write");
-
-export const RULES: Rules = {
+export const RULES: { readonly [Name in KernelServiceName]: ServiceRules<Name> } = {
   "etcdserverpb.KV": {
     Range: { mode: "read", isOperation, requiredPermissions: requiredForRange },
     RangeStream: { mode: "continuous", isOperation, requiredPermissions: requiredForRange },
@@ -90,7 +52,7 @@ export const RULES: Rules = {
     },
     Compact: admin("write"),
   },
-  "etcdserverpb.Watch": { Watch: IN_BAND },
+  "etcdserverpb.Watch": { Watch: { mode: "inBand", mayBlock: true, requiredPermissions: () => REQUIRES_NOTHING } },
   // A lease's keys are authorized where they are known: in the state machine, or on the response.
   "etcdserverpb.Lease": {
     LeaseGrant: { ...anyUser("write"), isOperation },
@@ -124,7 +86,7 @@ export const RULES: Rules = {
     Downgrade: admin("read"),
   },
   "etcdserverpb.Auth": {
-    Authenticate: OPEN,
+    Authenticate: OPEN_RULE,
     AuthStatus: { mode: "linearizable", requiredPermissions: () => REQUIRES_NOTHING },
     AuthEnable: admin("linearizable"),
     AuthDisable: admin("write"),
@@ -141,34 +103,6 @@ export const RULES: Rules = {
     RoleDelete: admin("write"),
     RoleGrantPermission: admin("write"),
     RoleRevokePermission: admin("write"),
-  },
-  "v3lockpb.Lock": {
-    Lock: CANDIDATE,
-    Unlock: {
-      mode: "write",
-      isRecipe: true,
-      requiredPermissions: ({ key }) => {
-        if (key.length === 0) throw etcdError("recipeEmptyKey");
-        return writePermissions(key, false);
-      },
-    },
-  },
-  "v3electionpb.Election": {
-    Campaign: CANDIDATE,
-    Proclaim: { ...LEADER_KEY, isOperation },
-    Resign: LEADER_KEY,
-    Leader: {
-      mode: "read",
-      isOperation,
-      isRecipe: true,
-      requiredPermissions: ({ name }) => requireRead(candidateInterval(name)),
-    },
-    Observe: {
-      mode: "continuous",
-      isWatch: true,
-      isRecipe: true,
-      requiredPermissions: ({ name }) => requireRead(candidateInterval(name)),
-    },
   },
   "d_engine.client.RaftClientService": {
     HandleClientWrite: {
@@ -199,24 +133,11 @@ export const RULES: Rules = {
     FinishUpgrade: admin("linearizable"),
     ChangeMember: admin("linearizable"),
   },
-  // The caller's own client authorizes each step again, and counts it against the caller's limits.
-  "d_engine.queues.Queues": {
-    Add: queueRule("write"),
-    GetJob: queueRule("read"),
-    Cancel: queueRule("write"),
-    Claim: { ...WORKER, mode: "continuous" },
-    Heartbeat: WORKER,
-    SetProgress: WORKER,
-    Complete: WORKER,
-    Fail: WORKER,
-    Snooze: WORKER,
-  },
-  "d_engine.queues.RateLimiters": { Consume: anyUser("write") },
   "d_engine.remote.Remote": {
     // Each request on the stream is authorized by protocol/call-permissions.ts. The grace period lets
     // the client receive responses to in-flight writes, such as the one that enabled auth.
     Calls: { ...anyUser("continuous"), graceMs: REMOTE_STREAM_AUTH_GRACE_MS },
   },
-  "grpc.health.v1.Health": { Check: OPEN, Watch: OPEN },
+  "grpc.health.v1.Health": { Check: OPEN_RULE, Watch: OPEN_RULE },
   "grpc.reflection.v1.ServerReflection": { ServerReflectionInfo: anyUser("continuous") },
 };

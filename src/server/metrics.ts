@@ -5,27 +5,39 @@
 import { setTimeout } from "node:timers/promises";
 import type { Backend } from "./grpc/backend.ts";
 import type { ServedMethod } from "./grpc/handlers.ts";
-import { counter, gauge, histogram, infoGauge, metric, METRICS_CONTENT_TYPE } from "../engine/metrics/prometheus-format.ts";
+import { counter, gauge, histogram, infoGauge, metric } from "../engine/metrics/prometheus-format.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
 import { Total, type CallCounters } from "./call-counters.ts";
-import { CODE_NAMES, instrumentMethod } from "./instrumentation.ts";
+import { instrumentMethod } from "./instrumentation.ts";
 import { countOpenFiles, maxOpenFiles } from "../host/node-open-files.ts";
+import { encodeText } from "../host/text.ts";
+import { GrpcStatus } from "../rpc/grpc/status.ts";
 
 /**
  * Pause between renderings of /metrics. Rendering takes a few milliseconds and anyone may request
  * it, so the pause limits its share of the thread.
  */
 const METRICS_RENDER_PAUSE_MS = 20;
-const GRPC_TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
-  unary: "unary",
-  serverStream: "server_stream",
-  bidi: "bidi_stream",
-};
+/** The names of queues and other recipes are data, which auth protects. */
+const NAMED_SERIES = /^d_engine_(?:queue|task|rate_limit|web_sessions?|distribution|semaphore)[_{][^\n]*\n/gm;
+const GRPC_TYPES = { unary: "unary", serverStream: "server_stream", bidi: "bidi_stream" };
 
-/** The metrics of one server. */
+/** gRPC status code names, as the Go implementation spells them in metrics. */
+const CODE_NAMES = Object.keys(GrpcStatus).map((name) => {
+  if (name === "OK") return name;
+  return name === "CANCELLED"
+    ? "Canceled"
+    : name.toLowerCase().replaceAll(/(?:^|_)(.)/g, (_, first: string) => first.toUpperCase());
+});
+const TOTALS = [
+  [Total.receivedBytes, "etcd_network_client_grpc_received_bytes_total", "Total number of message bytes received from clients."],
+  [Total.sentBytes, "etcd_network_client_grpc_sent_bytes_total", "Total number of message bytes sent to clients."],
+  [Total.evictions, "d_engine_unauthenticated_evictions_total", "Unauthenticated requests and connections that were evicted."],
+  [Total.dashboardCalls, "d_engine_dashboard_calls_total", "Total number of calls from the dashboard."],
+] as const;
+
 export class Metrics {
-  readonly contentType: string = METRICS_CONTENT_TYPE;
-  readonly counters: CallCounters;
+  readonly #counters: CallCounters;
   /** Labels per method, in counter order. */
   readonly #labels: Readonly<Record<string, string>>[] = [];
   readonly #backend: Backend;
@@ -40,14 +52,13 @@ export class Metrics {
   constructor(backend: Backend, counters: CallCounters, isOpen: boolean) {
     this.#isOpen = isOpen;
     this.#backend = backend;
-    this.counters = counters;
+    this.#counters = counters;
   }
 
-  /** Wraps a method so that its calls are counted. */
   instrument(served: ServedMethod): ServedMethod {
     const [, service = "", name = ""] = served.method.path.split("/");
     const methodIndex = this.#labels.push({ grpc_type: GRPC_TYPES[served.kind], grpc_service: service, grpc_method: name }) - 1;
-    return instrumentMethod(served, methodIndex, this.counters);
+    return instrumentMethod(served, methodIndex, this.#counters);
   }
 
   /**
@@ -65,19 +76,14 @@ export class Metrics {
   }
 
   async #render(): Promise<Uint8Array> {
-    let engineText = await this.#backend.client.metrics();
-    // The names of queues and other recipes are data, which auth protects.
-    if (this.#isOpen && this.#backend.mayRequireAuth)
-      engineText = engineText.replaceAll(
-        /^d_engine_(?:queue|task|rate_limit|web_sessions?|distribution|semaphore)[_{][^\n]*\n/gm,
-        "",
-      );
-    const text = [engineText, ...processMetrics(), ...this.#callMetrics()].join("");
-    return new TextEncoder().encode(text);
+    const text = await this.#backend.client.metrics();
+    const { authStore, isAuthStateUnknown } = this.#backend.authCache;
+    const engineText = this.#isOpen && (authStore.isEnabled || isAuthStateUnknown) ? text.replaceAll(NAMED_SERIES, "") : text;
+    return encodeText([engineText, ...processMetrics(), ...this.#callMetrics()].join(""));
   }
 
   #callMetrics(): string[] {
-    const counters = this.counters;
+    const counters = this.#counters;
     const started = this.#labels.map((labels, method) => ({ labels, value: counters.getStarted(method) }));
     // Export every code, even at zero. A series that first appeared with a failure would not show
     // that failure in its rate.
@@ -90,26 +96,7 @@ export class Metrics {
       return latency.count === 0 ? [] : histogram(name, latency, labels);
     });
     return [
-      counter(
-        "etcd_network_client_grpc_received_bytes_total",
-        "Total number of message bytes received from clients.",
-        counters.getTotal(Total.receivedBytes),
-      ),
-      counter(
-        "etcd_network_client_grpc_sent_bytes_total",
-        "Total number of message bytes sent to clients.",
-        counters.getTotal(Total.sentBytes),
-      ),
-      counter(
-        "d_engine_unauthenticated_evictions_total",
-        "Unauthenticated requests and connections that were evicted.",
-        counters.getTotal(Total.evictions),
-      ),
-      counter(
-        "d_engine_dashboard_calls_total",
-        "Total number of calls from the dashboard.",
-        counters.getTotal(Total.dashboardCalls),
-      ),
+      ...TOTALS.map(([total, totalName, help]) => counter(totalName, help, counters.getTotal(total))),
       metric("counter", "grpc_server_started_total", "Total number of RPCs started on the server.", started),
       metric("counter", "grpc_server_handled_total", "Total number of RPCs completed on the server, by status code.", handled),
       metric("histogram", name, "Latency of unary RPCs in seconds, by method.", durations),

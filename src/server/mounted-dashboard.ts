@@ -12,7 +12,6 @@ import { DashboardService } from "../dashboard/dashboard-service.ts";
 import { DASHBOARD_CALL_TIMEOUT_MS } from "../dashboard/limits.ts";
 import { CALL_CONTENT_TYPE } from "../dashboard/protocol.ts";
 import type { DashboardExchange } from "../dashboard/static-files.ts";
-import type { Viewer } from "../dashboard/viewer.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { createUserClient } from "../engine/user-client.ts";
@@ -22,6 +21,7 @@ import { checkDashboardOrigin } from "./http/dashboard-routes.ts";
 import { parseRequestTarget, type HttpCall } from "./http/http-call.ts";
 import { respondError } from "./http/http-errors.ts";
 import { checkRequestOrigin } from "./http/origin-guard.ts";
+import type { Viewer } from "../dashboard/calls/handler.ts";
 
 /** Maximum size of a call. A value of the default maximum size takes half of this as base64. */
 export const DASHBOARD_BODY_BYTES_MAX: number = 4 << 20;
@@ -64,8 +64,8 @@ export function dashboard<Request extends IncomingMessage = IncomingMessage>(
   engine: Client,
   options: DashboardOptions<Request> = {},
 ): (request: Request, response: ServerResponse) => void {
-  const mount = new DashboardMount(engine as Engine, options);
-  return (request, response) => void mount.handle(request, request, response);
+  const handle = mount(engine as Engine, options);
+  return (request, response) => void handle(request, request, response);
 }
 
 /** The parts of Fastify that the plugin uses. Importing its types would break applications that do not install it. */
@@ -83,45 +83,42 @@ export function fastifyDashboard<Request extends { readonly raw: IncomingMessage
   engine: Client,
   options: DashboardOptions<Request> = {},
 ): (app: object) => Promise<void> {
-  const mount = new DashboardMount(engine as Engine, options);
+  const handle = mount(engine as Engine, options);
   return async (app) => {
     const scope = app as FastifyScope<Request>;
     // The body stays unread until the request is authorized.
     scope.addContentTypeParser(CALL_CONTENT_TYPE, (_request, _body, done) => done(null));
     scope.all("/", (request, reply) => {
       reply.hijack();
-      void mount.handle(request, request.raw, reply.raw);
+      void handle(request, request.raw, reply.raw);
     });
   };
 }
 
 type Exchange = DashboardExchange & Pick<HttpCall, "host" | "isSecure" | "end">;
 
-class DashboardMount<Request> {
-  readonly #engine: Engine;
-  readonly #options: DashboardOptions<Request>;
-  readonly #service: DashboardService;
-  readonly #logLimiter = new LogRateLimiter();
+/** Returns the handler of a request, which never rejects. `request` is the framework's, and `raw` that of node:http. */
+function mount<Request>(engine: Engine, options: DashboardOptions<Request>) {
+  const internals = internalsOf(engine);
+  const advice = "with connect(), open the server's own dashboard instead";
+  if (internals === undefined) throw invalidArgument("engine", `must be the result of await Engine.open(); ${advice}`);
+  checkOptions(options, KNOWN_OPTIONS, "options");
+  const { authorize, allowedHosts = [] } = options;
+  if (authorize !== undefined && typeof authorize !== "function")
+    throw invalidArgument("authorize", `must be a function, got ${describeValue(authorize)}`);
+  if (!Array.isArray(allowedHosts) || allowedHosts.some((host) => typeof host !== "string"))
+    throw invalidArgument("allowedHosts", "must be an array of host names");
+  const service = new DashboardService(engine);
+  const logLimiter = new LogRateLimiter();
 
-  constructor(engine: Engine, options: DashboardOptions<Request>) {
-    if (internalsOf(engine) === undefined)
-      throw invalidArgument(
-        "engine",
-        "must be the result of await Engine.open(); with connect(), open the server's own dashboard instead",
-      );
-    checkOptions(options, KNOWN_OPTIONS, "options");
-    const { authorize, allowedHosts = [] } = options;
-    if (authorize !== undefined && typeof authorize !== "function")
-      throw invalidArgument("authorize", `must be a function, got ${describeValue(authorize)}`);
-    if (!Array.isArray(allowedHosts) || allowedHosts.some((host) => typeof host !== "string"))
-      throw invalidArgument("allowedHosts", "must be an array of host names");
-    this.#engine = engine;
-    this.#options = options;
-    this.#service = new DashboardService(engine);
-  }
+  const identify = async (request: Request, address = "local"): Promise<Viewer> => {
+    const grant = authorize === undefined ? { user: "", access: "read" as const } : checkGrant(await authorize(request));
+    const { user, access, roles }: DashboardGrant = grant;
+    const caller = { ...createCaller({ user, roles: roles ?? [ROOT], alwaysAuthorize: roles !== undefined }), address };
+    return { caller, client: createUserClient(engine, caller), isReadOnly: access !== "write" };
+  };
 
-  /** Never rejects. */
-  async handle(request: Request, raw: IncomingMessage, response: ServerResponse): Promise<void> {
+  return async (request: Request, raw: IncomingMessage, response: ServerResponse): Promise<void> => {
     // Node.js sets this to null when the application stops reading the body midway, which `authorize` may also do.
     const socket = raw.socket as Socket | null;
     const exchange = toExchange(raw, response, socket);
@@ -129,45 +126,32 @@ class DashboardMount<Request> {
     const closed = new Promise((resolve) => (response.destroyed ? resolve(undefined) : response.once("close", resolve)));
     let cleanUp: (() => void) | undefined;
     try {
-      if (raw.method === "POST") this.#checkOrigin(exchange);
-      const viewer = await this.#identify(request, socket.remoteAddress);
-      if (raw.method === "GET" || raw.method === "HEAD") return this.#service.serveFile(exchange);
+      if (raw.method === "POST") checkMountedOrigin(exchange, allowedHosts);
+      const viewer = await identify(request, socket.remoteAddress);
+      if (raw.method === "GET" || raw.method === "HEAD") return service.serveFile(exchange);
       if (raw.method !== "POST") return exchange.respond(405, { allow: "GET, HEAD, POST" }, "");
       // The application's server does not limit the memory of slow clients, so a call counts until its response is sent.
-      const release = this.#service.admit(viewer);
+      const release = service.admit(viewer);
       const timer = setTimeout(() => socket.destroy(), 2 * DASHBOARD_CALL_TIMEOUT_MS).unref();
       cleanUp = () => {
         clearTimeout(timer);
         release();
       };
-      await this.#service.serveCall(exchange, await readBody(raw), viewer);
+      await service.serveCall(exchange, await readBody(raw), viewer);
     } catch (error) {
-      if (!EngineError.is(error) && !socket.destroyed) this.#logError(messageOf(error));
+      const times = EngineError.is(error) || socket.destroyed ? 0 : logLimiter.record(messageOf(error), performance.now());
+      if (times > 0) internals.status.log("error", "dashboard request failed", { error: messageOf(error), times });
       respondError(exchange, error);
     }
     if (cleanUp !== undefined) void untilSent(socket, closed).then(cleanUp);
-  }
+  };
+}
 
-  #checkOrigin(exchange: Exchange): void {
-    checkDashboardOrigin(exchange);
-    const { allowedHosts = [] } = this.#options;
-    if (checkRequestOrigin(exchange, { allowedHosts, allowedOrigins: [], advertised: () => [] }) === undefined) return;
-    const message = "this host name is not allowed without TLS; add it to the dashboard's allowedHosts option";
-    throw new EngineError("PERMISSION_DENIED", message, { access: "read" });
-  }
-
-  async #identify(request: Request, address = "local"): Promise<Viewer> {
-    const { authorize } = this.#options;
-    const grant = authorize === undefined ? { user: "", access: "read" as const } : checkGrant(await authorize(request));
-    const { user, access, roles }: DashboardGrant = grant;
-    const caller = { ...createCaller({ user, roles: roles ?? [ROOT], alwaysAuthorize: roles !== undefined }), address };
-    return { caller, client: createUserClient(this.#engine, caller), isReadOnly: access !== "write" };
-  }
-
-  #logError(error: string): void {
-    const times = this.#logLimiter.record(error, performance.now());
-    if (times > 0) internalsOf(this.#engine)!.status.log("error", "dashboard request failed", { error, times });
-  }
+function checkMountedOrigin(exchange: Exchange, allowedHosts: readonly string[]): void {
+  checkDashboardOrigin(exchange);
+  if (checkRequestOrigin(exchange, { allowedHosts, allowedOrigins: [], advertised: () => [] }) === undefined) return;
+  const message = "this host name is not allowed without TLS; add it to the dashboard's allowedHosts option";
+  throw new EngineError("PERMISSION_DENIED", message, { access: "read" });
 }
 
 /** Fails closed: a misspelled or undefined `roles` must not grant access to all keys. */

@@ -1,5 +1,5 @@
 /** The options of serve(), with their validation and defaults. */
-import { resolveAuthOptions, type AuthOptions, type ResolvedAuthOptions } from "./auth/auth-options.ts";
+import { resolveAuthOptions, type AuthOptions, type ResolvedAuthOptions, type WithDefaults } from "./auth/auth-options.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import { availableParallelism } from "node:os";
 import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls";
@@ -16,18 +16,6 @@ import { isLocalListenAddress, parseListenAddress, type ListenAddress } from "./
 import { CONCURRENT_STREAMS_CEILING, SERVER_THREADS_MAX } from "./limits.ts";
 import { findTracing } from "../host/node-tracing.ts";
 
-/** Idle time after which a watch that requested progress notifications gets one. Same default as etcd. */
-const WATCH_PROGRESS_NOTIFY_MS_DEFAULT = 600_000;
-/** Largest `maxRequestBytes`. A request is buffered completely before it is decoded. */
-const SERVER_REQUEST_BYTES_CEILING = 64 << 20;
-/** Default maximum number of client connections, each of which holds a file descriptor and buffers. */
-const SERVER_CONNECTIONS_DEFAULT = 20_000;
-/** Largest `maxConnections`, about the most file descriptors that Linux allows a process by default. */
-const SERVER_CONNECTIONS_CEILING = 1_000_000;
-/** Default maximum number of streams per connection. A client multiplexes all its calls on one connection. */
-const SERVER_STREAMS_DEFAULT = 10_000;
-/** Default of `maxRequestBytes`: etcd's maximum request size of 1.5 MiB plus 512 KiB of overhead. */
-const WIRE_REQUEST_BYTES_MAX = 2_097_152;
 /** Maximum number of listen addresses, the same as the number of client URLs that a member can advertise. */
 const LISTEN_ADDRESSES_MAX = 16;
 /** Maximum number of server threads when `serverThreads` is not set, however many CPU cores there are. */
@@ -175,35 +163,23 @@ export interface ServerCertificate {
 }
 
 /** Requirements on clients, which are unaffected by certificate rotation. */
-export interface TlsPolicy extends Pick<NodeTlsOptions, "ciphers" | "minVersion" | "maxVersion"> {
-  readonly requireClientCert: boolean;
-  readonly certNames: readonly string[] | undefined;
-  readonly certHosts: readonly string[] | undefined;
-  readonly certUris: readonly string[] | undefined;
-}
+type TlsPolicy = Pick<NodeTlsOptions, "ciphers" | "minVersion" | "maxVersion"> &
+  Pick<ServerTlsOptions, "certNames" | "certHosts" | "certUris"> & { readonly requireClientCert: boolean };
 
 /** Options for node:tls. `rules` can reject a client after its certificate has been verified. */
 export interface ListenerTls extends NodeTlsOptions {
   readonly rules?: CertificateRules | undefined;
 }
 
-/** Validated options, with defaults applied. */
-export interface ResolvedServeOptions {
+/** Validated options, with defaults applied. The actual number of server threads may be lower than `serverThreads`. */
+export interface ResolvedServeOptions extends Readonly<Record<IntegerOption, number>> {
   readonly listen: readonly ListenAddress[];
   readonly advertise: readonly string[] | undefined;
   readonly tls: ListenerTls | undefined;
   readonly certificate: ServerCertificate | undefined;
   readonly auth: ResolvedAuthOptions;
-  readonly http: { readonly [K in Exclude<keyof HttpOptions, `dashboard${string}`>]-?: NonNullable<HttpOptions[K]> } | undefined;
+  readonly http: WithDefaults<Omit<HttpOptions, `dashboard${string}`>> | undefined;
   readonly dashboard: DashboardPolicy;
-  readonly maxRequestBytes: number;
-  readonly maxConnections: number;
-  readonly maxConcurrentStreams: number;
-  readonly watchProgressNotifyMs: number;
-  readonly keepAliveMs: number;
-  readonly keepAliveTimeoutMs: number;
-  /** The requested number of threads. The actual number may be lower. */
-  readonly serverThreads: number;
   /**
    * Memory limits across all server threads: the first for incomplete or pending requests, the
    * second for responses that clients have not read.
@@ -214,33 +190,25 @@ export interface ResolvedServeOptions {
 
 type IntegerOption = Exclude<keyof ServeOptions, "listen" | "advertise" | "tls" | "auth" | "insecure" | "http">;
 
-const KNOWN_OPTIONS = new Set([
-  "listen",
-  "advertise",
-  "tls",
-  "auth",
-  "insecure",
-  "http",
-  "maxRequestBytes",
-  "maxConnections",
-  "maxConcurrentStreams",
-  "watchProgressNotifyMs",
-  "keepAliveMs",
-  "keepAliveTimeoutMs",
-  "serverThreads",
-]);
+/** The default, minimum and maximum of each. The default of `serverThreads` depends on the machine. */
+const INTEGER_OPTIONS: Readonly<Record<IntegerOption, readonly [fallback: number | undefined, min: number, max: number]>> = {
+  // etcd's maximum request size of 1.5 MiB plus 512 KiB of overhead. A request is buffered completely before it is decoded.
+  maxRequestBytes: [2 << 20, 1, 64 << 20],
+  // Each holds a file descriptor and buffers. The maximum is about the most descriptors that Linux allows a process by default.
+  maxConnections: [20_000, 1, 1_000_000],
+  // A client multiplexes all its calls on one connection.
+  maxConcurrentStreams: [10_000, 1, CONCURRENT_STREAMS_CEILING],
+  // The same default as etcd's.
+  watchProgressNotifyMs: [600_000, 1, TIMER_MS_MAX],
+  keepAliveMs: [HTTP2_LIMITS.keepaliveTimeMs, 0, TIMER_MS_MAX],
+  keepAliveTimeoutMs: [HTTP2_LIMITS.keepAliveTimeoutMs, 1, TIMER_MS_MAX],
+  serverThreads: [undefined, 1, SERVER_THREADS_MAX],
+};
+const KNOWN_OPTIONS = new Set(["listen", "advertise", "tls", "auth", "insecure", "http", ...Object.keys(INTEGER_OPTIONS)]);
 const KNOWN_TLS_OPTIONS = new Set([
-  "cert",
-  "key",
-  "ca",
-  "crl",
-  "requireClientCert",
-  "certNames",
-  "certHosts",
-  "certUris",
-  "ciphers",
-  "minVersion",
-  "maxVersion",
+  ...["cert", "key", "ca", "crl"],
+  ...["requireClientCert", "certNames", "certHosts", "certUris"],
+  ...["ciphers", "minVersion", "maxVersion"],
 ]);
 const KNOWN_HTTP_OPTIONS = new Set(["allowedHosts", "allowedOrigins", "gateway", "metrics", "dashboard", "dashboardReadOnly"]);
 
@@ -268,9 +236,10 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
   checkChoice(metrics, "http.metrics", ["open", "user", "root"]);
   const certificate = tls === undefined ? undefined : resolveTls(tls);
   const memory = computeMemoryLimits(usableMemory());
-  const integer = (name: IntegerOption, fallback: number, max: number, min = 1): number => {
+  const resolveInteger = (name: IntegerOption): readonly [IntegerOption, number] => {
+    const [fallback = Math.min(defaultServerThreads(), memory.maxServerThreads), min, max] = INTEGER_OPTIONS[name];
     checkNumber(options[name], name, { min, max });
-    return options[name] ?? fallback;
+    return [name, options[name] ?? fallback];
   };
   return {
     listen: addresses,
@@ -280,13 +249,10 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     auth: resolveAuthOptions(options.auth),
     http: http === false ? undefined : { allowedHosts, allowedOrigins, gateway, metrics },
     dashboard: resolveDashboardPolicy(http, addresses),
-    maxRequestBytes: integer("maxRequestBytes", WIRE_REQUEST_BYTES_MAX, SERVER_REQUEST_BYTES_CEILING),
-    maxConnections: integer("maxConnections", SERVER_CONNECTIONS_DEFAULT, SERVER_CONNECTIONS_CEILING),
-    maxConcurrentStreams: integer("maxConcurrentStreams", SERVER_STREAMS_DEFAULT, CONCURRENT_STREAMS_CEILING),
-    watchProgressNotifyMs: integer("watchProgressNotifyMs", WATCH_PROGRESS_NOTIFY_MS_DEFAULT, TIMER_MS_MAX),
-    keepAliveMs: integer("keepAliveMs", HTTP2_LIMITS.keepaliveTimeMs, TIMER_MS_MAX, 0),
-    keepAliveTimeoutMs: integer("keepAliveTimeoutMs", HTTP2_LIMITS.keepAliveTimeoutMs, TIMER_MS_MAX),
-    serverThreads: integer("serverThreads", Math.min(defaultServerThreads(), memory.maxServerThreads), SERVER_THREADS_MAX),
+    ...(Object.fromEntries((Object.keys(INTEGER_OPTIONS) as IntegerOption[]).map(resolveInteger)) as Record<
+      IntegerOption,
+      number
+    >),
     maxRequestsBytes: memory.maxClientRequestsBytes,
     maxResponsesBytes: memory.maxClientResponsesBytes,
   };
@@ -304,19 +270,8 @@ export function resolveDashboardPolicy(http: ServeOptions["http"], addresses: re
 /** Validates the TLS options and loads the certificate. Throws INVALID_ARGUMENT. */
 function resolveTls(tls: ServerTlsOptions): ServerCertificate {
   checkOptions(tls, KNOWN_TLS_OPTIONS, "tls");
-  const {
-    cert,
-    key,
-    ca,
-    crl,
-    requireClientCert = false,
-    certNames,
-    certHosts,
-    certUris,
-    ciphers,
-    minVersion = "TLSv1.2",
-    maxVersion,
-  } = tls;
+  const { cert, key, ca, crl, ciphers, minVersion = "TLSv1.2", maxVersion } = tls;
+  const { requireClientCert = false, certNames, certHosts, certUris } = tls;
   if (requireClientCert && ca === undefined)
     throw invalidArgument("tls.ca", "required with requireClientCert, to verify client certificates");
   if (crl !== undefined && ca === undefined)
@@ -327,16 +282,8 @@ function resolveTls(tls: ServerTlsOptions): ServerCertificate {
   if ((certNames ?? certHosts ?? certUris) !== undefined && !requireClientCert)
     throw invalidArgument("tls.requireClientCert", "must be true if certNames, certHosts or certUris is set");
   // Clients may trust any CA and use any name, so neither is checked here.
-  const source: CertificateSource = {
-    option: "tls",
-    cert,
-    key,
-    ca,
-    crl,
-    mustChainToCa: false,
-    uses: ["server"],
-    host: undefined,
-  };
+  const checks = { mustChainToCa: false, uses: ["server"], host: undefined } as const;
+  const source: CertificateSource = { option: "tls", cert, key, ca, crl, ...checks };
   const versions = { minVersion, maxVersion, ciphers };
   try {
     createSecureContext(versions);

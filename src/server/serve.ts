@@ -12,7 +12,7 @@ import { TIMER_MS_MAX } from "../host/clock.ts";
 import { EngineError } from "../errors.ts";
 import { filterPublishableUrls, toReachableAddress } from "./advertised-urls.ts";
 import { serverThreadFile, hasThreadFile } from "../thread-files.ts";
-import { ServerStack, type ServerThreadLog } from "./threads/server-stack.ts";
+import { ServerStack } from "./threads/server-stack.ts";
 import { ServerWorkerPool } from "./threads/server-worker-pool.ts";
 import { canSharePort, findSharedPort } from "./listeners.ts";
 import { setServerRoutes } from "./server-routes.ts";
@@ -29,6 +29,7 @@ import type { CloseOptions } from "../client/background-work.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
 import { onAbort } from "../host/cancellation.ts";
 import { GRACE_MS_DEFAULT } from "../client/limits.ts";
+import type { ServerThreadLog } from "./server-thread-log.ts";
 
 export type { ServeOptions, ServerTlsOptions } from "./serve-options.ts";
 
@@ -67,22 +68,15 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
     for (const address of resolved.listen) {
       // Bind sequentially, so that the addresses keep the order of the options and port 0 cannot
       // take a port that an earlier address specifies.
+      const isShared = serverThreads > 1 && address.kind === "tcp" && !addresses.some((bound) => sharePort(bound, address));
+      // The first server thread picks the port that the others will share.
       // oxlint-disable-next-line no-await-in-loop -- at most sixteen
-      addresses.push(
-        await openFirst(mainStack, address, serverThreads > 1 && !addresses.some((bound) => sharePort(bound, address))),
-      );
+      addresses.push(await mainStack.listeners.open(isShared ? await findSharedPort(address) : address, isShared));
     }
     if (serverThreads > 1) {
       const log: ServerThreadLog = (...line) => status.log(...line);
-      threads = new ServerWorkerPool({
-        engine,
-        options: resolved,
-        addresses,
-        clientUrls: clientUrls(),
-        serverThreads,
-        counters: mainStack.counters,
-        log,
-      });
+      const shared = { options: resolved, addresses, clientUrls: clientUrls(), serverThreads, counters: mainStack.counters };
+      threads = new ServerWorkerPool({ ...shared, engine, log });
       await threads.open();
     }
   } catch (error) {
@@ -92,17 +86,11 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
   const withdrawAddresses = clientAddresses.add(filterPublishableUrls(clientUrls()));
   const presented: PresentedCertificate = {
     tls: resolved.tls,
-    onRenewed: [(tls) => mainStack.setCertificates(tls), (tls) => threads?.setCertificates(tls)],
+    onRenewed: [(tls) => mainStack.listeners.setCertificates(tls), (tls) => threads?.setCertificates(tls)],
   };
   const certificate = resolved.certificate && watchCertificate(engine, resolved.certificate, presented);
-  const server = new RunningServer({
-    first: mainStack,
-    threads,
-    addresses: addresses.map(formatListenAddress),
-    serverThreads,
-    certificate,
-    withdrawAddresses,
-  });
+  const stacks = threads === undefined ? [mainStack] : [mainStack, threads];
+  const server = new RunningServer(addresses.map(formatListenAddress), serverThreads, { stacks, certificate, withdrawAddresses });
   setServerRoutes(server, mainStack.routes);
   presentedCertificates.set(server, presented);
   return server;
@@ -145,20 +133,12 @@ export function subscribeToServerTls(server: Server, onRenewed: (tls: ListenerTl
   return presented.tls;
 }
 
-/** Listens in the first server thread, which picks the port that the others will share. */
-async function openFirst(stack: ServerStack, address: ListenAddress, isShared: boolean): Promise<ListenAddress> {
-  if (address.kind === "unix" || !isShared) return stack.open(address, false);
-  return stack.open(await findSharedPort(address), true);
-}
-
 /** Returns the client URLs. Unix domain sockets are omitted because other machines cannot reach them. */
 function getClientUrls(addresses: readonly ListenAddress[], engine: Engine): readonly string[] {
   const { peerAddress } = internalsOf(engine)!.status.node;
-  return addresses
-    .filter(({ kind }) => kind === "tcp")
-    .map(
-      (address) => `${address.isSecure ? "https" : "http"}://${toReachableAddress(formatListenAddress(address), peerAddress)}`,
-    );
+  const toUrl = (address: ListenAddress): string =>
+    `${address.isSecure ? "https" : "http"}://${toReachableAddress(formatListenAddress(address), peerAddress)}`;
+  return addresses.filter(({ kind }) => kind === "tcp").map(toUrl);
 }
 
 function toListenError(error: unknown, options: ResolvedServeOptions): unknown {
@@ -169,10 +149,7 @@ function toListenError(error: unknown, options: ResolvedServeOptions): unknown {
 }
 
 interface RunningServerParts {
-  readonly first: ServerStack;
-  readonly threads: ServerWorkerPool | undefined;
-  readonly addresses: readonly string[];
-  readonly serverThreads: number;
+  readonly stacks: readonly (ServerStack | ServerWorkerPool)[];
   readonly certificate: CertificateHandle | undefined;
   /** Withdraws the server's advertised addresses, so that clients are no longer directed here. */
   readonly withdrawAddresses: () => void;
@@ -186,9 +163,9 @@ class RunningServer implements Server {
   readonly #parts: RunningServerParts;
   #closing: Promise<void> | undefined;
 
-  constructor(parts: RunningServerParts) {
-    this.addresses = parts.addresses;
-    this.serverThreads = parts.serverThreads;
+  constructor(addresses: readonly string[], serverThreads: number, parts: RunningServerParts) {
+    this.addresses = addresses;
+    this.serverThreads = serverThreads;
     this.#parts = parts;
   }
 
@@ -208,9 +185,7 @@ class RunningServer implements Server {
 
   /** The call whose grace period ends first closes the connections, which ends the other calls too. */
   async #drain(graceMs: number): Promise<void> {
-    const { first, threads } = this.#parts;
-    graceMs = Math.min(graceMs, TIMER_MS_MAX);
-    await Promise.all([first.close(graceMs), threads?.close(graceMs)]);
+    await Promise.all(this.#parts.stacks.map((stack) => stack.close(Math.min(graceMs, TIMER_MS_MAX))));
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -13,10 +13,9 @@ import { FairShare, type Share } from "../host/fair-share.ts";
 import { getCallPeer, type CallPeer } from "../rpc/index.ts";
 
 /** Deadlines for an unauthenticated connection, measured from when it was opened. */
-export interface UnauthenticatedTimeouts {
+interface UnauthenticatedTimeouts {
   readonly drainAfterMs: number;
   readonly closeAfterMs: number;
-  /** How often the deadlines are checked. */
   readonly checkIntervalMs: number;
 }
 
@@ -30,7 +29,7 @@ interface TrackedConnection {
   isDraining: boolean;
 }
 
-export interface UnauthenticatedConnectionsOptions {
+interface UnauthenticatedConnectionsOptions {
   readonly maxCount: number;
   readonly onEvicted?: () => void;
   readonly isAuthEnabled: () => boolean;
@@ -40,6 +39,7 @@ export interface UnauthenticatedConnectionsOptions {
 
 /** The unauthenticated connections of one server thread. */
 export class UnauthenticatedConnections {
+  readonly maxCount: number;
   readonly #options: UnauthenticatedConnectionsOptions;
   readonly #timeouts: UnauthenticatedTimeouts;
   /** Oldest first. */
@@ -48,16 +48,12 @@ export class UnauthenticatedConnections {
   #timer: NodeJS.Timeout | undefined;
 
   constructor(options: UnauthenticatedConnectionsOptions, timeouts: UnauthenticatedTimeouts = DEFAULT_TIMEOUTS) {
+    this.maxCount = options.maxCount;
     this.#options = options;
     this.#timeouts = timeouts;
     this.#budget = new FairShare(options.maxCount);
   }
 
-  get maxCount(): number {
-    return this.#options.maxCount;
-  }
-
-  /** Tracks a new connection. */
   add(socket: Socket): void {
     if (!this.#options.isAuthEnabled()) return;
     const peer = getCallPeer(socket);

@@ -17,12 +17,10 @@ export function isAuthFailedError(error: unknown): error is RpcError {
   return RpcError.is(error) && error.message.includes("authentication failed");
 }
 
-/** Returns whether authentication failed because auth is disabled. */
 export function isAuthDisabledError(error: unknown): error is RpcError {
   return RpcError.is(error) && error.message.endsWith("authentication is not enabled");
 }
 
-/** Returns whether the user lacks a permission. */
 export function isPermissionDeniedError(error: unknown): error is RpcError {
   return RpcError.is(error) && (error.code === GrpcStatus.PERMISSION_DENIED || error.message.endsWith("permission denied"));
 }

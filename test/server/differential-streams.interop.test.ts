@@ -4,7 +4,6 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { isOpenEnd } from "../../src/server/grpc/intervals.ts";
 import { messageToJson } from "../../src/wire/codec/json-codec.ts";
 import type { MessageInit } from "../../src/wire/schema/messages.ts";
 import { RpcError } from "../../src/rpc/index.ts";
@@ -13,6 +12,7 @@ import { StepRandom } from "../../src/server/test/differential-steps.ts";
 import { bytes, comparable, skipWithout, text, type WireClient } from "../../src/server/test/wire.ts";
 import { listenTo } from "../../src/rpc/test/streams.ts";
 import { until } from "../../src/host/test/until.ts";
+import { isOpenEnd } from "../../src/server/services/kv-requests.ts";
 
 const SKIP = skipWithout();
 const SEED = Number(process.env["DIFFERENTIAL_SEED"] ?? 1);

@@ -35,7 +35,7 @@ for (const { name, file, find, replace, error } of [
   },
   {
     name: "a watch that outlives its call",
-    file: "server/services/call-watches.ts",
+    file: "features/locks/server/call-watches.ts",
     find: "if (this.#abortReason !== undefined) return Promise.reject(this.#abortReason);",
     replace: "",
     error: /watches are left/,

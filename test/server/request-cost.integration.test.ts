@@ -112,7 +112,10 @@ async function overWebSocket(path: string, message: string): Promise<string> {
 }
 
 function isOpen({ service, method }: Call): boolean {
-  return (RULES[service] as Readonly<Record<string, { readonly mode: string }>>)[method]!.mode === "open";
+  // No feature has an open method.
+  return (
+    (RULES as Readonly<Record<string, Readonly<Record<string, { readonly mode: string }>>>>)[service]?.[method]!.mode === "open"
+  );
 }
 
 function getMaxBytes(isOpenCall: boolean): number {

@@ -12,20 +12,17 @@ export class AbortableCall implements AnyStream {
   /** A unary call has only the methods of CallContext, and its handler uses no others. */
   readonly #call: AnyStream;
   readonly #isStream: boolean;
-  #onEnded: () => void = () => {};
+  /** Must be called when the handler's promise has settled. */
+  finish: () => void = () => {};
   #callbacks: ((reason: RpcError) => void)[] = [];
-  #reason: RpcError | undefined;
+  /** Why the call was canceled or aborted. */
+  reason: RpcError | undefined;
 
   constructor(call: CallContext, isStream: boolean) {
     this.#call = call as AnyStream;
     this.#isStream = isStream;
-    this.ended = new Promise((resolve) => (this.#onEnded = resolve));
+    this.ended = new Promise((resolve) => (this.finish = resolve));
     call.onCancel((reason) => this.#cancel(reason));
-  }
-
-  /** Why the call was canceled or aborted. */
-  get reason(): RpcError | undefined {
-    return this.#reason;
   }
 
   /** Cancels the handler and, for a stream, fails it immediately with this error. */
@@ -34,19 +31,14 @@ export class AbortableCall implements AnyStream {
     this.#cancel(reason);
   }
 
-  /** Must be called when the handler's promise has settled. */
-  finish(): void {
-    this.#onEnded();
-  }
-
   #cancel(reason: RpcError): void {
-    this.#reason ??= reason;
-    this.#onEnded();
+    this.reason ??= reason;
+    this.finish();
     for (const callback of this.#callbacks.splice(0)) callback(reason);
   }
 
   get isCancelled(): boolean {
-    return this.#reason !== undefined;
+    return this.reason !== undefined;
   }
 
   get peer(): CallContext["peer"] {
@@ -58,8 +50,8 @@ export class AbortableCall implements AnyStream {
   }
 
   onCancel(callback: (reason: RpcError) => void): void {
-    if (this.#reason === undefined) this.#callbacks.push(callback);
-    else callback(this.#reason);
+    if (this.reason === undefined) this.#callbacks.push(callback);
+    else callback(this.reason);
   }
 
   sendHeaders(): void {
@@ -88,12 +80,12 @@ export class AbortableCall implements AnyStream {
 
   end(): void {
     this.#call.end();
-    this.#onEnded();
+    this.finish();
   }
 
   fail(error: unknown): void {
     this.#call.fail(error);
-    this.#onEnded();
+    this.finish();
   }
 
   listen(listener: Parameters<AnyStream["listen"]>[0]): void {

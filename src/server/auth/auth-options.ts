@@ -74,14 +74,12 @@ export interface AuthOptions {
 }
 
 /** Validated options with defaults applied. Can be sent to another thread. */
-export interface ResolvedAuthOptions {
-  readonly tokenTtlMs: number;
+export interface ResolvedAuthOptions extends WithDefaults<Omit<AuthOptions, "signedTokens" | "oidc">> {
   readonly signedTokens: KeySource | undefined;
   readonly oidc: ResolvedOidcOptions | undefined;
-  readonly bcryptCost: number;
-  readonly certificateUser: (typeof CERTIFICATE_USERS)[number];
-  readonly endStreamsWithToken: boolean;
 }
+
+export type WithDefaults<Options> = { readonly [Name in keyof Options]-?: NonNullable<Options[Name]> };
 
 export interface ResolvedOidcOptions extends OidcOptions {
   readonly issuerAliases: readonly string[];
@@ -105,7 +103,7 @@ export function resolveAuthOptions(options: AuthOptions = {}): ResolvedAuthOptio
   checkNumber(tokenTtlMs, "auth.tokenTtlMs", TOKEN_TTL_MS_RANGE);
   checkNumber(bcryptCost, "auth.bcryptCost", BCRYPT_COSTS);
   checkChoice(certificateUser, "auth.certificateUser", CERTIFICATE_USERS);
-  if (["dns", "uri", "email"].includes(certificateUser ?? "")) checkAltNamesSupported("auth.certificateUser");
+  if (["dns", "uri", "email"].includes(certificateUser)) checkAltNamesSupported("auth.certificateUser");
   checkFlag(endStreamsWithToken, "auth.endStreamsWithToken");
   return {
     tokenTtlMs,
@@ -139,6 +137,7 @@ function resolveOidc(options: OidcOptions): ResolvedOidcOptions {
   return {
     ...{ issuer, issuerAliases, audience, userClaim, rolesClaim, allowRoot, allowHttp, jwksUrl, jwksFile, bearerTokenFile },
     ca: ca === undefined ? undefined : readPem(ca, "auth.oidc.ca"),
+    // The variables are read here because server threads have no environment.
     // oxlint-disable-next-line node/no-process-env -- the convention of all HTTP clients
     proxy: readProxyVariables(process.env),
   };
@@ -163,7 +162,6 @@ function checkReadable(file: string, name: string): void {
   }
 }
 
-/** The variables are read here because server threads have no environment. */
 /**
  * Returns whether keys may be fetched from this URL: they cannot be tampered with in transit, or
  * the operator accepts that risk.

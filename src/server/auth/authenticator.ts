@@ -9,7 +9,7 @@ import { PasswordPool } from "../../client/auth/passwords.ts";
 import { ANONYMOUS, createCaller, isAuthName, type Caller } from "../../core/kv/auth/caller.ts";
 import { REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
 import { EngineError } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import { raceTimer, type Clock } from "../../host/clock.ts";
 import { networkSource } from "../../host/fair-share.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
@@ -17,7 +17,7 @@ import type { CallContext } from "../../rpc/index.ts";
 import { etcdError } from "../grpc/etcd-errors.ts";
 import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { BoundedMap } from "./bounded-map.ts";
-import { OidcVerifier } from "./oidc-verifier.ts";
+import { OidcVerifier, type OidcVerifierDeps } from "./oidc-verifier.ts";
 import type { ResolvedAuthOptions } from "./auth-options.ts";
 import { PasswordVerifier } from "./password-verifier.ts";
 import { SingleFlight } from "./single-flight.ts";
@@ -25,6 +25,9 @@ import { SignatureQueue } from "./signature-queue.ts";
 import { SignedTokens } from "./signed-tokens.ts";
 import { isSimpleToken, SimpleTokens } from "./simple-tokens.ts";
 import { invalidTokenError, type VerifiedToken, type AuthWarningLogger, type TokenProvider } from "./tokens.ts";
+import { assert } from "../../core/assert.ts";
+import type { Backend } from "../grpc/backend.ts";
+import type { ServerThreadLog } from "../server-thread-log.ts";
 
 /**
  * Size of a server thread's cache of verified tokens: enough for about 20,000 RSA-signed tokens.
@@ -58,15 +61,6 @@ export interface Login {
   readonly expiresAtMs: number;
 }
 
-/** The environment in which an Authenticator runs. */
-export interface AuthenticatorEnvironment {
-  /** Number of server threads that share the machine's cores. */
-  readonly serverThreads: number;
-  /** Returns the cluster ID that signed tokens are bound to. */
-  readonly clusterId: () => string;
-  readonly log: (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
-}
-
 /** Where a request carries its token or certificate. */
 export type CallCredentials = Pick<CallContext, "header" | "peer">;
 type IdentifiedCall = CallCredentials & Pick<CallContext, "isTranslated" | "onCancel">;
@@ -97,7 +91,8 @@ export class Authenticator {
   readonly #pendingByAddress = new Map<string, number>();
   #pendingCount = 0;
 
-  constructor(authCache: AuthCache, options: ResolvedAuthOptions, { serverThreads, log, clusterId }: AuthenticatorEnvironment) {
+  /** `serverThreads` share the machine's cores. */
+  constructor({ authCache, client }: Backend, options: ResolvedAuthOptions, serverThreads: number, log: ServerThreadLog) {
     const { signedTokens: source, tokenTtlMs: ttlMs, oidc } = options;
     const clock = createNodeClock();
     const logLimiter = new LogRateLimiter();
@@ -111,20 +106,12 @@ export class Authenticator {
     this.#clock = clock;
     this.#passwordPool = new PasswordPool({ pools: serverThreads });
     this.#passwordVerifier = new PasswordVerifier(this.#passwordPool, clock, options.bcryptCost);
+    const onRejected: OidcVerifierDeps["onRejected"] = (fields) => log("warn", "rejected OpenID Connect token", fields);
     this.#tokenProvider =
       source === undefined
         ? new SimpleTokens(authCache, clock, ttlMs)
-        : new SignedTokens({ authCache, clock, signatures, source, ttlMs, clusterId, warn });
-    this.#oidc =
-      oidc === undefined
-        ? undefined
-        : new OidcVerifier(oidc, {
-            clock,
-            signatures,
-            warn,
-            authStore: () => authCache.authStore,
-            onRejected: (fields) => log("warn", "rejected OpenID Connect token", fields),
-          });
+        : new SignedTokens({ authCache, clock, signatures, source, ttlMs, clusterId: () => client.clusterId, warn });
+    this.#oidc = oidc && new OidcVerifier(oidc, { clock, signatures, warn, authStore: () => authCache.authStore, onRejected });
   }
 
   /**
@@ -133,7 +120,7 @@ export class Authenticator {
    * if the token cannot be checked right now.
    */
   identify(call: IdentifiedCall): Login | Promise<Login> {
-    const header = call.header("token") ?? call.header("authorization");
+    const header = tokenHeaderOf(call);
     if (!this.#authCache.authStore.isEnabled)
       return header === undefined ? ANONYMOUS_LOGIN : this.#identifyWhileDisabled(header, call);
     if (header === undefined) {
@@ -148,7 +135,7 @@ export class Authenticator {
 
   /** Returns whether the credentials are already known to be valid. It starts no verification. */
   isAuthenticated(call: CallCredentials): boolean {
-    const header = call.header("token") ?? call.header("authorization");
+    const header = tokenHeaderOf(call);
     const cached = header === undefined ? undefined : this.#tokenCache.get(header);
     if (header !== undefined && cached?.token.use() !== true) return false;
     const { caller } = cached?.login ?? this.#identifyByCertificate(call.peer.certificate);
@@ -166,10 +153,8 @@ export class Authenticator {
       const hash = this.#authCache.authStore.user(name)?.passwordHash;
       const attempts = this.#attemptsByConnection.get(call.peer) ?? 0;
       this.#attemptsByConnection.set(call.peer, attempts + 1);
-      const isValid = await this.#passwordVerifier.verify(
-        { user: name, password, hash, address, isRepeated: attempts > 0 },
-        signal,
-      );
+      const attempt = { user: name, password, hash, address, isRepeated: attempts > 0 };
+      const isValid = await this.#passwordVerifier.verify(attempt, signal);
       if (isValid) this.#attemptsByConnection.set(call.peer, this.#attemptsByConnection.get(call.peer)! - 1);
       if (!isValid || this.#authCache.authStore.user(name)?.passwordHash !== hash) throw etcdError("authFailed");
       // The token carries the revision at which the hash was read, so a password change invalidates
@@ -193,7 +178,7 @@ export class Authenticator {
       if (!EngineError.is(error, "UNAUTHENTICATED")) throw error;
     }
     const provider = this.#tokenProvider;
-    const text = withoutScheme(call.header("token") ?? call.header("authorization") ?? "");
+    const text = withoutScheme(tokenHeaderOf(call) ?? "");
     if (caller !== undefined || !(provider instanceof SimpleTokens) || !isSimpleToken(text)) return false;
     await this.#withAdmission(call, (signal) =>
       provider.revokeUnknown(text, { source: networkSource(call.peer.address), signal }),
@@ -201,10 +186,7 @@ export class Authenticator {
     return true;
   }
 
-  /**
-   * Hashes a password that a client sets, at this server's cost. Rejects as `PasswordPool.hash`
-   * does.
-   */
+  /** Rejects as `PasswordPool.hash` does. */
   hash(password: string): Promise<string> {
     return this.#passwordPool.hash(password, this.#options.bcryptCost);
   }
@@ -222,24 +204,18 @@ export class Authenticator {
   #identifyWhileDisabled(header: string, call: IdentifiedCall): Login | Promise<Login> {
     if (header.length > TOKEN_LENGTH_MAX || this.#clock.now() < (this.#ignoredTokens.get(header) ?? -Infinity))
       return ANONYMOUS_LOGIN;
-    const caughtUp = this.#withAdmission(call, () => this.#catchUpWithTimeout());
-    return caughtUp.then((isConfirmed) => {
-      if (this.#authCache.authStore.isEnabled) return this.identify(call);
-      this.#ignoredTokens.set(header, isConfirmed ? Infinity : this.#clock.now() + AUTH_DISABLED_RECHECK_MS);
-      return ANONYMOUS_LOGIN;
-    });
-  }
-
-  /** Resolves to false if no quorum responds in time. */
-  #catchUpWithTimeout(): Promise<boolean> {
-    return new Promise((resolve) => {
-      const timer = this.#clock.setTimer(AUTH_DISABLED_CHECK_TIMEOUT_MS, () => resolve(false));
-      const settle = (isConfirmed: boolean) => (): void => {
-        timer.cancel();
-        resolve(isConfirmed);
-      };
-      this.#authCache.catchUp().then(settle(true), settle(false));
-    });
+    const catchUp = (): Promise<boolean> =>
+      this.#authCache.catchUp().then(
+        () => true,
+        () => false,
+      );
+    return this.#withAdmission(call, () => raceTimer(this.#clock, AUTH_DISABLED_CHECK_TIMEOUT_MS, catchUp())).then(
+      (isConfirmed) => {
+        if (this.#authCache.authStore.isEnabled) return this.identify(call);
+        this.#ignoredTokens.set(header, isConfirmed === true ? Infinity : this.#clock.now() + AUTH_DISABLED_RECHECK_MS);
+        return ANONYMOUS_LOGIN;
+      },
+    );
   }
 
   async #verifyAndCache(header: string, call: IdentifiedCall): Promise<Login> {
@@ -306,6 +282,7 @@ export class Authenticator {
       return await work(controller.signal);
     } finally {
       const remaining = this.#pendingByAddress.get(address)! - 1;
+      assert(remaining >= 0, "an address is counted for as long as it has a pending call");
       if (remaining === 0) this.#pendingByAddress.delete(address);
       else this.#pendingByAddress.set(address, remaining);
       this.#pendingCount--;
@@ -313,6 +290,5 @@ export class Authenticator {
   }
 }
 
-function withoutScheme(header: string): string {
-  return header.startsWith(BEARER) ? header.slice(BEARER.length) : header;
-}
+const tokenHeaderOf = (call: CallCredentials): string | undefined => call.header("token") ?? call.header("authorization");
+const withoutScheme = (header: string): string => (header.startsWith(BEARER) ? header.slice(BEARER.length) : header);

@@ -3,13 +3,12 @@
  * WebSockets alike. It identifies the caller and authorizes the request according to the method's
  * rule. Checks run in etcd's order: request validation, token, permissions, and only then the data.
  */
-import type { AuditLog } from "../../engine/audit/audit-log.ts";
 import { auditDenial } from "../../engine/audit/audited-calls.ts";
 import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import { ANONYMOUS, BAD_TOKEN, type Caller } from "../../core/kv/auth/caller.ts";
 import { REQUIRES_NOTHING, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
-import { EngineError } from "../../errors.ts";
-import { TIMER_MS_MAX, type Clock, type Timer } from "../../host/clock.ts";
+import { EngineError, messageOf } from "../../errors.ts";
+import { TIMER_MS_MAX, type Timer } from "../../host/clock.ts";
 import {
   GrpcStatus,
   DeferredResponse,
@@ -20,57 +19,44 @@ import {
   type MethodKind,
 } from "../../rpc/index.ts";
 import type { Backend } from "../grpc/backend.ts";
-import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
+import { etcdError, toWireError, isEtcdError } from "../grpc/etcd-errors.ts";
 import type { Login, Authenticator } from "./authenticator.ts";
 import { AbortableCall } from "./abortable-call.ts";
 import type { Rule } from "./rule.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
 
-/** The handler of any method (ServiceHandlers). */
-// oxlint-disable-next-line typescript/no-explicit-any -- request and call types agree per method, which a shared table cannot express
+/** The handler of any method. Its request and call types agree per method, which a shared table cannot express. */
 export type CallerHandler = (request: any, call: any, caller: Caller) => unknown;
 
-const RECIPE_DENIALS: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("permissionDenied").message]);
+type Permissions = readonly RequiredPermission[];
 
-/** Guards a single method. */
+interface GuardedMethod {
+  /** The name in the audit log. */
+  readonly operation: string;
+  readonly kind: MethodKind;
+  readonly rule: Rule<any>;
+  /** For a bidirectional method, the call stands in for the request too. */
+  readonly handler: CallerHandler;
+}
+
 export class Guard {
   readonly #backend: Backend;
-  readonly #audit: AuditLog | undefined;
-  /** The method's name in the audit log. */
-  readonly #operation: string;
   readonly #authCache: AuthCache;
-  readonly #clock: Clock;
-  readonly #maxTxnOps: number;
   readonly #authenticator: Authenticator;
-  readonly #kind: MethodKind;
+  readonly #method: GuardedMethod;
   readonly #rule: Rule<unknown>;
-  readonly #handler: CallerHandler;
 
-  constructor(
-    { backend, authenticator }: { readonly backend: Backend; readonly authenticator: Authenticator },
-    method: {
-      readonly operation: string;
-      readonly kind: MethodKind;
-      readonly rule: Rule<never>;
-      readonly handler: CallerHandler;
-    },
-  ) {
+  constructor(backend: Backend, authenticator: Authenticator, method: GuardedMethod) {
     this.#backend = backend;
-    this.#audit = backend.internals.authCache.audit;
-    this.#operation = method.operation;
-    this.#authCache = backend.internals.authCache;
-    this.#clock = backend.clock;
-    this.#maxTxnOps = backend.maxTxnOps;
+    this.#authCache = backend.authCache;
     this.#authenticator = authenticator;
-    this.#kind = method.kind;
-    this.#rule = method.rule as Rule<unknown>;
-    // A bidirectional handler takes only the call, with no separate request.
-    this.#handler = method.kind === "bidi" ? (_request, call, caller) => method.handler(call, caller, caller) : method.handler;
+    this.#method = method;
+    this.#rule = method.rule;
   }
 
   /** Wraps the handler. Most calls are admitted synchronously. */
   serve(request: unknown, context: CallContext): unknown {
-    const call = this.#kind === "bidi" ? (request as CallContext) : context;
+    const call = this.#method.kind === "bidi" ? (request as CallContext) : context;
     const { mode } = this.#rule;
     if (mode === "open") return this.#serveOpen(request, call);
     const login = this.#authenticator.identify(call);
@@ -85,15 +71,15 @@ export class Guard {
     const release = this.#backend.waitingRequests.reserve(request, call);
     let result: unknown;
     try {
-      result = this.#handler(request, call, ANONYMOUS);
+      result = this.#method.handler(request, call, ANONYMOUS);
       return result instanceof Promise ? result.finally(release) : result;
     } finally {
       if (!(result instanceof Promise)) release();
     }
   }
 
-  #requiredPermissions(request: unknown): readonly RequiredPermission[] {
-    return this.#rule.requiredPermissions(request, this.#maxTxnOps);
+  #requiredPermissions(request: unknown): Permissions {
+    return this.#rule.requiredPermissions(request, this.#backend.maxTxnOps);
   }
 
   /** A lagging member may think that auth is disabled, and treat a client with a certificate as anonymous. */
@@ -111,21 +97,24 @@ export class Guard {
     try {
       login = await this.#admit(call, identity, required);
     } catch (error) {
-      if (this.#audit !== undefined) this.#auditDenial(this.#withAddress(await resolveCaller(identity), call), required, error);
+      if (this.#authCache.audit !== undefined) {
+        const { caller } = await Promise.resolve(identity).catch(() => ({ caller: ANONYMOUS }));
+        this.#auditDenial({ ...caller, address: call.peer.address }, required, error);
+      }
       throw this.#toWireError(error);
     } finally {
       release();
     }
     if (call.isCancelled) throw etcdError("cancelled");
-    const abortable = this.#isAbortable ? new AbortableCall(call, this.#kind !== "unary") : undefined;
+    const abortable = this.#toAbortable(call);
     const result = this.#run(request, call, login, required, abortable);
     if (result instanceof DeferredResponse) return result.promise();
     // Resolving now would end a stream that its handler intends to end itself.
-    if (!(result instanceof Promise) && this.#kind !== "unary") await abortable?.ended;
+    if (!(result instanceof Promise) && this.#method.kind !== "unary") await abortable?.ended;
     return result;
   }
 
-  async #admit(call: CallContext, identity: Login | Promise<Login>, required: readonly RequiredPermission[]): Promise<Login> {
+  async #admit(call: CallContext, identity: Login | Promise<Login>, required: Permissions): Promise<Login> {
     const authCache = this.#authCache;
     await authCache.open();
     let login = await this.#loginOrBadToken(identity);
@@ -154,50 +143,43 @@ export class Guard {
     }
   }
 
-  get #isAbortable(): boolean {
-    return this.#rule.mode === "continuous" || this.#rule.mode === "inBand";
+  /** Returns undefined unless the call is authorized for as long as it lasts. */
+  #toAbortable(call: CallContext): AbortableCall | undefined {
+    const { mode } = this.#rule;
+    return mode === "continuous" || mode === "inBand" ? new AbortableCall(call, this.#method.kind !== "unary") : undefined;
   }
 
   /** Runs the handler of an admitted call. `required` is undefined while auth is disabled. */
-  #run(
-    request: unknown,
-    call: CallContext,
-    admitted: Login,
-    required: readonly RequiredPermission[] | undefined,
-    abortable?: AbortableCall,
-  ): unknown {
+  #run(request: unknown, call: CallContext, login: Login, required: Permissions | undefined, abortable?: AbortableCall): unknown {
     const { mode, isRecipe } = this.#rule;
-    if (admitted.caller.user !== "") this.#backend.onUserCall(call.peer);
-    const login =
-      this.#audit === undefined
-        ? admitted
-        : { expiresAtMs: admitted.expiresAtMs, caller: this.#withAddress(admitted.caller, call) };
-    if (this.#authCache.rateLimiter.isActive) this.#enforceRateLimit(request, login.caller, required);
-    if (mode === "write" && isRecipe !== true) return this.#handler(request, call, login.caller);
-    const result = this.#isAbortable
-      ? this.#runAbortable(
-          request,
-          abortable ?? new AbortableCall(call, this.#kind !== "unary"),
-          login,
-          required ?? this.#requiredPermissions(request),
-        )
-      : mode === "read"
-        ? this.#runRead(request, call, login.caller, required)
-        : this.#handler(request, call, login.caller);
+    if (login.caller.user !== "") this.#backend.onUserCall(call.peer);
+    const caller = this.#authCache.audit === undefined ? login.caller : { ...login.caller, address: call.peer.address };
+    if (this.#authCache.rateLimiter.isActive) this.#enforceRateLimit(request, caller, required);
+    if (mode === "write" && isRecipe !== true) return this.#method.handler(request, call, caller);
+    abortable ??= this.#toAbortable(call);
+    let result: unknown;
+    if (abortable !== undefined)
+      result = this.#runAbortable(
+        request,
+        abortable,
+        { expiresAtMs: login.expiresAtMs, caller },
+        required ?? this.#requiredPermissions(request),
+      );
+    else result = mode === "read" ? this.#runRead(request, call, caller, required) : this.#method.handler(request, call, caller);
     if (isRecipe !== true || !(result instanceof Promise)) return result;
     return result.catch((error: unknown) => Promise.reject(this.#toWireError(error) as Error));
   }
 
   /** Throws if the request counts as an operation and exceeds the rate limit of its user or a prefix. */
-  #enforceRateLimit(request: unknown, caller: Caller, required: readonly RequiredPermission[] | undefined): void {
-    if (this.#rule.isOperation?.(request, this.#maxTxnOps) !== true) return;
+  #enforceRateLimit(request: unknown, caller: Caller, required: Permissions | undefined): void {
+    if (this.#rule.isOperation?.(request, this.#backend.maxTxnOps) !== true) return;
     const excess = this.#authCache.rateLimiter.charge(caller, required ?? this.#requiredPermissions(request));
     if (excess !== undefined) throw this.#toWireError(limitError(excess));
   }
 
-  #runRead(request: unknown, call: CallContext, caller: Caller, required: readonly RequiredPermission[] | undefined): unknown {
+  #runRead(request: unknown, call: CallContext, caller: Caller, required: Permissions | undefined): unknown {
     const { version } = this.#authCache.authStore;
-    const result = this.#handler(request, call, caller);
+    const result = this.#method.handler(request, call, caller);
     if (result instanceof DeferredResponse) return new ReauthorizedResponse(this, { request, caller, required, version }, result);
     if (!(result instanceof Promise)) return result;
     return result.then((response: unknown) => {
@@ -218,12 +200,8 @@ export class Guard {
     return toWireError(denial);
   }
 
-  #runAbortable(
-    request: unknown,
-    call: AbortableCall,
-    { caller, expiresAtMs }: Login,
-    required: readonly RequiredPermission[],
-  ): unknown {
+  #runAbortable(request: unknown, call: AbortableCall, { caller, expiresAtMs }: Login, required: Permissions): unknown {
+    const { clock } = this.#backend;
     const abort = (error: unknown): void => {
       this.#auditDenial(caller, required, error);
       call.abort(this.#toWireError(error) as RpcError);
@@ -234,13 +212,11 @@ export class Guard {
       const { graceMs } = this.#rule;
       if (graceMs === undefined || error.code !== "UNAUTHENTICATED") return abort(error);
       timer?.cancel();
-      timer = this.#clock.setTimer(Math.max(0, Math.min(graceMs, expiresAtMs - this.#clock.wallNow())), () => abort(error));
+      timer = clock.setTimer(Math.max(0, Math.min(graceMs, expiresAtMs - clock.wallNow())), () => abort(error));
     };
     const release = this.#rule.mode === "continuous" ? this.#authCache.track(caller, required, onDenied) : undefined;
     if (expiresAtMs !== Infinity) {
-      timer = this.#clock.setTimer(Math.min(TIMER_MS_MAX, expiresAtMs - this.#clock.wallNow()), () =>
-        abort(etcdError("tokenExpired")),
-      );
+      timer = clock.setTimer(Math.min(TIMER_MS_MAX, expiresAtMs - clock.wallNow()), () => abort(etcdError("tokenExpired")));
       timer.unref?.();
     }
     void call.ended.then(() => {
@@ -249,11 +225,11 @@ export class Guard {
       timer?.cancel();
     });
     try {
-      const result = this.#handler(request, call, caller);
+      const result = this.#method.handler(request, call, caller);
       if (!(result instanceof Promise)) return result;
       return result
         .then((response: unknown) =>
-          call.reason === undefined || this.#kind !== "unary" ? response : Promise.reject(call.reason),
+          call.reason === undefined || this.#method.kind !== "unary" ? response : Promise.reject(call.reason),
         )
         .finally(() => call.finish());
     } catch (error) {
@@ -263,7 +239,7 @@ export class Guard {
   }
 
   /** Throws if the user or a prefix has reached its watch limit. */
-  #countWatch(caller: Caller, required: readonly RequiredPermission[]): () => void {
+  #countWatch(caller: Caller, required: Permissions): () => void {
     try {
       return this.#authCache.rateLimiter.countWatch(caller, required);
     } catch (error) {
@@ -271,36 +247,24 @@ export class Guard {
     }
   }
 
-  /** Returns the caller with its address, for the audit log. */
-  #withAddress(caller: Caller, { peer }: CallContext): Caller {
-    return { ...caller, address: peer.address };
-  }
-
   /** Audits only the guard's own denials. A handler's denials are audited where they occur. */
-  #auditDenial(caller: Caller, required: readonly RequiredPermission[], error: unknown): void {
-    auditDenial(this.#audit, { caller, operation: this.#operation, required }, error);
+  #auditDenial(caller: Caller, required: Permissions, error: unknown): void {
+    auditDenial(this.#authCache.audit, { caller, operation: this.#method.operation, required }, error);
   }
 
   #toWireError(error: unknown): unknown {
     const wireError = toWireError(error);
-    const isUnknown = this.#rule.isRecipe === true && RpcError.is(wireError) && RECIPE_DENIALS.has(wireError.message);
-    return isUnknown ? new RpcError(GrpcStatus.UNKNOWN, wireError.message) : wireError;
+    const isUnknown =
+      this.#rule.isRecipe === true && (isEtcdError(wireError, "noUser") || isEtcdError(wireError, "permissionDenied"));
+    return isUnknown ? new RpcError(GrpcStatus.UNKNOWN, messageOf(wireError)) : wireError;
   }
 }
 
-/** Resolves to the anonymous caller if the token is bad. */
-function resolveCaller(identity: Login | Promise<Login>): Promise<Caller> {
-  return Promise.resolve(identity).then(
-    ({ caller }) => caller,
-    () => ANONYMOUS,
-  );
-}
-
 /** A read, with the auth store version under which it was admitted. */
-export interface AdmittedRead {
+interface AdmittedRead {
   readonly request: unknown;
   readonly caller: Caller;
-  readonly required: readonly RequiredPermission[] | undefined;
+  readonly required: Permissions | undefined;
   readonly version: number;
 }
 

@@ -6,7 +6,7 @@
 import { text } from "node:stream/consumers";
 import type { JSONWebKeySet, JWTVerifyGetKey } from "jose";
 import { messageOf } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
+import { raceTimer, type Clock, type Timer } from "../../host/clock.ts";
 import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { fetchDocument, resolveSecureUrl, readDocument, type JsonDocument } from "./oidc-http.ts";
 import type { ResolvedOidcOptions } from "./auth-options.ts";
@@ -40,12 +40,6 @@ const JWKS_WAIT_MS_MAX = 5_000;
 /** Maximum number of keys in an issuer's key set. A larger set fails the refresh. */
 const JWKS_KEYS_MAX = 100;
 
-interface Refresh {
-  /** Resolves with true when the refresh has ended, or with false after JWKS_WAIT_MS_MAX. */
-  readonly isDoneInTime: Promise<boolean>;
-  readonly controller: AbortController;
-}
-
 export class JwksCache {
   readonly #options: ResolvedOidcOptions;
   readonly #clock: Clock;
@@ -53,7 +47,8 @@ export class JwksCache {
   #keys: JWTVerifyGetKey | undefined;
   #refreshedAt = -Infinity;
   #attemptedAt = -Infinity;
-  #refresh: Refresh | undefined;
+  /** The refresh in flight. Its promise resolves with undefined after JWKS_WAIT_MS_MAX. */
+  #refresh: { readonly isDoneInTime: Promise<true | undefined>; readonly controller: AbortController } | undefined;
   #timer: Timer | undefined;
   #isClosed = false;
 
@@ -73,7 +68,7 @@ export class JwksCache {
   /** Refreshes the keys unless a refresh was attempted recently. Resolves with undefined if there are none or on timeout. */
   async getLatest(): Promise<JWTVerifyGetKey | undefined> {
     if (this.#clock.now() - this.#attemptedAt >= JWKS_FETCH_INTERVAL_MS_MIN) this.#startRefresh();
-    return (await this.#refresh?.isDoneInTime) === false ? undefined : this.current;
+    return this.#refresh === undefined || (await this.#refresh.isDoneInTime) ? this.current : undefined;
   }
 
   close(): void {
@@ -86,15 +81,11 @@ export class JwksCache {
     if (this.#refresh !== undefined || this.#isClosed) return;
     const controller = new AbortController();
     this.#schedule(JWKS_FETCH_TIMEOUT_MS, () => controller.abort(new Error(`no response within ${JWKS_FETCH_TIMEOUT_MS} ms`)));
-    const isDoneInTime = new Promise<boolean>((resolve) => {
-      const waitTimer = this.#clock.setTimer(JWKS_WAIT_MS_MAX, () => resolve(false));
-      void this.#runRefresh(controller.signal).then(() => (waitTimer.cancel(), resolve(true)));
-    });
-    this.#refresh = { isDoneInTime, controller };
+    this.#refresh = { isDoneInTime: raceTimer(this.#clock, JWKS_WAIT_MS_MAX, this.#runRefresh(controller.signal)), controller };
   }
 
   /** Never rejects. */
-  async #runRefresh(signal: AbortSignal): Promise<void> {
+  async #runRefresh(signal: AbortSignal): Promise<true> {
     let nextDelayMs = JWKS_REFRESH_MS;
     try {
       const { keys } = await this.#readKeySet(signal);
@@ -109,6 +100,7 @@ export class JwksCache {
     this.#attemptedAt = this.#clock.now();
     this.#refresh = undefined;
     this.#schedule(nextDelayMs, () => this.#startRefresh());
+    return true;
   }
 
   #schedule(delayMs: number, run: () => void): void {
@@ -127,10 +119,8 @@ export class JwksCache {
     if (jwksUrl !== undefined) return fetchDocument(new URL(jwksUrl), options);
     const discoveryUrl = new URL(`${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`);
     const { issuer: discoveredIssuer, jwks_uri: keysUrl } = await fetchDocument(discoveryUrl, options);
-    if (discoveredIssuer !== issuer)
-      throw new Error(
-        `issuer mismatch: discovery document has ${String(JSON.stringify(discoveredIssuer)).slice(0, 256)}, expected "${issuer}"`,
-      );
+    const quoted = String(JSON.stringify(discoveredIssuer)).slice(0, 256);
+    if (discoveredIssuer !== issuer) throw new Error(`issuer mismatch: discovery document has ${quoted}, expected "${issuer}"`);
     if (typeof keysUrl !== "string") throw new Error("discovery document has no jwks_uri");
     return fetchDocument(resolveSecureUrl(keysUrl, discoveryUrl, options), options);
   }

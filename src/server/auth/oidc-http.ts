@@ -23,7 +23,7 @@ const HEADERS = { accept: "application/json, application/jwk-set+json", "accept-
 
 export type JsonDocument = Readonly<Record<string, unknown>>;
 
-export interface FetchOptions extends Pick<ResolvedOidcOptions, "ca" | "proxy" | "allowHttp"> {
+interface FetchOptions extends Pick<ResolvedOidcOptions, "ca" | "proxy" | "allowHttp"> {
   readonly bearerToken: string | undefined;
   readonly signal: AbortSignal;
 }
@@ -37,12 +37,9 @@ export async function fetchDocument(initialUrl: URL, options: FetchOptions): Pro
       const response = await get(url, { ...options, bearerToken });
       try {
         const { statusCode, headers } = response;
+        if (statusCode === 200 && headers["content-encoding"] !== "gzip") return await readDocument(response);
         if (statusCode === 200)
-          return await readDocument(
-            headers["content-encoding"] === "gzip"
-              ? pipeline(response, process.getBuiltinModule("node:zlib").createUnzip(), () => {})
-              : response,
-          );
+          return await readDocument(pipeline(response, process.getBuiltinModule("node:zlib").createUnzip(), () => {}));
         if (!REDIRECT_STATUSES.has(statusCode) || headers.location === undefined) throw new Error(`HTTP status ${statusCode}`);
         const redirectUrl = resolveSecureUrl(headers.location, url, options);
         if (redirectUrl.origin !== url.origin) bearerToken = undefined;
@@ -83,11 +80,7 @@ export async function readDocument(body: Readable): Promise<JsonDocument> {
 }
 
 async function get(url: URL, { ca, proxy: variables, bearerToken, signal }: FetchOptions): Promise<IncomingMessage> {
-  const headers = {
-    ...HEADERS,
-    host: url.host,
-    ...(bearerToken === undefined ? {} : { authorization: `Bearer ${bearerToken}` }),
-  };
+  const headers = { ...HEADERS, host: url.host, ...(bearerToken !== undefined && { authorization: `Bearer ${bearerToken}` }) };
   const proxy = proxyFor(url, variables);
   let request: ClientRequest;
   if (proxy === undefined) request = createRequest(url, { headers, signal, ca, agent: false });

@@ -15,6 +15,7 @@ import type { ResolvedOidcOptions } from "./auth-options.ts";
 import { loadJose, type SignatureQueue } from "./signature-queue.ts";
 import { TOKEN_ALGORITHMS } from "./token-keys.ts";
 import { invalidTokenError, digestOfJwt, type VerifiedToken, type AuthWarningLogger } from "./tokens.ts";
+import { bestEffort } from "../../host/best-effort.ts";
 
 /** Tolerated clock skew when the issuer is ahead. It never extends a token's lifetime. */
 const OIDC_CLOCK_SKEW_SECONDS = 60;
@@ -80,11 +81,8 @@ export class OidcVerifier {
     }
     if (claims === undefined) {
       const { kid, alg } = (await loadJose()).decodeProtectedHeader(token);
-      throw this.#rejection(
-        "unverified",
-        requester,
-        `signature does not match any key of the issuer (kid ${formatClaim(kid)}, alg ${formatClaim(alg)})`,
-      );
+      const key = `kid ${formatClaim(kid)}, alg ${formatClaim(alg)}`;
+      throw this.#rejection("unverified", requester, `signature does not match any key of the issuer (${key})`);
     }
     const { clock } = this.#deps;
     const expiresAtMs = claims.exp! * 1_000;
@@ -130,11 +128,8 @@ export class OidcVerifier {
           if (error instanceof errors.JWTExpired) throw this.#rejection("verified", requester, "token has expired");
           if (error instanceof errors.JWTClaimValidationFailed) {
             const isEarly = error.claim === "nbf" && error.reason === "check_failed";
-            throw this.#rejection(
-              "verified",
-              requester,
-              isEarly ? "token is not valid yet (nbf): check for clock skew" : error.message,
-            );
+            const reason = isEarly ? "token is not valid yet (nbf): check for clock skew" : error.message;
+            throw this.#rejection("verified", requester, reason);
           }
           if (!(error instanceof errors.JWKSMultipleMatchingKeys))
             throw this.#rejection("unverified", requester, `verification failed: ${formatClaim(messageOf(error))}`);
@@ -193,23 +188,17 @@ function issuerTokenOf(token: string, { iat = 0, exp = 0 }: JWTPayload): IssuerT
 
 async function decodeIssuer(token: string): Promise<unknown> {
   const { decodeJwt } = await loadJose();
-  try {
-    return decodeJwt(token).iss;
-  } catch {
-    return undefined;
-  }
+  return bestEffort(() => decodeJwt(token).iss);
 }
 
 /** Roles are one name, a list of names, or the keys of an object (Zitadel). */
 function parseRoles(claim: unknown): readonly string[] {
   // { "admin": false } denies the role.
   const names: unknown[] =
-    isObject(claim) && !Array.isArray(claim) ? Object.keys(claim).filter((role) => isGrant(claim[role])) : [claim].flat();
+    isObject(claim) && !Array.isArray(claim)
+      ? Object.keys(claim).filter((role) => claim[role] === true || isObject(claim[role]))
+      : [claim].flat();
   return [...new Set(names.filter(isAuthName))];
-}
-
-function isGrant(value: unknown): boolean {
-  return value === true || isObject(value);
 }
 
 /** Follows a dotted path. A step may contain dots itself, as "kubernetes.io" and URLs do, so longer steps are tried first. */

@@ -42,7 +42,7 @@ const BACKLOG_FAILURE_MS = 1_000;
 /** A queue with this many pending checks has a backlog. */
 const BACKLOG_CHECKS = 8;
 
-export interface PasswordAttempt {
+interface PasswordAttempt {
   readonly user: string;
   readonly password: string;
   /** Undefined if the user does not exist or has no password. */
@@ -96,15 +96,8 @@ export class PasswordVerifier {
         const source = `${networkSource(address)} ${isRepeated}`;
         const check = (sharedSignal: AbortSignal) =>
           this.#passwordPool.verify(password, effectiveHash, { source, signal: sharedSignal });
-        if (
-          !(await this.#enqueue(
-            source,
-            hash !== undefined,
-            () => this.#pendingHashes.join(tag, addressSignal, check),
-            addressSignal,
-          ))
-        )
-          return false;
+        const join = (): Promise<boolean> => this.#pendingHashes.join(tag, addressSignal, check);
+        if (!(await this.#enqueue(source, hash !== undefined, join, addressSignal))) return false;
       }
       this.#verifiedTags.set(user, tag);
       this.#refund(rateLimitKey);
@@ -133,11 +126,8 @@ export class PasswordVerifier {
     const now = this.#clock.now();
     const paidOffAt = Math.max(now, this.#paidOffAt.get(rateLimitKey) ?? now) + PASSWORD_ATTEMPT_INTERVAL_MS;
     const waitMs = paidOffAt - now - PASSWORD_ATTEMPT_BURST * PASSWORD_ATTEMPT_INTERVAL_MS;
-    if (waitMs > PASSWORD_ATTEMPT_WAIT_MS_MAX)
-      throw limitReachedError(
-        "wrongPasswords",
-        PASSWORD_ATTEMPT_BURST + PASSWORD_ATTEMPT_WAIT_MS_MAX / PASSWORD_ATTEMPT_INTERVAL_MS,
-      );
+    const maxAttempts = PASSWORD_ATTEMPT_BURST + PASSWORD_ATTEMPT_WAIT_MS_MAX / PASSWORD_ATTEMPT_INTERVAL_MS;
+    if (waitMs > PASSWORD_ATTEMPT_WAIT_MS_MAX) throw limitReachedError("wrongPasswords", maxAttempts);
     this.#paidOffAt.set(rateLimitKey, paidOffAt);
     return waitMs;
   }

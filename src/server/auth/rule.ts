@@ -1,5 +1,5 @@
 /** A rule specifies the permissions that a method requires and when they are checked. */
-import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
+import { REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 
 /**
  * When a call is authorized. All but the first two are checked before the handler runs.
@@ -31,9 +31,14 @@ export interface Rule<Request> {
   readonly isWatch?: boolean;
   /** As in etcd, locks and elections report a denial with status UNKNOWN. */
   readonly isRecipe?: boolean;
+  /** The call may wait for other clients indefinitely, so over HTTP it ends if its client half-closes the connection. */
+  readonly mayBlock?: boolean;
   /**
    * Grace period before a continuous call with an invalidated token is aborted. The handler must
    * authorize each request itself.
    */
   readonly graceMs?: number;
 }
+
+export const OPEN_RULE: Rule<unknown> = { mode: "open", requiredPermissions: () => REQUIRES_NOTHING };
+export const anyUser = (mode: AuthorizationMode): Rule<unknown> => ({ mode, requiredPermissions: () => REQUIRES_USER });

@@ -5,10 +5,6 @@
 import type * as Jose from "jose";
 import { FairQueue, type Requester } from "../../client/auth/fair-queue.ts";
 
-/**
- * Maximum number of concurrent signature operations. They run in libuv's thread pool, which belongs
- * to the application, so they may occupy only half of its default four threads.
- */
 const SIGNATURE_CONCURRENCY_MAX = 2;
 /**
  * Maximum number of queued signature operations, which unauthenticated clients can cause. Further

@@ -4,7 +4,6 @@
  * invalidates it after a restore, which always creates a new cluster ID.
  */
 import { randomBytes } from "node:crypto";
-import type { JWTPayload } from "jose";
 import type { Requester } from "../../client/auth/fair-queue.ts";
 import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import { isAuthName, type Caller } from "../../core/kv/auth/caller.ts";
@@ -12,7 +11,7 @@ import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { etcdError } from "../grpc/etcd-errors.ts";
 import type { SignatureQueue } from "./signature-queue.ts";
-import { TokenKeys, type AcceptedKey, type KeySource, type TokenAlgorithm } from "./token-keys.ts";
+import { TokenKeys, type AcceptedKey, type KeySource } from "./token-keys.ts";
 import {
   invalidTokenError,
   digestOfJwt,
@@ -31,7 +30,7 @@ const TOKEN_KEY_RELOAD_MS = 5_000;
  */
 const TOKEN_KEY_RELOAD_INTERVAL_MS_MIN = 100;
 
-export interface SignedTokenDeps {
+interface SignedTokenDeps {
   readonly authCache: AuthCache;
   readonly clock: Clock;
   readonly signatures: SignatureQueue;
@@ -43,14 +42,12 @@ export interface SignedTokenDeps {
 
 export class SignedTokens implements TokenProvider {
   readonly #deps: SignedTokenDeps;
-  readonly #algorithm: TokenAlgorithm;
   readonly #keys: TokenKeys;
   #reloadedAt = -Infinity;
   #timer: Timer | undefined;
 
   constructor(deps: SignedTokenDeps) {
     this.#deps = deps;
-    this.#algorithm = deps.source.algorithm;
     this.#keys = new TokenKeys(deps.source, deps.ttlMs);
     this.#scheduleReload();
   }
@@ -63,7 +60,7 @@ export class SignedTokens implements TokenProvider {
     return signatures.run(requester, ({ SignJWT }) =>
       new SignJWT({ username: caller.user, revision, exp: Math.floor((clock.wallNow() + ttlMs) / 1_000), cluster: clusterId() })
         .setJti(randomBytes(9).toString("base64url"))
-        .setProtectedHeader({ alg: this.#algorithm, typ: "JWT" })
+        .setProtectedHeader({ alg: this.#deps.source.algorithm, typ: "JWT" })
         .sign(key),
     );
   }
@@ -97,15 +94,11 @@ export class SignedTokens implements TokenProvider {
     this.#timer?.cancel();
   }
 
-  #verifyWithKeys(
-    token: string,
-    keys: readonly AcceptedKey[],
-    requester: Requester,
-  ): Promise<{ claims: JWTPayload; key: AcceptedKey } | undefined> {
+  #verifyWithKeys(token: string, keys: readonly AcceptedKey[], requester: Requester) {
     const { signatures, clock } = this.#deps;
     return signatures.run(requester, async ({ jwtVerify }) => {
       const wallMs = clock.wallNow();
-      const verifyOptions = { algorithms: [this.#algorithm], requiredClaims: ["exp"], currentDate: new Date(wallMs) };
+      const verifyOptions = { algorithms: [this.#deps.source.algorithm], requiredClaims: ["exp"], currentDate: new Date(wallMs) };
       for (const key of keys.filter(({ expiresAtMs }) => expiresAtMs > wallMs)) {
         const result = await jwtVerify(token, key.key, verifyOptions).catch(() => undefined);
         if (result !== undefined) return { claims: result.payload, key };

@@ -18,10 +18,7 @@ import { invalidTokenError, hashToken, withToken, type VerifiedToken, type Token
  * also last a fraction of a second longer.
  */
 const SIMPLE_TOKEN_GRACE_MS = 750;
-/**
- * Fraction of the TTL after which a simple token in use is reannounced, so that it stays valid on
- * other members and threads.
- */
+/** Fraction of the TTL after which a token in use is reannounced. */
 const SIMPLE_TOKEN_REANNOUNCE_FRACTION = 0.25;
 /**
  * Maximum number of simple tokens in memory. Beyond it, the least recently announced token is

@@ -1,14 +1,9 @@
 /** Deduplicates identical concurrent work (singleflight). */
 import { EngineError } from "../../errors.ts";
-
-interface Flight<T> {
-  readonly result: Promise<T>;
-  readonly controller: AbortController;
-  waiters: number;
-}
+import { assert } from "../../core/assert.ts";
 
 export class SingleFlight<T> {
-  readonly #inFlight = new Map<string, Flight<T>>();
+  readonly #inFlight = new Map<string, { readonly result: Promise<T>; readonly controller: AbortController; waiters: number }>();
 
   /**
    * Resolves to the result of the work in flight under this key, starting `work` if there is none.
@@ -18,7 +13,9 @@ export class SingleFlight<T> {
   async join(key: string, signal: AbortSignal, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const abortError = (): EngineError => new EngineError("ABORTED", "the call was cancelled", { reason: signal.reason });
     if (signal.aborted) throw abortError();
-    const flight = this.#inFlight.get(key) ?? this.#start(key, work);
+    const controller = this.#inFlight.get(key)?.controller ?? new AbortController();
+    const flight = this.#inFlight.get(key) ?? { result: work(controller.signal), controller, waiters: 0 };
+    this.#inFlight.set(key, flight);
     let onAbort!: () => void;
     flight.waiters++;
     try {
@@ -30,16 +27,9 @@ export class SingleFlight<T> {
     } finally {
       signal.removeEventListener("abort", onAbort);
       if (--flight.waiters === 0) {
-        this.#inFlight.delete(key);
-        flight.controller.abort();
+        assert(this.#inFlight.delete(key), "a flight lasts until its last caller has left");
+        controller.abort();
       }
     }
-  }
-
-  #start(key: string, work: (signal: AbortSignal) => Promise<T>): Flight<T> {
-    const controller = new AbortController();
-    const flight = { result: work(controller.signal), controller, waiters: 0 };
-    this.#inFlight.set(key, flight);
-    return flight;
   }
 }

@@ -5,7 +5,6 @@
  */
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
-import type { LeaseIds } from "../../core/kv/reads/lease-reads.ts";
 import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
@@ -13,11 +12,11 @@ import { usableMemory } from "../../host/node-memory.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import type { Random } from "../../host/random.ts";
 import type { ReadWaiter, WriteWaiter } from "../../client/calls/call-sender.ts";
-import type { Members, Status } from "../../client/cluster.ts";
+import type { Members } from "../../client/cluster.ts";
 import type { Engine } from "../../engine/engine.ts";
 import type { Consistency } from "../../client/kv.ts";
 import { internalsOf, type EngineInternals } from "../../engine/engine-internals.ts";
-import { computeMemoryLimits, type MemoryLimits } from "../../engine/options/memory-budget.ts";
+import { computeMemoryLimits } from "../../engine/options/memory-budget.ts";
 import type { FeedEntry } from "../../client/watches/feed-entry.ts";
 import { FeedSubscription } from "../../client/watches/feed-subscriber.ts";
 import type { WatchFeed, WatchSpec, WatchReader } from "../../client/watches/feed.ts";
@@ -34,7 +33,12 @@ import { createUserClient } from "../../engine/user-client.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { getUserQuota } from "../../core/kv/auth/user-quota.ts";
-import { LocalMaintenance } from "../../client/cluster/maintenance.ts";
+import { packTxn } from "../../core/kv/commands/txn-codec.ts";
+import type { TxnCommand } from "../../core/kv/commands/txn-command.ts";
+import { ResultReader } from "../../core/kv/results/result.ts";
+import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
+import type { AuthCache } from "../../engine/auth/auth-cache.ts";
+import type { NodeStatus } from "../../protocol/messages.ts";
 
 /**
  * The events of one revision, packed as in core/kv/watches/event.ts. If the revision is too large
@@ -42,7 +46,6 @@ import { LocalMaintenance } from "../../client/cluster/maintenance.ts";
  */
 export type PackedEvents = Pick<FeedEntry["message"], "revision" | "bytes" | "count" | "more">;
 
-/** Receives a watch's notifications. */
 export interface WatchSink {
   /** Every event after `revision` will follow. */
   onRegistered?(revision: number): void;
@@ -55,82 +58,69 @@ export interface WatchSink {
   onEnd(error: unknown): void;
 }
 
-/** Selects the events of a client's watch. */
 export type WatchSelection = Omit<WatchSpec, "initial" | "ifCompacted">;
 
-/**
- * Creates the backend for an engine. `serverThreads` is the number of server threads that share the
- * memory budget. Throws UNSUPPORTED unless `engine` is an embedded engine from this copy of the
- * package.
- */
-export function createBackend(engine: Engine, serverThreads = 1): Backend {
-  const internals = internalsOf(engine);
-  if (internals === undefined) {
-    throw new EngineError("UNSUPPORTED", "serve() needs an engine that Engine.open of this package has opened", {
-      feature: "serve",
-      server: "engine",
-    });
+export function* unpackEvents({ bytes, count }: PackedEvents): Generator<ReturnType<typeof decodeWatchEvent>, void> {
+  for (let i = 0, offset = 0; i < count; i++) {
+    const event = decodeWatchEvent(bytes, offset);
+    offset = event.next;
+    yield event;
   }
-  return new Backend(engine, internals, computeMemoryLimits(usableMemory() / serverThreads));
 }
 
-/** Wraps one engine for all services of a server. */
+const freshnessOf = (consistency: Consistency) => ({ consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
+
+/** Wraps one engine for all services of a server thread. */
 export class Backend {
-  /** Whether peer connections use TLS. */
-  readonly hasPeerTls: boolean;
-  /** The watches of this thread. */
-  readonly watches: LocalWatches;
+  /** The engine itself, for calls that need no packed form. It has full permissions; see clientFor(). */
+  readonly client: Engine;
+  readonly internals: EngineInternals;
+  readonly authCache: AuthCache;
+  readonly clock: Clock;
+  readonly random: Random = createNodeRandom();
   /** Maximum number of comparisons in a transaction, and of operations in each branch. */
   readonly maxTxnOps: number;
   /** Event memory budget, shared by all watches. */
   readonly maxWatchesBytes: number;
-  /** The engine itself, for calls that need no packed form. It has full permissions; see clientFor(). */
-  readonly client: Engine;
-  readonly node: BackendNode;
-  readonly clock: Clock;
-  readonly random: Random = createNodeRandom();
   /** Called for each call by a valid user while auth is enabled. Set by the server. */
   onUserCall: (peer: CallPeer) => void = () => {};
   readonly waitingRequests: PendingRequestBudget;
-  readonly internals: EngineInternals;
   readonly #responseBudget: ResponseBudget;
-  readonly #maxResponseBytes: number;
   readonly #clients = new WeakMap<Caller, Client>();
 
-  constructor(engine: Engine, internals: EngineInternals, memory: MemoryLimits) {
-    const { context, watches } = internals;
+  /** `serverThreads` share the memory. Throws UNSUPPORTED unless `engine` is an embedded engine from this copy of the package. */
+  constructor(engine: Engine, serverThreads = 1) {
+    const internals = internalsOf(engine);
+    if (internals === undefined) {
+      const details = { feature: "serve", server: "engine" } as const;
+      throw new EngineError("UNSUPPORTED", "serve() needs an engine that Engine.open of this package has opened", details);
+    }
+    const { clock, settings } = internals.context;
+    const memory = computeMemoryLimits(usableMemory() / serverThreads);
     this.client = engine;
-    this.node = new BackendNode(engine, internals);
-    this.clock = context.clock;
-    this.watches = watches;
-    this.watches.maxBytes = memory.maxClientWatchesBytes;
-    this.maxTxnOps = context.settings.maxTxnOps;
-    this.hasPeerTls = internals.settings.hasPeerTls;
-    this.maxWatchesBytes = memory.maxClientWatchesBytes;
-    this.waitingRequests = new PendingRequestBudget(
-      Math.max(memory.maxClientRequestsBytes, 4 * context.settings.maxRequestBytes),
-    );
     this.internals = internals;
-    this.#maxResponseBytes = memory.maxResponseBytes;
-    this.#responseBudget = new ResponseBudget(memory.maxClientResponsesBytes);
+    this.authCache = internals.authCache;
+    this.clock = clock;
+    this.maxTxnOps = settings.maxTxnOps;
+    this.maxWatchesBytes = internals.watches.maxBytes = memory.maxClientWatchesBytes;
+    this.waitingRequests = new PendingRequestBudget(Math.max(memory.maxClientRequestsBytes, 4 * settings.maxRequestBytes));
+    this.#responseBudget = new ResponseBudget(memory.maxClientResponsesBytes, memory.maxResponseBytes);
   }
 
-  /** False only if auth is known to be disabled. */
-  get mayRequireAuth(): boolean {
-    const { authCache } = this.internals;
-    return authCache.authStore.isEnabled || authCache.isAuthStateUnknown;
+  /** The node's last reported state. */
+  get node(): NodeStatus {
+    return this.internals.status.node;
   }
 
-  /**
-   * This member's ID, as 16 hex digits. It may change until the member has joined a cluster,
-   * because a member that has lost its disk gets a new ID.
-   */
-  get memberId(): string {
-    return this.client.memberId;
+  /** The members as this node knows them. */
+  get members(): Members {
+    return this.internals.status.members.value;
   }
 
-  get clusterId(): string {
-    return this.client.clusterId;
+  /** Whether this member has diverged from the majority or has failed because of a corrupt file. */
+  get isCorrupt(): boolean {
+    const { state } = this.client;
+    return state.kind === "corrupt" || (state.kind === "failed" && state.error.code === "CORRUPT");
   }
 
   /** The latest revision applied on this node. */
@@ -147,8 +137,7 @@ export class Backend {
 
   /** Returns a context whose calls and watches are authorized as `caller`. */
   contextFor(caller: Caller): ClientContext<UserCalls> {
-    const { context, authCache } = this.internals;
-    return createUserContext(context, authCache, caller);
+    return createUserContext(this.internals.context, this.authCache, caller);
   }
 
   /**
@@ -167,7 +156,7 @@ export class Backend {
 
   /** Reads one key, batched with the other reads of this event-loop tick. */
   read(key: Uint8Array, consistency: Consistency, waiter: ReadWaiter): void {
-    this.internals.context.calls.read(key, { consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, waiter);
+    this.internals.context.calls.read(key, freshnessOf(consistency), waiter);
   }
 
   /** Like read(), as a promise. */
@@ -194,54 +183,48 @@ export class Backend {
     maxFirstBytes: number = SERVER_RANGE_PAGE_BYTES,
     caller?: Caller,
   ): Promise<RangePages> {
-    const quota = getUserQuota(this.internals.authCache.authStore, caller, "maxScans");
+    const quota = getUserQuota(this.authCache.authStore, caller, "maxScans");
     const { calls } = this.internals.context;
-    const budget = this.#responseBudget;
+    const { budget } = this.#responseBudget;
     let retainedBytes = 0;
     let pin = 0;
     const source: PageSource = {
       page: (pageRequest) => {
         const isFirst = pin === 0;
-        const freshness = {
-          consistency: isFirst ? consistency : "eventual",
-          minRevision: 0,
-          timeoutMs: SERVER_REQUEST_TIMEOUT_MS,
-        } as const;
+        const freshness = freshnessOf(isFirst ? consistency : "eventual");
         const { call, reply } = calls.range({ ...pageRequest, ...freshness, pin: isFirst, pinned: pin, quota });
         if (isFirst) pin = call;
         return reply;
       },
       tryRetain: (bytes) => {
-        const isRetained = budget.budget.reserveFairly(bytes);
+        const isRetained = budget.reserveFairly(bytes);
         if (isRetained) retainedBytes += bytes;
         return isRetained;
       },
       release: () => {
-        budget.budget.release(retainedBytes);
+        budget.release(retainedBytes);
         retainedBytes = 0;
         calls.send({ kind: "cancel", call: pin });
       },
     };
-    const maxBytes = budget.reserve(maxFirstBytes);
+    const maxBytes = this.#responseBudget.reserveFirstPage(maxFirstBytes);
     try {
       return await RangePages.open(request, source, maxBytes);
     } finally {
       // A single-page response is sent right away, and the sender accounts for its bytes.
-      budget.budget.release(maxBytes);
+      budget.release(maxBytes);
     }
   }
 
-  /**
-   * Runs a read-only transaction, bypassing the log. Resolves to one packed result
-   * (core/kv/results/result.ts). `pack` returns the encoded transaction, whose ownership passes to
-   * the node. It is called a second time if the response is large.
-   */
-  readTxn(pack: () => Uint8Array, consistency: Consistency): Promise<Uint8Array> {
+  /** Runs a read-only transaction, bypassing the log. The reader is at its result. */
+  async readTxn(txn: TxnCommand, consistency: Consistency): Promise<ResultReader> {
     const { calls } = this.internals.context;
-    return this.#responseBudget.readBuffered(this.#maxResponseBytes, async (maxBytes) => {
-      const { reply } = calls.readTxn(pack(), { consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, maxBytes);
-      return (await reply).results;
-    });
+    // Copy, because packTxn() reuses its buffer, and the node takes over the bytes.
+    const pack = (): Uint8Array => packTxn(txn, this.maxTxnOps).slice();
+    const read = (maxBytes: number) => calls.readTxn(pack(), freshnessOf(consistency), maxBytes).reply;
+    const reader = new ResultReader((await this.#responseBudget.readBuffered(read)).results);
+    reader.next();
+    return reader;
   }
 
   /**
@@ -249,21 +232,7 @@ export class Backend {
    * if `caller` is omitted.
    */
   watch(selection: WatchSelection, sink: WatchSink, caller?: Caller): BackendWatch {
-    return new BackendWatch(this.watches, selection, sink, caller && this.contextFor(caller).calls);
-  }
-
-  /** Resolves to the status, without any user names or prefixes. */
-  status(): Promise<Status> {
-    return new LocalMaintenance(this.internals.context, this.internals.status).readStatus({});
-  }
-
-  /** Returns the IDs of all leases, in expiry order. */
-  leases(): Promise<LeaseIds> {
-    return this.internals.context.calls.leases(SERVER_REQUEST_TIMEOUT_MS).reply;
-  }
-
-  async members(linearizable: boolean): Promise<Members> {
-    return linearizable ? this.client.members({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }) : this.internals.status.members.value;
+    return new BackendWatch(this.internals.watches, selection, sink, caller && this.contextFor(caller).calls);
   }
 }
 
@@ -322,77 +291,5 @@ export class BackendWatch implements WatchReader {
   onEnd(error: EngineError): void {
     this.#subscription.close();
     this.#sink.onEnd(error);
-  }
-}
-
-/** The node's last reported state. Values are read lazily, because most callers need only one. */
-class BackendNode {
-  readonly #engine: Engine;
-  readonly #internals: EngineInternals;
-
-  constructor(engine: Engine, internals: EngineInternals) {
-    this.#engine = engine;
-    this.#internals = internals;
-  }
-
-  get term(): number {
-    return this.#internals.status.node.term;
-  }
-
-  /** IDs of the members to which there is no peer connection. Empty until the cluster has formed. */
-  get unreachableMembers(): readonly string[] {
-    const { members, unreachableMembers = [] } = this.#internals.status.node;
-    return unreachableMembers.filter((id) => members.members.some((member) => member.id === id));
-  }
-
-  /** The leader's ID as 16 hex digits, or undefined if no leader is known. */
-  get leader(): string | undefined {
-    return this.#internals.status.node.leader;
-  }
-
-  get role(): EngineInternals["status"]["node"]["role"] {
-    return this.#internals.status.node.role;
-  }
-
-  /** Whether the state is at least as new as any that this member served before it restarted. */
-  get hasCaughtUp(): boolean {
-    return this.#internals.status.node.hasCaughtUp === true;
-  }
-
-  get members(): Members {
-    return this.#internals.status.members.value;
-  }
-
-  /** Why the node cannot serve linearizable requests, and which peers are unreachable. */
-  get reasons(): readonly string[] {
-    return this.#engine.health().reasons;
-  }
-
-  /** Whether the node is running: neither failed nor closed. */
-  get live(): boolean {
-    return this.#engine.health().live;
-  }
-
-  /** Whether this member is out of space. */
-  get full(): boolean {
-    return this.#engine.state.kind === "full";
-  }
-
-  /** IDs of all members that are out of space, including this one. */
-  get spaceAlarms(): readonly string[] {
-    const { spaceAlarms, memberId } = this.#internals.status.node;
-    return this.full ? [memberId, ...spaceAlarms] : spaceAlarms;
-  }
-
-  /** Whether this member has diverged from the majority or has failed because of a corrupt file. */
-  get corrupt(): boolean {
-    const { state } = this.#engine;
-    return state.kind === "corrupt" || (state.kind === "failed" && state.error.code === "CORRUPT");
-  }
-
-  /** IDs of all members known to have diverged or to have corrupt files. */
-  get corruptMembers(): readonly string[] {
-    const { corruptMembers, memberId } = this.#internals.status.node;
-    return this.corrupt ? [memberId, ...corruptMembers] : corruptMembers;
   }
 }

@@ -5,7 +5,6 @@
  */
 import { type AnyEngineError, EngineError } from "../../errors.ts";
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
-import { MalformedMessage } from "../../wire/codec/malformed-message.ts";
 import { AUTH_REASONS } from "../../client/calls/auth-errors.ts";
 
 /** Status code and message of each error. */
@@ -86,7 +85,6 @@ export const ETCD_ERRORS = {
   streamFilters: [12, "RangeStream does not support revision filters"],
 } as const;
 
-/** The name of an error in the table. */
 export type EtcdErrorName = keyof typeof ETCD_ERRORS;
 
 const AUTH_REJECTIONS = new Map<string, EtcdErrorName>([
@@ -97,21 +95,14 @@ const AUTH_REJECTIONS = new Map<string, EtcdErrorName>([
   [AUTH_REASONS.rootRequired, "invalidAuthManagement"],
 ]);
 
-/** Creates an error from the table, for a handler to throw. */
 export function etcdError(name: EtcdErrorName): RpcError {
   const [code, text] = ETCD_ERRORS[name];
   return new RpcError(code, text);
 }
 
-/** Creates the error for an unsupported feature. */
-export function unimplemented(feature: string): RpcError {
-  return new RpcError(GrpcStatus.UNIMPLEMENTED, `${feature} is not supported by this server`);
-}
-
-/** Maps a decoding failure to its gRPC error. Other errors are returned unchanged. */
-export function malformedRequest(error: unknown): unknown {
-  if (!(error instanceof MalformedMessage)) return error;
-  return new RpcError(GrpcStatus.INTERNAL, `grpc: error unmarshalling request: proto: ${error.message}`);
+/** Returns whether an error is this one of the table. Like etcd's clients, it compares the text, which is part of the protocol. */
+export function isEtcdError(error: unknown, name: EtcdErrorName): boolean {
+  return RpcError.is(error) && error.message === ETCD_ERRORS[name][1];
 }
 
 /**
@@ -139,10 +130,11 @@ export function formatCancelReason(error: AnyEngineError): string {
 }
 
 function engineErrorToRpc(error: AnyEngineError): RpcError {
+  const withOwnText = (code: number): RpcError => new RpcError(code, `etcdserver: ${error.message}`);
   switch (error.code) {
     case "INVALID_ARGUMENT":
       if (error.details.argument === "key" || error.details.argument === "value") return etcdError("requestTooLarge");
-      return new RpcError(GrpcStatus.INVALID_ARGUMENT, `etcdserver: ${error.message}`);
+      return withOwnText(GrpcStatus.INVALID_ARGUMENT);
     case "UNAVAILABLE":
       return etcdError(["failed", "removed", "corrupt"].includes(error.details.reason) ? "stopped" : "noLeader");
     case "TIMEOUT":
@@ -158,12 +150,12 @@ function engineErrorToRpc(error: AnyEngineError): RpcError {
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, text);
       }
       if (error.details.limit === "responseBytes" || error.details.limit.startsWith("user."))
-        return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
+        return withOwnText(GrpcStatus.RESOURCE_EXHAUSTED);
       return etcdError("tooManyRequests");
     case "NO_SPACE":
       // etcd's message would send an operator looking for an alarm that does not exist.
       if ((error.details.user ?? error.details.prefix) === undefined) return etcdError("noSpace");
-      return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
+      return withOwnText(GrpcStatus.RESOURCE_EXHAUSTED);
     case "DISK_FAILED":
     case "CORRUPT":
       return etcdError("corrupt");
@@ -173,22 +165,22 @@ function engineErrorToRpc(error: AnyEngineError): RpcError {
       return etcdError("futureRevision");
     case "NOT_FOUND":
       if (error.details.resource === "job" || error.details.resource === "schedule" || error.details.resource === "backup")
-        return new RpcError(GrpcStatus.NOT_FOUND, `etcdserver: ${error.message}`);
+        return withOwnText(GrpcStatus.NOT_FOUND);
       return etcdError(error.details.resource === "permission" ? "permissionNotGranted" : `${error.details.resource}NotFound`);
     case "ALREADY_EXISTS":
-      if (error.details.resource === "key") return new RpcError(GrpcStatus.ALREADY_EXISTS, `etcdserver: ${error.message}`);
+      if (error.details.resource === "key") return withOwnText(GrpcStatus.ALREADY_EXISTS);
       return etcdError(`${error.details.resource}Exists`);
     case "REJECTED": {
       const name = AUTH_REJECTIONS.get(error.details.reason);
-      return name === undefined ? new RpcError(GrpcStatus.FAILED_PRECONDITION, `etcdserver: ${error.message}`) : etcdError(name);
+      return name === undefined ? withOwnText(GrpcStatus.FAILED_PRECONDITION) : etcdError(name);
     }
     case "UNAUTHENTICATED":
       return etcdError(error.details.reason === AUTH_REASONS.noUser ? "noUser" : "invalidAuthToken");
     case "PERMISSION_DENIED":
       return etcdError("permissionDenied");
     case "UNSUPPORTED":
-      return new RpcError(GrpcStatus.UNIMPLEMENTED, `etcdserver: ${error.message}`);
+      return withOwnText(GrpcStatus.UNIMPLEMENTED);
     default:
-      return new RpcError(GrpcStatus.INTERNAL, `etcdserver: ${error.message}`);
+      return withOwnText(GrpcStatus.INTERNAL);
   }
 }

@@ -11,30 +11,28 @@ import type {
   MethodKind,
   ResponseStream,
 } from "../../rpc/index.ts";
-import { etcdError, malformedRequest } from "./etcd-errors.ts";
+import { etcdError } from "./etcd-errors.ts";
 import { decodePutRequest, decodeRangeRequest } from "../../wire/codec/fast-decoders.ts";
 import { decodeProto, encodeProto } from "../../wire/codec/message-codec.ts";
-import { maxRequestFields, TooManyFields } from "../../wire/codec/request-limits.ts";
+import { maxRequestFields } from "../../wire/codec/request-limits.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../../wire/schema/messages.ts";
 import type { MethodRow, ServiceName } from "../../wire/schema/services.ts";
 import type { SERVICES } from "../../wire/schema/tables.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
+import { RpcError, GrpcStatus } from "../../rpc/grpc/status.ts";
+import { TooManyFields, MalformedMessage } from "../../wire/codec/malformed-message.ts";
 
 /** A response, either as a message or already encoded. */
 export type ServiceResponse<Name extends MessageName> = MessageInit<Name> | Uint8Array;
+export type ServiceStream<Name extends MessageName> = ResponseStream<ServiceResponse<Name>>;
+
+type UnaryResult<Response> = Response | Promise<Response | LongMessage> | DeferredResponse<Response>;
 
 type HandlerOf<Row> = Row extends readonly [infer Kind, infer Request extends MessageName, infer Response extends MessageName]
   ? Kind extends "unary"
-    ? (
-        request: ProtoMessage<Request>,
-        call: CallContext,
-        caller: Caller,
-      ) =>
-        | ServiceResponse<Response>
-        | Promise<ServiceResponse<Response> | LongMessage>
-        | DeferredResponse<ServiceResponse<Response>>
+    ? (request: ProtoMessage<Request>, call: CallContext, caller: Caller) => UnaryResult<ServiceResponse<Response>>
     : Kind extends "serverStream"
-      ? (request: ProtoMessage<Request>, call: ResponseStream<ServiceResponse<Response>>, caller: Caller) => void | Promise<void>
+      ? (request: ProtoMessage<Request>, call: ServiceStream<Response>, caller: Caller) => void | Promise<void>
       : (call: DuplexStream<ProtoMessage<Request>, ServiceResponse<Response>>, caller: Caller) => void | Promise<void>
   : never;
 
@@ -44,17 +42,17 @@ export type ServiceHandlers<Service extends ServiceName> = {
 };
 
 export interface ServedMethod {
-  // Within each method, the request and response types agree.
-  // oxlint-disable-next-line typescript/no-explicit-any -- a shared table cannot express this
+  /** Within each method, the request and response types agree, which a shared table cannot express. */
   readonly method: Method<any, any>;
   readonly kind: MethodKind;
   readonly request: MessageName;
   readonly response: MessageName;
   /** False if the method never checks credentials. */
   readonly isProtected: boolean;
+  /** See Rule. */
+  readonly mayBlock: boolean;
   /** JSON gateway paths. */
   readonly paths: readonly string[];
-  // oxlint-disable-next-line typescript/no-explicit-any -- as above
   readonly handler: (requestOrStream: any, call: any) => unknown;
 }
 
@@ -70,8 +68,9 @@ export function serverMethod(path: string, [kind, request, response]: MethodRow)
       try {
         return decode(bytes);
       } catch (error) {
-        const isOversizedTxn = error instanceof TooManyFields && request === "etcdserverpb.TxnRequest";
-        throw isOversizedTxn ? etcdError("tooManyOps") : malformedRequest(error);
+        if (error instanceof TooManyFields && request === "etcdserverpb.TxnRequest") throw etcdError("tooManyOps");
+        if (!(error instanceof MalformedMessage)) throw error;
+        throw new RpcError(GrpcStatus.INTERNAL, `grpc: error unmarshalling request: proto: ${error.message}`);
       }
     },
     encodeResponse: (message) => (message instanceof Uint8Array ? message : encodeProto(response, message)),

@@ -7,14 +7,11 @@ import { KV_HEADER_BYTES, type UnpackedKv } from "../../core/kv/table/packed-kv.
 import type { LeaseIds } from "../../core/kv/reads/lease-reads.ts";
 import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../core/varint.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
-
-const EMPTY = new Uint8Array(0);
+import { assert } from "../../core/assert.ts";
 
 /** Encodes a response header (field 1). */
 export interface HeaderEncoder {
-  /**
-   * Returns the size of a header with this revision, including tag and length. 0 means no revision.
-   */
+  /** Returns the size of a header with this revision, including tag and length. 0 means no revision. */
   size(revision: number): number;
   /** Writes the header, and returns the offset after it. */
   write(buffer: Uint8Array, start: number, revision: number): number;
@@ -23,12 +20,8 @@ export interface HeaderEncoder {
 /** The header of a response nested in a transaction, which carries only a revision. */
 export const NESTED_HEADER_ENCODER: HeaderEncoder = {
   size: (revision) => 3 + varintBytes(revision),
-  write: (buffer, start, revision) => {
-    buffer[start] = 0x0a;
-    buffer[start + 1] = 1 + varintBytes(revision);
-    buffer[start + 2] = 0x18;
-    return writeVarint(buffer, start + 3, revision);
-  },
+  write: (buffer, start, revision) =>
+    writeTagged(buffer, writeTagged(buffer, start, 0x0a, 1 + varintBytes(revision)), 0x18, revision),
 };
 
 /**
@@ -37,7 +30,7 @@ export const NESTED_HEADER_ENCODER: HeaderEncoder = {
  */
 export class ResponseHeaderEncoder implements HeaderEncoder {
   /** Fields 1 and 2, encoded. Empty until the node has joined its cluster. */
-  #ids: Uint8Array = EMPTY;
+  #ids: Uint8Array = new Uint8Array(0);
   #clusterId = "";
   readonly #member: { readonly clusterId: string; readonly memberId: string };
   readonly #term: () => number;
@@ -66,15 +59,7 @@ export class ResponseHeaderEncoder implements HeaderEncoder {
     buffer[position++] = this.#bodyBytes(revision, term);
     const ids = this.#ids;
     for (let i = 0; i < ids.length; i++) buffer[position++] = ids[i]!;
-    if (revision !== 0) {
-      buffer[position++] = 0x18;
-      position = writeVarint(buffer, position, revision);
-    }
-    if (term !== 0) {
-      buffer[position++] = 0x20;
-      position = writeVarint(buffer, position, term);
-    }
-    return position;
+    return writeInteger(buffer, writeInteger(buffer, position, 0x18, revision), 0x20, term);
   }
 
   /** Returns a response that has only a header. */
@@ -86,128 +71,82 @@ export class ResponseHeaderEncoder implements HeaderEncoder {
 
   // Always below 128 (two IDs and two varints), so the length prefix is one byte.
   #bodyBytes(revision: number, term: number): number {
-    return this.#ids.length + (revision === 0 ? 0 : 1 + varintBytes(revision)) + (term === 0 ? 0 : 1 + varintBytes(term));
+    return this.#ids.length + integerBytes(revision) + integerBytes(term);
   }
 }
 
-/** Returns the size of a mvccpb.KeyValue, without tag and length. */
-export function kvBytes(kv: UnpackedKv, withValue: boolean): number {
-  return keyValueSize(
-    kv.key.length,
-    withValue ? kv.value.length : 0,
-    kv.createRevision,
-    kv.modRevision,
-    kv.version,
-    leaseBytes(kv.lease),
-  );
+/** Returns the size of a length-delimited field with a one-byte tag. */
+export function delimitedBytes(length: number): number {
+  return 1 + varintBytes(length) + length;
 }
 
-/** Writes a mvccpb.KeyValue with its tag. `bytes` is its size. Returns the offset after it. */
-export function writeProtoKv(
-  buffer: Uint8Array,
-  start: number,
-  tag: number,
-  kv: UnpackedKv,
-  bytes: number,
-  withValue: boolean,
-): number {
-  let position = start;
-  buffer[position++] = tag;
-  position = writeVarint(buffer, position, bytes);
-  const { lease } = kv;
-  const high = lease === undefined ? 0 : Number.parseInt(lease.slice(0, 8), 16);
-  const low = lease === undefined ? 0 : Number.parseInt(lease.slice(8), 16);
-  return writeFields(
-    buffer,
-    position,
-    kv.key,
-    kv.createRevision,
-    kv.modRevision,
-    kv.version,
-    withValue ? kv.value : EMPTY,
-    high,
-    low,
-  );
+const integerBytes = (value: number): number => (value > 0 ? 1 + varintBytes(value) : 0);
+const optionalBytes = (length: number): number => (length > 0 ? delimitedBytes(length) : 0);
+const leaseBytes = (high: number, low: number): number => (high === 0 && low === 0 ? 0 : 1 + varint64Bytes(high, low));
+const highWordOf = (lease: string | undefined): number => (lease === undefined ? 0 : Number.parseInt(lease.slice(0, 8), 16));
+const lowWordOf = (lease: string | undefined): number => (lease === undefined ? 0 : Number.parseInt(lease.slice(8), 16));
+
+/** Writes a one-byte tag and a varint: a field's value or length. Like all writers here, returns the offset after it. */
+export function writeTagged(buffer: Uint8Array, start: number, tag: number, value: number): number {
+  buffer[start] = tag;
+  return writeVarint(buffer, start + 1, value);
 }
 
-function leaseBytes(lease: string | undefined): number {
-  return lease === undefined ? 0 : 1 + varint64Bytes(Number.parseInt(lease.slice(0, 8), 16), Number.parseInt(lease.slice(8), 16));
+function writeInteger(buffer: Uint8Array, start: number, tag: number, value: number): number {
+  return value > 0 ? writeTagged(buffer, start, tag, value) : start;
 }
 
-function keyValueSize(
-  keyBytes: number,
-  valueBytes: number,
-  createRevision: number,
-  modRevision: number,
-  version: number,
-  leaseFieldBytes: number,
-): number {
-  let bytes = leaseFieldBytes;
-  if (keyBytes > 0) bytes += 1 + varintBytes(keyBytes) + keyBytes;
-  if (createRevision > 0) bytes += 1 + varintBytes(createRevision);
-  if (modRevision > 0) bytes += 1 + varintBytes(modRevision);
-  if (version > 0) bytes += 1 + varintBytes(version);
-  if (valueBytes > 0) bytes += 1 + varintBytes(valueBytes) + valueBytes;
-  return bytes;
-}
-
-function writeFields(
-  buffer: Uint8Array,
-  start: number,
-  key: Uint8Array,
-  createRevision: number,
-  modRevision: number,
-  version: number,
-  value: Uint8Array,
-  leaseHigh: number,
-  leaseLow: number,
-): number {
-  let position = writeBytes(buffer, start, 0x0a, key);
-  if (createRevision > 0) {
-    buffer[position] = 0x10;
-    position = writeVarint(buffer, position + 1, createRevision);
-  }
-  if (modRevision > 0) {
-    buffer[position] = 0x18;
-    position = writeVarint(buffer, position + 1, modRevision);
-  }
-  if (version > 0) {
-    buffer[position] = 0x20;
-    position = writeVarint(buffer, position + 1, version);
-  }
-  position = writeBytes(buffer, position, 0x2a, value);
-  if (leaseHigh !== 0 || leaseLow !== 0) {
-    buffer[position] = 0x30;
-    position = writeVarint64(buffer, position + 1, leaseHigh, leaseLow);
-  }
-  return position;
-}
-
-/** Writes a bytes field, or nothing if it is empty. */
 function writeBytes(buffer: Uint8Array, start: number, tag: number, bytes: Uint8Array): number {
   if (bytes.length === 0) return start;
-  buffer[start] = tag;
-  const position = writeVarint(buffer, start + 1, bytes.length);
+  const position = writeTagged(buffer, start, tag, bytes.length);
   buffer.set(bytes, position);
   return position + bytes.length;
+}
+
+function writeRevisions(buffer: Uint8Array, start: number, create: number, mod: number, version: number): number {
+  const position = writeInteger(buffer, start, 0x10, create);
+  return writeInteger(buffer, writeInteger(buffer, position, 0x18, mod), 0x20, version);
+}
+
+function writeLease(buffer: Uint8Array, start: number, high: number, low: number): number {
+  if (high === 0 && low === 0) return start;
+  buffer[start] = 0x30;
+  return writeVarint64(buffer, start + 1, high, low);
 }
 
 /** Encodes the tag and length that precede a field of this size. */
 export function fieldPrefix(tag: number, bytes: number): Uint8Array {
   const prefix = Buffer.allocUnsafe(1 + varintBytes(bytes));
-  prefix[0] = tag;
-  writeVarint(prefix, 1, bytes);
+  writeTagged(prefix, 0, tag, bytes);
   return prefix;
 }
 
-/** Encodes a PutResponse. */
-export function encodePutResponse(headerEncoder: HeaderEncoder, revision: number, prevKv: UnpackedKv | undefined): Uint8Array {
-  const prevKvBytes = prevKv === undefined ? 0 : kvBytes(prevKv, true);
-  const size = headerEncoder.size(revision) + (prevKv === undefined ? 0 : 1 + varintBytes(prevKvBytes) + prevKvBytes);
-  const buffer = Buffer.allocUnsafe(size);
-  const position = headerEncoder.write(buffer, 0, revision);
-  if (prevKv !== undefined) writeProtoKv(buffer, position, 0x12, prevKv, prevKvBytes, true);
+/** Returns the size of a mvccpb.KeyValue, without tag and length. */
+function kvBytes({ key, createRevision, modRevision, version, value, lease }: UnpackedKv, withValue: boolean): number {
+  const revisions = integerBytes(createRevision) + integerBytes(modRevision) + integerBytes(version);
+  const contents = optionalBytes(key.length) + (withValue ? optionalBytes(value.length) : 0);
+  return revisions + contents + leaseBytes(highWordOf(lease), lowWordOf(lease));
+}
+
+/** Writes a mvccpb.KeyValue of this size as a field. */
+function writeKv(buffer: Uint8Array, start: number, tag: number, kv: UnpackedKv, bytes: number, withValue: boolean): number {
+  let position = writeBytes(buffer, writeTagged(buffer, start, tag, bytes), 0x0a, kv.key);
+  position = writeRevisions(buffer, position, kv.createRevision, kv.modRevision, kv.version);
+  if (withValue) position = writeBytes(buffer, position, 0x2a, kv.value);
+  return writeLease(buffer, position, highWordOf(kv.lease), lowWordOf(kv.lease));
+}
+
+/** The buffers are not zeroed, so a byte that was counted but not written would leak memory to the client. */
+export function checkFilled(buffer: Uint8Array, end: number): Uint8Array {
+  assert(end === buffer.length, "a response fills its buffer exactly");
   return buffer;
+}
+
+export function encodePutResponse(headerEncoder: HeaderEncoder, revision: number, prevKv: UnpackedKv | undefined): Uint8Array {
+  const bytes = prevKv === undefined ? 0 : kvBytes(prevKv, true);
+  const buffer = Buffer.allocUnsafe(headerEncoder.size(revision) + (prevKv === undefined ? 0 : delimitedBytes(bytes)));
+  const position = headerEncoder.write(buffer, 0, revision);
+  return checkFilled(buffer, prevKv === undefined ? position : writeKv(buffer, position, 0x12, prevKv, bytes, true));
 }
 
 /** Encodes the RangeResponse for one key. */
@@ -218,14 +157,11 @@ export function encodePointResponse(
   flags: { readonly keys_only: boolean; readonly count_only: boolean },
 ): Uint8Array {
   if (kv === undefined) return headerEncoder.encode(revision);
-  const withValue = !flags.keys_only;
-  const bytes = flags.count_only ? 0 : kvBytes(kv, withValue);
-  const buffer = Buffer.allocUnsafe(headerEncoder.size(revision) + (flags.count_only ? 0 : 1 + varintBytes(bytes) + bytes) + 2);
+  const bytes = flags.count_only ? 0 : kvBytes(kv, !flags.keys_only);
+  const buffer = Buffer.allocUnsafe(headerEncoder.size(revision) + (flags.count_only ? 0 : delimitedBytes(bytes)) + 2);
   let position = headerEncoder.write(buffer, 0, revision);
-  if (!flags.count_only) position = writeProtoKv(buffer, position, 0x12, kv, bytes, withValue);
-  buffer[position] = 0x20;
-  buffer[position + 1] = 1;
-  return buffer;
+  if (!flags.count_only) position = writeKv(buffer, position, 0x12, kv, bytes, !flags.keys_only);
+  return checkFilled(buffer, writeTagged(buffer, position, 0x20, 1));
 }
 
 /** A range result from the node, with its kvs packed back to back. */
@@ -239,48 +175,28 @@ export interface PackedRange {
   readonly storeRevision?: number;
 }
 
-/** Encodes a RangeResponse, without a header if `headerEncoder` is undefined. */
-export function encodeRangeResponse(headerEncoder: HeaderEncoder | undefined, range: PackedRange): Uint8Array {
-  const { count, more, revision } = range;
-  const size =
-    (headerEncoder?.size(revision) ?? 0) +
-    packedBytes(range.kvs, range.returned) +
-    (more ? 2 : 0) +
-    (count > 0 ? 1 + varintBytes(count) : 0);
+export function encodeRangeResponse(
+  headerEncoder: HeaderEncoder,
+  { kvs, returned, count, more, revision }: PackedRange,
+): Uint8Array {
+  const size = headerEncoder.size(revision) + packedBytes(kvs, returned) + integerBytes(Number(more)) + integerBytes(count);
   const buffer = Buffer.allocUnsafe(size);
-  let position = headerEncoder?.write(buffer, 0, revision) ?? 0;
-  position = writePacked(buffer, position, 0x12, range.kvs, range.returned);
-  if (more) {
-    buffer[position++] = 0x18;
-    buffer[position++] = 1;
-  }
-  if (count > 0) {
-    buffer[position] = 0x20;
-    writeVarint(buffer, position + 1, count);
-  }
-  return buffer;
+  const position = writePacked(buffer, headerEncoder.write(buffer, 0, revision), 0x12, kvs, returned);
+  return checkFilled(buffer, writeInteger(buffer, writeInteger(buffer, position, 0x18, Number(more)), 0x20, count));
 }
 
-/** Encodes a DeleteRangeResponse. */
 export function encodeDeleteResponse(
   headerEncoder: HeaderEncoder,
   revision: number,
   deleted: number,
   prevKvs: readonly UnpackedKv[],
 ): Uint8Array {
-  let size = headerEncoder.size(revision) + (deleted > 0 ? 1 + varintBytes(deleted) : 0);
-  for (const kv of prevKvs) {
-    const bytes = kvBytes(kv, true);
-    size += 1 + varintBytes(bytes) + bytes;
-  }
+  let size = headerEncoder.size(revision) + integerBytes(deleted);
+  for (const kv of prevKvs) size += delimitedBytes(kvBytes(kv, true));
   const buffer = Buffer.allocUnsafe(size);
-  let position = headerEncoder.write(buffer, 0, revision);
-  if (deleted > 0) {
-    buffer[position] = 0x10;
-    position = writeVarint(buffer, position + 1, deleted);
-  }
-  for (const kv of prevKvs) position = writeProtoKv(buffer, position, 0x1a, kv, kvBytes(kv, true), true);
-  return buffer;
+  let position = writeInteger(buffer, headerEncoder.write(buffer, 0, revision), 0x10, deleted);
+  for (const kv of prevKvs) position = writeKv(buffer, position, 0x1a, kv, kvBytes(kv, true), true);
+  return checkFilled(buffer, position);
 }
 
 /** Encodes a TxnResponse. `responses` holds the already encoded chunks of the field of that name. */
@@ -293,11 +209,7 @@ export function encodeTxnResponse(
   let bytes = 0;
   for (const response of responses) bytes += response.length;
   const buffer = Buffer.allocUnsafe(headerEncoder.size(revision) + (succeeded ? 2 : 0) + bytes);
-  let position = headerEncoder.write(buffer, 0, revision);
-  if (succeeded) {
-    buffer[position++] = 0x10;
-    buffer[position++] = 1;
-  }
+  let position = writeInteger(buffer, headerEncoder.write(buffer, 0, revision), 0x10, Number(succeeded));
   for (const response of responses) {
     buffer.set(response, position);
     position += response.length;
@@ -309,12 +221,8 @@ export function encodeTxnResponse(
 export function packedBytes(kvs: Uint8Array, count: number): number {
   const view = new DataView(kvs.buffer, kvs.byteOffset, kvs.byteLength);
   let size = 0;
-  let offset = 0;
-  for (let i = 0; i < count; i++) {
-    const bytes = protoKvBytes(view, offset);
-    size += 1 + varintBytes(bytes) + bytes;
-    offset = packedEnd(view, offset);
-  }
+  for (let i = 0, offset = 0; i < count; i++, offset = packedEnd(view, offset))
+    size += delimitedBytes(protoKvBytes(view, offset));
   return size;
 }
 
@@ -322,11 +230,8 @@ export function packedBytes(kvs: Uint8Array, count: number): number {
 export function writePacked(buffer: Uint8Array, start: number, tag: number, kvs: Uint8Array, count: number): number {
   const view = new DataView(kvs.buffer, kvs.byteOffset, kvs.byteLength);
   let position = start;
-  let offset = 0;
-  for (let i = 0; i < count; i++) {
+  for (let i = 0, offset = 0; i < count; i++, offset = packedEnd(view, offset))
     position = writePackedKv(buffer, position, tag, kvs, view, offset);
-    offset = packedEnd(view, offset);
-  }
   return position;
 }
 
@@ -337,55 +242,41 @@ export function packedEnd(view: DataView, offset: number): number {
 
 /** Returns the size of the packed kv at `offset` as a mvccpb.KeyValue. */
 export function protoKvBytes(view: DataView, offset: number): number {
-  const high = view.getUint32(offset + 24, true);
-  const low = view.getUint32(offset + 28, true);
-  return keyValueSize(
-    view.getUint32(offset + 32, true),
-    view.getUint32(offset + 36, true),
-    view.getFloat64(offset, true),
-    view.getFloat64(offset + 8, true),
-    view.getFloat64(offset + 16, true),
-    high === 0 && low === 0 ? 0 : 1 + varint64Bytes(high, low),
-  );
+  const revisions =
+    integerBytes(view.getFloat64(offset, true)) +
+    integerBytes(view.getFloat64(offset + 8, true)) +
+    integerBytes(view.getFloat64(offset + 16, true));
+  const contents = optionalBytes(view.getUint32(offset + 32, true)) + optionalBytes(view.getUint32(offset + 36, true));
+  return revisions + contents + leaseBytes(view.getUint32(offset + 24, true), view.getUint32(offset + 28, true));
 }
 
-/** Writes the packed kv at `offset` as a field with this tag, and returns the offset after it. */
+/** Writes the packed kv at offset `at` as a field with this tag. */
 export function writePackedKv(
   buffer: Uint8Array,
   start: number,
   tag: number,
   kvs: Uint8Array,
   view: DataView,
-  offset: number,
+  at: number,
 ): number {
-  buffer[start] = tag;
-  const position = writeVarint(buffer, start + 1, protoKvBytes(view, offset));
-  const keyOffset = offset + KV_HEADER_BYTES;
-  const valueOffset = keyOffset + view.getUint32(offset + 32, true);
-  return writeFields(
-    buffer,
-    position,
-    kvs.subarray(keyOffset, valueOffset),
-    view.getFloat64(offset, true),
-    view.getFloat64(offset + 8, true),
-    view.getFloat64(offset + 16, true),
-    kvs.subarray(valueOffset, valueOffset + view.getUint32(offset + 36, true)),
-    view.getUint32(offset + 24, true),
-    view.getUint32(offset + 28, true),
-  );
+  const valueOffset = at + KV_HEADER_BYTES + view.getUint32(at + 32, true);
+  const create = view.getFloat64(at, true);
+  let position = writeTagged(buffer, start, tag, protoKvBytes(view, at));
+  position = writeBytes(buffer, position, 0x0a, kvs.subarray(at + KV_HEADER_BYTES, valueOffset));
+  position = writeRevisions(buffer, position, create, view.getFloat64(at + 8, true), view.getFloat64(at + 16, true));
+  position = writeBytes(buffer, position, 0x2a, kvs.subarray(valueOffset, packedEnd(view, at)));
+  return writeLease(buffer, position, view.getUint32(at + 24, true), view.getUint32(at + 28, true));
 }
 
-/** Encodes a LeaseLeasesResponse. */
 export function encodeLeases(headerEncoder: HeaderEncoder, revision: number, { count, idHigh, idLow }: LeaseIds): Uint8Array {
   let size = headerEncoder.size(revision);
   for (let i = 0; i < count; i++) size += 3 + varint64Bytes(idHigh[i]!, idLow[i]!);
   const buffer = Buffer.allocUnsafe(size);
   let position = headerEncoder.write(buffer, 0, revision);
   for (let i = 0; i < count; i++) {
-    buffer[position] = 0x12;
-    buffer[position + 1] = 1 + varint64Bytes(idHigh[i]!, idLow[i]!);
-    buffer[position + 2] = 0x08;
-    position = writeVarint64(buffer, position + 3, idHigh[i]!, idLow[i]!);
+    position = writeTagged(buffer, position, 0x12, 1 + varint64Bytes(idHigh[i]!, idLow[i]!));
+    buffer[position] = 0x08;
+    position = writeVarint64(buffer, position + 1, idHigh[i]!, idLow[i]!);
   }
-  return buffer;
+  return checkFilled(buffer, position);
 }

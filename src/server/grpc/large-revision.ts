@@ -10,6 +10,7 @@ import type { Backend, BackendWatch, WatchSelection, PackedEvents, WatchSink } f
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import { etcdError } from "./etcd-errors.ts";
 import { encodedBytes, encodeEvents } from "./watch-responses.ts";
+import { assert } from "../../core/assert.ts";
 
 /** Maximum number of large revisions that a server sends concurrently. Each holds one part in memory. */
 const LARGE_REVISIONS_IN_FLIGHT_MAX = 8;
@@ -79,18 +80,15 @@ export class LargeRevision implements WatchSink, AsyncIterable<Uint8Array> {
   }
 }
 
-/** A watch waiting for a slot to send a large revision. */
-export interface LargeRevisionWaiter {
-  wake(): void;
-}
+type Waiter = { wake(): void };
 
 /** Limits the number of large revisions in flight on one server. */
 export class LargeRevisionLimiter {
-  readonly #waiters = new Set<LargeRevisionWaiter>();
+  readonly #waiters = new Set<Waiter>();
   #inFlightCount = 0;
 
   /** Acquires a slot. If none is free, returns false and wakes the waiter once one is. */
-  tryAcquire(waiter: LargeRevisionWaiter): boolean {
+  tryAcquire(waiter: Waiter): boolean {
     if (this.#inFlightCount >= LARGE_REVISIONS_IN_FLIGHT_MAX) {
       this.#waiters.add(waiter);
       return false;
@@ -102,6 +100,7 @@ export class LargeRevisionLimiter {
 
   /** Releases a slot. Must be called after every successful tryAcquire(). */
   release(): void {
+    assert(this.#inFlightCount > 0, "only an acquired slot is released");
     this.#inFlightCount--;
     // A waiter whose client has stalled does not take the slot, which then goes to the next one.
     for (const waiter of this.#waiters) {
@@ -111,8 +110,7 @@ export class LargeRevisionLimiter {
     }
   }
 
-  /** Removes a waiter. */
-  removeWaiter(waiter: LargeRevisionWaiter): void {
+  removeWaiter(waiter: Waiter): void {
     this.#waiters.delete(waiter);
   }
 }

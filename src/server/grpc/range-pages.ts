@@ -4,10 +4,11 @@
  * lets a caller compute a response's size before sending its first byte.
  */
 import { isPageTruncated, type RangeRequest } from "../../core/kv/commands/range-request.ts";
-import { keyAfter, prefixEnd } from "../../core/bytes.ts";
+import { keyAfter, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { PackedRange } from "./kv-responses.ts";
 import { RANGE_PAGE_INITIAL_BYTES, SERVER_RANGE_PAGE_BYTES } from "../limits.ts";
+import { assert } from "../../core/assert.ts";
 
 /**
  * Page size for ranges that are not sorted by key. It is large because the node sorts the whole
@@ -15,8 +16,7 @@ import { RANGE_PAGE_INITIAL_BYTES, SERVER_RANGE_PAGE_BYTES } from "../limits.ts"
  */
 const SORTED_RANGE_PAGE_BYTES = 8 << 20;
 
-/** The request for one page. */
-export interface PageRequest {
+interface PageRequest {
   readonly request: RangeRequest;
   readonly maxBytes: number;
   /** Whether the page must include the range's `count`. */
@@ -36,7 +36,7 @@ export interface PageSource {
 
 const NO_KVS = new Uint8Array(0);
 
-/** The pages of one range. They can be iterated more than once, and must be closed afterwards. */
+/** Must be closed after use. */
 export class RangePages {
   /** The first page, with the `count` of the whole range. It includes kvs only if it is the only page. */
   readonly first: PackedRange;
@@ -53,11 +53,7 @@ export class RangePages {
   }
 
   /** Reads the first page, of roughly `maxFirstBytes` bytes. */
-  static async open(
-    request: RangeRequest,
-    source: PageSource,
-    maxFirstBytes: number = SERVER_RANGE_PAGE_BYTES,
-  ): Promise<RangePages> {
+  static async open(request: RangeRequest, source: PageSource, maxFirstBytes: number): Promise<RangePages> {
     const maxBytes = request.sortBy === "key" ? maxFirstBytes : Math.max(maxFirstBytes, SORTED_RANGE_PAGE_BYTES);
     return new RangePages(request, await source.page({ request, maxBytes, isCounted: true, skip: 0 }), source);
   }
@@ -69,7 +65,7 @@ export class RangePages {
 
   /** Opens another range at the same revision. It is closed together with this one. */
   openAtSameRevision(request: RangeRequest): Promise<RangePages> {
-    return RangePages.open({ ...request, revision: this.first.revision }, this.#source);
+    return RangePages.open({ ...request, revision: this.first.revision }, this.#source, SERVER_RANGE_PAGE_BYTES);
   }
 
   close(): void {
@@ -109,20 +105,22 @@ export class RangePages {
   }
 }
 
-/** Returns a request for all keys with this prefix, in key order. A `limit` of 0 means no limit. */
-export function prefixRange(prefix: Uint8Array, { limit, revision }: Pick<RangeRequest, "limit" | "revision">): RangeRequest {
-  const interval = { start: prefix, end: prefixEnd(prefix) };
+/** Returns a request for all keys in the interval, in key order. A `limit` of 0 means no limit. */
+export function keyOrderRange(interval: KeyInterval, limit: number, revision: number | undefined): RangeRequest {
   return { interval, limit, revision, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false };
 }
 
-/** Returns the part of the interval that follows a page. */
+export function prefixRange(prefix: Uint8Array, { limit, revision }: Pick<RangeRequest, "limit" | "revision">): RangeRequest {
+  return keyOrderRange({ start: prefix, end: prefixEnd(prefix) }, limit, revision);
+}
+
 function remainingInterval({ interval, order }: RangeRequest, page: PackedRange): RangeRequest["interval"] {
   const lastKey = lastKeyOf(page);
   return order === "ascending" ? { start: keyAfter(lastKey), end: interval.end } : { start: interval.start, end: lastKey };
 }
 
-/** Returns the last key of a page, which must not be empty. */
 export function lastKeyOf({ kvs, returned }: PackedRange): Uint8Array {
+  assert(returned > 0, "a truncated page has at least one kv");
   let offset = 0;
   for (let i = 1; i < returned; i++) offset = decodeKv(kvs, offset).next;
   return decodeKv(kvs, offset).key.slice();

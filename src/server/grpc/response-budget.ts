@@ -9,60 +9,47 @@
  */
 import { EngineError } from "../../errors.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
-import { ConcurrencyLimiter } from "./concurrency-limiter.ts";
+import { FairQueue } from "../../client/auth/fair-queue.ts";
 
-/**
- * The first page of a range may use the free response budget divided by this, so a lone range gets
- * a large first page and concurrent ranges get small ones.
- */
+/** The first page of a range may use the free budget divided by this. */
 const FIRST_PAGE_BUDGET_DIVISOR = 8;
 /** Minimum allowance for the first page of a range. Responses this small cannot exhaust memory. */
 const FIRST_PAGE_BYTES_MIN = 65_536;
-/**
- * Initial allowance for a response that cannot be streamed. A larger response is read again,
- * serialized with other large ones.
- */
+/** Initial allowance for a response that cannot be streamed. */
 const BUFFERED_RESPONSE_INITIAL_BYTES = 262_144;
 
 /** The response budget of one server thread. */
 export class ResponseBudget {
   readonly budget: ByteBudget;
-  readonly #largeReads = new ConcurrencyLimiter(1);
+  readonly #maxResponseBytes: number;
+  readonly #largeReads = new FairQueue({ limit: "largeReads", maxRunning: 1, maxWaiting: Infinity });
 
-  constructor(maxBytes: number) {
+  constructor(maxBytes: number, maxResponseBytes: number) {
     this.budget = new ByteBudget(maxBytes);
+    this.#maxResponseBytes = maxResponseBytes;
   }
 
-  /**
-   * Reserves up to `requestedBytes` for a first page and returns the amount, which must be released
-   * from `budget`.
-   */
-  reserve(requestedBytes: number): number {
-    const bytes = Math.min(
-      requestedBytes,
-      Math.max(FIRST_PAGE_BYTES_MIN, Math.floor(this.budget.freeBytes / FIRST_PAGE_BUDGET_DIVISOR)),
-    );
+  /** Reserves up to `requestedBytes` and returns the amount, which must be released from `budget`. */
+  reserveFirstPage(requestedBytes: number): number {
+    const allowance = Math.max(FIRST_PAGE_BYTES_MIN, Math.floor(this.budget.freeBytes / FIRST_PAGE_BUDGET_DIVISOR));
+    const bytes = Math.min(requestedBytes, allowance);
     this.budget.forceReserve(bytes);
     return bytes;
   }
 
   /**
    * Reads a response that cannot be streamed. `read` must reject if the response exceeds the given
-   * limit, in which case it is retried with `maxBytes` once no other large response is being read.
+   * limit, in which case it is retried with the maximum once no other large response is being read.
    */
-  async readBuffered<T>(maxBytes: number, read: (maxBytes: number) => Promise<T>): Promise<T> {
-    const bytes = this.reserve(Math.min(maxBytes, BUFFERED_RESPONSE_INITIAL_BYTES));
+  async readBuffered<T>(read: (maxBytes: number) => Promise<T>): Promise<T> {
+    const bytes = this.reserveFirstPage(Math.min(this.#maxResponseBytes, BUFFERED_RESPONSE_INITIAL_BYTES));
     try {
       return await read(bytes);
     } catch (error) {
-      if (!isResponseTooLarge(error)) throw error;
+      if (!EngineError.is(error, "OVERLOADED") || error.details.limit !== "rangeBytes") throw error;
     } finally {
       this.budget.release(bytes);
     }
-    return this.#largeReads.run(() => read(maxBytes));
+    return this.#largeReads.run({ source: "" }, () => read(this.#maxResponseBytes));
   }
-}
-
-function isResponseTooLarge(error: unknown): boolean {
-  return EngineError.is(error, "OVERLOADED") && error.details.limit === "rangeBytes";
 }

@@ -1,7 +1,4 @@
-/**
- * State and helpers shared by all services of a server: the backend, response headers and admission
- * checks.
- */
+/** State and helpers shared by all services of a server thread. */
 import { CommandError, type RejectionCode } from "../../core/kv/rejections.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
@@ -9,48 +6,43 @@ import type { EngineError } from "../../errors.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Backend } from "./backend.ts";
-import { etcdError, toWireError } from "./etcd-errors.ts";
+import { etcdError, toWireError, type EtcdErrorName } from "./etcd-errors.ts";
 import { ResponseHeaderEncoder } from "./kv-responses.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
-import { ConcurrencyLimiter } from "./concurrency-limiter.ts";
 import { LargeRevisionLimiter } from "./large-revision.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
+import type { RpcError } from "../../rpc/grpc/status.ts";
+import { FairQueue } from "../../client/auth/fair-queue.ts";
 
 /**
  * Maximum number of concurrent passes that only compute the size of a range. Each holds a page in memory, so
  * too many at once would exhaust it.
  */
-const RANGE_SIZING_CONCURRENCY_MAX = 4;
+const RANGE_SIZING_PASSES_MAX = 4;
+
+export type ResponseHeader = MessageInit<"etcdserverpb.ResponseHeader">;
 
 export class ServiceContext {
   readonly backend: Backend;
   readonly headerEncoder: ResponseHeaderEncoder;
   readonly largeRevisions: LargeRevisionLimiter = new LargeRevisionLimiter();
-  /**
-   * Limits concurrent passes that only compute a range's size. Each holds a page in memory, so too many at
-   * once would exhaust it.
-   */
-  readonly sizingLimiter: ConcurrencyLimiter = new ConcurrencyLimiter(RANGE_SIZING_CONCURRENCY_MAX);
-
-  /** Memory budget for calls that wait for a lock or observe an election. */
+  readonly sizingQueue: FairQueue = new FairQueue({ limit: "sizing", maxRunning: RANGE_SIZING_PASSES_MAX, maxWaiting: Infinity });
+  /** Memory budget for calls that wait for other clients, such as for a lock or a job. */
   readonly waiterBudget: ByteBudget;
-
   /** Returns this member's advertised client URLs. */
   readonly clientUrls: () => readonly string[];
-
   /** Idle time after which a watch that requested progress notifications gets one. */
   readonly watchProgressMs: number;
+  readonly #stopCallbacks = new Set<() => void>();
+  #isStopped = false;
 
   constructor(backend: Backend, clientUrls: () => readonly string[], watchProgressMs: number) {
     this.backend = backend;
     this.watchProgressMs = watchProgressMs;
     this.clientUrls = clientUrls;
     this.waiterBudget = new ByteBudget(backend.maxWatchesBytes);
-    this.headerEncoder = new ResponseHeaderEncoder(backend, () => backend.node.term);
+    this.headerEncoder = new ResponseHeaderEncoder(backend.client, () => backend.node.term);
   }
-
-  readonly #stopCallbacks = new Set<() => void>();
-  #isStopped = false;
 
   /**
    * Registers a shutdown callback for a call that could block indefinitely. Returns a function that
@@ -61,6 +53,16 @@ export class ServiceContext {
     // A running call may start waiting after the server has stopped, and must still end.
     if (this.#isStopped) queueMicrotask(() => this.#runStopCallback(callback));
     return () => this.#stopCallbacks.delete(callback);
+  }
+
+  /** Like onStop(), but also calls back, with the reason, if the call is canceled. */
+  onEnd(call: CallContext, callback: (cancellation?: RpcError) => void): () => void {
+    const unregister = this.onStop(() => callback());
+    call.onCancel((reason) => {
+      unregister();
+      callback(reason);
+    });
+    return unregister;
   }
 
   #runStopCallback(callback: () => void): void {
@@ -78,19 +80,17 @@ export class ServiceContext {
    * applied, or none until a restarted node has caught up. Throws while the member is still waiting
    * for its cluster and has no cluster ID.
    */
-  header(
-    revision: number = this.backend.node.hasCaughtUp ? this.backend.revision() : 0,
-  ): MessageInit<"etcdserverpb.ResponseHeader"> {
-    const { backend } = this;
-    if (backend.clusterId === "") throw etcdError("noLeader");
-    return { cluster_id: backend.clusterId, member_id: backend.memberId, revision, raft_term: backend.node.term };
+  header(revision: number = this.backend.node.hasCaughtUp === true ? this.backend.revision() : 0): ResponseHeader {
+    const { clusterId, memberId } = this.backend.client;
+    if (clusterId === "") throw etcdError("noLeader");
+    return { cluster_id: clusterId, member_id: memberId, revision, raft_term: this.backend.node.term };
   }
 
   /**
    * Rejects the call if the client requires a leader and there is none. Unlike in etcd, a learner does not
    * reject calls, because it forwards them to the leader.
    */
-  admit(call: CallContext): void {
+  checkLeader(call: CallContext): void {
     if (this.backend.node.leader === undefined && call.header("hasleader") === "true") throw etcdError("noLeader");
   }
 
@@ -126,27 +126,25 @@ export class ServiceContext {
       }
     });
   }
+
+  /** Writes a command whose response has only a header. */
+  writeForHeader(caller: Caller, pack: (batch: CommandBatch) => void): Promise<{ readonly header: ResponseHeader }> {
+    return this.write(caller, pack, (reader) => ({ header: this.header(reader.revision) }));
+  }
 }
+
+const PACKING_ERRORS: Readonly<Partial<Record<RejectionCode, EtcdErrorName>>> = {
+  txnOps: "tooManyOps",
+  txnDepth: "tooManyOps",
+  duplicateKey: "duplicateKey",
+  ttlMs: "leaseTtlTooLarge",
+  leaseId: "leaseNotFound",
+  leaseAndTtl: "leaseProvided",
+};
 
 /** Maps an error from packing a command to a client-facing error. */
 export function toPackingError(error: unknown): unknown {
-  return error instanceof CommandError ? toEtcdError(error.rejection.code) : toWireError(error);
-}
-
-function toEtcdError(code: RejectionCode): Error {
-  switch (code) {
-    case "txnOps":
-    case "txnDepth":
-      return etcdError("tooManyOps");
-    case "duplicateKey":
-      return etcdError("duplicateKey");
-    case "ttlMs":
-      return etcdError("leaseTtlTooLarge");
-    case "leaseId":
-      return etcdError("leaseNotFound");
-    case "leaseAndTtl":
-      return etcdError("leaseProvided");
-    default:
-      return etcdError("requestTooLarge");
-  }
+  return error instanceof CommandError
+    ? etcdError(PACKING_ERRORS[error.rejection.code] ?? "requestTooLarge")
+    : toWireError(error);
 }

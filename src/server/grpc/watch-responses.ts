@@ -8,8 +8,7 @@ import type { WatchFeed } from "../../client/watches/feed.ts";
 import type { SharedResponse } from "../../client/watches/feed-entry.ts";
 import { FLAG_EVENT_DELETE, FLAG_EVENT_PREV_KV } from "../../core/kv/watches/event.ts";
 import type { PackedEvents } from "./backend.ts";
-import { packedEnd, protoKvBytes, writePackedKv } from "./kv-responses.ts";
-import { varintBytes, writeVarint } from "../../core/varint.ts";
+import { packedEnd, protoKvBytes, writePackedKv, checkFilled, delimitedBytes, writeTagged } from "./kv-responses.ts";
 import { WATCH_FRAGMENT_BYTES_MAX } from "../limits.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
 import { ProtoReader } from "../../wire/codec/proto-reader.ts";
@@ -108,18 +107,13 @@ export function encodeEvents(parts: readonly PackedEvents[]): Uint8Array {
   const buffer = Buffer.allocUnsafe(bytes);
   let position = 0;
   for (const part of parts) position = encode(part, buffer, position);
-  return buffer;
+  return checkFilled(buffer, position);
 }
 
-/** Returns the size of the encoded events. */
 export function encodedBytes({ bytes, count }: PackedEvents): number {
   const view = viewOf(bytes);
   let size = 0;
-  for (let i = 0, offset = 0; i < count; i++) {
-    const eventSize = eventBytes(view, offset);
-    size += 1 + varintBytes(eventSize) + eventSize;
-    offset = nextEvent(view, offset);
-  }
+  for (let i = 0, offset = 0; i < count; i++, offset = nextEvent(view, offset)) size += delimitedBytes(eventBytes(view, offset));
   return size;
 }
 
@@ -127,18 +121,13 @@ export function encodedBytes({ bytes, count }: PackedEvents): number {
 function encode({ bytes, count }: PackedEvents, buffer: Buffer, start: number): number {
   const view = viewOf(bytes);
   let position = start;
-  for (let i = 0, offset = 0; i < count; i++) {
+  for (let i = 0, offset = 0; i < count; i++, offset = nextEvent(view, offset)) {
     const flags = view.getUint8(offset);
-    buffer[position] = 0x5a;
-    position = writeVarint(buffer, position + 1, eventBytes(view, offset));
-    if ((flags & FLAG_EVENT_DELETE) !== 0) {
-      buffer[position++] = 0x08;
-      buffer[position++] = 1;
-    }
+    position = writeTagged(buffer, position, 0x5a, eventBytes(view, offset));
+    if ((flags & FLAG_EVENT_DELETE) !== 0) position = writeTagged(buffer, position, 0x08, 1);
     position = writePackedKv(buffer, position, 0x12, bytes, view, offset + 1);
     if ((flags & FLAG_EVENT_PREV_KV) !== 0)
       position = writePackedKv(buffer, position, 0x1a, bytes, view, packedEnd(view, offset + 1));
-    offset = nextEvent(view, offset);
   }
   return position;
 }
@@ -149,13 +138,8 @@ function viewOf(bytes: Uint8Array): DataView {
 
 function eventBytes(view: DataView, offset: number): number {
   const flags = view.getUint8(offset);
-  const kvSize = protoKvBytes(view, offset + 1);
-  let size = ((flags & FLAG_EVENT_DELETE) !== 0 ? 2 : 0) + 1 + varintBytes(kvSize) + kvSize;
-  if ((flags & FLAG_EVENT_PREV_KV) !== 0) {
-    const prevKvBytes = protoKvBytes(view, packedEnd(view, offset + 1));
-    size += 1 + varintBytes(prevKvBytes) + prevKvBytes;
-  }
-  return size;
+  const size = ((flags & FLAG_EVENT_DELETE) !== 0 ? 2 : 0) + delimitedBytes(protoKvBytes(view, offset + 1));
+  return (flags & FLAG_EVENT_PREV_KV) === 0 ? size : size + delimitedBytes(protoKvBytes(view, packedEnd(view, offset + 1)));
 }
 
 function nextEvent(view: DataView, offset: number): number {

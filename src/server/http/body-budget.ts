@@ -5,15 +5,11 @@
  */
 import { ByteBudget } from "../../host/byte-budget.ts";
 
-/**
- * Size of the prefix of each HTTP/1.1 request body that is budgeted separately, so that large
- * bodies sent slowly cannot starve small ones.
- */
+/** Size of those first bytes. */
 const HTTP_BODY_PREFIX_BYTES = 16_384;
 
 /** Accounts for the bodies of requests that have not been responded to yet. */
 export class BodyBudget {
-  /** Maximum size of one body. */
   readonly maxBodyBytes: number;
   /** The budgets for all prefixes, and for the remainders of all bodies. */
   readonly #prefixBytes: ByteBudget;
@@ -39,7 +35,6 @@ export class BodyBudget {
     return this.#remainderBytes.reserve(remainderOf(after) - remainderOf(before)) && this.#prefixBytes.reserve(prefixBytes);
   }
 
-  /** Releases the reservation for a body of this size. */
   release(bytes: number): void {
     this.#prefixBytes.release(prefixOf(bytes));
     this.#remainderBytes.release(remainderOf(bytes));

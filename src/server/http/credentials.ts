@@ -7,16 +7,18 @@
  * URLs, because URLs end up in logs.
  */
 import type { CallContext, CallPeer } from "../../rpc/index.ts";
-import type { HttpCall } from "./http-call.ts";
 import { isSameOrigin } from "./origin-guard.ts";
+import type { HttpHead } from "./http-call.ts";
 
-type Head = Pick<HttpCall, "host" | "isSecure" | "header" | "peer">;
+type Head = Pick<HttpHead, "host" | "isSecure" | "header" | "peer">;
 
 /** Presents a request's headers and peer like those of a gRPC call. */
 export class HttpCredentials implements Pick<CallContext, "header" | "peer"> {
+  readonly peer: CallPeer;
   readonly #head: Head;
 
   constructor(head: Head) {
+    this.peer = head.peer;
     this.#head = head;
   }
 
@@ -30,10 +32,6 @@ export class HttpCredentials implements Pick<CallContext, "header" | "peer"> {
     if (name === "traceparent") return head.header(name) ?? metadata;
     if (name !== "authorization") return metadata;
     return head.header(name) ?? metadata ?? getSubprotocolToken(head) ?? getCookieToken(head) ?? getCrossOriginToken(head);
-  }
-
-  get peer(): CallPeer {
-    return this.#head.peer;
   }
 }
 

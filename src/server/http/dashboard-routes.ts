@@ -3,9 +3,11 @@ import type { DashboardService } from "../../dashboard/dashboard-service.ts";
 import { EngineError } from "../../errors.ts";
 import type { Backend } from "../grpc/backend.ts";
 import type { DashboardPolicy } from "../serve-options.ts";
-import type { AdmittedRequest } from "./guarded-call.ts";
 import type { HttpCall } from "./http-call.ts";
 import { isSameOrigin } from "./origin-guard.ts";
+import { OPEN_RULE, anyUser } from "../auth/rule.ts";
+import { Total, type CallCounters } from "../call-counters.ts";
+import type { Route } from "./route.ts";
 
 const DISABLED_REASONS = {
   off: "The dashboard is disabled.",
@@ -27,41 +29,29 @@ export function checkDashboardOrigin(call: Pick<HttpCall, "host" | "isSecure" | 
   throw new EngineError("PERMISSION_DENIED", message, { access: "read" });
 }
 
-export class DashboardRoutes {
-  readonly #backend: Backend;
-  readonly #policy: DashboardPolicy;
-  #service: Promise<DashboardService> | undefined;
-
-  constructor(backend: Backend, policy: DashboardPolicy) {
-    this.#backend = backend;
-    this.#policy = policy;
-  }
-
-  async serveFile(call: HttpCall): Promise<void> {
-    (await this.#loadIfEnabled(call))?.serveFile(call);
-  }
-
-  async serveCall({ call, context, caller }: AdmittedRequest): Promise<void> {
+export function createDashboardRoutes(backend: Backend, policy: DashboardPolicy, counters: CallCounters): Route[] {
+  const { availability, isReadOnly } = policy;
+  let loading: Promise<DashboardService> | undefined;
+  /** Responds with the reason if the dashboard is disabled. Auth can be enabled and disabled at any time. */
+  const loadIfEnabled = async (call: HttpCall): Promise<DashboardService | undefined> => {
+    if (availability === "withAuth") await backend.authCache.open();
+    if (availability === "off" || (availability === "withAuth" && !backend.authCache.authStore.isEnabled))
+      return void call.respond(404, { "content-type": "text/plain; charset=utf-8" }, `${DISABLED_REASONS[availability]}\n`);
+    loading ??= import("../../dashboard/dashboard-service.ts").then((module) => new module.DashboardService(backend.client));
+    return await loading;
+  };
+  const serveFile: Route["handle"] = async ({ call }) => (await loadIfEnabled(call))?.serveFile(call);
+  const serveCall: Route["handle"] = async ({ call, context, caller }) => {
+    counters.add(Total.dashboardCalls, 1);
     checkDashboardOrigin(call);
-    const service = await this.#loadIfEnabled(call);
+    const service = await loadIfEnabled(call);
     if (service === undefined || context.isCancelled) return;
-    const viewer = { caller, client: this.#backend.clientFor(caller), isReadOnly: this.#policy.isReadOnly };
+    const viewer = { caller, client: backend.clientFor(caller), isReadOnly };
     const release = service.admit(viewer);
     await service.serveCall(call, call.body, viewer).finally(release);
-  }
-
-  /** Responds with the reason if the dashboard is disabled. Auth can be enabled and disabled at any time. */
-  async #loadIfEnabled(call: HttpCall): Promise<DashboardService | undefined> {
-    const { availability } = this.#policy;
-    const { authCache } = this.#backend.internals;
-    if (availability === "withAuth") await authCache.open();
-    if (availability === "off" || (availability === "withAuth" && !authCache.authStore.isEnabled)) {
-      call.respond(404, { "content-type": "text/plain; charset=utf-8" }, `${DISABLED_REASONS[availability]}\n`);
-      return undefined;
-    }
-    this.#service ??= import("../../dashboard/dashboard-service.ts").then(
-      (module) => new module.DashboardService(this.#backend.client),
-    );
-    return await this.#service;
-  }
+  };
+  return [
+    { operation: "Dashboard", path: /^\/$/, method: "GET", rule: OPEN_RULE, handle: serveFile },
+    { operation: "Dashboard", path: /^\/$/, method: "POST", rule: anyUser("write"), handle: serveCall },
+  ];
 }

@@ -1,30 +1,22 @@
 /** Adapts a gateway call, with JSON requests and responses, to the interface that handlers expect. */
 import { MalformedMessage } from "../../wire/codec/malformed-message.ts";
 import { decodeProto } from "../../wire/codec/message-codec.ts";
-import { messageToJson } from "../../wire/codec/json-codec.ts";
+import { messageToJson, messageToJsonBytes } from "../../wire/codec/json-codec.ts";
 import type { ServiceResponse, ServedMethod } from "../grpc/handlers.ts";
 import type { MessageName } from "../../wire/schema/messages.ts";
 import { MessageQueue, LongMessage, parseTimeout, RpcError, GrpcStatus, type MessageListener } from "../../rpc/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
-import { HttpCredentials } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
+import { DeferredResponse } from "../../rpc/grpc/deferred-response.ts";
+import { GuardedCall } from "./guarded-call.ts";
 
-/**
- * Length in characters from which a JSON line and its newline are written separately, because
- * concatenating them would copy a large string.
- */
+/** Length in characters from which a JSON line is too large to copy. */
 const GATEWAY_LARGE_LINE_LENGTH = 65_536;
-/** Reasons for ending a call early. */
-const DEADLINE = { code: GrpcStatus.DEADLINE_EXCEEDED, message: "context deadline exceeded" };
-const HALF_CLOSED = {
-  code: GrpcStatus.CANCELLED,
-  message: "client half-closed the connection during a call that may block indefinitely",
-};
+const HALF_CLOSED = "client half-closed the connection during a call that may block indefinitely";
 
-/** The HTTP status for each gRPC status. */
+/** The HTTP status for each gRPC status. The others map to 500. */
 const HTTP_STATUS: Readonly<Record<number, number>> = {
   [GrpcStatus.CANCELLED]: 499,
-  [GrpcStatus.UNKNOWN]: 500,
   [GrpcStatus.INVALID_ARGUMENT]: 400,
   [GrpcStatus.DEADLINE_EXCEEDED]: 504,
   [GrpcStatus.NOT_FOUND]: 404,
@@ -35,37 +27,11 @@ const HTTP_STATUS: Readonly<Record<number, number>> = {
   [GrpcStatus.ABORTED]: 409,
   [GrpcStatus.OUT_OF_RANGE]: 400,
   [GrpcStatus.UNIMPLEMENTED]: 501,
-  [GrpcStatus.INTERNAL]: 500,
   [GrpcStatus.UNAVAILABLE]: 503,
-  [GrpcStatus.DATA_LOSS]: 500,
   [GrpcStatus.UNAUTHENTICATED]: 401,
 };
 
-/** Methods that may block on other clients indefinitely. */
-const BLOCKING_PATHS: ReadonlySet<string> = new Set([
-  "/v3/watch",
-  "/v3/lock/lock",
-  "/v3/election/campaign",
-  "/v3/election/observe",
-]);
-
-/** Returns the HTTP status of an error. */
-export function toHttpStatus(code: number): number {
-  return HTTP_STATUS[code] ?? 500;
-}
-
-/** Returns Infinity if the client sets no timeout. Throws RpcError for an invalid one. */
-function parseCallTimeout(call: HttpCall): number {
-  const text = call.header("grpc-timeout");
-  if (text === undefined) return Number.POSITIVE_INFINITY;
-  const timeoutMs = parseTimeout(text);
-  if (timeoutMs === undefined) throw new RpcError(GrpcStatus.INVALID_ARGUMENT, `invalid grpc-timeout: ${text.slice(0, 100)}`);
-  return timeoutMs;
-}
-
-/** A gateway call, as seen by handlers. */
-export class GatewayCall extends HttpCredentials implements AsyncIterable<unknown> {
-  readonly isTranslated = true;
+export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
   /** Called with the size of queued requests when the handler consumes them. */
   onConsumed: ((bytes: number) => void) | undefined;
   /** Requests that the handler has not consumed yet. */
@@ -75,9 +41,7 @@ export class GatewayCall extends HttpCredentials implements AsyncIterable<unknow
   );
   readonly #method: ServedMethod;
   readonly #call: HttpCall;
-  readonly #controller = new AbortController();
   readonly #onInternalError: InternalErrorListener;
-  readonly #cancelCallbacks: ((reason: RpcError) => void)[] = [];
   readonly #timer: NodeJS.Timeout | undefined;
   #headersSent = false;
   #isEnded = false;
@@ -88,37 +52,27 @@ export class GatewayCall extends HttpCredentials implements AsyncIterable<unknow
     this.#onInternalError = onInternalError;
     this.#method = method;
     this.#call = call;
-    const timeoutMs = parseCallTimeout(call);
-    if (timeoutMs <= TIMER_MS_MAX) this.#timer = setTimeout(() => this.#abort(DEADLINE), timeoutMs).unref();
-    if (method.paths.some((path) => BLOCKING_PATHS.has(path))) call.onHalfClosed(() => this.#abort(HALF_CLOSED));
-    call.onDisconnect(() => {
-      if (this.#isEnded) return;
-      this.#finish();
-      this.#cancel(new RpcError(GrpcStatus.CANCELLED, "client disconnected"));
-    });
+    const timeout = call.header("grpc-timeout");
+    const timeoutMs = timeout === undefined ? Infinity : parseTimeout(timeout);
+    if (timeoutMs === undefined)
+      throw new RpcError(GrpcStatus.INVALID_ARGUMENT, `invalid grpc-timeout: ${timeout!.slice(0, 100)}`);
+    const onDeadline = (): void => this.#abort(GrpcStatus.DEADLINE_EXCEEDED, "context deadline exceeded");
+    if (timeoutMs <= TIMER_MS_MAX) this.#timer = setTimeout(onDeadline, timeoutMs).unref();
+    if (method.mayBlock) call.onHalfClosed(() => this.#abort(GrpcStatus.CANCELLED, HALF_CLOSED));
   }
 
-  get requestBytes(): number {
-    return this.#call.body.length;
+  protected override onDisconnect(): void {
+    if (this.#isEnded) return;
+    this.#finish();
+    super.onDisconnect();
   }
 
   /** Aborts the call while the client can still read the response. */
-  #abort({ code, message }: { readonly code: number; readonly message: string }): void {
+  #abort(code: number, message: string): void {
     if (this.#isEnded) return;
     const reason = new RpcError(code, message);
     if (this.#method.kind !== "unary") this.fail(reason);
-    this.#cancel(reason);
-  }
-
-  #cancel(reason: RpcError): void {
-    this.#controller.abort(reason);
-    for (const callback of this.#cancelCallbacks) {
-      try {
-        callback(reason);
-      } catch {
-        // The remaining callbacks must still run.
-      }
-    }
+    this.cancel(reason);
   }
 
   /** Must be called once nothing more will be sent. */
@@ -129,42 +83,34 @@ export class GatewayCall extends HttpCredentials implements AsyncIterable<unknow
     if (this.#method.kind === "bidi") this.inbox.end(new RpcError(GrpcStatus.CANCELLED, "the call has ended"));
   }
 
-  /** Waits for a unary response. Rejects if the call is canceled first. */
-  async response<T>(result: T | Promise<T>): Promise<T> {
-    try {
-      return await new Promise<T>((resolve, reject) => {
-        this.onCancel(reject);
-        Promise.resolve(result).then((response) => {
-          if (this.isCancelled && response instanceof LongMessage) discard(response);
-          resolve(response);
-        }, reject);
-      });
-    } finally {
-      clearTimeout(this.#timer);
-    }
+  /** Sends the response of a unary method. Rejects if the call is canceled before there is one. */
+  async respondWith(result: unknown): Promise<void> {
+    const response = await new Promise<ServiceResponse<MessageName> | LongMessage>((resolve, reject) => {
+      this.onCancel(reject);
+      Promise.resolve(result instanceof DeferredResponse ? result.promise() : result).then((value) => {
+        if (this.isCancelled && value instanceof LongMessage) discard(value);
+        resolve(value as ServiceResponse<MessageName> | LongMessage);
+      }, reject);
+    }).finally(() => clearTimeout(this.#timer));
+    const [call, name] = [this.#call, this.#method.response];
+    if (!(response instanceof LongMessage))
+      return call.respond(200, JSON_TYPE, messageToJsonBytes(name, decodeResponse(name, response)));
+    call.writeHead(200, JSON_TYPE);
+    // An error partway through aborts the response, because status 200 has already been sent.
+    await this.#writeLong(response).then(
+      () => call.end(),
+      () => call.abort(),
+    );
   }
 
-  get isCancelled(): boolean {
-    return this.#controller.signal.aborted;
-  }
-
-  get signal(): AbortSignal {
-    return this.#controller.signal;
-  }
-
-  onCancel(callback: (reason: RpcError) => void): void {
-    if (this.isCancelled) callback(this.#controller.signal.reason as RpcError);
-    else this.#cancelCallbacks.push(callback);
-  }
-
-  sendHeaders(): void {
+  override sendHeaders(): void {
     if (!this.#isEnded) this.#ensureHeaders();
   }
 
   /** Fails the call if the response cannot be serialized as JSON, for example because it is too large. */
   send(response: ServiceResponse<MessageName>): boolean {
     try {
-      return this.#writeLine({ result: responseToJson(this.#method.response, response) });
+      return this.#writeLine({ result: messageToJson(this.#method.response, decodeResponse(this.#method.response, response)) });
     } catch (error) {
       this.fail(error);
       return false;
@@ -179,8 +125,54 @@ export class GatewayCall extends HttpCredentials implements AsyncIterable<unknow
     if (this.#isEnded) return;
     this.#ensureHeaders();
     this.#call.write('{"result":');
-    await writeLongJson(this.#call, this.#method.response, message, this.#controller.signal);
+    await this.#writeLong(message);
     this.#call.write("}\n");
+  }
+
+  /**
+   * Streams a chunked message as JSON. Each chunk contains whole fields, and the last field of one
+   * chunk may continue in the next. Rejects if a chunk fails, or if the call is canceled.
+   */
+  async #writeLong(message: LongMessage): Promise<void> {
+    const [call, name] = [this.#call, this.#method.response];
+    /** The name of the list that may continue in the next chunk. */
+    let openList = "";
+    let isFirst = true;
+    const serializeChunk = (chunk: Uint8Array): string => {
+      let text = "";
+      for (const [key, value] of Object.entries(messageToJson(name, decodeProto(name, chunk)) as object)) {
+        const isList = Array.isArray(value);
+        const json = isList ? JSON.stringify(value).slice(1, -1) : JSON.stringify(value);
+        if (isList && key === openList) {
+          text += `,${json}`;
+          continue;
+        }
+        text += `${openList === "" ? "" : "]"}${isFirst ? "" : ","}${JSON.stringify(key)}:${isList ? "[" : ""}${json}`;
+        openList = isList ? key : "";
+        isFirst = false;
+      }
+      return text;
+    };
+    const chunks = message.chunks[Symbol.asyncIterator]();
+    /**
+     * Writes the next chunk and returns whether there was one. A separate function, so that the chunk
+     * is not retained while the client reads.
+     */
+    const writeNext = async (): Promise<boolean> => {
+      const chunk = await chunks.next();
+      if (chunk.done !== true) call.write(serializeChunk(chunk.value));
+      return chunk.done !== true;
+    };
+    call.write("{");
+    try {
+      do {
+        await call.drained();
+        if (this.reason !== undefined) throw this.reason;
+      } while (await writeNext());
+    } finally {
+      await chunks.return?.();
+    }
+    call.write(`${openList === "" ? "" : "]"}}`);
   }
 
   #writeLine(json: object): boolean {
@@ -215,18 +207,23 @@ export class GatewayCall extends HttpCredentials implements AsyncIterable<unknow
 
   fail(error: unknown): void {
     if (this.#isEnded) return;
-    if (isInternalError(error)) this.#onInternalError(error, this.#method.method.path);
-    const failure = asRpcError(error);
-    if (!this.#headersSent) {
-      this.#finish();
-      // As in etcd, a stream's error is nested even if it is the only line, unless the request is
-      // malformed.
-      const body = error instanceof MalformedMessage ? errorJson(failure) : `{"error":${errorJson(failure)}}`;
-      this.#call.respond(toHttpStatus(failure.code), JSON_TYPE, body);
-      return;
+    this.reportIfInternal(error);
+    const body = toGatewayError(error);
+    if (this.#headersSent) {
+      this.#writeLine({ error: body });
+      return this.end();
     }
-    this.#writeLine({ error: JSON.parse(errorJson(failure)) });
-    this.end();
+    this.#finish();
+    // As in etcd, a stream's error is nested even if it is the only line, unless the request is malformed.
+    this.#call.respond(
+      HTTP_STATUS[body.code] ?? 500,
+      JSON_TYPE,
+      JSON.stringify(error instanceof MalformedMessage ? body : { error: body }),
+    );
+  }
+
+  reportIfInternal(error: unknown): void {
+    if (!RpcError.is(error) && !(error instanceof MalformedMessage)) this.#onInternalError(error, this.#method.method.path);
   }
 
   listen(listener: MessageListener<unknown>): void {
@@ -248,59 +245,8 @@ function discard({ chunks }: LongMessage): void {
     .catch(() => {});
 }
 
-/**
- * Streams a chunked message as JSON. Each chunk contains whole fields, and the last field of one
- * chunk may continue in the next. Rejects if a chunk fails, or if `signal` is aborted because the
- * client is no longer waiting.
- */
-export async function writeLongJson(call: HttpCall, name: MessageName, message: LongMessage, signal: AbortSignal): Promise<void> {
-  /** The name of the list that may continue in the next chunk. */
-  let openList = "";
-  let isFirst = true;
-  const serializeChunk = (chunk: Uint8Array): string => {
-    let text = "";
-    for (const [key, value] of Object.entries(responseToJson(name, chunk))) {
-      const isList = Array.isArray(value);
-      const json = isList ? JSON.stringify(value).slice(1, -1) : JSON.stringify(value);
-      if (isList && key === openList) {
-        text += `,${json}`;
-        continue;
-      }
-      text += `${openList === "" ? "" : "]"}${isFirst ? "" : ","}${JSON.stringify(key)}:${isList ? "[" : ""}${json}`;
-      openList = isList ? key : "";
-      isFirst = false;
-    }
-    return text;
-  };
-  const chunks = message.chunks[Symbol.asyncIterator]();
-  /**
-   * Writes the next chunk and returns whether there was one. A separate function, so that the chunk
-   * is not retained while the client reads.
-   */
-  const writeNext = async (): Promise<boolean> => {
-    const chunk = await chunks.next();
-    if (chunk.done !== true) call.write(serializeChunk(chunk.value));
-    return chunk.done !== true;
-  };
-  call.write("{");
-  try {
-    do {
-      await call.drained();
-      signal.throwIfAborted();
-    } while (await writeNext());
-  } finally {
-    await chunks.return?.();
-  }
-  call.write(`${openList === "" ? "" : "]"}}`);
-}
-
-/** Returns a response as JSON. */
-function responseToJson(name: MessageName, response: ServiceResponse<MessageName>): object {
-  return messageToJson(name, decodeServiceResponse(name, response)) as object;
-}
-
 /** Returns a response as a message object, decoding it if the handler encoded it. */
-export function decodeServiceResponse(name: MessageName, response: ServiceResponse<MessageName>): object {
+function decodeResponse(name: MessageName, response: ServiceResponse<MessageName>): object {
   return response instanceof Uint8Array ? decodeProto(name, response) : response;
 }
 
@@ -310,22 +256,16 @@ export function decodeServiceResponse(name: MessageName, response: ServiceRespon
  */
 export type InternalErrorListener = (error: unknown, path: string) => void;
 
-/** Returns whether a handler's error is an internal server error. */
-export function isInternalError(error: unknown): boolean {
-  return !RpcError.is(error) && !(error instanceof MalformedMessage);
+/** Clients for etcd 3.5 and earlier read the text from `error`, later ones from `message`. */
+export function toGatewayError(error: unknown): { error: string; code: number; message: string; details: [] } {
+  const describe = (code: number, message: string) => ({ error: message, code, message, details: [] as [] });
+  if (RpcError.is(error)) return describe(error.code, error.message);
+  if (error instanceof MalformedMessage) return describe(GrpcStatus.INVALID_ARGUMENT, error.message);
+  return describe(GrpcStatus.UNKNOWN, "internal error in handler");
 }
 
-/** Converts a handler's error to the one reported to the client. */
-export function asRpcError(error: unknown): RpcError {
-  if (RpcError.is(error)) return error;
-  if (error instanceof MalformedMessage) return new RpcError(GrpcStatus.INVALID_ARGUMENT, error.message);
-  return new RpcError(GrpcStatus.UNKNOWN, "internal error in handler");
-}
-
-/**
- * Serializes an error as JSON. Clients for etcd 3.5 and earlier read the text from `error`, later
- * ones from `message`.
- */
-export function errorJson({ code, message }: RpcError): string {
-  return JSON.stringify({ error: message, code, message, details: [] });
+/** Responds with only an error. */
+export function rejectGatewayCall(call: HttpCall, error: unknown): void {
+  const body = toGatewayError(error);
+  call.respond(HTTP_STATUS[body.code] ?? 500, JSON_TYPE, JSON.stringify(body));
 }

@@ -13,8 +13,8 @@ import { withFaultBarrier } from "./fault-barrier.ts";
 export const JSON_TYPE = { "content-type": "application/json" } as const;
 export const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 
-/** A request and its response, as seen by routes. */
-export interface HttpCall {
+/** The request line and headers. */
+export abstract class HttpHead {
   readonly method: string;
   /** The raw path: not decoded, and with ".." unresolved. */
   readonly path: string;
@@ -23,8 +23,21 @@ export interface HttpCall {
   /** Whether the request arrived over TLS. */
   readonly isSecure: boolean;
   readonly peer: CallPeer;
+
+  constructor(method: string, target: string, host: string, isSecure: boolean, peer: CallPeer) {
+    this.method = method;
+    ({ path: this.path, query: this.query } = parseRequestTarget(target));
+    this.host = host;
+    this.isSecure = isSecure;
+    this.peer = peer;
+  }
+
+  abstract header(name: string): string | undefined;
+}
+
+/** A request and its response, as seen by routes. */
+export interface HttpCall extends HttpHead {
   readonly body: Uint8Array;
-  header(name: string): string | undefined;
   /** Sends the complete response. */
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void;
   /** Sends the response headers. The body follows with write(). */
@@ -50,6 +63,10 @@ export interface HttpCall {
    * point.
    */
   onHalfClosed(callback: () => void): void;
+}
+
+export function respondJson(call: HttpCall, status: number, body: object, headers?: Readonly<Record<string, string>>): void {
+  call.respond(status, { ...JSON_TYPE, ...headers }, `${JSON.stringify(body)}\n`);
 }
 
 /**
@@ -131,22 +148,12 @@ export function readHttp1Request(
   request.on("end", withFaultBarrier(socket, onInternalError, onEnd));
 }
 
-/** The request line and headers of a node:http request. */
-export class Http1Head {
-  readonly method: string;
-  readonly path: string;
-  readonly query: URLSearchParams;
-  readonly host: string;
-  readonly isSecure: boolean;
-  readonly peer: CallPeer;
+export class Http1Head extends HttpHead {
   readonly #request: IncomingMessage;
 
   constructor(request: IncomingMessage) {
-    this.method = request.method ?? "";
-    ({ path: this.path, query: this.query } = parseRequestTarget(request.url ?? "/"));
-    this.host = request.headers.host ?? "";
-    this.isSecure = request.socket instanceof TLSSocket;
-    this.peer = getCallPeer(request.socket);
+    const { method = "", url = "/", headers, socket } = request;
+    super(method, url, headers.host ?? "", socket instanceof TLSSocket, getCallPeer(socket));
     this.#request = request;
   }
 
@@ -187,8 +194,7 @@ class Http1Call extends Http1Head implements HttpCall {
   write(chunk: string | Uint8Array): boolean {
     // After the response has closed, node:http would never report these bytes as sent.
     if (this.#response.destroyed) return true;
-    // Write bytes, because a string can take two bytes of memory per character.
-    const bytes = typeof chunk === "string" ? Buffer.from(chunk) : chunk;
+    const bytes = toChunkBytes(chunk);
     this.#backlog.add(bytes.length);
     return this.#response.write(bytes, () => this.#backlog.release(bytes.length)) && !this.#isQueued;
   }
@@ -231,23 +237,13 @@ class Http1Call extends Http1Head implements HttpCall {
 
   onHalfClosed(callback: () => void): void {
     const { socket } = this.#response.req;
-    if (socket.readableEnded) {
-      queueMicrotask(callback);
-      return;
-    }
+    if (socket.readableEnded) return queueMicrotask(callback);
     socket.once("end", callback);
     this.#response.once("close", () => socket.off("end", callback));
   }
 }
 
-/** Adapts an HTTP/2 request to HttpCall. */
-export class Http2Call implements HttpCall {
-  readonly method: string;
-  readonly path: string;
-  readonly query: URLSearchParams;
-  readonly host: string;
-  readonly isSecure: boolean;
-  readonly peer: CallPeer;
+export class Http2Call extends HttpHead implements HttpCall {
   readonly body: Uint8Array;
   readonly #exchange: HttpExchange;
   readonly #disconnectCallbacks: (() => void)[] = [];
@@ -256,11 +252,7 @@ export class Http2Call implements HttpCall {
   #isDisconnected = false;
 
   constructor(exchange: HttpExchange) {
-    this.method = exchange.method;
-    ({ path: this.path, query: this.query } = parseRequestTarget(exchange.path));
-    this.host = exchange.authority;
-    this.isSecure = exchange.isSecure;
-    this.peer = exchange.peer;
+    super(exchange.method, exchange.path, exchange.authority, exchange.isSecure, exchange.peer);
     this.body = exchange.body;
     this.#exchange = exchange;
     exchange.onCancel = (): void => {
@@ -282,11 +274,8 @@ export class Http2Call implements HttpCall {
 
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
     const bytes = toOwnedBytes(body);
-    this.#exchange.respond(
-      status,
-      { ...headers, "content-length": String(bytes.length) },
-      this.method === "HEAD" ? new Uint8Array(0) : bytes,
-    );
+    const allHeaders = { ...headers, "content-length": String(bytes.length) };
+    this.#exchange.respond(status, allHeaders, this.method === "HEAD" ? new Uint8Array(0) : bytes);
   }
 
   writeHead(status: number, headers: Readonly<Record<string, string>>): void {
@@ -295,16 +284,13 @@ export class Http2Call implements HttpCall {
 
   write(chunk: string | Uint8Array): boolean {
     if (this.#isDisconnected) return true;
-    const hasCapacity = this.#exchange.write(typeof chunk === "string" ? Buffer.from(chunk) : chunk);
-    this.#isCongested = !hasCapacity;
-    return hasCapacity;
+    this.#isCongested = !this.#exchange.write(toChunkBytes(chunk));
+    return !this.#isCongested;
   }
 
   drained(): Promise<void> {
     if (!this.#isCongested || this.#isDisconnected) return Promise.resolve();
-    return new Promise((resolve) => {
-      this.#drainWaiters.push(resolve);
-    });
+    return new Promise((resolve) => this.#drainWaiters.push(resolve));
   }
 
   end(): void {
@@ -321,6 +307,11 @@ export class Http2Call implements HttpCall {
 
   /** Every HTTP/2 request half-closes, and a closed connection is reported as a disconnect. */
   onHalfClosed(): void {}
+}
+
+/** Encodes a string, which can take two bytes of memory per character. Bytes pass through, because copies would fill memory. */
+export function toChunkBytes(chunk: string | Uint8Array): Uint8Array {
+  return typeof chunk === "string" ? Buffer.from(chunk) : chunk;
 }
 
 /** Copies a view, which would otherwise retain its whole backing buffer until the client has read it. */

@@ -1,8 +1,10 @@
 /** Converts route errors to responses. The JSON gateway uses etcd's error format instead. */
-import { etcdError } from "../grpc/etcd-errors.ts";
+import { isEtcdError } from "../grpc/etcd-errors.ts";
 import { EngineError } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
+import { bestEffort } from "../../host/best-effort.ts";
+import { INTERNAL_ERROR_TEXT } from "../../host/internal-error.ts";
 
 type Code = EngineError["code"];
 
@@ -30,28 +32,18 @@ const CODE_BY_GRPC_STATUS: Readonly<Record<number, Code>> = {
   [GrpcStatus.FAILED_PRECONDITION]: "REJECTED",
   [GrpcStatus.RESOURCE_EXHAUSTED]: "OVERLOADED",
 };
-/** etcd reports these two as invalid arguments. */
-const UNAUTHENTICATED_MESSAGES: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("authFailed").message]);
 
 /** etcd's message for a call without a token does not say what is missing. */
 const NO_TOKEN_MESSAGE = "auth is enabled: get a token from /v3/auth/authenticate and send it in the Authorization header";
 
-/** An error as reported to route clients. Internal server errors have no code. */
-export interface ErrorBody {
-  readonly error: string;
-  readonly code?: Code;
-  readonly mayHaveApplied?: boolean;
-}
-
-/** Returns the JSON of an error. */
-export function toErrorBody(error: unknown): ErrorBody {
+/** Returns an error as clients of routes see it. Internal server errors have no code. */
+export function toErrorBody(error: unknown): { readonly error: string; readonly code?: Code; readonly mayHaveApplied?: boolean } {
   if (EngineError.is(error)) return { error: error.message, code: error.code, mayHaveApplied: error.mayHaveApplied };
-  if (!RpcError.is(error)) return { error: "internal error" };
-  const code = UNAUTHENTICATED_MESSAGES.has(error.message)
-    ? "UNAUTHENTICATED"
-    : (CODE_BY_GRPC_STATUS[error.code] ?? "UNAVAILABLE");
-  const text = error.message === etcdError("noUser").message ? NO_TOKEN_MESSAGE : error.message.replace(/^etcdserver: /, "");
-  return { error: text, code, mayHaveApplied: false };
+  if (!RpcError.is(error)) return { error: INTERNAL_ERROR_TEXT };
+  // etcd reports these two as invalid arguments.
+  if (isEtcdError(error, "noUser")) return { error: NO_TOKEN_MESSAGE, code: "UNAUTHENTICATED", mayHaveApplied: false };
+  const code = isEtcdError(error, "authFailed") ? "UNAUTHENTICATED" : (CODE_BY_GRPC_STATUS[error.code] ?? "UNAVAILABLE");
+  return { error: error.message.replace(/^etcdserver: /, ""), code, mayHaveApplied: false };
 }
 
 /** Responds with an error. A response that has already started is truncated. */
@@ -62,15 +54,7 @@ export function respondError(call: Pick<HttpCall, "respond" | "end">, error: unk
   try {
     call.respond(status, headers, `${JSON.stringify(body)}\n`);
   } catch {
-    endQuietly(call);
-  }
-}
-
-/** Ends a partial response that cannot be completed. The client may have disconnected. */
-function endQuietly(call: Pick<HttpCall, "end">): void {
-  try {
-    call.end();
-  } catch {
-    // The response had already ended.
+    // The response has started, or has already ended.
+    bestEffort(() => call.end());
   }
 }

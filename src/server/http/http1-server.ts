@@ -14,18 +14,13 @@ import { allowHalfClose } from "../node-internals.ts";
 const HTTP1_IDLE_TIMEOUT_MS = 60_000;
 /** Maximum size of an HTTP/1.1 request's headers, the same as the default header list limit of HTTP/2. */
 const HTTP1_HEADER_BYTES_MAX = 16_384;
-/**
- * Time allowed for sending the response to an invalid request before the socket is destroyed, in
- * case the client does not read it.
- */
+/** Time for a client to read the response to an invalid request. */
 const HTTP1_LINGER_MS = 1_000;
 
-/** Client timeouts, in milliseconds. */
 export interface Http1Timeouts {
   /** Time from the first byte to the end of the headers, and to the end of the body. */
   readonly headersMs: number;
   readonly requestMs: number;
-  /** How often the timeouts are checked. */
   readonly checkIntervalMs: number;
 }
 

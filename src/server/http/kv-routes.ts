@@ -5,43 +5,63 @@
  */
 import { isUtf8 } from "node:buffer";
 import { formatBytesField, formatKeyValueFields } from "../../client/decoded-kv.ts";
-import type { AdmittedRequest } from "./guarded-call.ts";
 import { toErrorBody } from "./http-errors.ts";
-import { JSON_TYPE, type HttpCall } from "./http-call.ts";
+import { JSON_TYPE, respondJson, type HttpCall } from "./http-call.ts";
 import type { Consistency, KeyValue, ReadOptions, Target } from "../../client/kv.ts";
 import type { Client } from "../../client/client.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import { prefixRange, unpackRange } from "../grpc/range-pages.ts";
 import type { Backend } from "../grpc/backend.ts";
-import type { ConcurrencyLimiter } from "../grpc/concurrency-limiter.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { HTTP_WATCH_PROGRESS_MS } from "../limits.ts";
+import { prefixEnd, mapKeyToBytes } from "../../core/bytes.ts";
+import type { AuthorizationMode, Rule } from "../auth/rule.ts";
+import type { PackedRange } from "../grpc/kv-responses.ts";
+import type { AdmittedRequest, Route } from "./route.ts";
+import { FairQueue } from "../../client/auth/fair-queue.ts";
 
 /** Default and maximum number of keys that one GET of a prefix under /kv returns. */
 const HTTP_LIST_KEYS_MAX = 1_000;
+/**
+ * Maximum number of /kv list pages being read and written concurrently. It is small because a page
+ * can be six times larger as JSON.
+ */
+const HTTP_LIST_CONCURRENT_PAGES_MAX = 4;
+export const KV_PATH: RegExp = /^\/kv(?:\/|$)/;
 const PREFIX = "/kv/";
 const ANY_KEY = Uint8Array.of(0);
 
-/** Returns whether a GET requests an event stream. */
-export function isWatch(call: HttpCall): boolean {
-  return call.query.has("watch") || call.header("accept") === "text/event-stream";
+const isWatch = (call: HttpCall): boolean => call.query.has("watch") || call.header("accept") === "text/event-stream";
+const isList = (call: HttpCall): boolean => call.query.has("prefix");
+
+export function createKvRoutes(backend: Backend): Route[] {
+  const pageQueue = new FairQueue({ limit: "listPages", maxRunning: HTTP_LIST_CONCURRENT_PAGES_MAX, maxWaiting: Infinity });
+  const stream = { path: KV_PATH, method: "GET", rule: keyRule("continuous", "read") } as const;
+  // In mode "write", the guard does not check the response. The caller's own client authorizes these calls again.
+  const read = { path: KV_PATH, rule: keyRule("write", "read") };
+  const write = { path: KV_PATH, rule: keyRule("write", "write") };
+  return [
+    { ...stream, operation: "Watch", when: isWatch, handle: (request) => watchKeys(backend, request) },
+    { ...stream, operation: "Range", when: isList, handle: (request) => listKeys(backend, request, pageQueue) },
+    { ...read, operation: "Range", method: "GET", handle: ({ call, caller }) => getKey(backend.clientFor(caller), call) },
+    { ...write, operation: "Put", method: "PUT", handle: ({ call, caller }) => putKey(backend.clientFor(caller), call) },
+    {
+      ...write,
+      operation: "DeleteRange",
+      method: "DELETE",
+      handle: ({ call, caller }) => deleteKeys(backend.clientFor(caller), call),
+    },
+  ];
 }
 
-/** Returns whether a request targets all keys with a prefix. */
-export function isList(call: HttpCall): boolean {
-  return call.query.has("prefix");
-}
-
-/**
- * Returns a function that computes a request's required permissions, or throws INVALID_ARGUMENT if
- * it has no key.
- */
-export function requiredKeyPermissions(kind: "read" | "write"): (call: HttpCall) => readonly RequiredPermission[] {
-  return (call) => {
+/** The rule throws INVALID_ARGUMENT for a request without a key. */
+function keyRule(mode: AuthorizationMode, kind: "read" | "write"): Rule<HttpCall> {
+  const requiredPermissions = (call: HttpCall): readonly RequiredPermission[] => {
     const key = parseKey(call);
-    return [{ kind, where: isList(call) && call.method !== "PUT" ? prefixRange(key, { limit: 0, revision: 0 }).interval : key }];
+    return [{ kind, where: isList(call) && call.method !== "PUT" ? { start: key, end: prefixEnd(key) } : key }];
   };
+  return { mode, requiredPermissions };
 }
 
 function parseKey(call: HttpCall): Uint8Array {
@@ -54,93 +74,69 @@ function parseTarget(call: HttpCall): Target {
   return isList(call) ? toRange(parseKey(call)) : parseKey(call);
 }
 
-/** Handles a DELETE. */
-export async function deleteKeys(backend: Backend, { call, caller }: AdmittedRequest): Promise<void> {
-  const { deleted, revision } = await backend.clientFor(caller).delete(parseTarget(call));
-  call.respond(200, JSON_TYPE, jsonLine({ deleted, revision }));
+async function deleteKeys(client: Client, call: HttpCall): Promise<void> {
+  const { deleted, revision } = await client.delete(parseTarget(call));
+  respondJson(call, 200, { deleted, revision });
 }
 
 /** Percent-decodes a path to bytes. %XX can be any byte. */
 function decodeKey(path: string): Uint8Array {
-  const bytes: number[] = [];
-  for (let i = 0; i < path.length; i++) {
-    const hex = path.slice(i + 1, i + 3);
-    if (path[i] === "%" && /^[0-9a-fA-F]{2}$/.test(hex)) {
-      bytes.push(Number.parseInt(hex, 16));
-      i += 2;
-    } else bytes.push(path.charCodeAt(i));
-  }
-  return Uint8Array.from(bytes);
+  return mapKeyToBytes(path.replaceAll(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16))));
 }
 
 function toRange(prefix: Uint8Array): { readonly all: true } | { readonly prefix: Uint8Array } {
   return prefix.length === 0 ? { all: true } : { prefix };
 }
 
+function parseNumber({ query }: HttpCall, name: string): number | undefined {
+  return query.has(name) ? Number(query.get(name)) : undefined;
+}
+
 function parseReadOptions(call: HttpCall): ReadOptions {
-  const { query } = call;
-  const consistency = query.get("consistency");
-  const revision = query.get("revision");
-  return {
-    ...(consistency === null ? {} : { consistency: consistency as Consistency }),
-    ...(revision === null ? {} : { revision: Number(revision) }),
+  const consistency = (call.query.get("consistency") ?? undefined) as Consistency | undefined;
+  return { consistency, revision: parseNumber(call, "revision") };
+}
+
+async function getKey(client: Client, call: HttpCall): Promise<void> {
+  const kv = await client.get(parseKey(call), parseReadOptions(call));
+  if (kv === undefined) return respondJson(call, 404, { error: "key not found" });
+  if (call.query.has("json")) return respondJson(call, 200, kvJson(kv));
+  const headers = {
+    "content-type": isUtf8(kv.value) ? "text/plain; charset=utf-8" : "application/octet-stream",
+    // Keeps browsers from rendering the value as a page.
+    "x-content-type-options": "nosniff",
+    // Shared caches must not store a response that a cookie authorized.
+    "cache-control": "private, no-cache",
+    etag: `"${kv.modRevision}"`,
+    "x-create-revision": String(kv.createRevision),
+    "x-mod-revision": String(kv.modRevision),
+    "x-version": String(kv.version),
   };
+  call.respond(200, headers, kv.value);
 }
 
-/** Handles a GET of one key. */
-export async function getKey(backend: Backend, { call, caller }: AdmittedRequest): Promise<void> {
-  const kv = await backend.clientFor(caller).get(parseKey(call), parseReadOptions(call));
-  if (kv === undefined) return call.respond(404, JSON_TYPE, jsonLine({ error: "key not found" }));
-  if (call.query.has("json")) return call.respond(200, JSON_TYPE, jsonLine(kvJson(kv)));
-  const { value } = kv;
-  call.respond(
-    200,
-    {
-      "content-type": isUtf8(value) ? "text/plain; charset=utf-8" : "application/octet-stream",
-      // Keeps browsers from rendering the value as a page.
-      "x-content-type-options": "nosniff",
-      // Shared caches must not store a response that a cookie authorized.
-      "cache-control": "private, no-cache",
-      etag: `"${kv.modRevision}"`,
-      "x-create-revision": String(kv.createRevision),
-      "x-mod-revision": String(kv.modRevision),
-      "x-version": String(kv.version),
-    },
-    value,
-  );
-}
-
-/** Handles a GET of a prefix. `pageLimiter` limits how many pages are read concurrently. */
-export async function listKeys(
-  backend: Backend,
-  { call, context, caller }: AdmittedRequest,
-  pageLimiter: ConcurrencyLimiter,
-): Promise<void> {
+async function listKeys(backend: Backend, request: AdmittedRequest, pageQueue: FairQueue): Promise<void> {
+  const { call, context, caller } = request;
   const prefix = parseKey(call);
-  const requestedLimit = Number(call.query.get("limit") ?? HTTP_LIST_KEYS_MAX);
+  const requestedLimit = parseNumber(call, "limit") ?? HTTP_LIST_KEYS_MAX;
   if (!Number.isInteger(requestedLimit) || requestedLimit < 1)
     throw invalidArgument("limit", `must be an integer from 1 to ${HTTP_LIST_KEYS_MAX}`);
   const limit = Math.min(requestedLimit, HTTP_LIST_KEYS_MAX);
-  const { count, revision } = await backend
-    .clientFor(caller)
-    .range(toRange(prefix), { ...parseReadOptions(call), limit: 1, keysOnly: true });
-  let text = `${jsonLine({ revision, count, more: count > limit })
-    .trimEnd()
-    .slice(0, -1)},"kvs":[`;
+  const options = { ...parseReadOptions(call), limit: 1, keysOnly: true };
+  const { count, revision } = await backend.clientFor(caller).range(toRange(prefix), options);
+  let text = `${JSON.stringify({ revision, count, more: count > limit }).slice(0, -1)},"kvs":[`;
   let cancellation: Error | undefined;
   context.onCancel((reason) => (cancellation = reason));
-  const encode = (page: Parameters<typeof unpackRange>[0], isLast: boolean): Buffer => {
+  const encode = (page: PackedRange, isLast: boolean): Buffer => {
     // Permission may have been revoked while the page was read.
     if (cancellation !== undefined) throw cancellation;
-    text += unpackRange(page)
-      .map((kv) => JSON.stringify(formatKeyValueFields(kv)))
-      .join(",");
-    const chunk = Buffer.from(`${text}${isLast ? "]}\n" : ""}`);
+    const kvs = unpackRange(page).map((kv) => JSON.stringify(formatKeyValueFields(kv)));
+    const chunk = Buffer.from(`${text}${kvs.join(",")}${isLast ? "]}\n" : ""}`);
     text = ",";
     return chunk;
   };
   // An eventual read suffices, because the node has just served this revision.
-  const pages = await pageLimiter.run(async () => {
+  const pages = await pageQueue.run({ source: "" }, async () => {
     const result = await backend.range(prefixRange(prefix, { limit, revision }), "eventual", undefined, caller);
     if (result.isSinglePage) call.respond(200, JSON_TYPE, encode(result.first, true));
     return result;
@@ -158,32 +154,23 @@ export async function listKeys(
       return chunk.done !== true;
     };
     do await call.drained();
-    while (call.method !== "HEAD" && (await pageLimiter.run(writeNext)));
+    while (call.method !== "HEAD" && (await pageQueue.run({ source: "" }, writeNext)));
     call.end();
   } finally {
     pages.close();
   }
 }
 
-/** Handles a PUT. */
-export async function putKey(backend: Backend, { call, caller }: AdmittedRequest): Promise<void> {
-  const ttlMs = call.query.get("ttlMs");
-  const { revision } = await backend
-    .clientFor(caller)
-    .put(parseKey(call), call.body, ttlMs === null ? {} : { ttlMs: Number(ttlMs) });
-  call.respond(200, { ...JSON_TYPE, etag: `"${revision}"` }, jsonLine({ revision }));
+async function putKey(client: Client, call: HttpCall): Promise<void> {
+  const { revision } = await client.put(parseKey(call), call.body, { ttlMs: parseNumber(call, "ttlMs") });
+  respondJson(call, 200, { revision }, { etag: `"${revision}"` });
 }
 
 /** Responds with an event stream. If read permission is lost, the last event reports it. */
-export async function watchKeys(backend: Backend, { call, context, caller }: AdmittedRequest): Promise<void> {
+async function watchKeys(backend: Backend, { call, context, caller }: AdmittedRequest): Promise<void> {
   // A reconnecting browser sends the last revision that it saw.
   const lastEventId = call.header("last-event-id") ?? "";
-  const revisionParam = call.query.get("revision");
-  const fromRevision = /^\d+$/.test(lastEventId)
-    ? Number(lastEventId) + 1
-    : revisionParam === null
-      ? undefined
-      : Number(revisionParam);
+  const fromRevision = /^\d+$/.test(lastEventId) ? Number(lastEventId) + 1 : parseNumber(call, "revision");
   let cancellation: Error | undefined;
   let stop = (): void => {};
   context.onCancel((reason) => {
@@ -196,11 +183,8 @@ export async function watchKeys(backend: Backend, { call, context, caller }: Adm
   await call.drained();
   if (cancellation !== undefined) throw cancellation;
   // Use the caller's own client, so that the watch counts against its limits.
-  const watch = backend.clientFor(caller).watch(parseTarget(call), {
-    prevKv: call.query.has("prevKv"),
-    progressMs: HTTP_WATCH_PROGRESS_MS,
-    fromRevision,
-  });
+  const options = { prevKv: call.query.has("prevKv"), progressMs: HTTP_WATCH_PROGRESS_MS, fromRevision };
+  const watch = backend.clientFor(caller).watch(parseTarget(call), options);
   stop = (): void => void watch.close();
   const { revision } = await watch.ready().catch((error: unknown) => Promise.reject(cancellation ?? (error as Error)));
   call.onHalfClosed(stop);
@@ -239,24 +223,15 @@ function formatEvents(batch: WatchBatch): string {
   if (batch.kind !== "events")
     return `event: ${batch.kind}\nid: ${batch.revision}\ndata: ${jsonLine({ revision: batch.revision })}\n\n`;
   const last = batch.more === true ? -1 : batch.events.length - 1;
-  return batch.events
-    .map((event, i) => {
-      const data =
-        event.kind === "put"
-          ? { ...kvJson(event.kv), created: event.created, ...prevKvJson(event.prevKv) }
-          : {
-              ...formatBytesField("key", event.keyBytes),
-              modRevision: batch.revision,
-              cause: event.cause,
-              ...prevKvJson(event.prevKv),
-            };
-      return `event: ${event.kind}\n${i === last ? `id: ${batch.revision}\n` : ""}data: ${jsonLine(data)}\n\n`;
-    })
-    .join("");
-}
-
-function prevKvJson(kv: KeyValue | undefined): object {
-  return kv === undefined ? {} : { prevKv: kvJson(kv) };
+  const texts = batch.events.map((event, i) => {
+    const data =
+      event.kind === "put"
+        ? { ...kvJson(event.kv), created: event.created }
+        : { ...formatBytesField("key", event.keyBytes), modRevision: batch.revision, cause: event.cause };
+    const line = jsonLine({ ...data, prevKv: event.prevKv && kvJson(event.prevKv) });
+    return `event: ${event.kind}\n${i === last ? `id: ${batch.revision}\n` : ""}data: ${line}\n\n`;
+  });
+  return texts.join("");
 }
 
 function kvJson(kv: KeyValue): object {

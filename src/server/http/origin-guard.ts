@@ -15,6 +15,11 @@ const ANY = "*";
  */
 const PRIVATE_NAME = /^[^.]+$|\.(?:localhost|local|internal|test|svc|home\.arpa)$/;
 
+const BAD_HOST =
+  "Host header must be an IP address, a private name, an advertised name, or listed in allowedHosts (--allowed-hosts)";
+const BAD_ORIGIN =
+  "Origin header must match this server or be listed in allowedOrigins (--allowed-origins); a reverse proxy must forward the Host header with its port";
+
 /** Names allowed in addition to IP addresses and private names. */
 export interface OriginGuardOptions {
   readonly allowedHosts: readonly string[];
@@ -34,21 +39,10 @@ export function checkRequestOrigin(
   if (host === undefined && call.host !== "") return { status: 400, reason: "invalid Host header: expected host or host:port" };
   // With TLS, the browser has verified the name against the certificate, so a DNS rebinding page
   // cannot connect.
-  if (!call.isSecure && host !== undefined && !isAllowedHost(host, options))
-    return {
-      status: 421,
-      reason:
-        "Host header must be an IP address, a private name, an advertised name, or listed in allowedHosts (--allowed-hosts)",
-    };
+  if (!call.isSecure && host !== undefined && !isAllowedHost(host, options)) return { status: 421, reason: BAD_HOST };
   const origin = call.header("origin");
   const isAllowed = options.allowedOrigins.includes(ANY) || (origin !== undefined && options.allowedOrigins.includes(origin));
-  if (origin !== undefined && !isAllowed && !matchesHost(origin, call)) {
-    return {
-      status: 403,
-      reason:
-        "Origin header must match this server or be listed in allowedOrigins (--allowed-origins); a reverse proxy must forward the Host header with its port",
-    };
-  }
+  if (origin !== undefined && !isAllowed && !matchesHost(origin, call)) return { status: 403, reason: BAD_ORIGIN };
   const site = call.header("sec-fetch-site");
   if (!isAllowed && !isLinkable && (site === "cross-site" || site === "same-site")) {
     return { status: 403, reason: "cross-site request rejected" };

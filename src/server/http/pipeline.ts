@@ -9,10 +9,7 @@ import { assert } from "../../core/assert.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
 
-/**
- * Maximum number of concurrent pipelined requests per HTTP/1.1 connection. node:http would start
- * them all, however slowly the client reads.
- */
+/** Maximum number of concurrent requests per connection. */
 const HTTP_PIPELINE_RUNNING_MAX = 64;
 /** Estimated memory cost of a queued pipelined request. */
 const HTTP_PIPELINE_QUEUED_REQUEST_BYTES = 4_096;
@@ -22,7 +19,6 @@ const HTTP_PIPELINE_QUEUED_REQUEST_BYTES = 4_096;
  */
 const HTTP_PIPELINE_STALL_MS_MAX = 60_000;
 
-/** The request pipeline of one connection. */
 export class Pipeline {
   readonly #socket: Socket;
   readonly #bodyBudget: BodyBudget;

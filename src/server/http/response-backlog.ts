@@ -9,7 +9,6 @@ import { ByteBudget } from "../../host/byte-budget.ts";
 export class ResponseBacklog {
   bytes = 0;
   readonly #budget: ResponseBacklogBudget;
-  /** Closes the connection. */
   readonly close: () => void;
 
   constructor(budget: ResponseBacklogBudget, close: () => void) {

@@ -1,7 +1,15 @@
 /** An entry in the routing table (routes.ts). */
 import type { Rule } from "../auth/rule.ts";
-import type { AdmittedRequest } from "./guarded-call.ts";
 import type { HttpCall } from "./http-call.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
+import type { CallContext } from "../../rpc/grpc/handler.ts";
+
+/** An admitted request. `context` is canceled if the client disconnects or loses permission. */
+export interface AdmittedRequest {
+  readonly call: HttpCall;
+  readonly context: CallContext;
+  readonly caller: Caller;
+}
 
 export interface Route {
   /** The name in the audit log. */

@@ -7,7 +7,7 @@ import type { IncomingMessage, Server } from "node:http";
 import type { Duplex } from "node:stream";
 import type { WebSocket, WebSocketServer } from "ws";
 import { TICKET_ITEM_BYTES, type Ticket } from "../../rpc/index.ts";
-import { Http1Head, type HttpCall } from "./http-call.ts";
+import { Http1Head, toChunkBytes, type HttpCall } from "./http-call.ts";
 import loadWs from "./load-ws.cts";
 import { ResponseBacklog, type ResponseBacklogBudget } from "./response-backlog.ts";
 
@@ -30,11 +30,6 @@ const UPGRADE_HEADERS: ReadonlySet<string> = new Set(["upgrade", "connection", "
 
 const NEWLINE = 10;
 
-/** Encodes a string. Bytes pass through, because copies of large responses would fill memory. */
-function toBytes(chunk: string | Uint8Array): Uint8Array {
-  return typeof chunk === "string" ? Buffer.from(chunk) : chunk;
-}
-
 /** Holds no connections, so all servers of a thread share it. */
 let webSocketServer: WebSocketServer | undefined;
 
@@ -46,17 +41,8 @@ export function acceptWebSocket(
   ticket: Ticket | undefined,
   onOpen: (webSocket: WebSocket) => void,
 ): void {
-  webSocketServer ??= createWebSocketServer();
-  webSocketServer.handleUpgrade(request, socket, head, (webSocket) => {
-    startKeepalive(webSocket);
-    if (ticket !== undefined) limitFrames(webSocket, socket, ticket);
-    onOpen(webSocket);
-  });
-}
-
-function createWebSocketServer(): WebSocketServer {
   const ws = (loadWs as unknown as () => { readonly WebSocketServer: typeof WebSocketServer })();
-  return new ws.WebSocketServer({
+  webSocketServer ??= new ws.WebSocketServer({
     noServer: true,
     clientTracking: false,
     maxPayload: WEB_SOCKET_MESSAGE_BYTES_MAX,
@@ -64,10 +50,11 @@ function createWebSocketServer(): WebSocketServer {
     // response.
     handleProtocols: (protocols) => (protocols.has("Bearer") ? "Bearer" : false),
   });
-}
-
-export function isWebSocket({ headers }: IncomingMessage): boolean {
-  return headers.upgrade?.toLowerCase() === "websocket";
+  webSocketServer.handleUpgrade(request, socket, head, (webSocket) => {
+    startKeepalive(webSocket);
+    if (ticket !== undefined) limitFrames(webSocket, socket, ticket);
+    onOpen(webSocket);
+  });
 }
 
 /**
@@ -111,12 +98,10 @@ function startKeepalive(webSocket: WebSocket): void {
   webSocket.on("error", () => {});
 }
 
-/** Adapts a WebSocket to a gateway call. */
 export class WebSocketCall extends Http1Head implements HttpCall {
   override readonly method = "POST";
   /** The request, for methods that take a single one. */
   body: Uint8Array = new Uint8Array(0);
-  /** Called with each message from the client. */
   onMessage: ((text: string) => void) | undefined;
   readonly #webSocket: WebSocket;
   readonly #backlog: ResponseBacklog;
@@ -137,7 +122,7 @@ export class WebSocketCall extends Http1Head implements HttpCall {
   }
 
   respond(_status: number, _headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
-    this.#send(toBytes(body), true);
+    this.#send(toChunkBytes(body), true);
     this.end();
   }
 
@@ -152,7 +137,7 @@ export class WebSocketCall extends Http1Head implements HttpCall {
 
   /** Sends a line as one message, which may take several writes. */
   write(chunk: string | Uint8Array): boolean {
-    const bytes = toBytes(chunk);
+    const bytes = toChunkBytes(chunk);
     const isEnd = bytes.at(-1) === NEWLINE;
     this.#send(isEnd ? bytes.subarray(0, -1) : bytes, isEnd);
     return this.#webSocket.bufferedAmount < WEB_SOCKET_SEND_BYTES_HIGH;

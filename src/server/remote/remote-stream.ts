@@ -6,7 +6,7 @@
 import type { EngineInternals } from "../../engine/engine-internals.ts";
 import { REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
 import { EngineError, invalidArgument, toWire } from "../../errors.ts";
-import type { CallId, FromNode, MembersState, NodeStatus } from "../../protocol/messages.ts";
+import type { CallId, FromNode, MembersState, NodeStatus, WatchUpdate } from "../../protocol/messages.ts";
 import {
   getResponseBytes,
   getUnreadBytes,
@@ -20,9 +20,14 @@ import { assert } from "../../core/assert.ts";
 import { RETRY_AFTER_CALLS_MS, RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
 import { parseRemoteCall, parseRemoteWatch, type RemoteRequest } from "./request-validation.ts";
-import { packRemoteResponse, STREAM_CALL_ID, type MemberLimits, type RemoteResponse } from "../../wire/remote-protocol.ts";
+import {
+  packRemoteResponse,
+  STREAM_CALL_ID,
+  createWatchMessage,
+  type MemberLimits,
+  type RemoteResponse,
+} from "../../wire/remote-protocol.ts";
 import { REMOTE_STREAM_CALLS_MAX, REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/limits.ts";
-import { RelayedWatch, type WatchTransport } from "./relayed-watch.ts";
 import { estimateResultBytes, type WriteWindow } from "./write-window.ts";
 import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
 import { omitsValues, splitResults } from "../../core/kv/results/omitted-values.ts";
@@ -31,6 +36,11 @@ import { UserCalls } from "../../engine/auth/user-calls.ts";
 import { reserveForCall, RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
 import type { TraceSpan } from "../../host/tracing.ts";
 import { startRpcSpan } from "../rpc-spans.ts";
+import { FeedSubscription } from "../../client/watches/feed-subscriber.ts";
+import type { WatchReader, WatchSpec, WatchFeed } from "../../client/watches/feed.ts";
+import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
+import type { LocalWatches } from "../../client/watches/watches.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 
 /** Maximum number of calls per stream: those in flight, plus as many scans and snapshots that are between pages. */
 const RELAYED_CALLS_MAX = 2 * REMOTE_STREAM_CALLS_MAX;
@@ -62,7 +72,6 @@ export interface RemoteStreamOptions {
   end(error: unknown): void;
 }
 
-/** A client call relayed to the node. */
 interface RelayedCall {
   readonly call: UnaryNodeCall;
   bytes: number;
@@ -81,7 +90,7 @@ interface QueuedWrite {
   readonly arrivedAt: number;
 }
 
-export class RemoteStream implements WatchTransport {
+export class RemoteStream {
   readonly #options: RemoteStreamOptions;
   readonly #engine: EngineInternals;
   readonly #userCalls: UserCalls;
@@ -123,13 +132,8 @@ export class RemoteStream implements WatchTransport {
       if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
     });
     const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = options.engine.context.settings;
-    this.#limits = {
-      maxMessageBytes: options.maxMessageBytes,
-      maxRequestBytes,
-      maxTxnOps,
-      maxResponseBytes,
-      minKeepAliveTtlMs,
-    };
+    const { maxMessageBytes } = options;
+    this.#limits = { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
   }
 
   /** Never throws. An invalid request gets an error response. */
@@ -157,13 +161,8 @@ export class RemoteStream implements WatchTransport {
     else if (this.#calls.has(id) || this.#watches.has(id)) throw invalidArgument("request", "request ID is already in use");
     else if (watch === undefined) this.#relay(request);
     else {
-      const relayed = new RelayedWatch(
-        this.#engine.watches,
-        parseRemoteWatch(watch, this.#engine.watches.count),
-        id,
-        this,
-        this.#userCalls,
-      );
+      const { watches } = this.#engine;
+      const relayed = new RelayedWatch(watches, parseRemoteWatch(watch, watches.count), id, this, this.#userCalls);
       this.#watches.set(id, relayed);
       relayed.credit(watch.credit_bytes);
       relayed.subscription.open();
@@ -186,13 +185,8 @@ export class RemoteStream implements WatchTransport {
     if (context.isClosed || TERMINAL_STATES.has(status.state.value.kind)) throw notServing();
     this.#sentStatus = status.node;
     const { user } = this.#options.caller;
-    this.send({
-      kind: "hello",
-      status: publicStatus(status.node),
-      limits: this.#limits,
-      leaderlessMs: status.leaderlessMs,
-      user,
-    });
+    const { leaderlessMs } = status;
+    this.send({ kind: "hello", status: publicStatus(status.node), limits: this.#limits, leaderlessMs, user });
     await Promise.all(
       [status.state, status.leader, status.members].map((value) => this.#follow(value.subscribe(this.#closeController.signal))),
     );
@@ -425,11 +419,13 @@ export class RemoteStream implements WatchTransport {
     if (!this.#options.send(packRemoteResponse(response, this.#engine.reads.revision()))) this.#isCongested = true;
   }
 
+  /** If it is not, the watch is woken once it is. */
   isWritableFor(watch: RelayedWatch): boolean {
     if (this.#isCongested) this.#blockedWatches.add(watch);
     return !this.#isCongested;
   }
 
+  /** Without an error, the client has already been notified. */
   onWatchEnd(id: CallId, error: EngineError | undefined): void {
     this.#cancel(id);
     if (error !== undefined) this.#fail(id, error);
@@ -464,6 +460,10 @@ export class RemoteStream implements WatchTransport {
     this.#stopAuthTracking();
     this.#deferredReads.clear();
     for (const id of [...this.#calls.keys(), ...this.#watches.keys(), ...this.#pinnedWrites.keys()]) this.#cancel(id);
+    assert(
+      this.#waits.size + this.#queuedWrites.size + this.#heldMessages.size === 0,
+      "canceling a call releases all that it holds",
+    );
     this.#options.writes.removeWaiter(this.#flushWrites);
   }
 }
@@ -484,4 +484,59 @@ function publicStatus(status: NodeStatus): NodeStatus {
 /** Strips the incarnations, which members use to identify each other. */
 function publicMembers(state: MembersState): MembersState {
   return { ...state, members: state.members.map((member) => ({ ...member, incarnation: "" })) };
+}
+
+/**
+ * A remote client's watch. It shares a feed with all identical watches on this thread, and relays
+ * the feed's entries while the client has credit.
+ */
+class RelayedWatch implements WatchReader {
+  readonly isBatching = false;
+  readonly subscription: FeedSubscription;
+  readonly #id: CallId;
+  readonly #stream: RemoteStream;
+  #creditBytes = 0;
+
+  constructor(watches: LocalWatches, spec: WatchSpec, id: CallId, stream: RemoteStream, permissions: WatchPermissions) {
+    this.subscription = new FeedSubscription(watches, spec, this, permissions);
+    this.#id = id;
+    this.#stream = stream;
+  }
+
+  credit(bytes: number): void {
+    this.#creditBytes += bytes;
+    this.subscription.wake();
+  }
+
+  isReady(): boolean {
+    return this.#creditBytes > 0 && this.#stream.isWritableFor(this);
+  }
+
+  onRegistered(revision: number): void {
+    this.#stream.send({ kind: "watchCreated", call: this.#id, revision });
+  }
+
+  take(feed: WatchFeed, position: number): number {
+    const entry = this.subscription.skipDuplicates(feed.entry(position));
+    if (entry !== undefined) this.#send({ ...entry.message, call: this.#id });
+    return position + 1;
+  }
+
+  onProgress(revision: number): void {
+    this.#send(createWatchMessage(this.#id, { type: "progress", revision }));
+  }
+
+  onCompacted(compactRevision: number): void {
+    this.#send(createWatchMessage(this.#id, { type: "ended", compactRevision }));
+    this.#stream.onWatchEnd(this.#id, undefined);
+  }
+
+  onEnd(error: EngineError): void {
+    this.#stream.onWatchEnd(this.#id, error);
+  }
+
+  #send(message: WatchUpdate): void {
+    this.#creditBytes -= WATCH_MESSAGE_OVERHEAD_BYTES + message.bytes.length;
+    this.#stream.send(message);
+  }
 }

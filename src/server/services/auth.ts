@@ -10,33 +10,32 @@ import { ROOT, type AuthStore } from "../../core/kv/auth/auth-store.ts";
 import { isAuthName, type Caller } from "../../core/kv/auth/caller.ts";
 import { isKeyBound, isGrant, type Access, type Grant } from "../../core/kv/auth/grants.ts";
 import { GrpcStatus, RpcError, type CallContext } from "../../rpc/index.ts";
-import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
-import { ETCD_ERRORS, etcdError, toWireError, type EtcdErrorName } from "../grpc/etcd-errors.ts";
+import { SERVER_CALL_OPTIONS } from "../limits.ts";
+import { etcdError, toWireError, isEtcdError, type EtcdErrorName } from "../grpc/etcd-errors.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { MessageInit, ProtoMessage } from "../../wire/schema/messages.ts";
-import type { ServiceContext } from "../grpc/service-context.ts";
+import type { ServiceContext, ResponseHeader } from "../grpc/service-context.ts";
 
 /** The index in this list is the wire value. */
 const PERMISSION_TYPES: readonly Access[] = ["read", "write", "readwrite"];
 /** The permission that RoleGet reports for the root role. */
 const ROOT_GRANT: Grant = ["readwrite", "", "\0"];
 
-interface AuthChangeResponse {
-  readonly header: MessageInit<"etcdserverpb.ResponseHeader">;
-}
-
 export function authService(context: ServiceContext, authenticator: Authenticator): ServiceHandlers<"etcdserverpb.Auth"> {
-  const { authCache } = context.backend.internals;
-  const applyChange = async (call: CallContext, caller: Caller, authChange: AuthChange): Promise<AuthChangeResponse> => {
-    context.admit(call);
-    const options = { signal: undefined, timeoutMs: SERVER_REQUEST_TIMEOUT_MS };
-    await sendAuthChange(context.backend.contextFor(caller), authChange, options);
+  const { authCache } = context.backend;
+  const applyChange = async (call: CallContext, caller: Caller, authChange: AuthChange): Promise<{ header: ResponseHeader }> => {
+    context.checkLeader(call);
+    await sendAuthChange(context.backend.contextFor(caller), authChange, { signal: undefined, ...SERVER_CALL_OPTIONS });
     return { header: context.header() };
   };
+  /** Returns the handler of a method whose request is one change. */
+  function change<Request>(toChange: (request: Request) => AuthChange) {
+    return (request: Request, call: CallContext, caller: Caller) => applyChange(call, caller, toChange(request));
+  }
   const auditLogin = (name: string, { peer }: CallContext, error: unknown): void => {
     if (!authCache.authStore.isEnabled) return;
-    const isAuthFailed = RpcError.is(error) && error.message === ETCD_ERRORS.authFailed[1];
+    const isAuthFailed = isEtcdError(error, "authFailed");
     const isRateLimited = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
     authCache.audit?.record({
       // Omit an unknown user name, which may be a password typed into the wrong field.
@@ -52,18 +51,15 @@ export function authService(context: ServiceContext, authenticator: Authenticato
       if (call.peer.certificate === undefined && wouldLockOutAdmins(authCache.authStore)) throw etcdError("rootHasNoPassword");
       return applyChange(call, caller, createEnableChange(context.backend.random));
     },
-    AuthDisable: (_request, call, caller) => applyChange(call, caller, { kind: "disable" }),
+    AuthDisable: change(() => ({ kind: "disable" })),
     AuthStatus: () => {
       const header = context.header();
       const { authStore } = authCache;
-      return {
-        header,
-        enabled: authStore.isEnabled,
-        authRevision: authStore.revision + authStore.revisionOffset(header.cluster_id!),
-      };
+      const authRevision = authStore.revision + authStore.revisionOffset(header.cluster_id!);
+      return { header, enabled: authStore.isEnabled, authRevision };
     },
     Authenticate: async ({ name, password }, call) => {
-      context.admit(call);
+      context.checkLeader(call);
       const token = await authenticator.authenticate(name, password, call).catch((error: unknown) => {
         auditLogin(name, call, toWireError(error));
         throw error;
@@ -72,15 +68,11 @@ export function authService(context: ServiceContext, authenticator: Authenticato
       return { header: context.header(), token };
     },
     UserAdd: async (request, call, caller) => {
-      const user = requireValidName(request.name, request.name === "" ? "noUser" : "nameTooLong");
+      const user = validName(request.name, request.name === "" ? "noUser" : "nameTooLong");
       const hasNoPassword = request.options?.no_password === true;
       if (hasNoPassword && (request.password !== "" || request.hashedPassword !== "")) throw etcdError("passwordNotAllowed");
-      return applyChange(call, caller, {
-        kind: "addUser",
-        user,
-        hash: hasNoPassword ? undefined : await resolvePasswordHash(authenticator, request),
-        roles: [],
-      });
+      const hash = hasNoPassword ? undefined : await resolvePasswordHash(authenticator, request);
+      return applyChange(call, caller, { kind: "addUser", user, hash, roles: [] });
     },
     UserGet: ({ name }) => {
       const user = authCache.authStore.user(name);
@@ -88,49 +80,35 @@ export function authService(context: ServiceContext, authenticator: Authenticato
       return { header: context.header(), roles: user.roles };
     },
     UserList: () => ({ header: context.header(), users: sortedNames(authCache.authStore.users()) }),
-    UserDelete: ({ name }, call, caller) =>
-      applyChange(call, caller, { kind: "deleteUser", user: requireValidName(name, "userNotFound") }),
+    UserDelete: change(({ name }) => ({ kind: "deleteUser", user: userName(name) })),
     UserChangePassword: async (request, call, caller) => {
-      const user = requireValidName(request.name, "userNotFound");
+      const user = userName(request.name);
       return applyChange(call, caller, { kind: "changePassword", user, hash: await resolvePasswordHash(authenticator, request) });
     },
-    UserGrantRole: ({ user, role }, call, caller) =>
-      applyChange(call, caller, {
-        kind: "grantRole",
-        user: requireValidName(user, "userNotFound"),
-        role: requireValidName(role, "roleNotFound"),
-      }),
-    UserRevokeRole: ({ name, role }, call, caller) =>
-      applyChange(call, caller, {
-        kind: "revokeRole",
-        user: requireValidName(name, "userNotFound"),
-        role: requireValidName(role, "roleNotGranted"),
-      }),
-    RoleAdd: ({ name }, call, caller) =>
-      applyChange(call, caller, {
-        kind: "addRole",
-        role: requireValidName(name, name === "" ? "roleEmpty" : "nameTooLong"),
-        grants: [],
-      }),
+    UserGrantRole: change(({ user, role }) => ({ kind: "grantRole", user: userName(user), role: roleName(role) })),
+    UserRevokeRole: change(({ name, role }) => ({
+      kind: "revokeRole",
+      user: userName(name),
+      role: validName(role, "roleNotGranted"),
+    })),
+    RoleAdd: change(({ name }) => ({
+      kind: "addRole",
+      role: validName(name, name === "" ? "roleEmpty" : "nameTooLong"),
+      grants: [],
+    })),
     RoleGet: ({ role }) => {
       const grants = authCache.authStore.role(role)?.grants;
       if (grants === undefined) throw etcdError("roleNotFound");
       return { header: context.header(), perm: (role === ROOT ? [ROOT_GRANT] : grants).map(permissionMessage) };
     },
     RoleList: () => ({ header: context.header(), roles: sortedNames(authCache.authStore.roles()) }),
-    RoleDelete: ({ role }, call, caller) =>
-      applyChange(call, caller, { kind: "deleteRole", role: requireValidName(role, "roleNotFound") }),
-    RoleGrantPermission: ({ name, perm }, call, caller) =>
-      applyChange(call, caller, {
-        kind: "grantPermission",
-        grant: parseGrant(perm),
-        role: requireValidName(name, "roleNotFound"),
-      }),
-    RoleRevokePermission: (request, call, caller) => {
-      const [role, key, end] = [requireValidName(request.role, "roleNotFound"), mapKey(request.key), mapKey(request.range_end)];
+    RoleDelete: change(({ role }) => ({ kind: "deleteRole", role: roleName(role) })),
+    RoleGrantPermission: change(({ name, perm }) => ({ kind: "grantPermission", grant: parseGrant(perm), role: roleName(name) })),
+    RoleRevokePermission: change((request) => {
+      const [role, key, end] = [roleName(request.role), mapKey(request.key), mapKey(request.range_end)];
       if (!isKeyBound(key) || !isKeyBound(end)) throw etcdError("permissionNotGranted");
-      return applyChange(call, caller, { kind: "revokePermission", role, key, end });
-    },
+      return { kind: "revokePermission", role, key, end };
+    }),
   };
 }
 
@@ -140,21 +118,22 @@ function wouldLockOutAdmins(authStore: AuthStore): boolean {
   return ![...authStore.users()].some(({ roles, passwordHash }) => passwordHash !== undefined && roles.includes(ROOT));
 }
 
-function requireValidName(name: string, error: EtcdErrorName): string {
+function validName(name: string, error: EtcdErrorName): string {
   if (!isAuthName(name)) throw etcdError(error);
   return name;
 }
+
+const userName = (name: string): string => validName(name, "userNotFound");
+const roleName = (name: string): string => validName(name, "roleNotFound");
 
 function sortedNames(entries: Iterable<{ readonly name: string }>): string[] {
   return Array.from(entries, ({ name }) => name).toSorted();
 }
 
-/** Returns the hash supplied in the request, or else hashes its password. */
 function resolvePasswordHash(
   authenticator: Authenticator,
-  request: { readonly password: string; readonly hashedPassword: string },
+  { password, hashedPassword }: Record<"password" | "hashedPassword", string>,
 ): string | Promise<string> {
-  const { password, hashedPassword } = request;
   if (hashedPassword !== "") {
     // etcd stores hashes in base64, and its clients send them that way.
     const hash = [hashedPassword, Buffer.from(hashedPassword, "base64").toString("latin1")].find(isPasswordHash);

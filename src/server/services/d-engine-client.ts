@@ -6,14 +6,13 @@
 import type { Consistency } from "../../client/kv.ts";
 import { singleKeyInterval, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
 import type { Members } from "../../client/cluster.ts";
-import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
-import { EngineError, type AnyEngineError } from "../../errors.ts";
-import { type LongMessage, type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
-import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
-import type { BackendWatch, PackedEvents } from "../grpc/backend.ts";
+import { EngineError } from "../../errors.ts";
+import { RpcError, GrpcStatus } from "../../rpc/index.ts";
+import { SERVER_CALL_OPTIONS } from "../limits.ts";
+import { unpackEvents, type BackendWatch, type PackedEvents } from "../grpc/backend.ts";
 import { prefixRange, unpackRange } from "../grpc/range-pages.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
-import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
+import type { ServiceHandlers, ServiceStream } from "../grpc/handlers.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import { PROTO_ENUMS } from "../../wire/schema/tables.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
@@ -49,7 +48,7 @@ const ERRORS_BY_CODE: Readonly<Partial<Record<EngineError["code"], number>>> = {
   REJECTED: ERRORS.PROPOSE_FAILED,
 };
 const EVENTS = PROTO_ENUMS["d_engine.client.WatchEventType"];
-const NODE_STATUS = PROTO_ENUMS["d_engine.common.NodeStatus"];
+const { NODE_STATUS_ACTIVE, NODE_STATUS_PROMOTABLE, NODE_STATUS_READ_ONLY } = PROTO_ENUMS["d_engine.common.NodeStatus"];
 /** Read policies, indexed by wire value. */
 const POLICIES: readonly Consistency[] = ["lease", "linearizable", "eventual"];
 const FOLLOWER = 1;
@@ -57,26 +56,80 @@ const LEADER = 3;
 const LEARNER = 4;
 const SLASH = 0x2f;
 
-/** Returns the handlers of the client service. */
 export function raftClientService(context: ServiceContext): ServiceHandlers<"d_engine.client.RaftClientService"> {
   const onError = (error: unknown): ClientResponse => errorResponse(context, error);
   return {
     HandleClientWrite: (request, _call, caller) => write(context, request, caller).catch(onError),
     HandleClientRead: (request) => read(context, request).catch(onError),
-    HandleClientScan: (request, _call, caller) => scan(context, request, caller),
-    Watch: (request, call, caller) => watch(context, request, call, caller),
-    WatchMembership: (_request, call) => watchMembership(context, call),
+    async HandleClientScan({ prefix }, _call, caller) {
+      // In this protocol, an empty prefix matches no key.
+      if (prefix.length === 0) return { revision: context.backend.revision() };
+      const request = prefixRange(prefix.slice(), { limit: 0, revision: undefined });
+      const pages = await context.backend.range(request, "linearizable", undefined, caller);
+      const { revision } = pages.first;
+      if (pages.isSinglePage) return { entries: unpackRange(pages.first), revision };
+      const head = encodeProto("d_engine.client.ScanResponse", { revision });
+      return await createPagedMessage(context, pages, {
+        head: () => head,
+        fields: (page) => encodeProto("d_engine.client.ScanResponse", { entries: unpackRange(page) }),
+      });
+    },
+    Watch(request, call, caller) {
+      const interval = watchedInterval(Uint8Array.from(request.key), request.prefix);
+      let backendWatch: BackendWatch | undefined = undefined;
+      const unregisterStop = context.onEnd(call, (cancellation) => {
+        backendWatch?.close();
+        if (cancellation === undefined) call.fail(etcdError("stopped"));
+      });
+      const acknowledge = (): void => backendWatch?.acknowledge();
+      backendWatch = context.backend.watch(
+        { interval, fromRevision: undefined, prevKv: request.prev_kv, only: undefined, progressMs: NATIVE_WATCH_PROGRESS_MS },
+        {
+          onRegistered: () => call.sendHeaders(),
+          onEvents: (events) => (sendEvents(call, events) ? acknowledge() : void call.writable().then(acknowledge, () => {})),
+          onProgress: (revision) => call.send({ event_type: EVENTS.WATCH_EVENT_TYPE_PROGRESS, revision }),
+          onCompacted: (revision) => {
+            call.send({ event_type: EVENTS.WATCH_EVENT_TYPE_CANCELED, error: ERRORS.WATCH_BUFFER_OVERFLOW, revision });
+            unregisterStop();
+            call.end();
+          },
+          onEnd: (error) => {
+            unregisterStop();
+            call.fail(toWireError(error));
+          },
+        },
+        caller,
+      );
+    },
+    async WatchMembership(_request, call) {
+      const stop = new AbortController();
+      context.onEnd(call, () => stop.abort());
+      try {
+        for await (const { members, index } of context.backend.client.watchMembers({ signal: stop.signal })) {
+          const idsWithRole = (role: "voter" | "learner"): number[] =>
+            members.filter((member) => member.role === role).map(({ id }) => shortId(id));
+          const isWritable = call.send({
+            members: idsWithRole("voter"),
+            learners: idsWithRole("learner"),
+            committed_index: index,
+          });
+          if (!isWritable) await call.writable();
+        }
+      } catch (error) {
+        if (!stop.signal.aborted) throw error;
+      }
+      if (!call.isCancelled) throw new RpcError(GrpcStatus.UNAVAILABLE, "server is shutting down");
+    },
   };
 }
 
-/** Returns the handlers of the cluster service. */
 export function clusterManagementService(
   context: ServiceContext,
 ): ServiceHandlers<"d_engine.server.cluster.ClusterManagementService"> {
   return {
     GetClusterMetadata: () => {
-      const { members, role } = context.backend.node;
-      const leader = context.backend.node.leader;
+      const { members } = context.backend;
+      const { leader, role } = context.backend.node;
       const leaderMember = role === "candidate" ? undefined : members.members.find(({ id }) => id === leader);
       // Clients connect to the leader as soon as it is reported, so report it only once its address
       // is known. Until then, clients retry.
@@ -88,29 +141,23 @@ export function clusterManagementService(
           address: clientAddress(context, member),
           role: member.id === leader ? LEADER : member.role === "learner" ? LEARNER : FOLLOWER,
           status:
-            member.role === "voter"
-              ? NODE_STATUS.NODE_STATUS_ACTIVE
-              : member.promotable
-                ? NODE_STATUS.NODE_STATUS_PROMOTABLE
-                : NODE_STATUS.NODE_STATUS_READ_ONLY,
+            member.role === "voter" ? NODE_STATUS_ACTIVE : member.promotable ? NODE_STATUS_PROMOTABLE : NODE_STATUS_READ_ONLY,
         })),
         current_leader_id: isReachable ? shortId(leaderMember.id) : undefined,
       };
     },
     ChangeMember: async ({ change, id, by }, _call, caller) => {
       const { cluster } = context.backend.clientFor(caller);
-      const options = { timeoutMs: SERVER_REQUEST_TIMEOUT_MS };
       await requireMember(context, id);
-      if (change === "replace") await cluster.replace(id, by, options);
-      else if (change === "remove" || change === "demote" || change === "moveLeader") await cluster[change](id, options);
+      if (change === "replace") await cluster.replace(id, by, SERVER_CALL_OPTIONS);
+      else if (change === "remove" || change === "demote" || change === "moveLeader")
+        await cluster[change](id, SERVER_CALL_OPTIONS);
       else throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "change must be one of remove, demote, replace or moveLeader");
       return {};
     },
-    FinishUpgrade: async (_request, _call, caller) => {
-      return {
-        feature_level: await context.backend.clientFor(caller).cluster.finishUpgrade({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }),
-      };
-    },
+    FinishUpgrade: async (_request, _call, caller) => ({
+      feature_level: await context.backend.clientFor(caller).cluster.finishUpgrade(SERVER_CALL_OPTIONS),
+    }),
   };
 }
 
@@ -123,126 +170,47 @@ function shortId(id: string): number {
  * during cluster startup.
  */
 function clientAddress(context: ServiceContext, member: Members["members"][number]): string | undefined {
-  const ownUrl = member.id === context.backend.memberId ? context.clientUrls()[0] : undefined;
+  const ownUrl = member.id === context.backend.client.memberId ? context.clientUrls()[0] : undefined;
   return (ownUrl ?? member.clientAddresses[0])?.replace(/^https?:\/\//, "");
 }
 
 async function write(context: ServiceContext, { command }: WriteRequest, caller: Caller): Promise<ClientResponse> {
   const client = context.backend.clientFor(caller);
-  if (command?.insert !== undefined) {
-    const { key, value, ttl_secs: ttl } = command.insert;
-    await client.put(key, value, ttl === 0 ? {} : { ttlMs: ttl * 1_000 });
-    return { write_result: { succeeded: true } };
-  }
-  if (command?.delete !== undefined) {
-    await client.delete(command.delete.key);
-    return { write_result: { succeeded: true } };
-  }
-  if (command?.compare_and_swap !== undefined) {
-    const { key, expected_value: expected, new_value: value } = command.compare_and_swap;
-    return { write_result: { succeeded: await client.compareAndSwap(key, expected, value) } };
-  }
-  return { error: ERRORS.INVALID_REQUEST, metadata: { debug_message: "request has no command" } };
+  const { insert, delete: deletion, compare_and_swap: swap } = command ?? {};
+  let succeeded = true;
+  if (insert !== undefined)
+    await client.put(insert.key, insert.value, insert.ttl_secs === 0 ? {} : { ttlMs: insert.ttl_secs * 1_000 });
+  else if (deletion !== undefined) await client.delete(deletion.key);
+  else if (swap !== undefined) succeeded = await client.compareAndSwap(swap.key, swap.expected_value, swap.new_value);
+  else return invalidRequest("request has no command");
+  return { write_result: { succeeded } };
 }
 
-async function read(context: ServiceContext, request: ReadRequest): Promise<ClientResponse> {
-  const { keys, consistency_policy: policy } = request;
+const invalidRequest = (text: string): ClientResponse => ({ error: ERRORS.INVALID_REQUEST, metadata: { debug_message: text } });
+
+async function read(context: ServiceContext, { keys, consistency_policy: policy }: ReadRequest): Promise<ClientResponse> {
   const consistency = policy === undefined ? undefined : POLICIES[policy];
   if (keys.length === 0 || keys.length > READ_KEYS_MAX || (policy !== undefined && consistency === undefined))
-    return {
-      error: ERRORS.INVALID_REQUEST,
-      metadata: { debug_message: `request must have 1 to ${READ_KEYS_MAX} keys and a valid consistency policy` },
-    };
+    return invalidRequest(`request must have 1 to ${READ_KEYS_MAX} keys and a valid consistency policy`);
   const kvs = await context.backend.client.getMany(keys, { consistency });
-  const results: MessageInit<"d_engine.client.ClientResult">[] = [];
-  for (const [i, kv] of kvs.entries()) if (kv !== undefined) results.push({ key: keys[i]!, value: kv.value });
-  return { read_data: { results } };
-}
-
-async function scan(
-  context: ServiceContext,
-  { prefix }: ProtoMessage<"d_engine.client.ScanRequest">,
-  caller: Caller,
-): Promise<MessageInit<"d_engine.client.ScanResponse"> | LongMessage> {
-  // In this protocol, an empty prefix matches no key.
-  if (prefix.length === 0) return { revision: context.backend.revision() };
-  const pages = await context.backend.range(
-    prefixRange(prefix.slice(), { limit: 0, revision: undefined }),
-    "linearizable",
-    undefined,
-    caller,
-  );
-  const { revision } = pages.first;
-  if (pages.isSinglePage) return { entries: unpackRange(pages.first), revision };
-  const head = encodeProto("d_engine.client.ScanResponse", { revision });
-  return await createPagedMessage(context, pages, {
-    head: () => head,
-    fields: (page) => encodeProto("d_engine.client.ScanResponse", { entries: unpackRange(page) }),
-  });
-}
-
-function retryAfterMs(error: AnyEngineError): number | undefined {
-  if (error.code === "OVERLOADED") return error.details.retryAfterMs;
-  return error.code === "UNAVAILABLE" || error.code === "TIMEOUT" ? NATIVE_RETRY_AFTER_MS : undefined;
+  return { read_data: { results: kvs.flatMap((kv, i) => (kv === undefined ? [] : { key: keys[i]!, value: kv.value })) } };
 }
 
 function errorResponse(context: ServiceContext, error: unknown): ClientResponse {
   // This protocol has no codes for these errors.
   if (!EngineError.is(error) || error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED") throw error;
   const { code, message } = error;
-  const leader = context.backend.node.members.members.find(({ id }) => id === context.backend.node.leader);
+  const isTransient = code === "UNAVAILABLE" || code === "TIMEOUT";
+  const leader = context.backend.members.members.find(({ id }) => id === context.backend.node.leader);
   return {
     error: ERRORS_BY_CODE[code] ?? ERRORS.UNCATEGORIZED,
     metadata: {
-      retry_after_ms: retryAfterMs(error),
+      retry_after_ms: error.code === "OVERLOADED" ? error.details.retryAfterMs : isTransient ? NATIVE_RETRY_AFTER_MS : undefined,
       leader_id: leader === undefined ? undefined : String(shortId(leader.id)),
       leader_address: leader === undefined ? undefined : clientAddress(context, leader),
       debug_message: message,
     },
   };
-}
-
-function watch(
-  context: ServiceContext,
-  request: ProtoMessage<"d_engine.client.WatchRequest">,
-  call: ResponseStream<ServiceResponse<"d_engine.client.WatchResponse">>,
-  caller: Caller,
-): void {
-  const interval = watchedInterval(Uint8Array.from(request.key), request.prefix);
-  let backendWatch: BackendWatch | undefined = undefined;
-  const unregisterStop = context.onStop(() => {
-    backendWatch?.close();
-    call.fail(etcdError("stopped"));
-  });
-  call.onCancel(() => {
-    backendWatch?.close();
-    unregisterStop();
-  });
-  backendWatch = context.backend.watch(
-    { interval, fromRevision: undefined, prevKv: request.prev_kv, only: undefined, progressMs: NATIVE_WATCH_PROGRESS_MS },
-    {
-      onRegistered: () => call.sendHeaders(),
-      onEvents: (events) => {
-        if (sendEvents(call, events)) backendWatch?.acknowledge();
-        else
-          call.writable().then(
-            () => backendWatch?.acknowledge(),
-            () => {},
-          );
-      },
-      onProgress: (revision) => call.send({ event_type: EVENTS.WATCH_EVENT_TYPE_PROGRESS, revision }),
-      onCompacted: (revision) => {
-        call.send({ event_type: EVENTS.WATCH_EVENT_TYPE_CANCELED, error: ERRORS.WATCH_BUFFER_OVERFLOW, revision });
-        unregisterStop();
-        call.end();
-      },
-      onEnd: (error) => {
-        unregisterStop();
-        call.fail(toWireError(error));
-      },
-    },
-    caller,
-  );
 }
 
 /**
@@ -257,12 +225,9 @@ function watchedInterval(key: Uint8Array, isPrefix: boolean): KeyInterval {
   return { start: key, end: prefixEnd(key) };
 }
 
-function sendEvents(call: ResponseStream<ServiceResponse<"d_engine.client.WatchResponse">>, events: PackedEvents): boolean {
+function sendEvents(call: ServiceStream<"d_engine.client.WatchResponse">, events: PackedEvents): boolean {
   let isWritable = true;
-  let offset = 0;
-  for (let i = 0; i < events.count; i++) {
-    const { kind, kv, prevKv, next } = decodeWatchEvent(events.bytes, offset);
-    offset = next;
+  for (const { kind, kv, prevKv } of unpackEvents(events)) {
     isWritable = call.send({
       key: kv.key,
       value: kind === "put" ? kv.value : undefined,
@@ -272,27 +237,4 @@ function sendEvents(call: ResponseStream<ServiceResponse<"d_engine.client.WatchR
     });
   }
   return isWritable;
-}
-
-async function watchMembership(
-  context: ServiceContext,
-  call: ResponseStream<ServiceResponse<"d_engine.client.MembershipSnapshot">>,
-): Promise<void> {
-  const stop = new AbortController();
-  const unregisterStop = context.onStop(() => stop.abort());
-  call.onCancel(() => {
-    unregisterStop();
-    stop.abort();
-  });
-  try {
-    for await (const { members, index } of context.backend.client.watchMembers({ signal: stop.signal })) {
-      const idsWithRole = (role: "voter" | "learner"): number[] =>
-        members.filter((member) => member.role === role).map(({ id }) => shortId(id));
-      const isWritable = call.send({ members: idsWithRole("voter"), learners: idsWithRole("learner"), committed_index: index });
-      if (!isWritable) await call.writable();
-    }
-  } catch (error) {
-    if (!stop.signal.aborted) throw error;
-  }
-  if (!call.isCancelled) throw new RpcError(GrpcStatus.UNAVAILABLE, "server is shutting down");
 }

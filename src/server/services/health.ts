@@ -3,49 +3,40 @@
  * HTTP endpoint /readyz checks for quorum.
  */
 import type { Timer } from "../../host/clock.ts";
-import { type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
-import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
+import { RpcError, GrpcStatus } from "../../rpc/index.ts";
+import type { ServiceHandlers } from "../grpc/handlers.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
+import { PROTO_ENUMS } from "../../wire/schema/tables.ts";
 
 /** Interval at which a gRPC health watch polls the node, and so the longest delay before it reports a change. */
 const HEALTH_WATCH_POLL_MS = 1_000;
-const SERVING = 1;
-const NOT_SERVING = 2;
-const SERVICE_UNKNOWN = 3;
+const { SERVING, NOT_SERVING, SERVICE_UNKNOWN } = PROTO_ENUMS["grpc.health.v1.HealthCheckResponse.ServingStatus"];
 
 export function healthService(context: ServiceContext): ServiceHandlers<"grpc.health.v1.Health"> {
-  const currentStatus = (): number => (context.backend.node.live ? SERVING : NOT_SERVING);
+  const statusOf = (service: string): number => {
+    if (service !== "") return SERVICE_UNKNOWN;
+    return context.backend.client.health().live ? SERVING : NOT_SERVING;
+  };
   return {
-    Check: (request) => {
-      if (request.service !== "") throw new RpcError(GrpcStatus.NOT_FOUND, "unknown service");
-      return { status: currentStatus() };
+    Check: ({ service }) => {
+      if (service !== "") throw new RpcError(GrpcStatus.NOT_FOUND, "unknown service");
+      return { status: statusOf(service) };
     },
-    Watch: (request, call) => watch(context, request.service === "" ? currentStatus : (): number => SERVICE_UNKNOWN, call),
+    Watch: ({ service }, call) => {
+      let sentStatus: number | undefined;
+      let timer: Timer;
+      const poll = (): void => {
+        const status = statusOf(service);
+        if (status !== sentStatus) call.send({ status });
+        sentStatus = status;
+        timer = context.backend.clock.setTimer(HEALTH_WATCH_POLL_MS, poll);
+        timer.unref?.();
+      };
+      poll();
+      context.onEnd(call, (cancellation) => {
+        timer.cancel();
+        if (cancellation === undefined) call.end();
+      });
+    },
   };
-}
-
-function watch(
-  context: ServiceContext,
-  currentStatus: () => number,
-  call: ResponseStream<ServiceResponse<"grpc.health.v1.HealthCheckResponse">>,
-): void {
-  let sentStatus = currentStatus();
-  call.send({ status: sentStatus });
-  let timer: Timer | undefined = undefined;
-  const poll = (): void => {
-    const status = currentStatus();
-    if (status !== sentStatus) call.send({ status });
-    sentStatus = status;
-    timer = context.backend.clock.setTimer(HEALTH_WATCH_POLL_MS, poll);
-    timer.unref?.();
-  };
-  poll();
-  const unregisterStop = context.onStop(() => {
-    timer?.cancel();
-    call.end();
-  });
-  call.onCancel(() => {
-    timer?.cancel();
-    unregisterStop();
-  });
 }

@@ -2,36 +2,52 @@
  * Validates range and put requests before any data is read, and converts them to the engine's
  * types. Shared by single requests and transactions.
  */
-import { compareBytes } from "../../core/bytes.ts";
+import { compareBytes, singleKeyInterval, type KeyInterval } from "../../core/bytes.ts";
 import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import { etcdError } from "../grpc/etcd-errors.ts";
-import { readInterval } from "../grpc/intervals.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
+import type { Consistency } from "../../protocol/public-types.ts";
 
-type RangeMessage = ProtoMessage<"etcdserverpb.RangeRequest">;
-type PutMessage = ProtoMessage<"etcdserverpb.PutRequest">;
+export type RangeMessage = ProtoMessage<"etcdserverpb.RangeRequest">;
+export type PutMessage = ProtoMessage<"etcdserverpb.PutRequest">;
 
 const SORT_TARGETS = ["key", "version", "createRevision", "modRevision", "value"] as const;
 
-/** Throws if the range request is invalid. */
+/** Returns whether range_end means "through the last key". */
+export function isOpenEnd(rangeEnd: Uint8Array): boolean {
+  return rangeEnd.length === 1 && rangeEnd[0] === 0;
+}
+
+/**
+ * Returns the interval for key and range_end, which is empty if its end precedes its start. It may
+ * alias the arguments.
+ */
+export function readInterval(key: Uint8Array, rangeEnd: Uint8Array): KeyInterval {
+  if (rangeEnd.length === 0) return singleKeyInterval(key);
+  return { start: key, end: isOpenEnd(rangeEnd) ? undefined : rangeEnd };
+}
+
+/** Returns the key alone if there is no range_end. Throws if the key is empty. */
+export function toKeyOrInterval({ key, range_end: end }: Record<"key" | "range_end", Uint8Array>): Uint8Array | KeyInterval {
+  if (key.length === 0) throw etcdError("emptyKey");
+  return end.length === 0 ? key : readInterval(key, end);
+}
+
 export function checkRangeRequest(request: RangeMessage): void {
   if (request.key.length === 0) throw etcdError("emptyKey");
   if (request.sort_order < 0 || request.sort_order > 2 || request.sort_target < 0 || request.sort_target > 4)
     throw etcdError("invalidSortOption");
 }
 
-/** Throws if the put request is invalid. */
 export function checkPutRequest(request: PutMessage): void {
   if (request.key.length === 0) throw etcdError("emptyKey");
   if (request.ignore_value && request.value.length > 0) throw etcdError("valueProvided");
   if (request.ignore_lease && request.lease !== NO_ID) throw etcdError("leaseProvided");
 }
 
-function hasRevisionFilter(request: RangeMessage): boolean {
-  return (
-    (request.min_mod_revision || request.max_mod_revision || request.min_create_revision || request.max_create_revision) !== 0
-  );
+function hasRevisionFilter(range: RangeMessage): boolean {
+  return (range.min_mod_revision || range.max_mod_revision || range.min_create_revision || range.max_create_revision) !== 0;
 }
 
 /** Returns whether the request is for a single key at the current revision. */
@@ -43,17 +59,13 @@ export function isPointRead(request: RangeMessage): boolean {
  * Returns whether the limit is applied in key order before sorting, as etcd does for a request with
  * a sort target but no sort order.
  */
-export function isSortedAfterLimit(request: RangeMessage): boolean {
-  return (
-    request.sort_order === 0 &&
-    request.sort_target !== 0 &&
-    request.limit > 0 &&
-    !request.count_only &&
-    !hasRevisionFilter(request)
-  );
+export function isSortedAfterLimit(range: RangeMessage): boolean {
+  return range.sort_order === 0 && range.sort_target !== 0 && range.limit > 0 && !range.count_only && !hasRevisionFilter(range);
 }
 
-/** Converts the request to the range that is read from the node. */
+export const consistencyOf = ({ serializable }: RangeMessage): Consistency => (serializable ? "eventual" : "linearizable");
+const toRevisionFilter = (revision: number): number | undefined => (revision === 0 ? undefined : Math.max(0, revision));
+
 export function toRangeRequest(request: RangeMessage): RangeRequest {
   const sortsAfterLimit = isSortedAfterLimit(request);
   const limit = Math.max(0, request.limit);
@@ -66,10 +78,10 @@ export function toRangeRequest(request: RangeMessage): RangeRequest {
     keysOnly: request.keys_only && !(sortsAfterLimit && request.sort_target === 4),
     countOnly: request.count_only,
     revision: request.revision > 0 ? request.revision : undefined,
-    minModRevision: request.min_mod_revision === 0 ? undefined : Math.max(0, request.min_mod_revision),
-    maxModRevision: request.max_mod_revision === 0 ? undefined : Math.max(0, request.max_mod_revision),
-    minCreateRevision: request.min_create_revision === 0 ? undefined : Math.max(0, request.min_create_revision),
-    maxCreateRevision: request.max_create_revision === 0 ? undefined : Math.max(0, request.max_create_revision),
+    minModRevision: toRevisionFilter(request.min_mod_revision),
+    maxModRevision: toRevisionFilter(request.max_mod_revision),
+    minCreateRevision: toRevisionFilter(request.min_create_revision),
+    maxCreateRevision: toRevisionFilter(request.max_create_revision),
   };
 }
 
@@ -88,15 +100,7 @@ export function sortAfterLimit(
   };
 }
 
-/** Converts a kv to a message. */
 export function kvMessage(kv: UnpackedKv, withValue = true): MessageInit<"mvccpb.KeyValue"> {
-  const { key, createRevision, modRevision, version, value, lease } = kv;
-  return {
-    key,
-    create_revision: createRevision,
-    mod_revision: modRevision,
-    version,
-    value: withValue ? value : undefined,
-    lease,
-  };
+  const { key, createRevision: create_revision, modRevision: mod_revision, version, value, lease } = kv;
+  return { key, create_revision, mod_revision, version, value: withValue ? value : undefined, lease };
 }

@@ -4,46 +4,47 @@
  * then to send it.
  */
 import type { Caller } from "../../core/kv/auth/caller.ts";
-import { LongMessage, type ResponseStream } from "../../rpc/index.ts";
-import { keyAfter } from "../../core/bytes.ts";
-import { varintBytes, writeVarint } from "../../core/varint.ts";
+import { LongMessage } from "../../rpc/index.ts";
+import { keyAfter, type KeyInterval } from "../../core/bytes.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
-import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
-import type { ServiceResponse } from "../grpc/handlers.ts";
+import type { ServiceStream } from "../grpc/handlers.ts";
 import {
   fieldPrefix,
   encodeDeleteResponse,
   encodeRangeResponse,
   packedBytes,
   writePacked,
+  checkFilled,
+  delimitedBytes,
+  writeTagged,
   type HeaderEncoder,
   type PackedRange,
 } from "../grpc/kv-responses.ts";
-import { lastKeyOf, prefixRange, type RangePages } from "../grpc/range-pages.ts";
+import { lastKeyOf, keyOrderRange, type RangePages } from "../grpc/range-pages.ts";
 import { RANGE_PAGE_INITIAL_BYTES } from "../limits.ts";
-import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
-import { checkRangeRequest, isSortedAfterLimit, toRangeRequest } from "./kv-requests.ts";
-
-type RangeMessage = ProtoMessage<"etcdserverpb.RangeRequest">;
+import { checkRangeRequest, isSortedAfterLimit, toRangeRequest, consistencyOf, type RangeMessage } from "./kv-requests.ts";
 
 const NO_KVS = new Uint8Array(0);
 const KVS_TAG = 0x12;
 const PREV_KVS_TAG = 0x1a;
 
-function encodeKvs(tag: number, kvs: Uint8Array, returned: number): Uint8Array {
-  const chunk = Buffer.allocUnsafe(packedBytes(kvs, returned));
-  writePacked(chunk, 0, tag, kvs, returned);
-  return chunk;
-}
-
 /** Encodes a response in chunks: the head, then complete fields for each page. */
 interface PageEncoding {
   /** Encodes the head. `more` comes from the last page. */
   head(more: boolean): Uint8Array;
-  fields(page: PackedRange): Uint8Array;
+  readonly fields: (page: PackedRange) => Uint8Array;
   /** Returns the size of the fields, if it can be computed without encoding them. */
   fieldsBytes?(page: PackedRange): number;
+}
+
+/** Returns the encoding of a response whose pages are a list of kvs with this tag. */
+function kvListEncoding(tag: number, head: PageEncoding["head"]): PageEncoding {
+  const fields = ({ kvs, returned }: PackedRange): Uint8Array => {
+    const chunk = Buffer.allocUnsafe(packedBytes(kvs, returned));
+    return checkFilled(chunk, writePacked(chunk, 0, tag, kvs, returned));
+  };
+  return { head, fields, fieldsBytes: ({ kvs, returned }) => packedBytes(kvs, returned) };
 }
 
 /**
@@ -52,17 +53,9 @@ interface PageEncoding {
  */
 export function largeRangeResponse(context: ServiceContext, request: RangeMessage, range: RangePages): Promise<LongMessage> {
   const summary = { kvs: NO_KVS, returned: 0, count: range.first.count, revision: headerRevision(range.first) };
-  const encoding: PageEncoding = {
-    head: (more) => encodeRangeResponse(context.headerEncoder, { ...summary, more }),
-    fieldsBytes: ({ kvs, returned }) => packedBytes(kvs, returned),
-    fields: ({ kvs, returned }) => encodeKvs(KVS_TAG, kvs, returned),
-  };
-  return createPagedMessage(
-    context,
-    range,
-    encoding,
-    isSortedAfterLimit(request) ? () => sortedPages(request, range) : undefined,
-  );
+  const encoding = kvListEncoding(KVS_TAG, (more) => encodeRangeResponse(context.headerEncoder, { ...summary, more }));
+  const sort = isSortedAfterLimit(request) ? () => sortedPages(request, range) : undefined;
+  return createPagedMessage(context, range, encoding, sort);
 }
 
 /**
@@ -71,16 +64,13 @@ export function largeRangeResponse(context: ServiceContext, request: RangeMessag
  */
 export async function largeDeleteResponse(
   context: ServiceContext,
-  interval: RangeRequest["interval"],
-  { revision, deleted }: { readonly revision: number; readonly deleted: number },
+  interval: KeyInterval,
+  revision: number,
+  deleted: number,
 ): Promise<LongMessage> {
-  const request = { ...prefixRange(NO_KVS, { limit: 0, revision: revision - 1 }), interval };
-  const range = await context.backend.range(request, "eventual", RANGE_PAGE_INITIAL_BYTES);
-  return createPagedMessage(context, range, {
-    head: () => encodeDeleteResponse(context.headerEncoder, revision, deleted, []),
-    fieldsBytes: ({ kvs, returned }) => packedBytes(kvs, returned),
-    fields: ({ kvs, returned }) => encodeKvs(PREV_KVS_TAG, kvs, returned),
-  });
+  const range = await context.backend.range(keyOrderRange(interval, 0, revision - 1), "eventual", RANGE_PAGE_INITIAL_BYTES);
+  const head = (): Uint8Array => encodeDeleteResponse(context.headerEncoder, revision, deleted, []);
+  return createPagedMessage(context, range, kvListEncoding(PREV_KVS_TAG, head));
 }
 
 /** Returns a multi-page response. `sort`, if given, supplies the pages in a different order. */
@@ -91,40 +81,27 @@ export async function createPagedMessage(
   sort?: () => Promise<RangePages>,
 ): Promise<LongMessage> {
   try {
-    const { pages, bytes, more } = await context.sizingLimiter.run(async () => {
-      const ordered = sort === undefined ? range : await sort();
-      return { pages: ordered, ...(await measure(ordered, encoding)) };
+    return await context.sizingQueue.run({ source: "" }, async () => {
+      const pages = sort === undefined ? range : await sort();
+      const sizeOf = (page: PackedRange): number => encoding.fieldsBytes?.(page) ?? encoding.fields(page).length;
+      let bytes = 0;
+      let more = false;
+      for await (const page of pages.read((each) => ({ bytes: sizeOf(each), more: each.more }))) {
+        bytes += page.bytes;
+        ({ more } = page);
+      }
+      const head = encoding.head(more);
+      return new LongMessage(head.length + bytes, iterateChunks(head, pages.read(encoding.fields), range));
     });
-    const head = encoding.head(more);
-    return new LongMessage(head.length + bytes, iterateChunks(head, pages, { range, encoding }));
   } catch (error) {
     range.close();
     throw error;
   }
 }
 
-/** First pass: computes the encoded size of all pages. */
-async function measure(pages: RangePages, encoding: PageEncoding): Promise<{ readonly bytes: number; readonly more: boolean }> {
-  let bytes = 0;
-  let more = false;
-  const pageSizes = pages.read((page) => ({
-    bytes: encoding.fieldsBytes?.(page) ?? encoding.fields(page).length,
-    more: page.more,
-  }));
-  for await (const page of pageSizes) {
-    bytes += page.bytes;
-    ({ more } = page);
-  }
-  return { bytes, more };
-}
-
 /** Not a generator, which would keep each chunk alive until the next one is requested. */
-function iterateChunks(
-  head: Uint8Array,
-  pages: RangePages,
-  { range, encoding }: { readonly range: RangePages; readonly encoding: PageEncoding },
-): AsyncIterableIterator<Uint8Array, undefined> {
-  const pageChunks = pages.read((page) => encoding.fields(page))[Symbol.asyncIterator]();
+function iterateChunks(head: Uint8Array, rest: AsyncIterable<Uint8Array>, range: RangePages): AsyncIterableIterator<Uint8Array> {
+  const pageChunks = rest[Symbol.asyncIterator]();
   let isHeadSent = false;
   const finish = (): IteratorReturnResult<undefined> => {
     range.close();
@@ -177,35 +154,31 @@ async function sortedPages(request: RangeMessage, range: RangePages): Promise<Ra
 export async function rangeStream(
   context: ServiceContext,
   request: RangeMessage,
-  call: ResponseStream<ServiceResponse<"etcdserverpb.RangeStreamResponse">>,
+  call: ServiceStream<"etcdserverpb.RangeStreamResponse">,
   caller: Caller,
 ): Promise<void> {
   checkRangeRequest(request);
   if (request.sort_order !== 0 && !(request.sort_order === 1 && request.sort_target === 0)) throw etcdError("streamSort");
   if (request.min_mod_revision + request.max_mod_revision + request.min_create_revision + request.max_create_revision !== 0)
     throw etcdError("streamFilters");
-  context.admit(call);
-  let range: RangePages | undefined;
+  context.checkLeader(call);
+  const range = await context.backend.range(toRangeRequest(request), consistencyOf(request), RANGE_PAGE_INITIAL_BYTES, caller);
   try {
-    const consistency = request.serializable ? "eventual" : "linearizable";
-    range = await context.backend.range(toRangeRequest(request), consistency, RANGE_PAGE_INITIAL_BYTES, caller);
     const pages = isSortedAfterLimit(request) ? await sortedPages(request, range) : range;
     const summary = { count: range.first.count, revision: headerRevision(range.first) };
     const encode = (page: PackedRange, isLast: boolean): Uint8Array =>
       isLast ? encodeLastStreamChunk(context.headerEncoder, { ...page, ...summary }) : encodeStreamChunk(page);
     for await (const chunk of pages.read(encode)) if (!call.send(chunk)) await call.writable();
   } finally {
-    range?.close();
+    range.close();
   }
 }
 
 /** Encodes a RangeStreamResponse that carries only kvs. */
 function encodeStreamChunk({ kvs, returned }: PackedRange): Uint8Array {
   const bytes = packedBytes(kvs, returned);
-  const chunk = Buffer.allocUnsafe(1 + varintBytes(bytes) + bytes);
-  chunk[0] = 0x0a;
-  writePacked(chunk, writeVarint(chunk, 1, bytes), KVS_TAG, kvs, returned);
-  return chunk;
+  const chunk = Buffer.allocUnsafe(delimitedBytes(bytes));
+  return checkFilled(chunk, writePacked(chunk, writeTagged(chunk, 0, 0x0a, bytes), KVS_TAG, kvs, returned));
 }
 
 function encodeLastStreamChunk(headerEncoder: HeaderEncoder, page: PackedRange): Uint8Array {

@@ -1,9 +1,9 @@
 /** The Lease service. Renewals go through the log like any other command, batched per event-loop tick. */
-import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
+import { SERVER_REQUEST_TIMEOUT_MS, SERVER_CALL_OPTIONS } from "../limits.ts";
 import { randomLeaseId } from "../../host/random.ts";
 import { EngineError } from "../../errors.ts";
-import { type DuplexStream, RpcError } from "../../rpc/index.ts";
-import { etcdError } from "../grpc/etcd-errors.ts";
+import type { DuplexStream } from "../../rpc/index.ts";
+import { etcdError, isEtcdError } from "../grpc/etcd-errors.ts";
 import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
 import { encodeLeases } from "../grpc/kv-responses.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
@@ -31,65 +31,30 @@ const LEASE_ID_ATTEMPTS_MAX = 8;
  * a read of its keys.
  */
 const NON_ADMIN_LEASE_LIST_MAX = 256;
-/**
- * TTL of the lease granted to a lock or election candidate that has none, as for an etcd session.
- * That lease is never renewed.
- */
-const CANDIDATE_LEASE_TTL_SECONDS = 60;
 
 export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Lease"> {
   return {
-    LeaseGrant: async (request, call, caller) => {
-      context.admit(call);
-      return grantLease(context, request, caller);
+    LeaseGrant: (request, _call, caller) => grantLease(context, request, caller),
+    LeaseRevoke: (request, _call, caller) => context.writeForHeader(caller, (batch) => batch.revokeLease(request.ID)),
+    LeaseKeepAlive: (call, caller) => keepAlive(context, call, caller),
+    LeaseTimeToLive: async ({ ID, keys }, _call, caller) => {
+      const { leases } = context.backend.clientFor(caller);
+      const ifMissing = (reason: Error) => (EngineError.is(reason, "NOT_FOUND") ? undefined : Promise.reject(reason));
+      const lease = ID === NO_ID ? undefined : await leases.get(ID, { keys, ...SERVER_CALL_OPTIONS }).catch(ifMissing);
+      const header = context.header();
+      if (lease === undefined) return { header, ID, TTL: -1 };
+      const TTL = Math.floor(lease.remainingMs / 1_000);
+      return { header, ID, TTL, grantedTTL: toTtlSeconds(lease.ttlMs), keys: keys ? lease.keys : [] };
     },
-    LeaseRevoke: (request, call, caller) => {
-      context.admit(call);
-      return context.write(
-        caller,
-        (batch) => batch.revokeLease(request.ID),
-        (reader) => ({ header: context.header(reader.revision) }),
-      );
-    },
-    LeaseKeepAlive: (call, caller) => {
-      context.admit(call);
-      return keepAlive(context, call, caller);
-    },
-    LeaseTimeToLive: async (request, call, caller) => {
-      context.admit(call);
-      try {
-        const lease =
-          request.ID === NO_ID
-            ? undefined
-            : await context.backend
-                .clientFor(caller)
-                .leases.get(request.ID, { keys: request.keys, timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
-        const header = context.header();
-        if (lease === undefined) return { header, ID: request.ID, TTL: -1 };
-        return {
-          header,
-          ID: request.ID,
-          TTL: Math.floor(lease.remainingMs / 1_000),
-          grantedTTL: toTtlSeconds(lease.ttlMs),
-          keys: request.keys ? lease.keys : [],
-        };
-      } catch (error) {
-        if (EngineError.is(error, "NOT_FOUND")) return { header: context.header(), ID: request.ID, TTL: -1 };
-        throw error;
-      }
-    },
-    LeaseLeases: (_request, call, caller) => {
-      context.admit(call);
-      return listLeases(context, caller);
-    },
+    LeaseLeases: (_request, _call, caller) => listLeases(context, caller),
   };
 }
 
 /** Grants a lease. TTLs are in seconds. Rejects with a client-facing error. */
-async function grantLease(
+export async function grantLease(
   context: ServiceContext,
   request: Pick<ProtoMessage<"etcdserverpb.LeaseGrantRequest">, "TTL" | "ID">,
-  caller: Caller,
+  caller: Caller | undefined,
 ): Promise<MessageInit<"etcdserverpb.LeaseGrantResponse">> {
   if (request.TTL > LEASE_TTL_SECONDS_MAX) throw etcdError("leaseTtlTooLarge");
   const ttl = Math.max(LEASE_TTL_SECONDS_MIN, request.TTL);
@@ -102,15 +67,9 @@ async function grantLease(
         (reader) => ({ header: context.header(reader.revision), ID: id, TTL: ttl }),
       );
     } catch (error) {
-      const isIdInUse = RpcError.is(error) && error.message === etcdError("leaseExists").message;
-      if (request.ID !== NO_ID || !isIdInUse || attempt === LEASE_ID_ATTEMPTS_MAX) throw error;
+      if (request.ID !== NO_ID || !isEtcdError(error, "leaseExists") || attempt === LEASE_ID_ATTEMPTS_MAX) throw error;
     }
   }
-}
-
-/** Grants the lease for a lock or election candidate that has none. */
-export async function grantCandidateLease(context: ServiceContext, caller: Caller): Promise<string> {
-  return (await grantLease(context, { TTL: CANDIDATE_LEASE_TTL_SECONDS, ID: NO_ID }, caller)).ID!;
 }
 
 type KeepAliveCall = DuplexStream<
@@ -118,10 +77,7 @@ type KeepAliveCall = DuplexStream<
   ServiceResponse<"etcdserverpb.LeaseKeepAliveResponse">
 >;
 
-/**
- * Responds to the stream's requests in order. Stops reading while many responses are pending, so
- * that a client that sends without reading cannot take more than its share of the server.
- */
+/** Responds to the stream's requests in order. Stops reading while many responses are pending. */
 async function keepAlive(context: ServiceContext, call: KeepAliveCall, caller: Caller): Promise<void> {
   const unregisterStop = context.onStop(() => call.fail(etcdError("stopped")));
   let lastResponse: Promise<void> = Promise.resolve();
@@ -167,17 +123,14 @@ function toTtlSeconds(ms: number): number {
 /** Lists the leases for an administrator, or, as in etcd, for a user who may read all their keys. */
 async function listLeases(context: ServiceContext, caller: Caller): Promise<ServiceResponse<"etcdserverpb.LeaseLeasesResponse">> {
   const { backend } = context;
-  const ids = await backend.leases();
-  const denial = backend.internals.authCache.check(caller, REQUIRES_ADMIN);
+  const ids = await backend.internals.context.calls.leases(SERVER_REQUEST_TIMEOUT_MS).reply;
+  const denial = backend.authCache.check(caller, REQUIRES_ADMIN);
   if (denial !== undefined) {
     if (ids.count > NON_ADMIN_LEASE_LIST_MAX) throw denial;
-    const client = backend.clientFor(caller);
+    const { leases } = backend.clientFor(caller);
     // Read the leases sequentially, so that only one lease's keys are in memory at a time.
     for (let i = 0; i < ids.count; i++)
-      await client.leases.get(leaseFromWords(ids.idHigh[i]!, ids.idLow[i]!)!, {
-        keys: true,
-        timeoutMs: SERVER_REQUEST_TIMEOUT_MS,
-      });
+      await leases.get(leaseFromWords(ids.idHigh[i]!, ids.idLow[i]!)!, { keys: true, ...SERVER_CALL_OPTIONS });
   }
   return encodeLeases(context.headerEncoder, backend.revision(), ids);
 }

@@ -1,8 +1,8 @@
 /** gRPC server reflection, which lists the services and serves their file descriptors. */
-import { fileDescriptor, findProtoFileBySymbol, findProtoFileByName, type ProtoFile } from "../../wire/codec/file-descriptors.ts";
+import { fileDescriptor, type ProtoFile } from "../../wire/codec/file-descriptors.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import { ENUMS, MESSAGES, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
-import { SERVICES } from "../../wire/schema/tables.ts";
+import { SERVICES, PROTO_FILES } from "../../wire/schema/tables.ts";
 import { GrpcStatus } from "../../rpc/index.ts";
 import { methodRows } from "../../wire/schema/services.ts";
 
@@ -21,33 +21,25 @@ export function reflectionService(): ServiceHandlers<"grpc.reflection.v1.ServerR
   };
 }
 
-function handleRequest(request: Request): Response {
-  if (request.list_services !== undefined) {
+const errorResponse = (code: number, text: string): Response => ({ error_response: { error_code: code, error_message: text } });
+const findFile = (name: string): ProtoFile | undefined => PROTO_FILES.find((file) => file.name === name);
+
+function handleRequest({ list_services, file_by_filename: fileName, file_containing_symbol: symbol }: Request): Response {
+  if (list_services !== undefined)
     return { list_services_response: { service: Object.keys(SERVICES).map((name) => ({ name })) } };
-  }
-  if (request.file_by_filename !== undefined)
-    return fileDescriptorResponse(findProtoFileByName(request.file_by_filename), request.file_by_filename);
-  if (request.file_containing_symbol !== undefined)
-    return fileDescriptorResponse(findFileContaining(request.file_containing_symbol), request.file_containing_symbol);
-  return { error_response: { error_code: GrpcStatus.UNIMPLEMENTED, error_message: "extensions are not supported" } };
+  if ((fileName ?? symbol) === undefined) return errorResponse(GrpcStatus.UNIMPLEMENTED, "extensions are not supported");
+  const file = fileName === undefined ? findFileContaining(symbol!) : findFile(fileName);
+  if (file === undefined) return errorResponse(GrpcStatus.NOT_FOUND, `not found: ${fileName ?? symbol}`);
+  return { file_descriptor_response: { file_descriptor_proto: [...new Set(withImports(file))].map(fileDescriptor) } };
 }
 
 /** Returns the file that defines a message, enum, service or method. */
 function findFileContaining(symbol: string): ProtoFile | undefined {
   const isService = methodRows().some(([service, name]) => symbol === service || symbol === `${service}.${name}`);
-  return isService || symbol in MESSAGES || symbol in ENUMS ? findProtoFileBySymbol(symbol) : undefined;
+  const isKnown = isService || symbol in MESSAGES || symbol in ENUMS;
+  return isKnown ? PROTO_FILES.find((file) => symbol.startsWith(`${file.package}.`)) : undefined;
 }
 
-/** Returns the file and its transitive imports. */
-function fileDescriptorResponse(file: ProtoFile | undefined, requested: string): Response {
-  if (file === undefined)
-    return { error_response: { error_code: GrpcStatus.NOT_FOUND, error_message: `not found: ${requested}` } };
-  const files: ProtoFile[] = [];
-  const add = (protoFile: ProtoFile): void => {
-    if (files.includes(protoFile)) return;
-    files.push(protoFile);
-    for (const name of protoFile.imports) add(findProtoFileByName(name)!);
-  };
-  add(file);
-  return { file_descriptor_response: { file_descriptor_proto: files.map(fileDescriptor) } };
+function withImports(file: ProtoFile): ProtoFile[] {
+  return [file, ...file.imports.flatMap((name) => withImports(findFile(name)!))];
 }

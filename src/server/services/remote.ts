@@ -6,7 +6,6 @@ import { RemoteStream } from "../remote/remote-stream.ts";
 import { WriteWindow } from "../remote/write-window.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 
-/** Returns the handlers. `maxMessageBytes` is the server's maximum request size. */
 export function remoteService(context: ServiceContext, maxMessageBytes: number): ServiceHandlers<"d_engine.remote.Remote"> {
   const budget = new ByteBudget(Math.max(context.backend.maxWatchesBytes, 4 * maxMessageBytes));
   const { maxResponseBytes } = context.backend.internals.context.settings;

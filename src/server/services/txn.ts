@@ -7,22 +7,33 @@ import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import type { OpResultReader } from "../../core/kv/results/txn-result.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { etcdError } from "../grpc/etcd-errors.ts";
-import type { ServiceResponse } from "../grpc/handlers.ts";
-import { readInterval } from "../grpc/intervals.ts";
 import {
   encodeDeleteResponse,
   encodePutResponse,
   encodeRangeResponse,
   encodeTxnResponse,
   NESTED_HEADER_ENCODER,
+  delimitedBytes,
+  writeTagged,
 } from "../grpc/kv-responses.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
-import { varintBytes, writeVarint } from "../../core/varint.ts";
 import { NO_ID, type ProtoMessage } from "../../wire/schema/messages.ts";
 import { toPackingError, type ServiceContext } from "../grpc/service-context.ts";
-import { checkPutRequest, checkRangeRequest, isSortedAfterLimit, toRangeRequest, sortAfterLimit } from "./kv-requests.ts";
+import {
+  checkPutRequest,
+  checkRangeRequest,
+  isSortedAfterLimit,
+  toRangeRequest,
+  sortAfterLimit,
+  toKeyOrInterval,
+  type RangeMessage,
+} from "./kv-requests.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { txnPermissions } from "../../core/kv/commands/command-permissions.ts";
+import { assert } from "../../core/assert.ts";
+import type { CommandBatch } from "../../core/kv/commands/command.ts";
+import type { Consistency } from "../../protocol/public-types.ts";
+import type { Backend } from "../grpc/backend.ts";
 
 type TxnMessage = ProtoMessage<"etcdserverpb.TxnRequest">;
 type OpMessage = ProtoMessage<"etcdserverpb.RequestOp">;
@@ -36,70 +47,47 @@ const NESTED_SUCCEEDED = Uint8Array.of(0x0a, 0, 0x10, 1);
 const EMPTY = new Uint8Array(0);
 const RESULTS: readonly CompareResult[] = ["equal", "greater", "less", "not"];
 const TARGETS = ["version", "createRevision", "modRevision", "value", "lease"] as const;
+const NUMERIC_OPERANDS = { version: "version", createRevision: "create_revision", modRevision: "mod_revision" } as const;
 
-export function txn(
-  context: ServiceContext,
-  request: TxnMessage,
-  call: CallContext,
-  caller: Caller,
-): Promise<ServiceResponse<"etcdserverpb.TxnResponse">> {
+export function txn(context: ServiceContext, request: TxnMessage, call: CallContext, caller: Caller): Promise<Uint8Array> {
   const { maxTxnOps } = context.backend;
   const command = parseTxnRequest(request, maxTxnOps);
-  context.admit(call);
-  const isReadOnly = [...request.success, ...request.failure].every((op) => op.request_range !== undefined);
-  if (isReadOnly) return readOnlyTxn(context, request, command, caller);
-  return context.write(
-    caller,
-    (batch) => batch.txn(packTxn(command, maxTxnOps), isWideTxn(command)),
-    (reader) => encodeTxnResult(context, request, reader),
-    false,
-    call,
-  );
+  context.checkLeader(call);
+  const ops = [...request.success, ...request.failure];
+  if (ops.every((op) => op.request_range !== undefined)) {
+    // It needs no quorum if every range is serializable.
+    const isSerializable = ops.length > 0 && ops.every((op) => op.request_range!.serializable);
+    const result = readOnlyTxn(context.backend, command, isSerializable ? "eventual" : "linearizable", caller);
+    return result.then((reader) => encodeTxnResult(context, request, reader));
+  }
+  const pack = (batch: CommandBatch): void => batch.txn(packTxn(command, maxTxnOps), isWideTxn(command));
+  return context.write(caller, pack, (reader) => encodeTxnResult(context, request, reader), false, call);
 }
 
-/** Runs a read-only transaction, bypassing the log. It needs no quorum if every range is serializable. */
+/** Runs a read-only transaction, bypassing the log. */
 async function readOnlyTxn(
-  context: ServiceContext,
-  request: TxnMessage,
+  backend: Backend,
   command: TxnCommand,
+  consistency: Consistency,
   caller: Caller,
-): Promise<ServiceResponse<"etcdserverpb.TxnResponse">> {
-  const ops = [...request.success, ...request.failure];
-  const isSerializable = ops.length > 0 && ops.every((op) => op.request_range?.serializable === true);
+): Promise<ResultReader> {
   try {
-    // Copy, because packTxn() reuses its buffer.
-    const results = await context.backend.readTxn(
-      () => packTxn(command, context.backend.maxTxnOps).slice(),
-      isSerializable ? "eventual" : "linearizable",
-    );
-    const { authCache } = context.backend.internals;
+    const reader = await backend.readTxn(command, consistency);
+    const { authCache } = backend;
     const denial = authCache.isUnrestricted(caller) ? undefined : authCache.check(caller, txnPermissions(command));
-    if (denial !== undefined) {
-      auditDenial(authCache.audit, { caller, operation: "Txn", required: txnPermissions(command) }, denial);
-      throw denial;
-    }
-    const reader = new ResultReader(results);
-    reader.next();
-    return encodeTxnResult(context, request, reader);
+    if (denial === undefined) return reader;
+    auditDenial(authCache.audit, { caller, operation: "Txn", required: txnPermissions(command) }, denial);
+    throw denial;
   } catch (error) {
     throw toPackingError(error);
   }
 }
 
-function encodeTxnResult(
-  context: ServiceContext,
-  request: TxnMessage,
-  reader: ResultReader,
-): ServiceResponse<"etcdserverpb.TxnResponse"> {
+function encodeTxnResult(context: ServiceContext, request: TxnMessage, reader: ResultReader): Uint8Array {
   if (reader.truncated) throw etcdError("responseTooLarge");
   const opResults = reader.opResults();
-  const ops = reader.succeeded ? request.success : request.failure;
-  return encodeTxnResponse(
-    context.headerEncoder,
-    reader.revision,
-    reader.succeeded,
-    ops.flatMap((op) => encodeOpResponse(op, opResults)),
-  );
+  const responses = (reader.succeeded ? request.success : request.failure).flatMap((op) => encodeOpResponse(op, opResults));
+  return encodeTxnResponse(context.headerEncoder, reader.revision, reader.succeeded, responses);
 }
 
 /**
@@ -110,14 +98,8 @@ export function parseTxnRequest(request: TxnMessage, opsBudget: number): TxnComm
   const { compare, success, failure } = request;
   const opCount = Math.max(compare.length, success.length, failure.length);
   if (opCount > opsBudget) throw etcdError("tooManyOps");
-  const compares: TxnCompare[] = [];
-  for (const message of compare) {
-    if (message.key.length === 0) throw etcdError("emptyKey");
-    const converted = toTxnCompare(message);
-    if (converted !== undefined) compares.push(converted);
-  }
   return {
-    compare: compares,
+    compare: compare.map(toTxnCompare).filter((each) => each !== undefined),
     success: success.map((op) => toTxnOp(op, opsBudget - opCount)),
     failure: failure.map((op) => toTxnOp(op, opsBudget - opCount)),
   };
@@ -125,7 +107,7 @@ export function parseTxnRequest(request: TxnMessage, opsBudget: number): TxnComm
 
 /** Returns undefined for a comparison that is always true. */
 function toTxnCompare(compare: CompareMessage): TxnCompare | undefined {
-  const where = compare.range_end.length === 0 ? compare.key : readInterval(compare.key, compare.range_end);
+  const where = toKeyOrInterval(compare);
   const result = RESULTS[compare.result];
   const target = TARGETS[compare.target];
   // etcd treats an unknown result as true, except when it compares the value of a missing key. It
@@ -145,23 +127,10 @@ function toTxnCompare(compare: CompareMessage): TxnCompare | undefined {
     where,
     target,
     result,
-    number: numericOperand(compare, target),
+    number: (target === "value" || target === "lease" ? 0 : compare[NUMERIC_OPERANDS[target]]) ?? 0,
     value: (target === "value" ? compare.value : undefined) ?? EMPTY,
     lease: lease === NO_ID ? undefined : lease,
   };
-}
-
-function numericOperand(compare: CompareMessage, target: (typeof TARGETS)[number]): number {
-  switch (target) {
-    case "version":
-      return compare.version ?? 0;
-    case "createRevision":
-      return compare.create_revision ?? 0;
-    case "modRevision":
-      return compare.mod_revision ?? 0;
-    default:
-      return 0;
-  }
 }
 
 function toTxnOp(op: OpMessage, opsBudget: number): TxnCommandOp {
@@ -172,22 +141,11 @@ function toTxnOp(op: OpMessage, opsBudget: number): TxnCommandOp {
   }
   if (put !== undefined) {
     checkPutRequest(put);
-    return {
-      kind: "put",
-      key: put.key,
-      value: put.value,
-      lease: put.lease === NO_ID ? undefined : put.lease,
-      ttlMs: undefined,
-      ignoreValue: put.ignore_value,
-      ignoreLease: put.ignore_lease,
-      prevKv: put.prev_kv,
-    };
+    const { key, value, ignore_value: ignoreValue, ignore_lease: ignoreLease, prev_kv: prevKv } = put;
+    const lease = put.lease === NO_ID ? undefined : put.lease;
+    return { kind: "put", key, value, lease, ttlMs: undefined, ignoreValue, ignoreLease, prevKv };
   }
-  if (deletion !== undefined) {
-    if (deletion.key.length === 0) throw etcdError("emptyKey");
-    const where = deletion.range_end.length === 0 ? deletion.key : readInterval(deletion.key, deletion.range_end);
-    return { kind: "delete", where, prevKv: deletion.prev_kv };
-  }
+  if (deletion !== undefined) return { kind: "delete", where: toKeyOrInterval(deletion), prevKv: deletion.prev_kv };
   if (nested !== undefined) return { kind: "txn", txn: parseTxnRequest(nested, opsBudget) };
   throw etcdError("keyNotFound");
 }
@@ -206,11 +164,9 @@ function encodeOpResponse(op: OpMessage, opResults: OpResultReader): readonly Ui
     return responseField(0x1a, [encodeDeleteResponse(NESTED_HEADER_ENCODER, revision, opResults.number, opResults.kvs())]);
   }
   const { succeeded } = opResults;
-  const ops = (succeeded ? nested?.success : nested?.failure) ?? [];
-  return responseField(0x22, [
-    succeeded ? NESTED_SUCCEEDED : NESTED_FAILED,
-    ...ops.flatMap((nestedOp) => encodeOpResponse(nestedOp, opResults)),
-  ]);
+  assert(nested !== undefined, "toTxnOp() has rejected an empty operation");
+  const responses = (succeeded ? nested.success : nested.failure).flatMap((nestedOp) => encodeOpResponse(nestedOp, opResults));
+  return responseField(0x22, [succeeded ? NESTED_SUCCEEDED : NESTED_FAILED, ...responses]);
 }
 
 /**
@@ -220,16 +176,12 @@ function encodeOpResponse(op: OpMessage, opResults: OpResultReader): readonly Ui
 function responseField(tag: number, response: readonly Uint8Array[]): readonly Uint8Array[] {
   let bytes = 0;
   for (const part of response) bytes += part.length;
-  const opBytes = 1 + varintBytes(bytes) + bytes;
-  const head = Buffer.allocUnsafe(1 + varintBytes(opBytes) + opBytes - bytes);
-  head[0] = RESPONSES_TAG;
-  const offset = writeVarint(head, 1, opBytes);
-  head[offset] = tag;
-  writeVarint(head, offset + 1, bytes);
+  const head = Buffer.allocUnsafe(delimitedBytes(delimitedBytes(bytes)) - bytes);
+  writeTagged(head, writeTagged(head, 0, RESPONSES_TAG, delimitedBytes(bytes)), tag, bytes);
   return [head, ...response];
 }
 
-function rangeResponse(range: ProtoMessage<"etcdserverpb.RangeRequest">, opResults: OpResultReader): Uint8Array {
+function rangeResponse(range: RangeMessage, opResults: OpResultReader): Uint8Array {
   const { revision, number: count, more, items } = opResults;
   if (!isSortedAfterLimit(range))
     return encodeRangeResponse(NESTED_HEADER_ENCODER, { kvs: opResults.packedKvs(), returned: items, count, more, revision });

@@ -4,10 +4,10 @@
  * excludes is sent to neither server. An outcome that a rule allows may differ.
  */
 import { isDeepStrictEqual } from "node:util";
-import { isOpenEnd } from "../grpc/intervals.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
 import type { Step } from "./differential-steps.ts";
 import type { Etcd } from "./wire.ts";
+import { isOpenEnd } from "../services/kv-requests.ts";
 
 type Txn = MessageInit<"etcdserverpb.TxnRequest">;
 type Op = MessageInit<"etcdserverpb.RequestOp">;

@@ -3,9 +3,8 @@
  * creates them. A server always has one instance in the engine's own thread, and may have more in
  * worker threads (server-worker-pool.ts), which share its ports and counters.
  */
-import type { Server as HttpServer } from "node:http";
-import { createMethods } from "../grpc-api.ts";
-import { createBackend } from "../grpc/backend.ts";
+import { createMethods, createFeatureRoutes } from "../grpc-api.ts";
+import { Backend } from "../grpc/backend.ts";
 import { Authenticator } from "../auth/authenticator.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
@@ -16,17 +15,19 @@ import { createBufferCollector } from "../../host/buffer-collector.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import { HttpDispatcher } from "../http/http-dispatcher.ts";
 import { JSON_EXPANSION_FACTOR } from "../limits.ts";
-import { createHttp1Server } from "../http/http1-server.ts";
 import { Routes } from "../http/routes.ts";
 import { UnauthenticatedConnections } from "../unauthenticated-connections.ts";
 import { Listeners } from "../listeners.ts";
-import { maxOpenFiles } from "../../host/node-open-files.ts";
-import { DescriptorReserve } from "../descriptor-reserve.ts";
 import { Metrics } from "../metrics.ts";
-import type { ListenAddress } from "../listen-addresses.ts";
-import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
+import type { ResolvedServeOptions } from "../serve-options.ts";
 import { traceMethod } from "../rpc-spans.ts";
 import { ServiceContext } from "../grpc/service-context.ts";
+import type { RequestHeaders } from "../../rpc/grpc/admission.ts";
+import { createLoginRoutes } from "../http/browser-login.ts";
+import { createDashboardRoutes } from "../http/dashboard-routes.ts";
+import { createKvRoutes } from "../http/kv-routes.ts";
+import { createMonitoringRoutes } from "../http/probes.ts";
+import type { ServerThreadLog } from "../server-thread-log.ts";
 
 /** Maximum memory per server thread for unauthenticated requests. It holds about 3,500 logins. */
 const UNAUTHENTICATED_MEMORY_BYTES_MAX = 16 << 20;
@@ -43,8 +44,7 @@ const SERVER_RESETS_BURST_MIN = 1_000;
 /** Internal errors, including their stack traces, are truncated to this length in the log. */
 const LOGGED_ERROR_LENGTH_MAX = 2_000;
 
-/** Identifies one of a server's threads. */
-export interface ServerThreadInfo {
+interface ServerThreadInfo {
   /** Zero-based index. */
   readonly threadIndex: number;
   readonly serverThreads: number;
@@ -52,26 +52,17 @@ export interface ServerThreadInfo {
   readonly counters: SharedArrayBuffer | undefined;
 }
 
-/** Writes to the engine's logger. */
-export type ServerThreadLog = (
-  level: "warn" | "error",
-  message: string,
-  fields: Readonly<Record<string, string | number>>,
-) => void;
-
-/** One server thread's stack. It does not listen until open() is called. */
+/** One server thread's stack. It does not listen until its listeners are opened. */
 export class ServerStack {
   /** Shared memory for the metrics, to pass to the other server threads. */
   readonly counters: SharedArrayBuffer;
   readonly metrics: Metrics;
   readonly routes: Routes;
+  readonly listeners: Listeners;
   readonly #context: ServiceContext;
   readonly #authenticator: Authenticator;
   readonly #http: HttpDispatcher;
   readonly #rpc: RpcServer;
-  readonly #http1: HttpServer | undefined;
-  readonly #listeners: Listeners;
-  readonly #tls: ListenerTls | undefined;
 
   /**
    * Throws UNSUPPORTED unless `engine` is an embedded engine from this copy of the package. `log`
@@ -90,116 +81,71 @@ export class ServerStack {
       const times = errorThrottle.record(`${method} ${String(cause)}`, performance.now());
       if (times > 0) log("error", "internal error while handling client call", { method, error, times });
     };
-    const backend = createBackend(engine, thread.serverThreads);
+    const backend = new Backend(engine, thread.serverThreads);
     // Each large response leaves several copies behind as garbage, especially as JSON.
     const collectGarbage = createBufferCollector();
     backend.internals.context.calls.onAcknowledged = collectGarbage;
-    const authenticator = new Authenticator(backend.internals.authCache, options.auth, {
-      serverThreads: thread.serverThreads,
-      log,
-      clusterId: () => backend.clusterId,
-    });
-    this.#authenticator = authenticator;
-    this.#context = new ServiceContext(backend, clientUrls, options.watchProgressNotifyMs);
-    const guarded = createMethods(this.#context, authenticator, options.maxRequestBytes);
+    const authenticator = (this.#authenticator = new Authenticator(backend, options.auth, thread.serverThreads, log));
+    const context = (this.#context = new ServiceContext(backend, clientUrls, options.watchProgressNotifyMs));
+    const guarded = createMethods(context, authenticator, options.maxRequestBytes);
     this.counters = thread.counters ?? createCallCounters(guarded.length, thread.serverThreads);
+    const counters = new CallCounters(this.counters, thread);
     const metricsAccess = options.http?.metrics ?? "open";
-    const metrics = new Metrics(backend, new CallCounters(this.counters, thread), metricsAccess === "open");
-    this.metrics = metrics;
-    const onEvicted = (): void => metrics.counters.add(Total.evictions, 1);
+    const metrics = (this.metrics = new Metrics(backend, counters, metricsAccess === "open"));
     const methods = guarded.map((method) => traceMethod(metrics.instrument(method), backend.internals.scope.host.tracing));
+    const routes = (this.routes = new Routes(backend, authenticator, [
+      ...createDashboardRoutes(backend, options.dashboard, counters),
+      ...createKvRoutes(backend),
+      ...createFeatureRoutes(context, methods),
+      ...createLoginRoutes(authenticator, methods),
+      ...createMonitoringRoutes(backend, metrics, metricsAccess),
+    ]));
+
     // This thread's share of the memory for clients fits at least four maximum-size requests. One connection may use half.
-    const memory = {
-      maxRequestsBytes: Math.max(4 * options.maxRequestBytes, Math.ceil(options.maxRequestsBytes / thread.serverThreads)),
-      maxResponsesBytes: Math.ceil(options.maxResponsesBytes / thread.serverThreads),
-    };
+    const maxRequestsBytes = Math.max(4 * options.maxRequestBytes, Math.ceil(options.maxRequestsBytes / thread.serverThreads));
+    const maxResponsesBytes = Math.ceil(options.maxResponsesBytes / thread.serverThreads);
+    const maxUnauthenticatedBytes = Math.min(UNAUTHENTICATED_MEMORY_BYTES_MAX, Math.ceil(maxRequestsBytes / 2));
     const maxConnections = Math.ceil(options.maxConnections / thread.serverThreads);
+    const onEvicted = (): void => counters.add(Total.evictions, 1);
     const unauthenticated = new UnauthenticatedConnections({
-      maxCount: Math.ceil(Math.min(maxConnections / 2, memory.maxRequestsBytes / UNAUTHENTICATED_CONNECTION_BYTES)),
+      maxCount: Math.ceil(Math.min(maxConnections / 2, maxRequestsBytes / UNAUTHENTICATED_CONNECTION_BYTES)),
       onEvicted,
-      isAuthEnabled: () => backend.internals.authCache.authStore.isEnabled,
+      isAuthEnabled: () => backend.authCache.authStore.isEnabled,
       drain: (socket) => this.#rpc.drain(socket),
     });
     backend.onUserCall = (peer) => unauthenticated.markAuthenticated(peer);
-    this.routes = new Routes({ backend, authenticator, methods, metrics, metricsAccess, dashboard: options.dashboard });
-    const protectedMethods = new Set(methods.filter(({ isProtected }) => isProtected).map(({ method }) => method.path));
-    const maxUnauthenticatedBytes = Math.min(UNAUTHENTICATED_MEMORY_BYTES_MAX, Math.ceil(memory.maxRequestsBytes / 2));
-    const admission = new RequestAdmission({
-      backend,
-      authenticator,
-      maxBytes: maxUnauthenticatedBytes,
-      isProtected: ({ isGrpc, path }) => (isGrpc ? protectedMethods.has(path) : this.#http.isProtected(path)),
-      onEvicted,
-    });
-    this.#http = new HttpDispatcher({
-      admission,
-      maxUnauthenticatedBytes,
-      routes: this.routes,
-      unauthenticated,
-      methods,
-      options,
-      clientUrls,
-      maxBodiesBytes: memory.maxRequestsBytes,
-      maxResponsesBytes: memory.maxResponsesBytes,
-      collectGarbage,
-      onInternalError,
-    });
-    this.#http1 = options.http === undefined ? undefined : this.#createHttp1();
+    const protectedMethods = new Set(methods.filter((served) => served.isProtected).map(({ method }) => method.path));
+    const isProtected = ({ isGrpc, path }: RequestHeaders) =>
+      isGrpc ? protectedMethods.has(path) : this.#http.isProtected(path);
+    const admission = new RequestAdmission({ backend, authenticator, maxBytes: maxUnauthenticatedBytes, isProtected, onEvicted });
+
+    const parts = { routes, methods, unauthenticated, admission, clientUrls, collectGarbage, onInternalError };
+    this.#http = new HttpDispatcher(parts, options, { maxRequestsBytes, maxResponsesBytes, maxUnauthenticatedBytes });
+    const { http1 } = this.#http;
     this.#rpc = new RpcServer({
-      ...(this.#http1 === undefined ? {} : { http1: this.#http1, onHttpRequest: (exchange) => this.#http.onHttp2(exchange) }),
+      ...(http1 === undefined ? {} : { http1, onHttpRequest: (exchange) => this.#http.onHttp2(exchange) }),
       limits: {
         maxConcurrentStreams: options.maxConcurrentStreams,
         keepaliveTimeMs: options.keepAliveMs,
         keepAliveTimeoutMs: options.keepAliveTimeoutMs,
         resetsBurst: Math.max(SERVER_RESETS_BURST_MIN, options.maxConcurrentStreams),
-        maxSendQueueBytes: Math.ceil(memory.maxResponsesBytes / 2),
+        maxSendQueueBytes: Math.ceil(maxResponsesBytes / 2),
       },
       maxMessageBytes: options.maxRequestBytes,
       maxBodyBytes: JSON_EXPANSION_FACTOR * options.maxRequestBytes,
-      maxConnectionMemoryBytes: Math.ceil(memory.maxRequestsBytes / 2),
-      maxMemoryBytes: memory.maxRequestsBytes,
-      maxSendMemoryBytes: memory.maxResponsesBytes,
+      maxConnectionMemoryBytes: Math.ceil(maxRequestsBytes / 2),
+      maxMemoryBytes: maxRequestsBytes,
+      maxSendMemoryBytes: maxResponsesBytes,
       admission,
       onHandlerFailure: onInternalError,
     });
     for (const { method, handler } of methods) this.#rpc.add(method, handler);
-    const reserve = new DescriptorReserve(() => {
-      const message = "refusing connections: remaining file descriptors are reserved for the node";
-      log("warn", message, { maxOpenFiles: maxOpenFiles() ?? 0 });
-    });
-    this.#listeners = new Listeners(this.#rpc, {
-      maxConnections,
-      hasHttp: this.#http1 !== undefined,
-      reserve,
-      unauthenticated,
-      addresses: options.listen,
-      log,
-    });
-    this.#tls = options.tls;
-  }
-
-  #createHttp1(): HttpServer {
-    const server = createHttp1Server((request, response) => this.#http.onHttp1(request, response));
-    server.on("upgrade", (request, socket, head) => this.#http.onUpgrade(server, request, socket, head));
-    return server;
-  }
-
-  /**
-   * Listens on an address. Resolves with the address and its bound port, or rejects with the system
-   * error.
-   */
-  open(address: ListenAddress, reusePort: boolean): Promise<ListenAddress> {
-    return this.#listeners.open(address, this.#tls, reusePort);
-  }
-
-  /** Uses these certificates for new connections. If they are invalid, throws and keeps the old ones. */
-  setCertificates(tls: ListenerTls): void {
-    this.#listeners.setCertificates(tls);
+    this.listeners = new Listeners(this.#rpc, options, { maxConnections, unauthenticated, log });
   }
 
   /** Stops accepting, waits up to `graceMs` for in-flight calls, then closes. */
   async close(graceMs: number): Promise<void> {
-    this.#listeners.close();
+    this.listeners.close();
     const startedAt = performance.now();
     if (this.#http.hasCallsInFlight) {
       // Drain HTTP/1.1 calls first. The RPC server knows only their connections, and closes those
@@ -211,7 +157,7 @@ export class ServerStack {
     this.#context.stop();
     await closed;
     this.#authenticator.close();
-    this.#http1?.close();
-    this.#http1?.closeAllConnections();
+    this.#http.http1?.close();
+    this.#http.http1?.closeAllConnections();
   }
 }

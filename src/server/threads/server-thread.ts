@@ -9,64 +9,48 @@ import { attachEngine } from "../../engine/attached-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { asEngineError, toWire } from "../../errors.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
-import { ServerStack, type ServerThreadLog } from "./server-stack.ts";
+import { ServerStack } from "./server-stack.ts";
 import type { ServerWorkerCommand, ServerWorkerReport, ServerWorkerData } from "./server-worker-pool.ts";
-import type { ListenerTls } from "../serve-options.ts";
+import type { ServerThreadLog } from "../server-thread-log.ts";
 
-const port = parentPort;
-if (port !== null) {
+if (parentPort !== null) {
+  const port = parentPort;
   flushCompileCache();
-  const report = (message: ServerWorkerReport): void => port.postMessage(message);
-  const log: ServerThreadLog = (...line) => report({ kind: "log", line });
-  run(workerData as ServerWorkerData, log).then(
-    ({ engine, stack }) => {
-      const closePort = (): void => closeParentPort(port);
-      let closing: Promise<void> | undefined;
-      const close = (graceMs: number): Promise<void> =>
-        (closing ??= stack
-          .close(graceMs)
-          .then(() => engine.close())
-          .then(closePort, closePort));
-      port.on("message", (command: ServerWorkerCommand) =>
-        command.kind === "renew" ? setCertificates(stack, command.tls, log) : void close(command.graceMs),
-      );
-      // If a recovery has replaced the node, the pool starts another thread on the next one.
-      void waitUntilClosed(engine).then(() => close(0));
-      report({ kind: "listening" });
-    },
-    (error: unknown) => {
-      report({ kind: "failed", error: toWire(asEngineError(error)) });
-      closeParentPort(port);
-    },
-  );
+  run(workerData as ServerWorkerData, port).catch((error: unknown) => {
+    port.postMessage({ kind: "failed", error: toWire(asEngineError(error)) } satisfies ServerWorkerReport);
+    closeParentPort(port);
+  });
 }
 
-async function run(
-  data: ServerWorkerData,
-  log: ServerThreadLog,
-): Promise<{ readonly engine: Engine; readonly stack: ServerStack }> {
+async function run(data: ServerWorkerData, port: NonNullable<typeof parentPort>): Promise<void> {
   checkThreadVersion(data.version);
-  const { options, addresses, clientUrls } = data;
+  const report = (message: ServerWorkerReport): void => port.postMessage(message);
+  const log: ServerThreadLog = (...line) => report({ kind: "log", line });
   const engine = await attachEngine(data.handle);
-  const stack = new ServerStack(engine, options, data, () => clientUrls, log);
+  const stack = new ServerStack(engine, data.options, data, () => data.clientUrls, log);
+  const shutDown = (graceMs: number): Promise<void> => stack.close(graceMs).then(() => engine.close());
   try {
-    await Promise.all(addresses.map((address) => stack.open(address, true)));
+    await Promise.all(data.addresses.map((address) => stack.listeners.open(address, true)));
   } catch (error) {
-    await stack.close(0);
-    await engine.close();
+    await shutDown(0);
     throw error;
   }
-  return { engine, stack };
+  const closePort = (): void => closeParentPort(port);
+  let closing: Promise<void> | undefined;
+  const close = (graceMs: number): void => void (closing ??= shutDown(graceMs).then(closePort, closePort));
+  port.on("message", (command: ServerWorkerCommand) => {
+    if (command.kind === "close") return close(command.graceMs);
+    try {
+      stack.listeners.setCertificates(command.tls);
+    } catch (error) {
+      log("error", "a server thread failed to load the new certificates, and keeps the old ones", { reason: String(error) });
+    }
+  });
+  // If a recovery has replaced the node, the pool starts another thread on the next one.
+  void waitUntilClosed(engine).then(() => close(0));
+  report({ kind: "listening" });
 }
 
 async function waitUntilClosed(engine: Engine): Promise<void> {
   for await (const { kind } of engine.watchState()) if (kind === "closed") return;
-}
-
-function setCertificates(stack: ServerStack, tls: ListenerTls, log: ServerThreadLog): void {
-  try {
-    stack.setCertificates(tls);
-  } catch (error) {
-    log("error", "a server thread failed to load the new certificates, and keeps the old ones", { reason: String(error) });
-  }
 }

@@ -4,7 +4,7 @@
  * and the kernel distributes the connections.
  */
 import { threadEnvironment } from "../../host/node-compile-cache.ts";
-import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { TIMER_MS_MAX, raceTimer } from "../../host/clock.ts";
 import { Worker } from "node:worker_threads";
 import { createEngineHandle, getHandleTransferList, type EngineHandle } from "../../engine/attached-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
@@ -13,16 +13,16 @@ import { EngineError, fromWire, type WireError } from "../../errors.ts";
 import type { ListenAddress } from "../listen-addresses.ts";
 import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
 import { serverThreadFile } from "../../thread-files.ts";
-import type { ServerThreadLog } from "./server-stack.ts";
 import { VERSION } from "../../version.ts";
 import { resolverEnvironment } from "../../host/node-package-resolver.ts";
+import type { ServerThreadLog } from "../server-thread-log.ts";
+import { createNodeClock } from "../../host/node-clock.ts";
 
 /** Delay before restarting a server thread that exited unexpectedly, so that one that keeps failing does not spin. */
 const SERVER_THREAD_RESTART_MS = 1_000;
 /** A server thread that is still running this long after the grace period of close() is terminated. */
 const SERVER_THREAD_TERMINATE_MS = 2_000;
 
-/** Startup data for a thread. */
 export interface ServerWorkerData extends Omit<ServerWorkerPoolOptions, "engine" | "log" | "entry"> {
   /** The version of the package that starts the thread. */
   readonly version: string;
@@ -30,7 +30,6 @@ export interface ServerWorkerData extends Omit<ServerWorkerPoolOptions, "engine"
   readonly threadIndex: number;
 }
 
-/** A message to a thread. */
 export type ServerWorkerCommand =
   | { readonly kind: "renew"; readonly tls: ListenerTls }
   | { readonly kind: "close"; readonly graceMs: number };
@@ -61,7 +60,6 @@ export interface ServerWorkerPoolOptions {
   readonly entry?: URL;
 }
 
-/** The additional threads of one server. */
 export class ServerWorkerPool {
   readonly #options: ServerWorkerPoolOptions;
   readonly #workers = new Map<number, Worker>();
@@ -88,19 +86,12 @@ export class ServerWorkerPool {
   }
 
   #start(threadIndex: number): Promise<void> {
-    const { engine, options, addresses, clientUrls, serverThreads, counters } = this.#options;
+    const { engine, log, entry = serverThreadFile(), ...shared } = this.#options;
     const handle = createEngineHandle(engine);
-    const data: ServerWorkerData = {
-      version: VERSION,
-      handle,
-      options: { ...options, tls: this.#tls },
-      addresses: addresses.filter(({ kind }) => kind === "tcp"),
-      clientUrls,
-      threadIndex,
-      serverThreads,
-      counters,
-    };
-    const worker = new Worker(this.#options.entry ?? serverThreadFile(), {
+    const options = { ...shared.options, tls: this.#tls };
+    const addresses = shared.addresses.filter(({ kind }) => kind === "tcp");
+    const data: ServerWorkerData = { ...shared, version: VERSION, handle, options, addresses, threadIndex };
+    const worker = new Worker(entry, {
       workerData: data,
       transferList: getHandleTransferList(handle),
       execArgv: [],
@@ -112,21 +103,16 @@ export class ServerWorkerPool {
       let isListening = false;
       let reason = "unknown reason";
       worker.on("message", (report: ServerWorkerReport) => {
-        if (report.kind === "log") return this.#options.log(...report.line);
+        if (report.kind === "log") return log(...report.line);
         isListening = report.kind === "listening";
         if (report.kind === "failed") reject(fromWire(report.error));
         else resolve();
       });
-      worker.once("error", (error) => {
-        reason = String(error);
-      });
+      worker.once("error", (error) => (reason = String(error)));
       worker.once("exit", () => {
         this.#workers.delete(threadIndex);
-        reject(
-          new EngineError("INTERNAL", `server thread exited during startup: ${reason}`, {
-            invariant: "a server thread does not exit during startup",
-          }),
-        );
+        const invariant = "a server thread does not exit during startup";
+        reject(new EngineError("INTERNAL", `server thread exited during startup: ${reason}`, { invariant }));
         if (isListening && !this.#isClosing) this.#restart(threadIndex, reason);
       });
     });
@@ -175,9 +161,6 @@ export class ServerWorkerPool {
 }
 
 async function waitForExit(worker: Worker, timeoutMs: number): Promise<void> {
-  await new Promise((resolve) => {
-    const timer = setTimeout(resolve, timeoutMs);
-    worker.once("exit", () => resolve(clearTimeout(timer)));
-  });
+  await raceTimer(createNodeClock(), timeoutMs, new Promise((resolve) => worker.once("exit", resolve)));
   await worker.terminate();
 }

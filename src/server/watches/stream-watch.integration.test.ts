@@ -12,7 +12,7 @@ import type { LocalWatches } from "../../client/watches/watches.ts";
 import { WATCH_WHOLE_REVISION_BYTES_MAX } from "../../client/limits.ts";
 import type { LongMessage } from "../../rpc/index.ts";
 import { encodeProto, decodeProto } from "../../wire/codec/message-codec.ts";
-import { createBackend } from "../grpc/backend.ts";
+import { Backend } from "../grpc/backend.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
 import { ServiceContext } from "../grpc/service-context.ts";
 import { WatchStream, type WatchCall } from "./watch-stream.ts";
@@ -167,7 +167,7 @@ async function withServices<T>(
 ): Promise<T> {
   const engine = await Engine.open({ dataDir: "memory:", thread, history });
   try {
-    const context = new ServiceContext(createBackend(engine), () => [], 600_000);
+    const context = new ServiceContext(new Backend(engine), () => [], 600_000);
     const { watches } = internalsOf(engine)!;
     watches.maxBytes = maxBytes ?? watches.maxBytes;
     return await run({ engine, context, watches });

@@ -29,7 +29,7 @@ export interface Creation {
 }
 
 /** A watch's interface to its stream. `WatchStream` documents the members. */
-export interface StreamWatchOwner {
+export interface ParentStream {
   readonly context: ServiceContext;
   readonly permissions: WatchPermissions;
   readonly barrier: number;
@@ -37,10 +37,9 @@ export interface StreamWatchOwner {
   sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): void;
   sendLarge(before: Uint8Array, revision: LargeRevision): Promise<void>;
   onCreated(watch: StreamWatch, revision: number): void;
-  onRejected(watch: StreamWatch, reason: string): void;
   onDenied(watch: StreamWatch, reason: string): void;
   onCompacted(watch: StreamWatch, compactRevision: number): void;
-  onBarrierReached(watch: StreamWatch): void;
+  recordProgress(watch: StreamWatch, revision: number): boolean;
   onProgress(watch: StreamWatch, revision: number): void;
   fail(error: unknown): void;
 }
@@ -51,13 +50,12 @@ export class StreamWatch implements WatchReader {
   readonly creation: Creation = { watch: this, response: undefined };
   readonly startRevision: number;
   readonly wantsProgress: boolean;
-  readonly acceptsFragments: boolean;
-  readonly #stream: StreamWatchOwner;
+  readonly #stream: ParentStream;
   readonly #idField: Uint8Array;
-  /** The encoded watch ID field followed by the fragment flag. */
+  /** The encoded watch ID field followed by the fragment flag, if the client accepts fragments. */
   readonly #idAndFragment: Uint8Array | undefined;
   readonly #filtersAllEvents: boolean;
-  readonly #subscription: FeedSubscription;
+  readonly subscription: FeedSubscription;
   /** The large revision that is being measured or sent. */
   #largeRevision: LargeRevision | undefined;
   /** Whether the watch is on the stream's wakeup list. */
@@ -70,13 +68,12 @@ export class StreamWatch implements WatchReader {
   #isCreatedSent = false;
   #isOpen = true;
 
-  constructor(stream: StreamWatchOwner, id: string, request: CreateRequest, interval: KeyInterval) {
+  constructor(stream: ParentStream, id: string, request: CreateRequest, interval: KeyInterval) {
     const { start_revision: startRevision, progress_notify: wantsProgress } = request;
     this.id = id;
     this.startRevision = startRevision;
     this.coveredRevision = startRevision;
     this.wantsProgress = wantsProgress;
-    this.acceptsFragments = request.fragment;
     this.#stream = stream;
     this.#idField = watchIdField(id);
     this.#idAndFragment = request.fragment ? Buffer.concat([this.#idField, FRAGMENT_FIELD]) : undefined;
@@ -92,21 +89,12 @@ export class StreamWatch implements WatchReader {
       initial: false,
       ifCompacted: "throw" as const,
     };
-    this.#subscription = new FeedSubscription(stream.context.backend.watches, spec, this, stream.permissions);
-  }
-
-  /** Must be called exactly once. */
-  open(): void {
-    this.#subscription.open();
-  }
-
-  requestProgress(): void {
-    this.#subscription.requestProgress();
+    this.subscription = new FeedSubscription(stream.context.backend.internals.watches, spec, this, stream.permissions);
   }
 
   close(): void {
     this.#isOpen = false;
-    this.#subscription.close();
+    this.subscription.close();
     // A partially sent response must be completed, or the whole stream and all its watches would
     // have to fail.
     if (this.#largeRevision?.isBeingSent !== true) this.#closeLargeRevision();
@@ -121,7 +109,7 @@ export class StreamWatch implements WatchReader {
   /** Must be called when the stream becomes writable again. */
   wake(): void {
     this.isWaiting = false;
-    if (this.#isOpen) this.#subscription.wake();
+    if (this.#isOpen) this.subscription.wake();
   }
 
   isReady(): boolean {
@@ -141,7 +129,7 @@ export class StreamWatch implements WatchReader {
     if (this.#largeRevision !== undefined) return this.#measurePart(this.#largeRevision, feed.entry(position).message, position);
     const { barrier } = this.#stream;
     if (feed.entry(position).revision > barrier) {
-      this.#stream.onBarrierReached(this);
+      this.#stream.recordProgress(this, barrier);
       return position;
     }
     const batch = batchAt(feed, position, end);
@@ -186,7 +174,7 @@ export class StreamWatch implements WatchReader {
     }
     if (feed.mayGrow && bytes <= WATCH_WHOLE_REVISION_BYTES_MAX) return position;
     if (feed.key !== undefined) return NEEDS_PRIVATE_FEED;
-    if (this.acceptsFragments) {
+    if (this.#idAndFragment !== undefined) {
       this.#send(createEventBatch(parts, { next: feed.head, isFull: true }));
       return feed.head;
     }
@@ -250,7 +238,7 @@ export class StreamWatch implements WatchReader {
     if (EngineError.is(error, "UNAUTHENTICATED") || EngineError.is(error, "PERMISSION_DENIED"))
       return this.#stream.onDenied(this, formatCancelReason(error));
     const isRejection = this.creation.response === undefined && EngineError.is(error, "OVERLOADED");
-    if (isRejection) this.#stream.onRejected(this, ETCD_ERRORS.tooManyRequests[1]);
+    if (isRejection) this.#stream.onDenied(this, ETCD_ERRORS.tooManyRequests[1]);
     else this.#stream.fail(error);
   }
 }

@@ -10,13 +10,13 @@ import { LongMessage, type DuplexStream } from "../../rpc/index.ts";
 import { assert } from "../../core/assert.ts";
 import { ETCD_ERRORS, etcdError, toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceResponse } from "../grpc/handlers.ts";
-import { isOpenEnd, readInterval } from "../grpc/intervals.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import type { LargeRevision } from "../grpc/large-revision.ts";
-import { StreamWatch, type CreateRequest, type Creation, type StreamWatchOwner } from "./stream-watch.ts";
+import { StreamWatch, type CreateRequest, type Creation, type ParentStream } from "./stream-watch.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
+import { isOpenEnd, readInterval } from "../services/kv-requests.ts";
 
 /**
  * Maximum number of watches per stream. Watches that the server has canceled count until the client
@@ -48,7 +48,6 @@ const WATCH_QUEUE_TRIM_THRESHOLD = 1_024;
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
 type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;
-/** The call that a WatchStream serves. */
 export type WatchCall = DuplexStream<WireWatchRequest, ServiceResponse<"etcdserverpb.WatchResponse">>;
 
 /** Watch ID -1, which refers to no watch. */
@@ -56,7 +55,7 @@ const NO_WATCH = "ffffffffffffffff";
 
 const SMALLEST_KEY = Uint8Array.of(0);
 
-export class WatchStream implements StreamWatchOwner {
+export class WatchStream implements ParentStream {
   readonly context: ServiceContext;
   readonly permissions: WatchPermissions;
   readonly #call: WatchCall;
@@ -78,7 +77,7 @@ export class WatchStream implements StreamWatchOwner {
   /** Watches with something to send. Set only under backpressure. */
   #blockedWatches: StreamWatch[] | undefined;
   /** Responses held back until a large response has been sent. */
-  #deferredResponses: ServiceResponse<"etcdserverpb.WatchResponse">[] | undefined;
+  #deferredResponses: ResponseInit[] | undefined;
   #isEnded = false;
   #leaderCheckTimer: Timer | undefined;
   #unregisterStop: (() => void) | undefined;
@@ -89,7 +88,6 @@ export class WatchStream implements StreamWatchOwner {
     this.#call = call;
   }
 
-  /** Starts reading requests. */
   start(): void {
     const call = this.#call;
     call.onCancel(() => this.#close());
@@ -125,29 +123,29 @@ export class WatchStream implements StreamWatchOwner {
     const { create_request: create, cancel_request: cancel, progress_request: progress } = request;
     if (create !== undefined) this.#create(create);
     else if (cancel !== undefined) this.#cancel(cancel.watch_id);
-    else if (progress !== undefined) this.#requestProgress();
+    else if (progress !== undefined && this.#progressRequest === undefined) this.#collectProgress(Infinity);
     // Requests of an unknown kind are ignored.
   }
 
   #create(request: CreateRequest): void {
     const key = request.key.length === 0 ? SMALLEST_KEY : Uint8Array.from(request.key);
     const rangeEnd = Uint8Array.from(request.range_end);
-    if (request.start_revision < 0) return this.#reject(ETCD_ERRORS.compacted[1]);
+    if (request.start_revision < 0) return this.#respond(this.#rejection(ETCD_ERRORS.compacted[1]));
     if (rangeEnd.length > 0 && !isOpenEnd(rangeEnd) && compareBytes(key, rangeEnd) >= 0)
-      return this.#reject("mvcc: watcher range is empty");
+      return this.#respond(this.#rejection("mvcc: watcher range is empty"));
     if (request.watch_id !== NO_ID && this.#isIdInUse(request.watch_id))
-      return this.#reject("mvcc: duplicate watch ID provided on the WatchStream");
+      return this.#respond(this.#rejection("mvcc: duplicate watch ID provided on the WatchStream"));
     if (this.#watches.size + this.#serverCanceledIds.size >= STREAM_WATCHES_MAX)
-      return this.#reject("etcdserver: too many watches on one stream");
+      return this.#respond(this.#rejection("etcdserver: too many watches on one stream"));
     const id = request.watch_id === NO_ID ? this.#newId() : request.watch_id;
     const watch = new StreamWatch(this, id, request, truncateBounds(readInterval(key, rangeEnd)));
     this.#watches.set(id, watch);
     this.#responseQueue.push(watch.creation);
-    watch.open();
+    watch.subscription.open();
     if (this.#progressRequest === undefined) return;
     // The pending progress response must also hold for this watch, which may start in the past.
     this.#progressRequest.waiting.add(watch);
-    watch.requestProgress();
+    watch.subscription.requestProgress();
   }
 
   #newId(): string {
@@ -162,9 +160,9 @@ export class WatchStream implements StreamWatchOwner {
     return this.#watches.has(id) || this.#serverCanceledIds.has(id);
   }
 
-  /** Rejects a create request. */
-  #reject(reason: string): void {
-    this.#responseQueue.push({ watch: undefined, response: this.#rejection(reason) });
+  /** Queues a response behind those of earlier requests. */
+  #respond(response: ResponseInit): void {
+    this.#responseQueue.push({ watch: undefined, response });
     this.#flushResponses();
   }
 
@@ -176,13 +174,6 @@ export class WatchStream implements StreamWatchOwner {
   onCreated(watch: StreamWatch, revision: number): void {
     if (watch.creation.response !== undefined) return;
     watch.creation.response = { header: this.context.header(revision), watch_id: watch.id, created: true };
-    this.#flushResponses();
-  }
-
-  /** Called when the node rejects the watch. The stream's other watches continue. */
-  onRejected(watch: StreamWatch, reason: string): void {
-    watch.creation.response = this.#rejection(reason);
-    this.#removeWatch(watch.id);
     this.#flushResponses();
   }
 
@@ -207,8 +198,7 @@ export class WatchStream implements StreamWatchOwner {
     // response.
     if (watch !== undefined) this.onCreated(watch, this.context.header().revision ?? 0);
     this.#removeWatch(id);
-    this.#responseQueue.push({ watch: undefined, response: { header: this.context.header(), watch_id: id, canceled: true } });
-    this.#flushResponses();
+    this.#respond({ header: this.context.header(), watch_id: id, canceled: true });
   }
 
   #removeWatch(id: string): void {
@@ -216,17 +206,17 @@ export class WatchStream implements StreamWatchOwner {
     if (watch === undefined) return;
     this.#watches.delete(id);
     watch.close();
-    this.#recordProgress(watch, Number.POSITIVE_INFINITY);
+    this.recordProgress(watch, Number.POSITIVE_INFINITY);
   }
 
-  /** Called when the watch loses its permission. The stream's other watches continue. */
+  /** Called when the watch is rejected, or loses its permission. The stream's other watches continue. */
   onDenied(watch: StreamWatch, reason: string): void {
-    if (watch.creation.response === undefined) return this.onRejected(watch, reason);
+    const isCreated = watch.creation.response !== undefined;
+    watch.creation.response ??= this.#rejection(reason);
     this.#removeWatch(watch.id);
+    if (!isCreated) return this.#flushResponses();
     this.#serverCanceledIds.add(watch.id);
-    const response = { header: this.context.header(), watch_id: watch.id, canceled: true, cancel_reason: reason };
-    this.#responseQueue.push({ watch: undefined, response });
-    this.#flushResponses();
+    this.#respond({ header: this.context.header(), watch_id: watch.id, canceled: true, cancel_reason: reason });
   }
 
   /** Called when the history that the watch needs has been compacted. */
@@ -234,10 +224,6 @@ export class WatchStream implements StreamWatchOwner {
     this.#removeWatch(watch.id);
     this.#serverCanceledIds.add(watch.id);
     this.send({ header: this.context.header(0), watch_id: watch.id, canceled: true, compact_revision: compactRevision });
-  }
-
-  #requestProgress(): void {
-    if (this.#progressRequest === undefined) this.#collectProgress(Number.POSITIVE_INFINITY);
   }
 
   #collectProgress(barrier: number): void {
@@ -248,7 +234,7 @@ export class WatchStream implements StreamWatchOwner {
     this.#progressRequest = { waiting: new Set(watches), revision: barrier };
     const isBarrierRaised = barrier > this.barrier;
     this.barrier = barrier;
-    for (const watch of watches) watch.requestProgress();
+    for (const watch of watches) watch.subscription.requestProgress();
     if (isBarrierRaised) for (const watch of watches) watch.wake();
   }
 
@@ -272,7 +258,7 @@ export class WatchStream implements StreamWatchOwner {
    * brings every watch to exactly 11, and the barrier keeps them from overtaking it however many
    * writes arrive.
    */
-  #recordProgress(watch: StreamWatch, revision: number): boolean {
+  recordProgress(watch: StreamWatch, revision: number): boolean {
     const progress = this.#progressRequest;
     if (progress === undefined || !progress.waiting.delete(watch)) return false;
     progress.revision = Math.min(progress.revision, revision);
@@ -291,23 +277,18 @@ export class WatchStream implements StreamWatchOwner {
     return true;
   }
 
-  /** Records that the watch's next event is above the barrier. */
-  onBarrierReached(watch: StreamWatch): void {
-    this.#recordProgress(watch, this.barrier);
-  }
-
   onProgress(watch: StreamWatch, revision: number): void {
-    if (this.#recordProgress(watch, revision) || !watch.wantsProgress) return;
+    if (this.recordProgress(watch, revision) || !watch.wantsProgress) return;
     // This member may be behind the one on which the client started the watch.
     if (revision < watch.coveredRevision || revision > this.barrier) return;
     watch.coveredRevision = revision;
     this.send({ header: this.context.header(revision), watch_id: watch.id });
   }
 
-  send(response: ServiceResponse<"etcdserverpb.WatchResponse">): void {
+  send(response: ResponseInit): void {
     if (this.#isEnded) return;
     if (this.#deferredResponses === undefined) {
-      if (!this.#call.send(response as ResponseInit)) this.#waitForDrain();
+      if (!this.#call.send(response)) this.#waitForDrain();
     } else if (this.#deferredResponses.length < WATCH_QUEUED_RESPONSES_MAX) {
       this.#deferredResponses.push(response);
     } else {
@@ -335,11 +316,7 @@ export class WatchStream implements StreamWatchOwner {
     this.#wake();
   }
 
-  /**
-   * Yields the chunks of a large response. A client that does not read them in time gets an error,
-   * because the node can retain the revision only for so long, and other watches may be waiting for
-   * the slot.
-   */
+  /** Yields the chunks of a large response. A client that does not read them in time gets an error. */
   async *#iterateChunks(prefix: Uint8Array, revision: LargeRevision): AsyncGenerator<Uint8Array, void> {
     yield prefix;
     for await (const chunk of revision) {

@@ -13,7 +13,6 @@ type MethodOfRow<Row> = Row extends readonly [
   ? Method<MessageInit<Request>, ProtoMessage<Response>, Kind>
   : never;
 
-/** Returns a typed method descriptor. */
 export function clientMethod<Service extends keyof Services, Name extends keyof Services[Service] & string>(
   service: Service,
   name: Name,

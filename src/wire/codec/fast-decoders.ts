@@ -2,10 +2,9 @@
  * Hand-written decoders for the two most frequent requests. A test checks that they agree with the
  * table-driven decoder in message-codec.ts.
  */
-import { MalformedMessage } from "./malformed-message.ts";
+import { MalformedMessage, TooManyFields } from "./malformed-message.ts";
 import { ProtoReader } from "./proto-reader.ts";
 import { REQUEST_FIELDS_MAX } from "../limits.ts";
-import { TooManyFields } from "./request-limits.ts";
 import { NO_ID, type ProtoMessage } from "../schema/messages.ts";
 
 const EMPTY = new Uint8Array(0);

@@ -6,17 +6,12 @@
  * be numbers. Unknown fields are ignored. Ambiguous input is rejected: a duplicate field, or two
  * fields of the same oneof.
  */
-import { toJsonName } from "./file-descriptors.ts";
-import { MalformedMessage } from "./malformed-message.ts";
-import { decodeProto } from "./message-codec.ts";
+import { MalformedMessage, TooManyFields } from "./malformed-message.ts";
+import { decodeProto, messageLayoutOf, isDefaultValue, type LayoutField } from "./message-codec.ts";
 import { MESSAGE_NESTING_MAX, REQUEST_FIELDS_MAX } from "../limits.ts";
-import { TooManyFields } from "./request-limits.ts";
-import { ENUMS, fieldsOf, fieldTypeOf, NO_ID, type FieldType, type ProtoMessage, type MessageName } from "../schema/messages.ts";
+import { ENUMS, type ProtoMessage, type MessageName } from "../schema/messages.ts";
 
-/**
- * Size from which a bytes field is base64-encoded directly into the JSON output, which avoids three
- * more copies as strings.
- */
+/** Size from which messageToJsonBytes() treats a bytes field as large. */
 const JSON_LARGE_FIELD_BYTES_MIN = 1_024;
 /** Maximum nesting depth of JSON objects: more than any valid message needs, yet cheap to track. */
 const JSON_NESTING_MAX = 1_000;
@@ -24,28 +19,6 @@ const JSON_NESTING_MAX = 1_000;
 const LARGE_FIELD_PLACEHOLDER = "~";
 
 type Json = string | number | boolean | null | readonly Json[] | { readonly [name: string]: Json };
-
-interface JsonField {
-  readonly name: string;
-  readonly type: FieldType;
-  readonly oneof: string | undefined;
-}
-
-const fieldsByName = new Map<string, ReadonlyMap<string, JsonField>>();
-
-function getJsonFields(message: string): ReadonlyMap<string, JsonField> {
-  let fields = fieldsByName.get(message);
-  if (fields === undefined) {
-    const byName = new Map<string, JsonField>();
-    for (const [name, row] of fieldsOf(message)) {
-      const field = { name, type: fieldTypeOf(row), oneof: row[2] };
-      byName.set(name, field).set(toJsonName(name), field);
-    }
-    fields = byName;
-    fieldsByName.set(message, fields);
-  }
-  return fields;
-}
 
 /** An integer with this many digits may exceed the safe integer range. */
 const LONG_INTEGER_DIGITS = 16;
@@ -131,7 +104,7 @@ function addMemberName(openObjects: (Set<string> | undefined)[], quoted: string)
 }
 
 /** Returns the offset after the string at `start`, or the input length if it is unterminated. */
-function findStringEnd(text: string, start: number): number {
+export function findStringEnd(text: string, start: number): number {
   for (let offset = start + 1; ;) {
     const quote = text.indexOf('"', offset);
     if (quote < 0) return text.length;
@@ -151,16 +124,13 @@ export function messageFromJson<Name extends MessageName>(name: Name, json: unkn
 export function messageToJson(name: MessageName, message: object, encodeBytes: (bytes: Uint8Array) => string = toBase64): Json {
   const json: Record<string, Json> = {};
   const record = message as Readonly<Record<string, unknown>>;
-  for (const [field, row] of fieldsOf(name)) {
-    const value = record[field];
+  for (const field of messageLayoutOf(name).declared) {
+    const value = record[field.name];
     if (value === undefined) continue;
-    const type = fieldTypeOf(row);
-    if (type.label === "repeated") {
+    if (field.repeated) {
       const values = value as readonly unknown[];
-      if (values.length > 0) json[field] = values.map((element) => scalarToJson(type, element, encodeBytes));
-    } else if (type.kind === "message" || type.label === "optional" || row[2] !== undefined || !isDefault(type, value)) {
-      json[field] = scalarToJson(type, value, encodeBytes);
-    }
+      if (values.length > 0) json[field.name] = values.map((element) => scalarToJson(field, element, encodeBytes));
+    } else if (field.explicit || !isDefaultValue(field, value)) json[field.name] = scalarToJson(field, value, encodeBytes);
   }
   return json;
 }
@@ -196,13 +166,7 @@ function toBase64(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64");
 }
 
-function isDefault(type: FieldType, value: unknown): boolean {
-  if (type.isId) return value === NO_ID;
-  if (type.kind === "bytes") return (value as Uint8Array).length === 0;
-  return value === "" || value === false || value === 0;
-}
-
-function scalarToJson(type: FieldType, value: unknown, encodeBytes: (bytes: Uint8Array) => string): Json {
+function scalarToJson(type: LayoutField, value: unknown, encodeBytes: (bytes: Uint8Array) => string): Json {
   if (type.isId) {
     const id = BigInt(`0x${value as string}`);
     return (type.kind === "int64" ? BigInt.asIntN(64, id) : id).toString();
@@ -211,12 +175,12 @@ function scalarToJson(type: FieldType, value: unknown, encodeBytes: (bytes: Uint
     case "bytes":
       return encodeBytes(value as Uint8Array);
     case "message":
-      return messageToJson(type.name as MessageName, value as object, encodeBytes);
+      return messageToJson(type.typeName as MessageName, value as object, encodeBytes);
     case "int64":
     case "uint64":
       return String(value);
     case "enum":
-      return Object.entries(ENUMS[type.name]!).find(([, number]) => number === value)?.[0] ?? (value as number);
+      return Object.entries(ENUMS[type.typeName]!).find(([, number]) => number === value)?.[0] ?? (value as number);
     default:
       return value as Json;
   }
@@ -226,37 +190,32 @@ function readMessage(name: MessageName, json: unknown, depth: number): object {
   if (depth > MESSAGE_NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
   if (typeof json !== "object" || json === null || Array.isArray(json))
     throw new MalformedMessage("message must be a JSON object");
-  const fields = getJsonFields(name);
   // Decoding an empty message yields the defaults of all fields.
   const message: Record<string, unknown> = decodeProto(name, new Uint8Array(0));
   const seen = new Set<string>();
   for (const [key, value] of Object.entries(json)) {
-    const field = fields.get(key);
+    const field = messageLayoutOf(name).byName.get(key);
     if (field === undefined) continue;
     // A field may appear under either of its two names, and only one field of a oneof may be set.
     if (seen.has(field.name)) throw new MalformedMessage(`duplicate field ${key}`);
     seen.add(field.name);
     if (value === null) continue;
-    const { type } = field;
-    if (type.label === "repeated") {
-      if (!Array.isArray(value)) throw new MalformedMessage(`${key}: expected an array`);
-      message[field.name] = value.map((element) => scalarFromJson(key, type, element, depth));
-    } else {
-      if (field.oneof !== undefined) {
-        const oneof = `oneof ${field.oneof}`;
-        if (seen.has(oneof)) throw new MalformedMessage(`${key}: oneof ${field.oneof} is already set`);
-        seen.add(oneof);
-      }
-      message[field.name] = scalarFromJson(key, type, value, depth);
+    if (field.oneof !== undefined) {
+      const oneof = `oneof ${field.oneof}`;
+      if (seen.has(oneof)) throw new MalformedMessage(`${key}: ${oneof} is already set`);
+      seen.add(oneof);
     }
+    if (!field.repeated) message[field.name] = scalarFromJson(key, field, value, depth);
+    else if (Array.isArray(value)) message[field.name] = value.map((element) => scalarFromJson(key, field, element, depth));
+    else throw new MalformedMessage(`${key}: expected an array`);
   }
   return message;
 }
 
-function scalarFromJson(key: string, type: FieldType, json: unknown, depth: number): unknown {
+function scalarFromJson(key: string, type: LayoutField, json: unknown, depth: number): unknown {
   switch (type.kind) {
     case "message":
-      return readMessage(type.name as MessageName, json, depth + 1);
+      return readMessage(type.typeName as MessageName, json, depth + 1);
     case "bytes":
       if (typeof json !== "string" || !isBase64(json)) throw new MalformedMessage(`${key}: expected a base64 string`);
       return new Uint8Array(Buffer.from(json, "base64"));
@@ -271,9 +230,9 @@ function scalarFromJson(key: string, type: FieldType, json: unknown, depth: numb
       return json;
     case "enum": {
       if (typeof json === "number" && Number.isInteger(json)) return json | 0;
-      const values = ENUMS[type.name]!;
+      const values = ENUMS[type.typeName]!;
       const number = typeof json === "string" && Object.hasOwn(values, json) ? values[json] : undefined;
-      if (number === undefined) throw new MalformedMessage(`${key}: expected a value of enum ${type.name}`);
+      if (number === undefined) throw new MalformedMessage(`${key}: expected a value of enum ${type.typeName}`);
       return number;
     }
     default:
@@ -287,7 +246,7 @@ function isBase64(text: string): boolean {
   return rest !== 1 && (rest === 0 ? /^[A-Za-z0-9+/_-]*={0,2}$/ : /^[A-Za-z0-9+/_-]*$/).test(text);
 }
 
-function integerFromJson(key: string, type: FieldType, json: unknown): number | string {
+function integerFromJson(key: string, type: LayoutField, json: unknown): number | string {
   const isString = typeof json === "string" && /^-?\d{1,20}$/.test(json);
   const isInteger = typeof json === "number" && Number.isInteger(json);
   if (!isString && !isInteger) throw new MalformedMessage(`${key}: expected an integer`);

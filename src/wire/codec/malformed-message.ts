@@ -4,3 +4,9 @@
 export class MalformedMessage extends Error {
   override readonly name = "MalformedMessage";
 }
+
+export class TooManyFields extends MalformedMessage {
+  constructor(max: number) {
+    super(`request has more than ${max} fields and list elements`);
+  }
+}

@@ -4,14 +4,14 @@
  * Decoded bytes fields alias the input. The most frequent messages have hand-written codecs
  * (fast-decoders.ts, kv-responses.ts, watch-responses.ts), which a test checks against this one.
  */
-import { MalformedMessage } from "./malformed-message.ts";
+import { MalformedMessage, TooManyFields } from "./malformed-message.ts";
 import { ProtoReader, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT } from "./proto-reader.ts";
 import { ProtoWriter } from "./proto-writer.ts";
-import { TooManyFields } from "./request-limits.ts";
 import {
   fieldsOf,
   fieldTypeOf,
   NO_ID,
+  toJsonName,
   type ProtoMessage,
   type MessageInit,
   type MessageName,
@@ -25,7 +25,7 @@ let fieldCount = 0;
 
 type MessageObject = Record<string, unknown>;
 
-interface Field {
+export interface LayoutField {
   readonly name: string;
   readonly number: number;
   readonly kind: ScalarKind;
@@ -42,16 +42,20 @@ interface Field {
 }
 
 interface MessageLayout {
-  readonly fields: readonly Field[];
+  /** In the order of the .proto file, and in that of their numbers. */
+  readonly declared: readonly LayoutField[];
+  readonly fields: readonly LayoutField[];
   /** Sparse array of the fields, indexed by field number. */
-  readonly byNumber: readonly (Field | undefined)[];
+  readonly byNumber: readonly (LayoutField | undefined)[];
   /** Has every field set to its default, so that all messages of a type share one shape. */
   readonly empty: MessageObject;
-  readonly repeated: readonly Field[];
-  readonly byName: ReadonlyMap<string, Field>;
+  readonly repeated: readonly LayoutField[];
+  /** Also has the JSON names. */
+  readonly byName: ReadonlyMap<string, LayoutField>;
 }
 
-const EMPTY = new Uint8Array(0);
+/** The other kinds default to 0. */
+const DEFAULTS: Partial<Record<ScalarKind, unknown>> = { bytes: new Uint8Array(0), string: "", bool: false, message: undefined };
 const WIRE_TYPES: Readonly<Partial<Record<ScalarKind, number>>> = {
   bytes: WIRE_BYTES,
   string: WIRE_BYTES,
@@ -62,55 +66,36 @@ const WIRE_TYPES: Readonly<Partial<Record<ScalarKind, number>>> = {
 const SPARSE_MESSAGE_FIELDS = 20;
 const layouts = new Map<string, MessageLayout>();
 
-function getLayout(name: string): MessageLayout {
-  let layout = layouts.get(name);
-  if (layout === undefined) {
-    const rows = fieldsOf(name);
-    const fields = rows.map(([field, row]): Field => {
-      const { label, kind, name: typeName, isId } = fieldTypeOf(row);
-      const oneof = row[2];
-      return {
-        name: field,
-        number: row[0],
-        kind,
-        isId,
-        repeated: label === "repeated",
-        explicit: label === "optional" || oneof !== undefined || kind === "message",
-        oneof,
-        oneofSiblings:
-          oneof === undefined
-            ? []
-            : rows.filter(([other, { 2: otherOneof }]) => otherOneof === oneof && other !== field).map(([other]) => other),
-        wireType: WIRE_TYPES[kind] ?? WIRE_VARINT,
-        defaultValue: defaultValueFor(kind, isId),
-        typeName,
-      };
-    });
-    fields.sort((a, b) => a.number - b.number);
-    const byNumber: (Field | undefined)[] = [];
-    for (const field of fields) byNumber[field.number] = field;
-    const empty = Object.fromEntries(fields.map((field) => [field.name, field.explicit ? undefined : field.defaultValue]));
-    const byName = new Map(fields.map((field) => [field.name, field]));
-    layout = { fields, byNumber, byName, empty, repeated: fields.filter((field) => field.repeated) };
-    layouts.set(name, layout);
-  }
-  return layout;
+export function messageLayoutOf(name: string): MessageLayout {
+  return layouts.get(name) ?? layouts.set(name, createLayout(name)).get(name)!;
 }
 
-function defaultValueFor(kind: ScalarKind, isId: boolean): unknown {
-  if (isId) return NO_ID;
-  switch (kind) {
-    case "bytes":
-      return EMPTY;
-    case "string":
-      return "";
-    case "bool":
-      return false;
-    case "message":
-      return undefined;
-    default:
-      return 0;
-  }
+function createLayout(message: string): MessageLayout {
+  const rows = fieldsOf(message);
+  const declared = rows.map(([name, row]): LayoutField => {
+    const { label, kind, name: typeName, isId } = fieldTypeOf(row);
+    const [number, , oneof] = row;
+    const siblings = rows.filter(([other, otherRow]) => oneof !== undefined && otherRow[2] === oneof && other !== name);
+    return {
+      name,
+      number,
+      kind,
+      isId,
+      repeated: label === "repeated",
+      explicit: label === "optional" || oneof !== undefined || kind === "message",
+      oneof,
+      oneofSiblings: siblings.map(([other]) => other),
+      wireType: WIRE_TYPES[kind] ?? WIRE_VARINT,
+      defaultValue: isId ? NO_ID : kind in DEFAULTS ? DEFAULTS[kind] : 0,
+      typeName,
+    };
+  });
+  const fields = declared.toSorted((a, b) => a.number - b.number);
+  const byNumber: (LayoutField | undefined)[] = [];
+  for (const field of fields) byNumber[field.number] = field;
+  const empty = Object.fromEntries(fields.map((field) => [field.name, field.explicit ? undefined : field.defaultValue]));
+  const byName = new Map(fields.flatMap((field) => [field.name, toJsonName(field.name)].map((name) => [name, field] as const)));
+  return { declared, fields, byNumber, byName, empty, repeated: fields.filter((field) => field.repeated) };
 }
 
 /** Decodes a message of at most `maxFields` fields (request-limits.ts). Throws only MalformedMessage. */
@@ -121,13 +106,13 @@ export function decodeProto<Name extends MessageName>(
 ): ProtoMessage<Name> {
   fieldLimit = maxFields;
   fieldCount = 0;
-  return decode(getLayout(name), new ProtoReader(bytes), undefined, 0) as ProtoMessage<Name>;
+  return decode(messageLayoutOf(name), new ProtoReader(bytes), undefined, 0) as ProtoMessage<Name>;
 }
 
 /** Encodes a message. Values are not validated, because they never come from untrusted input. */
 export function encodeProto<Name extends MessageName>(name: Name, message: MessageInit<Name>): Uint8Array {
   const writer = new ProtoWriter();
-  encode(getLayout(name), message as MessageObject, writer);
+  encode(messageLayoutOf(name), message as MessageObject, writer);
   return writer.finish();
 }
 
@@ -146,35 +131,26 @@ function decode(layout: MessageLayout, reader: ProtoReader, target: MessageObjec
     const wireType = tag & 7;
     if (wireType !== field.wireType) {
       if (field.repeated && wireType === WIRE_BYTES) {
-        decodePacked(field, reader, message);
+        decodePacked(field, reader.nested(), message);
         continue;
       }
       throw new MalformedMessage(`wrong wire type ${wireType} for field ${field.name}`);
     }
     if (mayHaveOneof) for (const sibling of field.oneofSiblings) message[sibling] = undefined;
     mayHaveOneof ||= field.oneof !== undefined;
+    let value: unknown;
     if (field.kind === "message") {
-      const length = reader.length();
-      const inner = new ProtoReader(reader.bytes, reader.offset, reader.offset + length);
-      reader.offset += length;
       // Multiple occurrences of a singular message field are merged.
       const existing = field.repeated ? undefined : (message[field.name] as MessageObject | undefined);
-      const value = decode(getLayout(field.typeName), inner, existing, depth + 1);
-      if (field.repeated) addElement(message, field, value);
-      else message[field.name] = value;
-    } else {
-      const value = decodeScalar(field, reader);
-      if (field.repeated) addElement(message, field, value);
-      else message[field.name] = value;
-    }
+      value = decode(messageLayoutOf(field.typeName), reader.nested(), existing, depth + 1);
+    } else value = decodeScalar(field, reader);
+    if (field.repeated) addElement(message, field, value);
+    else message[field.name] = value;
   }
   return message;
 }
 
-function decodePacked(field: Field, reader: ProtoReader, message: MessageObject): void {
-  const length = reader.length();
-  const packed = new ProtoReader(reader.bytes, reader.offset, reader.offset + length);
-  reader.offset += length;
+function decodePacked(field: LayoutField, packed: ProtoReader, message: MessageObject): void {
   while (packed.offset < packed.end) {
     countField();
     addElement(message, field, decodeScalar(field, packed));
@@ -185,11 +161,11 @@ function countField(): void {
   if (++fieldCount > fieldLimit) throw new TooManyFields(fieldLimit);
 }
 
-function addElement(message: MessageObject, { name }: Field, value: unknown): void {
+function addElement(message: MessageObject, { name }: LayoutField, value: unknown): void {
   (message[name] as unknown[]).push(value);
 }
 
-function decodeScalar(field: Field, reader: ProtoReader): unknown {
+function decodeScalar(field: LayoutField, reader: ProtoReader): unknown {
   if (field.isId) return reader.id();
   switch (field.kind) {
     case "bytes":
@@ -224,16 +200,16 @@ function encode(layout: MessageLayout, message: MessageObject, writer: ProtoWrit
     const value = message[field.name];
     if (value === undefined) continue;
     if (field.repeated) encodeRepeated(field, value as readonly unknown[], writer);
-    else if (field.explicit || !isDefault(field, value)) encodeField(field, value, writer);
+    else if (field.explicit || !isDefaultValue(field, value)) encodeField(field, value, writer);
   }
 }
 
 /** Returns the fields that a message has, in order. For a large oneof, that is much faster than looking for each. */
-function presentFields({ byName }: MessageLayout, message: MessageObject): readonly Field[] {
-  const present: Field[] = [];
+function presentFields({ byName }: MessageLayout, message: MessageObject): readonly LayoutField[] {
+  const present: LayoutField[] = [];
   for (const name in message) {
     const field = byName.get(name);
-    if (field === undefined) continue;
+    if (field?.name !== name) continue;
     let at = present.length;
     for (; at > 0 && present[at - 1]!.number > field.number; at--) present[at] = present[at - 1]!;
     present[at] = field;
@@ -241,11 +217,11 @@ function presentFields({ byName }: MessageLayout, message: MessageObject): reado
   return present;
 }
 
-function isDefault(field: Field, value: unknown): boolean {
+export function isDefaultValue(field: LayoutField, value: unknown): boolean {
   return value === field.defaultValue || (field.kind === "bytes" && (value as Uint8Array).length === 0);
 }
 
-function encodeRepeated(field: Field, values: readonly unknown[], writer: ProtoWriter): void {
+function encodeRepeated(field: LayoutField, values: readonly unknown[], writer: ProtoWriter): void {
   if (values.length === 0) return;
   if (field.wireType === WIRE_BYTES) {
     for (let i = values.length - 1; i >= 0; i--) encodeField(field, values[i], writer);
@@ -257,15 +233,15 @@ function encodeRepeated(field: Field, values: readonly unknown[], writer: ProtoW
   writer.varint(field.number * 8 + WIRE_BYTES);
 }
 
-function encodeField(field: Field, value: unknown, writer: ProtoWriter): void {
+function encodeField(field: LayoutField, value: unknown, writer: ProtoWriter): void {
   const startLength = writer.length;
-  if (field.kind === "message") encode(getLayout(field.typeName), value as MessageObject, writer);
+  if (field.kind === "message") encode(messageLayoutOf(field.typeName), value as MessageObject, writer);
   else encodeScalar(field, value, writer);
   if (field.wireType === WIRE_BYTES) writer.varint(writer.length - startLength);
   writer.varint(field.number * 8 + field.wireType);
 }
 
-function encodeScalar(field: Field, value: unknown, writer: ProtoWriter): void {
+function encodeScalar(field: LayoutField, value: unknown, writer: ProtoWriter): void {
   if (field.isId) return writer.id(value as string);
   switch (field.kind) {
     case "bytes":

@@ -13,9 +13,9 @@ const PROTO_GROUP_NESTING_MAX = 32;
 export const WIRE_VARINT = 0;
 export const WIRE_FIXED64 = 1;
 export const WIRE_BYTES = 2;
-export const WIRE_START_GROUP = 3;
-export const WIRE_END_GROUP = 4;
-export const WIRE_FIXED32 = 5;
+const WIRE_START_GROUP = 3;
+const WIRE_END_GROUP = 4;
+const WIRE_FIXED32 = 5;
 
 /** A cursor over the bytes of one message. */
 export class ProtoReader {
@@ -89,10 +89,7 @@ export class ProtoReader {
   /** Reads 64 bits as 16 hex digits. */
   id(): string {
     this.#varint();
-    const low = this.#low;
-    const high = this.#high;
-    if (low === 0 && high === 0) return NO_ID;
-    return wordsToHex(high, low);
+    return this.#low === 0 && this.#high === 0 ? NO_ID : wordsToHex(this.#high, this.#low);
   }
 
   /** Reads a bytes field without copying. */
@@ -103,12 +100,21 @@ export class ProtoReader {
     return this.bytes.subarray(offset, this.offset);
   }
 
+  /** Returns a reader for a message field, or for a packed list. */
+  nested(): ProtoReader {
+    const length = this.length();
+    this.offset += length;
+    return new ProtoReader(this.bytes, this.offset - length, this.offset);
+  }
+
   text(): string {
     const bytes = this.view();
-    for (let i = 0; i < bytes.length; i++) {
-      if (bytes[i]! > 0x7f) return decodeUtf8OrThrow(bytes);
-    }
-    return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
+    let i = 0;
+    while (i < bytes.length && bytes[i]! <= 0x7f) i++;
+    if (i === bytes.length) return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
+    const text = decodeText(bytes);
+    if (text === undefined) throw new MalformedMessage("string field contains invalid UTF-8");
+    return text;
   }
 
   /** Reads a length and checks that it fits in the remaining input. */
@@ -130,17 +136,13 @@ export class ProtoReader {
   skip(tag: number, depth = 0): void {
     switch (tag & 7) {
       case WIRE_VARINT:
-        this.#varint();
-        return;
+        return this.#varint();
       case WIRE_FIXED64:
-        this.#advance(8);
-        return;
+        return this.#advance(8);
       case WIRE_BYTES:
-        this.#advance(this.length());
-        return;
+        return this.#advance(this.length());
       case WIRE_FIXED32:
-        this.#advance(4);
-        return;
+        return this.#advance(4);
       case WIRE_START_GROUP:
         if (depth >= PROTO_GROUP_NESTING_MAX) throw new MalformedMessage("groups nested too deeply");
         for (;;) {
@@ -187,10 +189,4 @@ export class ProtoReader {
     }
     throw new MalformedMessage("varint overflows 64 bits");
   }
-}
-
-function decodeUtf8OrThrow(bytes: Uint8Array): string {
-  const text = decodeText(bytes);
-  if (text === undefined) throw new MalformedMessage("string field contains invalid UTF-8");
-  return text;
 }

@@ -5,7 +5,6 @@
  */
 import { varint64Bytes, varintBytes, writeVarint, writeVarint64 } from "../../core/varint.ts";
 
-/** Builds one message, back to front. */
 export class ProtoWriter {
   #buffer = Buffer.allocUnsafe(256);
   #start = this.#buffer.length;
@@ -22,30 +21,21 @@ export class ProtoWriter {
 
   /** Writes an unsigned varint below 2^53. */
   varint(value: number): void {
-    if (value < 0x80) {
-      this.#reserve(1);
-      this.#buffer[--this.#start] = value;
-      return;
-    }
-    const bytes = varintBytes(value);
-    this.#reserve(bytes);
-    this.#start -= bytes;
-    writeVarint(this.#buffer, this.#start, value);
+    const start = this.#prepend(value < 0x80 ? 1 : varintBytes(value));
+    if (value < 0x80) this.#buffer[start] = value;
+    else writeVarint(this.#buffer, start, value);
   }
 
   /** Writes a signed integer as a varint. Negative ones take ten bytes. */
   int64(value: number): void {
-    if (value >= 0) {
-      this.varint(value);
-      return;
-    }
+    if (value >= 0) return this.varint(value);
     const high = Math.floor(value / 4_294_967_296);
     this.#varint64(high >>> 0, value - high * 4_294_967_296);
   }
 
   double(value: number): void {
-    this.#reserve(8);
-    this.#buffer.writeDoubleLE(value, (this.#start -= 8));
+    const start = this.#prepend(8);
+    this.#buffer.writeDoubleLE(value, start);
   }
 
   /** Writes 16 hex digits as a varint. */
@@ -54,27 +44,27 @@ export class ProtoWriter {
   }
 
   bytes(value: Uint8Array): void {
-    this.#reserve(value.length);
-    this.#start -= value.length;
-    this.#buffer.set(value, this.#start);
+    const start = this.#prepend(value.length);
+    this.#buffer.set(value, start);
   }
 
   text(value: string): void {
-    const length = Buffer.byteLength(value, "utf8");
-    this.#reserve(length);
-    this.#start -= length;
-    this.#buffer.write(value, this.#start, "utf8");
+    const start = this.#prepend(Buffer.byteLength(value, "utf8"));
+    this.#buffer.write(value, start, "utf8");
   }
 
   #varint64(high: number, low: number): void {
-    const bytes = varint64Bytes(high, low);
-    this.#reserve(bytes);
-    this.#start -= bytes;
-    writeVarint64(this.#buffer, this.#start, high, low);
+    const start = this.#prepend(varint64Bytes(high, low));
+    writeVarint64(this.#buffer, start, high, low);
   }
 
-  #reserve(bytes: number): void {
-    if (bytes <= this.#start) return;
+  /** Returns the offset of this many new bytes in the buffer, which it may replace. */
+  #prepend(bytes: number): number {
+    if (bytes > this.#start) this.#grow(bytes);
+    return (this.#start -= bytes);
+  }
+
+  #grow(bytes: number): void {
     const { length } = this;
     const capacity = Math.max(this.#buffer.length * 2, length + bytes);
     const grown = Buffer.allocUnsafe(capacity);

@@ -4,7 +4,6 @@
  */
 import { TXN_OPS_CEILING } from "../../core/limits.ts";
 import type { MessageName } from "../schema/messages.ts";
-import { MalformedMessage } from "./malformed-message.ts";
 import { READ_KEYS_MAX, REQUEST_FIELDS_MAX } from "../limits.ts";
 
 /** The requests that have long lists. */
@@ -17,10 +16,4 @@ const FIELDS_MAX_BY_MESSAGE: Readonly<Partial<Record<MessageName, number>>> = {
 
 export function maxRequestFields(name: MessageName): number {
   return FIELDS_MAX_BY_MESSAGE[name] ?? REQUEST_FIELDS_MAX;
-}
-
-export class TooManyFields extends MalformedMessage {
-  constructor(max: number) {
-    super(`request has more than ${max} fields and list elements`);
-  }
 }

@@ -78,7 +78,6 @@ export const ENUMS: Readonly<Record<string, Readonly<Record<string, number>>>> =
 /** The ID that means "none". */
 export const NO_ID = "0000000000000000";
 
-/** A parsed field type. */
 export interface FieldType {
   readonly label: "" | "repeated" | "optional";
   readonly kind: ScalarKind;
@@ -89,7 +88,6 @@ export interface FieldType {
 
 export type ScalarKind = "bytes" | "string" | "bool" | "int32" | "uint32" | "int64" | "uint64" | "double" | "enum" | "message";
 
-/** Parses the type in a field's row. */
 export function fieldTypeOf(row: FieldRow): FieldType {
   const words = row[1].split(" ");
   const label = words[0] === "repeated" || words[0] === "optional" ? (words.shift() as "repeated" | "optional") : "";
@@ -101,4 +99,9 @@ export function fieldTypeOf(row: FieldRow): FieldType {
 /** Returns a message's fields, in table order. */
 export function fieldsOf(message: string): readonly (readonly [name: string, row: FieldRow])[] {
   return Object.entries(MESSAGES[message]!);
+}
+
+/** Returns a field's proto3 JSON name. */
+export function toJsonName(field: string): string {
+  return field.replaceAll(/_+(.?)/g, (_, letter: string) => letter.toUpperCase());
 }

@@ -9,7 +9,6 @@ export type ServiceName = keyof typeof SERVICES;
 /** A method in the table, without its exact types. */
 export type MethodRow = readonly [kind: MethodKind, request: MessageName, response: MessageName];
 
-/** Returns all methods as a flat list. */
 export function methodRows(): readonly (readonly [service: string, name: string, row: MethodRow])[] {
   return Object.entries(SERVICES).flatMap(([service, methods]) =>
     Object.entries(methods as Readonly<Record<string, MethodRow>>).map(([name, row]) => [service, name, row] as const),

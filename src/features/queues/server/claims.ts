@@ -16,6 +16,7 @@ import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
 import * as records from "../client/job-records.ts";
 import type { QueueContext } from "../client/queue-options.ts";
 import { JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** How many times in a row a poll tries to claim, if it loses races or finds jobs that must fail, before it checks its deadline. */
 const CLAIM_TRIES_MAX = 8;
@@ -97,7 +98,7 @@ export class ClaimPolls {
       while (job === undefined && clock.now() < deadline) job = await poll(Math.ceil(Math.max(0, deadline - clock.now())));
       return job;
     } finally {
-      line.delete(turn);
+      assert(line.delete(turn) && this.#lines.get(key) === line, "a line lasts until its last poll has left");
       const [next] = line;
       if (next === undefined) this.#lines.delete(key);
       else next.cancel(() => new EngineError("ABORTED", "it is this poll's turn", { reason: "turn" }));
@@ -221,14 +222,8 @@ function findTimeout(queue: QueueContext, run: ClaimHandle): Ending | undefined 
 async function exchange(queue: QueueContext, { lease, id, token }: ClaimHandle, ending: Ending): Promise<SettlementResult> {
   const settlements = [{ id, token, delayMs: 0, value: records.NO_BYTES, stack: records.NO_BYTES, ...ending }];
   try {
-    const { settled } = await queue.calls.exchange(queue, {
-      lease,
-      serial: 0,
-      settlements,
-      maxJobs: 0,
-      maxBytes: 0,
-      wantsSuspect: false,
-    });
+    const request = { lease, serial: 0, settlements, maxJobs: 0, maxBytes: 0, wantsSuspect: false };
+    const { settled } = await queue.calls.exchange(queue, request);
     // A wrong token must not end the claim of the lease that it names.
     if (settled[0] !== "lost") revoke(queue, lease);
     return settled[0]!;

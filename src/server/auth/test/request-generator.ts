@@ -22,6 +22,7 @@ import type { Rule } from "../rule.ts";
 import { RULES } from "../../method-permissions.ts";
 import { packCommands } from "./batches.ts";
 import { isInRange, NAMED_KEYS, UNIVERSE, type ModelAccess } from "./auth-model.ts";
+import { LOCK_RULES, ELECTION_RULES } from "../../../features/locks/server/feature.ts";
 
 export const USER_NAMES: readonly string[] = ["root", "ann", "bob", "\u00E9\u{1F600}"];
 export const ROLE_NAMES: readonly string[] = ["root", "r1", "r2", "r3", "ann"];
@@ -294,8 +295,10 @@ export class RequestGenerator {
   }
 }
 
-function methodPermissions(service: keyof typeof RULES, method: string, request: object): readonly RequiredPermission[] {
+const ALL_RULES = { ...RULES, "v3lockpb.Lock": LOCK_RULES, "v3electionpb.Election": ELECTION_RULES };
+
+function methodPermissions(service: keyof typeof ALL_RULES, method: string, request: object): readonly RequiredPermission[] {
   const [, type] = (SERVICES[service] as Readonly<Record<string, readonly [string, MessageName, string]>>)[method]!;
   const parsed = decodeProto(type, new Uint8Array(encodeProto(type, request)));
-  return (RULES[service] as Readonly<Record<string, Rule<never>>>)[method]!.requiredPermissions(parsed as never, 128);
+  return (ALL_RULES[service] as Readonly<Record<string, Rule<never>>>)[method]!.requiredPermissions(parsed as never, 128);
 }

@@ -4,12 +4,13 @@
  *
  * Payloads, results and progress stay text throughout, because JSON.parse() would round the 64-bit integers of other languages.
  */
-import { invalidArgument } from "../../../errors.ts";
-import { checkChoice, checkFlag, checkNumber, describeValue } from "../../../client/validation.ts";
-import { checkName } from "../client/queue-options.ts";
+import { invalidArgument } from "../../errors.ts";
+import { checkChoice, checkFlag, checkNumber, describeValue } from "../../client/validation.ts";
+import { checkName } from "../../features/queues/client/queue-options.ts";
+import { findStringEnd } from "../../wire/codec/json-codec.ts";
 
 /** Maximum nesting of JSON in a request. Parsing deeper values is slow, and JSON.stringify() overflows the stack on them. */
-const QUEUE_API_JSON_DEPTH_MAX = 1_000;
+const JSON_DEPTH_MAX = 1_000;
 
 export interface Schema {
   /** Undefined for any JSON value. */
@@ -41,11 +42,8 @@ function isObject(value: unknown): value is Fields {
 export function readRequest(schema: Schema, request: Fields, format: "json" | "proto", parent = ""): Fields {
   const properties = schema.properties!;
   const unknown = format === "json" ? Object.keys(request).find((name) => !Object.hasOwn(properties, name)) : undefined;
-  if (unknown !== undefined)
-    throw invalidArgument(
-      parent + describeValue(unknown),
-      `unknown field; valid are ${Object.keys(properties).join(", ") || "none"}`,
-    );
+  const listValid = (): string => Object.keys(properties).join(", ") || "none";
+  if (unknown !== undefined) throw invalidArgument(parent + describeValue(unknown), `unknown field; valid are ${listValid()}`);
   const fields: Record<string, unknown> = {};
   for (const [name, field] of Object.entries(properties)) {
     const spelling = format === "json" ? name : toProtoName(name);
@@ -85,13 +83,12 @@ function parseJson(text: string, path: string): unknown {
 
 /** The text need not be valid JSON. */
 function checkDepth(text: string, path: string): void {
-  for (let at = 0, depth = 0, isInString = false; at < text.length; at++) {
+  for (let at = 0, depth = 0; at < text.length; at++) {
     const character = text[at];
-    if (character === '"') isInString = !isInString;
-    else if (isInString) at += Number(character === "\\");
+    if (character === '"') at = findStringEnd(text, at) - 1;
     else if (character === "}" || character === "]") depth--;
-    else if ((character === "{" || character === "[") && ++depth > QUEUE_API_JSON_DEPTH_MAX)
-      throw invalidArgument(path, `must not be nested more than ${QUEUE_API_JSON_DEPTH_MAX} levels deep`);
+    else if ((character === "{" || character === "[") && ++depth > JSON_DEPTH_MAX)
+      throw invalidArgument(path, `must not be nested more than ${JSON_DEPTH_MAX} levels deep`);
   }
 }
 
@@ -111,9 +108,9 @@ function findMemberText(text: string, name: string): string | undefined {
   for (let at = 0, depth = 0, start = 0; at < text.length; at++) {
     const character = text[at];
     if (character === '"') {
-      const from = at++;
-      while (text[at] !== '"') at += text[at] === "\\" ? 2 : 1;
-      member ??= JSON.parse(text.slice(from, at + 1));
+      const end = findStringEnd(text, at);
+      member ??= JSON.parse(text.slice(at, end));
+      at = end - 1;
     } else if (character === "{" || character === "[") depth++;
     else if (depth > 1) depth -= Number(character === "}" || character === "]");
     else if (character === ":") start = at + 1;

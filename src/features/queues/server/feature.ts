@@ -1,66 +1,81 @@
-/** The gRPC services of queues and rate limiters. Every call goes through its caller's own client, as with connect(). */
+/** Queues for other languages, over gRPC and as JSON. */
 import { prefixEnd } from "../../../core/bytes.ts";
 import type { RequiredPermission } from "../../../core/kv/auth/authorizer.ts";
-import type { Caller } from "../../../core/kv/auth/caller.ts";
 import { EngineError, invalidArgument, overLimitError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
-import type { Client } from "../../../client/client.ts";
 import type { AddOptions } from "../api.ts";
-import type { RateLimiterOptions } from "../../rate-limits/api.ts";
 import { JobQueue } from "../client/job-queue.ts";
 import { EncodedValue, NO_BYTES, toJobInfo } from "../client/job-records.ts";
 import { toJobId } from "../client/job-store.ts";
 import { Producer } from "../client/producer.ts";
 import { QUEUES_PREFIX, type QueueContext } from "../client/queue-options.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
-import { RpcError, type CallContext } from "../../../rpc/index.ts";
 import type { Rule } from "../../../server/auth/rule.ts";
-import { toWireError } from "../../../server/grpc/etcd-errors.ts";
-import type { ServiceHandlers } from "../../../server/grpc/handlers.ts";
 import type { ServiceContext } from "../../../server/grpc/service-context.ts";
-import { readRequest, toMessage, type Fields } from "./api-schema.ts";
-import { OPERATIONS, type OperationName } from "./api-table.ts";
+import { readRequest, type Fields } from "../../../server/operations/schema.ts";
+import { QUEUE_OPERATIONS, type QueueOperationName } from "./queue-operations.ts";
 import { ClaimPolls, heartbeat, parseHandle, settle, toFailure, toJsonField, type ClaimOptions } from "./claims.ts";
+import {
+  toOperationError,
+  toServiceHandlers,
+  toJsonRoutes,
+  type NamespacedClient,
+  type OperationHandler,
+} from "../../../server/operations/operation-api.ts";
+import type { ServiceRules, ServerFeature } from "../../../server/server-feature.ts";
 
 /** The memory charged for a poll: its call, its client and its names. */
 const CLAIM_POLL_BYTES = 16_384;
+const SERVICE = "d_engine.queues.Queues";
 
-type Recipes = Pick<Client, "queue" | "rateLimiter">;
 /** The fields of all requests. A handler reads only those that its schema requires or allows. */
-type Request = Readonly<Record<"queue" | "id" | "claim" | "data" | "progress" | "name" | "key", string>> &
-  Partial<Readonly<Record<"result" | "message" | "stack", string>>> &
-  ClaimOptions &
-  RateLimiterOptions & { readonly delayMs: number; readonly retry: boolean; readonly cost?: number };
-type Handler = (client: Recipes, request: Request, call: CallContext) => Promise<object>;
-
-/** etcd's texts for these errors would hide which field, limit or job is meant. */
-const EXPLAINED_CODES: ReadonlySet<string> = new Set(["INVALID_ARGUMENT", "OVERLOADED", "REJECTED", "NOT_FOUND"]);
+type Request = Readonly<Record<"queue" | "id" | "claim" | "data" | "progress", string>> &
+  Partial<Readonly<Record<"result" | "name" | "message" | "stack", string>>> &
+  ClaimOptions & { readonly delayMs: number; readonly retry: boolean };
 
 /** Returns the rule of a method that needs these permissions on its queue, as queuePermissions() and lookups do. */
-export function queueRule(...kinds: readonly ("read" | "write")[]): Rule<Fields> {
+function queueRule(...kinds: readonly ("read" | "write")[]): Rule<Fields> {
   return {
     mode: "write",
     requiredPermissions: (request): readonly RequiredPermission[] => {
       try {
-        const { namespace = "", queue } = readRequest(OPERATIONS.Claim.parameters, request, "proto") as Record<string, string>;
+        const { namespace = "", queue } = readRequest(QUEUE_OPERATIONS.Claim.parameters, request, "proto") as Record<
+          string,
+          string
+        >;
         const start = Buffer.from(`${namespace}${QUEUES_PREFIX}${queue}/`);
         return kinds.map((kind) => ({ kind, where: kinds.includes("write") ? { start, end: prefixEnd(start) } : start }));
       } catch (error) {
-        throw toRpcError(error);
+        throw toOperationError(error);
       }
     },
   };
 }
 
-/** The JSON API reports the cause. */
-function toRpcError(error: unknown): unknown {
-  if (!EngineError.is(error)) return error;
-  const { code, message } = toWireError(error) as RpcError;
-  return new RpcError(code, EXPLAINED_CODES.has(error.code) ? error.message : message, { cause: error });
-}
+const WORKER = queueRule("read", "write");
+const RULES: ServiceRules<typeof SERVICE> = {
+  Add: queueRule("write"),
+  GetJob: queueRule("read"),
+  Cancel: queueRule("write"),
+  // A worker that dies during its poll only half-closes the connection, and must not be given a job.
+  Claim: { ...WORKER, mode: "continuous", mayBlock: true },
+  Heartbeat: WORKER,
+  SetProgress: WORKER,
+  Complete: WORKER,
+  Fail: WORKER,
+  Snooze: WORKER,
+};
 
-function openQueue(client: Recipes, name: string): QueueContext {
+export const QUEUE_SERVER: ServerFeature = {
+  services: (context) => [
+    { name: SERVICE, rules: RULES, handlers: toServiceHandlers(context.backend, QUEUE_OPERATIONS, createHandlers(context)) },
+  ],
+  routes: (_context, methods) => toJsonRoutes(SERVICE, QUEUE_OPERATIONS, methods),
+  operations: QUEUE_OPERATIONS,
+};
+
+function openQueue(client: NamespacedClient, name: string): QueueContext {
   try {
     return JobQueue.contextOf(client.queue(name) as JobQueue);
   } catch (error) {
@@ -68,7 +83,7 @@ function openQueue(client: Recipes, name: string): QueueContext {
   }
 }
 
-function createHandlers(context: ServiceContext): Readonly<Record<OperationName, Handler>> {
+function createHandlers(context: ServiceContext): Readonly<Record<QueueOperationName, OperationHandler<Request>>> {
   const polls = new ClaimPolls();
   return {
     Add: (client, { queue, data, ...options }) =>
@@ -117,26 +132,5 @@ function createHandlers(context: ServiceContext): Readonly<Record<OperationName,
     },
     Snooze: (client, { queue, claim, delayMs }) =>
       settle(openQueue(client, queue), parseHandle(claim), { outcome: "release", delayMs }),
-    Consume: (client, { name, key, cost, ...options }) => client.rateLimiter(name, options).consume(key, { cost }),
   };
-}
-
-type Services = ServiceHandlers<"d_engine.queues.Queues"> & ServiceHandlers<"d_engine.queues.RateLimiters">;
-
-export function queueServices(context: ServiceContext): Services {
-  const methods = Object.entries(createHandlers(context)).map(([name, handler]) => {
-    const operation = OPERATIONS[name as OperationName];
-    const method = async (message: Fields, call: CallContext, caller: Caller): Promise<unknown> => {
-      try {
-        const { namespace, ...request } = readRequest(operation.request, message, "proto");
-        const root = context.backend.clientFor(caller);
-        const client = namespace === undefined ? root : root.namespace(namespace as string);
-        return toMessage(operation.response, await handler(client, request as unknown as Request, call));
-      } catch (error) {
-        throw toRpcError(error);
-      }
-    };
-    return [name, method];
-  });
-  return Object.fromEntries(methods) as Services;
 }

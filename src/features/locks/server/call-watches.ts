@@ -2,16 +2,20 @@
  * Lets a call wait for a data change. Its watches are closed when the call, the server or the
  * engine ends.
  */
-import type { KeyInterval } from "../../core/bytes.ts";
-import type { CallContext } from "../../rpc/index.ts";
-import type { BackendWatch, WatchSelection, PackedEvents } from "../grpc/backend.ts";
-import { etcdError } from "../grpc/etcd-errors.ts";
-import type { ServiceContext } from "../grpc/service-context.ts";
+import type { KeyInterval } from "../../../core/bytes.ts";
+import type { CallContext } from "../../../rpc/index.ts";
+import type { BackendWatch, PackedEvents } from "../../../server/grpc/backend.ts";
+import { etcdError } from "../../../server/grpc/etcd-errors.ts";
+import type { ServiceContext } from "../../../server/grpc/service-context.ts";
+import { assert } from "../../../core/assert.ts";
+
+/** If it returns "continue", it receives no more events until it calls `acknowledge`. */
+export type CallWatchHandler = (events: PackedEvents, acknowledge: () => void) => "stop" | "continue";
 
 /** The watches of one call. close() must be called once the call is done waiting. */
 export class CallWatches {
+  readonly close: () => void;
   readonly #context: ServiceContext;
-  readonly #unregisterStop: () => void;
   /** Why the call ended. No more watches are opened once this is set. */
   #abortReason: Error | undefined;
   /** Rejects the promise that the call is waiting on. */
@@ -19,31 +23,24 @@ export class CallWatches {
 
   constructor(context: ServiceContext, call: CallContext) {
     this.#context = context;
-    this.#unregisterStop = context.onStop(() => this.#abort(etcdError("stopped")));
-    call.onCancel((reason) => this.#abort(reason));
-  }
-
-  #abort(reason: Error): void {
-    this.#abortReason ??= reason;
-    this.#reject?.(reason);
-  }
-
-  close(): void {
-    this.#unregisterStop();
+    this.close = context.onEnd(call, (reason = etcdError("stopped")) => {
+      this.#abortReason ??= reason;
+      this.#reject?.(reason);
+    });
   }
 
   /**
-   * Watches the intervals until `onEvents` returns "stop". Also resolves if the history was
-   * compacted, in which case the caller must read the data again. Rejects when the call ends. If
-   * `onEvents` returns "continue", it must call `acknowledge` after consuming the events, and receives no
-   * more until then.
+   * Watches the intervals after `revision`, until `onEvents` returns "stop". Also resolves if the history was compacted, in
+   * which case the caller must read the data again. Rejects when the call ends.
    */
   watchUntil(
-    selection: { readonly intervals: readonly KeyInterval[] } & Pick<WatchSelection, "fromRevision" | "only">,
-    onEvents: (events: PackedEvents, acknowledge: () => void) => "stop" | "continue",
+    intervals: KeyInterval[],
+    revision: number,
+    only?: "deletes",
+    onEvents: CallWatchHandler = () => "stop",
   ): Promise<void> {
     if (this.#abortReason !== undefined) return Promise.reject(this.#abortReason);
-    const { intervals, fromRevision, only } = selection;
+    assert(this.#reject === undefined, "a call waits for one change at a time");
     return new Promise((resolve, reject) => {
       const watches: BackendWatch[] = [];
       let isSettled = false;
@@ -58,7 +55,7 @@ export class CallWatches {
         // The engine may have ended in the meantime.
         if (isSettled) return;
         const watch = this.#context.backend.watch(
-          { interval, fromRevision, only, prevKv: false, progressMs: 0 },
+          { interval, fromRevision: revision + 1, only, prevKv: false, progressMs: 0 },
           {
             onEvents: (events) => {
               if (onEvents(events, () => watch.acknowledge()) === "stop") settle(resolve);

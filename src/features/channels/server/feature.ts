@@ -3,7 +3,6 @@
  * authorizes both, and counts them against its limits.
  */
 import type { Channel, ChannelEvent } from "../api.ts";
-import { REQUIRES_USER } from "../../../core/kv/auth/authorizer.ts";
 import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../core/limits.ts";
 import { decodeUtf8OrThrow } from "../../../client/decoded-kv.ts";
 import { overLimitError } from "../../../errors.ts";
@@ -11,33 +10,27 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import { decodeText } from "../../../host/text.ts";
 import type { ChannelSubscription } from "../client/channel-subscription.ts";
-import type { Backend } from "../../../server/grpc/backend.ts";
 import { HTTP_WATCH_PROGRESS_MS } from "../../../server/limits.ts";
-import { readJsonRequest } from "../../queues/server/api-schema.ts";
-import { object, operation, type Operation } from "../../queues/server/api-table.ts";
-import type { AdmittedRequest } from "../../../server/http/guarded-call.ts";
-import { JSON_TYPE, type HttpCall } from "../../../server/http/http-call.ts";
+import { readJsonRequest, type Fields } from "../../../server/operations/schema.ts";
+import { respondJson, type HttpCall } from "../../../server/http/http-call.ts";
 import { toErrorBody } from "../../../server/http/http-errors.ts";
-import { pathPatternOf, readParameters } from "../../queues/server/queue-routes.ts";
+import { clientIn, toRoute } from "../../../server/operations/operation-api.ts";
 import { ResponseBacklog, ResponseBacklogBudget } from "../../../server/http/response-backlog.ts";
-import type { Route } from "../../../server/http/route.ts";
+import type { AdmittedRequest } from "../../../server/http/route.ts";
+import { operation, SCHEMAS, type Operation } from "../../../server/operations/operation.ts";
+import type { ServerFeature } from "../../../server/server-feature.ts";
 
 const PATH = "/v1/channels/{channel}/messages";
-const DATA = { description: "Any JSON value.", "x-max-bytes": CHANNEL_MESSAGE_BYTES_MAX };
-const PREFIX = { type: "string", enum: ["true", "false"], description: "Whether the name is a prefix." } as const;
+const { object, json, choice, described, STRING } = SCHEMAS;
+const DATA = json(CHANNEL_MESSAGE_BYTES_MAX);
+const PREFIX = described(choice("true", "false"), "Whether the name is a prefix.");
 
-export const CHANNEL_OPERATIONS: Readonly<Record<"Publish" | "Subscribe", Operation>> = {
-  Publish: operation("Publish a message to the current subscribers.", `POST ${PATH}`, object({ data: DATA }), object({})),
-  Subscribe: {
-    ...operation(
-      "Subscribe. The events are message, gap, invalid and error.",
-      `GET ${PATH}`,
-      object({}),
-      { type: "string" },
-      { prefix: PREFIX },
-    ),
-    responseType: "text/event-stream",
-  },
+const PUBLISH = operation("Publish a message to the current subscribers.", `POST ${PATH}`, object({ data: DATA }), object({}));
+const SUBSCRIBE: Operation = {
+  ...operation("Subscribe. The events are message, gap, invalid and error.", `GET ${PATH}`, object({}), STRING, {
+    prefix: PREFIX,
+  }),
+  responseType: "text/event-stream",
 };
 
 /** Messages stay JSON text, because JSON.parse() would round the 64-bit integers of other languages. */
@@ -51,35 +44,24 @@ const JSON_TEXT = {
   },
 };
 
-export function createChannelRoutes(backend: Backend): Route[] {
-  const path = pathPatternOf(CHANNEL_OPERATIONS.Publish);
-  const unsent = new ResponseBacklogBudget(backend.maxWatchesBytes);
-  const open = ({ call, caller }: AdmittedRequest, name: keyof typeof CHANNEL_OPERATIONS): Channel<string> => {
-    const { channel, namespace } = readParameters(CHANNEL_OPERATIONS[name], call, path) as Record<string, string | undefined>;
-    const client = backend.clientFor(caller);
-    return (namespace === undefined ? client : client.namespace(namespace)).channel(channel!, { codec: JSON_TEXT });
-  };
-  return [
-    {
-      operation: "Publish",
-      path,
-      method: "POST",
-      rule: { mode: "write", requiredPermissions: () => REQUIRES_USER },
-      handle: async (request) => {
-        const { data } = readJsonRequest(CHANNEL_OPERATIONS.Publish.body, decodeText(request.call.body) ?? "");
-        await open(request, "Publish").publish(data as string);
-        request.call.respond(200, JSON_TYPE, "{}\n");
-      },
-    },
-    {
-      operation: "Subscribe",
-      path,
-      method: "GET",
-      rule: { mode: "continuous", requiredPermissions: () => REQUIRES_USER },
-      handle: (request) => streamMessages(open(request, "Subscribe"), request, unsent),
-    },
-  ];
-}
+export const CHANNEL_SERVER: ServerFeature = {
+  operations: { Publish: PUBLISH, Subscribe: SUBSCRIBE },
+  routes({ backend }) {
+    const unsent = new ResponseBacklogBudget(backend.maxWatchesBytes);
+    const open = ({ caller }: AdmittedRequest, { channel, namespace }: Fields): Channel<string> =>
+      clientIn(backend, caller, namespace).channel(channel as string, { codec: JSON_TEXT });
+    return [
+      toRoute("Publish", PUBLISH, "write", async (request, parameters) => {
+        const { data } = readJsonRequest(PUBLISH.body, decodeText(request.call.body) ?? "");
+        await open(request, parameters).publish(data as string);
+        respondJson(request.call, 200, {});
+      }),
+      toRoute("Subscribe", SUBSCRIBE, "continuous", (request, parameters) =>
+        streamMessages(open(request, parameters), request, unsent),
+      ),
+    ];
+  },
+};
 
 /** Sends the response headers once the subscription is in effect. If it fails later, the last event says why. */
 async function streamMessages(

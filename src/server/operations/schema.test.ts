@@ -1,12 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { fieldsOf, fieldTypeOf } from "../../../wire/schema/messages.ts";
-import { methodRows } from "../../../wire/schema/services.ts";
-import { toJsonName } from "../../../wire/codec/file-descriptors.ts";
-import { readJsonRequest, readRequest, type Schema } from "./api-schema.ts";
-import { OPERATIONS, type OperationName } from "./api-table.ts";
+import { fieldsOf, fieldTypeOf, toJsonName } from "../../wire/schema/messages.ts";
+import { methodRows } from "../../wire/schema/services.ts";
+import { readJsonRequest, readRequest, type Schema } from "./schema.ts";
+import { QUEUE_OPERATIONS, type QueueOperationName } from "../../features/queues/server/queue-operations.ts";
+import { RATE_LIMIT_SERVER } from "../../features/rate-limits/server/feature.ts";
 
+const OPERATIONS = { ...QUEUE_OPERATIONS, ...RATE_LIMIT_SERVER.operations };
 const PROTO_TYPES = { string: "string", integer: "int64", number: "double", boolean: "bool" } as Record<string, string>;
 
 function shapeOfSchema({ type = "string", properties, items }: Schema): unknown {
@@ -29,7 +30,7 @@ void test("the table of operations has the fields of the .proto file", () => {
   const rows = methodRows().filter(([service]) => service.startsWith("d_engine.queues."));
   assert.equal(rows.length, Object.keys(OPERATIONS).length);
   for (const [, name, [, request, response]] of rows) {
-    const operation = OPERATIONS[name as OperationName];
+    const operation = OPERATIONS[name as QueueOperationName];
     assert.deepEqual(shapeOfSchema(operation.request), shapeOfMessage(request, true));
     assert.deepEqual(shapeOfSchema(operation.response), shapeOfMessage(response, false));
   }
