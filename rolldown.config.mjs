@@ -81,7 +81,13 @@ const CHUNKS = {
   engine: ["sharing/open-shared-engine", "engine/factory"],
   "data-directory": ["engine/directory-in-use", "engine/member-identity"],
   "server-core": ["server/serve"],
-  "cli-core": ["cli/process-io", "cli/run-command", "cli/commands/serve-command", "cli/config/listener-config", "cli/root-recovery"],
+  "cli-core": [
+    "cli/process-io",
+    "cli/run-command",
+    "cli/commands/serve-command",
+    "cli/config/listener-config",
+    "cli/root-recovery",
+  ],
 };
 
 /** The module that looks for the worker bundles in its own directory. */

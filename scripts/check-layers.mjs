@@ -19,7 +19,8 @@ const LAYERS = {
   storage: "errors.ts version.ts thread-files.ts core core/raft host",
   transport: "errors.ts core core/raft host",
   protocol: "errors.ts core core/raft core/kv host storage transport",
-  client: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol features/api.ts features/commands.ts",
+  client:
+    "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol features/api.ts features/commands.ts",
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
   node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol node client",
@@ -27,7 +28,8 @@ const LAYERS = {
   engine:
     "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup features/client.ts features/metrics.ts",
   wire: "errors.ts core core/kv host rpc protocol",
-  remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
+  remote:
+    "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
   "dashboard/ui": "core host client dashboard features/ui.tsx",
   dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor engine wire features/dashboard.ts",
   server:
@@ -55,7 +57,7 @@ const ROLES = {
   server: ["limits api commands state client", "errors.ts version.ts core core/kv host rpc protocol client engine wire server"],
   dashboard: ["limits api client", "errors.ts core core/kv host client engine dashboard"],
   ui: ["limits api dashboard", "core host client dashboard dashboard/ui"],
-  cli: ["limits api commands state client", "errors.ts core core/kv host rpc client backup engine wire remote cli"],
+  cli: ["limits api commands state client", "errors.ts core core/kv host rpc client backup engine wire remote index.ts cli"],
   adapters: ["limits api commands state client", "errors.ts core host client engine adapters"],
 };
 /** The registries that list parts of another role. */
@@ -108,7 +110,8 @@ function checkImport(file, target) {
   }
   const [roles, layers] = ROLES[importer.role];
   if (allows(layers, to)) return undefined;
-  if (imported === undefined || (imported.role !== importer.role && !allows(roles, imported.role))) return `role ${importer.role}`;
+  if (imported === undefined || (imported.role !== importer.role && !allows(roles, imported.role)))
+    return `role ${importer.role}`;
   if (importer.feature === undefined || importer.feature === imported.feature) return undefined;
   return DEPENDENCIES[importer.feature]?.includes(imported.feature) ? undefined : `feature ${importer.feature}`;
 }
@@ -157,7 +160,13 @@ for (const source of listFiles("src")) {
     }
   }
   // CLI commands are named as users type them, such as "get" and "put", and so may clash. The dashboard's page is a separate program.
-  if (isTest(file) || /^(?:cli\/commands|dashboard\/ui|features\/[^/]+\/(?:cli|ui))\//.test(file) || file === "index.ts" || file === "raft.ts") continue;
+  if (
+    isTest(file) ||
+    /^(?:cli\/commands|dashboard\/ui|features\/[^/]+\/(?:cli|ui))\//.test(file) ||
+    file === "index.ts" ||
+    file === "raft.ts"
+  )
+    continue;
   for (const [, name] of text.matchAll(EXPORT)) {
     const other = exporters.get(name) ?? source;
     if (other !== source) problems.push(`${source}: exports ${name}, as does ${other}; rename one of them`);

@@ -26,7 +26,7 @@ for (const [file, text] of texts) {
   /** `target` may be the end of a path, because many tests add a directory to it. */
   const check = (target, find) => {
     const suffix = `/${target?.replace(/^(\.\.?\/)+/, "") ?? ""}`;
-    const candidates = sources.filter(([name]) => target === undefined ? name.startsWith("src/") : `/${name}`.endsWith(suffix));
+    const candidates = sources.filter(([name]) => (target === undefined ? name.startsWith("src/") : `/${name}`.endsWith(suffix)));
     if (candidates.some(([, source]) => source.split(find).length === 2)) return;
     process.stdout.write(`${file}: this text must occur once in ${target ?? "a file of src"}: ${find}\n`);
     process.exitCode = 1;
@@ -42,7 +42,9 @@ for (const [file, text] of texts) {
   const isHelper = ({ name }) => new RegExp(`^const ${name} = \\([^)]*find: string, replace: string\\)`, "m").test(text);
   new Visitor({
     ObjectExpression({ properties }) {
-      const [target, find] = ["file", "find"].map((name) => stringOf(properties.find(({ key }) => key?.name === name)?.value, text));
+      const [target, find] = ["file", "find"].map((name) =>
+        stringOf(properties.find(({ key }) => key?.name === name)?.value, text),
+      );
       // The mutants of Raft edit the compiler's output.
       if (find !== undefined && (target?.endsWith(".ts") ?? true)) check(target, find);
     },

@@ -88,7 +88,8 @@ async function main(words) {
   // The checks report a failed build themselves. Test results mean little after one, but a previously compiled program may
   // still be useful.
   if (command !== "check" && !(await build()) && command !== "start" && command !== "demo") return 1;
-  return await (actions[command]?.(args) ?? runNode(path.join(root, programs[command]), [...(cliCommands[command] ?? []), ...args]));
+  return await (actions[command]?.(args) ??
+    runNode(path.join(root, programs[command]), [...(cliCommands[command] ?? []), ...args]));
 }
 
 process.exitCode = await main(process.argv.slice(2));

@@ -59,38 +59,12 @@ export type { Page, PageOptions } from "./client/common-types.ts";
 export { connect } from "./remote/connect.ts";
 export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";
 
-export type {
-  AddResult,
-  Comparison,
-  DeleteOp,
-  GetOp,
-  IncrementOp,
-  JobOp,
-  Match,
-  Op,
-  OpResult,
-  OpResults,
-  PutOp,
-  RangeOp,
-  Txn,
-  TxnOp,
-  TxnResult,
-} from "./client/transaction.ts";
-export type {
-  Auth,
-  AuthRole,
-  AuthStatus,
-  AuthUser,
-  LimitTarget,
-  LimitStatus,
-  NewUser,
-  Permission,
-  UsageLimits,
-} from "./client/auth.ts";
-export type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext, ShutdownHandler } from "./client/background-work.ts";
+export type * from "./client/transaction.ts";
+export type * from "./client/auth.ts";
+export type * from "./client/background-work.ts";
 export type { StoredError } from "./client/stored-error.ts";
 export type { EngineCloseOptions } from "./engine/engine.ts";
-export type { EngineState, LeaderInfo } from "./client/cluster.ts";
+export type * from "./client/cluster.ts";
 export type {
   BucketRestoreOptions,
   BucketRestoreResult,
@@ -106,54 +80,11 @@ export type { EngineOptions, HistoryOptions, PeerOptions } from "./engine/option
 export type { OpenOptions } from "./engine/options/open-options.ts";
 export type { LogRecord } from "./client/settings.ts";
 export type { ModuleRef } from "./storage/records/record-store.ts";
-export {
-  type Bytes,
-  type Consistency,
-  type CallOptions,
-  type ClusterId,
-  type DeleteOptions,
-  type DeleteResult,
-  type IncrementOptions,
-  type Key,
-  type KeyMeta,
-  type KeyRange,
-  type KeyValue,
-  type LeaseId,
-  type PutOptions,
-  type PutResult,
-  type RangeOptions,
-  type RangeResult,
-  type ReadOptions,
-  type Revision,
-  type Scan,
-  type Target,
-  type Value,
-} from "./client/kv.ts";
+export type * from "./client/kv.ts";
 export type { MemberId } from "./core/raft/configuration.ts";
 export { type Client } from "./client/client.ts";
-export {
-  type BackupStatus,
-  type CertificateStatus,
-  type Cluster,
-  type FeatureLevelState,
-  type HashResult,
-  type Maintenance,
-  type Member,
-  type Members,
-  type NewMember,
-  type Status,
-} from "./client/cluster.ts";
-export type {
-  Diagnostics,
-  DiagnosticsOptions,
-  MemberDiagnostics,
-  MemberEvent,
-  MemberReport,
-  MemberSample,
-  SlowRequest,
-  ThreadDelay,
-} from "./client/diagnostics.ts";
-export { type HeldResource, type Lease, type LeaseInfo, type LeaseOptions, type Leases } from "./client/lease.ts";
+export type * from "./client/diagnostics.ts";
+export type * from "./client/lease.ts";
 export type {
   CampaignOptions,
   Election,
@@ -176,36 +107,7 @@ export type {
   SkippedRun,
 } from "./features/tasks/api.ts";
 export type { Recurrence, RecurrenceOptions } from "./client/recurrence.ts";
-export type {
-  AddOptions,
-  Backoff,
-  BulkOptions,
-  GroupInfo,
-  GroupSettings,
-  JobRateLimit,
-  JobScheduleInfo,
-  JobScheduleOptions,
-  QueueActivity,
-  Snoozed,
-  WorkerInfo,
-  JobError,
-  JobInfo,
-  JobPage,
-  JobPolicy,
-  JobState,
-  ListJobsOptions,
-  Queue,
-  QueueCounts,
-  QueueHandler,
-  QueueJob,
-  QueueJobContext,
-  QueueOptions,
-  QueueSettings,
-  QueueWorker,
-  Retention,
-  WorkerStats,
-  WorkOptions,
-} from "./features/queues/api.ts";
+export type * from "./features/queues/api.ts";
 export type {
   ExportOptions,
   ImportOptions,
@@ -215,52 +117,16 @@ export type {
   RevertPlan,
   RevertSource,
 } from "./features/undo/api.ts";
-export type { KeyHistoryOptions, KeyVersion } from "./client/kv.ts";
-export type {
-  ConsumeOptions,
-  RateLimiter,
-  RateLimiterOptions,
-  RateLimitResult,
-  RateLimitWindow,
-  TokenBucketLimiter,
-  TokenBucketOptions,
-} from "./features/rate-limits/api.ts";
-export type { Channel, ChannelEvent, ChannelOptions, SubscribeOptions, Subscription } from "./features/channels/api.ts";
-export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
-export type {
-  DistributeOptions,
-  Distribution,
-  DistributionStatus,
-  Distributor,
-  ItemHandler,
-  ItemOwner,
-} from "./features/distributions/api.ts";
+export type * from "./features/rate-limits/api.ts";
+export type * from "./features/channels/api.ts";
+export type * from "./client/watch.ts";
+export type * from "./features/distributions/api.ts";
 export type { Admin, Inspection } from "./features/api.ts";
-export type {
-  Child,
-  ChildrenOptions,
-  ChildrenResult,
-  InspectionPage,
-  LeaseSummary,
-  ListingOptions,
-  SearchMatch,
-  SearchOptions,
-  SearchResult,
-} from "./client/inspection.ts";
+export type * from "./client/inspection.ts";
 export type { ForceReleaseOptions, TaskRun, LockHolder, LockInfo, LockKind, LockWaiter } from "./features/locks/api.ts";
-export type { QueueInfo } from "./features/queues/api.ts";
-export type { RateLimiterInfo } from "./features/rate-limits/api.ts";
 export type { ScheduleInfo } from "./features/tasks/api.ts";
-export type { BaseView, View, ViewChange } from "./client/view.ts";
-export type {
-  Collection,
-  CollectionOptions,
-  CollectionView,
-  Item,
-  ItemEvent,
-  ItemPage,
-  ItemWatch,
-} from "./features/collections/api.ts";
+export type * from "./client/view.ts";
+export type * from "./features/collections/api.ts";
 export type { DocumentSchema } from "./client/schema.ts";
 export { EngineError } from "./errors.ts";
 export type { AnyEngineError, ErrorCode, ErrorDetails, ValueIssue } from "./errors.ts";

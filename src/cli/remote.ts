@@ -153,7 +153,11 @@ export async function withRemote<T>(
   endpoints?: readonly string[],
 ): Promise<T> {
   const remote = new Remote(connectionOf(line, io.environment, endpoints), io.signal);
-  return await use(remote).finally(() => remote.close());
+  try {
+    return await use(remote);
+  } finally {
+    await remote.close();
+  }
 }
 
 type RemoteAction = (remote: Remote, line: CommandLine, io: ProcessIo) => Promise<CommandOutcome>;

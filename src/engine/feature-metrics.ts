@@ -10,7 +10,7 @@ function load(): NonNullable<typeof loading> {
 
 /** Never rejects. Omits the series that cannot be read. */
 export async function featureMetrics(scope: Scope): Promise<string> {
-  const parts = await Promise.allSettled((await load()).scrapeFeatures(scope));
+  const parts = await Promise.allSettled((await load()).scrapeFeatures(scope).map(async (part) => await part));
   return parts.map((part) => (part.status === "fulfilled" ? part.value : "")).join("");
 }
 

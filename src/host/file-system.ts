@@ -12,7 +12,7 @@ export interface FileSystem {
    * Opens a file. "create" fails if the file exists. "write" opens an existing file for reading
    * and writing, and "read" for reading only.
    */
-  open(path: string, mode: OpenMode): FileHandle;
+  open(path: string, mode: "create" | "write" | "read"): FileHandle;
   /** Returns the names in the directory, sorted. */
   list(directory: string): readonly string[];
   exists(path: string): boolean;
@@ -26,8 +26,6 @@ export interface FileSystem {
   removeDirectory(path: string): void;
   syncDirectory(path: string): void;
 }
-
-type OpenMode = "create" | "write" | "read";
 
 export interface FileHandle {
   readonly path: string;
@@ -77,7 +75,12 @@ export class FileError extends Error {
 }
 
 /** Opens a file for the duration of `use`. */
-export function withOpenFile<T>(fileSystem: FileSystem, path: string, mode: OpenMode, use: (file: FileHandle) => T): T {
+export function withOpenFile<T>(
+  fileSystem: FileSystem,
+  path: string,
+  mode: Parameters<FileSystem["open"]>[1],
+  use: (file: FileHandle) => T,
+): T {
   const file = fileSystem.open(path, mode);
   try {
     return use(file);

@@ -33,3 +33,6 @@ export const CONCURRENT_STREAMS_CEILING = 1_000_000;
 export const SERVER_THREADS_MAX = 32;
 /** Minimum and maximum token TTL, in milliseconds. */
 export const TOKEN_TTL_MS_RANGE = { min: 1_000, max: 31_536_000_000 } as const;
+
+/** Maximum size of a call to a mounted dashboard. A value of the default maximum size takes half of this as base64. */
+export const DASHBOARD_BODY_BYTES_MAX: number = 4 << 20;

@@ -12,14 +12,13 @@ import { instrumentMethod } from "./instrumentation.ts";
 import { countOpenFiles, maxOpenFiles } from "../host/node-open-files.ts";
 import { encodeText } from "../host/text.ts";
 import { GrpcStatus } from "../rpc/grpc/status.ts";
+import { NAMED_SERIES } from "../features/server.ts";
 
 /**
  * Pause between renderings of /metrics. Rendering takes a few milliseconds and anyone may request
  * it, so the pause limits its share of the thread.
  */
 const METRICS_RENDER_PAUSE_MS = 20;
-/** The names of queues and other recipes are data, which auth protects. */
-const NAMED_SERIES = /^d_engine_(?:queue|task|rate_limit|web_sessions?|distribution|semaphore)[_{][^\n]*\n/gm;
 const GRPC_TYPES = { unary: "unary", serverStream: "server_stream", bidi: "bidi_stream" };
 
 /** gRPC status code names, as the Go implementation spells them in metrics. */

@@ -22,9 +22,7 @@ import { parseRequestTarget, type HttpCall } from "./http/http-call.ts";
 import { respondError } from "./http/http-errors.ts";
 import { checkRequestOrigin } from "./http/origin-guard.ts";
 import type { Viewer } from "../dashboard/calls/handler.ts";
-
-/** Maximum size of a call. A value of the default maximum size takes half of this as base64. */
-export const DASHBOARD_BODY_BYTES_MAX: number = 4 << 20;
+import { DASHBOARD_BODY_BYTES_MAX } from "./limits.ts";
 
 /** Who is using the dashboard, and what that user may do. */
 export interface DashboardGrant {

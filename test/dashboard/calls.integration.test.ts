@@ -25,7 +25,7 @@ import {
   type DashboardWrites,
 } from "../../src/dashboard/dashboard-service.ts";
 import { DASHBOARD_PAGE_JOBS, DASHBOARD_SCAN_PAGES_MAX } from "../../src/features/queues/dashboard/feature.ts";
-import { DASHBOARD_BODY_BYTES_MAX } from "../../src/server/mounted-dashboard.ts";
+import { DASHBOARD_BODY_BYTES_MAX } from "../../src/server/limits.ts";
 
 type Headers = Readonly<Record<string, string>>;
 type ParamsOf<Calls> = { readonly [Name in keyof Calls & keyof DashboardCalls]: DashboardCalls[Name][0] };

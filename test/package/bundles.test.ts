@@ -50,7 +50,9 @@ test("no file refers to a source map, since none ships", () => {
 });
 
 test("an adapter is only in its own entry point, and loads no engine", () => {
-  const adapters = readdirSync(repoPath("src/adapters")).map((name) => name.replace(/\.ts$/, ""));
+  const adapters = readdirSync(repoPath("src"), { recursive: true, encoding: "utf8" }).flatMap(
+    (name) => /adapters[\\/]([\w-]+)\.ts$/.exec(name)?.[1] ?? [],
+  );
   const entryPoints = files.filter((file) => adapters.some((name) => new RegExp(`[\\\\/]${name}\\.c?js$`).test(file)));
   assert.equal(entryPoints.length, 18);
   const loadedBy = (file: string): ReadonlySet<string> => {

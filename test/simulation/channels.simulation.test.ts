@@ -40,7 +40,12 @@ testMutants("test/simulation/channel-scenarios.ts", [
     /twice|out of order/,
     [HUB, "if (subscription.id > lastId) continue;", ""],
   ],
-  ["an overflow is no gap", "a slow subscriber", SILENT, ["features/channels/node/backlogs.ts", "    this.addGap(backlog);\n", ""]],
+  [
+    "an overflow is no gap",
+    "a slow subscriber",
+    SILENT,
+    ["features/channels/node/backlogs.ts", "    this.addGap(backlog);\n", ""],
+  ],
   ["a peer's backlog has no limit", "a slow subscriber", /unbounded/, [STREAM, "> CHANNEL_BACKLOG_BYTES_MAX", "< 0"]],
   [
     "peers have no window",

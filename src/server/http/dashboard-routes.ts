@@ -35,8 +35,10 @@ export function createDashboardRoutes(backend: Backend, policy: DashboardPolicy,
   /** Responds with the reason if the dashboard is disabled. Auth can be enabled and disabled at any time. */
   const loadIfEnabled = async (call: HttpCall): Promise<DashboardService | undefined> => {
     if (availability === "withAuth") await backend.authCache.open();
-    if (availability === "off" || (availability === "withAuth" && !backend.authCache.authStore.isEnabled))
-      return void call.respond(404, { "content-type": "text/plain; charset=utf-8" }, `${DISABLED_REASONS[availability]}\n`);
+    if (availability === "off" || (availability === "withAuth" && !backend.authCache.authStore.isEnabled)) {
+      call.respond(404, { "content-type": "text/plain; charset=utf-8" }, `${DISABLED_REASONS[availability]}\n`);
+      return undefined;
+    }
     loading ??= import("../../dashboard/dashboard-service.ts").then((module) => new module.DashboardService(backend.client));
     return await loading;
   };

@@ -1,8 +1,9 @@
 /** An operation of the API for other languages: its route and its fields. Features declare theirs in tables. */
 import type { Schema } from "./schema.ts";
+import { NAME_LENGTH_MAX } from "../../client/limits.ts";
 
 /** Maximum length of a name, and of free text, such as a key or a stack trace. */
-const LENGTH_MAX = { name: 256, text: 65_536 };
+const LENGTH_MAX = { name: NAME_LENGTH_MAX, text: 65_536 };
 
 export interface Operation {
   readonly summary: string;

@@ -25,7 +25,7 @@ const notes = new CommandFamily<Note, { note: boolean }>({ ...FAMILY, commands: 
 test("a command is its code and its fields, which must be in range and complete", () => {
   const note = { kind: "note", text: Uint8Array.of(97), count: 2 } as const;
   const bytes = notes.pack(note).slice();
-  assert.equal(Buffer.from(bytes).toString("hex"), "07" + "0100000061" + "0000000000000040");
+  assert.equal(Buffer.from(bytes).toString("hex"), ["07", "0100000061", "0000000000000040"].join(""));
   assert.deepEqual(notes.read(bytes, 2), note);
   for (const invalid of [bytes.subarray(0, -1), Uint8Array.of(...bytes, 0), bytes.with(0, 6), new Uint8Array(0)])
     assert.equal(notes.read(invalid, 2), undefined);
@@ -64,7 +64,7 @@ test("the generated codecs read and write what their layouts do", () => {
     for (const { code, layout } of family.declarations.filter(({ isHot }) => isHot)) {
       // Each field gets bytes that it accepts by itself.
       const fields = Object.values<Codec<unknown>>(layout).map((field) => {
-        const candidates = [...PARTS, "01000000" + "0100000061" + PARTS[6] + "00" + PARTS[7] + PARTS[4] + PARTS[2]];
+        const candidates = [...PARTS, ["01000000", "0100000061", PARTS[6], "00", PARTS[7], PARTS[4], PARTS[2]].join("")];
         return fc.constantFrom(...candidates.filter((hex) => isAccepted(field, hex)));
       });
       let decoded = 0;

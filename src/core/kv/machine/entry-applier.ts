@@ -331,7 +331,7 @@ export class EntryApplier {
       case OP_SESSION_CLOSE:
         return closeSession(context);
       default:
-        assert(false, `opcode ${op satisfies never} has no applier`);
+        assert(false, `opcode ${String(op satisfies never)} has no applier`);
     }
   }
 

@@ -4,9 +4,7 @@ import type { Client } from "../../../client/client.ts";
 import type { RateLimitWindow } from "../api.ts";
 import { describeLimit, HitCounters, type Hit } from "./hit-counter.ts";
 import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
-
-/** A store that cannot know its limit writes this many hits per key and window, and counts further ones in batches. */
-export const UNKNOWN_LIMIT_EXACT_HITS = 1_000;
+import { UNKNOWN_LIMIT_EXACT_HITS } from "../limits.ts";
 
 export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 

@@ -7,10 +7,11 @@ import { fastify, type FastifyInstance } from "fastify";
 import { RateLimiterRes } from "rate-limiter-flexible";
 import type { Client } from "../../../client/client.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
-import { UNKNOWN_LIMIT_EXACT_HITS, createExpressStore, type RateLimitStoreOptions } from "./express-rate-limit.ts";
+import { createExpressStore, type RateLimitStoreOptions } from "./express-rate-limit.ts";
 import { createFastifyStore } from "./fastify-rate-limit.ts";
 import { createThrottlerStorage } from "./nestjs-throttler.ts";
 import { RateLimiterDEngine } from "./rate-limiter-flexible.ts";
+import { UNKNOWN_LIMIT_EXACT_HITS } from "../limits.ts";
 
 const MINUTE_MS = 60_000;
 
