@@ -118,7 +118,7 @@ export type ToNode =
       readonly caller?: Caller | undefined;
     })
   /**
-   * Reads the unversioned records of the owner `key`, and responds with a "listing". `query` is JSON
+   * Reads the unversioned records under the prefix `key`, and responds with a "listing". `query` is JSON
    * (queue-lookups.ts, limiter-lookups.ts). The node may wait up to `waitMs` for the query's condition.
    */
   | (ReadCall & {

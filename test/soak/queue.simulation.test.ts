@@ -22,7 +22,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job owner",
     edits: [
       {
-        file: "features/queues/client/worker-session.ts",
+        file: "features/queues/client/worker-tenure.ts",
         find: "this.lost.onCancel(() => {",
         replace: "new Cancellation().onCancel(() => {",
       },

@@ -1,5 +1,5 @@
 /**
- * The lifecycle of all background work. A recipe supplies one *session*, which lasts as long as one lease or lock. The
+ * The lifecycle of all background work. A recipe supplies one *tenure*, which lasts as long as one lease or lock. The
  * supervisor repeats it until close(), and owns the state, the backoff and the reporting of errors.
  */
 import type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext } from "../background-work.ts";
@@ -34,7 +34,7 @@ export abstract class Supervisor implements BackgroundWork {
   readonly #signal: AbortSignal | undefined;
   #failureLog: FailureLog | undefined;
   #isSupervising = true;
-  /** The number of calls of the user's function that have not settled, including those of earlier sessions. */
+  /** The number of calls of the user's function that have not settled, including those of earlier tenures. */
   #unsettledCalls = 0;
   #outage: { since: number; lastSeenAt: number } | undefined;
 
@@ -51,11 +51,11 @@ export abstract class Supervisor implements BackgroundWork {
   }
 
   /** Acquires, runs and releases once. Must end soon after `shutdown.stopping`, once its functions have settled. */
-  protected abstract runSession(): Promise<StepResult>;
+  protected abstract runTenure(): Promise<StepResult>;
 
   protected abstract isRunning(): boolean;
 
-  /** Called after the last session. Must not reject. */
+  /** Called after the last tenure. Must not reject. */
   protected cleanUp(): Promise<void> | void {}
 
   /** Replaces the earlier declarations with this identity. Throws CLOSED or OVERLOADED. */
@@ -94,7 +94,7 @@ export abstract class Supervisor implements BackgroundWork {
     this.shutdown.begin({ graceMs: 0 }, () => reason);
   }
 
-  /** Calls the user's function, which close() then waits for even if its session has given up on it. */
+  /** Calls the user's function, which close() then waits for even if its tenure has given up on it. */
   async call<T>(work: () => T): Promise<Awaited<T>> {
     this.#unsettledCalls++;
     try {
@@ -120,7 +120,7 @@ export abstract class Supervisor implements BackgroundWork {
         else await until.sleep(clock, Math.max(0, backOff(waitedMs) - waitedMs));
       } catch (error) {
         if (until.isCancelled()) return;
-        // A session reports LOST itself if a function was running.
+        // A tenure reports LOST itself if a function was running.
         const isTransient = isOutage(error) || EngineError.is(error, "LOST");
         if (isTransient) this.noteOutage(error);
         else this.report(error);
@@ -170,7 +170,7 @@ export abstract class Supervisor implements BackgroundWork {
     const held = this.kind === "presence" ? undefined : this.scope.heldUntil;
     if (held !== undefined) await stopping.race(held).catch(() => {});
     await this.repeat(stopping, () =>
-      this.runSession().catch((error: unknown) => {
+      this.runTenure().catch((error: unknown) => {
         if (!EngineError.is(error, "INVALID_ARGUMENT") && !EngineError.is(error, "UNSUPPORTED")) throw error;
         // Retrying cannot help.
         this.report(error);

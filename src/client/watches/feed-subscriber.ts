@@ -7,7 +7,7 @@ import { truncateBounds } from "../../core/kv/limit-checks.ts";
 import { asEngineError, type EngineError } from "../../errors.ts";
 import type { WatchUpdate } from "../../protocol/messages.ts";
 import { cloneError } from "../calls/calls.ts";
-import type { WatchFeed, WatchSpec, WatchReader, FeedOwner, FeedSubscriber } from "./feed.ts";
+import type { WatchFeed, WatchSpec, WatchReader, FeedManager, FeedSubscriber } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { PlaceholderReader, type WatchPermissions } from "./watch-authorization.ts";
@@ -16,7 +16,7 @@ import { PlaceholderReader, type WatchPermissions } from "./watch-authorization.
 export const NEEDS_PRIVATE_FEED = -1;
 
 /** A watch's interface to the manager of all watches on its thread. `LocalWatches` documents the members. */
-export interface WatchRegistry extends Pick<FeedOwner, "revision" | "findFeed" | "share"> {
+export interface WatchRegistry extends Pick<FeedManager, "revision" | "findFeed" | "share"> {
   readonly restores: number;
   readonly closedError: EngineError | undefined;
   readonly progressError: EngineError | undefined;

@@ -89,7 +89,7 @@ export interface FeedSubscriber {
 }
 
 /** A feed's interface to the manager of all feeds on its thread. `LocalWatches` documents the members. */
-export interface FeedOwner {
+export interface FeedManager {
   bytes: number;
   readonly maxBytes: number;
   readonly count: number;
@@ -113,7 +113,7 @@ export class WatchFeed {
   isLive = false;
   /** The key under which identical watches can join, or undefined if the feed is not shared. */
   key: string | undefined = undefined;
-  readonly #owner: FeedOwner;
+  readonly #manager: FeedManager;
   readonly #subscribers = new Set<FeedSubscriber>();
   /** Number of subscribers with batching readers. */
   #batchingCount = 0;
@@ -156,11 +156,11 @@ export class WatchFeed {
 
   /** `entries` are those that the first subscriber still needs from its previous feed. */
   constructor(
-    watches: FeedOwner,
+    watches: FeedManager,
     { id, spec, creditBytes }: { readonly id: number; readonly spec: WatchSpec; readonly creditBytes: number },
     entries: readonly FeedEntry[],
   ) {
-    this.#owner = watches;
+    this.#manager = watches;
     this.id = id;
     this.spec = spec;
     this.creditBytes = creditBytes;
@@ -195,7 +195,7 @@ export class WatchFeed {
    * memory budget.
    */
   get chunkBytes(): number {
-    return Math.min(WATCH_CHUNK_BYTES_MAX, Math.floor(this.#owner.maxBytes / this.#owner.count));
+    return Math.min(WATCH_CHUNK_BYTES_MAX, Math.floor(this.#manager.maxBytes / this.#manager.count));
   }
 
   /** Whether several watches share the entries. */
@@ -251,7 +251,7 @@ export class WatchFeed {
     // A pending request at the same revision covers this one too.
     if (this.#progressRequestRevision >= revision || this.#hasEnded) return;
     this.#progressRequestRevision = revision;
-    this.#owner.requestProgress(this);
+    this.#manager.requestProgress(this);
   }
 
   /**
@@ -323,7 +323,7 @@ export class WatchFeed {
       return;
     }
     this.#pass = "paused";
-    this.#owner.clock.setTimer(pauseMs, () => this.#startPass()).unref?.();
+    this.#manager.clock.setTimer(pauseMs, () => this.#startPass()).unref?.();
   }
 
   /** Enqueues every subscriber that is behind. Later events wait for the next pass. */
@@ -386,8 +386,8 @@ export class WatchFeed {
   #onCaughtUp(subscriber: FeedSubscriber, revision: number): void {
     if (revision < subscriber.deliveredRevision || this.#hasEnded) return;
     subscriber.deliveredRevision = revision;
-    const live = this.#owner.findFeed({ ...this.spec, fromRevision: undefined });
-    if (live === undefined) this.#owner.share(this, true);
+    const live = this.#manager.findFeed({ ...this.spec, fromRevision: undefined });
+    if (live === undefined) this.#manager.share(this, true);
     else if (!live.joinBehind(subscriber)) return;
     subscriber.onCaughtUp();
   }
@@ -435,7 +435,7 @@ export class WatchFeed {
     if (subscriber.isQueued) return;
     subscriber.isQueued = true;
     this.#queue.push(subscriber);
-    if (this.#queue.length - this.#queueIndex === 1) this.#owner.onWork(this);
+    if (this.#queue.length - this.#queueIndex === 1) this.#manager.onWork(this);
   }
 
   #append(entry: FeedEntry): void {
@@ -475,7 +475,7 @@ export class WatchFeed {
     while (
       this.isShared &&
       this.head > this.#firstPosition &&
-      (this.#owner.isFull || (this.#bytes > maxBytes && this.head - this.#firstPosition > 1))
+      (this.#manager.isFull || (this.#bytes > maxBytes && this.head - this.#firstPosition > 1))
     ) {
       if (this.#detachLaggards()) continue;
       this.#evictFirst();
@@ -518,17 +518,17 @@ export class WatchFeed {
   #returnCredit(): void {
     if (this.#hasEnded) return;
     const owedBytes = this.isShared ? 0 : Math.min(this.#owedBytes, Math.max(0, this.#chargedBytes - this.#freeBytes));
-    if (owedBytes < this.#owedBytes) this.#owner.returnCredit(this, this.#owedBytes - owedBytes);
+    if (owedBytes < this.#owedBytes) this.#manager.returnCredit(this, this.#owedBytes - owedBytes);
     this.#owedBytes = owedBytes;
     const uncredited = Math.max(0, this.#bytes - owedBytes);
-    this.#owner.bytes += uncredited - this.#uncreditedBytes;
+    this.#manager.bytes += uncredited - this.#uncreditedBytes;
     this.#uncreditedBytes = uncredited;
   }
 
   /** Bytes that the log may buffer for a sole subscriber beyond its credit. */
   get #freeBytes(): number {
     if (this.#batchingCount === 0) return 0;
-    const { bytes, maxBytes } = this.#owner;
+    const { bytes, maxBytes } = this.#manager;
     const free = maxBytes - bytes + this.#uncreditedBytes - (this.#bytes - this.#chargedBytes);
     return Math.max(
       0,
@@ -574,8 +574,8 @@ export class WatchFeed {
   #stop(): void {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
-    this.#owner.bytes -= this.#uncreditedBytes;
-    this.#owner.removeFeed(this);
+    this.#manager.bytes -= this.#uncreditedBytes;
+    this.#manager.removeFeed(this);
   }
 
   onRegistered(revision: number): void {
@@ -584,13 +584,13 @@ export class WatchFeed {
     this.#lastRevision = revision;
     // Iterate over a copy, since a subscriber may close others.
     for (const subscriber of [...this.#subscribers]) if (subscriber.feed === this) subscriber.onRegistered(revision);
-    if (!this.isLive) this.requestProgress(this.#owner.revision());
+    if (!this.isLive) this.requestProgress(this.#manager.revision());
   }
 
   onMessage(message: WatchUpdate): void {
     const { type, revision, more } = message;
     if (type === "progress") {
-      this.#owner.returnCredit(this, WATCH_MESSAGE_OVERHEAD_BYTES);
+      this.#manager.returnCredit(this, WATCH_MESSAGE_OVERHEAD_BYTES);
       this.#onProgress(message);
       return;
     }
@@ -602,7 +602,7 @@ export class WatchFeed {
     }
     this.#lastRevision = revision;
     this.#append(new FeedEntry(message));
-    if (!this.isLive && !more && this.#progressRequestRevision === 0) this.requestProgress(this.#owner.revision());
+    if (!this.isLive && !more && this.#progressRequestRevision === 0) this.requestProgress(this.#manager.revision());
   }
 
   #onProgress(message: WatchUpdate): void {

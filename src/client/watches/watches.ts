@@ -16,7 +16,7 @@ import { toTargetInterval } from "../calls/arguments.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { Target } from "../kv.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
-import { WatchFeed, type WatchSpec, type FeedOwner } from "./feed.ts";
+import { WatchFeed, type WatchSpec, type FeedManager } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import { FeedSubscription, type WatchRegistry } from "./feed-subscriber.ts";
 import { LocalWatch } from "./local-watch.ts";
@@ -69,7 +69,7 @@ const KNOWN_WATCH: ReadonlySet<string> = new Set([
 type Warn = (message: string, fields: Readonly<Record<string, number>>) => void;
 
 /** One per engine. */
-export class LocalWatches implements FeedOwner, WatchRegistry {
+export class LocalWatches implements FeedManager, WatchRegistry {
   /** Bytes buffered in all feeds' logs beyond the node's credit, and the limit on them. */
   bytes = 0;
   maxBytes: number = THREAD_WATCH_BYTES_MAX;

@@ -16,13 +16,13 @@ import type { AuditSettings } from "./audit-options.ts";
 const AUDIT_DROP_REPORT_MS = 1_000;
 
 /** Connects another thread to the writer. The port must be transferred. */
-export interface AuditChannel {
+export interface AuditLink {
   readonly counts: BigInt64Array;
   readonly port: MessagePort;
 }
 
 /** Per-thread settings. Only attached threads have a `link`. */
-export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditChannel };
+export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditLink };
 
 /** Dependencies that the engine provides to its audit log. */
 export interface AuditDependencies {

@@ -247,7 +247,7 @@ export class KeepAliveManager {
     for (const keepAlive of renewed) {
       if (byCaller.get(keepAlive.caller?.text)?.push(keepAlive) === undefined) byCaller.set(keepAlive.caller?.text, [keepAlive]);
     }
-    for (const group of byCaller.values()) this.#send(group, sentAt, timeoutMs);
+    for (const leases of byCaller.values()) this.#send(leases, sentAt, timeoutMs);
   }
 
   #send(renewed: readonly KeepAlive[], sentAt: ClockReading, timeoutMs: number): void {

@@ -6,7 +6,7 @@ import { getUserQuota } from "../auth/user-quota.ts";
 import { readNoSpace } from "../commands/no-space.ts";
 import { areValidSessionParams, CLIENT_SESSION_POSITION } from "../limit-checks.ts";
 import { leaseDeadline, LEASE_GRANTED } from "../state/lease-table.ts";
-import { areValidHistoryLimits } from "../table/history-ledger.ts";
+import { areValidHistoryLimits } from "../table/history-tracker.ts";
 import { commandIdWords } from "../table/lease-id.ts";
 import type { CommandContext } from "./command-context.ts";
 import { checkNewLease } from "./lease-changes.ts";
@@ -33,14 +33,14 @@ export type AuthChangeListener = (change: AuthChange, caller: Caller | undefined
 
 /** Compacts history: revisions below the command's can no longer be read or watched. */
 export function compact(context: CommandContext): void {
-  const { ledger } = context.data;
+  const { history } = context.data;
   const revision = context.commands.number(0);
   if (!Number.isSafeInteger(revision) || revision < 0) return context.reject("malformed");
   if (revision > context.revision) return context.reject("future", undefined, context.revision);
   // If nothing has ever been compacted, a no-op compaction is not an error.
-  if (revision <= ledger.compactRevision + 1 && ledger.compactRevision > 0)
+  if (revision <= history.compactRevision + 1 && history.compactRevision > 0)
     return context.reject("compacted", undefined, context.readableFrom);
-  ledger.compact(Math.max(0, revision - 1));
+  history.compact(Math.max(0, revision - 1));
   context.complete(OP_COMPACT);
 }
 
@@ -49,18 +49,18 @@ export function compact(context: CommandContext): void {
  * stays readable even if its events are discarded.
  */
 export function freeHistory(context: CommandContext): void {
-  const { ledger } = context.data;
+  const { history } = context.data;
   const revision = context.commands.number(0);
   if (!Number.isSafeInteger(revision) || revision < 0) return context.reject("malformed");
-  const through = Math.min(revision, ledger.lastRevision);
-  if (through > ledger.compactRevision) ledger.compact(through);
+  const through = Math.min(revision, history.lastRevision);
+  if (through > history.compactRevision) history.compact(through);
   context.complete(OP_FREE_HISTORY);
 }
 
 export function limitHistory(context: CommandContext): void {
   const limits = { maxRevisions: context.commands.number(0), maxBytes: context.commands.number(1) };
   if (!areValidHistoryLimits(limits)) return context.reject("malformed");
-  context.data.ledger.setLimits(limits);
+  context.data.history.setLimits(limits);
   context.complete(OP_HISTORY_LIMITS);
 }
 

@@ -1,4 +1,4 @@
-/** Implements distribute(): applies the list of items, then joins the distribution again whenever a session ends. */
+/** Implements distribute(): applies the list of items, then joins the distribution again whenever a tenure ends. */
 import { EngineError } from "../../../errors.ts";
 import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions, checkCallback } from "../../../client/validation.ts";
 import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, ItemOwner } from "../api.ts";
@@ -12,7 +12,7 @@ import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { usageSourcesOf, type UsageSample } from "../../../client/scope/usage.ts";
 import { applyList, ItemSet, toItems } from "./item-set.ts";
-import { ReplicaSession, type ReplicaSettings } from "./replica-session.ts";
+import { ReplicaTenure, type ReplicaSettings } from "./replica-tenure.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
@@ -32,7 +32,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
   readonly #list: readonly string[];
   #isListApplied = false;
   #applying: Promise<void> | undefined;
-  #session: ReplicaSession | undefined;
+  #tenure: ReplicaTenure | undefined;
   #lastReported: unknown;
   #starts = 0;
 
@@ -64,7 +64,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
   }
 
   get owned(): readonly string[] {
-    return this.#session?.owned ?? [];
+    return this.#tenure?.owned ?? [];
   }
 
   async add(items: string | readonly string[], options: CallOptions = {}): Promise<void> {
@@ -109,23 +109,23 @@ export class ItemDistributor extends Supervisor implements Distributor {
   }
 
   protected isRunning(): boolean {
-    return this.#session?.state !== undefined && !this.#session.ended.isCancelled();
+    return this.#tenure?.state !== undefined && !this.#tenure.ended.isCancelled();
   }
 
-  protected async runSession(): Promise<never> {
+  protected async runTenure(): Promise<never> {
     const { client, host } = this.scope;
     const { stopping } = this.shutdown;
     usageSourcesOf(host).add(this.#sampleUsage);
     await this.#applyList();
     const lease = await client.lease(toRecipeLease(host, { ...this.#leaseOptions, signal: stopping.signal }));
-    const session = (this.#session = new ReplicaSession(this, lease, this.#settings));
-    const undo = session.ended.cancelWith(stopping);
+    const tenure = (this.#tenure = new ReplicaTenure(this, lease, this.#settings));
+    const undo = tenure.ended.cancelWith(stopping);
     try {
-      return await session.run();
+      return await tenure.run();
     } finally {
       undo();
-      this.#session = undefined;
-      if (session.wasDeleted) this.#isListApplied = false;
+      this.#tenure = undefined;
+      if (tenure.wasDeleted) this.#isListApplied = false;
     }
   }
 
@@ -134,7 +134,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
   }
 
   readonly #sampleUsage = (): UsageSample => {
-    const state = this.#session?.state;
+    const state = this.#tenure?.state;
     const values = { owned: this.owned.length, starts: this.#starts };
     if (state === undefined) return { kind: "distribution", name: this.name, values };
     const unowned = [...state.items].filter((item) => !state.owners.has(item)).length;

@@ -101,7 +101,7 @@ export function toItems(items: readonly string[]): string[] {
   return [...new Set<string>(items)];
 }
 
-/** Splits items into groups that fit in a transaction with two operations or comparisons per item. */
+/** Splits items into batches that fit in a transaction with two operations or comparisons per item. */
 export function toBatches<T>({ host }: Scope, items: readonly T[]): T[][] {
   const size = Math.max(1, Math.min(DISTRIBUTION_BATCH_ITEMS_MAX, Math.floor(host.maxTxnOps / 2)));
   return Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size));

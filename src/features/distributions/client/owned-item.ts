@@ -6,7 +6,7 @@ import type { CallOptions } from "../../../client/kv.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../../client/transaction.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { RunGroup, type RunHolder } from "../../tasks/client/run-group.ts";
+import { TaskTenure, type RunHolder } from "../../tasks/client/task-tenure.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
@@ -36,7 +36,7 @@ export class OwnedItem implements RunHolder {
   readonly cancellation: Cancellation = new Cancellation();
   readonly #host: ItemHost;
   readonly #key: string;
-  readonly #group: RunGroup<OwnedItem>;
+  readonly #tenure: TaskTenure<OwnedItem>;
 
   constructor(host: ItemHost, item: string, key: string, token: number) {
     this.#host = host;
@@ -45,32 +45,32 @@ export class OwnedItem implements RunHolder {
     this.token = token;
     const report = (error: unknown): void =>
       host.report(error, host.lost.isCancelled() && error === host.lost.reason ? undefined : item);
-    this.#group = new RunGroup({ holder: this, supervisor: host.supervisor, report });
+    this.#tenure = new TaskTenure({ holder: this, supervisor: host.supervisor, report });
     this.cancellation.onCancel(this.cancellation.cancelWith(host.lost));
-    this.cancellation.onCancel(this.#group.cancellation.cancelWith(host.ended));
+    this.cancellation.onCancel(this.#tenure.cancellation.cancelWith(host.ended));
   }
 
   get isStopping(): boolean {
-    return this.#group.cancellation.isCancelled();
+    return this.#tenure.cancellation.isCancelled();
   }
 
   /** Resolves once the item has stopped and is released. Rejects if it cannot be released. */
   async run(): Promise<void> {
     const { scope, supervisor, work, restartDelayMs } = this.#host;
-    await supervisor.repeat(this.#group.cancellation, async () => {
-      if (this.#group.hasEnded()) return;
-      const hasReturned = await this.#group.run((context) => work(this.item, context));
-      await this.#group.cancellation.sleep(scope.host.clock, Math.max(1, restartDelayMs));
+    await supervisor.repeat(this.#tenure.cancellation, async () => {
+      if (this.#tenure.hasEnded()) return;
+      const hasReturned = await this.#tenure.run((context) => work(this.item, context));
+      await this.#tenure.cancellation.sleep(scope.host.clock, Math.max(1, restartDelayMs));
       return hasReturned ? undefined : { failedAndWaitedMs: restartDelayMs };
     });
-    assert(this.#group.runs.size === 0, "an item is released only after its function has settled");
+    assert(this.#tenure.runs.size === 0, "an item is released only after its function has settled");
     this.markLost("it was released");
     await this.#release();
   }
 
   /** Aborts the signal. The item remains owned until the function settles. */
   stop(reason: string): void {
-    this.#group.cancellation.cancel(() => new EngineError("CLOSED", `item ${this.item} ${reason}`, {}));
+    this.#tenure.cancellation.cancel(() => new EngineError("CLOSED", `item ${this.item} ${reason}`, {}));
   }
 
   markLost(reason = "its owner key was deleted or overwritten"): void {

@@ -1,4 +1,4 @@
-/** The handles given to the holder of a lock or leadership. See lock.ts for their documentation. */
+/** The handles given to the holder of a lock or leadership. See the Lock and Leadership interfaces. */
 import { invalidArgument } from "../../../errors.ts";
 import type { CallOptions, Value } from "../../../client/kv.ts";
 import type { Leadership, Lock } from "../api.ts";

@@ -41,10 +41,10 @@ export interface AttemptWorker extends Pick<Supervisor, "report" | "warn"> {
   count(counter: keyof WorkerStats): void;
 }
 
-export interface AttemptSession {
+export interface AttemptTenure {
   readonly worker: AttemptWorker;
   readonly lease: Lease;
-  /** Canceled when the session is lost, which stops retries. The queue then requeues the job. */
+  /** Canceled when the tenure is lost, which stops retries. The queue then requeues the job. */
   readonly lost: Cancellation;
   settle(settlement: Settlement): Promise<SettlementResult>;
   /** Called once, when the job no longer needs its slot. */
@@ -67,7 +67,7 @@ export class Attempt {
   readonly id: string;
   /** Canceled with LOST, TIMEOUT, ABORTED or CLOSED. */
   readonly cancellation: Cancellation = new Cancellation();
-  readonly #session: AttemptSession;
+  readonly #tenure: AttemptTenure;
   readonly #worker: AttemptWorker;
   readonly #options: records.JobOptions;
   #staged: { readonly compare: Comparison[]; readonly success: Op[] } | undefined;
@@ -76,11 +76,11 @@ export class Attempt {
   #mayRetry = true;
   #hasEnded = false;
 
-  constructor(session: AttemptSession, claim: Claim) {
+  constructor(tenure: AttemptTenure, claim: Claim) {
     this.claim = claim;
     this.id = records.decodeId(claim.id);
-    this.#session = session;
-    this.#worker = session.worker;
+    this.#tenure = tenure;
+    this.#worker = tenure.worker;
     this.#options = records.decodeOptions(claim.options);
   }
 
@@ -96,7 +96,7 @@ export class Attempt {
     } finally {
       this.#hasEnded = true;
       this.#worker.queue.scope.host.heartbeat();
-      this.#session.onHandlerEnded(this);
+      this.#tenure.onHandlerEnded(this);
     }
     // A handler that was told to stop may return without having done its work.
     const { reason } = this.cancellation;
@@ -214,7 +214,7 @@ export class Attempt {
     if (this.#staged === undefined) return void (await this.#settle("complete", 0, result));
     const { queue } = this.#worker;
     const settlements = [this.#toSettlement("complete", 0, result, records.NO_BYTES)];
-    const exchange = { lease: this.#session.lease.id, serial: 0, settlements, maxJobs: 0, maxBytes: 0, wantsSuspect: false };
+    const exchange = { lease: this.#tenure.lease.id, serial: 0, settlements, maxJobs: 0, maxBytes: 0, wantsSuspect: false };
     const { compare, success } = this.#staged;
     const txn = { compare, success: [queue.calls.toOp(this.id, { kind: "exchange", ...exchange }), ...success] };
     try {
@@ -222,7 +222,7 @@ export class Attempt {
       const message = "a comparison passed to stage() did not hold when the job completed";
       throw new EngineError("REJECTED", message, { reason: "comparison" });
     } catch (error) {
-      if (this.#session.lost.isCancelled()) return;
+      if (this.#tenure.lost.isCancelled()) return;
       // An earlier try may have completed the job, in which case there is no failure to report.
       const settled = await this.#settleFailure(error);
       if (settled !== "lost" && settled !== "canceled") this.#report(error);
@@ -257,7 +257,7 @@ export class Attempt {
   }
 
   async #settle(outcome: RunOutcome, delayMs = 0, value = records.NO_BYTES, stack = records.NO_BYTES): Promise<SettlementResult> {
-    const result = await this.#session.settle(this.#toSettlement(outcome, delayMs, value, stack));
+    const result = await this.#tenure.settle(this.#toSettlement(outcome, delayMs, value, stack));
     if (result !== "lost" && result !== "released") this.#worker.count(result);
     return result;
   }
@@ -267,7 +267,7 @@ export class Attempt {
   }
 
   async #retry<T>(call: () => Promise<T>): Promise<T> {
-    const { lost } = this.#session;
+    const { lost } = this.#tenure;
     for (;;) {
       try {
         return await call();
@@ -299,7 +299,7 @@ export class Attempt {
     const { id, token } = this.claim;
     this.#throwIfLost();
     try {
-      if (await this.#retry(() => queue.calls.run({ kind: "progress", lease: this.#session.lease.id, id, token, value }))) return;
+      if (await this.#retry(() => queue.calls.run({ kind: "progress", lease: this.#tenure.lease.id, id, token, value }))) return;
       this.#worker.warn("dropped its progress, because the queue is out of space", { jobId: this.id });
     } catch (error) {
       const reason = EngineError.is(error, "REJECTED") ? error.details.reason : undefined;
@@ -311,7 +311,7 @@ export class Attempt {
 
   #throwIfLost(): void {
     this.cancellation.throwIfCancelled();
-    this.#session.lease.throwIfLost();
+    this.#tenure.lease.throwIfLost();
   }
 
   #createContext(): QueueJobContext {

@@ -1,5 +1,5 @@
 /**
- * Talks to the queue for one worker session. Each exchange settles the runs that have ended since the last one, and claims
+ * Talks to the queue for one worker tenure. Each exchange settles the runs that have ended since the last one, and claims
  * jobs for the free slots. Few are in flight at a time, so a busy worker batches by itself.
  */
 import { EngineError } from "../../../errors.ts";
@@ -32,7 +32,7 @@ const SETTLEMENT_FIXED_BYTES = 29;
 
 export interface DispatcherHost {
   readonly queue: QueueContext;
-  /** The ID of the session's lease. */
+  /** The ID of the tenure's lease. */
   readonly id: string;
   /** The number of jobs that the worker is running, and of those that it could claim. */
   readonly running: number;
@@ -102,7 +102,7 @@ export class Dispatcher {
     return this.#inFlight === 0 && !this.#isInDoubt;
   }
 
-  /** Resolves once the queue has recorded how a run ended. Never rejects, and never settles if the session is lost. */
+  /** Resolves once the queue has recorded how a run ended. Never rejects, and never settles if the tenure is lost. */
   settle(settlement: Settlement): Promise<SettlementResult> {
     this.#host.notify();
     return new Promise((resolve) => this.#pending.push({ settlement, resolve }));

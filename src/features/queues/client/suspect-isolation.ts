@@ -22,7 +22,7 @@ const QUEUE_ISOLATION_POLL_MS = 1_000;
 /** Which worker of each client has the turn. */
 const turns = new WeakMap<RecipeHost, SuspectIsolation>();
 
-/** One per worker session. */
+/** One per worker tenure. */
 export class SuspectIsolation {
   /** Whether the queue had a suspect to claim at the last exchange. */
   hasSuspects = false;

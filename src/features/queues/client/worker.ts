@@ -1,11 +1,11 @@
-/** Runs one worker session after another until it is closed. See the QueueWorker interface. */
+/** Runs one worker tenure after another until it is closed. See the QueueWorker interface. */
 import type { QueueHandler, QueueWorker, WorkerStats, WorkOptions } from "../api.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { ABORT_WAIT_MS } from "../../../client/limits.ts";
 import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { checkConcurrency, checkWorkOptions, type QueueContext } from "./queue-options.ts";
-import { WorkerSession, type SessionHost } from "./worker-session.ts";
+import { WorkerTenure, type TenureHost } from "./worker-tenure.ts";
 import { metricsOf } from "../../../client/scope/scope.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
 import { checkCallback } from "../../../client/validation.ts";
@@ -19,7 +19,7 @@ function createCounters(): Counters {
 /** The totals of a client's workers, by queue name. */
 export const createQueueTotals = (): Map<string, Counters> => new Map();
 
-export class Worker extends Supervisor implements QueueWorker, SessionHost {
+export class Worker extends Supervisor implements QueueWorker, TenureHost {
   readonly queue: QueueContext;
   concurrency: number;
   readonly handler: QueueHandler;
@@ -28,7 +28,7 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
   readonly #counters = createCounters();
   /** The totals of all of the client's workers for this queue, if it has metrics. */
   readonly #totals: Counters;
-  #session: WorkerSession | undefined;
+  #tenure: WorkerTenure | undefined;
 
   /** Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
   constructor(queue: QueueContext, options: WorkOptions, handler: QueueHandler) {
@@ -48,7 +48,7 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
   }
 
   protected isRunning(): boolean {
-    return this.#session?.lost.isCancelled() === false;
+    return this.#tenure?.lost.isCancelled() === false;
   }
 
   get stats(): WorkerStats {
@@ -58,7 +58,7 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
   setConcurrency(concurrency: number): void {
     checkConcurrency(concurrency ?? Number.NaN);
     this.concurrency = concurrency;
-    this.#session?.notify();
+    this.#tenure?.notify();
   }
 
   count(counter: keyof WorkerStats): void {
@@ -68,10 +68,10 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
 
   onActiveChanged(by: number): void {
     this.active += by;
-    this.#session?.notify();
+    this.#tenure?.notify();
   }
 
-  protected async runSession(): Promise<never> {
+  protected async runTenure(): Promise<never> {
     const { queue } = this;
     const { scope } = queue;
     const { ttlMs = scope.host.ttlMs, maxAppLagMs } = this.#options;
@@ -80,23 +80,23 @@ export class Worker extends Supervisor implements QueueWorker, SessionHost {
     // Fails if the server cannot run queues or the user may not read this one.
     await queue.calls.counts({ signal });
     const lease = await scope.client.lease(toRecipeLease(scope.host, { ttlMs, maxAppLagMs, signal }));
-    const session = (this.#session = new WorkerSession(this, lease));
-    const undoStop = session.stopping.cancelWith(stopping);
-    const undoAbort = aborting.onCancel(() => session.abortAttempts(aborting.reason!));
-    session.run();
-    await session.stopping.wait();
-    const isDrained = await this.#drain(session);
-    session.end();
+    const tenure = (this.#tenure = new WorkerTenure(this, lease));
+    const undoStop = tenure.stopping.cancelWith(stopping);
+    const undoAbort = aborting.onCancel(() => tenure.abortAttempts(aborting.reason!));
+    tenure.run();
+    await tenure.stopping.wait();
+    const isDrained = await this.#drain(tenure);
+    tenure.end();
     // Handlers that ignore their signals may still be running, so their jobs wait for the lease to expire.
     if (isDrained) await lease.close();
     lease.abandon();
     undoStop();
     undoAbort();
-    throw session.stopping.reason!;
+    throw tenure.stopping.reason!;
   }
 
-  /** Waits for the session's jobs, and resolves with whether all of them have ended. */
-  async #drain({ drained, lost, stopping }: WorkerSession): Promise<boolean> {
+  /** Waits for the tenure's jobs, and resolves with whether all of them have ended. */
+  async #drain({ drained, lost, stopping }: WorkerTenure): Promise<boolean> {
     const deadline = new Cancellation();
     const waitBriefly = (): void =>
       void deadline.onCancel(deadline.cancelAfter(this.scope.host.clock, ABORT_WAIT_MS, () => lost.reason!));

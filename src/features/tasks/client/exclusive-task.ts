@@ -1,5 +1,5 @@
 /**
- * Runs a singleton or a schedule. In each session, a replica queues for the lock named after the task, does its work, waits
+ * Runs a singleton or a schedule. In each tenure, a replica queues for the lock named after the task, does its work, waits
  * until its runs have settled or exceeded maxHoldMs, and releases the lock.
  */
 import { assert } from "../../../core/assert.ts";
@@ -11,7 +11,7 @@ import { HOLD_OPTIONS, toLockRequest, type LockRequest } from "../../locks/clien
 import type { Scope } from "../../../client/scope/scope.ts";
 import { BACKGROUND_OPTIONS, Supervisor, type StepResult } from "../../../client/supervision/supervisor.ts";
 import { TaskBalancer, type BalancedTask } from "./task-balancer.ts";
-import { RunGroup } from "./run-group.ts";
+import { TaskTenure } from "./task-tenure.ts";
 
 export const TASK_OPTIONS: readonly string[] = [...HOLD_OPTIONS, ...BACKGROUND_OPTIONS, "rebalance"];
 
@@ -20,9 +20,9 @@ export interface TaskStrategy {
   /** Each kind is balanced on its own, so that schedules never cause a singleton to restart. */
   readonly kind: "singleton" | "schedule";
   readonly rebalancesByDefault: boolean;
-  isMovable(group: RunGroup): boolean;
+  isMovable(tenure: TaskTenure): boolean;
   /** `hasStoodBy` is true if this replica has ever waited for another holder. */
-  runWhileHeld(group: RunGroup, hasStoodBy: boolean): Promise<StepResult>;
+  runWhileHeld(tenure: TaskTenure, hasStoodBy: boolean): Promise<StepResult>;
 }
 
 export class ExclusiveTask extends Supervisor {
@@ -30,11 +30,11 @@ export class ExclusiveTask extends Supervisor {
   readonly #strategy: TaskStrategy;
   readonly #balancer: TaskBalancer;
   readonly #balanced: BalancedTask;
-  #group: RunGroup | undefined;
-  /** Whether the current session ends so that another replica can take the task. */
+  #tenure: TaskTenure | undefined;
+  /** Whether the current tenure ends so that another replica can take the task. */
   #isMoving = false;
   #hasStoodBy = false;
-  /** True until the first session, because a task that is held back is not a candidate. */
+  /** True until the first tenure, because a task that is held back is not a candidate. */
   #mustJoinBalancer: boolean;
 
   /** Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
@@ -51,10 +51,10 @@ export class ExclusiveTask extends Supervisor {
       scope,
       name,
       ttlMs: this.#request.ttlMs,
-      isMovable: () => this.#group !== undefined && !this.#group.hasEnded() && strategy.isMovable(this.#group),
+      isMovable: () => this.#tenure !== undefined && !this.#tenure.hasEnded() && strategy.isMovable(this.#tenure),
       move: () => {
         this.#isMoving = true;
-        this.#group?.cancellation.cancel(
+        this.#tenure?.cancellation.cancel(
           () => new EngineError("CLOSED", `${this.kind} ${name} is moving to another replica`, {}),
         );
       },
@@ -64,11 +64,11 @@ export class ExclusiveTask extends Supervisor {
   }
 
   protected isRunning(): boolean {
-    return this.#group !== undefined && this.#group.runs.size > 0 && !this.#group.cancellation.isCancelled();
+    return this.#tenure !== undefined && this.#tenure.runs.size > 0 && !this.#tenure.cancellation.isCancelled();
   }
 
-  protected async runSession(): Promise<StepResult> {
-    assert(this.#group === undefined, "the sessions of a task do not overlap");
+  protected async runTenure(): Promise<StepResult> {
+    assert(this.#tenure === undefined, "the tenures of a task do not overlap");
     if (this.#mustJoinBalancer) this.#balancer.add(this.#balanced);
     this.#mustJoinBalancer = false;
     const { stopping, aborting } = this.shutdown;
@@ -81,18 +81,18 @@ export class ExclusiveTask extends Supervisor {
       // A replica that could not requeue keeps the task. If all of them passed it on, it would have no candidate left.
       if (this.#balancer.shouldPass(this.#balanced) && (await announceRequeue(acquisition))) return;
       this.#balancer.onAccepted(this.#balanced);
-      this.#group = new RunGroup({
+      this.#tenure = new TaskTenure({
         holder,
         supervisor: this,
         limit: { maxHoldMs: this.#request.maxHoldMs, onExceeded: () => holder.onHoldTimeout() },
         abortRuns: this.kind === "schedule" ? aborting : undefined,
         report: (error) => this.report(error),
       });
-      this.#group.cancellation.cancelWith(acquisition.cancellation);
-      return await this.#strategy.runWhileHeld(this.#group, this.#hasStoodBy);
+      this.#tenure.cancellation.cancelWith(acquisition.cancellation);
+      return await this.#strategy.runWhileHeld(this.#tenure, this.#hasStoodBy);
     } finally {
-      if (this.#group !== undefined) await Promise.all(this.#group.runs);
-      this.#group = undefined;
+      if (this.#tenure !== undefined) await Promise.all(this.#tenure.runs);
+      this.#tenure = undefined;
       this.#balancer.onReleased(this.#balanced, this.#isMoving);
       if (this.#isMoving && !stopping.isCancelled()) await announceRequeue(acquisition);
       this.#isMoving = false;

@@ -53,7 +53,7 @@ interface InitialPut {
 class PresenceKey extends Supervisor implements Presence {
   readonly #key: Uint8Array;
   readonly #leaseOptions: LeaseOptions;
-  /** The revision of the initial put, until the first session has started. */
+  /** The revision of the initial put, until the first tenure has started. */
   #initialRevision: Revision | undefined;
   #value: Uint8Array;
   #lease: Lease;
@@ -97,11 +97,11 @@ class PresenceKey extends Supervisor implements Presence {
     }
   }
 
-  protected async runSession(): Promise<void> {
+  protected async runTenure(): Promise<void> {
     const revision = this.#initialRevision;
     this.#initialRevision = undefined;
     try {
-      await this.#watchOwner(revision ?? (await this.#restore()));
+      await this.#watchKey(revision ?? (await this.#restore()));
     } catch (error) {
       if (isLeaseMissing(error)) await this.#lease.close();
       throw error;
@@ -146,8 +146,8 @@ class PresenceKey extends Supervisor implements Presence {
     this.report(new EngineError("LOST", message, { resource: "key", name: this.name }));
   }
 
-  /** Tracks the key's owner until the key is deleted, the lease is lost or the presence is closed. */
-  async #watchOwner(revision: Revision): Promise<void> {
+  /** Tracks whether the key is ours until the key is deleted, the lease is lost or the presence is closed. */
+  async #watchKey(revision: Revision): Promise<void> {
     const needsRestore = (batch: WatchBatch): boolean => {
       if (batch.kind !== "events") return batch.kind === "reset";
       const event = batch.events.at(-1)!;

@@ -60,7 +60,7 @@ export function withRun(log: RunLogState, run: LoggedRun, previous?: LoggedRun):
   return { ...counted, lastFailure: run, consecutiveFailures: log.consecutiveFailures + 1 };
 }
 
-/** Concludes the runs of a session that ended without reporting them. */
+/** Concludes the runs of a tenure that ended without reporting them. */
 export function withLostRuns(log: RunLogState): RunLogState {
   const error = { name: "Error", message: "its replica stopped or lost the task's lock" };
   return log.runs.reduceRight(

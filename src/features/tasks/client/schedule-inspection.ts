@@ -34,7 +34,7 @@ export function describeSchedules(
   const schedules = logs.filter(({ log }) => log.kind === "schedule");
   return mapInBatches(schedules, INSPECT_CONCURRENT_READS, async ({ name, log }) => {
     const [lock, paused] = await Promise.all([readLock(lister, name, read), getIfReadable(lister, pausedKey(name), read)]);
-    // The log was read before the lock, so a run that it shows as unfinished may have ended with its session since.
+    // The log was read before the lock, so a run that it shows as unfinished may have ended with its tenure since.
     const isStale = log.token !== lock?.holders[0]?.token && log.runs.some(({ outcome }) => outcome === "running");
     const latest = isStale ? parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value) : undefined;
     return describeSchedule({ name, log: latest ?? log }, lock, paused !== undefined, lister.scope.host.clock.wallNow());

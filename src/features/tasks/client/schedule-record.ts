@@ -8,7 +8,7 @@ import { decodeJson } from "../../../host/text.ts";
 import type { KeyValue } from "../../../client/kv.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
-import type { RunGroup } from "./run-group.ts";
+import type { TaskTenure } from "./task-tenure.ts";
 import type { Timetable } from "../../../host/timetable.ts";
 import { pausedKey } from "./task-keys.ts";
 import { RunLog } from "./run-log.ts";
@@ -29,7 +29,7 @@ export interface ScheduleOrigin {
   readonly since: number;
   /** The cluster ID at that time, or "" if unknown. */
   readonly clusterId: string;
-  /** The `confirmed` mark that this replica last saw, in any session. */
+  /** The `confirmed` mark that this replica last saw, in any tenure. */
   lastConfirmed?: number;
 }
 
@@ -48,7 +48,7 @@ export class ScheduleRecord {
   /** Loaded by open(). Its changes are stored with each write. */
   readonly runLog: RunLog;
   #isLogLoaded = false;
-  readonly #group: RunGroup;
+  readonly #tenure: TaskTenure;
   readonly #host: RecipeHost;
   readonly #origin: ScheduleOrigin;
   readonly #key: string;
@@ -56,14 +56,14 @@ export class ScheduleRecord {
   /** 0 until the key is known to exist. */
   #modRevision = 0;
 
-  constructor(group: RunGroup, host: RecipeHost, origin: ScheduleOrigin) {
-    this.#group = group;
+  constructor(tenure: TaskTenure, host: RecipeHost, origin: ScheduleOrigin) {
+    this.#tenure = tenure;
     this.#host = host;
     this.#origin = origin;
-    this.runLog = new RunLog(group.holder, host.clock, origin.timetable);
+    this.runLog = new RunLog(tenure.holder, host.clock, origin.timetable);
     // The key is under NAME/, so that the permission for the lock covers it. It has no lease, so it is not mistaken for a lock
     // candidate.
-    this.#key = `${group.holder.request.name}/last-run`;
+    this.#key = `${tenure.holder.request.name}/last-run`;
     // A restored backup may predate the record, so after a restore the schedule starts from the current time.
     const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
     const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;
@@ -88,7 +88,7 @@ export class ScheduleRecord {
 
   /**
    * Resolves with false if the record has changed since it was last seen, in which case `marks` is
-   * updated. Retries through outages until the session ends.
+   * updated. Retries through outages until the tenure ends.
    */
   async write(marks: ScheduleMarks): Promise<boolean> {
     assert(marks.confirmed <= marks.claimed, "an occurrence is claimed before it is confirmed");
@@ -98,14 +98,14 @@ export class ScheduleRecord {
         this.#origin.lastConfirmed = this.#marks.confirmed;
         return isWritten;
       } catch (error) {
-        if (!isOutage(error) || this.#group.hasEnded()) throw error;
-        await this.#group.cancellation.sleep(this.#host.clock, OUTAGE_RETRY_DELAY_MS);
+        if (!isOutage(error) || this.#tenure.hasEnded()) throw error;
+        await this.#tenure.cancellation.sleep(this.#host.clock, OUTAGE_RETRY_DELAY_MS);
       }
     }
   }
 
   async #tryWrite(marks: ScheduleMarks): Promise<boolean> {
-    const { holder } = this.#group;
+    const { holder } = this.#tenure;
     const key = this.#key;
     const value = JSON.stringify({
       ...marks,

@@ -9,7 +9,7 @@ import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../api.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { closedError, invokeCallback } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import type { RunGroup } from "./run-group.ts";
+import type { TaskTenure } from "./task-tenure.ts";
 import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
 import {
   lastOccurrenceIn,
@@ -43,7 +43,7 @@ export interface SchedulePlan extends ScheduleOrigin, MisfirePolicy {
 }
 
 export class ScheduleRunner {
-  readonly #group: RunGroup;
+  readonly #tenure: TaskTenure;
   readonly #scope: Scope;
   readonly #clock: Clock;
   readonly #plan: SchedulePlan;
@@ -51,23 +51,23 @@ export class ScheduleRunner {
   /** Wall-clock time at which the latest run started. */
   #lastRunStartedAt = 0;
 
-  constructor(group: RunGroup, scope: Scope, plan: SchedulePlan) {
+  constructor(tenure: TaskTenure, scope: Scope, plan: SchedulePlan) {
     const { host } = scope;
     this.#scope = scope;
-    this.#group = group;
+    this.#tenure = tenure;
     this.#clock = host.clock;
     this.#plan = plan;
-    this.#record = new ScheduleRecord(group, host, plan);
+    this.#record = new ScheduleRecord(tenure, host, plan);
   }
 
   /** Resolves when this replica loses or yields the lock. Its runs may still be in progress. */
   async run(hasStoodBy: boolean): Promise<void> {
     const serving = new Cancellation();
-    serving.cancelWith(this.#group.cancellation);
+    serving.cancelWith(this.#tenure.cancellation);
     try {
       await this.#record.open(hasStoodBy);
       if (this.#scope.host.isEtcd !== true) void this.#serveRunRequests(serving);
-      while (!this.#group.hasEnded()) {
+      while (!this.#tenure.hasEnded()) {
         const {
           marks: { claimed, confirmed },
           otherTimetable,
@@ -78,7 +78,7 @@ export class ScheduleRunner {
         else await this.#runNextOccurrence(claimed);
       }
     } catch (error) {
-      if (!this.#group.hasEnded()) throw error;
+      if (!this.#tenure.hasEnded()) throw error;
     } finally {
       serving.cancel(() => closedError("schedule"));
     }
@@ -86,7 +86,7 @@ export class ScheduleRunner {
 
   /** Starts the runs that operators request. Deleting a request claims it, so it runs at most once. Never rejects. */
   async #serveRunRequests(serving: Cancellation): Promise<void> {
-    const { holder } = this.#group;
+    const { holder } = this.#tenure;
     const key = runRequestKey(holder.request.name);
     while (!serving.isCancelled()) {
       try {
@@ -138,16 +138,16 @@ export class ScheduleRunner {
     // A missed occurrence waits for the preceding run. Only one that falls due during a run is an
     // overlap.
     if (runsAllMissed && first <= this.#lastRunStartedAt && this.#isAtRunLimit())
-      await this.#group.cancellation.race(Promise.race(this.#group.runs));
-    if (this.#group.hasEnded()) return;
+      await this.#tenure.cancellation.race(Promise.race(this.#tenure.runs));
+    if (this.#tenure.hasEnded()) return;
     // A single claim skips all occurrences that can no longer run.
     const last = occurrenceToRun(nextOccurrence, claimed, now, this.#plan);
     if (!(await this.#record.write({ claimed: last, confirmed: claimed }))) return;
     if (this.#record.isPaused) return void (await this.#record.write({ claimed: last, confirmed: last }));
     this.#skipAll({ after: claimed, until: last - 1 }, "missed");
-    if (this.#clock.wallNow() - last > misfireGraceMs || this.#group.holder.isLost()) this.#skip(last, "missed");
+    if (this.#clock.wallNow() - last > misfireGraceMs || this.#tenure.holder.isLost()) this.#skip(last, "missed");
     else if (this.#isAtRunLimit()) this.#skip(last, "overlap");
-    else if (this.#group.hasEnded()) return await this.#releaseClaim(last - 1);
+    else if (this.#tenure.hasEnded()) return await this.#releaseClaim(last - 1);
     else await this.#start(last);
     await this.#record.write({ claimed: last, confirmed: last });
   }
@@ -158,7 +158,7 @@ export class ScheduleRunner {
   }
 
   #isAtRunLimit(): boolean {
-    return this.#group.runs.size >= this.#plan.maxRuns;
+    return this.#tenure.runs.size >= this.#plan.maxRuns;
   }
 
   /** Resolves once the function has been invoked. */
@@ -167,7 +167,7 @@ export class ScheduleRunner {
     this.#lastRunStartedAt = this.#clock.wallNow();
     const onEnd = this.#record.runLog.start(occurrence, isManual);
     return new Promise((resolve, reject) => {
-      const run = this.#group.run((context) => {
+      const run = this.#tenure.run((context) => {
         resolve();
         return work({ ...context, scheduledAt: dateOf(occurrence) });
       }, onEnd);
@@ -179,7 +179,7 @@ export class ScheduleRunner {
     const { onSkipped } = this.#plan;
     this.#record.runLog.skip(occurrence, reason);
     if (onSkipped !== undefined)
-      invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#group.report);
+      invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#tenure.report);
   }
 
   #skipAll(
@@ -200,18 +200,18 @@ export class ScheduleRunner {
       this.#skip(occurrence, reason, { lastScheduledAt: dateOf(lastOccurrenceIn(nextOccurrence, after, until)) });
   }
 
-  /** Resolves with the wall-clock time, which precedes `occurrence` only if the session has ended. */
+  /** Resolves with the wall-clock time, which precedes `occurrence` only if the tenure has ended. */
   async #sleepUntil(occurrence: number): Promise<number> {
     for (let hasReported = false; ;) {
       const now = this.#clock.wallNow();
-      if (now >= occurrence || this.#group.hasEnded()) return now;
+      if (now >= occurrence || this.#tenure.hasEnded()) return now;
       const aheadMs = this.#record.marks.claimed - now;
       if (aheadMs > SCHEDULE_CLOCK_SKEW_MS_MAX && !hasReported) {
         hasReported = true;
         const reason = `the last occurrence is ${aheadMs} ms ahead of the local clock, so a clock is or was wrong`;
-        this.#group.report(new EngineError("REJECTED", `schedule is stalled: ${reason}`, { reason }));
+        this.#tenure.report(new EngineError("REJECTED", `schedule is stalled: ${reason}`, { reason }));
       }
-      const { cancellation } = this.#group;
+      const { cancellation } = this.#tenure;
       const stalledBefore = hasReported ? Number.NEGATIVE_INFINITY : this.#record.marks.claimed - SCHEDULE_CLOCK_SKEW_MS_MAX;
       const dueFrom = occurrence - SCHEDULE_CLOCK_POLL_MS;
       await (now >= dueFrom

@@ -29,8 +29,8 @@ export class ScheduledTask extends ExclusiveTask implements Schedule {
     super(scope, name, options, {
       kind: "schedule",
       rebalancesByDefault: true,
-      isMovable: (group) => group.runs.size === 0 && !isImminent(plan.nextOccurrence, clock.wallNow()),
-      runWhileHeld: (group, hasStoodBy) => new ScheduleRunner(group, scope, plan).run(hasStoodBy),
+      isMovable: (tenure) => tenure.runs.size === 0 && !isImminent(plan.nextOccurrence, clock.wallNow()),
+      runWhileHeld: (tenure, hasStoodBy) => new ScheduleRunner(tenure, scope, plan).run(hasStoodBy),
     });
     this.#clock = clock;
     this.#nextOccurrence = plan.nextOccurrence;

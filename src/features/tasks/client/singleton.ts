@@ -4,7 +4,7 @@ import type { Singleton, SingletonOptions } from "../api.ts";
 import type { LockContext } from "../../locks/api.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
-import type { RunGroup, RunResult } from "./run-group.ts";
+import type { TaskTenure, RunResult } from "./task-tenure.ts";
 import { RunLog } from "./run-log.ts";
 import { traceRuns } from "./run-span.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
@@ -28,23 +28,23 @@ export function startSingleton(
     kind: "singleton",
     rebalancesByDefault: ifReturned === "restart",
     isMovable: () => true,
-    runWhileHeld: async (group) => {
-      if (group.hasEnded()) return;
-      const hasReturned = await group.run(run, (result) => {
-        if (result.outcome === "failed") logFailure(scope, group, result);
+    runWhileHeld: async (tenure) => {
+      if (tenure.hasEnded()) return;
+      const hasReturned = await tenure.run(run, (result) => {
+        if (result.outcome === "failed") logFailure(scope, tenure, result);
       });
       // A function that returns because the task is moving has not finished its work.
-      if (hasReturned && ifReturned === "stop" && !group.cancellation.isCancelled()) return void task.close();
+      if (hasReturned && ifReturned === "stop" && !tenure.cancellation.isCancelled()) return void task.close();
       // Hold the lock during the delay; otherwise the next replica would start immediately.
-      await group.cancellation.sleep(scope.host.clock, restartDelayMs);
-      return hasReturned || group.hasEnded() ? undefined : { failedAndWaitedMs: restartDelayMs };
+      await tenure.cancellation.sleep(scope.host.clock, restartDelayMs);
+      return hasReturned || tenure.hasEnded() ? undefined : { failedAndWaitedMs: restartDelayMs };
     },
   });
   return task;
 }
 
 /** Only failures are logged, so a healthy singleton has no log. */
-function logFailure({ client, host }: Scope, { holder }: RunGroup, result: RunResult): void {
+function logFailure({ client, host }: Scope, { holder }: TaskTenure, result: RunResult): void {
   if (host.isEtcd === true) return;
   const log = new RunLog(holder, host.clock);
   client.get(log.key).then(

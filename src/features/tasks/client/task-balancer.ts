@@ -28,7 +28,7 @@ export interface BalancedTask {
   readonly ttlMs: number;
   /** Returns whether the task, which this replica holds, may be yielded right now. */
   isMovable(): boolean;
-  /** Ends the session. */
+  /** Ends the tenure. */
   move(): void;
 }
 
@@ -123,7 +123,7 @@ export class TaskBalancer {
     return !hasReturned;
   }
 
-  /** Called at the start of a session. */
+  /** Called at the start of a tenure. */
   onAccepted(task: BalancedTask): void {
     const entry = this.#entries.get(task);
     if (entry === undefined) return;
@@ -136,7 +136,7 @@ export class TaskBalancer {
     return this.#surplus() >= 0 && this.#replicasOf(entry) > 1;
   }
 
-  /** Called at the end of a session. */
+  /** Called at the end of a tenure. */
   onReleased(task: BalancedTask, wasMoved: boolean): void {
     const entry = this.#entries.get(task);
     if (entry === undefined) return;

@@ -41,20 +41,20 @@ export async function writeGuarded(
 ): Promise<readonly GuardedWrite[]> {
   const conflicts: GuardedWrite[] = [];
   const oversized: GuardedWrite[] = [];
-  const write = async (group: readonly GuardedWrite[]): Promise<void> => {
-    const compare = group.map(({ key, modRevision }) => ({ key, modRevision }));
-    const success = group.map(({ key, value }) => (value === undefined ? { delete: key } : { put: key, value }));
+  const write = async (batch: readonly GuardedWrite[]): Promise<void> => {
+    const compare = batch.map(({ key, modRevision }) => ({ key, modRevision }));
+    const success = batch.map(({ key, value }) => (value === undefined ? { delete: key } : { put: key, value }));
     try {
       if ((await scope.client.txn({ compare, success }, options)).succeeded) return;
-      if (group.length === 1) return void conflicts.push(group[0]!);
+      if (batch.length === 1) return void conflicts.push(batch[0]!);
     } catch (error) {
       // The server's limits may be lower than ours, and etcd does not report its own.
       if (!EngineError.is(error, "INVALID_ARGUMENT") || !/too large|larger than|too many operations/.test(error.message))
         throw error;
-      if (group.length === 1) return void oversized.push(group[0]!);
+      if (batch.length === 1) return void oversized.push(batch[0]!);
     }
-    await write(group.slice(0, group.length >> 1));
-    await write(group.slice(group.length >> 1));
+    await write(batch.slice(0, batch.length >> 1));
+    await write(batch.slice(batch.length >> 1));
   };
   const maxKeys = Math.min(UNDO_TXN_KEYS_MAX, scope.host.maxTxnOps);
   let [start, bytes] = [0, 0];

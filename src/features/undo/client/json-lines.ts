@@ -39,10 +39,10 @@ export async function importLines(scope: Scope, chunks: Chunks, options: ImportO
   if (!(Symbol.asyncIterator in Object(chunks) || Symbol.iterator in Object(chunks)))
     throw invalidArgument("lines", "must be a string, or a stream or an iterable of strings or bytes");
   const result = { created: 0, updated: 0, unchanged: 0, conflicts: 0, skipped: 0 };
-  for await (const group of readGroups(typeof chunks === "string" || chunks instanceof Uint8Array ? [chunks] : chunks)) {
-    const existing = await Promise.all(group.map(({ key }) => scope.client.get(key, call)));
+  for await (const batch of readBatches(typeof chunks === "string" || chunks instanceof Uint8Array ? [chunks] : chunks)) {
+    const existing = await Promise.all(batch.map(({ key }) => scope.client.get(key, call)));
     const writes: GuardedWrite[] = [];
-    for (const [at, kv] of group.entries()) {
+    for (const [at, kv] of batch.entries()) {
       const now = existing[at];
       if (findSkipReason(kv.key, kv, now) !== undefined) result.skipped++;
       else if (now !== undefined && equalBytes(now.value, kv.value)) result.unchanged++;
@@ -56,21 +56,21 @@ export async function importLines(scope: Scope, chunks: Chunks, options: ImportO
   return result;
 }
 
-/** Yields groups that fit in a transaction, which may write each key only once. */
-async function* readGroups(chunks: Chunks): AsyncGenerator<readonly SourceKeyValue[]> {
-  const group = new Map<string, SourceKeyValue>();
+/** Yields batches that fit in a transaction, which may write each key only once. */
+async function* readBatches(chunks: Chunks): AsyncGenerator<readonly SourceKeyValue[]> {
+  const batch = new Map<string, SourceKeyValue>();
   let bytes = 0;
   for await (const [line, number] of splitLines(chunks)) {
     const kv = parseLine(line, number);
-    if (group.size >= UNDO_TXN_KEYS_MAX || bytes >= UNDO_TXN_BYTES_MAX || group.has(mapKey(kv.key))) {
-      yield [...group.values()];
-      group.clear();
+    if (batch.size >= UNDO_TXN_KEYS_MAX || bytes >= UNDO_TXN_BYTES_MAX || batch.has(mapKey(kv.key))) {
+      yield [...batch.values()];
+      batch.clear();
       bytes = 0;
     }
-    group.set(mapKey(kv.key), kv);
+    batch.set(mapKey(kv.key), kv);
     bytes += line.length;
   }
-  yield [...group.values()];
+  yield [...batch.values()];
 }
 
 /** Yields the lines that are not blank, with their numbers. A line is valid only until the next one is requested. */

@@ -1,4 +1,4 @@
-/** A worker session, which lasts as long as one lease. The lease owns the session's claims. */
+/** A worker tenure, which lasts as long as one lease. The lease owns the tenure's claims. */
 import { EngineError } from "../../../errors.ts";
 import { assert } from "../../../core/assert.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
@@ -8,7 +8,7 @@ import type { Lease } from "../../../client/lease.ts";
 import type { WorkerStats } from "../api.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
-import { Attempt, type AttemptSession, type AttemptWorker } from "./attempt.ts";
+import { Attempt, type AttemptTenure, type AttemptWorker } from "./attempt.ts";
 import { Dispatcher, type DispatcherHost } from "./dispatcher.ts";
 import type { QueueContext } from "./queue-options.ts";
 import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_WAIT_MS } from "../limits.ts";
@@ -18,26 +18,26 @@ import type { Settlement } from "../commands/queue-command.ts";
 /** A worker returns to the event loop after starting handlers for this long, so that finished jobs are recorded. */
 const QUEUE_START_SLICE_MS = 20;
 
-export interface SessionHost extends AttemptWorker, Pick<Supervisor, "repeat"> {
+export interface TenureHost extends AttemptWorker, Pick<Supervisor, "repeat"> {
   readonly concurrency: number;
-  /** The number of running handlers, including those of earlier sessions. */
+  /** The number of running handlers, including those of earlier tenures. */
   readonly active: number;
   onActiveChanged(by: number): void;
 }
 
-export class WorkerSession implements DispatcherHost, AttemptSession {
+export class WorkerTenure implements DispatcherHost, AttemptTenure {
   readonly id: string;
-  readonly worker: SessionHost;
+  readonly worker: TenureHost;
   readonly queue: QueueContext;
   readonly lease: Lease;
   readonly lost: Cancellation = new Cancellation();
-  /** Canceled when the session is lost or the worker closes. */
+  /** Canceled when the tenure is lost or the worker closes. */
   readonly stopping: Cancellation = new Cancellation();
-  /** Canceled when the session has stopped, and none of its jobs is running or unsettled. */
+  /** Canceled when the tenure has stopped, and none of its jobs is running or unsettled. */
   readonly drained: Cancellation = new Cancellation();
   readonly #clock: Clock;
   readonly #dispatcher: Dispatcher;
-  /** Canceled when the session has nothing more to send. */
+  /** Canceled when the tenure has nothing more to send. */
   readonly #ended = new Cancellation();
   /** The attempts whose outcome has not been recorded yet, and those among them whose handlers have not returned. */
   readonly #attempts = new Set<Attempt>();
@@ -48,7 +48,7 @@ export class WorkerSession implements DispatcherHost, AttemptSession {
   /** The runs that were canceled at the last poll, which can overtake the response with their claims. */
   #canceled = { tokens: new Set<number>(), version: 0 };
 
-  constructor(worker: SessionHost, lease: Lease) {
+  constructor(worker: TenureHost, lease: Lease) {
     this.id = lease.id;
     this.worker = worker;
     this.queue = worker.queue;
@@ -137,7 +137,7 @@ export class WorkerSession implements DispatcherHost, AttemptSession {
     for (const { cancellation } of this.#attempts) cancellation.cancel(() => reason);
   }
 
-  /** Gives up the lease, so that all of this session's jobs are requeued. */
+  /** Gives up the lease, so that all of this tenure's jobs are requeued. */
   abandon(reason: string): void {
     const message = `worker of queue ${this.queue.name} gave up its jobs: ${reason}`;
     this.lost.cancel(() => new EngineError("LOST", message, { resource: "lease", name: this.id }));

@@ -30,7 +30,7 @@ export interface ReplicaSettings extends Pick<ItemHost, "restartDelayMs" | "work
   onItemStarted(): void;
 }
 
-export class ReplicaSession implements ItemHost {
+export class ReplicaTenure implements ItemHost {
   readonly supervisor: Supervisor;
   readonly scope: Scope;
   readonly lease: Lease;
@@ -41,7 +41,7 @@ export class ReplicaSession implements ItemHost {
   readonly report: ItemHost["report"];
   /** The state that was last reconciled. */
   state: DistributionState | undefined;
-  /** Whether the session ended because the whole distribution was deleted. */
+  /** Whether the tenure ended because the whole distribution was deleted. */
   wasDeleted = false;
   readonly #settings: ReplicaSettings;
   readonly #keys: DistributionKeys;
@@ -151,7 +151,7 @@ export class ReplicaSession implements ItemHost {
     } catch (error) {
       if (isOutage(error)) return OUTAGE_RETRY_DELAY_MS;
       if (!EngineError.is(error, "NO_SPACE")) throw error;
-      // Ending the session would stop the running items, and a full store would not let this replica join again.
+      // Ending the tenure would stop the running items, and a full store would not let this replica join again.
       if (!this.#hasReportedNoSpace) this.report(error);
       this.#hasReportedNoSpace = true;
       return RESTART_DELAY_MS;

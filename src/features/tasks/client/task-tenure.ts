@@ -23,10 +23,10 @@ interface RunLimit {
   onExceeded(): void;
 }
 
-export interface RunGroupOptions<Holder> {
+export interface TaskTenureOptions<Holder> {
   readonly holder: Holder;
   readonly supervisor: Supervisor;
-  /** If set, runs outlast the group's cancellation until this one, unless the lock is lost. */
+  /** If set, runs outlast the tenure's cancellation until this one, unless the lock is lost. */
   readonly abortRuns?: Cancellation | undefined;
   /** Time limit for each run. */
   readonly limit?: RunLimit;
@@ -34,7 +34,7 @@ export interface RunGroupOptions<Holder> {
   readonly report: (error: unknown) => void;
 }
 
-export class RunGroup<Holder extends RunHolder = Candidate> {
+export class TaskTenure<Holder extends RunHolder = Candidate> {
   readonly holder: Holder;
   readonly report: (error: unknown) => void;
   /** Canceled when the lock is lost or the task closes. A closing task still holds the lock and can write. */
@@ -47,7 +47,7 @@ export class RunGroup<Holder extends RunHolder = Candidate> {
   readonly #maxHoldMs: number;
   readonly #limit: RunLimit | undefined;
 
-  constructor({ holder, supervisor, abortRuns, limit, report }: RunGroupOptions<Holder>) {
+  constructor({ holder, supervisor, abortRuns, limit, report }: TaskTenureOptions<Holder>) {
     this.#supervisor = supervisor;
     this.#abortRuns = abortRuns ?? this.cancellation;
     this.#limit = limit;
