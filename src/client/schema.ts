@@ -33,3 +33,9 @@ export function toValueIssues(issues: NonNullable<SchemaResult["issues"]>): Valu
     path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)),
   }));
 }
+
+/** Throws INVALID_ARGUMENT. */
+export function checkCodec(codec: { readonly encode: unknown; readonly decode: unknown }): void {
+  if (typeof codec?.encode !== "function" || typeof codec.decode !== "function")
+    throw invalidArgument("codec", "must have encode and decode functions");
+}

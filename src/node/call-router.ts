@@ -24,12 +24,15 @@ import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
  */
 const CALL_EXPIRY_INTERVAL_MS = 20;
 
-export interface CallRouterOptions extends InspectionSources {
+export interface CallRouterParts extends InspectionSources {
   readonly reads: Reads;
   readonly transfers: LeadershipTransfers;
   readonly diagnostics: DiagnosticsCalls;
-  /** Every component that may hold pending calls. */
+  /** All components except the applier, which exists only once Raft has started. Any of them may hold pending calls. */
   readonly parts: readonly NodeComponent[];
+}
+
+interface CallRouterOptions extends CallRouterParts {
   /** Returns the node's clock in the current iteration. */
   now(): number;
   close(timeoutMs: number): void;

@@ -1,7 +1,7 @@
 /** Creates a node's components, connects them, and defines the order in which each iteration runs them. */
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { EngineError } from "../errors.ts";
-import { CallRouter } from "./call-router.ts";
+import { CallRouter, type CallRouterParts } from "./call-router.ts";
 import { FRAME_RELAY, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK, snapshotRequestFrame } from "./frames/member-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
@@ -39,7 +39,6 @@ import { Quota } from "./persistence/quota.ts";
 import { RaftSnapshots } from "./persistence/raft-snapshots.ts";
 import type { StoreProgress } from "./persistence/stored-state.ts";
 import { createMessageRouter } from "../features/node.ts";
-import type { MessageRouter } from "./feature-hooks.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
@@ -54,21 +53,14 @@ export interface ComponentHost {
 }
 
 /** The components that the node's loop calls directly. */
-export interface Components {
+export interface Components extends CallRouterParts {
   readonly calls: CallRouter;
-  readonly proposals: Proposals;
-  readonly reads: Reads;
   readonly output: RaftOutput;
   readonly snapshots: RaftSnapshots;
   readonly fullDisk: FullDisk;
   readonly spaceAlarms: SpaceAlarms;
-  readonly status: StatusReporter;
-  readonly monitor: Monitor;
-  readonly channels: MessageRouter;
   /** Unknown frames are ignored, because a newer member may send them. */
   readonly frameHandlers: FrameHandlers;
-  /** All components except the applier, which exists only once Raft has started. */
-  readonly parts: readonly NodeComponent[];
   /** Returns the components that run in every iteration, in order. */
   getPolledComponents(applier: PolledComponent): readonly PolledComponent[];
 }
@@ -161,21 +153,8 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     state,
   ];
   const parts = [...beforeApplying, ...afterApplying, channels];
-  const calls: CallRouter = new CallRouter(context, {
-    membership,
-    proposals,
-    reads,
-    transfers,
-    quota,
-    backup,
-    status,
-    monitor,
-    diagnostics,
-    channels,
-    parts,
-    now,
-    close: host.close,
-  });
+  const routed = { membership, proposals, reads, transfers, quota, backup, status, monitor, diagnostics, channels, parts };
+  const calls: CallRouter = new CallRouter(context, { ...routed, now, close: host.close });
 
   const frameHandlers: FrameHandlers = {
     ...membership.frameHandlers,
@@ -207,19 +186,5 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);
-  return {
-    calls,
-    proposals,
-    reads,
-    output,
-    snapshots,
-    fullDisk,
-    spaceAlarms,
-    status,
-    monitor,
-    channels,
-    frameHandlers,
-    parts,
-    getPolledComponents,
-  };
+  return { ...routed, calls, output, snapshots, fullDisk, spaceAlarms, frameHandlers, getPolledComponents };
 }

@@ -40,6 +40,7 @@ import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/member-recovery.ts";
 import { checkForTwin } from "./membership/twins.ts";
 import { openState, type OpenedState } from "./open-state.ts";
+import type { MemberId } from "../core/raft/configuration.ts";
 
 /**
  * Under sustained writes, a member that the quorum does not need lags by this much, so that it
@@ -54,10 +55,22 @@ const BYPASS_MS_MAX = 5;
 
 const isChannelCall = ({ kind }: ToNode): boolean => kind === "publish" || kind === "receive";
 
+type Deliver = (messages: readonly FromNode[]) => void;
+
+interface NodeParts {
+  readonly environment: Environment;
+  readonly options: NodeOptions;
+  readonly storage: Storage;
+  readonly identity: Identity;
+  readonly corruption: Corruption | undefined;
+  readonly createState: (host: StateHost) => OpenedState;
+  readonly deliver: Deliver;
+}
+
 /** A node, independent of any thread. The worker, the inline engine and the simulator all run it. */
 export class Node {
   readonly #environment: Environment;
-  readonly #deliver: (messages: readonly FromNode[]) => void;
+  readonly #deliver: Deliver;
   readonly #context: NodeContext;
   readonly #membership: Membership;
   readonly #state: ReplicatedState;
@@ -85,15 +98,7 @@ export class Node {
   #failure: EngineError | undefined;
   #shutdown: GracefulShutdown | undefined;
 
-  private constructor(parts: {
-    readonly environment: Environment;
-    readonly options: NodeOptions;
-    readonly storage: Storage;
-    readonly identity: Identity;
-    readonly corruption: Corruption | undefined;
-    readonly createState: (host: StateHost) => OpenedState;
-    readonly deliver: (messages: readonly FromNode[]) => void;
-  }) {
+  private constructor(parts: NodeParts) {
     const { environment, options, storage, identity, corruption } = parts;
     this.#environment = environment;
     this.#deliver = parts.deliver;
@@ -144,7 +149,6 @@ export class Node {
     // oxlint-disable-next-line no-this-alias, typescript/no-this-alias -- the getters below have a `this` of their own
     const node = this;
     const post = (message: FromNode): void => this.#post(message);
-    const defer = (callback: () => void): void => this.#defer(callback);
     // V8 would put an object literal with getters in dictionary mode, and this object is on the hot
     // path.
     return new (class implements NodeContext {
@@ -156,7 +160,7 @@ export class Node {
       readonly log: NodeContext["log"] = (level, message, fields) => post({ kind: "log", level, message, fields });
       readonly send: NodeContext["send"] = (to, lane, frame) => node.#membership.relay.send(to, lane, frame);
       readonly wake = () => node.#wake();
-      readonly defer = defer;
+      readonly defer = (callback: () => void) => node.#defer(callback);
       readonly fail = (error: EngineError) => node.#fail(error);
       get state() {
         return node.#state;
@@ -183,8 +187,8 @@ export class Node {
    * Recovers the data directory and starts participating in the cluster. Rejects with the errors
    * that are documented for Engine.open.
    */
-  static open(environment: Environment, options: NodeOptions, deliver: (messages: readonly FromNode[]) => void): Promise<Node> {
-    return Node.#open(environment, options, deliver, undefined)
+  static open(environment: Environment, options: NodeOptions, deliver: Deliver): Promise<Node> {
+    return Node.#open(environment, options, deliver)
       .catch((error: unknown) => {
         if (!isReplaceable(error, options)) throw error;
         return Node.#open(environment, options, deliver, error);
@@ -195,12 +199,7 @@ export class Node {
   }
 
   /** Given `corruption`, the error from a first attempt, the node replaces the directory's member. */
-  static async #open(
-    environment: Environment,
-    options: NodeOptions,
-    deliver: (messages: readonly FromNode[]) => void,
-    corruption: Corruption | undefined,
-  ): Promise<Node> {
+  static async #open(environment: Environment, options: NodeOptions, deliver: Deliver, corruption?: Corruption): Promise<Node> {
     const reportProgress = createOpenProgressLogger(environment.clock, deliver);
     const onProgress = ({ bytes, maxBytes }: DiskProgress): void =>
       reportProgress("replaying", maxBytes === 0 ? 1 : bytes / maxBytes);
@@ -220,15 +219,7 @@ export class Node {
       twinCheck.catch(() => {}); // It overlaps with loading, and is awaited below.
       const stateFactory = await openState(environment, options, storage, (fraction) => reportProgress("loading", fraction));
       const createState = (host: StateHost): OpenedState => (opened = stateFactory(host));
-      const node = new Node({
-        environment,
-        options: advertised,
-        storage,
-        identity,
-        corruption,
-        createState,
-        deliver,
-      });
+      const node = new Node({ environment, options: advertised, storage, identity, corruption, createState, deliver });
       environment.observe?.(() => ({ raft: node.#raft, machine: node.#state.kv, appliedIndex: node.#state.appliedIndex }));
       if (await twinCheck) node.#membership.onPossibleTwin();
       if (isNew && log !== undefined) node.#membership.formation.logSingleNodeBootstrap();
@@ -260,6 +251,10 @@ export class Node {
       this.#startRaft(log, clockMark, await this.#membership.timeoutRecord.recover());
     }
     if (options.peer !== undefined) {
+      const enqueue = (peers: MemberId[], peer: MemberId): void => {
+        peers.push(peer);
+        this.#wake();
+      };
       this.#transport = await this.#membership.openTransport({
         onFrame: (from, lane, bytes) => {
           if (bytes[0] === this.#components.channels.frameType && this.#canBypassIteration())
@@ -267,18 +262,9 @@ export class Node {
           this.#inbox.addFrame({ from, lane, bytes });
           this.#wake();
         },
-        onUp: (peer) => {
-          this.#inbox.connected.push(peer);
-          this.#wake();
-        },
-        onDown: (peer) => {
-          this.#inbox.disconnected.push(peer);
-          this.#wake();
-        },
-        onRedialFailed: (peer) => {
-          this.#inbox.redialFailed.push(peer);
-          this.#wake();
-        },
+        onUp: (peer) => enqueue(this.#inbox.connected, peer),
+        onDown: (peer) => enqueue(this.#inbox.disconnected, peer),
+        onRedialFailed: (peer) => enqueue(this.#inbox.redialFailed, peer),
       });
     }
     this.#membership.start({ hasLog: log !== undefined });

@@ -149,12 +149,7 @@ export class AuditedCall {
   }
 }
 
-function recordResult(
-  audit: AuditLog,
-  caller: Caller | undefined,
-  call: CallDescription,
-  reader: ResultReader | undefined,
-): void {
+function recordResult(audit: AuditLog, caller: Caller | undefined, call: CallDescription, reader?: ResultReader): void {
   if (reader?.rejection !== undefined) return recordError(audit, caller, call, rejectionError(reader.rejection));
   const keys = call.writtenKeys?.[reader?.succeeded === true ? "success" : "failure"];
   if (call.isRoutine === true || keys?.length === 0) return;
@@ -163,12 +158,8 @@ function recordResult(
   audit.record({ user, address, operation, keys: keys ?? call.keys, about, revision: reader?.revision, outcome: "ok" });
 }
 
-function recordError(
-  audit: AuditLog,
-  caller: Caller | undefined,
-  call: CallDescription,
-  { code, mayHaveApplied }: EngineError,
-): void {
+function recordError(audit: AuditLog, caller: Caller | undefined, call: CallDescription, error: EngineError): void {
+  const { code, mayHaveApplied } = error;
   const denial = code === "PERMISSION_DENIED" ? "denied" : code === "UNAUTHENTICATED" ? "unauthenticated" : undefined;
   if (call.isRoutine === true && denial === undefined) return;
   const { operation, keys, about } = call;

@@ -33,11 +33,8 @@ async function inspect(calls: Calls): Promise<NodeInspection> {
 }
 
 /** Returns the metrics available on this thread without querying the node. */
-function memberMetrics(
-  { node, state: { value: state } }: StatusTracker,
-  reads: LocalReads,
-  inspection?: NodeInspection,
-): string[] {
+function memberMetrics(status: StatusTracker, reads: LocalReads, inspection?: NodeInspection): string[] {
+  const [{ node }, state] = [status, status.state.value];
   // An engine in another process has no shared memory to read the indexes from.
   const { commitIndex, appliedIndex } = inspection ?? reads.indexes();
   const server_id = formatMemberIdLabel(node.memberId);
@@ -132,24 +129,16 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
 /** Returns nothing unless the cluster has a continuous backup. */
 function backupMetrics(node: NodeInspection | undefined): string[] {
   if (node?.backup === undefined && node?.backupWarning === undefined) return [];
-  const { backup } = node;
+  const { backup, backupLagMs = 0 } = node;
+  const { restorableRevision = 0, lastSuccessAtMs = 0 } = backup ?? {};
+  const isFailing = backup === undefined || backup.error !== undefined;
+  const revisionHelp = "The newest revision that can be restored, or 0 if there is none.";
+  const successHelp = "When the backup last advanced, as a Unix timestamp.";
   return [
-    gauge(
-      "d_engine_backup_failing",
-      "1 while the continuous backup is failing, otherwise 0.",
-      backup === undefined || backup.error !== undefined,
-    ),
-    gauge(
-      "d_engine_backup_restorable_revision",
-      "The newest revision that can be restored, or 0 if there is none.",
-      backup?.restorableRevision ?? 0,
-    ),
-    gauge(
-      "d_engine_backup_last_success_timestamp_seconds",
-      "When the backup last advanced, as a Unix timestamp.",
-      (backup?.lastSuccessAtMs ?? 0) / 1e3,
-    ),
-    gauge("d_engine_backup_lag_seconds", "Age of the oldest write that the backup lacks.", (node.backupLagMs ?? 0) / 1e3),
+    gauge("d_engine_backup_failing", "1 while the continuous backup is failing, otherwise 0.", isFailing),
+    gauge("d_engine_backup_restorable_revision", revisionHelp, restorableRevision),
+    gauge("d_engine_backup_last_success_timestamp_seconds", successHelp, lastSuccessAtMs / 1e3),
+    gauge("d_engine_backup_lag_seconds", "Age of the oldest write that the backup lacks.", backupLagMs / 1e3),
   ];
 }
 
@@ -165,15 +154,11 @@ function certificateMetrics(certificates: readonly EncodedCertificateStatus[]): 
     }));
   const expirySamples = byUse((statuses) => Math.floor(Math.min(...statuses.map(({ expiresAtMs }) => expiresAtMs)) / 1e3));
   const warningSamples = byUse((statuses) => Number(statuses.some(({ warning }) => warning !== undefined)));
+  const warningHelp = "1 if a certificate expires soon or its new files are invalid.";
   const expiryHelp = "Certificate expiration time as a Unix timestamp.";
   return [
     metric("gauge", "d_engine_certificate_expiration_timestamp_seconds", expiryHelp, expirySamples),
-    metric(
-      "gauge",
-      "d_engine_certificate_warning",
-      "1 if a certificate expires soon or its new files are invalid.",
-      warningSamples,
-    ),
+    metric("gauge", "d_engine_certificate_warning", warningHelp, warningSamples),
   ];
 }
 

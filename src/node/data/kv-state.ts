@@ -14,7 +14,7 @@ import { boundBytes } from "../../core/bytes.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SharedTableGrowth, SharedTableHandle } from "../../core/kv/table/shared-reader.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
@@ -27,6 +27,7 @@ import {
   SHARED_WALL_OFFSET,
   type CallId,
   type ToNode,
+  type ReadCall,
 } from "../../protocol/messages.ts";
 import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
@@ -86,6 +87,8 @@ export interface KvStateOptions {
 }
 
 export class KvState implements ReplicatedState {
+  /** Always true, because a new state is restored alongside the current one. */
+  readonly isReady = true;
   readonly handlers: StateHandlers;
   readonly #host: StateHost;
   readonly #clock: Clock;
@@ -101,6 +104,8 @@ export class KvState implements ReplicatedState {
   readonly #keepAlives: KeepAliveManager;
   readonly #authSubscribers: AuthSubscribers;
   readonly #maintenance: MaintenanceCalls;
+  /** The components that hold pending reads of the state. */
+  readonly #readers: readonly Pick<RangeReads, "replace" | "failAll">[];
   readonly #pinnedHistory: PinnedHistoryLimiter;
   readonly #compactor: AutoCompactor;
   /** Whether onCaughtUp() has been called. */
@@ -119,6 +124,8 @@ export class KvState implements ReplicatedState {
   constructor({ machine, host, clock, random, options }: KvStateOptions) {
     const { maxWatches, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
     const { post } = host;
+    const now = (): number => clock.now();
+    const clockMs = (): number => host.leaseClock();
     this.#machine = machine;
     this.#maxResponseBytes = maxResponseBytes;
     this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
@@ -128,34 +135,14 @@ export class KvState implements ReplicatedState {
     this.#random = random;
     this.#watchLimit = new LimitWarning(maxWatches);
     this.#watches = new NodeWatches(machine.kv, post, watchFragmentEvents);
-    this.#ranges = new RangeReads(machine.kv, post, {
-      maxResponseBytes,
-      maxIterationRecords,
-      clockMs: () => host.leaseClock(),
-    });
-    this.#leases = new LeaseQueries({
-      machine: machine.kv,
-      now: () => clock.now(),
-      clockMs: () => host.leaseClock(),
-      post,
-      maxResponseBytes,
-      unread: this.#ranges.unread,
-    });
-    this.#lookups = new Lookups({
-      machine: machine.kv,
-      now: () => clock.now(),
-      clockMs: () => host.leaseClock(),
-      post,
-      unread: this.#ranges.unread,
-    });
+    this.#ranges = new RangeReads(machine.kv, post, { maxResponseBytes, maxIterationRecords, clockMs });
+    const responder = { machine: machine.kv, now, clockMs, post, unread: this.#ranges.unread };
+    this.#leases = new LeaseQueries({ ...responder, maxResponseBytes });
+    this.#lookups = new Lookups(responder);
     this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
     this.#authSubscribers = new AuthSubscribers(host, machine);
-    this.#maintenance = new MaintenanceCalls({
-      machine: machine.kv,
-      now: () => clock.now(),
-      post,
-      featureLevel: () => host.featureLevel(),
-    });
+    this.#maintenance = new MaintenanceCalls({ ...responder, featureLevel: () => host.featureLevel() });
+    this.#readers = [this.#ranges, this.#leases, this.#lookups, this.#maintenance];
     this.#pinnedHistory = new PinnedHistoryLimiter([this.#maintenance, this.#ranges], options.minPinnedHistoryBytes);
     this.handlers = this.#createHandlers();
   }
@@ -166,33 +153,28 @@ export class KvState implements ReplicatedState {
         this.#host.post({ kind: "failed", call, error: toWire(this.#createDivergedError(false)) });
       return this.#createDivergedError !== undefined;
     };
-    const addRead = (call: Call<"read"> | Call<"range"> | Call<"readTxn"> | Call<"listing">, now: number): void => {
-      if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#ranges.add(call, now));
-    };
-    const addLeaseQuery = (call: Call<"lease"> | Call<"leases">, now: number): void => {
-      if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#leases.add(call, now));
-    };
+    /** Returns a handler that passes its call on once the state is recent enough. */
+    const whenFresh =
+      <C extends ReadCall>(reader: { add(call: C, now: number): void }) =>
+      (call: C, now: number): void => {
+        if (!rejectIfDiverged(call)) this.#host.read(call, now, () => reader.add(call, now));
+      };
+    const [addRead, addLeaseQuery] = [whenFresh(this.#ranges), whenFresh(this.#leases)];
     const readLinearizably = ({ call, timeoutMs }: UnaryNodeCall, now: number, serve: () => void): void => {
       if (!rejectIfDiverged({ call }))
         this.#host.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now, serve);
     };
     // A diverged member cannot catch up, and operators need its hash.
-    const whenCaughtUp = ({ call, timeoutMs }: Call<"hash"> | Call<"snapshot">, now: number, serve: () => void): void => {
-      if (this.#caughtUp || this.#createDivergedError !== undefined) return serve();
-      this.#host.read(
-        { call, timeoutMs: Math.min(timeoutMs, MAINTENANCE_CATCH_UP_MS_MAX), consistency: "linearizable", minRevision: 0 },
-        now,
-        serve,
-      );
+    const whenCaughtUp = (call: Call<"hash" | "snapshot">, now: number, serve: () => void): void => {
+      if (this.#caughtUp || this.#createDivergedError !== undefined) serve();
+      else readLinearizably({ ...call, timeoutMs: Math.min(call.timeoutMs, MAINTENANCE_CATCH_UP_MS_MAX) }, now, serve);
     };
     return {
       read: addRead,
       range: addRead,
       readTxn: addRead,
       listing: addRead,
-      lookup: (call, now) => {
-        if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#lookups.add(call, now));
-      },
+      lookup: whenFresh(this.#lookups),
       consumed: ({ reader, bytes }) => this.#ranges.unread.onConsumed(reader, bytes),
       lease: addLeaseQuery,
       leases: addLeaseQuery,
@@ -218,10 +200,6 @@ export class KvState implements ReplicatedState {
   /** The current state machine. */
   get kv(): KvMachine {
     return this.#machine.kv;
-  }
-  /** Always true, because a new state is restored alongside the current one. */
-  get isReady(): boolean {
-    return true;
   }
 
   get appliedIndex(): number {
@@ -288,7 +266,7 @@ export class KvState implements ReplicatedState {
   get usedBytes(): number {
     const { kv, table } = this.#machine;
     // Granting a lease needs no permission, so leases alone must not fill the store.
-    const indexBytes = table.keys * KEY_INDEX_BYTES + kv.leasesWithKeys * LEASE_INDEX_BYTES;
+    const indexBytes = table.keys * KEY_INDEX_BYTES + kv.leaseTable.countWithKeys * LEASE_INDEX_BYTES;
     return kv.usedBytes + Math.max(0, indexBytes - this.#indexBytesFree);
   }
 
@@ -338,9 +316,9 @@ export class KvState implements ReplicatedState {
     const { kv } = this.#machine;
     // With manual compaction only, keep the history unless it has already been compacted up to the current revision.
     if (isManualOnly(this.#compactor.policy) && kv.readableFrom < kv.revision) return undefined;
-    const revision = kv.revisionToFree(bytes);
+    const revision = kv.historyTracker.revisionToFree(bytes);
     if (revision === 0) return undefined;
-    const freedBytes = kv.bytesFreedBy(revision);
+    const freedBytes = kv.historyTracker.bytesThrough(revision);
     const batch = new CommandBatch(64);
     batch.freeHistory(revision);
     return { record: batch.finish(), commands: 1, bytes: freedBytes };
@@ -360,10 +338,7 @@ export class KvState implements ReplicatedState {
     this.#createDivergedError = undefined;
     this.#machine.table.setShared(SHARED_OPEN, 0);
     this.#machine = machine;
-    this.#ranges.replace(machine.kv);
-    this.#leases.replace(machine.kv);
-    this.#lookups.replace(machine.kv);
-    this.#maintenance.replace(machine.kv);
+    for (const reader of this.#readers) reader.replace(machine.kv);
     this.#watches.replace(machine.kv);
     this.#compactor.reset(machine.kv);
     this.#authSubscribers.replace(machine);
@@ -374,10 +349,7 @@ export class KvState implements ReplicatedState {
   setTrusted(isTrusted: boolean, createError: (mayHaveApplied: boolean) => EngineError): void {
     this.#createDivergedError = isTrusted ? undefined : createError;
     if (isTrusted) return;
-    this.#ranges.failAll(createError);
-    this.#leases.failAll(createError);
-    this.#lookups.failAll(createError);
-    this.#maintenance.failAll(createError);
+    for (const reader of this.#readers) reader.failAll(createError);
     this.#keepAlives.markAllLost();
   }
 
@@ -453,22 +425,18 @@ export class KvState implements ReplicatedState {
     const { max } = this.#watchLimit;
     const count = this.#watches.count + this.#deferredWatches.length;
     if (this.#watchLimit.shouldWarn(count + 1)) this.#host.log("warn", "approaching the watch limit", { count: count + 1, max });
-    if (count >= max)
-      return this.#rejectWatch(call.call, `too many watches on this node (limit ${max})`, { limit: "maxWatches", max });
+    if (count >= max) return this.#rejectWatch(call, `too many watches on this node (limit ${max})`, "maxWatches", max);
     const bytes = boundBytes(call.interval);
     const maxBytes = Math.max(WATCH_KEY_BYTES_MIN, max * WATCH_KEY_BYTES_PER_WATCH);
-    if (this.#watches.keyBytes + this.#deferredBytes + bytes > maxBytes) {
-      const message = `the keys of this node's watches would exceed ${maxBytes} bytes`;
-      return this.#rejectWatch(call.call, message, { limit: "watchedBytes", max: maxBytes });
-    }
+    if (this.#watches.keyBytes + this.#deferredBytes + bytes > maxBytes)
+      return this.#rejectWatch(call, `the keys of this node's watches would exceed ${maxBytes} bytes`, "watchedBytes", maxBytes);
     if (this.#caughtUp) return this.#watches.add(call, now);
     this.#deferredWatches.push(call);
     this.#deferredBytes += bytes;
   }
 
-  #rejectWatch(call: CallId, message: string, limit: { readonly limit: string; readonly max: number }): void {
-    const error = new EngineError("OVERLOADED", message, { ...limit, retryAfterMs: RETRY_AFTER_RESOURCE_MS });
-    this.#host.post({ kind: "failed", call, error: toWire(error) });
+  #rejectWatch({ call }: Call<"watch">, message: string, limit: string, max: number): void {
+    this.#host.post({ kind: "failed", call, error: toWire(overLimitError(message, limit, max, RETRY_AFTER_RESOURCE_MS)) });
   }
 
   cancel(call: CallId): void {
@@ -511,10 +479,7 @@ export class KvState implements ReplicatedState {
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
-    this.#ranges.failAll(createError);
-    this.#leases.failAll(createError);
-    this.#lookups.failAll(createError);
-    this.#maintenance.failAll(createError);
+    for (const reader of this.#readers) reader.failAll(createError);
     this.#keepAlives.stop();
   }
 

@@ -8,10 +8,10 @@
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { LeaseLister, type LeaseReader } from "../../core/kv/reads/lease-reads.ts";
 import { RESULT_BYTES_MAX } from "../../core/limits.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
-import type { UnreadResponses } from "./unread-responses.ts";
+import type { ResponderOptions } from "./unread-responses.ts";
 import { queueTimeoutError } from "../shutdown.ts";
 
 /** Keys of a lease read per slice, so that a large lease does not prolong an iteration. */
@@ -29,26 +29,15 @@ interface PendingQuery {
   reader: LeaseReader | LeaseLister | undefined;
 }
 
-export interface LeaseQueriesOptions {
-  readonly machine: KvMachine;
-  now(): number;
-  /** Returns this member's reading of the lease clock. */
-  clockMs(): number;
-  post(message: FromNode): void;
-  /** Limit on the size of the keys in one response. Default: RESULT_BYTES_MAX. */
-  readonly maxResponseBytes?: number;
-  /** Backpressure: large responses wait until their thread has consumed earlier ones. */
-  readonly unread: UnreadResponses;
-}
-
 export class LeaseQueries {
-  readonly #options: LeaseQueriesOptions;
+  readonly #options: ResponderOptions;
   readonly #maxBytes: number;
   #machine: KvMachine;
   /** Bounded by the limit on callers' pending calls. */
   #queue: PendingQuery[] = [];
 
-  constructor(options: LeaseQueriesOptions) {
+  /** `maxResponseBytes` limits the size of the keys in one response. */
+  constructor(options: ResponderOptions & { readonly maxResponseBytes?: number }) {
     this.#options = options;
     this.#machine = options.machine;
     this.#maxBytes = options.maxResponseBytes ?? RESULT_BYTES_MAX;
@@ -110,14 +99,8 @@ export class LeaseQueries {
     if (!query.reader.step(LEASE_QUERY_SLICE_RECORDS)) return false;
     const result = query.reader.result();
     if (result === "tooLarge") {
-      this.#fail(
-        call.call,
-        new EngineError("OVERLOADED", "the lease's keys exceed the maximum response size: read the lease without its keys", {
-          limit: "responseBytes",
-          max: this.#maxBytes,
-          retryAfterMs: 0,
-        }),
-      );
+      const message = "the lease's keys exceed the maximum response size: read the lease without its keys";
+      this.#fail(call.call, overLimitError(message, "responseBytes", this.#maxBytes, 0));
       return true;
     }
     const { ttlMs, dueMs, keys, count } = result;
@@ -149,8 +132,7 @@ export class LeaseQueries {
 
   #timeOut({ call, reader }: PendingQuery): void {
     reader?.cancel();
-    const { timeoutMs } = call;
-    this.#fail(call.call, queueTimeoutError(`lease query timed out after ${timeoutMs} ms`, timeoutMs));
+    this.#fail(call.call, queueTimeoutError(`lease query timed out after ${call.timeoutMs} ms`, call.timeoutMs));
   }
 
   #fail(call: CallId, error: EngineError): void {

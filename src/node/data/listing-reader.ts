@@ -110,7 +110,12 @@ export class ListingReader {
   *#run({ table, revision }: ReadView): Sliced<ListingPage<unknown>> {
     for (;;) {
       const access = this.#readAccess();
-      const page = yield* this.#list(new VisibleKeys(table, revision, access.spans), access.seesAllLeases);
+      const { machine, query, clockMs } = this.#options;
+      const [keys, { seesAllLeases }] = [new VisibleKeys(table, revision, access.spans), access];
+      const page = yield* LISTINGS[query.kind]!(
+        { machine, keys, leases: machine.leaseTable, seesAllLeases, clockMs },
+        query as never,
+      );
       if (JSON.stringify(access) === JSON.stringify(this.#readAccess())) return page;
     }
   }
@@ -124,10 +129,5 @@ export class ListingReader {
       spans: spans.filter(([start, end]) => start < end),
       seesAllLeases: isAdmin && query.start === "" && query.end === undefined,
     };
-  }
-
-  #list(keys: VisibleKeys, seesAllLeases: boolean): Sliced<ListingPage<unknown>> {
-    const { machine, query, clockMs } = this.#options;
-    return LISTINGS[query.kind]!({ machine, keys, leases: machine.leaseTable, seesAllLeases, clockMs }, query as never);
   }
 }

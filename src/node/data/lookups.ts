@@ -8,9 +8,9 @@ import { invalidArgument, overLimitError, toWire, type EngineError } from "../..
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { Call } from "../../protocol/call-table.ts";
-import type { CallId, FromNode } from "../../protocol/messages.ts";
+import type { CallId } from "../../protocol/messages.ts";
 import { queueTimeoutError } from "../shutdown.ts";
-import type { UnreadResponses } from "./unread-responses.ts";
+import type { ResponderOptions } from "./unread-responses.ts";
 import { NODE_FEATURES } from "../../features/node.ts";
 import type { FeatureLookups, LookupContext, LookupWaits, LookupWait } from "../feature-hooks.ts";
 
@@ -32,25 +32,15 @@ interface PendingLookup {
   readonly result?: Uint8Array | undefined;
 }
 
-export interface LookupsOptions {
-  readonly machine: KvMachine;
-  now(): number;
-  /** The lease clock, which is ahead of the last applied entry. */
-  clockMs(): number;
-  post(message: FromNode): void;
-  /** Backpressure: responses wait until their thread has consumed earlier ones. */
-  readonly unread: UnreadResponses;
-}
-
 export class Lookups implements LookupContext {
   machine: KvMachine;
-  readonly #options: LookupsOptions;
+  readonly #options: ResponderOptions;
   readonly #features: readonly FeatureLookups[];
   readonly #waits: readonly LookupWaits[];
   /** Bounded by the limit on callers' pending calls. */
   readonly #pending = new Map<CallId, PendingLookup>();
 
-  constructor(options: LookupsOptions) {
+  constructor(options: ResponderOptions) {
     this.#options = options;
     this.machine = options.machine;
     this.#features = NODE_FEATURES.flatMap(({ createLookups }) => createLookups?.(this) ?? []);
@@ -84,13 +74,8 @@ export class Lookups implements LookupContext {
     if (query === undefined || feature === undefined)
       return this.#fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
     const waitMs = Math.min(call.waitMs, call.timeoutMs - LOOKUP_WAIT_MARGIN_MS);
-    this.#pending.set(call.call, {
-      call,
-      query,
-      feature,
-      deadline: now + call.timeoutMs,
-      waitUntil: waitMs > 0 ? now + waitMs : 0,
-    });
+    const waitUntil = waitMs > 0 ? now + waitMs : 0;
+    this.#pending.set(call.call, { call, query, feature, deadline: now + call.timeoutMs, waitUntil });
   }
 
   /** Does one iteration's work. Returns whether more can be done immediately. */

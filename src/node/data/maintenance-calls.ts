@@ -14,13 +14,15 @@ import { assert } from "../../core/assert.ts";
 import { readSnapshot, type SnapshotSerializer } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import type { KvHasher } from "../../core/kv/reads/kv-hasher.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import { SnapshotFileWriter } from "../../snapshot-file/snapshot-writer.ts";
 import { VERSION } from "../../version.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
-import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import type { CallId } from "../../protocol/messages.ts";
 import { readRejectionError } from "./range-reads.ts";
 import { queueTimeoutError } from "../shutdown.ts";
+import type { ResponderOptions } from "./unread-responses.ts";
+import type { Call } from "../../protocol/call-table.ts";
 
 /** Maximum number of concurrent exports per node, each of which pins a revision. Further ones are rejected. */
 export const SNAPSHOT_EXPORTS_MAX = 4;
@@ -50,11 +52,8 @@ const SNAPSHOT_EXPORT_PAUSE_MS_MAX = 5;
 /** Exports are throttled if the node applied an entry this recently. */
 const SNAPSHOT_EXPORT_BUSY_WINDOW_MS = 100;
 
-type HashCall = ToNode & { readonly kind: "hash" };
-type SnapshotCall = ToNode & { readonly kind: "snapshot" };
-
 interface PendingHash {
-  readonly call: HashCall;
+  readonly call: Call<"hash">;
   readonly deadline: number;
   reader: KvHasher | undefined;
 }
@@ -66,19 +65,16 @@ interface Snapshot {
 }
 
 interface ChunkRequest {
-  readonly call: SnapshotCall;
+  readonly call: Call<"snapshot">;
   readonly deadline: number;
 }
 
 function snapshotTooSlowError(max: number): EngineError {
   const message = `snapshot aborted: it retained more than ${max} bytes of compacted history`;
-  return new EngineError("OVERLOADED", message, { limit: "retainedBytes", max, retryAfterMs: 0 });
+  return overLimitError(message, "retainedBytes", max, 0);
 }
 
-export interface MaintenanceCallsOptions {
-  readonly machine: KvMachine;
-  now(): number;
-  post(message: FromNode): void;
+export interface MaintenanceCallsOptions extends Pick<ResponderOptions, "machine" | "now" | "post"> {
   /** Returns the cluster's feature level according to this member's log. */
   featureLevel(): number;
 }
@@ -106,12 +102,12 @@ export class MaintenanceCalls {
     this.#options = options;
   }
 
-  onHash(call: HashCall, now: number): void {
+  onHash(call: Call<"hash">, now: number): void {
     if (this.#hashes.length >= HASHES_MAX) return this.#reject(call.call, "hashes", HASHES_MAX);
     this.#hashes.push({ call, deadline: now + call.timeoutMs, reader: undefined });
   }
 
-  onSnapshot(call: SnapshotCall, now: number): void {
+  onSnapshot(call: Call<"snapshot">, now: number): void {
     this.#chunkRequests.push({ call, deadline: now + call.timeoutMs });
   }
 
@@ -200,19 +196,12 @@ export class MaintenanceCalls {
     return this.#chunkRequests.length > 0 ? this.#pausedUntil : Number.POSITIVE_INFINITY;
   }
 
-  #startSnapshot(call: SnapshotCall, now: number): void {
+  #startSnapshot(call: Call<"snapshot">, now: number): void {
     assert(!this.#machine.applying, "a snapshot starts between entries");
     if (this.#snapshots.size >= SNAPSHOT_EXPORTS_MAX) return this.#reject(call.call, "snapshots", SNAPSHOT_EXPORTS_MAX);
     const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
-    const description = {
-      revision,
-      sequence: this.#machine.unversioned.sequence,
-      compactRevision,
-      index,
-      clockMs,
-      featureLevel: this.#options.featureLevel(),
-      writtenBy: VERSION,
-    };
+    const [{ sequence }, featureLevel] = [this.#machine.unversioned, this.#options.featureLevel()];
+    const description = { revision, sequence, compactRevision, index, clockMs, featureLevel, writtenBy: VERSION };
     const { etcdClusterId: clusterId } = call;
     const reader =
       clusterId !== undefined
@@ -222,14 +211,13 @@ export class MaintenanceCalls {
     this.#options.post({ kind: "snapshot", call: call.call, description, bytes: new Uint8Array(0), last: false });
   }
 
-  #readChunk(call: SnapshotCall, now: number): void {
+  #readChunk(call: Call<"snapshot">, now: number): void {
     const snapshot = this.#snapshots.get(call.snapshot);
     const maxRetainedBytes = this.#abortedSnapshots.get(call.snapshot);
     if (maxRetainedBytes !== undefined) return this.#fail(call.call, snapshotTooSlowError(maxRetainedBytes));
     if (snapshot === undefined) {
       const timeoutMs = SNAPSHOT_EXPORT_IDLE_MS;
-      this.#fail(call.call, queueTimeoutError(`snapshot aborted: no chunk was requested for ${timeoutMs} ms`, timeoutMs));
-      return;
+      return this.#fail(call.call, queueTimeoutError(`snapshot aborted: no chunk was requested for ${timeoutMs} ms`, timeoutMs));
     }
     snapshot.usedAt = now;
     // A slice can be empty if it scanned many records and included none.
@@ -293,14 +281,8 @@ export class MaintenanceCalls {
   }
 
   #reject(call: CallId, limit: string, max: number): void {
-    this.#fail(
-      call,
-      new EngineError("OVERLOADED", `too many concurrent ${limit} on this node (limit ${max})`, {
-        limit,
-        max,
-        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
-      }),
-    );
+    const message = `too many concurrent ${limit} on this node (limit ${max})`;
+    this.#fail(call, overLimitError(message, limit, max, RETRY_AFTER_RESOURCE_MS));
   }
 
   #fail(call: CallId, error: EngineError): void {

@@ -10,7 +10,7 @@ import { isPageTruncated } from "../../core/kv/commands/range-request.ts";
 import { omittedReads, type ReadRejection } from "../../core/kv/reads/point-reads.ts";
 import type { RangeReader } from "../../core/kv/reads/range-reader.ts";
 import type { ReadOnlyTxn } from "../../core/kv/machine/read-only-txn.ts";
-import { EngineError, invalidArgument, toWire } from "../../errors.ts";
+import { EngineError, invalidArgument, toWire, overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { CallId, FromNode } from "../../protocol/messages.ts";
 import { ScanPins } from "./scan-pins.ts";
@@ -49,6 +49,15 @@ interface QueuedRead {
   storeRevision: number;
 }
 
+export interface RangeReadsOptions {
+  /** Limit on each thread's unconsumed responses. */
+  readonly maxResponseBytes?: number;
+  /** Lowers the number of records read per iteration. */
+  readonly maxIterationRecords?: number | undefined;
+  /** Reads the lease clock. */
+  readonly clockMs?: () => number;
+}
+
 export class RangeReads {
   /** Also counts write responses. */
   readonly unread: UnreadResponses;
@@ -65,19 +74,7 @@ export class RangeReads {
   readonly #clockMs: () => number;
   #expireAt = Number.POSITIVE_INFINITY;
 
-  /**
-   * `maxResponseBytes` limits each thread's unconsumed responses. `maxIterationRecords` lowers the number
-   * of records read per iteration. `clockMs` reads the lease clock.
-   */
-  constructor(
-    machine: KvMachine,
-    post: (message: FromNode) => void,
-    options: {
-      readonly maxResponseBytes?: number;
-      readonly maxIterationRecords?: number | undefined;
-      readonly clockMs?: () => number;
-    } = {},
-  ) {
+  constructor(machine: KvMachine, post: (message: FromNode) => void, options: RangeReadsOptions = {}) {
     const { maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords = RANGE_ITERATION_RECORDS_MAX } = options;
     this.#machine = machine;
     this.#post = post;
@@ -95,11 +92,11 @@ export class RangeReads {
   /** Holds a pin for the values that a write's results have omitted, until the call is cancelled. */
   pinValues(call: CallId, pin: Pin, now: number): void {
     if (this.#valuePins.count >= VALUE_PINS_MAX) pin.release();
-    else
-      this.#expireAt = Math.min(
-        this.#expireAt,
-        this.#valuePins.acquire(call, () => pin, now),
-      );
+    else this.#expireBy(this.#valuePins.acquire(call, () => pin, now));
+  }
+
+  #expireBy(deadline: number): void {
+    this.#expireAt = Math.min(this.#expireAt, deadline);
   }
 
   /** The next time that expire() has work, as of the last check. */
@@ -112,7 +109,7 @@ export class RangeReads {
     if (call.kind === "read" && this.unread.freeBytes(call.call) > 0) return this.#servePointReads(call);
     if (call.kind === "range") this.#scanPins.touch(call.pinned, now);
     const deadline = now + call.timeoutMs;
-    this.#expireAt = Math.min(this.#expireAt, deadline);
+    this.#expireBy(deadline);
     this.#queue.push({ call, deadline, reader: undefined, storeRevision: 0 });
   }
 
@@ -188,42 +185,30 @@ export class RangeReads {
     }
     const reader = this.#machine.readTxn(call.txn, call.maxBytes === 0 ? undefined : call.maxBytes);
     if (typeof reader !== "string") return reader;
-    this.#fail(
-      call.call,
-      new EngineError("UNSUPPORTED", `the node rejected the transaction: ${reader}`, { feature: reader, server: "member" }),
-    );
+    const message = `the node rejected the transaction: ${reader}`;
+    this.#fail(call.call, new EngineError("UNSUPPORTED", message, { feature: reader, server: "member" }));
     return undefined;
   }
 
   #finish(call: SlicedCall, reader: SlicedReader, storeRevision: number, now: number): void {
     const result = reader.result();
     if ("rejected" in result) {
-      this.#fail(
+      const maxBytes = ("maxBytes" in call && call.maxBytes) || this.#maxResponseBytes;
+      return this.#fail(
         call.call,
-        readRejectionError(
-          result,
-          call.kind === "range" ? call.request.revision : undefined,
-          ("maxBytes" in call && call.maxBytes) || this.#maxResponseBytes,
-        ),
+        readRejectionError(result, call.kind === "range" ? call.request.revision : undefined, maxBytes),
       );
-      return;
     }
     this.unread.onSent(call.call, result instanceof Uint8Array ? result.length : result.kvs.length);
     if (call.kind === "listing") return this.#post({ kind: "listing", call: call.call, result: result as Uint8Array });
-    if (call.kind === "readTxn" || result instanceof Uint8Array) {
-      this.#post({ kind: "written", call: call.call, results: result as Uint8Array });
-      return;
-    }
+    if (call.kind === "readTxn" || result instanceof Uint8Array)
+      return this.#post({ kind: "written", call: call.call, results: result as Uint8Array });
     const { kvs, returned, count, more, revision } = result;
     if (call.pin && isPageTruncated(call.request, result)) {
       try {
-        this.#expireAt = Math.min(
-          this.#expireAt,
-          this.#scanPins.acquire(call.call, () => this.#machine.pin(revision), now, call.quota),
-        );
+        this.#expireBy(this.#scanPins.acquire(call.call, () => this.#machine.pin(revision), now, call.quota));
       } catch (error) {
-        this.#fail(call.call, error as EngineError);
-        return;
+        return this.#fail(call.call, error as EngineError);
       }
     }
     this.#post({ kind: "range", call: call.call, kvs, returned, count, more, revision, storeRevision });
@@ -278,9 +263,7 @@ export class RangeReads {
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
-    const queue = this.#queue;
-    this.#queue = [];
-    for (const { call, reader } of queue) {
+    for (const { call, reader } of this.#queue.splice(0)) {
       reader?.cancel();
       this.#fail(call.call, createError(false));
     }
@@ -313,16 +296,13 @@ export function readRejectionError(
         currentRevision: revision,
       });
     case "tooLarge":
-      return new EngineError("OVERLOADED", "the result exceeds the maximum response size: set a limit, or use scan()", {
-        limit: "rangeBytes",
-        max: maxBytes,
-        retryAfterMs: 0,
-      });
+      return overLimitError(
+        "the result exceeds the maximum response size: set a limit, or use scan()",
+        "rangeBytes",
+        maxBytes,
+        0,
+      );
     case "pins":
-      return new EngineError("OVERLOADED", "too many long-running reads on this node", {
-        limit: "pins",
-        max: PINS_MAX,
-        retryAfterMs: RETRY_AFTER_QUEUE_MS,
-      });
+      return overLimitError("too many long-running reads on this node", "pins", PINS_MAX, RETRY_AFTER_QUEUE_MS);
   }
 }

@@ -6,7 +6,7 @@ import { assert } from "../../core/assert.ts";
 import { SCANS_MAX } from "../../core/limits.ts";
 import type { UserQuota } from "../../core/kv/auth/user-quota.ts";
 import type { Pin } from "../../core/kv/machine/machine.ts";
-import { EngineError } from "../../errors.ts";
+import { overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { userQuotaError } from "../../protocol/user-quota-error.ts";
@@ -51,13 +51,8 @@ export class ScanPins {
   acquire(scan: CallId, createPin: () => Pin | undefined, now: number, quota?: UserQuota): number {
     const count = quota === undefined ? 0 : (this.#countByOwner.get(quota.owner) ?? 0);
     if (quota !== undefined && count >= quota.max) throw userQuotaError("scans", quota.max);
-    if (this.#pins.size >= SCANS_MAX) {
-      throw new EngineError("OVERLOADED", `too many scans on this node (limit ${SCANS_MAX})`, {
-        limit: "scans",
-        max: SCANS_MAX,
-        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
-      });
-    }
+    if (this.#pins.size >= SCANS_MAX)
+      throw overLimitError(`too many scans on this node (limit ${SCANS_MAX})`, "scans", SCANS_MAX, RETRY_AFTER_RESOURCE_MS);
     const acquired = createPin();
     if (acquired !== undefined) this.#pins.set(scan, { pin: acquired, owner: quota?.owner, usedAt: now });
     if (acquired !== undefined && quota !== undefined) this.#countByOwner.set(quota.owner, count + 1);
@@ -81,11 +76,9 @@ export class ScanPins {
 
   /** Releases the oldest pin, so that its scan ends with COMPACTED. Returns false if there is none. */
   releaseOldest(): boolean {
-    for (const scan of this.#pins.keys()) {
-      this.release(scan);
-      return true;
-    }
-    return false;
+    const [oldest] = this.#pins.keys();
+    if (oldest !== undefined) this.release(oldest);
+    return oldest !== undefined;
   }
 
   /** Releases the pins of idle scans. Returns the next deadline. */

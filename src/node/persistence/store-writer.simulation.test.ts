@@ -36,7 +36,7 @@ type Draw = (below: number) => number;
 /** Describes the state, including derived counts that are not in the store. */
 function describeState(kv: KvMachine): string {
   const { usedBytes, historyBytes, readableFrom, leases, revision } = kv;
-  return [stateHash(kv), usedBytes, historyBytes, readableFrom, leases, revision, kv.revisionToFree(2_000), kv.nextDue()].join(
+  return [stateHash(kv), usedBytes, historyBytes, readableFrom, leases, revision, kv.historyTracker.revisionToFree(2_000), kv.nextDue()].join(
     " ",
   );
 }

@@ -223,18 +223,14 @@ export class KeepAliveManager {
     const { now } = sentAt;
     const renewed: KeepAlive[] = [];
     let timeoutMs = Number.POSITIVE_INFINITY;
-    for (
-      let piggyback = this.#piggybacks.first;
-      piggyback !== undefined && piggyback.deadline <= now;
-      piggyback = this.#piggybacks.first
-    ) {
-      const { keepAlive } = piggyback;
+    for (let due = this.#piggybacks.first; due !== undefined && due.deadline <= now; due = this.#piggybacks.first) {
+      const { keepAlive } = due;
       assert(!keepAlive.isInFlight, "a lease has at most one renewal in flight");
       if (!isAppResponsive(keepAlive, now)) {
         this.#schedulePiggyback(keepAlive, now + Math.max(1, keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION));
         continue;
       }
-      this.#piggybacks.remove(piggyback);
+      this.#piggybacks.remove(due);
       keepAlive.isInFlight = true;
       const remainingMs = keepAlive.slot.remainingMs(sentAt);
       this.#scheduleCheck(keepAlive, now + Math.max(1, remainingMs));

@@ -253,13 +253,8 @@ export class AuthStore {
   #setUser({ name, passwordHash, since, revoked, roles: roleNames }: Omit<UserRecord, "text">): RejectionCode | undefined {
     const roles = [...new Set(roleNames)].toSorted();
     if (roles.length > USER_ROLES_MAX) return "authStoreFull";
-    const text = asciiJson({
-      user: name,
-      hash: passwordHash,
-      since,
-      roles,
-      revoked: revoked.size === 0 ? undefined : [...revoked],
-    });
+    const revocations = revoked.size === 0 ? undefined : [...revoked];
+    const text = asciiJson({ user: name, hash: passwordHash, since, roles, revoked: revocations });
     return this.#set(this.#users, USERS_MAX, { name, passwordHash, since, revoked, roles, text });
   }
 
@@ -300,35 +295,11 @@ export class AuthStore {
 
   /** Restores one parsed string from copy(). Returns false if it is invalid. */
   restore(parsed: unknown): boolean {
-    const {
-      user,
-      hash,
-      since,
-      roles,
-      role,
-      grants,
-      revision,
-      isEnabled,
-      tokensFrom,
-      of,
-      issuerUser,
-      secret,
-      revoked = [],
-    } = parsedFields(parsed);
+    const { user, role, grants, revision, isEnabled, tokensFrom, of, issuerUser, secret } = parsedFields(parsed);
     if (of !== undefined) return this.limits.restore(parsed);
     if (issuerUser !== undefined) return this.issuerRevocations.restore(parsed);
     if (isAuthName(role)) return isListOf(grants, ROLE_GRANTS_MAX, isGrant) && this.#setRole(role, grants) === undefined;
-    if (isAuthName(user)) {
-      if (!(hash === undefined || isPasswordHash(hash)) || !isCount(since)) return false;
-      if (!isListOf(roles, USER_ROLES_MAX, isAuthName) || !isListOf(revoked, USER_REVOCATIONS_MAX, isRevocation)) return false;
-      return !this.#setUser({
-        name: user,
-        passwordHash: hash,
-        since,
-        revoked: revoked.length === 0 ? NONE_REVOKED : new Map(revoked),
-        roles,
-      });
-    }
+    if (isAuthName(user)) return this.#restoreUser(user, parsed);
     // A store at revision 1 serializes to nothing, so it would be missing from the next snapshot.
     if (!isCount(revision) || revision < 2 || typeof isEnabled !== "boolean" || !isCount(tokensFrom) || tokensFrom < 1)
       return false;
@@ -336,6 +307,13 @@ export class AuthStore {
     this.#initSecret(secret);
     Object.assign(this, { revision, isEnabled, tokensFrom });
     return true;
+  }
+
+  #restoreUser(name: string, parsed: unknown): boolean {
+    const { hash: passwordHash, since, roles, revoked = [] } = parsedFields(parsed);
+    if (!(passwordHash === undefined || isPasswordHash(passwordHash)) || !isCount(since)) return false;
+    if (!isListOf(roles, USER_ROLES_MAX, isAuthName) || !isListOf(revoked, USER_REVOCATIONS_MAX, isRevocation)) return false;
+    return !this.#setUser({ name, passwordHash, since, revoked: revoked.length === 0 ? NONE_REVOKED : new Map(revoked), roles });
   }
 }
 

@@ -158,8 +158,7 @@ export class CallerRuns {
       this.#runOffset = writer.length;
       this.#runFirstCommand = this.#commands;
       writer.u32(0);
-      writer.u32(text.length);
-      writer.raw(mapKeyToBytes(text));
+      writer.bytes(mapKeyToBytes(text));
     }
     this.#commands = end;
     writer.setU32(this.#runOffset, end - this.#runFirstCommand);

@@ -53,12 +53,8 @@ export class CommandAuthorizer {
     if (caller === undefined || !requiresAuthorization(authStore, caller)) return;
     const required = command.declaration.permissions(command);
     this.denial = authorize(authStore, caller, required);
-    if (
-      this.denial !== undefined ||
-      !required.some(isLeasePermission) ||
-      authorize(authStore, caller, REQUIRES_ADMIN) === undefined
-    )
-      return;
+    if (this.denial !== undefined || !required.some(isLeasePermission)) return;
+    if (authorize(authStore, caller, REQUIRES_ADMIN) === undefined) return;
     this.#caller = caller;
     // Deduplicate, so that each lease is checked once.
     this.#leases = [...new Map(required.filter(isLeasePermission).map((permission) => [permission.id, permission])).values()];
@@ -74,17 +70,7 @@ export class CommandAuthorizer {
     let remaining = budget;
     for (; remaining > 0 && this.isInProgress; remaining--) {
       const permission = this.#leases[this.#leaseIndex]!;
-      if (this.#keys === undefined && permission.id !== "" && this.#areRecordsDenied(permission.id)) {
-        this.#deny(permission);
-        this.#leaseIndex++;
-        continue;
-      }
-      if (this.#keys === undefined && (permission.id === "" || leaseWriters.has(permission.id, caller))) {
-        this.#leaseIndex++;
-        continue;
-      }
-      if (this.#keys === undefined && this.#isStillDenied(permission.id)) {
-        this.#deny(permission);
+      if (this.#keys === undefined && this.#decideWithoutKeys(permission)) {
         this.#leaseIndex++;
         continue;
       }
@@ -100,6 +86,18 @@ export class CommandAuthorizer {
       this.#leaseIndex++;
     }
     return remaining;
+  }
+
+  /** Returns false if the lease's keys must be checked. */
+  #decideWithoutKeys(permission: LeasePermission): boolean {
+    const { id } = permission;
+    if (id === "") return true;
+    if (!this.#areRecordsDenied(id)) {
+      if (this.#data.leaseWriters.has(id, this.#caller!)) return true;
+      if (!this.#isStillDenied(id)) return false;
+    }
+    this.#deny(permission);
+    return true;
   }
 
   #areRecordsDenied(lease: string): boolean {

@@ -3,6 +3,7 @@
  * and set them. They are restricted to safe integers, for which addition is exact.
  */
 import type { RecordRef, Table } from "../table/table.ts";
+import { mapKeyToBytes } from "../../bytes.ts";
 
 const MINUS = 0x2d;
 const ZERO = 0x30;
@@ -21,10 +22,7 @@ export function counterSum(table: Table, ref: RecordRef, by: number): number | "
 
 /** Encodes a safe integer as a counter value. */
 export function encodeCounter(counter: number): Uint8Array {
-  const text = String(counter);
-  const bytes = new Uint8Array(text.length);
-  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
-  return bytes;
+  return mapKeyToBytes(String(counter));
 }
 
 function parseCounter(value: Uint8Array): number | undefined {

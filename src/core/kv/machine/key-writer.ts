@@ -16,9 +16,10 @@ import { leaseDeadline, LEASE_IMPLICIT } from "../state/lease-table.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { encodeCounter, counterSum } from "./counter.ts";
-import { checkNewLease, type LeaseRejection } from "./lease-changes.ts";
+import { checkNewLease } from "./lease-changes.ts";
 import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import { LEASE_ORDINAL_MAX } from "../table/lease-id.ts";
+import type { RecordRejection } from "../state/feature-machine.ts";
 
 const EMPTY_BYTES = new Uint8Array(0);
 
@@ -112,12 +113,10 @@ export class KeyWriter {
   }
 
   /** Returns why the write cannot have its lease, or undefined. Counts the leases of earlier writes in this pass. */
-  checkLease(): LeaseRejection | undefined {
+  checkLease(): RecordRejection | undefined {
     const { lease } = this;
     if (lease !== undefined)
-      return this.#data.leases.isLive(lease, this.#position.clockMs)
-        ? undefined
-        : { code: "leaseNotFound", lease, max: undefined };
+      return this.#data.leases.isLive(lease, this.#position.clockMs) ? undefined : { code: "leaseNotFound", lease };
     if (this.#ttlMs === undefined) return undefined;
     const id = this.#newLeaseId ?? this.#chooseLease();
     return checkNewLease(this.#data, id, this.#quota, this.#newLeaseCount);

@@ -266,7 +266,7 @@ test("a lease's keys are listed as of the request, and rejected above a limit", 
   const pin = other.pin();
   assert(pin !== undefined);
   const { leases } = (other as unknown as { data: { leases: ConstructorParameters<typeof LeaseReader>[0]["leases"] } }).data;
-  const limited = new LeaseReader({ table: other.table, leases, id: LEASE, withKeys: true, revision: 3, pin, maxBytes: 12 });
+  const limited = new LeaseReader({ table: other.table, leases, id: LEASE, withKeys: true, pin, maxBytes: 12 });
   while (!limited.step(10));
   assert.equal(limited.result(), "tooLarge");
 });

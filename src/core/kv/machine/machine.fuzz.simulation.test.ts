@@ -260,7 +260,7 @@ function replicatedState(machine: KvMachine): unknown {
     compactRevision: machine.compactRevision,
     usedBytes: machine.usedBytes,
     historyBytes: machine.historyBytes,
-    freeing: [1, 500, 1e9].map((bytes) => machine.revisionToFree(bytes)),
+    freeing: [1, 500, 1e9].map((bytes) => machine.historyTracker.revisionToFree(bytes)),
     nextExpiry: machine.nextDue(),
     nextUpkeep: machine.nextUpkeepAt(),
     leases: machine.leases,

@@ -18,6 +18,7 @@ import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
 import type { UsageLimit } from "../auth/usage-limits.ts";
 import type { AuthStore } from "../auth/auth-store.ts";
+import type { HistoryTracker } from "../table/history-tracker.ts";
 import { NO_OWNER, sessionOwnerOf } from "../auth/caller.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
@@ -168,17 +169,9 @@ export class KvMachine {
     return ref === 0 ? 0 : this.table.valueBytes(ref);
   }
 
-  /** Returns how many bytes would be freed by compacting history through this revision, inclusive. */
-  bytesFreedBy(revision: number): number {
-    return this.data.history.bytesThrough(revision);
-  }
-
-  /**
-   * Returns the revision through which history must be compacted to free this many logical bytes,
-   * or to free all of it if history is smaller. Returns 0 if there is no history.
-   */
-  revisionToFree(bytes: number): number {
-    return this.data.history.revisionToFree(bytes);
+  /** For reading only. */
+  get historyTracker(): HistoryTracker {
+    return this.data.history;
   }
 
   /**
@@ -274,10 +267,6 @@ export class KvMachine {
 
   get leases(): number {
     return this.data.leases.count;
-  }
-
-  get leasesWithKeys(): number {
-    return this.data.leases.countWithKeys;
   }
 
   /** Whether an entry is partially applied. */
@@ -381,19 +370,14 @@ export class KvMachine {
     revision: number,
     maxBytes: number = RESULT_BYTES_MAX,
   ): Uint8Array<ArrayBuffer> | ReadRejection {
-    return (
-      this.#checkRevision(revision) ?? lookUpPoints(this.table, { reads, count, revision, maxBytes }, this.#readResultWriter)
-    );
+    const lookup = { reads, count, revision, maxBytes };
+    return this.#checkRevision(revision) ?? lookUpPoints(this.table, lookup, this.#readResultWriter);
   }
 
   /** Starts a range read. The caller must finish or cancel it. */
   range(request: RangeRequest, options: RangeReaderOptions = {}): RangeReader {
-    return new RangeReader(
-      this.openView(request.revision ?? this.#context.revision, options.pinned),
-      this.table,
-      request,
-      options,
-    );
+    const view = this.openView(request.revision ?? this.#context.revision, options.pinned);
+    return new RangeReader(view, this.table, request, options);
   }
 
   /**
@@ -412,12 +396,8 @@ export class KvMachine {
     // Pin the past revisions that the transaction reads, in case they are compacted before it
     // reaches them.
     const pin = pins.tryAcquire(Math.min(revision, oldestReadRevision(txn, readableFrom)));
-    return new ReadOnlyTxn(
-      { data, pins, revision, readableFrom, writer: undefined, maxKeptBytes: 0, isNewest },
-      txn,
-      pin,
-      maxResponseBytes,
-    );
+    const context = { data, pins, revision, readableFrom, writer: undefined, maxKeptBytes: 0, isNewest };
+    return new ReadOnlyTxn(context, txn, pin, maxResponseBytes);
   }
 
   /**
@@ -429,7 +409,7 @@ export class KvMachine {
     const { leases } = this.data;
     if (!leases.isLive(id, this.#context.clockMs)) return undefined;
     const pin = this.#pins.acquire(this.#context.revision);
-    return new LeaseReader({ table: this.table, leases, id, withKeys, revision: this.#context.revision, pin, maxBytes });
+    return new LeaseReader({ table: this.table, leases, id, withKeys, pin, maxBytes });
   }
 
   /** For reading only. While an entry is being applied, it may be ahead of `revision`. */

@@ -32,7 +32,6 @@ export class ReadOnlyTxn {
     this.#pin = pin;
     if (pin === undefined) {
       this.#rejection = { rejected: "pins", revision: context.revision };
-      this.#executor = undefined;
       this.#isDone = true;
       return;
     }
@@ -50,10 +49,8 @@ export class ReadOnlyTxn {
     this.#pin?.release();
     if (executor.truncated) this.#rejection = { rejected: "tooLarge", revision: executor.revision };
     else if (executor.rejection !== undefined) {
-      this.#rejection = {
-        rejected: executor.rejection.code === "future" ? "future" : "compacted",
-        revision: executor.rejection.max ?? executor.revision,
-      };
+      const { code, max = executor.revision } = executor.rejection;
+      this.#rejection = { rejected: code === "future" ? "future" : "compacted", revision: max };
     } else this.#results.endTxn(executor.revision, executor.succeeded, false);
     return true;
   }

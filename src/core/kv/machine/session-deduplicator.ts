@@ -87,10 +87,7 @@ export class SessionDeduplicator {
     const results = this.#results;
     this.isInProgress = false;
     // A rejection is larger than a plain result, so the length distinguishes them.
-    if (this.#isPlain && results.resultBytes <= RESULT_HEADER_BYTES) {
-      table.cacheRevision(op, revision);
-      return;
-    }
+    if (this.#isPlain && results.resultBytes <= RESULT_HEADER_BYTES) return table.cacheRevision(op, revision);
     const result = results.currentResult();
     const flags = result[6]!;
     const bytes = result.length - RESULT_HEADER_BYTES;
@@ -126,14 +123,10 @@ export class SessionDeduplicator {
     // The caller of a transaction must still learn which branch was taken, and so whether it has written.
     if (isLost && op === OP_TXN) this.#results.replay(op, 0, (flags & OUTCOME_FLAGS) | FLAG_RESULT_TRUNCATED, revision, NO_BODY);
     else if (isLost) this.#results.reject(op, revision, "resultNotCached", undefined, revision);
-    else
-      this.#results.replay(
-        op,
-        rejection,
-        flags & ~(FLAG_BODY_CACHED | FLAG_BODY_DROPPED),
-        revision,
-        (flags & FLAG_BODY_CACHED) === 0 ? NO_BODY : cachedBytes,
-      );
+    else {
+      const body = (flags & FLAG_BODY_CACHED) === 0 ? NO_BODY : cachedBytes;
+      this.#results.replay(op, rejection, flags & ~(FLAG_BODY_CACHED | FLAG_BODY_DROPPED), revision, body);
+    }
   }
 }
 

@@ -213,10 +213,7 @@ export class TxnExecutor implements PreviousSink {
   #runNextOp(): void {
     const frame = this.#frames.at(-1)!;
     const op = frame.plan.ops[frame.at];
-    if (op === undefined) {
-      this.#leave(frame);
-      return;
-    }
+    if (op === undefined) return this.#leave(frame);
     frame.at++;
     if (op.kind === "txn") this.#enter(frame);
     else if (this.#phase === "check") this.#check(op);

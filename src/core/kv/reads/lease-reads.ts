@@ -12,7 +12,7 @@ import type { LeaseColumns, LeaseTable } from "../state/lease-table.ts";
 import type { Pin } from "../table/pins.ts";
 import { RESULT_BYTES_MAX } from "../../limits.ts";
 import { IncrementalSort } from "../table/incremental-sort.ts";
-import type { RecordRef, Table } from "../table/table.ts";
+import type { Table } from "../table/table.ts";
 
 /** A lease's TTL and deadline, and its keys if they were requested. */
 export interface LeaseReadResult {
@@ -42,8 +42,7 @@ export class LeaseReader {
     /** The ID of an existing lease. */
     readonly id: string;
     readonly withKeys: boolean;
-    readonly revision: number;
-    /** Pins the revision. */
+    /** Pins the current revision. */
     readonly pin: Pin;
     readonly maxBytes?: number;
   }) {
@@ -53,8 +52,7 @@ export class LeaseReader {
     this.#ttlMs = leases.ttlOf(id)!;
     this.#dueMs = leases.dueOf(id)!;
     this.#maxBytes = options.maxBytes ?? RESULT_BYTES_MAX;
-    const refs: readonly RecordRef[] = [];
-    this.#keys = new LeaseKeys(table, withKeys ? leases.refs(id) : { count: 0, refs });
+    this.#keys = new LeaseKeys(table, withKeys ? leases.refs(id) : { count: 0, refs: [] });
     this.#keys.collect();
   }
 
@@ -63,19 +61,13 @@ export class LeaseReader {
     let budget = this.#done ? 0 : this.#keys.prepare(Math.max(1, maxRecords));
     while (budget-- > 0 && !this.#done) {
       const ref = this.#keys.next();
-      if (ref === 0) {
-        this.cancel();
-        break;
+      const key = ref === 0 ? undefined : this.#table.key(ref);
+      this.#tooLarge = key !== undefined && this.#writer.length + key.length + 4 > this.#maxBytes;
+      if (key === undefined || this.#tooLarge) this.cancel();
+      else {
+        this.#writer.bytes(key);
+        this.#keyCount++;
       }
-      const key = this.#table.key(ref);
-      if (this.#writer.length + key.length + 4 > this.#maxBytes) {
-        this.#tooLarge = true;
-        this.cancel();
-        break;
-      }
-      this.#writer.u32(key.length);
-      this.#writer.raw(key);
-      this.#keyCount++;
     }
     return this.#done;
   }

@@ -41,6 +41,7 @@ import { HEADER_BYTES, isRecordPrefix, headerOf, splitRecordKey } from "../unver
 import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
 import type { RecordValidator } from "../state/feature-machine.ts";
 import { createRecordValidators } from "../../../features/state.ts";
+import { ByteReader } from "../../byte-reader.ts";
 
 export { SnapshotSerializer } from "./snapshot-serializer.ts";
 
@@ -142,23 +143,20 @@ export class SnapshotRestorer {
    */
   finish(applied: { readonly index: number; readonly term: number }): KvMachine | SnapshotFault {
     const data = this.#data;
-    if (this.#isFromRecordStore)
-      this.#ended =
-        this.#pending.length === 0 &&
-        this.#leasesRemaining === 0 &&
-        this.#sessionsRemaining === 0 &&
-        this.#lastRevision === this.#revision;
+    if (this.#isFromRecordStore) this.#ended = this.#pending.length === 0 && this.#isComplete;
     if (this.#fault === undefined && (!this.#ended || data === undefined)) this.#fail("truncated");
     if (this.#fault === undefined && !data!.leases.finishRestore()) this.#fail("lease");
     if (this.#fault === undefined && !data!.sessions.isComplete) this.#fail("session");
     if (this.#fault === undefined && !data!.times.isConsistent(this.#revision, this.#clockMs)) this.#fail("malformed");
     if (this.#fault !== undefined) return this.#fault;
     this.#syncUsageCounters();
-    return new KvMachine({
-      table: this.#table,
-      state: { data: data!, revision: this.#revision },
-      applied: { ...applied, clockMs: this.#clockMs },
-    });
+    const state = { data: data!, revision: this.#revision };
+    return new KvMachine({ table: this.#table, state, applied: { ...applied, clockMs: this.#clockMs } });
+  }
+
+  /** Whether everything that the header has announced has arrived. */
+  get #isComplete(): boolean {
+    return this.#leasesRemaining === 0 && this.#sessionsRemaining === 0 && this.#lastRevision === this.#revision;
   }
 
   /** Consumes the complete records at the start of `bytes` and returns their total size. */
@@ -220,21 +218,13 @@ export class SnapshotRestorer {
   }
 
   #readHeader(at: number): SnapshotFaultReason | undefined {
-    const view = this.#view;
-    if (view.getUint32(at, true) !== SNAPSHOT_MAGIC) return "magic";
-    if (view.getUint32(at + 4, true) !== SNAPSHOT_VERSION) return "version";
-    const revision = view.getFloat64(at + 8, true);
-    const compactRevision = view.getFloat64(at + 16, true);
-    const clockMs = view.getFloat64(at + 24, true);
-    const maxRevisions = view.getFloat64(at + 32, true);
-    const maxBytes = view.getFloat64(at + 40, true);
-    const leases = view.getFloat64(at + 48, true);
-    const sessions = view.getFloat64(at + 56, true);
-    if (!Number.isSafeInteger(revision) || revision < 1) return "malformed";
-    if (!isCount(compactRevision) || compactRevision > revision) return "malformed";
-    if (!(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return "malformed";
-    if (!Number.isSafeInteger(maxRevisions) || maxRevisions < 1) return "malformed";
-    if (!isCount(maxBytes)) return "malformed";
+    const reader = new ByteReader().openAt(this.#view, at, SNAPSHOT_HEADER_BYTES);
+    if (reader.u32() !== SNAPSHOT_MAGIC) return "magic";
+    if (reader.u32() !== SNAPSHOT_VERSION) return "version";
+    const [revision, compactRevision, clockMs] = [reader.f64(), reader.f64(), reader.f64()];
+    const [maxRevisions, maxBytes, leases, sessions] = [reader.f64(), reader.f64(), reader.f64(), reader.f64()];
+    if (!isCount(revision) || revision < 1 || !isCount(compactRevision) || compactRevision > revision) return "malformed";
+    if (!isValidTime(clockMs) || !isCount(maxRevisions) || maxRevisions < 1 || !isCount(maxBytes)) return "malformed";
     if (!isCount(leases) || leases > LEASES_MAX) return "malformed";
     if (!isCount(sessions) || sessions > SESSIONS_MAX) return "malformed";
     this.#revision = revision;
@@ -323,12 +313,10 @@ export class SnapshotRestorer {
       return "order";
     if (this.#isFromRecordStore ? this.#table.find(kv.key) !== 0 : compareBytes(kv.key, this.#lastKey) <= 0) return "order";
     if (kv.version > kv.modRevision - kv.createRevision + 1) return "malformed";
-    const data = this.#data;
-    const table = this.#table;
     const { key, value, createRevision, version, lease } = kv;
-    const ref = table.restore({ key, value, revision: kv.modRevision, createRevision, version, lease });
-    data!.onRestored(key, value);
-    if (lease !== undefined) data!.leases.attach(lease, ref);
+    const ref = this.#table.restore({ key, value, revision: kv.modRevision, createRevision, version, lease });
+    this.#data!.onRestored(key, value);
+    if (lease !== undefined) this.#data!.leases.attach(lease, ref);
     if (!this.#isFromRecordStore) this.#lastKey = kv.key.slice();
     this.#baseCount++;
     return undefined;
@@ -337,7 +325,6 @@ export class SnapshotRestorer {
   addPut(kv: UnpackedKv): SnapshotFaultReason | undefined {
     this.#syncUsageCounters();
     if (!isValidKv(kv)) return "malformed";
-    const data = this.#data;
     const table = this.#table;
     const newest = table.find(kv.key);
     if (!this.#acceptRevision(kv.modRevision, newest)) return "order";
@@ -345,7 +332,7 @@ export class SnapshotRestorer {
     const version = isLive ? table.version(newest) + 1 : 1;
     const createRevision = isLive ? table.createRevision(newest) : kv.modRevision;
     if (kv.version !== version || kv.createRevision !== createRevision) return "malformed";
-    data!.put(kv.key, kv.value, kv.modRevision, kv.lease);
+    this.#data!.put(kv.key, kv.value, kv.modRevision, kv.lease);
     this.#events++;
     return undefined;
   }
@@ -370,13 +357,12 @@ export class SnapshotRestorer {
   }
 
   addDeletion(key: Uint8Array, revision: number, cause: DeletionCause | undefined): SnapshotFaultReason | undefined {
-    const data = this.#data;
     const table = this.#table;
     if (cause === undefined || key.length === 0 || key.length > KEY_BYTES_MAX) return "malformed";
     const newest = table.find(key);
     if (!this.#acceptRevision(revision, newest)) return "order";
     if (newest === 0 || table.version(newest) === 0) return "malformed";
-    data!.delete(newest, revision, cause);
+    this.#data!.delete(newest, revision, cause);
     this.#events++;
     return undefined;
   }
@@ -386,13 +372,8 @@ export class SnapshotRestorer {
    * most one event per revision.
    */
   #acceptRevision(revision: number, newest: number): boolean {
-    if (
-      this.#leasesRemaining > 0 ||
-      this.#sessionsRemaining > 0 ||
-      revision > this.#revision ||
-      revision <= this.#compactRevision
-    )
-      return false;
+    if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0) return false;
+    if (revision > this.#revision || revision <= this.#compactRevision) return false;
     // The oldest readable revision has no events if etcd compacted them before an import.
     const skipsOldest = this.#events === 0 && this.#compactRevision > 0 && revision === this.#compactRevision + 2;
     if (!skipsOldest && revision !== this.#lastRevision && revision !== this.#lastRevision + 1) return false;
@@ -406,7 +387,7 @@ export class SnapshotRestorer {
     if (view.getUint32(at + 20, true) !== this.#crc) return "checksum";
     if (view.getUint32(at, true) !== TAG_END) return "malformed";
     if (view.getFloat64(at + 4, true) !== this.#baseCount || view.getFloat64(at + 12, true) !== this.#events) return "count";
-    if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0 || this.#lastRevision !== this.#revision) return "count";
+    if (!this.#isComplete) return "count";
     this.#ended = true;
     return undefined;
   }

@@ -22,7 +22,7 @@ import {
   TAG_PUT,
   TAG_UNVERSIONED,
 } from "./format.ts";
-import type { RecordRef, TableCursor } from "../table/table.ts";
+import type { RecordRef, Table } from "../table/table.ts";
 import { recordsOf } from "../unversioned/unversioned-store.ts";
 import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./auth-records.ts";
 
@@ -32,18 +32,16 @@ import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./auth-records
  */
 const SNAPSHOT_SLICE_RECORDS_MAX = 1_024;
 
-type Phase = "header" | "leases" | "sessions" | "results" | "auth" | "base" | "events" | "unversioned" | "end" | "done";
+/** The number of sections before the base records. */
+const PREAMBLE_SECTIONS = 5;
 
 /** Created by readSnapshot(). Call read() until it returns undefined, or cancel(). */
 export class SnapshotSerializer {
   readonly #source: SnapshotView;
   readonly #isHashed: boolean;
-  readonly #cursor: TableCursor;
-  readonly #unversioned: Iterator<RecordRef, undefined>;
-  readonly #authTexts: Iterator<string, undefined>;
   readonly #writer: ByteWriter = new ByteWriter(65_536);
-  #phase: Phase = "header";
-  #isPreambleOnly = false;
+  /** The sections that remain, in order. Each call writes at most one record, and returns false once its section is complete. */
+  #sections: (() => boolean)[];
   #sent = 0;
   #crc = 0;
   /**
@@ -52,21 +50,30 @@ export class SnapshotSerializer {
    */
   #recordsCrc = 0;
   #leasesSum = 0;
-  #lease = 0;
-  #session = 0;
-  #result = 0;
   #baseCount = 0;
-  #event: number;
   #events = 0;
 
   /** Without `isHashed`, `hash` is meaningless, and each record is checksummed once instead of twice. */
   constructor(source: SnapshotView, isHashed = true) {
     this.#isHashed = isHashed;
     this.#source = source;
-    this.#authTexts = authRecordTexts(source);
-    this.#cursor = source.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", source.compactRevision);
-    this.#unversioned = recordsOf(source.unversioned);
-    this.#event = source.table.seekEvent(source.compactRevision + 1);
+    const { table, compactRevision, sessions } = source;
+    const authTexts = authRecordTexts(source);
+    const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", compactRevision);
+    const unversioned = recordsOf(source.unversioned);
+    let [lease, session, result, event] = [0, 0, 0, table.seekEvent(compactRevision + 1)];
+    this.#sections = [
+      () => this.#writeHeader(),
+      () => this.#writeLease(lease++),
+      () => this.#writeHashed(sessions.sessions[session++], writeSession),
+      () => this.#writeHashed(sessions.results[result++], writeCachedResult),
+      () => this.#writeHashed(authTexts.next().value, writeAuthRecord),
+      // The first change has revision 2, so an uncompacted state has no base.
+      () => this.#writeBase(compactRevision < 2 ? 0 : cursor.next()),
+      () => this.#writeEvent(event < table.endEvent ? table.event(event++) : 0),
+      () => this.#writeUnversioned(unversioned.next().value),
+      () => this.#writeEnd(),
+    ];
   }
 
   /**
@@ -79,7 +86,7 @@ export class SnapshotSerializer {
   read(maxBytes: number, targetBytes: number = maxBytes): Uint8Array<ArrayBuffer> | undefined {
     const writer = this.#writer;
     if (this.#sent === writer.length) {
-      if (this.#phase === "done" || this.#isPreambleDone) return undefined;
+      if (this.#sections.length === 0) return undefined;
       this.#sent = 0;
       writer.length = 0;
       this.#fill(targetBytes);
@@ -91,19 +98,15 @@ export class SnapshotSerializer {
 
   /**
    * Ends the stream before the first base record, leaving only the unversioned state: leases,
-   * sessions, cached results and the auth store. The caller must call cancel() afterward.
+   * sessions, cached results and the auth store. The caller must not have read yet, and must call cancel() afterward.
    */
   onlyPreamble(): this {
-    this.#isPreambleOnly = true;
+    this.#sections.length = PREAMBLE_SECTIONS;
     return this;
   }
 
-  get #isPreambleDone(): boolean {
-    return this.#isPreambleOnly && this.#phase === "base";
-  }
-
   cancel(): void {
-    this.#phase = "done";
+    this.#sections = [];
     this.#sent = 0;
     this.#writer.length = 0;
     this.#source.pin.release();
@@ -119,49 +122,14 @@ export class SnapshotSerializer {
   }
 
   #fill(maxBytes: number): void {
-    const writer = this.#writer;
-    let digested = 0;
-    for (
-      let budget = SNAPSHOT_SLICE_RECORDS_MAX;
-      budget > 0 && writer.length < maxBytes && this.#phase !== "done" && !this.#isPreambleDone;
-      budget--
-    ) {
-      switch (this.#phase) {
-        case "header":
-          this.#writeHeader();
-          break;
-        case "leases":
-          this.#writeNextLease();
-          break;
-        case "sessions":
-          this.#writeNext(this.#source.sessions.sessions[this.#session++], writeSession, "results");
-          break;
-        case "results":
-          this.#writeNext(this.#source.sessions.results[this.#result++], writeCachedResult, "auth");
-          break;
-        case "auth":
-          this.#writeNext(this.#authTexts.next().value, writeAuthRecord, "base");
-          break;
-        case "base":
-          this.#writeNextBase();
-          break;
-        case "events":
-          this.#writeNextEvent();
-          break;
-        case "unversioned":
-          this.#writeNextUnversioned();
-          break;
-        case "end":
-          this.#crc = crc32(writer.written(digested), this.#crc);
-          this.#writeEnd();
-          digested = writer.length;
-          break;
-      }
-    }
-    this.#crc = crc32(writer.written(digested), this.#crc);
+    const [writer, sections] = [this.#writer, this.#sections];
+    for (let budget = SNAPSHOT_SLICE_RECORDS_MAX; budget > 0 && writer.length < maxBytes && sections.length > 0; budget--)
+      if (!sections[0]!()) sections.shift();
+    // After the end record, nothing reads this checksum any more.
+    this.#crc = crc32(writer.written(), this.#crc);
   }
 
-  #writeHeader(): void {
+  #writeHeader(): false {
     const writer = this.#writer;
     const source = this.#source;
     writer.reserve(SNAPSHOT_HEADER_BYTES);
@@ -175,17 +143,13 @@ export class SnapshotSerializer {
     writer.f64(source.leases.count);
     writer.f64(source.sessions.sessions.length);
     this.#recordsCrc = crc32(writer.written());
-    this.#phase = "leases";
+    return false;
   }
 
-  #writeNextLease(): void {
+  #writeLease(at: number): boolean {
     const writer = this.#writer;
     const { leases } = this.#source;
-    if (this.#lease >= leases.count) {
-      this.#phase = "sessions";
-      return;
-    }
-    const at = this.#lease++;
+    if (at >= leases.count) return false;
     const owner = leases.owners[at];
     if (owner !== leases.owners[at - 1]) writeAuthRecord(writer, leaseOwnerText(owner));
     const start = writer.length;
@@ -197,81 +161,69 @@ export class SnapshotSerializer {
     writer.f64(leases.dueMs[at]!);
     const crc = crc32(writer.written(start));
     this.#leasesSum = (this.#leasesSum + (owner === undefined ? crc : crc32(mapKeyToBytes(owner), crc))) >>> 0;
+    return true;
   }
 
-  /** Writes and hashes a record, or starts the next phase if there is none. */
-  #writeNext<T>(record: T | undefined, write: (writer: ByteWriter, record: T) => void, nextPhase: Phase): void {
-    if (record === undefined) {
-      this.#phase = nextPhase;
-      return;
-    }
+  #writeHashed<T>(record: T | undefined, write: (writer: ByteWriter, record: T) => void): boolean {
+    if (record === undefined) return false;
     const start = this.#writer.length;
     write(this.#writer, record);
     this.#recordsCrc = crc32(this.#writer.written(start), this.#recordsCrc);
+    return true;
   }
 
-  #writeNextBase(): void {
-    const writer = this.#writer;
+  #writeBase(newest: RecordRef): boolean {
     const { table, compactRevision } = this.#source;
-    // The first change has revision 2, so an uncompacted state has no base.
-    const newest = compactRevision < 2 ? 0 : this.#cursor.next();
-    if (newest === 0) {
-      this.#phase = "events";
-      return;
-    }
+    if (newest === 0) return false;
     const ref = table.asOf(newest, compactRevision);
-    if (ref === 0 || table.version(ref) === 0) return;
-    const start = writer.length;
-    writer.u8(TAG_BASE);
-    writeKv(writer, table, ref, false);
+    if (ref === 0 || table.version(ref) === 0) return true;
+    this.#writeKv(TAG_BASE, table, ref);
     this.#baseCount++;
-    if (this.#isHashed) this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
+    return true;
   }
 
-  #writeNextEvent(): void {
+  #writeEvent(ref: RecordRef): boolean {
     const writer = this.#writer;
     const { table, revision } = this.#source;
-    const ref = this.#event < table.endEvent ? table.event(this.#event) : 0;
-    if (ref === 0 || table.revision(ref) > revision) {
-      this.#phase = "unversioned";
-      return;
-    }
+    if (ref === 0 || table.revision(ref) > revision) return false;
     const start = writer.length;
     const cause = table.deletionCause(ref);
-    if (cause === undefined) {
-      writer.u8(TAG_PUT);
-      writeKv(writer, table, ref, false);
-    } else {
-      const key = table.key(ref);
+    if (cause === undefined) this.#writeKv(TAG_PUT, table, ref);
+    else {
       writer.u32(TAG_DELETE | (CAUSES.indexOf(cause) << 8));
       writer.f64(table.revision(ref));
-      writer.u32(key.length);
-      writer.raw(key);
+      writer.bytes(table.key(ref));
+      this.#hashFrom(start);
     }
-    this.#event++;
     this.#events++;
-    if (this.#isHashed) this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
+    return true;
   }
 
-  #writeNextUnversioned(): void {
-    const writer = this.#writer;
-    const ref = this.#unversioned.next().value;
-    if (ref === undefined) this.#phase = "end";
-    if (ref === undefined || ref === 0) return;
-    const start = writer.length;
-    writer.u8(TAG_UNVERSIONED);
-    writeKv(writer, this.#source.unversioned.table!, ref, false);
-    if (this.#isHashed) this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
+  #writeUnversioned(ref: RecordRef | undefined): boolean {
+    if (ref !== undefined && ref !== 0) this.#writeKv(TAG_UNVERSIONED, this.#source.unversioned.table!, ref);
+    return ref !== undefined;
   }
 
-  #writeEnd(): void {
+  #writeKv(tag: number, table: Table, ref: RecordRef): void {
+    const start = this.#writer.length;
+    this.#writer.u8(tag);
+    writeKv(this.#writer, table, ref, false);
+    this.#hashFrom(start);
+  }
+
+  #hashFrom(start: number): void {
+    if (this.#isHashed) this.#recordsCrc = crc32(this.#writer.written(start), this.#recordsCrc);
+  }
+
+  #writeEnd(): false {
     const writer = this.#writer;
+    const crc = crc32(writer.written(), this.#crc);
     writer.u32(TAG_END);
     writer.f64(this.#baseCount);
     writer.f64(this.#events);
-    writer.u32(this.#crc);
-    this.#phase = "done";
+    writer.u32(crc);
     this.#source.pin.release();
+    return false;
   }
 }
 

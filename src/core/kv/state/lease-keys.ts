@@ -61,8 +61,7 @@ export class LeaseKeys {
   #collect(budget: number): number {
     let remaining = budget;
     while (remaining > 0 && this.#collected < this.count) {
-      const { value } = this.#iterator.next();
-      this.#refs[this.#collected++] = value as RecordRef;
+      this.#refs[this.#collected++] = this.#iterator.next().value as RecordRef;
       remaining--;
     }
     return remaining;

@@ -225,10 +225,7 @@ export class LeaseTable {
     const slot = this.#shard(id).get(id);
     if (slot === undefined) return;
     const set = this.#refSets.get(slot);
-    if (set !== undefined) {
-      set.add(ref);
-      return;
-    }
+    if (set !== undefined) return void set.add(ref);
     const singleRef = this.#singleRef[slot]!;
     if (singleRef === 0) {
       this.#singleRef[slot] = ref;

@@ -223,14 +223,9 @@ export class SessionTable {
    * `bytes`, which is empty if the other arguments describe the whole result.
    */
   cacheResult(op: number, rejection: number, flags: number, revision: number, bytes: Uint8Array = NO_BYTES): void {
-    const session = this.#last;
-    assert(session !== undefined, "begin() must be called before cacheResult()");
-    const at = this.#at;
-    const sequence = this.#sequence;
-    session.outcomes[at] = op | (rejection << 8) | (flags << 16);
-    session.revision[at] = revision;
-    if (sequence > session.highest) session.highest = sequence;
-    if (bytes.length > 0) this.#cacheBody(session, sequence, bytes);
+    assert(this.#last !== undefined, "begin() must be called before cacheResult()");
+    this.cacheRevision(op | (rejection << 8) | (flags << 16), revision);
+    if (bytes.length > 0) this.#cacheBody(this.#last, this.#sequence, bytes);
   }
 
   /** Caches the result of an applied command that consists of only a revision. */
@@ -287,12 +282,8 @@ export class SessionTable {
 
   /** Restores a result slot. Slots must be restored in ascending order. Returns false if it is invalid. */
   restoreSlot(session: Session, sequence: number, outcome: number, revision: number): boolean {
-    if (
-      sequence <= Math.max(session.acked, session.highest) ||
-      sequence > session.acked + session.window ||
-      (outcome & 0xff) === 0
-    )
-      return false;
+    if (sequence <= Math.max(session.acked, session.highest) || sequence > session.acked + session.window) return false;
+    if ((outcome & 0xff) === 0) return false;
     if (sequence - session.acked > session.outcomes.length) grow(session, sequence - session.acked);
     const at = sequence & (session.outcomes.length - 1);
     session.outcomes[at] = outcome;
@@ -346,8 +337,7 @@ export class SessionTable {
   }
 
   #find(high: number, low: number): Session | undefined {
-    const last = this.#last;
-    if (last !== undefined && last.low === low && last.high === high) return last;
+    if (this.isLast(high, low)) return this.#last;
     let session = this.#byLow.get(low);
     while (session !== undefined && session.high !== high) session = session.next;
     if (session !== undefined) this.#last = session;

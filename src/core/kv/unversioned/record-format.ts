@@ -87,14 +87,9 @@ export function readHeader(view: DataView, at: number): RecordHeader {
 /** Reads the header at the start of a record's value. */
 export function openRecord(reader: ByteReader): RecordHeader {
   const word = reader.u32();
-  return {
-    type: word & 0xff,
-    flags: word >>> 8,
-    extraBytes: reader.u32(),
-    list: reader.f64(),
-    rank: reader.f64(),
-    tiebreak: reader.f64(),
-  };
+  const type = word & 0xff;
+  const flags = word >>> 8;
+  return { type, flags, extraBytes: reader.u32(), list: reader.f64(), rank: reader.f64(), tiebreak: reader.f64() };
 }
 
 /** `value` must be at least as long as a header. */

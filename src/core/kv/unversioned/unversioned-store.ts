@@ -181,7 +181,9 @@ export class UnversionedStore implements UnversionedScalars {
   }
 
   delete(ref: RecordRef): void {
-    this.#unlink(ref);
+    const header = this.header(ref);
+    this.#account(ref, header, -1);
+    if (header.list !== NO_LIST) this.#index.remove(header);
     this.table!.remove(ref, ++this.sequence, "request");
   }
 
@@ -196,9 +198,12 @@ export class UnversionedStore implements UnversionedScalars {
     const table = (this.table ??= createTable(this.#options));
     if (revision > this.sequence || table.find(key) !== 0) return false;
     // Later writes take their tiebreaks and list IDs from the sequence, and must not collide with this record's.
-    const { list, tiebreak } = headerOf(value);
+    const header = headerOf(value);
+    const { list, tiebreak } = header;
     if (list !== LEASED_RECORDS && Math.max(prefixIdOf(list), tiebreak) > this.sequence) return false;
-    return this.#link(table.restore({ key, value, revision, createRevision, version, lease: undefined }));
+    const ref = table.restore({ key, value, revision, createRevision, version, lease: undefined });
+    this.#account(ref, header, 1);
+    return list === NO_LIST || this.#index.insert(header, ref);
   }
 
   /** Restores the parsed result of scalarsText(). Returns false if it is invalid. */
@@ -250,18 +255,6 @@ export class UnversionedStore implements UnversionedScalars {
     if (isListed) this.#index.remove(before);
     const isLinked = header.list === NO_LIST || this.#index.insert(header, ref);
     assert(isLinked, "no two records have the same position");
-  }
-
-  #link(ref: RecordRef): boolean {
-    const header = this.header(ref);
-    this.#account(ref, header, 1);
-    return header.list === NO_LIST || this.#index.insert(header, ref);
-  }
-
-  #unlink(ref: RecordRef): void {
-    const header = this.header(ref);
-    this.#account(ref, header, -1);
-    if (header.list !== NO_LIST) this.#index.remove(header);
   }
 
   #account(ref: RecordRef, { type, list, extraBytes }: RecordHeader, sign: 1 | -1): void {

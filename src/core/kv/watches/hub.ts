@@ -348,7 +348,7 @@ export class WatchHub {
       distance = events;
     }
     if (distance > COHORT_JOIN_EVENTS_MAX && this.#cohorts.length < COHORTS_MAX)
-      nearest = this.#startCohort(watcher.nextRevision, watcher.eventOffset);
+      this.#cohorts.push((nearest = this.#cohortAt(watcher.nextRevision, watcher.eventOffset)));
     if (nearest === undefined) this.#awaitingCohort.add(watcher);
     else this.#join(nearest, watcher);
   }
@@ -471,14 +471,8 @@ export class WatchHub {
     cohort.join(watcher);
   }
 
-  #startCohort(revision: number, skip = 0): WatchCohort {
-    const cohort = this.#cohortAt(revision, skip);
-    this.#cohorts.push(cohort);
-    return cohort;
-  }
-
   #cohortAt(revision: number, skip: number): WatchCohort {
-    return new WatchCohort({ machine: this.#machine, sink: this.#sink, limits: this.partLimits, revision, skip });
+    return new WatchCohort(this.#machine, this.#sink, this.partLimits, revision, skip);
   }
 
   #serveReset(watcher: Watcher, budget: number): number {
@@ -508,13 +502,8 @@ export class WatchHub {
       return;
     }
     const { id } = watcher.request;
-    this.#send(watcher, {
-      ...EMPTY,
-      id,
-      kind: "ended",
-      revision: watcher.nextRevision - 1,
-      compactRevision: this.#machine.compactRevision,
-    });
+    const { compactRevision } = this.#machine;
+    this.#send(watcher, { ...EMPTY, id, kind: "ended", revision: watcher.nextRevision - 1, compactRevision });
     this.remove(id);
   }
 

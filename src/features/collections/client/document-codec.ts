@@ -7,8 +7,7 @@ import { decodeUtf8OrThrow } from "../../../client/decoded-kv.ts";
 import type { KeyValue } from "../../../client/kv.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import type { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
-import { isPlainContainer, isSameDocument } from "./document-equality.ts";
-import { AmbiguousUpdateError, withUnknownFields, type Parse } from "./unknown-fields.ts";
+import { isPlainContainer, isSameDocument, AmbiguousUpdateError, withUnknownFields, type Parse } from "./unknown-fields.ts";
 import { checkSchema, toValueIssues, type DocumentSchema } from "../../../client/schema.ts";
 
 type Codec = NonNullable<CollectionOptions["codec"]>;

@@ -4,9 +4,8 @@
  *
  * All documents here are in their stored form, as decoded by the codec.
  */
-import { inspect } from "node:util";
+import { isDeepStrictEqual, inspect } from "node:util";
 import type { ValueIssue } from "../../../errors.ts";
-import { isPlainContainer, isSameDocument } from "./document-equality.ts";
 
 /**
  * Maximum number of validations per update spent probing fields that a schema transform may have
@@ -258,4 +257,18 @@ function withChildren(versions: Versions, map: (child: Versions, name: string) =
     return [name, map(isKnown(name) ? child : { ...child, stored: undefined }, name)];
   });
   return Object.fromEntries([...unknown, ...updatedFields]);
+}
+
+/** An undefined property counts as missing, because JSON omits it. */
+export function isSameDocument(a: unknown, b: unknown): boolean {
+  if (isDeepStrictEqual(a, b)) return true;
+  if (!isPlainContainer(a) || !isPlainContainer(b) || Array.isArray(a) !== Array.isArray(b)) return false;
+  return Object.keys({ ...a, ...b }).every((name) => isSameDocument(a[name], b[name]));
+}
+
+/** Returns whether the value is an array or a plain object. */
+export function isPlainContainer(value: unknown): value is Record<string, unknown> {
+  if (typeof value !== "object" || value === null) return false;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return Array.isArray(value) || prototype === null || Object.getPrototypeOf(prototype) === null;
 }

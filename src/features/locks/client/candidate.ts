@@ -15,9 +15,9 @@ import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
 import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
-import { formatStamp } from "./lock-stamp.ts";
 import { lockTimesOf } from "./lock-times.ts";
 import type { Primitives } from "../../../client/primitives.ts";
+import { formatStamp } from "./lock-values.ts";
 
 /**
  * A holder starts watching its key after this delay, so that a short hold needs no watch. The watch starts at the

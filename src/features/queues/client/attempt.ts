@@ -11,7 +11,6 @@ import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { maxSettlementBytes } from "./dispatcher.ts";
 import * as records from "./job-records.ts";
-import { ProgressReporter } from "./progress-reporter.ts";
 import { JOB_DELAY_RANGE, type QueueContext } from "./queue-options.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
@@ -336,5 +335,32 @@ export class Attempt {
       },
     };
     return Object.defineProperty(context, "signal", LAZY_SIGNAL) as typeof context & { readonly signal: AbortSignal };
+  }
+}
+
+/** Sends the progress of one run, with at most one write in flight. Values that are superseded meanwhile are never sent. */
+class ProgressReporter {
+  /** Resolves once nothing is left to send. Never rejects. */
+  flushed: Promise<void> = Promise.resolve();
+  readonly #send: (value: Uint8Array) => Promise<void>;
+  #next: { value: Uint8Array; readonly sent: Promise<void> } | undefined;
+
+  constructor(send: (value: Uint8Array) => Promise<void>) {
+    this.#send = send;
+  }
+
+  /** The promise may be ignored, even if it rejects. */
+  report(value: Uint8Array): Promise<void> {
+    if (this.#next === undefined) {
+      const sent = this.flushed.then(() => {
+        const latest = this.#next!.value;
+        this.#next = undefined;
+        return this.#send(latest);
+      });
+      this.#next = { value, sent };
+      this.flushed = sent.catch(() => {});
+    }
+    this.#next.value = value;
+    return this.#next.sent;
   }
 }

@@ -12,6 +12,7 @@ import * as records from "./queue-records.ts";
 import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
+import { assert } from "../../../core/assert.ts";
 
 const EMPTY = new Uint8Array(0);
 
@@ -96,6 +97,7 @@ export class JobTransitions {
 
   /** `group` must be the job's, and allow it to start. */
   claim(queue: StoredQueue, ref: RecordRef, job: JobRecord, workerId: number, group: Group | undefined): void {
+    assert(records.listOf(job) <= records.GROUPED, "only a waiting job is claimed");
     this.#setPosition(job, queue.id + records.ACTIVE, workerId);
     job.startedAt = this.#store.wallMs;
     job.holdsSlot = group !== undefined;
@@ -106,6 +108,7 @@ export class JobTransitions {
   /** Moves an unfinished job to a final list, or deletes it if it is not retained or does not fit. */
   finish(queue: StoredQueue, ref: RecordRef, job: JobRecord, list: number, fits = true): void {
     const store = this.#store;
+    assert(list >= records.COMPLETED && list <= records.CANCELED, "a job finishes in a final list");
     const { holdsSlot } = job;
     const isRetained = fits && maxRetained(queue, list) > 0;
     if (list === records.COMPLETED && job.extraBytes > 0 && isRetained) {
@@ -143,18 +146,9 @@ export class JobTransitions {
 
   /** Moves a failed or canceled job to the back, with all of its attempts. It keeps its progress. */
   retry(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
-    const reset = {
-      order: 0,
-      startedAt: 0,
-      finishedAt: 0,
-      attemptsMade: 0,
-      stalls: 0,
-      deferrals: 0,
-      errors: EMPTY,
-      stack: EMPTY,
-    };
+    const counters = { order: 0, startedAt: 0, finishedAt: 0, attemptsMade: 0, stalls: 0, deferrals: 0 };
     if (modeOf(job.key) === "unique") this.keys.put(queue, job.key, this.#store.nameOf(queue, ref));
-    this.#enqueue(queue, ref, { ...job, ...reset, wasStalled: false }, 0);
+    this.#enqueue(queue, ref, { ...job, ...counters, errors: EMPTY, stack: EMPTY, wasStalled: false }, 0);
   }
 
   /** Stores a large payload, and returns a job without a position. */

@@ -42,14 +42,13 @@ export class QueueAdmission {
   /** Returns why the command must not run, apart from user and prefix limits. */
   check(prefix: Uint8Array, command: QueueCommand): RecordRejection | undefined {
     const store = this.#store;
+    if (command.kind === "add") return this.#checkAdd(prefix, command, false);
     const queue = store.findQueue(prefix);
     if (store.context.writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && REWRITES.includes(command.kind))
       return { code: "entryFull", max: ENTRY_SUPERSEDED_BYTES_MAX };
     switch (command.kind) {
-      case "add":
-        return this.#checkAdd(prefix, queue, command, false);
       case "register":
-        return this.#checkRegistration(prefix, queue, command);
+        return this.#checkRegistration(prefix, command);
       case "exchange":
         return queue !== undefined && store.findLiveWorker(prefix, command.lease)
           ? undefined
@@ -79,7 +78,7 @@ export class QueueAdmission {
 
   /** Like check(), for a transaction, whose other writes must not be applied unless its settlement is. */
   checkInTxn(prefix: Uint8Array, command: QueueCommand): RecordRejection | undefined {
-    if (command.kind === "add") return this.#checkAdd(prefix, this.#store.findQueue(prefix), command, true);
+    if (command.kind === "add") return this.#checkAdd(prefix, command, true);
     return command.kind === "exchange"
       ? this.#checkClaim(prefix, command.lease, command.settlements[0]!)
       : this.check(prefix, command);
@@ -121,12 +120,8 @@ export class QueueAdmission {
     return { code: isCrowded(budget) ? "storeCrowded" : "queueShare", max };
   }
 
-  #checkAdd(
-    prefix: Uint8Array,
-    queue: StoredQueue | undefined,
-    command: QueueCommand & NewJob,
-    isInTxn: boolean,
-  ): RecordRejection | undefined {
+  #checkAdd(prefix: Uint8Array, command: QueueCommand & NewJob, isInTxn: boolean): RecordRejection | undefined {
+    const queue = this.#store.findQueue(prefix);
     const maxBacklog = command.settings?.maxBacklog ?? (queue?.settings ?? DEFAULT_SETTINGS).maxBacklog;
     const backlog = queue === undefined ? 0 : this.#store.count(queue, records.READY, records.DELAYED);
     const found: RecordRejection | undefined =
@@ -145,12 +140,9 @@ export class QueueAdmission {
     return ref !== 0 && records.listOf(this.#store.records.header(ref)) < records.ACTIVE;
   }
 
-  #checkRegistration(
-    prefix: Uint8Array,
-    queue: StoredQueue | undefined,
-    { lease, info }: WorkerRegistration,
-  ): RecordRejection | undefined {
+  #checkRegistration(prefix: Uint8Array, { lease, info }: WorkerRegistration): RecordRejection | undefined {
     const store = this.#store;
+    const queue = store.findQueue(prefix);
     if (store.findLiveWorker(prefix, lease) !== undefined) return undefined;
     const key = store.workerKey(prefix, lease);
     const bytes = recordBytes(key.length, records.WORKER_BYTES + info.length);
@@ -163,11 +155,7 @@ export class QueueAdmission {
   }
 
   /** Fences what a run writes besides its outcome. */
-  #checkClaim(
-    prefix: Uint8Array,
-    lease: string,
-    run: { readonly id: Uint8Array; readonly token: number },
-  ): RecordRejection | undefined {
+  #checkClaim(prefix: Uint8Array, lease: string, run: Pick<Settlement, "id" | "token">): RecordRejection | undefined {
     const store = this.#store;
     const [queue, worker] = [store.findQueue(prefix), store.findLiveWorker(prefix, lease)];
     const ref = queue && worker ? store.findClaimed(queue, worker, run) : 0;

@@ -67,12 +67,8 @@ const describeGroup: Describe<"groups"> = ({ store, jobs }, queue, ref) => {
 const describeSchedule: Describe<"schedules"> = ({ store }, _, ref) => {
   const { definition, handledUntil, lastJob, skipped, lastSkipReason } = decodeSchedule(store.records.read(ref))!;
   const { timetable, allowsOverlap, job } = decodeDefinition(definition)!;
-  const texts = {
-    timetable: mapKey(timetable),
-    group: mapKey(job.group),
-    payload: mapKey(job.payload),
-    lastJob: mapKey(lastJob),
-  };
+  const [group, payload] = [mapKey(job.group), mapKey(job.payload)];
+  const texts = { timetable: mapKey(timetable), group, payload, lastJob: mapKey(lastJob) };
   return { ...texts, allowsOverlap, checksum: crc32(definition), handledUntil, skipped, lastSkipReason };
 };
 

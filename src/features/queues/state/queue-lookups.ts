@@ -182,13 +182,8 @@ export function listJobs(store: QueueStore, queue: StoredQueue | undefined, quer
         return writer.take();
       }
       const [id, job] = [store.nameOf(queue!, ref), store.job(ref)];
-      writeFoundJob(
-        writer,
-        id,
-        all.sequenceOf(ref),
-        all.value(ref),
-        job.extraBytes === 0 ? EMPTY : store.payload(queue!, id, job),
-      );
+      const payload = job.extraBytes === 0 ? EMPTY : store.payload(queue!, id, job);
+      writeFoundJob(writer, id, all.sequenceOf(ref), all.value(ref), payload);
       ({ rank, tiebreak } = job);
     }
   }

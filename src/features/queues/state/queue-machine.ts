@@ -213,16 +213,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const previous = store.findLiveWorker(queue.prefix, lease);
     if (previous !== undefined && serial <= previous.serial) return;
     const { id, startedAt } = previous ?? { id: store.records.sequence + 1, startedAt: store.wallMs };
-    const worker = {
-      list: LEASED_RECORDS,
-      rank: leaseHigh(lease),
-      tiebreak: leaseLow(lease),
-      id,
-      serial,
-      isClosing,
-      startedAt,
-      info,
-    };
+    const position = { list: LEASED_RECORDS, rank: leaseHigh(lease), tiebreak: leaseLow(lease) };
+    const worker = { ...position, id, serial, isClosing, startedAt, info };
     store.records.put(store.workerKey(queue.prefix, lease), records.encodeWorker(worker));
     for (let i = 0; i < QUEUE_EXCHANGES_IN_FLIGHT_MAX * QUEUE_EXCHANGE_JOBS_MAX; i++) {
       const ref = store.anyJobOf(queue, worker, lastToken + 1);

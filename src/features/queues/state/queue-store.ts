@@ -9,6 +9,7 @@ import * as records from "./queue-records.ts";
 import type { JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
+import type { Settlement } from "../commands/queue-command.ts";
 
 export interface StoredQueue extends QueueRecord {
   readonly prefix: Uint8Array;
@@ -79,13 +80,7 @@ export class QueueStore {
     const found = this.findQueue(prefix);
     if (found !== undefined) return found;
     const id = this.records.createPrefixId();
-    const queue = this.#remember(prefix, {
-      id,
-      dueAt: Number.POSITIVE_INFINITY,
-      settings: DEFAULT_SETTINGS,
-      turn: 0,
-      refreshFrom: undefined,
-    });
+    const queue = this.#remember(prefix, { id, dueAt: Infinity, settings: DEFAULT_SETTINGS, turn: 0, refreshFrom: undefined });
     this.saveQueue(queue);
     return queue;
   }
@@ -221,11 +216,7 @@ export class QueueStore {
   }
 
   /** Returns the job if this claim of the worker is still valid, or 0. */
-  findClaimed(
-    queue: StoredQueue,
-    worker: WorkerRecord,
-    { id, token }: { readonly id: Uint8Array; readonly token: number },
-  ): RecordRef {
+  findClaimed(queue: StoredQueue, worker: WorkerRecord, { id, token }: Pick<Settlement, "id" | "token">): RecordRef {
     const ref = this.findJob(queue.prefix, id);
     if (ref === 0) return 0;
     const { list, rank, tiebreak } = this.records.header(ref);
@@ -244,14 +235,7 @@ export class QueueStore {
   }
 
   #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom }: QueueRecord): StoredQueue {
-    return (this.#lastQueue = {
-      id,
-      dueAt,
-      settings,
-      turn,
-      refreshFrom,
-      prefix: new Uint8Array(prefix),
-      prefixText: mapKey(prefix),
-    });
+    const prefixText = mapKey(prefix);
+    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, prefix: new Uint8Array(prefix), prefixText });
   }
 }

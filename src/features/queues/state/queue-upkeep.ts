@@ -124,18 +124,10 @@ export class QueueUpkeep {
   afterChange(queue: StoredQueue, lease: string | undefined): void {
     const store = this.#store;
     const { id } = queue;
-    store.setRanking(
-      queue,
-      records.TAG_COMPLETED_SIZE,
-      COMPLETED_SIZES,
-      sizeClass(store.records.bytesOf(id + records.COMPLETED)),
-    );
-    store.setRanking(
-      queue,
-      records.TAG_FAILED_SIZE,
-      FAILED_SIZES,
-      sizeClass(store.records.bytesOf(id + records.FAILED, id + records.CANCELED)),
-    );
+    const completedBytes = store.records.bytesOf(id + records.COMPLETED);
+    store.setRanking(queue, records.TAG_COMPLETED_SIZE, COMPLETED_SIZES, sizeClass(completedBytes));
+    const failedBytes = store.records.bytesOf(id + records.FAILED, id + records.CANCELED);
+    store.setRanking(queue, records.TAG_FAILED_SIZE, FAILED_SIZES, sizeClass(failedBytes));
     const isEmpty = store.count(queue, records.READY, records.SCHEDULES) === 0;
     if (isEmpty && includesSettings(queue.settings, DEFAULT_SETTINGS) && store.countWorkers(queue) === 0)
       store.deleteQueue(queue);

@@ -59,13 +59,10 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
       return isRanking(FAILED_SIZES);
     case records.TAG_SCHEDULE_TIMER:
       return isRanking(SCHEDULE_TIMERS);
-    case records.TAG_GROUP_TIMER:
-      return (
-        name.length === 0 &&
-        type === TYPE_RANKING &&
-        list === format.WINDOW_TIMERS &&
-        (tiebreak + 1) % format.LISTS_PER_PREFIX === 0
-      );
+    case records.TAG_GROUP_TIMER: {
+      const isBeforeId = (tiebreak + 1) % format.LISTS_PER_PREFIX === 0;
+      return name.length === 0 && type === TYPE_RANKING && list === format.WINDOW_TIMERS && isBeforeId;
+    }
     case records.TAG_GROUP:
       return isMetadata(records.READY_GROUPS, records.IDLE_GROUPS) && decodeJobGroup(reader) !== undefined;
     case records.TAG_KEY:

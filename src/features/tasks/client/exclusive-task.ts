@@ -8,10 +8,12 @@ import { checkLeaseTiming, checkFlag } from "../../../client/validation.ts";
 import type { TaskOptions } from "../api.ts";
 import { Acquisition } from "../../locks/client/acquisition.ts";
 import { HOLD_OPTIONS, toLockRequest, type LockRequest } from "../../locks/client/lock-request.ts";
-import type { Scope } from "../../../client/scope/scope.ts";
+import type { Scope, RecipeHost } from "../../../client/scope/scope.ts";
 import { BACKGROUND_OPTIONS, Supervisor, type StepResult } from "../../../client/supervision/supervisor.ts";
 import { TaskBalancer, type BalancedTask } from "./task-balancer.ts";
 import { TaskTenure } from "./task-tenure.ts";
+import type { LockContext } from "../../locks/api.ts";
+import { inSpan } from "../../../host/tracing.ts";
 
 export const TASK_OPTIONS: readonly string[] = [...HOLD_OPTIONS, ...BACKGROUND_OPTIONS, "rebalance"];
 
@@ -112,4 +114,21 @@ function announceRequeue({ holder, cancellation }: Acquisition): Promise<boolean
     () => true,
     (error: unknown) => !EngineError.is(error, "NO_SPACE"),
   );
+}
+
+/** Returns a function that calls `work` in a new trace. The span that was active when the task was declared is unrelated to its runs. */
+export function traceRuns<Context extends LockContext>(
+  { tracing }: RecipeHost,
+  kind: "singleton" | "schedule",
+  name: string,
+  work: (context: Context) => unknown,
+): (context: Context) => unknown {
+  if (tracing === undefined) return work;
+  return (context) => {
+    const attributes = { "d_engine.task.name": name, "d_engine.lock.token": context.token };
+    return inSpan(
+      tracing.startRemote(`${kind} ${name}`, { kind: "internal", attributes }, undefined),
+      async () => await work(context),
+    );
+  };
 }

@@ -3,11 +3,10 @@ import { dateOf, type Clock } from "../../../host/clock.ts";
 import { checkOptions, checkCallback } from "../../../client/validation.ts";
 import type { Schedule, ScheduleOptions } from "../api.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
-import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
+import { ExclusiveTask, TASK_OPTIONS, traceRuns } from "./exclusive-task.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { toMisfirePolicy, type NextOccurrence } from "../../../host/timetable.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
-import { traceRuns } from "./run-span.ts";
 import type { Recurrence } from "../../../client/recurrence.ts";
 
 /** A schedule does not move if its next occurrence is sooner than this, or than half of its interval. */

@@ -3,10 +3,9 @@ import { checkChoice, checkNumber, checkOptions, checkCallback } from "../../../
 import type { Singleton, SingletonOptions } from "../api.ts";
 import type { LockContext } from "../../locks/api.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { ExclusiveTask, TASK_OPTIONS } from "./exclusive-task.ts";
+import { ExclusiveTask, TASK_OPTIONS, traceRuns } from "./exclusive-task.ts";
 import type { TaskTenure, RunResult } from "./task-tenure.ts";
 import { RunLog } from "./run-log.ts";
-import { traceRuns } from "./run-span.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, "ifReturned", "restartDelayMs"]);
