@@ -7,6 +7,7 @@ import { inspect, type InspectOptionsStylized } from "node:util";
 import { invalidArgument } from "../errors.ts";
 import type { Bytes, KeyMeta, KeyValue } from "./kv.ts";
 import type { WatchEvent } from "./watch.ts";
+import type { DeletionCause } from "../core/kv/table/table.ts";
 
 /** Throws INVALID_ARGUMENT if the bytes are not UTF-8. */
 export function decodeUtf8OrThrow(bytes: Uint8Array, argument: string): string {
@@ -159,23 +160,17 @@ export function createKeyMeta(kv: KeyValueParts): KeyMeta {
 }
 
 /** Creates a delete event. */
-export function createDeleteEvent(
-  key: Uint8Array | string,
-  cause: DeleteEvent["cause"],
-  prevKv: KeyValue | undefined,
-): WatchEvent {
+export function createDeleteEvent(key: Uint8Array | string, cause: DeletionCause | undefined, prevKv?: KeyValue): WatchEvent {
   return new StoredDeleteEvent(key, cause, prevKv);
 }
 
-type DeleteEvent = WatchEvent & { readonly kind: "delete" };
-
 class StoredDeleteEvent {
   readonly kind = "delete";
-  readonly cause: "request" | "expiry" | "revocation" | undefined;
+  readonly cause: DeletionCause | undefined;
   readonly prevKv: KeyValue | undefined;
   #key: Uint8Array | string;
 
-  constructor(key: Uint8Array | string, cause: "request" | "expiry" | "revocation" | undefined, prevKv: KeyValue | undefined) {
+  constructor(key: Uint8Array | string, cause: DeletionCause | undefined, prevKv: KeyValue | undefined) {
     this.#key = key;
     this.cause = cause;
     this.prevKv = prevKv;

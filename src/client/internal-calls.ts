@@ -104,20 +104,11 @@ export class InternalCalls {
     const { context } = this;
     const { signal, waitMs = 0 } = options;
     const timeoutMs = Math.min(Number.MAX_SAFE_INTEGER, context.timeout(options.timeoutMs, signal) + waitMs);
-    const { call, reply } = context.calls.request<"listing">(timeoutMs, (id) => {
-      return {
-        kind: "lookup",
-        call: id,
-        key,
-        query: encodeJson(query),
-        waitMs,
-        consistency: "linearizable",
-        minRevision: 0,
-        timeoutMs,
-      };
-    });
+    const freshness = { consistency: "linearizable", minRevision: 0 } as const;
+    const lookup = { kind: "lookup", key, query: encodeJson(query), waitMs, ...freshness } as const;
+    const response = context.request<"listing">({ signal, timeoutMs }, lookup);
     try {
-      return (await context.cancellable(signal, call, reply)).result;
+      return (await response).result;
     } catch (error) {
       if (waitMs === 0 || !EngineError.is(error, "OVERLOADED")) throw error;
     }
@@ -134,14 +125,10 @@ export class InternalCalls {
   }
 
   async list<Item>(query: ListingQuery, options: ListingReadOptions): Promise<ListingResult<Item>> {
-    const { context } = this;
-    const { signal, consistency = "linearizable" } = options;
-    const timeoutMs = context.timeout(options.timeoutMs, signal);
+    const { consistency = "linearizable" } = options;
     const freshness = { consistency, minRevision: 0, maxStalenessMs: options.consistency && ANY_STALENESS } as const;
-    const { call, reply } = context.calls.request<"listing">(timeoutMs, (id) => {
-      return { kind: "listing", call: id, query: encodeJson(query), ...freshness, timeoutMs };
-    });
-    const result = decodeJson((await context.cancellable(signal, call, reply)).result) as ListingResult<Item> | undefined;
+    const response = await this.context.request<"listing">(options, { kind: "listing", query: encodeJson(query), ...freshness });
+    const result = decodeJson(response.result) as ListingResult<Item> | undefined;
     if (Array.isArray(result?.items)) return result;
     throw new EngineError("UNSUPPORTED", "the member returned a malformed listing", { feature: "inspect", server: "member" });
   }

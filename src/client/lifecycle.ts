@@ -23,6 +23,11 @@ export interface LifecycleOptions {
   finishClosing?(remainingMs: number): Promise<void> | undefined;
 }
 
+function engineClosedError(mayHaveApplied = false): EngineError {
+  const message = mayHaveApplied ? "was closed while the write was in flight; it may have been applied" : "is closed";
+  return new EngineError("CLOSED", `engine ${message}`, {}, { mayHaveApplied });
+}
+
 /** Closes a client and its node. */
 export class Lifecycle {
   readonly #options: LifecycleOptions;
@@ -33,13 +38,8 @@ export class Lifecycle {
   constructor(options: LifecycleOptions) {
     this.#options = options;
     const { name, memberId, clusterId: cluster, durable, listening } = options.status.node;
-    options.status.logStatus("info", "opened", {
-      name,
-      memberId,
-      cluster,
-      durable,
-      ...(listening === undefined ? {} : { listening }),
-    });
+    const fields = { name, memberId, cluster, durable };
+    options.status.logStatus("info", "opened", listening === undefined ? fields : { ...fields, listening });
   }
 
   get isClosing(): boolean {
@@ -75,8 +75,7 @@ export class Lifecycle {
 
   /** Settles within the timeout, whatever the node does. */
   close(timeoutMs: number = this.#options.context.settings.closeTimeoutMs): Promise<void> {
-    this.#closing ??= this.#close(timeoutMs);
-    return this.#closing;
+    return (this.#closing ??= this.#close(timeoutMs));
   }
 
   async #close(closeTimeoutMs: number): Promise<void> {
@@ -85,7 +84,7 @@ export class Lifecycle {
     context.isClosed = true;
     // This tick's calls must be sent before the close message.
     calls.flush();
-    calls.rejectNewCalls(new EngineError("CLOSED", "engine is closed", {}));
+    calls.rejectNewCalls(engineClosedError());
     this.#options.onClosing();
     port.ref();
     const deadline = clock.now() + closeTimeoutMs;
@@ -100,16 +99,8 @@ export class Lifecycle {
         port.post([{ kind: "close", timeoutMs: waitMs }]);
       });
     }
-    calls.close(
-      (mayHaveApplied) =>
-        new EngineError(
-          "CLOSED",
-          mayHaveApplied ? "engine was closed while the write was in flight; it may have been applied" : "engine is closed",
-          {},
-          { mayHaveApplied },
-        ),
-    );
-    closeStreams(new EngineError("CLOSED", "engine is closed", {}));
+    calls.close(engineClosedError);
+    closeStreams(engineClosedError());
     status.close();
     // If the disk hangs in the kernel, so does the thread waiting on it, and terminate() never
     // settles.

@@ -1,9 +1,10 @@
 /** Validation helpers for the options and arguments of the public API. */
 import { types } from "node:util";
 import { TTL_MS_MAX } from "../core/limits.ts";
-import { invalidArgument, rejectUnknownOptions, EngineError } from "../errors.ts";
+import { invalidArgument, rejectUnknownOptions, EngineError, type ErrorDetails } from "../errors.ts";
 import type { Key, Target } from "./kv.ts";
 import { NAME_LENGTH_MAX } from "./limits.ts";
+import type { CallOptions } from "./common-types.ts";
 
 /** Smallest allowed maxAppLagMs. The application's thread must pulse four times within that interval. */
 const APP_LAG_MS_MIN = 10;
@@ -37,11 +38,9 @@ export function checkNumber(
   if (value === undefined) return;
   const { min, max = Number.MAX_SAFE_INTEGER, integer = true } = range;
   const isValid = typeof value === "number" && value >= min && value <= max && (!integer || Number.isInteger(value));
-  if (!isValid)
-    throw invalidArgument(
-      argument,
-      `must be ${integer ? "an integer" : "a number"} from ${min} to ${max}, got ${describeValue(value)}`,
-    );
+  if (isValid) return;
+  const noun = integer ? "an integer" : "a number";
+  throw invalidArgument(argument, `must be ${noun} from ${min} to ${max}, got ${describeValue(value)}`);
 }
 
 /** Accepts an AbortSignal or any object that behaves like one. */
@@ -114,12 +113,23 @@ export function checkLeaseTiming(
     );
 }
 
+export function timeoutError(message: string, timeoutMs: number, waitedFor: ErrorDetails["TIMEOUT"]["waitedFor"]): EngineError {
+  return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor });
+}
+
 export function alreadyIteratedError(argument: "scan" | "snapshot" | "subscription" | "watch"): EngineError {
   return new EngineError("INVALID_ARGUMENT", `a ${argument} can be iterated only once`, { argument, reason: "already iterated" });
 }
 
 /** Options accepted by every call. */
 export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+
+/** For a call that waits by itself, instead of passing its options on. */
+export function checkCallOptions(options: CallOptions): void {
+  checkOptions(options, CALL_OPTIONS, "options");
+  checkSignal(options.signal);
+  checkTimeout(options.timeoutMs);
+}
 
 export function checkCallback(callback: unknown, argument: string): void {
   if (typeof callback === "function") return;
@@ -130,6 +140,12 @@ export function checkCallback(callback: unknown, argument: string): void {
 export function checkName(name: string, argument: string, maxLength: number = NAME_LENGTH_MAX): void {
   const isValid = typeof name === "string" && name !== "" && name.length <= maxLength && !/\p{Surrogate}/u.test(name);
   if (!isValid) throw invalidArgument(argument, `must be a string of 1 to ${maxLength} characters, got ${describeValue(name)}`);
+}
+
+/** For a name that is followed by a slash in keys. */
+export function checkSegment(name: string): void {
+  checkName(name, "name");
+  if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
 }
 
 /** Returns `text`, or throws INVALID_ARGUMENT unless it is a non-empty string. */

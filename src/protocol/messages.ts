@@ -33,14 +33,20 @@ export const ANY_STALENESS: number = Number.MAX_SAFE_INTEGER;
 /** Identifies one call, or one batch of calls that share a response. Never reused while the node is open. */
 export type CallId = number;
 
-/** The fields of every call that waits until the state is recent enough. */
-export interface ReadCall {
+/** The fields of every call that gets exactly one response. */
+export interface TimedCall {
   readonly call: CallId;
+  readonly timeoutMs: number;
+  /** When the caller issued the call, on the monotonic clock. Only for diagnostics. */
+  readonly issuedAt?: number | undefined;
+}
+
+/** The fields of every call that waits until the state is recent enough. */
+export interface ReadCall extends TimedCall {
   readonly consistency: Consistency;
   readonly minRevision: number;
   /** Only for "eventual". The response reflects every write acknowledged at least this many milliseconds before the call. */
   readonly maxStalenessMs?: number | undefined;
-  readonly timeoutMs: number;
 }
 
 export type ToNode =
@@ -50,12 +56,10 @@ export type ToNode =
    * resend the batch to any member and have it applied only once. An urgent batch, such as a lease
    * renewal, is sent ahead of all others.
    */
-  | {
+  | (TimedCall & {
       readonly kind: "write";
-      readonly call: CallId;
       readonly record: Uint8Array;
       readonly commands: number;
-      readonly timeoutMs: number;
       readonly inSessions?: boolean | undefined;
       readonly isUrgent?: boolean | undefined;
       /** An administrator's change to users and roles. The batch stays in order but has reserved capacity. */
@@ -64,12 +68,9 @@ export type ToNode =
       readonly isWide?: boolean | undefined;
       /** The results go to a remote client, which reads their omitted values at its own pace. */
       readonly isRelayed?: boolean | undefined;
-      /** Here and in reads: when the caller issued the call, on the monotonic clock. Only for diagnostics. */
-      readonly issuedAt?: number | undefined;
-    }
+    })
   | (ReadCall & {
       readonly kind: "read";
-      readonly issuedAt?: number | undefined;
       readonly reads: Uint8Array;
       readonly count: number;
       /** The revision to read at, or 0 for the current one. */
@@ -83,14 +84,12 @@ export type ToNode =
    */
   | (ReadCall & {
       readonly kind: "readTxn";
-      readonly issuedAt?: number | undefined;
       readonly txn: Uint8Array;
       /** Larger responses are rejected. 0 means that only the node's own limit applies. */
       readonly maxBytes: number;
     })
   | (ReadCall & {
       readonly kind: "range";
-      readonly issuedAt?: number | undefined;
       readonly request: RangeRequest;
       /**
        * The response is cut off after this many bytes and sets `more`. 0 means that only the node's
@@ -129,12 +128,7 @@ export type ToNode =
       readonly caller?: Caller | undefined;
     })
   /** Packed queries for a custom state machine (user-machine/opaque-commands.ts). */
-  | (ReadCall & {
-      readonly kind: "query";
-      readonly issuedAt?: number | undefined;
-      readonly queries: Uint8Array;
-      readonly count: number;
-    })
+  | (ReadCall & { readonly kind: "query"; readonly queries: Uint8Array; readonly count: number })
   | {
       readonly kind: "watch";
       readonly call: CallId;
@@ -154,24 +148,16 @@ export type ToNode =
    * Publishes a batch (core/message-batch.ts). A remote client adds its random ID and an increasing number, because its
    * batches can take different paths.
    */
-  | {
+  | (TimedCall & {
       readonly kind: "publish";
-      readonly call: CallId;
       readonly batch: Uint8Array;
-      readonly timeoutMs: number;
       readonly publisher?: number | undefined;
       readonly sequence?: number | undefined;
-    }
+    })
   /** Collects the messages of the channels whose keys are in the interval, until this call is canceled. */
-  | { readonly kind: "subscribe"; readonly call: CallId; readonly interval: KeyInterval; readonly timeoutMs: number }
+  | (TimedCall & { readonly kind: "subscribe"; readonly interval: KeyInterval })
   /** A long poll for what the call `subscription` has collected. It ends only with its subscription or its response. */
-  | {
-      readonly kind: "receive";
-      readonly call: CallId;
-      readonly subscription: CallId;
-      readonly maxBytes: number;
-      readonly timeoutMs: number;
-    }
+  | (TimedCall & { readonly kind: "receive"; readonly subscription: CallId; readonly maxBytes: number })
   /** The thread that owns `reader` has consumed this many bytes of read and write responses. No response. */
   | { readonly kind: "consumed"; readonly reader: CallId; readonly bytes: number }
   /**
@@ -179,7 +165,7 @@ export type ToNode =
    * proposed is dropped. A watch, snapshot, lease keep-alive or range pin ends.
    */
   | { readonly kind: "cancel"; readonly call: CallId }
-  | { readonly kind: "members"; readonly call: CallId; readonly timeoutMs: number }
+  | (TimedCall & { readonly kind: "members" })
   /** Sets the client addresses that this member advertises. No response. */
   | { readonly kind: "announce"; readonly clientAddresses: readonly string[] }
   /** Sets the certificates for future peer connections. No response. */
@@ -191,12 +177,12 @@ export type ToNode =
       readonly peerPortWarning?: string | undefined;
     }
   /** Transfers leadership. If `to` is undefined, the target is the member with the most up-to-date log. */
-  | { readonly kind: "moveLeader"; readonly call: CallId; readonly to: string | undefined; readonly timeoutMs: number }
+  | (TimedCall & { readonly kind: "moveLeader"; readonly to: string | undefined })
   /**
    * Asks the leader to remove, promote or demote a member, or to raise the feature level. The node
    * replaces level 0 with the newest that any member supports.
    */
-  | { readonly kind: "changeMember"; readonly call: CallId; readonly change: ClusterChange; readonly timeoutMs: number }
+  | (TimedCall & { readonly kind: "changeMember"; readonly change: ClusterChange })
   /** Lists the IDs of all leases. */
   | (Omit<ReadCall, "maxStalenessMs"> & { readonly kind: "leases" })
   | (Omit<ReadCall, "maxStalenessMs"> & {
@@ -232,56 +218,32 @@ export type ToNode =
   /** Subscribes to the auth store: a full copy, then every change until the call is canceled. */
   | { readonly kind: "subscribeAuth"; readonly call: CallId }
   /** A linearizable read of whether auth is enabled, and of a list of users or roles without passwords. */
-  | { readonly kind: "authInfo"; readonly call: CallId; readonly list: "none" | "users" | "roles"; readonly timeoutMs: number }
+  | (TimedCall & { readonly kind: "authInfo"; readonly list: "none" | "users" | "roles" })
   /**
    * A linearizable read of the timestamps and authors of these revisions. `keys` is packed like point
    * reads. An author is reported only if the revision wrote the key at the same position.
    */
-  | {
-      readonly kind: "revisions";
-      readonly call: CallId;
-      readonly revisions: readonly number[];
-      readonly keys: Uint8Array;
-      readonly timeoutMs: number;
-    }
+  | (TimedCall & { readonly kind: "revisions"; readonly revisions: readonly number[]; readonly keys: Uint8Array })
   /** A linearizable read of the revision that was current at this wall-clock time. */
-  | { readonly kind: "revisionAt"; readonly call: CallId; readonly timeMs: number; readonly timeoutMs: number }
+  | (TimedCall & { readonly kind: "revisionAt"; readonly timeMs: number })
   /** Inspects the node. Per-user and per-prefix limits are included only with `limitsFor`. */
-  | {
-      readonly kind: "inspect";
-      readonly call: CallId;
-      readonly timeoutMs: number;
-      readonly limitsFor?: "all" | { readonly user: string } | undefined;
-    }
+  | (TimedCall & { readonly kind: "inspect"; readonly limitsFor?: "all" | { readonly user: string } | undefined })
   /** Collects every member's report, with the history after this wall-clock time. */
-  | { readonly kind: "diagnostics"; readonly call: CallId; readonly sinceMs: number; readonly timeoutMs: number }
+  | (TimedCall & { readonly kind: "diagnostics"; readonly sinceMs: number })
   /** The shared-memory reads and the longest event-loop delay of the thread that owns `sender`, since its last report. No response. */
   | { readonly kind: "threadReport"; readonly sender: CallId; readonly reads: number; readonly delayMs: number }
   /** Hashes the key-value data at `revision`, or at the latest locally applied revision if 0. */
-  | { readonly kind: "hash"; readonly call: CallId; readonly revision: number; readonly timeoutMs: number }
+  | (TimedCall & { readonly kind: "hash"; readonly revision: number })
   /**
    * Requests the next chunk of a snapshot. `snapshot` 0 starts a new one, identified from then on by
-   * this call's ID. Chunks arrive in request order.
+   * this call's ID. Chunks arrive in request order. In the first call, `etcdClusterId` requests an etcd
+   * database with that cluster ID instead of the snapshot stream.
    */
-  | {
-      readonly kind: "snapshot";
-      readonly call: CallId;
-      readonly snapshot: CallId;
-      readonly timeoutMs: number;
-      /** In the first call, requests an etcd database instead of the snapshot stream. It records this cluster ID. */
-      readonly etcdClusterId?: string | undefined;
-    }
+  | (TimedCall & { readonly kind: "snapshot"; readonly snapshot: CallId; readonly etcdClusterId?: string | undefined })
   /** Asks whether this member should upload the continuous backup, and how far it has applied the log. */
-  | { readonly kind: "backupPosition"; readonly call: CallId; readonly timeoutMs: number }
+  | (TimedCall & { readonly kind: "backupPosition" })
   /** Requests one chunk of the committed entries in this range. */
-  | {
-      readonly kind: "backupEntries";
-      readonly call: CallId;
-      readonly from: number;
-      readonly through: number;
-      readonly maxBytes: number;
-      readonly timeoutMs: number;
-    }
+  | (TimedCall & { readonly kind: "backupEntries"; readonly from: number; readonly through: number; readonly maxBytes: number })
   /** Reports the uploader's progress. No response. */
   | { readonly kind: "backupReport"; readonly report: BackupReport }
   /** Reports what this replica has read from or written to discovery's ledger. No response. */

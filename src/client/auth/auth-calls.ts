@@ -82,12 +82,8 @@ export class AuthCalls implements Auth {
       checkOptions(user ?? null, KNOWN_USER, "user");
       const name = checkUserOrRoleName(user.name, "name");
       const roles = checkList(user.roles, "roles", USER_ROLES_MAX).map((role) => checkUserOrRoleName(role, "roles"));
-      return {
-        kind: "addUser",
-        user: name,
-        roles,
-        hash: user.password === undefined ? undefined : await this.#hashPassword(checkPasswordArgument(user.password)),
-      };
+      const hash = user.password === undefined ? undefined : await this.#hashPassword(checkPasswordArgument(user.password));
+      return { kind: "addUser", user: name, roles, hash };
     });
   }
 
@@ -157,9 +153,8 @@ export class AuthCalls implements Auth {
   async limits(options?: CallOptions): Promise<readonly LimitStatus[]> {
     // After this linearizable read, the member knows all previously set limits.
     await this.#list("none", options);
-    const { signal, timeoutMs } = this.#context.checkCall(options);
-    const { call, reply } = this.#context.calls.inspect(timeoutMs, "all");
-    return toLimitStatuses((await this.#context.cancellable(signal, call, reply)).inspection.limits);
+    const { inspection } = await this.#context.request<"inspect">(options ?? {}, { kind: "inspect", limitsFor: "all" });
+    return toLimitStatuses(inspection.limits);
   }
 
   /** `createChange` validates the arguments. Changes that need no hashing are sent in call order. */
@@ -173,9 +168,7 @@ export class AuthCalls implements Auth {
   }
 
   #list(list: "none" | "users" | "roles", options: CallOptions | undefined): Promise<FromNode & { readonly kind: "authInfo" }> {
-    const { signal, timeoutMs } = this.#context.checkCall(options);
-    const { call, reply } = this.#context.calls.authInfo(list, timeoutMs);
-    return this.#context.cancellable(signal, call, reply);
+    return this.#context.request<"authInfo">(this.#context.checkCall(options), { kind: "authInfo", list });
   }
 }
 

@@ -4,6 +4,7 @@
  * submits thousands of jobs delays any other source by only one job.
  */
 import { EngineError, overLimitError } from "../../errors.ts";
+import { assert } from "../../core/assert.ts";
 
 /**
  * The retry delay suggested to a client whose expensive work, such as a password check, was
@@ -60,7 +61,9 @@ export class FairQueue {
       const onAbort = (): void => waiter(cancelledError(signal!));
       const waiter: Waiter = (error) => {
         signal?.removeEventListener("abort", onAbort);
-        queue.splice(queue.indexOf(waiter), 1);
+        const position = queue.indexOf(waiter);
+        assert(position >= 0, "a job leaves its queue once");
+        queue.splice(position, 1);
         if (queue.length === 0) this.#queues.delete(source);
         this.#waitingCount--;
         if (error === undefined) resolve();
@@ -82,10 +85,7 @@ export class FairQueue {
 
   #startNext(): void {
     const [next] = this.#queues;
-    if (next === undefined) {
-      this.#runningCount--;
-      return;
-    }
+    if (next === undefined) return void this.#runningCount--;
     const [source, queue] = next;
     this.#queues.delete(source);
     this.#queues.set(source, queue);

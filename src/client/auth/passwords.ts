@@ -13,6 +13,7 @@ import { FairQueue, type Requester } from "./fair-queue.ts";
 import type { PasswordResponse, PasswordRequest } from "./password-worker.ts";
 import { isPasswordHash } from "../../core/kv/auth/auth-change.ts";
 import { BCRYPT_COSTS } from "../limits.ts";
+import { assert } from "../../core/assert.ts";
 
 /**
  * Maximum number of password hashing threads, further limited by the number of cores. A hash takes
@@ -132,11 +133,10 @@ class PasswordThread {
   }
 
   run(request: PasswordRequest): Promise<string | boolean> {
+    assert(this.isIdle, "a password thread handles one request at a time");
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(
-      () => this.terminate(threadFailedError(`hashing timed out after ${PASSWORD_HASH_TIMEOUT_MS} ms`)),
-      PASSWORD_HASH_TIMEOUT_MS,
-    );
+    const reason = `hashing timed out after ${PASSWORD_HASH_TIMEOUT_MS} ms`;
+    this.#timer = setTimeout(() => this.terminate(threadFailedError(reason)), PASSWORD_HASH_TIMEOUT_MS);
     return new Promise((resolve, reject) => {
       this.#pending = { resolve, reject };
       this.#worker.postMessage(request, []);

@@ -121,12 +121,9 @@ export function toLeaseId(lease: LeaseId | Lease | undefined): string | undefine
   if (lease === undefined) return undefined;
   const id: unknown = typeof lease === "object" && lease !== null ? lease.id : lease;
   const canonical = typeof id === "string" ? canonicalLease(id) : undefined;
-  if (canonical === undefined)
-    throw invalidArgument(
-      "lease",
-      `must be a lease or a non-zero lease ID of 1 to 16 lowercase hex digits, got ${describeValue(id)}`,
-    );
-  return canonical;
+  if (canonical !== undefined) return canonical;
+  const reason = `must be a lease or a non-zero lease ID of 1 to 16 lowercase hex digits, got ${describeValue(id)}`;
+  throw invalidArgument("lease", reason);
 }
 
 /** Converts a range to an interval. Only `all: true` selects the whole keyspace. */
@@ -168,8 +165,7 @@ export function toInterval(range: KeyRange): KeyInterval {
 }
 
 export function toTargetInterval(target: Target): KeyInterval {
-  if (!isKey(target)) return toInterval(target);
-  return singleKeyInterval(toKey(target));
+  return isKey(target) ? singleKeyInterval(toKey(target)) : toInterval(target);
 }
 
 /** Adds the key to the error of a single-key call, since members omit it from rejections. */

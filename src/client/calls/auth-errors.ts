@@ -81,13 +81,8 @@ export function withDeniedKeys(error: EngineError, getRequired: () => readonly R
   if (!EngineError.is(error, "PERMISSION_DENIED") || error.details.target !== undefined) return error;
   const { access } = error.details;
   const required = getRequired();
-  const targets = [
-    ...new Set(
-      required.flatMap((permission) =>
-        permission.kind === access && "where" in permission ? [describeKeys(permission.where)] : [],
-      ),
-    ),
-  ];
+  const denied = required.flatMap((each) => (each.kind === access && "where" in each ? describeKeys(each.where) : []));
+  const targets = [...new Set(denied)];
   if (targets.length === 0) return error;
   const hasLease = access === "write" && required.some(({ kind }) => kind === "lease");
   if (targets.length === 1 && !hasLease) return permissionDeniedError(access, targets[0]);
@@ -97,9 +92,8 @@ export function withDeniedKeys(error: EngineError, getRequired: () => readonly R
     ...(omittedCount > 0 ? [`${omittedCount} more`] : []),
     ...(hasLease ? ["another key attached to the lease"] : []),
   ];
-  return new EngineError("PERMISSION_DENIED", `permission denied: user has no ${access} access to ${choices.join(", or ")}`, {
-    access,
-  });
+  const message = `permission denied: user has no ${access} access to ${choices.join(", or ")}`;
+  return new EngineError("PERMISSION_DENIED", message, { access });
 }
 
 /** Adds the user or role name to an error, since members omit it from rejections. */

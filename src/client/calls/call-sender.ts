@@ -8,7 +8,7 @@ import { POINT_READS_MAX } from "../../core/limits.ts";
 import type { ResultReader, UnpackedKv } from "../../core/kv/results/result.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { invalidArgument, type EngineError } from "../../errors.ts";
-import type { CallId, Consistency, FromNode, ToNode } from "../../protocol/messages.ts";
+import type { CallId, FromNode, ToNode, ReadCall } from "../../protocol/messages.ts";
 import { readResultsTooLargeError } from "./rejection-errors.ts";
 
 export type RangeReply = FromNode & { readonly kind: "range" };
@@ -36,12 +36,7 @@ export interface ReadWaiter {
 }
 
 /** A read's freshness requirements and timeout. */
-export interface Freshness {
-  readonly consistency: Consistency;
-  readonly minRevision: number;
-  readonly maxStalenessMs?: number | undefined;
-  readonly timeoutMs: number;
-}
+export type Freshness = Omit<ReadCall, "call" | "issuedAt">;
 
 export abstract class CallSender {
   /** The cluster's feature level. Commands that require a higher one are rejected locally. */
@@ -115,18 +110,6 @@ export abstract class CallSender {
     return this.request(timeoutMs, (call) => ({ kind: "leases", call, consistency: "linearizable", minRevision: 0, timeoutMs }));
   }
 
-  lease(lease: string, keys: boolean, timeoutMs: number): InFlightCall<"lease"> {
-    return this.request(timeoutMs, (call) => ({
-      kind: "lease",
-      call,
-      lease,
-      keys,
-      consistency: "linearizable",
-      minRevision: 0,
-      timeoutMs,
-    }));
-  }
-
   /** If `to` is undefined, the most up-to-date voter takes over. */
   moveLeader(to: string | undefined, timeoutMs: number): InFlightCall<"leaderMoved"> {
     return this.request(timeoutMs, (call) => ({ kind: "moveLeader", call, to, timeoutMs }), true);
@@ -136,13 +119,8 @@ export abstract class CallSender {
     return this.request(timeoutMs, (call) => ({ kind: "changeMember", call, change, timeoutMs }), true);
   }
 
-  inspect(timeoutMs: number, limitsFor?: "all"): InFlightCall<"inspect"> {
-    return this.request(timeoutMs, (call) => ({ kind: "inspect", call, timeoutMs, limitsFor }));
-  }
-
-  /** A `revision` of 0 means the latest revision applied by this node. */
-  hash(revision: number, timeoutMs: number): InFlightCall<"hash"> {
-    return this.request(timeoutMs, (call) => ({ kind: "hash", call, revision, timeoutMs }));
+  inspect(timeoutMs: number): InFlightCall<"inspect"> {
+    return this.request(timeoutMs, (call) => ({ kind: "inspect", call, timeoutMs }));
   }
 
   /**
@@ -151,10 +129,5 @@ export abstract class CallSender {
    */
   snapshot(snapshot: CallId, timeoutMs: number, etcdClusterId?: string): InFlightCall<"snapshot"> {
     return this.request(timeoutMs, (call) => ({ kind: "snapshot", call, snapshot, timeoutMs, etcdClusterId }));
-  }
-
-  /** Requests the auth status and, optionally, the users or roles. */
-  authInfo(list: "none" | "users" | "roles", timeoutMs: number): InFlightCall<"authInfo"> {
-    return this.request(timeoutMs, (call) => ({ kind: "authInfo", call, list, timeoutMs }));
   }
 }

@@ -20,6 +20,7 @@ import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type Wr
 import { reserveForCall, reserveForWrite } from "./reserved-capacity.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
 import { CALL_BATCH_BYTES_MAX } from "../limits.ts";
+import { assert } from "../../core/assert.ts";
 
 /** A batch with this many jobs or locks takes longer to apply than to sync, so it is worth sending early. */
 const PIPELINED_BATCH_WORK = 50;
@@ -129,11 +130,8 @@ export class Calls extends CallSender {
     this.#nextCallId = options.firstCall ?? 1;
     this.#valueFetcher = new ValueFetcher(options.clock, (read, timeoutMs, done) => {
       const call = this.#nextCallId++;
-      this.#addBatch(call, timeoutMs, 0, {
-        isWrite: false,
-        fail: done,
-        succeed: (message) => done((message as FromNode & { readonly kind: "read" }).results),
-      });
+      const succeed = (message: FromNode): void => done((message as FromNode & { readonly kind: "read" }).results);
+      this.#addBatch(call, timeoutMs, 0, { isWrite: false, fail: done, succeed });
       // Post the read immediately. Otherwise a closing client could appear idle between a write's response and this read.
       options.post([read(call)]);
     });
@@ -182,8 +180,9 @@ export class Calls extends CallSender {
 
   /** Without `caller`, the command runs as the application. */
   finishWrite(waiter: WriteWaiter, caller?: Caller): void {
-    if (this.#currentWrites!.batch.bytes > this.#isolateAboveBytes && this.#currentWrites === this.#writes) this.#isolateLast();
-    const { batch, waiters, hasCaller } = this.#currentWrites!;
+    assert(this.#currentWrites !== undefined, "beginWrite() precedes finishWrite()");
+    if (this.#currentWrites.batch.bytes > this.#isolateAboveBytes && this.#currentWrites === this.#writes) this.#isolateLast();
+    const { batch, waiters, hasCaller } = this.#currentWrites;
     hasCaller.push(caller !== undefined);
     if (caller !== undefined) batch.setCaller(caller);
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
@@ -427,12 +426,7 @@ export class Calls extends CallSender {
         const onComplete = (): void => void (--incompleteCount === 0 && this.send({ kind: "cancel", call }));
         for (let i = 0; i < waiters.length; i++) {
           const waiter = waiters[i]!;
-          if (!reader.next())
-            waiter.reject(
-              new EngineError("INTERNAL", "cluster returned no result for the command", {
-                invariant: "every command in a batch has a result",
-              }),
-            );
+          if (!reader.next()) waiter.reject(missingResultError());
           else if (reader.rejection !== undefined) waiter.reject(rejectionError(reader.rejection));
           else if (reader.omitsValues) {
             incompleteCount++;
@@ -453,13 +447,7 @@ export class Calls extends CallSender {
   }
 
   /** Settles a write when the omitted values of its result have been read. It counts as pending until then. */
-  #fetchOmittedValues(
-    reader: ResultReader,
-    waiter: WriteWaiter,
-    timeoutMs: number,
-    hasCaller: boolean,
-    onComplete: () => void,
-  ): void {
+  #fetchOmittedValues(reader: ResultReader, waiter: WriteWaiter, timeoutMs: number, hasCaller: boolean, done: () => void): void {
     this.#pendingCount++;
     this.#valueFetcher.add({
       result: reader.bytes(),
@@ -472,7 +460,7 @@ export class Calls extends CallSender {
         const completeReader = new ResultReader(result);
         completeReader.next();
         deliver(completeReader, waiter);
-        onComplete();
+        done();
       },
     });
   }
@@ -564,14 +552,8 @@ export class Calls extends CallSender {
       this.#calls.delete(id);
       this.isNodeHung = true;
       const { timeoutMs, isWrite } = call;
-      call.fail(
-        new EngineError(
-          "TIMEOUT",
-          `node did not respond within ${timeoutMs} ms`,
-          { timeoutMs, waitedFor: "queue" },
-          { mayHaveApplied: isWrite },
-        ),
-      );
+      const message = `node did not respond within ${timeoutMs} ms`;
+      call.fail(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "queue" }, { mayHaveApplied: isWrite }));
     }
     if (this.#calls.size > 0) this.#armSweep(areAllWaiting);
   }
@@ -604,10 +586,11 @@ export function cloneError(error: EngineError): EngineError {
  * memory. The other calls in the batch still get their results.
  */
 function unreadableResponseError(cause: unknown, mayHaveApplied: boolean): EngineError {
-  return new EngineError(
-    "INTERNAL",
-    "failed to read the response",
-    { invariant: "responses are readable" },
-    { mayHaveApplied, cause },
-  );
+  const details = { invariant: "responses are readable" };
+  return new EngineError("INTERNAL", "failed to read the response", details, { mayHaveApplied, cause });
+}
+
+function missingResultError(): EngineError {
+  const details = { invariant: "every command in a batch has a result" };
+  return new EngineError("INTERNAL", "cluster returned no result for the command", details);
 }

@@ -3,22 +3,24 @@
  * abort handling, and adding commands to the current tick's batch. Independent of any specific
  * call.
  */
-import { ANY_STALENESS } from "../../protocol/messages.ts";
+import { ANY_STALENESS, type FromNode } from "../../protocol/messages.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
-import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../validation.ts";
+import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, timeoutError } from "../validation.ts";
 import { packingError, rejectionError } from "./rejection-errors.ts";
 import type { Calls } from "./calls.ts";
 import type { CallOptions, ReadOptions } from "../kv.ts";
-import type { CallSender, Freshness } from "./call-sender.ts";
+import type { CallSender, Freshness, InFlightCall } from "./call-sender.ts";
 import type { ClientSettings } from "../settings.ts";
+import type { UnaryNodeCall } from "../../protocol/call-table.ts";
 
+const FRESHNESS_OPTIONS = ["consistency", "revision", "minRevision", "maxStalenessMs"];
 /** Options accepted by every read. */
-export const READ_OPTIONS: readonly string[] = [...CALL_OPTIONS, "consistency", "revision", "minRevision", "maxStalenessMs"];
+export const READ_OPTIONS: ReadonlySet<string> = new Set([...CALL_OPTIONS, ...FRESHNESS_OPTIONS]);
 
 /** Options for sending one command. */
 export interface CommandCall {
@@ -31,6 +33,9 @@ export interface CommandCall {
   /** Enriches the members' error with context that only the caller has. */
   readonly enrichError?: (error: EngineError) => EngineError;
 }
+
+/** A call without the fields that ClientContext.request() adds. */
+type CallFields<Call = UnaryNodeCall> = Call extends unknown ? Omit<Call, "call" | "timeoutMs"> : never;
 
 /** Context for calls made by either the application or a user. */
 export type SenderContext = ClientContext<CallSender>;
@@ -116,19 +121,26 @@ export class ClientContext<Sender extends CallSender = Calls> {
   }
 
   /**
+   * Sends a call that has a message of its own, and resolves with its response. Throws like timeout(). A write may take effect
+   * even if the caller stops waiting.
+   */
+  request<Kind extends FromNode["kind"]>(options: CallOptions, fields: CallFields, isWrite = false): InFlightCall<Kind>["reply"] {
+    const { signal } = options;
+    const timeoutMs = this.timeout(options.timeoutMs, signal);
+    const { call, reply } = this.calls.request<Kind>(timeoutMs, (id) => ({ call: id, timeoutMs, ...fields }), isWrite);
+    return this.cancellable(signal, call, reply, isWrite);
+  }
+
+  /**
    * Sends a call that requires a higher feature level than this thread has seen. A freshly started
    * node may not know the level yet, so it is first fetched with a linearizable read. If it is too
    * low, the call rejects with UNSUPPORTED and nothing reaches the log.
    */
-  async withFeatureLevel<T>(
-    level: number,
-    { signal, timeoutMs }: CommandCall,
-    send: (remainingMs: number) => Promise<T>,
-  ): Promise<T> {
+  async withFeatureLevel<T>(level: number, call: CommandCall, send: (remainingMs: number) => Promise<T>): Promise<T> {
     const { calls, clock } = this;
+    const { timeoutMs } = call;
     const startedAt = clock.now();
-    const { call, reply } = calls.members(timeoutMs);
-    const { members } = await this.cancellable(signal, call, reply);
+    const { members } = await this.request<"members">(call, { kind: "members" });
     calls.featureLevel = Math.max(calls.featureLevel, members.featureLevel);
     if (calls.featureLevel < level) throw rejectionError({ code: "unsupported", max: 0, lease: undefined });
     try {
@@ -167,7 +179,7 @@ export class ClientContext<Sender extends CallSender = Calls> {
   }
 
   /** Waits for a stream to open, by default indefinitely. Giving up leaves the stream open. */
-  async waitForStream<T>(options: CallOptions, opened: () => Promise<T>): Promise<T> {
+  async waitForStream<T>(options: CallOptions, opened: () => Promise<T>, subject = "stream"): Promise<T> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
     this.timeout(timeoutMs, signal);
@@ -176,11 +188,8 @@ export class ClientContext<Sender extends CallSender = Calls> {
       return await this.abortable<T>(signal, false, (resolve, reject) => {
         opened().then(resolve, reject);
         if (timeoutMs === Number.POSITIVE_INFINITY) return;
-        timer = this.clock.setTimer(timeoutMs, () =>
-          reject(
-            new EngineError("TIMEOUT", `stream was not ready within ${timeoutMs} ms`, { timeoutMs, waitedFor: "connection" }),
-          ),
-        );
+        const message = `${subject} was not ready within ${timeoutMs} ms`;
+        timer = this.clock.setTimer(timeoutMs, () => reject(timeoutError(message, timeoutMs, "connection")));
       });
     } finally {
       timer?.cancel();
@@ -195,8 +204,7 @@ export class ClientContext<Sender extends CallSender = Calls> {
         this.calls.cancel(call);
         resolve(rejectWithCallerStack(abortedError(signal, isWrite)));
       };
-      const removeListener = (): void => removeSharedAbortListener(signal, onAbort);
-      reply.then(resolve, reject).finally(removeListener);
+      reply.then(resolve, reject).finally(() => removeSharedAbortListener(signal, onAbort));
       addSharedAbortListener(signal, onAbort);
     });
   }
@@ -209,10 +217,6 @@ export function throwIfCallAborted(signal: AbortSignal | undefined): void {
 /** Creates the error for an aborted call. */
 export function abortedError(signal: AbortSignal, mayHaveApplied: boolean): EngineError {
   const reason: unknown = signal.reason;
-  return new EngineError(
-    "ABORTED",
-    mayHaveApplied ? "operation was aborted; the write may have been applied" : "operation was aborted",
-    { reason },
-    { mayHaveApplied, cause: reason },
-  );
+  const message = mayHaveApplied ? "operation was aborted; the write may have been applied" : "operation was aborted";
+  return new EngineError("ABORTED", message, { reason }, { mayHaveApplied, cause: reason });
 }

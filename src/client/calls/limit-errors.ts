@@ -15,40 +15,29 @@ import { describeKeys } from "./auth-errors.ts";
 const WATCH_QUOTA_RETRY_AFTER_MS = 1_000;
 
 /** `of` is undefined if a session replayed the rejection without its details. */
-export function limitError({
-  code,
-  used,
-  max,
-  of,
-}: Omit<LimitExcess, "of"> & { readonly of: LimitSubject | undefined }): EngineError {
-  const { label, subjectDetails } = describeSubject(of);
+export function limitError(excess: Omit<LimitExcess, "of"> & { readonly of: LimitSubject | undefined }): EngineError {
+  const { code, used, max, of } = excess;
+  const [label, subjectDetails] = describeSubject(of);
   if (code === "operationsLimit") {
     const details = { limit: "maxOperationsPerSecond", max, retryAfterMs: Math.max(1, used), ...subjectDetails };
     return new EngineError("OVERLOADED", `${label} exceeded its rate limit of ${max} operations per second`, details);
   }
   const message = `write would exceed the quota of ${label}: ${used} of ${max} ${code === "keysLimit" ? "keys" : "bytes"} used`;
-  return new EngineError("NO_SPACE", message, {
-    resource: code === "keysLimit" ? "keys" : "quota",
-    used,
-    max,
-    ...subjectDetails,
-  });
+  const resource = code === "keysLimit" ? "keys" : "quota";
+  return new EngineError("NO_SPACE", message, { resource, used, max, ...subjectDetails });
 }
 
 export function watchLimitError(subject: LimitSubject, max: number): EngineError {
-  const { label, subjectDetails } = describeSubject(subject);
+  const [label, subjectDetails] = describeSubject(subject);
   const details = { limit: "maxWatches", max, retryAfterMs: WATCH_QUOTA_RETRY_AFTER_MS, ...subjectDetails };
   return new EngineError("OVERLOADED", `${label} reached its limit of ${max} watches on this member`, details);
 }
 
-function describeSubject(subject: LimitSubject | undefined): {
-  readonly label: string;
-  readonly subjectDetails: LimitSubject | undefined;
-} {
-  if (subject === undefined) return { label: "a user or prefix", subjectDetails: undefined };
-  if ("user" in subject) return { label: `user "${subject.user}"`, subjectDetails: subject };
+function describeSubject(subject: LimitSubject | undefined): [label: string, details?: LimitSubject] {
+  if (subject === undefined) return ["a user or prefix"];
+  if ("user" in subject) return [`user "${subject.user}"`, subject];
   const prefix = describeKeys(mapKeyToBytes(subject.prefix));
-  return { label: `prefix "${prefix}"`, subjectDetails: { prefix } };
+  return [`prefix "${prefix}"`, { prefix }];
 }
 
 /** Returns users first, then prefixes, each sorted. */

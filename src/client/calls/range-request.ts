@@ -1,11 +1,14 @@
 /** Converts range options into a request for the node. */
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
-import { compareBytes, keyAfter, type KeyInterval } from "../../core/bytes.ts";
+import { keyAfter, contains, type KeyInterval } from "../../core/bytes.ts";
 import { checkChoice, checkFlag, checkNumber } from "../validation.ts";
 import type { RangeOptions } from "../kv.ts";
 import { invalidArgument } from "../../errors.ts";
 import type { PageOptions } from "../common-types.ts";
 import { decodeCursor, invalidCursor } from "../cursor.ts";
+
+/** The options that select keys by their revisions. */
+export const REVISION_FILTERS: readonly string[] = ["minModRevision", "maxModRevision", "minCreateRevision", "maxCreateRevision"];
 
 /** Returns the part of the interval that follows one of its keys in this order. */
 export function intervalAfter({ start, end }: KeyInterval, key: Uint8Array, order: RangeOptions["order"]): KeyInterval {
@@ -19,8 +22,7 @@ export function applyCursor(interval: KeyInterval, options: RangeOptions & PageO
     throw invalidArgument("cursor", "can continue only in key order; start again without sortBy, or raise the limit");
   const key = decodeCursor(order, cursor);
   // A key outside the interval would widen it, possibly beyond a namespace.
-  if (compareBytes(key, interval.start) < 0 || (interval.end !== undefined && compareBytes(key, interval.end) >= 0))
-    throw invalidCursor(cursor);
+  if (!contains(interval, key)) throw invalidCursor(cursor);
   return intervalAfter(interval, key, order);
 }
 

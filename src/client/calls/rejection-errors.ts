@@ -61,17 +61,9 @@ export function rejectionError(rejection: Rejection): EngineError {
     case "maxUserSessions":
       return userQuotaError("sessions", max);
     case "maxKeys":
-      return new EngineError("NO_SPACE", `key limit of ${max} reached: delete some keys first`, {
-        resource: "keys",
-        used: max,
-        max,
-      });
+      return fullError(`key limit of ${max} reached`, "keys", max);
     case "maxDataBytes":
-      return new EngineError("NO_SPACE", `write would exceed the storage quota of ${max} bytes: delete some keys first`, {
-        resource: "quota",
-        used: max,
-        max,
-      });
+      return fullError(`write would exceed the storage quota of ${max} bytes`, "quota", max);
     case "keptBytes":
       return overLimitError(
         `concurrent writes retain more than ${max} bytes of existing values: send fewer at a time`,
@@ -172,11 +164,12 @@ export function withPrefixNames(error: EngineError, prefixes: readonly Uint8Arra
 
 /** `compactRevision` is the oldest readable revision. */
 export function compactedError(compactRevision: number): EngineError {
-  return new EngineError(
-    "COMPACTED",
-    `requested revision has been compacted: the oldest available revision is ${compactRevision}`,
-    { compactRevision },
-  );
+  const message = `requested revision has been compacted: the oldest available revision is ${compactRevision}`;
+  return new EngineError("COMPACTED", message, { compactRevision });
+}
+
+function fullError(reason: string, resource: "keys" | "quota", max: number): EngineError {
+  return new EngineError("NO_SPACE", `${reason}: delete some keys first`, { resource, used: max, max });
 }
 
 function unknownOutcomeError(reason: string, message: string): EngineError<"REJECTED"> {

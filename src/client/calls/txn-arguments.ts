@@ -13,27 +13,17 @@ import { checkFlag, checkNumber, checkOptions, describeValue, isKey } from "../v
 import { toLeaseId, toBytes, toInterval } from "./arguments.ts";
 import type { Key, KeyRange, LeaseId, RangeOptions, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";
-import { createRangeRequest } from "./range-request.ts";
+import { createRangeRequest, REVISION_FILTERS } from "./range-request.ts";
 import { TXN_FAMILY } from "../../features/commands.ts";
 
 const EMPTY = new Uint8Array(0);
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success", "failure"]);
 const COMPARE_FIELDS: ReadonlySet<string> = new Set(["exists", "version", "createRevision", "modRevision", "value", "lease"]);
-const RANGE_FIELDS = [
-  "limit",
-  "sortBy",
-  "order",
-  "keysOnly",
-  "revision",
-  "minModRevision",
-  "maxModRevision",
-  "minCreateRevision",
-  "maxCreateRevision",
-];
+const COMPARE_FIELD_LIST = [...COMPARE_FIELDS].join(", ");
 /** Allowed fields per operation, keyed by the field that names the operation. */
 const KNOWN_OPS: Readonly<Record<string, ReadonlySet<string>>> = {
   get: new Set(["get"]),
-  range: new Set(["range", ...RANGE_FIELDS]),
+  range: new Set(["range", "limit", "sortBy", "order", "keysOnly", "revision", ...REVISION_FILTERS]),
   put: new Set(["put", "value", "lease", "ttlMs", "ignoreLease", "ignoreValue", "prevKv"]),
   increment: new Set(["increment", "by", "lease", "ttlMs"]),
   delete: new Set(["delete", "prevKv"]),
@@ -53,11 +43,7 @@ export function toTxnCommand(input: unknown, depth = 1): TxnCommand {
   const { compare, success, failure } = input as { compare?: unknown; success?: unknown; failure?: unknown };
   const comparisons: TxnCompare[] = [];
   for (const item of checkArray(compare, "compare")) addCompare(item, comparisons);
-  return {
-    compare: comparisons,
-    success: toOps(success, "success", depth),
-    failure: toOps(failure, "failure", depth),
-  };
+  return { compare: comparisons, success: toOps(success, "success", depth), failure: toOps(failure, "failure", depth) };
 }
 
 function checkArray(input: unknown, argument: string): readonly unknown[] {
@@ -76,8 +62,7 @@ function toOps(input: unknown, argument: string, depth: number): readonly TxnCom
 
 /** Like toKey(), but avoids its scratch buffer, which the next key would overwrite. */
 function toOwnKey(key: unknown): Uint8Array {
-  if (typeof key === "string" && key.length > KEY_BYTES_MAX) throw invalidArgument("key", `must be 1 to ${KEY_BYTES_MAX} bytes`);
-  const bytes = toBytes(key as Key, "key");
+  const bytes = typeof key === "string" && key.length > KEY_BYTES_MAX ? EMPTY : toBytes(key as Key, "key");
   if (bytes.byteLength === 0 || bytes.byteLength > KEY_BYTES_MAX)
     throw invalidArgument("key", `must be 1 to ${KEY_BYTES_MAX} bytes`);
   return bytes;
@@ -94,17 +79,13 @@ function addCompare(input: unknown, comparisons: TxnCompare[]): void {
   for (const field of Object.keys(compare)) {
     if (field === "key" || field === "range") continue;
     if (!COMPARE_FIELDS.has(field))
-      throw invalidArgument(
-        "compare",
-        `unknown option ${field}; valid options are key, range, ${[...COMPARE_FIELDS].join(", ")}`,
-      );
+      throw invalidArgument("compare", `unknown option ${field}; valid options are key, range, ${COMPARE_FIELD_LIST}`);
     const expected = compare[field];
     // An accidentally omitted comparison would always succeed.
     if (expected === undefined) throw invalidArgument(`compare.${field}`, "must not be undefined; omit it or provide a value");
     comparisons.push(field === "exists" ? toExistsCompare(where, expected) : toCompare(where, field as CompareTarget, expected));
   }
-  if (comparisons.length === initialLength)
-    throw invalidArgument("compare", `must have at least one of ${[...COMPARE_FIELDS].join(", ")}`);
+  if (comparisons.length === initialLength) throw invalidArgument("compare", `must have at least one of ${COMPARE_FIELD_LIST}`);
 }
 
 function toExistsCompare(where: Uint8Array | KeyInterval, expected: unknown): TxnCompare {

@@ -28,11 +28,7 @@ export class ClusterCalls implements Cluster {
 
   async moveLeader(to?: MemberId, options: CallOptions = {}): Promise<void> {
     if (to !== undefined) checkId(to, "to");
-    const { signal, timeoutMs } = this.#context.checkCall(options);
-    const { call, reply } = this.#context.calls.moveLeader(to, timeoutMs);
-    // Once the request is sent, the transfer may happen even if the caller stops waiting, so an
-    // abort sets `mayHaveApplied`.
-    await this.#context.cancellable(signal, call, reply, true);
+    await this.#context.request(this.#context.checkCall(options), { kind: "moveLeader", to }, true);
   }
 
   async add(member: NewMember, options?: CallOptions): Promise<Member> {
@@ -87,9 +83,7 @@ export class ClusterCalls implements Cluster {
   }
 
   async #sendChange(change: ClusterChange, options: CallOptions = {}): Promise<void> {
-    const { signal, timeoutMs } = this.#context.checkCall(options);
-    const { call, reply } = this.#context.calls.changeMember(change, timeoutMs);
-    await this.#context.cancellable(signal, call, reply, true);
+    await this.#context.request(this.#context.checkCall(options), { kind: "changeMember", change }, true);
   }
 }
 

@@ -39,9 +39,8 @@ export class LocalMaintenance implements Maintenance {
    * expensive for etcd's Status RPC.
    */
   async readStatus(options: CallOptions, limitsFor?: "all"): Promise<Status> {
-    const { signal, timeoutMs } = this.#context.checkCall(options);
-    const request = this.#context.calls.inspect(timeoutMs, limitsFor);
-    const { inspection } = await this.#context.cancellable(signal, request.call, request.reply);
+    const call = this.#context.checkCall(options);
+    const { inspection } = await this.#context.request<"inspect">(call, { kind: "inspect", limitsFor });
     const { clusterId, memberId, role, leader, durable, peerProblems } = this.#status.node;
     const { term, commitIndex, revision, compactRevision, keys, dataBytes, maxDataBytes, diskBytes, appliedIndex } = inspection;
     return {
@@ -73,19 +72,13 @@ export class LocalMaintenance implements Maintenance {
 
   async diagnostics(options: DiagnosticsOptions = {}): Promise<Diagnostics> {
     checkOptions(options, KNOWN_DIAGNOSTICS, "options");
-    const { signal, startAt } = options;
+    const { startAt } = options;
     if (startAt !== undefined && (!types.isDate(startAt) || Number.isNaN(startAt.getTime())))
       throw invalidArgument("startAt", `must be a valid Date, got ${describeValue(startAt)}`);
     // The bound in the request is exclusive.
     const sinceMs = Math.max(0, (startAt?.getTime() ?? 0) - 1);
-    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-    const request = this.#context.calls.request<"diagnostics">(timeoutMs, (call) => ({
-      kind: "diagnostics",
-      call,
-      sinceMs,
-      timeoutMs,
-    }));
-    return withDates<Diagnostics>((await this.#context.cancellable(signal, request.call, request.reply)).diagnostics);
+    const { diagnostics } = await this.#context.request<"diagnostics">(options, { kind: "diagnostics", sinceMs });
+    return withDates<Diagnostics>(diagnostics);
   }
 
   // oxlint-disable-next-line require-await -- async turns a thrown error into a rejection
@@ -97,20 +90,13 @@ export class LocalMaintenance implements Maintenance {
   snapshot(options: CallOptions = {}): AsyncIterable<Bytes> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
-    return new SnapshotDownload({
-      context: this.#context,
-      clusterId: this.#status.node.clusterId,
-      signal,
-      timeoutMs: this.#context.timeout(timeoutMs, signal),
-    });
+    return new SnapshotDownload(this.#context, this.#status.node.clusterId, signal, this.#context.timeout(timeoutMs, signal));
   }
 
   async hash(options: CallOptions & { readonly revision?: number | undefined } = {}): Promise<HashResult> {
     checkOptions(options, KNOWN_HASH, "options");
-    const { signal, revision } = options;
-    checkNumber(revision, "revision", { min: 1 });
-    const request = this.#context.calls.hash(revision ?? 0, this.#context.timeout(options.timeoutMs, signal));
-    const response = await this.#context.cancellable(signal, request.call, request.reply);
+    checkNumber(options.revision, "revision", { min: 1 });
+    const response = await this.#context.request<"hash">(options, { kind: "hash", revision: options.revision ?? 0 });
     return { hash: response.hash, revision: response.revision, compactRevision: response.compactRevision };
   }
 

@@ -8,7 +8,7 @@ import type { MembersState, NodeStatus } from "../../protocol/messages.ts";
 import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-names.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
-import type { Members, EngineState, LeaderInfo } from "../cluster.ts";
+import type { Members, EngineState, LeaderInfo, Member } from "../cluster.ts";
 import { type LogRecord, callLogger } from "../settings.ts";
 import type { Timer } from "../../host/clock.ts";
 import { LatestValue } from "./latest-value.ts";
@@ -132,9 +132,7 @@ export class StatusTracker {
   }
 
   async readMembers(options: CallOptions = {}): Promise<Members> {
-    const { signal, timeoutMs } = this.#context.checkCall(options);
-    const { call, reply } = this.#context.calls.members(timeoutMs);
-    return toMembers((await this.#context.cancellable(signal, call, reply)).members);
+    return toMembers((await this.#context.request<"members">(this.#context.checkCall(options), { kind: "members" })).members);
   }
 
   /** Reports a failure on behalf of a node whose thread has exited. */
@@ -167,18 +165,11 @@ function toEngineState(status: NodeStatus): EngineState {
 
 /** Converts the membership to its public form. */
 function toMembers({ members, leader, index }: MembersState): Members {
-  return {
-    members: members.map(({ id, name, peerAddress, clientAddresses, role, promotable }) => ({
-      id,
-      name,
-      peerAddress,
-      clientAddresses,
-      role,
-      promotable,
-    })),
-    leader,
-    index,
-  };
+  return { members: members.map(toMember), leader, index };
+}
+
+function toMember({ id, name, peerAddress, clientAddresses, role, promotable }: MembersState["members"][number]): Member {
+  return { id, name, peerAddress, clientAddresses, role, promotable };
 }
 
 /** Returns a summary such as "n1 voter, n2 learner". */

@@ -44,7 +44,7 @@ export async function* readHistory(
     const infos = await describeRevisions(context, revisions, keys, options);
     return changes.map(({ keyBytes, ...change }, at) => ({ key: decodeText(keyBytes) ?? keyBytes, ...change, ...infos[at]! }));
   };
-  for await (const change of readChanges(client, target, fromRevision, options)) {
+  for await (const change of readChanges(await openStreams(client, target, fromRevision, options), fromRevision)) {
     if (change.revision < (fromRevision ?? 0)) continue;
     bytes += change.keyBytes.length + (change.value?.length ?? 0);
     if (buffered.push(change) < REVISION_LOOKUPS_MAX && bytes < HISTORY_BUFFER_BYTES_MAX) continue;
@@ -54,13 +54,7 @@ export async function* readHistory(
   if (buffered.length > 0) yield* await describe(buffered);
 }
 
-async function* readChanges(
-  client: Reader,
-  target: Target,
-  fromRevision: Revision | undefined,
-  options: CallOptions,
-): AsyncGenerator<Change> {
-  const { first, last, scan, watch } = await openStreams(client, target, fromRevision, options);
+async function* readChanges({ first, last, scan, watch }: Streams, fromRevision: Revision | undefined): AsyncGenerator<Change> {
   try {
     for await (const { keyBytes, modRevision, value } of fromRevision === undefined ? scan : [])
       if (modRevision < first || watch === undefined) yield { keyBytes, revision: modRevision, kind: "put", value };

@@ -10,7 +10,6 @@ import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-re
 import { invalidArgument } from "../../errors.ts";
 import {
   SHARED_AUTH_VERSION,
-  ANY_STALENESS,
   SHARED_SINGLE_MEMBER,
   SHARED_APPLIED_INDEX,
   SHARED_COMMIT_INDEX,
@@ -27,14 +26,12 @@ import type { RangeReply, ReadWaiter, Freshness } from "../calls/call-sender.ts"
 import type { Key, KeyRange, KeyValue, RangeOptions, RangeResult, ReadOptions, Scan } from "../kv.ts";
 import { createKeyMeta, createKeyValue, createKeyValueWithKey } from "../decoded-kv.ts";
 import { LocalScan } from "./scan.ts";
-import { applyCursor, createRangeRequest, intervalAfter } from "../calls/range-request.ts";
+import { applyCursor, createRangeRequest, REVISION_FILTERS } from "../calls/range-request.ts";
 import type { Page, PageOptions } from "../common-types.ts";
 import { encodeCursor } from "../cursor.ts";
 import { decodeKvs } from "../../core/kv/table/packed-kv.ts";
 
-const FILTERS = ["minModRevision", "maxModRevision", "minCreateRevision", "maxCreateRevision"];
-const KNOWN_READ: ReadonlySet<string> = new Set(READ_OPTIONS);
-const KNOWN_SCAN: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "order", "keysOnly", ...FILTERS]);
+const KNOWN_SCAN: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "order", "keysOnly", ...REVISION_FILTERS]);
 const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy", "cursor"]);
 
 /** One engine's read calls. */
@@ -67,7 +64,7 @@ export class LocalReads {
     try {
       const { settings } = this.#context;
       if (options === undefined) return this.#get(key, settings.consistency, 0, undefined, settings.timeoutMs, undefined);
-      const read = this.#context.checkRead(options, KNOWN_READ);
+      const read = this.#context.checkRead(options, READ_OPTIONS);
       if (options.revision !== undefined) return this.#getAt(key, options.revision, read, options.signal);
       return this.#get(key, read.consistency, read.minRevision, read.maxStalenessMs, read.timeoutMs, options.signal);
     } catch (error) {
@@ -186,7 +183,7 @@ export class LocalReads {
   }
 
   async getMany(keys: readonly Key[], options: ReadOptions = {}): Promise<readonly (KeyValue | undefined)[]> {
-    const read = this.#context.checkRead(options, KNOWN_READ);
+    const read = this.#context.checkRead(options, READ_OPTIONS);
     if (!Array.isArray(keys)) throw invalidArgument("keys", "must be an array of keys");
     if (keys.length === 0) return [];
     const bytes = Array.from(keys, (key) => new Uint8Array(toKey(key as Key)));
@@ -208,9 +205,8 @@ export class LocalReads {
   }
 
   async count(range: KeyRange, options: ReadOptions = {}): Promise<number> {
-    checkOptions(options, KNOWN_READ, "options");
-    const reply = await this.#range(toInterval(range), options, true);
-    return reply.count;
+    checkOptions(options, READ_OPTIONS, "options");
+    return (await this.#range(toInterval(range), options, true)).count;
   }
 
   #range(interval: KeyInterval, options: RangeOptions, countOnly: boolean): Promise<RangeReply> {
@@ -221,37 +217,8 @@ export class LocalReads {
   }
 
   scan(range: KeyRange, options: Omit<RangeOptions, "sortBy"> = {}): Scan {
-    const { consistency, minRevision, maxStalenessMs, timeoutMs } = this.#context.checkRead(options, KNOWN_SCAN);
-    const interval = toInterval(range);
-    return new LocalScan<KeyValue>({
-      context: this.#context,
-      limit: options.limit ?? 0,
-      signal: options.signal,
-      createKv: (kv) => (options.keysOnly === true ? createKeyMeta(kv) : createKeyValue(kv)) as KeyValue,
-      page: (cursor, limit) => {
-        try {
-          const remaining = cursor === undefined ? interval : intervalAfter(interval, cursor.after, options.order);
-          const { call, reply } = this.#context.calls.range({
-            request: {
-              ...createRangeRequest(remaining, options, false),
-              limit,
-              ...(cursor === undefined ? {} : { revision: cursor.first.revision }),
-            },
-            maxBytes: this.#context.settings.scanPageBytes,
-            // The first page pinned the revision, so this node is known to have it.
-            consistency: cursor === undefined ? consistency : "eventual",
-            minRevision: cursor === undefined ? minRevision : 0,
-            maxStalenessMs: cursor === undefined || maxStalenessMs === ANY_STALENESS ? maxStalenessMs : undefined,
-            pin: cursor === undefined,
-            pinned: cursor?.first.call ?? 0,
-            timeoutMs,
-          });
-          return this.#context.cancellable(options.signal, call, reply);
-        } catch (error) {
-          return Promise.reject(error as Error);
-        }
-      },
-    });
+    const freshness = this.#context.checkRead(options, KNOWN_SCAN);
+    return new LocalScan(this.#context, toInterval(range), options, freshness);
   }
 }
 

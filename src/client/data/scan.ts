@@ -1,35 +1,38 @@
 /** Reads a range page by page at one revision, holding at most one page in memory. */
 import { type SenderContext, throwIfCallAborted } from "../calls/client-context.ts";
-import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
+import { decodeKv } from "../../core/kv/results/result.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
-import type { CallOptions, KeyMeta, Revision, Scan } from "../kv.ts";
-import type { RangeReply } from "../calls/call-sender.ts";
+import type { CallOptions, Revision, Scan, RangeOptions, KeyValue } from "../kv.ts";
+import type { RangeReply, Freshness } from "../calls/call-sender.ts";
 import { alreadyIteratedError } from "../validation.ts";
+import { createRangeRequest, intervalAfter } from "../calls/range-request.ts";
+import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
+import type { KeyInterval } from "../../core/bytes.ts";
+import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
+import { ANY_STALENESS, type CallId } from "../../protocol/messages.ts";
 
-export interface ScanSource<T> {
-  /**
-   * Reads a page. The first pins its revision; later ones use the revision of `first` and start
-   * after the key `after`.
-   */
-  page(cursor: { readonly first: RangeReply; readonly after: Uint8Array } | undefined, limit: number): Promise<RangeReply>;
-  createKv(kv: UnpackedKv): T;
-  readonly context: SenderContext;
-  readonly limit: number;
-  readonly signal: AbortSignal | undefined;
-}
-
-export class LocalScan<T extends KeyMeta> implements Scan<T> {
-  readonly #source: ScanSource<T>;
+export class LocalScan implements Scan {
+  readonly #context: SenderContext;
+  readonly #interval: KeyInterval;
+  readonly #options: RangeOptions;
+  readonly #freshness: Freshness;
   readonly #firstReply: Promise<RangeReply>;
   #iterated = false;
   #closed = false;
   #pinnedCall: number | undefined;
 
-  constructor(source: ScanSource<T>) {
-    this.#source = source;
-    this.#firstReply = source.page(undefined, source.limit);
+  constructor(context: SenderContext, interval: KeyInterval, options: RangeOptions, freshness: Freshness) {
+    this.#context = context;
+    this.#interval = interval;
+    this.#options = options;
+    this.#freshness = freshness;
+    try {
+      this.#firstReply = this.#readPage(createRangeRequest(interval, options, false), freshness, 0);
+    } catch (error) {
+      this.#firstReply = Promise.reject(error as Error);
+    }
     this.#firstReply.then(
       ({ call }) => {
         this.#pinnedCall = call;
@@ -39,8 +42,15 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
     );
   }
 
+  /** The first page pins its revision, and later ones name that page's call in `pinned`. */
+  #readPage(request: RangeRequest, freshness: Freshness, pinned: CallId): Promise<RangeReply> {
+    const { calls, settings } = this.#context;
+    const { call, reply } = calls.range({ request, maxBytes: settings.scanPageBytes, ...freshness, pin: pinned === 0, pinned });
+    return this.#context.cancellable(this.#options.signal, call, reply);
+  }
+
   async ready(options: CallOptions = {}): Promise<{ readonly revision: Revision }> {
-    const { revision } = await this.#source.context.waitForStream(options, () => this.#firstPage());
+    const { revision } = await this.#context.waitForStream(options, () => this.#firstPage());
     return { revision };
   }
 
@@ -52,7 +62,7 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
   close(): Promise<void> {
     this.#closed = true;
     // Releases the revision that the first page pinned.
-    if (this.#pinnedCall !== undefined) this.#source.context.calls.send({ kind: "cancel", call: this.#pinnedCall });
+    if (this.#pinnedCall !== undefined) this.#context.calls.send({ kind: "cancel", call: this.#pinnedCall });
     this.#pinnedCall = undefined;
     return Promise.resolve();
   }
@@ -61,14 +71,18 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
     return this.close();
   }
 
-  [Symbol.asyncIterator](): AsyncIterator<T> {
+  [Symbol.asyncIterator](): AsyncIterator<KeyValue> {
     if (this.#iterated) throw alreadyIteratedError("scan");
     this.#iterated = true;
     return this.#pages();
   }
 
-  async *#pages(): AsyncGenerator<T, void> {
-    const { limit, signal } = this.#source;
+  async *#pages(): AsyncGenerator<KeyValue, void> {
+    const { limit = 0, order, keysOnly, signal } = this.#options;
+    const { maxStalenessMs: requestedMs, timeoutMs } = this.#freshness;
+    // The first page pins the revision, so its node is known to have it.
+    const maxStalenessMs = requestedMs === ANY_STALENESS ? requestedMs : undefined;
+    const freshness = { consistency: "eventual", minRevision: 0, maxStalenessMs, timeoutMs } as const;
     try {
       const first = await this.#firstPage();
       let reply = first;
@@ -83,13 +97,12 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
           offset = kv.next;
           lastKey = kv.key;
           remaining--;
-          yield this.#source.createKv(kv);
+          yield keysOnly === true ? (createKeyMeta(kv) as KeyValue) : createKeyValue(kv);
         }
         if (!reply.more || remaining <= 0 || lastKey === undefined) return;
-        reply = await this.#source.page(
-          { first, after: lastKey.slice() },
-          remaining === Number.POSITIVE_INFINITY ? 0 : remaining,
-        );
+        const rest = createRangeRequest(intervalAfter(this.#interval, lastKey.slice(), order), this.#options, false);
+        const request = { ...rest, limit: limit === 0 ? 0 : remaining, revision: first.revision };
+        reply = await this.#readPage(request, freshness, first.call);
       }
     } finally {
       await this.close();

@@ -4,13 +4,12 @@
  * stops, the node releases the snapshot's resources.
  */
 import { EngineError } from "../../errors.ts";
-import { Cancellation } from "../../host/cancellation.ts";
+import { Cancellation, type Undo } from "../../host/cancellation.ts";
 import { createHash } from "../../host/node-builtins.ts";
-import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
-import { abortedError, type SenderContext } from "../calls/client-context.ts";
+import type { SenderContext } from "../calls/client-context.ts";
 import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
-import { alreadyIteratedError } from "../validation.ts";
+import { alreadyIteratedError, timeoutError } from "../validation.ts";
 
 /**
  * Number of snapshot chunks to prefetch: enough that the consumer does not wait for the node, while
@@ -20,38 +19,29 @@ const SNAPSHOT_EXPORT_PREFETCH_CHUNKS = 2;
 /** Timeout for one chunk of a snapshot. The whole snapshot may take longer, and is unlimited by default. */
 const SNAPSHOT_EXPORT_CHUNK_TIMEOUT_MS = 30_000;
 
-export interface SnapshotDownloadOptions {
-  readonly context: SenderContext;
-  readonly clusterId: string;
-  readonly signal: AbortSignal | undefined;
-  /** Timeout for the whole snapshot, in milliseconds. */
-  readonly timeoutMs: number;
-}
-
 /** Starts immediately and can be iterated once. */
 export class SnapshotDownload implements AsyncIterable<Bytes> {
-  readonly #options: SnapshotDownloadOptions;
+  readonly #context: SenderContext;
+  readonly #timeoutMs: number;
   readonly #deadline: number;
   readonly #firstCall: InFlightCall<"snapshot">;
   /** Requested chunks, in order. */
   readonly #prefetched: InFlightCall<"snapshot">[] = [];
   #iterated = false;
   #isClosed = false;
-  readonly #onAbort = (): void => {
-    this.#close();
-    this.#cancellation.cancel(() => abortedError(this.#options.signal!, false));
-  };
+  readonly #undoAbort: Undo;
   /** Canceled when the signal aborts, whatever the node does. */
   readonly #cancellation = new Cancellation();
 
-  /** Throws errors detected before the request is sent. */
-  constructor(options: SnapshotDownloadOptions) {
-    const { context, signal, timeoutMs } = options;
-    this.#options = options;
+  /** `timeoutMs` is for the whole snapshot. Throws errors detected before the request is sent. */
+  constructor(context: SenderContext, clusterId: string, signal: AbortSignal | undefined, timeoutMs: number) {
+    this.#context = context;
+    this.#timeoutMs = timeoutMs;
     this.#deadline = context.clock.now() + timeoutMs;
-    this.#firstCall = context.calls.snapshot(0, this.#chunkTimeoutMs(), options.clusterId.padStart(16, "0"));
+    this.#firstCall = context.calls.snapshot(0, this.#chunkTimeoutMs(), clusterId.padStart(16, "0"));
     this.#firstCall.reply.catch(() => this.#close()); // The iterator reports the error.
-    if (signal !== undefined) addSharedAbortListener(signal, this.#onAbort);
+    this.#undoAbort = this.#cancellation.cancelOnAbort(signal);
+    this.#cancellation.onCancel(() => this.#close());
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Bytes> {
@@ -82,33 +72,32 @@ export class SnapshotDownload implements AsyncIterable<Bytes> {
   }
 
   #requestChunk(): void {
-    const { calls } = this.#options.context;
-    const request = calls.snapshot(this.#firstCall.call, this.#chunkTimeoutMs());
+    const request = this.#context.calls.snapshot(this.#firstCall.call, this.#chunkTimeoutMs());
     request.reply.catch(() => {}); // Reported when this chunk is read.
     this.#prefetched.push(request);
   }
 
   /** Resolves with the response, unless the snapshot ends first. */
   async #awaitResponse<T>(reply: Promise<T>): Promise<T> {
-    const { timeoutMs, context } = this.#options;
+    const context = this.#context;
     try {
       const response = await this.#cancellation.race(reply);
       if (context.clock.now() < this.#deadline) return response;
     } catch (error) {
       if (context.clock.now() < this.#deadline || !EngineError.is(error, "TIMEOUT")) throw error;
     }
-    throw new EngineError("TIMEOUT", `snapshot timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" });
+    throw timeoutError(`snapshot timed out after ${this.#timeoutMs} ms`, this.#timeoutMs, "queue");
   }
 
   #chunkTimeoutMs(): number {
-    return Math.max(1, Math.min(SNAPSHOT_EXPORT_CHUNK_TIMEOUT_MS, this.#deadline - this.#options.context.clock.now()));
+    return Math.max(1, Math.min(SNAPSHOT_EXPORT_CHUNK_TIMEOUT_MS, this.#deadline - this.#context.clock.now()));
   }
 
   #close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    const { context, signal } = this.#options;
-    if (signal !== undefined) removeSharedAbortListener(signal, this.#onAbort);
+    const context = this.#context;
+    this.#undoAbort();
     for (const { call } of this.#prefetched) context.calls.cancel(call);
     context.calls.cancel(this.#firstCall.call);
     // Release the snapshot, which the node tracks under the first call's ID.

@@ -14,10 +14,9 @@ export interface RevisionInfo {
 }
 
 export async function revisionAt(context: SenderContext, time: Date | string, options: CallOptions = {}): Promise<Revision> {
-  const { signal, timeoutMs } = context.checkCall(options);
+  const call = context.checkCall(options);
   const timeMs = parseTime(time, "time", context.clock.wallNow());
-  const request = context.calls.request<"revisionAt">(timeoutMs, (call) => ({ kind: "revisionAt", call, timeMs, timeoutMs }));
-  return (await context.cancellable(signal, request.call, request.reply)).revision;
+  return (await context.request<"revisionAt">(call, { kind: "revisionAt", timeMs })).revision;
 }
 
 export async function timeOf(context: SenderContext, revision: Revision, options: CallOptions = {}): Promise<Date | undefined> {
@@ -35,16 +34,13 @@ export async function describeRevisions(
   context: SenderContext,
   revisions: readonly Revision[],
   keys: readonly Uint8Array[],
-  { signal, timeoutMs: requestedMs }: CallOptions,
+  options: CallOptions,
 ): Promise<readonly RevisionInfo[]> {
-  const timeoutMs = context.timeout(requestedMs, signal);
   const batch = new ReadBatch();
   for (const key of keys) batch.get(key);
-  const request = context.calls.request<"revisions">(timeoutMs, (call) => {
-    return { kind: "revisions", call, revisions, keys: batch.finish(), timeoutMs };
-  });
+  const request = context.request<"revisions">(options, { kind: "revisions", revisions, keys: batch.finish() });
   // etcd does not know the call.
-  const response = await context.cancellable(signal, request.call, request.reply).catch((error: unknown) => {
+  const response = await request.catch((error: unknown) => {
     if (!EngineError.is(error, "UNSUPPORTED")) throw error;
   });
   return revisions.map((_, at) => ({

@@ -12,7 +12,7 @@ import { decodeText } from "../../host/text.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import { writeResultTooLargeError, packingError, withPrefixNames } from "../calls/rejection-errors.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
-import type { CallOptions } from "../kv.ts";
+import type { CallOptions, KeyValue } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
 import { toTxnCommand } from "../calls/txn-arguments.ts";
 
@@ -33,12 +33,7 @@ export function runTransaction(context: SenderContext, input: unknown, options?:
   }
 }
 
-function send(
-  context: SenderContext,
-  txn: TxnCommand,
-  timeoutMs: number,
-  signal: AbortSignal | undefined,
-): Promise<AnyTxnResult> {
+function send(context: SenderContext, txn: TxnCommand, timeoutMs: number, signal?: AbortSignal): Promise<AnyTxnResult> {
   const { settings, calls } = context;
   const packed = packTxn(txn, settings.maxTxnOps);
   if (isReadOnly(txn)) {
@@ -104,11 +99,8 @@ function readTxnResult(txn: TxnCommand, reader: ResultReader, maxResultBytes: nu
   if (!reader.truncated) return { succeeded, revision, results: readOpResults(branch, reader.opResults()) };
   const hasWritten = mayWrite(branch);
   const outcome = `transaction executed its ${succeeded ? "success" : "failure"} branch at revision ${revision}`;
-  throw writeResultTooLargeError(
-    `${outcome}${hasWritten ? "" : " and wrote nothing"}, but the values it read`,
-    maxResultBytes,
-    hasWritten,
-  );
+  const values = `${hasWritten ? "" : " and wrote nothing"}, but the values it read`;
+  throw writeResultTooLargeError(outcome + values, maxResultBytes, hasWritten);
 }
 
 function mayWrite(ops: readonly TxnCommandOp[]): boolean {
@@ -117,28 +109,26 @@ function mayWrite(ops: readonly TxnCommandOp[]): boolean {
   );
 }
 
+function readKeyValue(reader: OpResultReader): KeyValue | undefined {
+  const kv = reader.kv();
+  return kv && createKeyValue(kv);
+}
+
 function readOpResults(ops: readonly TxnCommandOp[], reader: OpResultReader): readonly unknown[] {
   return ops.map((op) => {
     reader.next();
     const { revision } = reader;
     switch (op.kind) {
-      case "get": {
-        const kv = reader.kv();
-        return kv === undefined ? undefined : createKeyValue(kv);
-      }
-      case "put": {
-        const prevKv = reader.kv();
-        return { revision, prevKv: prevKv === undefined ? undefined : createKeyValue(prevKv) };
-      }
+      case "get":
+        return readKeyValue(reader);
+      case "put":
+        return { revision, prevKv: readKeyValue(reader) };
       case "increment":
         return reader.number;
       case "delete":
         return { deleted: reader.number, revision, prevKvs: reader.kvs().map(createKeyValue) };
       case "record":
-        return {
-          id: "id" in op.command ? decodeText(reader.kv()?.key ?? op.command.id) : undefined,
-          added: reader.succeeded,
-        };
+        return { id: "id" in op.command ? decodeText(reader.kv()?.key ?? op.command.id) : undefined, added: reader.succeeded };
       case "range": {
         const createKv = op.request.keysOnly ? createKeyMeta : createKeyValue;
         return { kvs: reader.kvs().map(createKv), more: reader.more, count: reader.number, revision };

@@ -8,7 +8,7 @@ import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
 import { CALL_OPTIONS, checkFlag, checkNumber, checkOptions, isKey } from "../validation.ts";
 import { toLeaseId, withKeyName, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
-import type { SenderContext } from "../calls/client-context.ts";
+import type { SenderContext, CommandCall } from "../calls/client-context.ts";
 import { writeResultTooLargeError, packingError } from "../calls/rejection-errors.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { DeleteOptions, DeleteResult, IncrementOptions, Key, PutOptions, PutResult, Target, Value } from "../kv.ts";
@@ -17,9 +17,13 @@ import { createKeyValue } from "../decoded-kv.ts";
 const KNOWN_PUT: ReadonlySet<string> = new Set([...CALL_OPTIONS, "lease", "ttlMs", "ignoreLease", "ignoreValue", "prevKv"]);
 const KNOWN_DELETE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "prevKv"]);
 const KNOWN_SWAP: ReadonlySet<string> = new Set([...CALL_OPTIONS, "lease", "ttlMs"]);
-const KNOWN_INCREMENT: ReadonlySet<string> = KNOWN_SWAP;
 
 const EMPTY = new Uint8Array(0);
+
+type KeyWrite = CommandCall & { readonly ttlMs: number | undefined; readonly lease: string | undefined };
+
+/** The options of all overloads of put(). */
+type AnyPutOptions = PutOptions & { readonly ignoreValue?: true | undefined };
 
 /** One per engine. */
 export class LocalWrites {
@@ -29,11 +33,7 @@ export class LocalWrites {
     this.#context = context;
   }
 
-  put(
-    key: Key,
-    value: Value | undefined,
-    options?: PutOptions & { readonly ignoreValue?: true | undefined },
-  ): Promise<PutResult> {
+  put(key: Key, value: Value | undefined, options?: AnyPutOptions): Promise<PutResult> {
     try {
       if (options !== undefined) return this.#putWithOptions(key, value, options);
       const { calls, settings } = this.#context;
@@ -48,37 +48,36 @@ export class LocalWrites {
     }
   }
 
-  #putWithOptions(
-    key: Key,
-    value: Value | undefined,
-    options: PutOptions & { readonly ignoreValue?: true | undefined },
-  ): Promise<PutResult> {
-    checkOptions(options, KNOWN_PUT, "options");
-    // Read the options once, before encoding the key, because a getter could reenter this engine.
-    const { ttlMs, prevKv, ignoreLease, ignoreValue, signal } = options;
-    checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
+  #putWithOptions(key: Key, value: Value | undefined, options: AnyPutOptions): Promise<PutResult> {
+    const call = this.#checkKeyWrite(key, options, KNOWN_PUT);
+    const { prevKv, ignoreLease, ignoreValue } = options;
     checkFlag(prevKv, "prevKv");
     checkFlag(ignoreLease, "ignoreLease");
     checkFlag(ignoreValue, "ignoreValue");
     if (ignoreValue === true && value !== undefined)
       throw invalidArgument("value", "must be undefined with ignoreValue, which keeps the current value");
-    const lease = toLeaseId(options.lease);
-    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
     const keyBytes = toKey(key);
     const valueBytes = ignoreValue === true ? EMPTY : toValue(value!);
-    const { maxResultBytes } = this.#context.calls;
-    return this.#context.command(
-      { signal, timeoutMs, enrichError: (error) => enrichWriteError(error, key, lease) },
-      (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
-      (result) => {
-        if (result.truncated)
-          throw writeResultTooLargeError(
-            `key was written at revision ${result.revision}, but the previous values`,
-            maxResultBytes,
-          );
-        return readPutResult(result);
-      },
-    );
+    const add = (batch: CommandBatch): void =>
+      batch.put(keyBytes, valueBytes, { ttlMs: call.ttlMs, prevKv, lease: call.lease, ignoreLease, ignoreValue });
+    return this.#context.command(call, add, (result) => {
+      if (!result.truncated) return readPutResult(result);
+      throw this.#tooLargeError(`key was written at revision ${result.revision}, but the previous values`);
+    });
+  }
+
+  /** Options must be read once, and before the key is encoded, because a getter could reenter this engine. */
+  #checkKeyWrite(key: Key, options: IncrementOptions, known: ReadonlySet<string>): KeyWrite {
+    checkOptions(options, known, "options");
+    const { ttlMs, signal } = options;
+    checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
+    const lease = toLeaseId(options.lease);
+    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
+    return { signal, timeoutMs, enrichError: (error) => enrichWriteError(error, key, lease), ttlMs, lease };
+  }
+
+  #tooLargeError(outcome: string): EngineError {
+    return writeResultTooLargeError(outcome, this.#context.calls.maxResultBytes);
   }
 
   delete(target: Target, options: DeleteOptions = {}): Promise<DeleteResult> {
@@ -89,7 +88,6 @@ export class LocalWrites {
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const interval = isKey(target) ? undefined : toInterval(target);
       const key = isKey(target) ? toKey(target) : undefined;
-      const { maxResultBytes } = this.#context.calls;
       const add = (batch: CommandBatch): void => {
         if (key !== undefined) batch.deleteKey(key, { prevKv });
         else batch.deleteRange(interval!, { prevKv });
@@ -98,12 +96,8 @@ export class LocalWrites {
         withDeniedKeys(error, () => writePermissions(interval ?? Buffer.from(target as Key), true));
       return this.#context.command({ signal, timeoutMs, enrichError }, add, (result) => {
         const { deleted, revision } = result;
-        if (result.truncated)
-          throw writeResultTooLargeError(
-            `${deleted} keys were deleted at revision ${revision}, but their previous values`,
-            maxResultBytes,
-          );
-        return { deleted, revision, prevKvs: result.prevKvs().map(createKeyValue) };
+        if (!result.truncated) return { deleted, revision, prevKvs: result.prevKvs().map(createKeyValue) };
+        throw this.#tooLargeError(`${deleted} keys were deleted at revision ${revision}, but their previous values`);
       });
     } catch (error) {
       return Promise.reject(error as Error);
@@ -112,41 +106,25 @@ export class LocalWrites {
 
   increment(key: Key, by = 1, options: IncrementOptions = {}): Promise<number> {
     try {
-      checkOptions(options, KNOWN_INCREMENT, "options");
-      const { ttlMs, signal } = options;
+      const call = this.#checkKeyWrite(key, options, KNOWN_SWAP);
       checkNumber(by, "by", { min: Number.MIN_SAFE_INTEGER });
-      checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
-      const lease = toLeaseId(options.lease);
-      const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const keyBytes = toKey(key);
-      return this.#context.command(
-        { signal, timeoutMs, enrichError: (error) => enrichWriteError(error, key, lease) },
-        (batch) => batch.increment(keyBytes, by, { ttlMs, lease }),
-        (result) => result.counter,
-      );
+      const add = (batch: CommandBatch): void => batch.increment(keyBytes, by, { ttlMs: call.ttlMs, lease: call.lease });
+      return this.#context.command(call, add, (result) => result.counter);
     } catch (error) {
       return Promise.reject(error as Error);
     }
   }
 
-  compareAndSwap(
-    key: Key,
-    expected: Value | undefined,
-    value: Value,
-    options: Pick<PutOptions, "lease" | "ttlMs" | "signal" | "timeoutMs"> = {},
-  ): Promise<boolean> {
+  compareAndSwap(key: Key, expected: Value | undefined, value: Value, options: IncrementOptions = {}): Promise<boolean> {
     try {
-      checkOptions(options, KNOWN_SWAP, "options");
-      const { ttlMs, signal } = options;
-      checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
-      const lease = toLeaseId(options.lease);
-      const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
+      const call = this.#checkKeyWrite(key, options, KNOWN_SWAP);
+      const { ttlMs, lease } = call;
       const keyBytes = toKey(key);
       const expectedBytes = expected === undefined ? undefined : toBytes(expected, "expected");
       const valueBytes = toValue(value);
       const add = (batch: CommandBatch): void => batch.compareAndSwap(keyBytes, expectedBytes, valueBytes, { ttlMs, lease });
-      const enrichError = (error: EngineError): EngineError => enrichWriteError(error, key, lease);
-      return this.#context.command({ signal, timeoutMs, enrichError }, add, (result) => result.succeeded);
+      return this.#context.command(call, add, (result) => result.succeeded);
     } catch (error) {
       return Promise.reject(error as Error);
     }

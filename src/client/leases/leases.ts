@@ -24,6 +24,7 @@ const KEEP_ALIVE_LEASES_MAX = 100_000;
 const APP_LAG_MS_DEFAULT = 30_000;
 /** Number of random IDs tried when granting a lease. They practically never collide, so a few attempts suffice. */
 const CLIENT_LEASE_ID_ATTEMPTS_MAX = 4;
+const LINEARIZABLE = { consistency: "linearizable", minRevision: 0 } as const;
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
 const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "maxAppLagMs"]);
 
@@ -73,18 +74,8 @@ export class LocalLeases implements Leases {
         slot.extend(sentAt, ttlMs);
       }
       const { id } = granted;
-      const lease = this.#heldLeases.hold({
-        id,
-        ttlMs,
-        slot,
-        sentAt,
-        keepAlive,
-        maxAppLagMs,
-        caller: this.#caller,
-        renew: (callOptions) => this.renew(id, callOptions),
-        revoke: (callOptions) => this.revoke(id, callOptions),
-        onEnded,
-      });
+      const caller = this.#caller;
+      const lease = this.#heldLeases.hold({ id, ttlMs, slot, sentAt, keepAlive, maxAppLagMs, caller, leases: this, onEnded });
       if (entry !== undefined) entry.handle = lease;
       // The node must learn of the lease before the caller can block this thread. The await lets
       // leases granted together share one message.
@@ -119,19 +110,17 @@ export class LocalLeases implements Leases {
   }
 
   async list(options: CallOptions = {}): Promise<readonly LeaseId[]> {
-    const { signal, timeoutMs } = this.#context.checkCall(options);
-    const { call, reply } = this.#context.calls.leases(timeoutMs);
-    const { count, idHigh, idLow } = await this.#context.cancellable(signal, call, reply);
+    const call = this.#context.checkCall(options);
+    const { count, idHigh, idLow } = await this.#context.request<"leases">(call, { kind: "leases", ...LINEARIZABLE });
     return Array.from({ length: count }, (_, i) => leaseFromWords(idHigh[i]!, idLow[i]!)!);
   }
 
   async get(id: LeaseId, options: CallOptions & { readonly keys?: boolean | undefined } = {}): Promise<LeaseInfo | undefined> {
     checkOptions(options, KNOWN_GET, "options");
-    const { keys = false, signal } = options;
+    const { keys = false } = options;
     checkFlag(keys, "keys");
     const lease = toLeaseId(id);
-    const { call, reply } = this.#context.calls.lease(lease, keys, this.#context.timeout(options.timeoutMs, signal));
-    const { info } = await this.#context.cancellable(signal, call, reply);
+    const { info } = await this.#context.request<"lease">(options, { kind: "lease", lease, keys, ...LINEARIZABLE });
     if (info === undefined) return undefined;
     const { ttlMs, remainingMs } = info;
     return { id: lease, ttlMs, remainingMs, keys: unpackLeaseKeys(info.keys, info.count).map((key) => new Uint8Array(key)) };

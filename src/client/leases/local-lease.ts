@@ -4,7 +4,7 @@ import type { Clock, Timer } from "../../host/clock.ts";
 import { type LeaseDeadline, readClocks } from "../../protocol/leases/lease-deadline.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../limits.ts";
-import type { Lease } from "../lease.ts";
+import type { Lease, Leases } from "../lease.ts";
 
 const REVOKED_REASON = "revoked by its holder";
 
@@ -14,8 +14,7 @@ export interface LocalLeaseDependencies {
   /** The lease's deadline in shared memory, which must already be set. The renewer advances it. */
   readonly slot: LeaseDeadline;
   readonly clock: Clock;
-  renew(options: CallOptions): Promise<{ readonly ttlMs: number }>;
-  revoke(options: CallOptions): Promise<void>;
+  readonly leases: Leases;
   /** Stops the keep-alives. */
   stopKeepAlive(): void;
   /** Called once the lease is lost and no revocation is in flight. Idempotent. */
@@ -60,10 +59,7 @@ export class LocalLease implements Lease {
     this.#timer?.cancel();
     if (this.#isLost) return;
     const remainingMs = this.remainingMs();
-    if (remainingMs === 0) {
-      this.#markLost();
-      return;
-    }
+    if (remainingMs === 0) return this.#markLost();
     this.#timer = this.#deps.clock.setTimer(remainingMs, () => this.#check());
     this.#timer.unref?.();
   }
@@ -86,7 +82,7 @@ export class LocalLease implements Lease {
     this.throwIfLost();
     try {
       const sentAt = readClocks(this.#deps.clock);
-      const { ttlMs } = await this.#deps.renew(options);
+      const { ttlMs } = await this.#deps.leases.renew(this.id, options);
       this.#deps.slot.extend(sentAt, ttlMs);
       this.#check();
       this.throwIfLost();
@@ -103,7 +99,7 @@ export class LocalLease implements Lease {
     this.#deps.stopKeepAlive();
     this.#markLost(REVOKED_REASON);
     try {
-      await this.#deps.revoke(options);
+      await this.#deps.leases.revoke(this.id, options);
     } catch (error) {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
     } finally {
@@ -116,20 +112,12 @@ export class LocalLease implements Lease {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#close();
-    return this.#closing;
+    // With no more keep-alives, a lease that cannot be revoked will expire.
+    return (this.#closing ??= this.revoke({ timeoutMs: LEASE_CLOSE_TIMEOUT_MS }).catch(() => {}));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
-  }
-
-  async #close(): Promise<void> {
-    try {
-      await this.revoke({ timeoutMs: LEASE_CLOSE_TIMEOUT_MS });
-    } catch {
-      // With no more keep-alives, the lease will expire.
-    }
   }
 
   /**

@@ -38,7 +38,7 @@ export async function readChildren(lister: Lister, prefix: Key, options: Childre
 
 export async function search(lister: Lister, range: KeyRange, text: string, options: SearchOptions = {}): Promise<SearchResult> {
   checkPageOptions(options, SEARCH_OPTIONS);
-  const { in: where = "both", ignoreCase = false, limit = INSPECT_MATCHES_DEFAULT, revision = 0 } = options;
+  const { in: where = "both", ignoreCase = false, limit = INSPECT_MATCHES_DEFAULT, revision = 0, signal, timeoutMs } = options;
   checkChoice(where, "in", ["keys", "values", "both"]);
   checkFlag(ignoreCase, "ignoreCase");
   const { start, end } = toInterval(range);
@@ -54,16 +54,10 @@ export async function search(lister: Lister, range: KeyRange, text: string, opti
     limit,
     revision,
   } as const;
-  const page: ListingResult<ListedMatch> = await lister.list(span, query, {
-    signal: options.signal,
-    timeoutMs: options.timeoutMs,
+  const page: ListingResult<ListedMatch> = await lister.list(span, query, { signal, timeoutMs });
+  const matches = page.items.map(({ key, modRevision, bytes, excerpt }) => {
+    return { key: lister.decode(key), modRevision, bytes, excerpt };
   });
-  const matches = page.items.map(({ key, modRevision, bytes, excerpt }) => ({
-    key: lister.decode(key),
-    modRevision,
-    bytes,
-    excerpt,
-  }));
   return { matches, cursor: cursorOf("search", page.next), revision: page.revision };
 }
 

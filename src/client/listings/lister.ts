@@ -110,11 +110,8 @@ export class Lister {
     { prefix, from, limit, read }: ListRequest,
     findMarker = (path: string): number => path.indexOf(marker),
   ): Promise<{ readonly items: (Item & Record<"name" | "namespace", string>)[]; readonly cursor: string | undefined }> {
-    const page: ListingResult<Item & { readonly prefix: string }> = await this.list(
-      this.spanOf(prefix),
-      { kind, from, limit },
-      read,
-    );
+    const query = { kind, from, limit };
+    const page: ListingResult<Item & { readonly prefix: string }> = await this.list(this.spanOf(prefix), query, read);
     const items = page.items.flatMap(({ prefix: listed, ...item }) => {
       const path = this.decodeName(listed) ?? "";
       const at = findMarker(path);

@@ -15,20 +15,12 @@ export function spanToRange([start, end]: Span): KeyRange {
 
 export async function scanChildren(
   client: Primitives,
-  {
-    start,
-    end = AFTER_ALL_KEYS,
-    prefixBytes,
-    delimiter,
-    sizes,
-    from = "",
-    limit,
-    revision: requested,
-  }: ListingQuery & ChildrenQuery,
+  query: ListingQuery & ChildrenQuery,
   options: CallOptions,
 ): Promise<ListingResult<ListedChild>> {
+  const { start, end = AFTER_ALL_KEYS, prefixBytes, delimiter, sizes, from = "", limit } = query;
   const items: ListedChild[] = [];
-  let revision = requested;
+  let { revision } = query;
   for (let position = from > start ? from : start; position < end;) {
     const scan = client.scan(spanToRange([position, end]), { ...options, revision: revision || undefined });
     revision ||= (await scan.ready()).revision;

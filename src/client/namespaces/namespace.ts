@@ -37,17 +37,16 @@ import { checkCloseOptions } from "../shutdown.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { closedError } from "../scope/recipe-errors.ts";
 import type { Scope } from "../scope/scope.ts";
-import { closingIterator } from "../views/closing-iterator.ts";
+import { closingIterator, derivedStream } from "../views/closing-iterator.ts";
 import { KeyPrefix } from "./key-prefix.ts";
 import type { Auth } from "../auth.ts";
 import type { Page, PageOptions } from "../common-types.ts";
 import type { Primitives } from "../primitives.ts";
+import { AuthCalls } from "../auth/auth-calls.ts";
+import { ClusterCalls } from "../cluster/cluster-calls.ts";
 
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
 export interface Namespace extends Recipes {}
-
-/** The methods common to scans and watches. */
-type Stream<T> = AsyncIterable<T> & AsyncDisposable & Pick<Watch, "ready" | "close">;
 
 function deniedError(): EngineError {
   return new EngineError("PERMISSION_DENIED", "cluster-wide calls are not available in a namespace", { access: "admin" });
@@ -55,18 +54,14 @@ function deniedError(): EngineError {
 
 const deny = (): Promise<never> => Promise.reject(deniedError());
 
-const NO_CLUSTER: Cluster = {
-  moveLeader: deny,
-  add: deny,
-  remove: deny,
-  promote: deny,
-  demote: deny,
-  replace: deny,
-  repair: deny,
-  updateAddress: deny,
-  finishUpgrade: deny,
-};
+/** Returns an object that denies every method of the class. */
+function denyAll<T extends object>({ prototype }: { readonly prototype: T }): T {
+  const methods = Object.getOwnPropertyNames(prototype).filter((name) => name !== "constructor");
+  return Object.fromEntries(methods.map((name) => [name, deny])) as T;
+}
 
+const NO_CLUSTER: Cluster = denyAll(ClusterCalls);
+const NO_AUTH: Auth = denyAll(AuthCalls);
 const NO_MAINTENANCE: Maintenance = {
   status: deny,
   diagnostics: deny,
@@ -74,25 +69,6 @@ const NO_MAINTENANCE: Maintenance = {
   hash: deny,
   disarm: deny,
   snapshot: () => ({ [Symbol.asyncIterator]: () => ({ next: deny }) }),
-};
-
-const NO_AUTH: Auth = {
-  enable: deny,
-  disable: deny,
-  status: deny,
-  addUser: deny,
-  changePassword: deny,
-  deleteUser: deny,
-  users: deny,
-  grantRole: deny,
-  revokeRole: deny,
-  addRole: deny,
-  deleteRole: deny,
-  roles: deny,
-  grantPermission: deny,
-  revokePermission: deny,
-  setLimits: deny,
-  limits: deny,
 };
 
 /** See the Client interface for method documentation. */
@@ -143,17 +119,13 @@ export class Namespace implements Client {
   }
 
   scan(range: KeyRange, options?: Omit<RangeOptions, "sortBy">, extra?: unknown): Scan {
-    return this.#wrapStream(
-      this.#parent.scan(this.#prefix.range(range), optionsOrCallback(options, extra)),
-      options?.signal,
-      (kv) => this.#prefix.kv(kv),
-    );
+    const scan = this.#parent.scan(this.#prefix.range(range), optionsOrCallback(options, extra));
+    return this.#wrapStream(scan, options?.signal, (kv) => this.#prefix.kv(kv));
   }
 
   async put(key: Key, value: Value | undefined, options?: PutOptions, extra?: unknown): Promise<PutResult> {
-    return this.#prefix.putResult(
-      await withUnprefixedKey(key, this.#parent.put(this.#prefix.key(key), value!, optionsOrCallback(options, extra))),
-    );
+    const put = this.#parent.put(this.#prefix.key(key), value!, optionsOrCallback(options, extra));
+    return this.#prefix.putResult(await withUnprefixedKey(key, put));
   }
 
   async delete(target: Target, options?: DeleteOptions, extra?: unknown): Promise<DeleteResult> {
@@ -245,7 +217,7 @@ export class Namespace implements Client {
   }
 
   /** Wraps a stream to strip the prefix from its keys. It throws CLOSED if the namespace closes first. */
-  #wrapStream<T>(source: Stream<T>, signal: AbortSignal | undefined, strip: (element: T) => T): Stream<T> {
+  #wrapStream<T>(source: Scan<T>, signal: AbortSignal | undefined, strip: (element: T) => T): Scan<T> {
     const cancellation = this.#createStreamCancellation(signal);
     let isNamespaceClosed = false;
     cancellation.onCancel(() => {
@@ -260,12 +232,7 @@ export class Namespace implements Client {
       cancellation.cancel(() => closedError("stream"));
       if (isNamespaceClosed) throw closedError("namespace");
     };
-    return {
-      ready: (options) => source.ready(options),
-      close,
-      [Symbol.asyncDispose]: close,
-      [Symbol.asyncIterator]: () => closingIterator(mapStream(source[Symbol.asyncIterator](), strip, finish), close),
-    };
+    return derivedStream(source, () => mapStream(source[Symbol.asyncIterator](), strip, finish), close);
   }
 }
 

@@ -9,6 +9,7 @@
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { Lease } from "../lease.ts";
 import type { Primitives } from "../primitives.ts";
+import { assert } from "../../core/assert.ts";
 
 /**
  * withLock() reuses a lease for this long after its grant, and revokes an idle one within this time.
@@ -66,6 +67,7 @@ export class LeasePool {
     if (!this.#canReuse()) return undefined;
     const observed = this.#idle.get(poolKey(settings))?.shift();
     if (observed === undefined) return undefined;
+    assert(observed.onLost === undefined, "an idle lease serves no lock");
     this.#idleCount--;
     return observed.isLost ? undefined : observed;
   }

@@ -16,6 +16,10 @@ export function isLeaseMissing(error: unknown): boolean {
   return EngineError.is(error, "NOT_FOUND") && error.details.resource === "lease";
 }
 
+export function rejectIfEtcd({ isEtcd }: { readonly isEtcd?: boolean }, feature: string, message: string): void {
+  if (isEtcd === true) throw new EngineError("UNSUPPORTED", message, { feature, server: "etcd" });
+}
+
 export function closedError(resource: string): EngineError {
   return new EngineError("CLOSED", `${resource} is closed`, {});
 }

@@ -1,6 +1,6 @@
 /** A scope provides the recipes with their client and clock, and closes the resources that they create. */
 import type { ReadBackupAt } from "../backup-access.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { invalidArgument, overLimitError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
 import type { Random } from "../../host/random.ts";
@@ -17,6 +17,7 @@ import { Shutdown } from "../shutdown.ts";
 import { workControlOf, type SignalHandling, type WorkControl } from "../work-control.ts";
 import type { Tracing } from "../../host/tracing.ts";
 import type { Primitives } from "../primitives.ts";
+import type { Cancellation } from "../../host/cancellation.ts";
 
 /**
  * Maximum number of locks, tasks, views and similar resources that one client has open. Further ones
@@ -151,17 +152,21 @@ export class Scope implements WorkControl {
 
   /** Closes `resource` when the client closes, unless unregister() is called first. Throws CLOSED or OVERLOADED. */
   register(resource: ScopedResource): void {
-    if (this.#isClosed) throw new EngineError("CLOSED", "client is closed", {});
+    if (this.#isClosed) throw closedError("client");
     if (this.#resources.size >= CLIENT_RESOURCES_MAX) {
-      const details = { limit: "resources", max: CLIENT_RESOURCES_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
-      throw new EngineError(
-        "OVERLOADED",
-        `too many open locks, tasks and views on this client (limit ${CLIENT_RESOURCES_MAX})`,
-        details,
-      );
+      const message = `too many open locks, tasks and views on this client (limit ${CLIENT_RESOURCES_MAX})`;
+      throw overLimitError(message, "resources", CLIENT_RESOURCES_MAX, RETRY_AFTER_RESOURCE_MS);
     }
     this.#parent?.register(this);
     this.#resources.add(resource);
+  }
+
+  /** Makes the signal and close() end a wait, which the caller must cancel once it is over. Throws like register(). */
+  registerWait(wait: Cancellation, signal: AbortSignal | undefined): void {
+    const resource = { close: async (): Promise<void> => wait.cancel(() => closedError("client")) };
+    this.register(resource);
+    wait.onCancel(() => this.unregister(resource));
+    wait.onCancel(wait.cancelOnAbort(signal));
   }
 
   /** Registers background work, and replaces what was declared with this identity before. Throws CLOSED or OVERLOADED. */

@@ -4,16 +4,17 @@
  * to the next, so a queued update costs one write and no read.
  */
 import { mapKey } from "../../core/bytes.ts";
-import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
+import { EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toLeaseId, toBytes, toKey } from "../calls/arguments.ts";
-import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue } from "../validation.ts";
+import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue, timeoutError } from "../validation.ts";
 import type { Recipes } from "../client.ts";
 import { createKeyValueWithKey } from "../decoded-kv.ts";
 import type { CallOptions, Key, KeyValue, LeaseId, PutOptions, PutResult } from "../kv.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import type { Scope } from "../scope/scope.ts";
+import { assert } from "../../core/assert.ts";
 
 /**
  * Maximum number of in-flight update() calls per client, across all keys. It equals the default of
@@ -51,10 +52,9 @@ export class Updates {
   async update(key: Key, change: Change, options: PutOptions = {}): Promise<PutResult | undefined> {
     checkChange(change);
     const checked = checkUpdate(options);
-    if (this.#pendingCount >= PENDING_UPDATES_MAX) {
-      const details = { limit: "updates", max: PENDING_UPDATES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-      throw new EngineError("OVERLOADED", `too many pending updates (limit ${PENDING_UPDATES_MAX})`, details);
-    }
+    const max = PENDING_UPDATES_MAX;
+    if (this.#pendingCount >= max)
+      throw overLimitError(`too many pending updates (limit ${max})`, "updates", max, RETRY_AFTER_QUEUE_MS);
     // Copy the key, because the caller may mutate it while this call waits.
     const keyBytes = new Uint8Array(toKey(key));
     const name = mapKey(keyBytes);
@@ -114,6 +114,7 @@ class QueuedUpdate {
     this.#armTimeout();
     try {
       if (waiters.size > 1) await this.#cancellation.race(woken);
+      assert(waiters.values().next().value === wake, "the updates of a key run one at a time, in order");
       const result = await this.#tryUntilWritten(key, change);
       this.#queue.advancedAt = this.#scope.host.clock.now();
       return result;
@@ -193,8 +194,7 @@ class QueuedUpdate {
   }
 
   #timeoutError(): EngineError {
-    const details = { timeoutMs: this.#timeoutMs, waitedFor: "queue" } as const;
-    return new EngineError("TIMEOUT", `update timed out after ${this.#timeoutMs} ms; the key was not changed`, details);
+    return timeoutError(`update timed out after ${this.#timeoutMs} ms; the key was not changed`, this.#timeoutMs, "queue");
   }
 }
 

@@ -6,11 +6,11 @@
  * linearizable read therefore fetches the cluster's revision; once the copy reaches it, it includes
  * every write that preceded the read.
  */
-import { asEngineError, EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
+import { asEngineError, EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toTargetInterval } from "../calls/arguments.ts";
-import { checkNumber, checkOptions, checkSignal, checkTimeout, checkSubscribeOptions, isKey } from "../validation.ts";
+import { checkNumber, checkSubscribeOptions, isKey, checkCallOptions, timeoutError } from "../validation.ts";
 import type { CallOptions, KeyValue, Revision, Target } from "../kv.ts";
 import type { ViewChange } from "../view.ts";
 import type { Watch, WatchEvent } from "../watch.ts";
@@ -35,7 +35,6 @@ const VIEW_PROGRESS_INTERVAL_MS = 20;
  * rejected with OVERLOADED.
  */
 const VIEW_READERS_MAX = 100_000;
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 /** Awaited for each key-value before it becomes visible in the copy. */
 type Prepare = (kv: KeyValue) => Promise<void>;
@@ -58,7 +57,7 @@ export class RangeCache {
 
   /** Resolves once the copy includes every write acknowledged before this call. */
   static async open(scope: Scope, target: Target, options: CallOptions = {}, prepare?: Prepare): Promise<RangeCache> {
-    checkCall(options);
+    checkCallOptions(options);
     const cache = new RangeCache(scope, target);
     try {
       scope.register(cache);
@@ -88,17 +87,16 @@ export class RangeCache {
   async waitForRevision(revision: Revision, options: CallOptions = {}): Promise<void> {
     if (revision === undefined) throw invalidArgument("revision", "is required");
     checkNumber(revision, "revision", { min: 0 });
-    checkCall(options);
+    checkCallOptions(options);
     if (this.revision >= revision) return;
     this.#checkReaderLimit();
     const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
     const message = `view did not reach revision ${revision} within ${timeoutMs} ms`;
-    const createTimeoutError = (): EngineError => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "quorum" });
     const wait = new Cancellation();
     const undos = [
       wait.cancelWith(this.#cancellation),
       wait.cancelOnAbort(signal),
-      wait.cancelAfter(this.#scope.host.clock, timeoutMs, createTimeoutError),
+      wait.cancelAfter(this.#scope.host.clock, timeoutMs, () => timeoutError(message, timeoutMs, "quorum")),
     ];
     const reached = new Promise<void>((resolve) => {
       this.#waiters.set(resolve, revision);
@@ -115,12 +113,8 @@ export class RangeCache {
   watchChanges(options: Pick<CallOptions, "signal"> = {}): ChangeReader {
     const signal = checkSubscribeOptions(options);
     this.#checkReaderLimit();
-    const reader = new ChangeReader(() => ({
-      kind: "reset",
-      revision: this.revision,
-      kvs: this.entries.list(),
-      reason: "compacted",
-    }));
+    const reset = (): ViewChange => ({ kind: "reset", revision: this.revision, kvs: this.entries.list(), reason: "compacted" });
+    const reader = new ChangeReader(reset);
     const { cancellation } = reader;
     this.#readers.add(reader);
     cancellation.onCancel(() => this.#readers.delete(reader));
@@ -143,8 +137,8 @@ export class RangeCache {
 
   #checkReaderLimit(): void {
     if (this.#readers.size + this.#waiters.size < VIEW_READERS_MAX) return;
-    const details = { limit: "viewReaders", max: VIEW_READERS_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-    throw new EngineError("OVERLOADED", `too many callers are waiting on this view (limit ${VIEW_READERS_MAX})`, details);
+    const message = `too many callers are waiting on this view (limit ${VIEW_READERS_MAX})`;
+    throw overLimitError(message, "viewReaders", VIEW_READERS_MAX, RETRY_AFTER_QUEUE_MS);
   }
 
   async #runWatch(target: Target, prepare: Prepare | undefined): Promise<void> {
@@ -193,10 +187,8 @@ export class RangeCache {
     this.#progressTimer = this.#scope.host.clock.setTimer(VIEW_PROGRESS_INTERVAL_MS, () => this.#requestProgress());
   }
 
-  async #confirmFreshness(
-    { signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions,
-    onResponse?: () => void,
-  ): Promise<void> {
+  async #confirmFreshness(options: CallOptions, onResponse?: () => void): Promise<void> {
+    const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
     const requestedAt = this.#elapsedNow();
     try {
       // A transaction is linearizable regardless of the client's default, and this one fetches no
@@ -214,10 +206,8 @@ export class RangeCache {
   #scheduleConfirm(): void {
     if (this.#cancellation.isCancelled()) return;
     // A failed read shows up in stalenessMs().
-    this.#confirmTimer = this.#scope.host.clock.setTimer(
-      VIEW_STALENESS_CHECK_MS,
-      () => void this.#confirmFreshness({}).catch(() => {}),
-    );
+    const confirm = (): void => void this.#confirmFreshness({}).catch(() => {});
+    this.#confirmTimer = this.#scope.host.clock.setTimer(VIEW_STALENESS_CHECK_MS, confirm);
     this.#confirmTimer.unref?.();
   }
 
@@ -225,12 +215,6 @@ export class RangeCache {
     const { clock } = this.#scope.host;
     return clock.elapsedNow?.() ?? clock.now();
   }
-}
-
-function checkCall(options: CallOptions): void {
-  checkOptions(options, KNOWN_OPTIONS, "options");
-  checkSignal(options.signal);
-  checkTimeout(options.timeoutMs);
 }
 
 /** Freezes a change, because all consumers share it and its key-values are also part of the copy. */

@@ -11,6 +11,7 @@ import type { WatchFeed, WatchSpec, WatchReader, FeedManager, FeedSubscriber } f
 import type { FeedEntry } from "./feed-entry.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { PlaceholderReader, type WatchPermissions } from "./watch-authorization.ts";
+import { assert } from "../../core/assert.ts";
 
 /** Returned by WatchReader.take() if the reader needs a private feed for an entry. */
 export const NEEDS_PRIVATE_FEED = -1;
@@ -71,11 +72,9 @@ export class FeedSubscription implements FeedSubscriber {
 
   /** Opens the watch. Must be called exactly once. The reader may be invoked before this returns. */
   open(): void {
+    assert(!this.#isOpen, "a watch is opened once");
     const rejection = this.#registry.admit();
-    if (rejection !== undefined) {
-      this.reader.onEnd(rejection);
-      return;
-    }
+    if (rejection !== undefined) return this.reader.onEnd(rejection);
     this.#isOpen = true;
     if (this.#permissions === undefined) this.#joinFeed();
     else this.#authorize(this.#permissions);
@@ -202,10 +201,7 @@ export class FeedSubscription implements FeedSubscriber {
   moveToPrivateFeed(entries: readonly FeedEntry[] = []): void {
     if (!this.#isOpen) return;
     const { closedError } = this.#registry;
-    if (closedError !== undefined) {
-      this.reader.onEnd(closedError);
-      return;
-    }
+    if (closedError !== undefined) return this.reader.onEnd(closedError);
     if (this.#restoreCount !== this.#registry.restores) return this.#restartAfterRestore();
     if (entries.length === 0) {
       this.#duplicateEvents += this.#consumedEvents;

@@ -17,6 +17,7 @@ import type { Clock } from "../../host/clock.ts";
 import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 import { WATCH_CHUNK_REVISIONS_MAX, WATCH_WHOLE_REVISION_BYTES_MAX } from "../limits.ts";
+import { assert } from "../../core/assert.ts";
 
 /**
  * Maximum size of a shared feed's log. A feed with a batching reader always gets this size. A watch that
@@ -155,12 +156,8 @@ export class WatchFeed {
   pendingCreditBytes = 0;
 
   /** `entries` are those that the first subscriber still needs from its previous feed. */
-  constructor(
-    watches: FeedManager,
-    { id, spec, creditBytes }: { readonly id: number; readonly spec: WatchSpec; readonly creditBytes: number },
-    entries: readonly FeedEntry[],
-  ) {
-    this.#manager = watches;
+  constructor(manager: FeedManager, id: number, spec: WatchSpec, creditBytes: number, entries: readonly FeedEntry[]) {
+    this.#manager = manager;
     this.id = id;
     this.spec = spec;
     this.creditBytes = creditBytes;
@@ -318,10 +315,7 @@ export class WatchFeed {
     const pauseMs =
       this.#batchingCount === 0 ? 0 : Math.min(FEED_PAUSE_MS_MAX, Math.floor(this.passElapsedMs * FEED_PAUSE_FACTOR));
     this.passElapsedMs = 0;
-    if (pauseMs < 1) {
-      this.#startPass();
-      return;
-    }
+    if (pauseMs < 1) return this.#startPass();
     this.#pass = "paused";
     this.#manager.clock.setTimer(pauseMs, () => this.#startPass()).unref?.();
   }
@@ -393,6 +387,7 @@ export class WatchFeed {
   }
 
   #add(subscriber: FeedSubscriber, position: number): void {
+    assert(subscriber.feed === undefined, "a watch reads one feed at a time");
     this.#subscribers.add(subscriber);
     if (subscriber.reader.isBatching) this.#batchingCount++;
     subscriber.feed = this;
@@ -530,10 +525,8 @@ export class WatchFeed {
     if (this.#batchingCount === 0) return 0;
     const { bytes, maxBytes } = this.#manager;
     const free = maxBytes - bytes + this.#uncreditedBytes - (this.#bytes - this.#chargedBytes);
-    return Math.max(
-      0,
-      Math.min(free, this.#log.at(-1)?.message.more === true ? WATCH_WHOLE_REVISION_BYTES_MAX : this.chunkBytes),
-    );
+    const wanted = this.#log.at(-1)?.message.more === true ? WATCH_WHOLE_REVISION_BYTES_MAX : this.chunkBytes;
+    return Math.max(0, Math.min(free, wanted));
   }
 
   /**
@@ -610,10 +603,7 @@ export class WatchFeed {
     this.#progressRequestRevision = 0;
     const last = this.#log.at(-1);
     // Coalesce with the last progress entry if no subscriber has received it yet.
-    if (last === undefined || last.message.type !== "progress" || this.#caughtUpCount > 0) {
-      this.#append(new FeedEntry(message, isPeriodic));
-      return;
-    }
+    if (last?.message.type !== "progress" || this.#caughtUpCount > 0) return this.#append(new FeedEntry(message, isPeriodic));
     last.revision = message.revision;
     last.isPeriodic ||= isPeriodic;
   }

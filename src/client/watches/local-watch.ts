@@ -122,10 +122,8 @@ export class LocalWatch implements Watch, WatchReader {
   #drain(): void {
     while (this.#waiter !== undefined) {
       if (this.#subscriber?.hasMore === true) this.#subscriber.wake();
-      else
-        this.#resolveNext(
-          this.#endReason === "closed" ? { done: true, value: undefined } : rejectWithCallerStack(cloneError(this.#endError())),
-        );
+      else if (this.#endReason === "closed") this.#resolveNext({ done: true, value: undefined });
+      else this.#resolveNext(rejectWithCallerStack(cloneError(this.#endError())));
     }
     // The watch no longer counts toward the limit.
     if (this.#subscriber?.hasMore !== true) this.#subscriber?.close();
@@ -191,8 +189,6 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   #endError(): EngineError {
-    return this.#endReason === "closed" || this.#endReason === undefined
-      ? new EngineError("CLOSED", "watch is closed", {})
-      : this.#endReason;
+    return typeof this.#endReason === "object" ? this.#endReason : new EngineError("CLOSED", "watch is closed", {});
   }
 }

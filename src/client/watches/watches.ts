@@ -112,15 +112,8 @@ export class LocalWatches implements FeedManager, WatchRegistry {
   /** Without `permissions`, the watch runs as the application. */
   watch(target: Target, options: WatchOptions = {}, permissions?: WatchPermissions): Watch {
     checkOptions(options, KNOWN_WATCH, "options");
-    const {
-      fromRevision,
-      initial = false,
-      prevKv = false,
-      only,
-      ifCompacted = "throw",
-      progressMs = WATCH_PROGRESS_INTERVAL_MS_DEFAULT,
-      signal,
-    } = options;
+    const { fromRevision, initial = false, prevKv = false, only, ifCompacted = "throw", signal } = options;
+    const { progressMs = WATCH_PROGRESS_INTERVAL_MS_DEFAULT } = options;
     checkNumber(fromRevision, "fromRevision", { min: 1 });
     checkNumber(progressMs, "progressMs", { min: 0, integer: false });
     checkChoice(only, "only", ["puts", "deletes"]);
@@ -129,17 +122,9 @@ export class LocalWatches implements FeedManager, WatchRegistry {
     checkFlag(prevKv, "prevKv");
     checkSignal(signal);
     if (initial && fromRevision !== undefined) throw invalidArgument("initial", "cannot be combined with fromRevision");
-    const interval = toTargetInterval(target);
+    const spec = { interval: toTargetInterval(target), fromRevision, initial, prevKv, only, ifCompacted, progressMs };
     const watch = new LocalWatch(this.#context, signal);
-    if (signal?.aborted !== true)
-      watch.open(
-        new FeedSubscription(
-          this,
-          { interval, fromRevision, initial, prevKv, only, ifCompacted, progressMs },
-          watch,
-          permissions,
-        ),
-      );
+    if (signal?.aborted !== true) watch.open(new FeedSubscription(this, spec, watch, permissions));
     return watch;
   }
 
@@ -190,7 +175,7 @@ export class LocalWatches implements FeedManager, WatchRegistry {
     const id = calls.newId();
     const fairShare = Math.floor(THREAD_WATCH_BYTES_MAX / (this.#feeds.size + 1));
     const creditBytes = Math.min(settings.watchCreditBytes, Math.max(FEED_CREDIT_BYTES_MIN, fairShare));
-    const feed = new WatchFeed(this, { id, spec, creditBytes }, entries);
+    const feed = new WatchFeed(this, id, spec, creditBytes, entries);
     this.#feeds.set(id, feed);
     this.#unregisteredIds.add(id);
     calls.send({ kind: "watch", call: id, ...spec, creditBytes: creditBytes - feed.owedBytes });
@@ -326,7 +311,7 @@ export class LocalWatches implements FeedManager, WatchRegistry {
 
 /** Returns the same key for all watch requests that one feed can serve. */
 function feedKey({ interval, fromRevision, prevKv, only, ifCompacted, progressMs }: WatchSpec): string {
-  const { start, end: close } = interval;
+  const { start, end } = interval;
   const rest = `${fromRevision ?? ""} ${prevKv ? "p" : ""}${only ?? ""} ${ifCompacted} ${progressMs}`;
-  return `${rest} ${start.length} ${mapKey(start)}${close === undefined ? "" : ` ${mapKey(close)}`}`;
+  return `${rest} ${start.length} ${mapKey(start)}${end === undefined ? "" : ` ${mapKey(end)}`}`;
 }

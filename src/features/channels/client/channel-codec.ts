@@ -1,8 +1,8 @@
 /** Encodes, decodes and validates the messages of a channel. */
 import { types } from "node:util";
 import type { ChannelEvent, ChannelOptions } from "../api.ts";
-import { invalidArgument, messageOf } from "../../../errors.ts";
-import { toValueIssues, checkSchema, type SchemaResult } from "../../../client/schema.ts";
+import { messageOf } from "../../../errors.ts";
+import { toValueIssues, checkSchema, checkCodec, type SchemaResult } from "../../../client/schema.ts";
 
 /** A promise only if the schema is asynchronous. */
 export type DecodedMessage<T> = ChannelEvent<T> | Promise<ChannelEvent<T>>;
@@ -13,8 +13,7 @@ export class ChannelCodec<T> {
 
   constructor({ schema, codec }: ChannelOptions<unknown, T>) {
     if (schema !== undefined) checkSchema(schema);
-    if (codec !== undefined && (typeof codec?.encode !== "function" || typeof codec.decode !== "function"))
-      throw invalidArgument("codec", "must have encode and decode functions");
+    if (codec !== undefined) checkCodec(codec);
     this.#schema = schema;
     this.#codec = codec;
   }

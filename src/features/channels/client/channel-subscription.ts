@@ -4,7 +4,7 @@
  */
 import type { ChannelEvent, Subscription } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
-import { alreadyIteratedError, CALL_OPTIONS, checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
+import { alreadyIteratedError } from "../../../client/validation.ts";
 import type { KeyInterval } from "../../../core/bytes.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
 import { CHANNEL_RECEIVE_BYTES_MAX } from "../../../core/limits.ts";
@@ -54,33 +54,14 @@ export class ChannelSubscription<T> implements Subscription<T> {
     this.#spec = spec;
     const minBytes = scope.host.isRemote === true ? FLOW_WINDOW_BYTES_MIN : CHANNEL_RECEIVE_BYTES_MAX;
     this.#window = new FlowWindow(minBytes, CHANNEL_RECEIVE_BYTES_MAX);
-    const end = this.#end;
-    const resource = { close: () => Promise.resolve(end.cancel(() => closedError("client"))) };
-    scope.register(resource);
-    end.onCancel(end.cancelOnAbort(spec.signal));
-    end.onCancel(() => {
-      this.#current?.close();
-      scope.unregister(resource);
-    });
+    scope.registerWait(this.#end, spec.signal);
+    this.#end.onCancel(() => this.#current?.close());
     this.#ready = this.#subscribe(true);
     this.#ready.catch(() => {}); // ready() and the iterator report it.
   }
 
-  async ready(options: CallOptions = {}): Promise<void> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
-    checkSignal(signal);
-    checkTimeout(timeoutMs);
-    const wait = new Cancellation();
-    const undoAbort = wait.cancelOnAbort(signal);
-    const undoTimeout = wait.cancelAfter(this.#scope.host.clock, timeoutMs, () => {
-      const message = `subscription was not ready within ${timeoutMs} ms`;
-      return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "connection" });
-    });
-    await wait.race(this.#ready).finally(() => {
-      undoAbort();
-      undoTimeout();
-    });
+  ready(options: CallOptions = {}): Promise<void> {
+    return this.#scope.internalCalls.context.waitForStream(options, () => this.#ready, "subscription");
   }
 
   close(): Promise<void> {

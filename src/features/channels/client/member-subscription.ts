@@ -25,14 +25,10 @@ export class MemberSubscription {
 
   /** Waits for up to `maxBytes`, and resolves with their number and the batches that they complete. */
   async receive(maxBytes: number): Promise<{ readonly bytes: number; readonly batches: readonly Uint8Array[] }> {
-    const [subscription, parts, timeoutMs] = [this.#subscription, this.#parts, TIMEOUT_MS];
-    const poll = this.#calls.request<"receive">(timeoutMs, (call) => ({
-      kind: "receive",
-      call,
-      subscription,
-      maxBytes,
-      timeoutMs,
-    }));
+    const parts = this.#parts;
+    const poll = this.#calls.request<"receive">(TIMEOUT_MS, (call) => {
+      return { kind: "receive", call, subscription: this.#subscription, maxBytes, timeoutMs: TIMEOUT_MS };
+    });
     this.#lastCall = poll.call;
     const { batches, isPartial } = await poll.reply;
     const bytes = batches.reduce((sum, { length }) => sum + length, 0);

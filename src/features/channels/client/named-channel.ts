@@ -2,7 +2,7 @@
 import type { Channel, ChannelEvent, ChannelOptions, SubscribeOptions, Subscription } from "../api.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { CallOptions } from "../../../client/kv.ts";
-import { CALL_OPTIONS, checkFlag, checkOptions, checkSignal, checkTimeout, describeValue } from "../../../client/validation.ts";
+import { checkFlag, checkOptions, checkSignal, describeValue, checkCallOptions } from "../../../client/validation.ts";
 import { prefixEnd, singleKeyInterval, type KeyInterval } from "../../../core/bytes.ts";
 import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../core/limits.ts";
 import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
@@ -53,17 +53,15 @@ export class NamedChannel<In, Out> implements Channel<In, Out> {
   // Not async, so that the messages of a batch can share its promise.
   publish(message: In, options?: CallOptions): Promise<void> {
     try {
-      if (options === undefined) return this.#publish(message, this.#scope.host.timeoutMs);
-      checkOptions(options, CALL_OPTIONS, "options");
-      return this.#publishWithin(message, options);
+      return options === undefined ? this.#publish(message, this.#scope.host.timeoutMs) : this.#publishWithin(message, options);
     } catch (error) {
       return Promise.reject(error as Error);
     }
   }
 
-  async #publishWithin(message: In, { signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions): Promise<void> {
-    checkSignal(signal);
-    checkTimeout(timeoutMs);
+  async #publishWithin(message: In, options: CallOptions): Promise<void> {
+    checkCallOptions(options);
+    const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
     const wait = new Cancellation();
     const outcome = { mayHaveApplied: signal?.aborted !== true };
     const undoAbort = wait.cancelOnAbort(signal, (reason) => {

@@ -5,10 +5,12 @@
 import type { InternalCalls } from "../../../client/internal-calls.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
 import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../core/limits.ts";
-import { EngineError, overLimitError, withOverallTimeout } from "../../../errors.ts";
+import { overLimitError, withOverallTimeout } from "../../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
 import type { Scope, ScopedResource } from "../../../client/scope/scope.ts";
 import { FLOW_WINDOW_BYTES_MIN } from "../limits.ts";
+import { timeoutError } from "../../../client/validation.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** Limit on a client's messages that its member has not accepted yet. It holds a burst of 40,000 typical messages. */
 const PUBLISHER_PENDING_BYTES_MAX = 8 << 20;
@@ -121,6 +123,7 @@ export class Publisher implements ScopedResource {
       const outcomes = await Promise.all(this.#queue.splice(0, count).map((batch) => this.#send(batch, sentAt)));
       if (!outcomes.includes(false)) this.#window.onAcknowledged(bytes, clock.now() - sentAt);
     }
+    assert(this.#pendingBytes === 0, "an idle publisher holds no messages");
     this.#sending = undefined;
     this.#scope.unregister(this);
   }
@@ -130,8 +133,7 @@ export class Publisher implements ScopedResource {
     const { timeoutMs, createdAt } = batch;
     const remainingMs = Math.ceil(timeoutMs - (now - createdAt));
     try {
-      if (remainingMs < 0)
-        throw new EngineError("TIMEOUT", `publish timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" });
+      if (remainingMs < 0) throw timeoutError(`publish timed out after ${timeoutMs} ms`, timeoutMs, "queue");
       const fields = { batch: batch.pack(), timeoutMs: Math.min(remainingMs, Number.MAX_SAFE_INTEGER) };
       const { calls } = this.#scope.internalCalls.context;
       await calls.request(fields.timeoutMs, (call) => ({ kind: "publish", call, ...fields }), true).reply;

@@ -8,10 +8,12 @@ import type { KeyValue } from "../../../client/kv.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import type { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
 import { isPlainContainer, isSameDocument, AmbiguousUpdateError, withUnknownFields, type Parse } from "./unknown-fields.ts";
-import { checkSchema, toValueIssues, type DocumentSchema } from "../../../client/schema.ts";
+import { checkSchema, toValueIssues, checkCodec, type DocumentSchema } from "../../../client/schema.ts";
 
 type Codec = NonNullable<CollectionOptions["codec"]>;
 type ValidationResult<T> = { readonly value: T } | { readonly issues: readonly ValueIssue[] };
+
+type EncodedDocument<T> = { readonly bytes: Uint8Array; readonly value: T };
 
 /** A stored document or its validation issues. */
 export type DecodedDocument<T> = Item<T> | { readonly id: string; readonly issues: readonly ValueIssue[] };
@@ -28,8 +30,7 @@ export class DocumentCodec<In, Out> {
 
   constructor({ schema, codec = JSON_CODEC }: CollectionOptions<In, Out>, prefix: KeyPrefix) {
     checkSchema(schema);
-    if (typeof codec?.encode !== "function" || typeof codec.decode !== "function")
-      throw invalidArgument("codec", "must have encode and decode functions");
+    checkCodec(codec);
     this.#schema = schema;
     this.#codec = codec;
     this.#prefix = prefix;
@@ -42,7 +43,7 @@ export class DocumentCodec<In, Out> {
    * stripped fields. Otherwise the schema has a transform that every read would apply a second
    * time, so the input is stored instead. A document that could not be read back is rejected.
    */
-  async encode(key: string, input: In): Promise<{ readonly bytes: Uint8Array; readonly value: Out }> {
+  async encode(key: string, input: In): Promise<EncodedDocument<Out>> {
     const output = await this.#validate(() => input);
     if ("issues" in output) throw invalidValue(key, output.issues);
     let stored = await this.#roundTrip(output.value);
@@ -56,11 +57,7 @@ export class DocumentCodec<In, Out> {
   }
 
   /** Like encode(), but keeps the fields of the stored document that the schema strips. */
-  async encodeUpdate(
-    key: string,
-    input: In,
-    storedBytes: Uint8Array,
-  ): Promise<{ readonly bytes: Uint8Array; readonly value: Out }> {
+  async encodeUpdate(key: string, input: In, storedBytes: Uint8Array): Promise<EncodedDocument<Out>> {
     const encoded = await this.encode(key, input);
     const parse: Parse = async (document) => {
       // Some schemas modify their input.

@@ -7,7 +7,7 @@ import type { CallOptions, KeyValue, PutOptions, PutResult, ReadOptions, Scan } 
 import type { DeleteOp, PutOp } from "../../../client/transaction.ts";
 import type { WatchOptions } from "../../../client/watch.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { closingIterator } from "../../../client/views/closing-iterator.ts";
+import { derivedStream } from "../../../client/views/closing-iterator.ts";
 import { DocumentView } from "./document-view.ts";
 import { DocumentCodec } from "./document-codec.ts";
 import { RangeCache } from "../../../client/views/range-cache.ts";
@@ -15,13 +15,12 @@ import { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
 import { checkChange, versionAfterPut } from "../../../client/updates/updates.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
 import { isLockKey } from "../../../core/recipe-keys.ts";
+import { READ_OPTIONS } from "../../../client/calls/client-context.ts";
 
 /** Default page size of a collection. Each document is validated, so it is about what one screen shows. */
 const COLLECTION_PAGE_ITEMS_DEFAULT = 100;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec", "prefix"]);
 const KNOWN_OP: ReadonlySet<string> = new Set(["lease", "ttlMs", "ignoreLease", "prevKv"]);
-const READ_OPTIONS = ["signal", "timeoutMs", "consistency", "revision", "minRevision", "maxStalenessMs"];
-const KNOWN_SCAN: ReadonlySet<string> = new Set(READ_OPTIONS);
 const KNOWN_LIST: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "cursor"]);
 
 /** See the Collection interface for method documentation. */
@@ -99,9 +98,9 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
   }
 
   scan(options?: ReadOptions, extra?: unknown): Scan<Item<Out>> {
-    checkOptions(optionsOrCallback(options, extra), KNOWN_SCAN, "options");
+    checkOptions(optionsOrCallback(options, extra), READ_OPTIONS, "options");
     const scan = this.#client.scan(this.#prefix.range({ all: true }), options);
-    return decodedStream(scan, () => this.#items(scan));
+    return derivedStream(scan, () => this.#items(scan));
   }
 
   async *#items(kvs: AsyncIterable<KeyValue> | Iterable<KeyValue>): AsyncGenerator<Item<Out>, void> {
@@ -114,21 +113,18 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
 
   watch(...rest: [WatchOptions?]): ItemWatch<Out> {
     const watch = this.#client.watch(this.#prefix.range({ all: true }), ...rest);
-    return decodedStream(watch, () => this.#codec.events(watch));
+    return derivedStream(watch, () => this.#codec.events(watch));
   }
 
   async view(options?: CallOptions, extra?: unknown): Promise<CollectionView<Out>> {
     const codec = this.#codec;
     const items = new WeakMap<KeyValue, Item<Out>>();
-    const cache = await RangeCache.open(
-      this.#scope,
-      this.#prefix.range({ all: true }),
-      optionsOrCallback(options, extra),
-      async (kv) => {
-        const document = await codec.read(kv);
-        if (!("issues" in document)) items.set(kv, document);
-      },
-    );
+    const prepare = async (kv: KeyValue): Promise<void> => {
+      const document = await codec.read(kv);
+      if (!("issues" in document)) items.set(kv, document);
+    };
+    const range = this.#prefix.range({ all: true });
+    const cache = await RangeCache.open(this.#scope, range, optionsOrCallback(options, extra), prepare);
     return new DocumentView({ cache, codec, items, keyOf: (id) => this.key(id) });
   }
 
@@ -140,15 +136,4 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
   deleteOp(id: string): DeleteOp {
     return { delete: this.key(id) };
   }
-}
-
-/** Returns a stream with the lifecycle of `source`, which is a scan or a watch. */
-function decodedStream<T>(source: Scan<unknown>, decode: () => AsyncGenerator<T, void>): Scan<T> {
-  const close = (): Promise<void> => source.close();
-  return {
-    ready: (options) => source.ready(options),
-    close,
-    [Symbol.asyncDispose]: close,
-    [Symbol.asyncIterator]: () => closingIterator(decode(), close),
-  };
 }

@@ -1,28 +1,28 @@
 /** Implements distribute(): applies the list of items, then joins the distribution again whenever a tenure ends. */
-import { EngineError } from "../../../errors.ts";
-import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions, checkCallback } from "../../../client/validation.ts";
+import {
+  checkLeaseTiming,
+  checkNumber,
+  checkOptions,
+  checkCallback,
+  checkCallOptions,
+  timeoutError,
+} from "../../../client/validation.ts";
 import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, ItemOwner } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { LeaseOptions } from "../../../client/lease.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { toLockRequest } from "../../locks/client/lock-request.ts";
-import { toWaitOptions } from "../../locks/client/locks.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
 import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { usageSourcesOf, type UsageSample } from "../../../client/scope/usage.ts";
 import { applyList, ItemSet, toItems } from "./item-set.ts";
-import { ReplicaTenure, type ReplicaSettings } from "./replica-tenure.ts";
+import { ReplicaTenure } from "./replica-tenure.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
+import type { ReplicaSettings } from "./owned-item.ts";
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
-  "ttlMs",
-  "owner",
-  "maxAppLagMs",
-  "rebalanceDelayMs",
-  "restartDelayMs",
-  ...BACKGROUND_OPTIONS,
-]);
+const OWN_OPTIONS = ["ttlMs", "owner", "maxAppLagMs", "rebalanceDelayMs", "restartDelayMs"];
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...OWN_OPTIONS, ...BACKGROUND_OPTIONS]);
 
 export class ItemDistributor extends Supervisor implements Distributor {
   readonly prefix: string;
@@ -88,15 +88,11 @@ export class ItemDistributor extends Supervisor implements Distributor {
   /** The list must not overtake a later add() or remove(). */
   async #awaitList(options: CallOptions): Promise<void> {
     if (this.#isListApplied || this.shutdown.stopping.isCancelled()) return;
-    checkOptions(options, CALL_OPTIONS, "options");
-    const { timeoutMs, signal } = toWaitOptions(options, Number.POSITIVE_INFINITY);
+    checkCallOptions(options);
+    const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
     const message = `the items of ${this.name} were not stored within ${timeoutMs} ms`;
     const waiting = new Cancellation();
-    const undoTimer = waiting.cancelAfter(
-      this.scope.host.clock,
-      timeoutMs,
-      () => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "quorum" }),
-    );
+    const undoTimer = waiting.cancelAfter(this.scope.host.clock, timeoutMs, () => timeoutError(message, timeoutMs, "quorum"));
     await waiting.race(this.#applyList()).finally(waiting.cancelOnAbort(signal)).finally(undoTimer);
   }
 

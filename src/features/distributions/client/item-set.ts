@@ -1,6 +1,6 @@
 /** Reads and changes a distribution's items. See the Distribution interface. */
-import { EngineError, invalidArgument } from "../../../errors.ts";
-import { CALL_OPTIONS, checkOptions, describeValue, checkName } from "../../../client/validation.ts";
+import { invalidArgument, overLimitError } from "../../../errors.ts";
+import { CALL_OPTIONS, checkOptions, describeValue, checkName, checkSegment } from "../../../client/validation.ts";
 import type { Distribution, DistributionStatus, ItemOwner } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Op } from "../../../client/transaction.ts";
@@ -20,8 +20,7 @@ export class ItemSet implements Distribution {
   readonly #keys: DistributionKeys;
 
   constructor(scope: Scope, name: string) {
-    checkName(name, "name");
-    if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
+    checkSegment(name);
     this.#scope = scope;
     this.#keys = new DistributionKeys(name);
     this.name = name;
@@ -125,5 +124,5 @@ async function readItems({ client }: Scope, prefix: string, options: CallOptions
 function checkItemCount(name: string, count: number): void {
   if (count <= DISTRIBUTION_ITEMS_MAX) return;
   const message = `distribution ${name} would have ${count} items (limit ${DISTRIBUTION_ITEMS_MAX}); group them into partitions`;
-  throw new EngineError("OVERLOADED", message, { limit: "distributionItems", max: DISTRIBUTION_ITEMS_MAX, retryAfterMs: 0 });
+  throw overLimitError(message, "distributionItems", DISTRIBUTION_ITEMS_MAX, 0);
 }

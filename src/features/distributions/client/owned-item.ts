@@ -12,6 +12,17 @@ import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
+export interface ReplicaSettings {
+  readonly name: string;
+  readonly owner: string;
+  readonly rebalanceDelayMs: number;
+  readonly restartDelayMs: number;
+  readonly work: ItemHandler;
+  /** Never throws. */
+  report(error: unknown, item?: string): void;
+  onItemStarted(): void;
+}
+
 /** What the items of one replica share. */
 export interface ItemHost {
   readonly supervisor: Supervisor;
@@ -21,10 +32,7 @@ export interface ItemHost {
   readonly lost: Cancellation;
   /** Canceled when the replica stops all of its items. */
   readonly ended: Cancellation;
-  readonly restartDelayMs: number;
-  readonly work: ItemHandler;
-  /** Never throws. */
-  report(error: unknown, item?: string): void;
+  readonly settings: ReplicaSettings;
   /** Checks the lease's deadline directly, because its timer may not have fired yet. */
   checkLease(): void;
 }
@@ -44,7 +52,7 @@ export class OwnedItem implements RunHolder {
     this.#key = key;
     this.token = token;
     const report = (error: unknown): void =>
-      host.report(error, host.lost.isCancelled() && error === host.lost.reason ? undefined : item);
+      host.settings.report(error, host.lost.isCancelled() && error === host.lost.reason ? undefined : item);
     this.#tenure = new TaskTenure({ holder: this, supervisor: host.supervisor, report });
     this.cancellation.onCancel(this.cancellation.cancelWith(host.lost));
     this.cancellation.onCancel(this.#tenure.cancellation.cancelWith(host.ended));
@@ -56,7 +64,8 @@ export class OwnedItem implements RunHolder {
 
   /** Resolves once the item has stopped and is released. Rejects if it cannot be released. */
   async run(): Promise<void> {
-    const { scope, supervisor, work, restartDelayMs } = this.#host;
+    const { scope, supervisor, settings } = this.#host;
+    const { work, restartDelayMs } = settings;
     await supervisor.repeat(this.#tenure.cancellation, async () => {
       if (this.#tenure.hasEnded()) return;
       const hasReturned = await this.#tenure.run((context) => work(this.item, context));
@@ -103,10 +112,8 @@ export class OwnedItem implements RunHolder {
 
   #ifOwned<O extends Op>(op: O, options?: CallOptions): Promise<TxnResult<readonly [O], readonly []>> {
     const { scope, lease } = this.#host;
-    return scope.client.txn(
-      { compare: [{ key: this.#key, createRevision: this.token, lease: lease.id }], success: [op] },
-      options,
-    );
+    const compare = [{ key: this.#key, createRevision: this.token, lease: lease.id }];
+    return scope.client.txn({ compare, success: [op] }, options);
   }
 
   /** A replica that has ended need not retry, because revoking its lease deletes the key. */

@@ -6,7 +6,6 @@
  */
 import { assert } from "../../../core/assert.ts";
 import { asEngineError, EngineError } from "../../../errors.ts";
-import type { ItemHandler } from "../api.ts";
 import type { Revision } from "../../../client/kv.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Txn } from "../../../client/transaction.ts";
@@ -19,15 +18,8 @@ import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { assign, RebalanceWindow } from "./assignment.ts";
 import { DistributionKeys, type DistributionState } from "./distribution-keys.ts";
 import { toBatches } from "./item-set.ts";
-import { OwnedItem, type ItemHost } from "./owned-item.ts";
+import { OwnedItem, type ItemHost, type ReplicaSettings } from "./owned-item.ts";
 import { RESTART_DELAY_MS, OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
-
-export interface ReplicaSettings extends Pick<ItemHost, "restartDelayMs" | "work" | "report"> {
-  readonly name: string;
-  readonly owner: string;
-  readonly rebalanceDelayMs: number;
-  onItemStarted(): void;
-}
 
 export class ReplicaTenure implements ItemHost {
   readonly supervisor: Supervisor;
@@ -35,14 +27,11 @@ export class ReplicaTenure implements ItemHost {
   readonly lease: Lease;
   readonly lost: Cancellation = new Cancellation();
   readonly ended: Cancellation = new Cancellation();
-  readonly restartDelayMs: number;
-  readonly work: ItemHandler;
-  readonly report: ItemHost["report"];
+  readonly settings: ReplicaSettings;
   /** The state that was last reconciled. */
   state: DistributionState | undefined;
   /** Whether the tenure ended because the whole distribution was deleted. */
   wasDeleted = false;
-  readonly #settings: ReplicaSettings;
   readonly #keys: DistributionKeys;
   readonly #wakeup: Wakeup;
   readonly #window: RebalanceWindow;
@@ -63,10 +52,7 @@ export class ReplicaTenure implements ItemHost {
     this.supervisor = supervisor;
     this.scope = scope;
     this.lease = lease;
-    this.#settings = settings;
-    this.restartDelayMs = settings.restartDelayMs;
-    this.work = settings.work;
-    this.report = settings.report;
+    this.settings = settings;
     this.#keys = new DistributionKeys(settings.name);
     this.#wakeup = new Wakeup(scope.host.clock);
     this.#window = new RebalanceWindow(settings.rebalanceDelayMs);
@@ -92,7 +78,7 @@ export class ReplicaTenure implements ItemHost {
     try {
       this.ended.throwIfCancelled();
       const { signal } = this.ended;
-      await client.put(key, this.#settings.owner, { lease: this.lease, signal });
+      await client.put(key, this.settings.owner, { lease: this.lease, signal });
       cache = await RangeCache.open(this.scope, { prefix: this.#keys.prefix }, { signal });
       this.#follow(cache).catch((error: unknown) => this.#end(error));
       for (;;) {
@@ -106,6 +92,7 @@ export class ReplicaTenure implements ItemHost {
       // Leave first, so that a slow item does not keep the others from being claimed.
       if (this.#runs.size > 0 && !this.lost.isCancelled()) client.delete(key).catch(() => {});
       await Promise.all([...this.#runs.values(), cache?.close().catch(() => {})]);
+      assert(this.#runs.size === 0, "the lease is revoked only after every item has stopped");
       await this.lease.close();
     }
   }
@@ -115,7 +102,7 @@ export class ReplicaTenure implements ItemHost {
   }
 
   #markLost(reason: string): void {
-    const { name } = this.#settings;
+    const { name } = this.settings;
     this.lost.cancel(
       () => new EngineError("LOST", `this replica lost its items of ${name}: ${reason}`, { resource: "lease", name }),
     );
@@ -151,7 +138,7 @@ export class ReplicaTenure implements ItemHost {
       if (isOutage(error)) return OUTAGE_RETRY_DELAY_MS;
       if (!EngineError.is(error, "NO_SPACE")) throw error;
       // Ending the tenure would stop the running items, and a full store would not let this replica join again.
-      if (!this.#hasReportedNoSpace) this.report(error);
+      if (!this.#hasReportedNoSpace) this.settings.report(error);
       this.#hasReportedNoSpace = true;
       return RESTART_DELAY_MS;
     }
@@ -160,7 +147,7 @@ export class ReplicaTenure implements ItemHost {
   #onKeyDeleted({ items, hasList }: DistributionState): void {
     this.wasDeleted = items.size === 0 && !hasList;
     this.#markLost(`its key was deleted${this.wasDeleted ? ", and no items remain; only the listed ones are restored" : ""}`);
-    this.report(this.lost.reason);
+    this.settings.report(this.lost.reason);
   }
 
   #planWrites(state: DistributionState, shares: number, claims: readonly string[]): Txn[] {
@@ -179,7 +166,7 @@ export class ReplicaTenure implements ItemHost {
     const decision = this.#window.observe(replicas.length, shares, now);
     // During the first replica's rebalance delay, additional replicas are part of the same startup rather than restarts, so they
     // need not stand by.
-    const isStartup = replicas[0]?.lease === this.lease.id && now - this.#startedAt < this.#settings.rebalanceDelayMs;
+    const isStartup = replicas[0]?.lease === this.lease.id && now - this.#startedAt < this.settings.rebalanceDelayMs;
     return shares === 0 || (isStartup && replicas.length > shares) ? { ...decision, shares: replicas.length } : decision;
   }
 
@@ -187,7 +174,7 @@ export class ReplicaTenure implements ItemHost {
     const keys = items.map((item) => this.#keys.owners + item);
     return {
       compare: keys.map((key) => ({ key, version: 0 })),
-      success: keys.map((key) => ({ put: key, value: this.#settings.owner, lease: this.lease })),
+      success: keys.map((key) => ({ put: key, value: this.settings.owner, lease: this.lease })),
     };
   }
 
@@ -221,7 +208,7 @@ export class ReplicaTenure implements ItemHost {
 
   #start(owned: OwnedItem): void {
     assert(!this.#runs.has(owned.item), "an item runs at most once at a time");
-    if (!owned.isStopping) this.#settings.onItemStarted();
+    if (!owned.isStopping) this.settings.onItemStarted();
     const onDone = (): void => {
       this.#runs.delete(owned.item);
       this.#wakeup.notify();

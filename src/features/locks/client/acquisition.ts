@@ -204,11 +204,8 @@ export class Acquisition {
         : (holder ?? "another client");
     const reason = waitedFor === "quorum" ? "the cluster did not respond in time" : `held by ${heldBy}`;
     const details = { timeoutMs, waitedFor, ...(holder === undefined ? {} : { holder }) };
-    return new EngineError(
-      "TIMEOUT",
-      `timed out after ${timeoutMs} ms waiting for ${describeRequest(this.#request)}: ${reason}`,
-      details,
-    );
+    const message = `timed out after ${timeoutMs} ms waiting for ${describeRequest(this.#request)}: ${reason}`;
+    return new EngineError("TIMEOUT", message, details);
   }
 }
 

@@ -13,16 +13,10 @@ import { HeldLeadership } from "./held-lock.ts";
 import { toLockRequest } from "./lock-request.ts";
 import { acquire, ACQUIRE_OPTIONS, toWaitOptions } from "./locks.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
+import { READ_OPTIONS } from "../../../client/calls/client-context.ts";
+import { closingIterator } from "../../../client/views/closing-iterator.ts";
 
 const KNOWN_CAMPAIGN: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, "value"]);
-const KNOWN_LEADER: ReadonlySet<string> = new Set([
-  "signal",
-  "timeoutMs",
-  "consistency",
-  "revision",
-  "minRevision",
-  "maxStalenessMs",
-]);
 
 export class NamedElection implements Election {
   readonly #scope: Scope;
@@ -46,32 +40,19 @@ export class NamedElection implements Election {
   }
 
   async leader(options: ReadOptions = {}): Promise<KeyValue | undefined> {
-    checkOptions(options, KNOWN_LEADER, "options");
+    checkOptions(options, READ_OPTIONS, "options");
     return (await readHolder(this.#scope.client, this.#name, options)).holder;
   }
 
   watchLeader(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<KeyValue | undefined> {
     const cancellation = new Cancellation();
     const leaders = this.#leaders(cancellation, checkSubscribeOptions(options));
-    return {
-      next: () => leaders.next(),
-      return: () => {
-        // The generator would otherwise wait for the next change before returning.
-        cancellation.cancel(() => closedError("observer"));
-        return leaders.return();
-      },
-      [Symbol.asyncIterator]() {
-        return this;
-      },
-    };
+    return closingIterator(leaders, () => cancellation.cancel(() => closedError("observer")));
   }
 
   async *#leaders(cancellation: Cancellation, signal: AbortSignal | undefined): AsyncGenerator<KeyValue | undefined, void> {
     const { client, host } = this.#scope;
-    const resource = { close: async (): Promise<void> => cancellation.cancel(() => closedError("observer")) };
-    this.#scope.register(resource);
-    cancellation.onCancel(cancellation.cancelOnAbort(signal));
-    cancellation.onCancel(() => this.#scope.unregister(resource));
+    this.#scope.registerWait(cancellation, signal);
     let lastYielded: Revision | undefined = -1;
     while (!cancellation.isCancelled()) {
       try {
@@ -82,7 +63,7 @@ export class NamedElection implements Election {
       } catch (error) {
         if (cancellation.isCancelled()) break;
         if (!isOutage(error) && !EngineError.is(error, "COMPACTED")) {
-          await resource.close();
+          cancellation.cancel(() => closedError("observer"));
           throw error;
         }
         await cancellation.sleep(host.clock, OUTAGE_RETRY_DELAY_MS);

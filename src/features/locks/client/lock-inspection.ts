@@ -8,11 +8,11 @@ import { parseStamp, countHolders, parseLockValue } from "./lock-values.ts";
 import { SEMAPHORES_PREFIX } from "./semaphore.ts";
 import { findAcquisitionTime } from "./acquisition-time.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
-import { EngineError } from "../../../errors.ts";
 import { INSPECT_CONCURRENT_READS, LOCK_OWNER_BYTES_MAX } from "../../../client/limits.ts";
 import type { ForceReleaseOptions, LockHolder, LockInfo, LockKind, LockWaiter } from "../api.ts";
 import type { ListedCandidate, ListedLock } from "../commands/lock-listing.ts";
 import { scanLocks } from "./scanned-locks.ts";
+import { rejectIfEtcd } from "../../../client/scope/recipe-errors.ts";
 
 /** Holders, and waiters, that are listed for one lock. */
 const INSPECT_CANDIDATES_LISTED = 100;
@@ -71,7 +71,7 @@ export async function readLocks(lister: Lister, listing: ListRequest, tasks: Tas
 /** Returns one lock, or undefined if it has no candidates. */
 export async function readLock(lister: Lister, name: string, read: ListRequest["read"]): Promise<LockInfo | undefined> {
   const queue = await readQueue(lister, name, read);
-  return queue && describeLock(name, queue, undefined);
+  return queue && describeLock(name, queue);
 }
 
 async function readQueue(lister: Lister, name: string, read: ListRequest["read"]): Promise<ListedLock | undefined> {
@@ -79,11 +79,7 @@ async function readQueue(lister: Lister, name: string, read: ListRequest["read"]
     .items[0];
 }
 
-function describeLock(
-  name: string,
-  { candidates, count }: Pick<ListedLock, "candidates" | "count">,
-  task: TaskSummary | undefined,
-): LockInfo {
+function describeLock(name: string, { candidates, count }: Omit<ListedLock, "prefix">, task?: TaskSummary): LockInfo {
   const values = candidates.map(({ value }) => parseLockValue(mapKeyToBytes(value)));
   const listedHolders = countHolders(values);
   const permits = values[0]?.permits ?? 1;
@@ -98,13 +94,9 @@ function describeLock(
     queuedAt: queuedAtMs === undefined ? undefined : dateOf(queuedAtMs),
   });
   const holders = candidates.slice(0, Math.min(holding, INSPECT_CANDIDATES_LISTED)).map((candidate, at): LockHolder => {
+    const { token, isDraining: isReleasing } = candidate;
     const stamp = parseStamp(candidate.stamp);
-    return {
-      ...toWaiter(candidate, at),
-      token: candidate.token,
-      acquiredAt: stamp && dateOf(stamp.at),
-      isReleasing: candidate.isDraining,
-    };
+    return { ...toWaiter(candidate, at), token, acquiredAt: stamp && dateOf(stamp.at), isReleasing };
   });
   const semaphoreAt = name.indexOf(SEMAPHORES_PREFIX);
   const kind: LockKind = semaphoreAt >= 0 ? "semaphore" : (parseStamp(candidates[0]?.stamp)?.kind ?? task?.kind ?? "lock");
@@ -127,11 +119,7 @@ export async function forceRelease(lister: Lister, name: string, options: ForceR
   checkOptions(options, RELEASE_OPTIONS, "options");
   const { token, ...call } = options;
   checkNumber(token, "token", { min: 1 });
-  if (lister.scope.host.isEtcd === true)
-    throw new EngineError("UNSUPPORTED", "etcd cannot release a lock safely by force", {
-      feature: "forceRelease",
-      server: "etcd",
-    });
+  rejectIfEtcd(lister.scope.host, "forceRelease", "etcd cannot release a lock safely by force");
   const { candidates = [] } = (await readQueue(lister, name, call)) ?? {};
   const holders = candidates
     .slice(0, countHolders(candidates.map(({ value }) => parseLockValue(mapKeyToBytes(value)))))

@@ -40,10 +40,8 @@ export async function tryLock<Target>(
   target: Target,
   options: LockOptions = {},
 ): Promise<Lock | undefined> {
-  const holder = await acquire(scope, parse(target, options, scope.host), {
-    ...toWaitOptions(options, scope.host.timeoutMs),
-    isTry: true,
-  });
+  const request = parse(target, options, scope.host);
+  const holder = await acquire(scope, request, { ...toWaitOptions(options, scope.host.timeoutMs), isTry: true });
   return holder === undefined ? undefined : new HeldLock(holder);
 }
 
@@ -124,7 +122,8 @@ class LockResource implements ScopedResource {
 
   acquire(): Promise<Candidate | undefined> {
     const { kind, name } = this.#request;
-    const span = this.#scope.host.tracing?.startChild(`d-engine acquire ${kind}`, {
+    const { tracing } = this.#scope.host;
+    const span = tracing?.startChild(`d-engine acquire ${kind}`, {
       kind: "internal",
       attributes: { "d_engine.lock.name": name },
     });

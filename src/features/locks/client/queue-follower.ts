@@ -19,6 +19,7 @@ import { candidateSuffix, departedSuffix, isCandidate } from "./lock-keys.ts";
 import { parseLockValue } from "./lock-values.ts";
 import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
+import { assert } from "../../../core/assert.ts";
 
 interface Waiter {
   readonly candidate: Candidate;
@@ -107,10 +108,8 @@ export async function checkTurn(scope: Scope, candidate: Candidate, name: string
 async function isBlockedByOldest({ client, host }: Scope, { token, request }: Candidate, name: string): Promise<boolean> {
   const { isShared, permits } = request;
   const oldest = { sortBy: "createRevision", maxCreateRevision: token - 1, limit: LOCK_QUEUE_PAGE_KEYS + permits } as const;
-  const { kvs } = await client.range(
-    { prefix: `${name}/` },
-    { ...oldest, consistency: host.cheapestConsistency, minRevision: token },
-  );
+  const freshness = { consistency: host.cheapestConsistency, minRevision: token };
+  const { kvs } = await client.range({ prefix: `${name}/` }, { ...oldest, ...freshness });
   return kvs.filter((kv) => isCandidate(name, kv) && !(isShared && parseLockValue(kv.value).isShared)).length >= permits;
 }
 
@@ -163,6 +162,7 @@ class QueueFollower {
         reject: (error) => (leave(), reject(error as Error)),
       };
       const undo = candidate.cancellation.onCancel(() => waiter.reject(candidate.cancellation.reason));
+      assert(!this.#waiters.has(waiter.suffix), "a lease has one candidate in a queue at a time");
       this.#waiters.set(waiter.suffix, waiter);
       this.#unconfirmed.add(waiter);
       const { token, request } = candidate;
@@ -212,12 +212,8 @@ class QueueFollower {
     this.#oldest = oldest;
     // Not keysOnly, with which etcd 3.7 omits the leases that identify candidates.
     const nearest = { sortBy: "createRevision", order: "descending", limit: LOCK_QUEUE_PAGE_KEYS } as const;
-    const options = {
-      ...nearest,
-      consistency: this.#scope.host.cheapestConsistency,
-      minRevision: token,
-      maxCreateRevision: token - 1,
-    };
+    const consistency = this.#scope.host.cheapestConsistency;
+    const options = { ...nearest, consistency, minRevision: token, maxCreateRevision: token - 1 };
     const page = await stage.race(this.#scope.client.range({ prefix: `${name}/` }, options));
     const ahead = page.more ? page.kvs.findLast((kv) => isCandidate(name, kv)) : undefined;
     if (ahead === undefined) {

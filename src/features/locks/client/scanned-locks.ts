@@ -25,23 +25,14 @@ export async function scanLocks(
     const key = mapKey(keyBytes);
     const prefix = key.slice(0, key.lastIndexOf("/") + 1);
     const suffix = key.slice(prefix.length);
-    if (
-      prefix === "" ||
-      prefix < from ||
-      !isNamedAfterLease(suffix, lease) ||
-      (isExact ? prefix !== start : !isLockPrefix(prefix))
-    )
-      continue;
+    const isWanted = prefix !== "" && prefix >= from && (isExact ? prefix === start : isLockPrefix(prefix));
+    if (!isWanted || !isNamedAfterLease(suffix, lease)) continue;
     if (!queues.has(prefix)) queues.set(prefix, []);
     queues.get(prefix)!.push({ suffix, lease: lease!, token, value: mapKey(value), isDraining: false });
   }
   const items = Array.from(queues, ([prefix, candidates]) => {
     return { prefix, candidates: candidates.toSorted((a, b) => a.token - b.token), count: candidates.length };
   }).toSorted((a, b) => (a.prefix < b.prefix ? -1 : 1));
-  return {
-    items: items.slice(0, limit),
-    next: items[limit]?.prefix,
-    isIncomplete: scanned === INSPECT_SCANNED_KEYS_MAX,
-    revision,
-  };
+  const isIncomplete = scanned === INSPECT_SCANNED_KEYS_MAX;
+  return { items: items.slice(0, limit), next: items[limit]?.prefix, isIncomplete, revision };
 }

@@ -4,14 +4,13 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { dateOf, withUnrefTimers } from "../../../host/clock.ts";
 import { inSpan } from "../../../host/tracing.ts";
 import type { Lease } from "../../../client/lease.ts";
-import type { QueueHandler, QueueJobContext, WorkerStats } from "../api.ts";
+import type { QueueJobContext } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
-import type { Supervisor } from "../../../client/supervision/supervisor.ts";
-import { maxSettlementBytes } from "./dispatcher.ts";
+import { maxSettlementBytes, type WorkerContext } from "./dispatcher.ts";
 import * as records from "./job-records.ts";
-import { JOB_DELAY_RANGE, type QueueContext } from "./queue-options.ts";
+import { JOB_DELAY_RANGE } from "./queue-options.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
@@ -34,14 +33,8 @@ const LAZY_SIGNAL: PropertyDescriptor = {
   },
 };
 
-export interface AttemptWorker extends Pick<Supervisor, "report" | "warn"> {
-  readonly queue: QueueContext;
-  readonly handler: QueueHandler;
-  count(counter: keyof WorkerStats): void;
-}
-
 export interface AttemptTenure {
-  readonly worker: AttemptWorker;
+  readonly worker: WorkerContext;
   readonly lease: Lease;
   /** Canceled when the tenure is lost, which stops retries. The queue then requeues the job. */
   readonly lost: Cancellation;
@@ -67,7 +60,7 @@ export class Attempt {
   /** Canceled with LOST, TIMEOUT, ABORTED or CLOSED. */
   readonly cancellation: Cancellation = new Cancellation();
   readonly #tenure: AttemptTenure;
-  readonly #worker: AttemptWorker;
+  readonly #worker: WorkerContext;
   readonly #options: records.JobOptions;
   #staged: { readonly compare: Comparison[]; readonly success: Op[] } | undefined;
   #progress: ProgressReporter | undefined;
@@ -249,10 +242,8 @@ export class Attempt {
     this.#mayRetry = false;
     if (deferrals >= QUEUE_DEFERRALS_MAX) return await this.#fail(error);
     if (deferrals === 0) this.#report(error);
-    await this.#settle(
-      "defer",
-      records.retryDelayMs(deferrals + 1, this.#worker.queue.scope.host.random, QUEUE_DEFERRAL_BACKOFF),
-    );
+    const { random } = this.#worker.queue.scope.host;
+    await this.#settle("defer", records.retryDelayMs(deferrals + 1, random, QUEUE_DEFERRAL_BACKOFF));
   }
 
   async #settle(outcome: RunOutcome, delayMs = 0, value = records.NO_BYTES, stack = records.NO_BYTES): Promise<SettlementResult> {

@@ -5,7 +5,7 @@
 import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { processName } from "../../../host/node-process.ts";
-import type { WorkerStats } from "../api.ts";
+import type { WorkerStats, QueueHandler } from "../api.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
 import { encodeValue } from "./job-records.ts";
 import type { QueueContext } from "./queue-options.ts";
@@ -20,6 +20,9 @@ import {
 } from "../limits.ts";
 import { CLAIM_FIXED_BYTES, type Claim, type ExchangeResult, type SettlementResult } from "../commands/exchange-result.ts";
 import type { Settlement } from "../commands/queue-command.ts";
+import type { Lease } from "../../../client/lease.ts";
+import type { Supervisor } from "../../../client/supervision/supervisor.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** From this concurrency on, a worker pipelines its exchanges. Smaller batches would gain less than their extra syncs cost. */
 export const QUEUE_PIPELINE_CONCURRENCY_MIN = 32;
@@ -30,16 +33,23 @@ const QUEUE_REQUEST_MARGIN_BYTES = 4_096;
 /** The size of a settlement without its byte arrays. */
 const SETTLEMENT_FIXED_BYTES = 29;
 
-export interface DispatcherHost {
+/** What a worker's tenures and attempts need from it. */
+export interface WorkerContext extends Pick<Supervisor, "report" | "warn" | "repeat"> {
   readonly queue: QueueContext;
-  /** The ID of the tenure's lease. */
-  readonly id: string;
-  /** The number of jobs that the worker is running, and of those that it could claim. */
-  readonly running: number;
-  readonly freeSlots: number;
+  readonly handler: QueueHandler;
   readonly concurrency: number;
-  readonly stopping: Cancellation;
+  /** The number of running handlers, including those of earlier tenures. */
+  readonly active: number;
   count(counter: keyof WorkerStats): void;
+  onActiveChanged(by: number): void;
+}
+
+export interface DispatcherHost {
+  readonly worker: WorkerContext;
+  readonly lease: Lease;
+  /** The number of jobs that the worker could claim. */
+  readonly freeSlots: number;
+  readonly stopping: Cancellation;
   start(claims: readonly Claim[]): void;
   /** Has step() and waitForJobs() called again. */
   notify(): void;
@@ -61,6 +71,7 @@ export class Dispatcher {
   readonly isolation: SuspectIsolation;
   isRegistered = false;
   readonly #host: DispatcherHost;
+  readonly #worker: WorkerContext;
   #pending: PendingSettlement[] = [];
   #serial = 0;
   /** The highest fencing token that this worker has accepted. */
@@ -86,15 +97,16 @@ export class Dispatcher {
 
   constructor(host: DispatcherHost) {
     this.#host = host;
-    this.isolation = new SuspectIsolation(host.queue.scope.host, host);
+    this.#worker = host.worker;
+    this.isolation = new SuspectIsolation(host.worker.queue.scope.host, host.worker);
   }
 
   get #maxInFlight(): number {
-    return this.#host.concurrency < QUEUE_PIPELINE_CONCURRENCY_MIN ? 1 : QUEUE_EXCHANGES_IN_FLIGHT_MAX;
+    return this.#worker.concurrency < QUEUE_PIPELINE_CONCURRENCY_MIN ? 1 : QUEUE_EXCHANGES_IN_FLIGHT_MAX;
   }
 
   get #maxJobs(): number {
-    return Math.min(QUEUE_EXCHANGE_JOBS_MAX, Math.ceil(this.#host.concurrency / this.#maxInFlight));
+    return Math.min(QUEUE_EXCHANGE_JOBS_MAX, Math.ceil(this.#worker.concurrency / this.#maxInFlight));
   }
 
   /** Whether the queue knows of no claim that this worker does not. */
@@ -113,8 +125,8 @@ export class Dispatcher {
     const host = this.#host;
     const isStopping = host.stopping.isCancelled();
     const mustRegister =
-      this.#isInDoubt || (isStopping ? hasJobs && !this.#isClosing : this.#registeredConcurrency !== host.concurrency);
-    const plan = isStopping ? "nothing" : this.isolation.plan(host.running + this.#claiming);
+      this.#isInDoubt || (isStopping ? hasJobs && !this.#isClosing : this.#registeredConcurrency !== this.#worker.concurrency);
+    const plan = isStopping ? "nothing" : this.isolation.plan(this.#worker.active + this.#claiming);
     if (plan === "nothing" || host.freeSlots === 0) this.#waiting?.cancel(() => closedError("wait"));
     const isExclusive = mustRegister || this.#failure !== undefined || plan === "suspect";
     if (this.#inFlight >= (isExclusive ? 1 : this.#maxInFlight)) return Number.POSITIVE_INFINITY;
@@ -134,13 +146,14 @@ export class Dispatcher {
 
   /** Waits until the member wakes this worker, if it is idle. Returns the delay until the next call. */
   async waitForJobs(): Promise<number> {
-    const { queue, id: lease, running, freeSlots: capacity, stopping } = this.#host;
+    const { queue, active: running } = this.#worker;
+    const { lease, freeSlots: capacity, stopping } = this.#host;
     if (!this.isRegistered || this.#inFlight > 0 || this.#hasMore || this.#isWoken || capacity === 0)
       return Number.POSITIVE_INFINITY;
     if (stopping.isCancelled() || this.isolation.plan(running) !== "jobs") return Number.POSITIVE_INFINITY;
     const waiting = (this.#waiting = new Cancellation());
     const undo = waiting.cancelWith(stopping);
-    const query = { kind: "claimable", lease, capacity, wantsSuspect: !this.isolation.hasSuspects } as const;
+    const query = { kind: "claimable", lease: lease.id, capacity, wantsSuspect: !this.isolation.hasSuspects } as const;
     try {
       if (await queue.calls.waitForJobs(query, { waitMs: QUEUE_WAIT_MS, signal: waiting.signal })) this.#isWoken = true;
       this.#host.notify();
@@ -154,9 +167,10 @@ export class Dispatcher {
   }
 
   async #register(isClosing: boolean): Promise<void> {
-    const { queue, id: lease, concurrency } = this.#host;
+    assert(this.#inFlight === 0, "no exchange is in flight during a registration, which would requeue its claims");
+    const { queue, concurrency } = this.#worker;
     const info = encodeValue({ owner: processName().slice(0, WORKER_OWNER_LENGTH_MAX), concurrency });
-    const registration = { lease, serial: ++this.#serial, lastToken: this.#lastToken, isClosing, info };
+    const registration = { lease: this.#host.lease.id, serial: ++this.#serial, lastToken: this.#lastToken, isClosing, info };
     try {
       await queue.calls.run({ kind: "register", settings: queue.unsavedSettings, ...registration });
     } catch (error) {
@@ -174,13 +188,12 @@ export class Dispatcher {
   /** Handles its result after that of the `previous` exchange. Never rejects. */
   async #exchange(maxJobs: number, wantsSuspect: boolean, previous: Promise<void> | undefined): Promise<void> {
     const host = this.#host;
-    const { queue, id: lease } = host;
+    const { queue } = this.#worker;
+    const lease = host.lease.id;
     const pending = this.#takePending();
     const settlements = pending.map(({ settlement }) => settlement);
-    const maxBytes = Math.min(
-      QUEUE_CLAIM_BYTES_MAX,
-      Math.max(QUEUE_CLAIM_BYTES_MIN, Math.ceil(1.25 * maxJobs * this.#claimBytes)),
-    );
+    const expectedBytes = Math.ceil(1.25 * maxJobs * this.#claimBytes);
+    const maxBytes = Math.min(QUEUE_CLAIM_BYTES_MAX, Math.max(QUEUE_CLAIM_BYTES_MIN, expectedBytes));
     const isOvertaking = this.#inFlight++ > 0;
     this.#claiming += maxJobs;
     this.#isWoken &&= maxJobs === 0;
@@ -205,19 +218,18 @@ export class Dispatcher {
   }
 
   #onResult({ settled, claims, hasMore, hasSuspects }: ExchangeResult, wantsSuspect: boolean): void {
-    const host = this.#host;
     this.#hasMore = hasMore;
     this.isolation.hasSuspects = hasSuspects;
     // The next registration requeues these claims together with the earlier ones that are in doubt.
     if (this.#isInDoubt) return;
     if (wantsSuspect) this.isolation.onClaimed(claims[0]);
     // A claim that accompanies a settlement costs nothing.
-    if (claims.length > 0 || settled.length === 0) host.count("claims");
-    if (claims.length === 0 && settled.length === 0) host.count("wastedClaims");
+    if (claims.length > 0 || settled.length === 0) this.#worker.count("claims");
+    if (claims.length === 0 && settled.length === 0) this.#worker.count("wastedClaims");
     if (claims.length === 0) return;
     this.#lastToken = claims.at(-1)!.token;
     this.#claimBytes = claims.reduce((sum, claim) => sum + sizeOf(claim), 0) / claims.length;
-    host.start(claims);
+    this.#host.start(claims);
   }
 
   /** The queue is already requeuing this worker's jobs, and the next keep-alive may be seconds away. */
@@ -226,7 +238,7 @@ export class Dispatcher {
   }
 
   #takePending(): PendingSettlement[] {
-    let spareBytes = maxSettlementBytes(this.#host.queue);
+    let spareBytes = maxSettlementBytes(this.#worker.queue);
     let count = 0;
     for (const { settlement } of this.#pending) {
       spareBytes -= SETTLEMENT_FIXED_BYTES + settlement.id.length + settlement.value.length + settlement.stack.length;

@@ -55,6 +55,7 @@ import type { QueueListingItems } from "../state/queue-listings.ts";
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
 const KNOWN_REMOVE: ReadonlySet<string> = new Set(["state", ...CALL_OPTIONS]);
 const KNOWN_SCHEDULE: ReadonlySet<string> = new Set([...RECURRENCE_OPTIONS, ...POLICY_OPTIONS, "group", ...CALL_OPTIONS]);
+const REMOVABLE_STATES = JOB_STATES.filter((state) => state !== "active");
 const ALL_LISTS = 0xffff_ffff;
 
 export class JobQueue implements Queue {
@@ -121,10 +122,8 @@ export class JobQueue implements Queue {
   async remove(id: string, options: CallOptions & { readonly state?: JobState | undefined } = {}): Promise<boolean> {
     checkOptions(options, KNOWN_REMOVE, "options");
     const { state, ...call } = options;
-    return await this.#run(
-      { kind: "remove", id: toJobId(id), lists: state === undefined ? ALL_LISTS : toRemovableLists(state) },
-      call,
-    );
+    const lists = state === undefined ? ALL_LISTS : toRemovableLists(state);
+    return await this.#run({ kind: "remove", id: toJobId(id), lists }, call);
   }
 
   async retryAll(options: BulkOptions & { readonly state?: JobState | undefined } = {}): Promise<number> {
@@ -263,11 +262,7 @@ export class JobQueue implements Queue {
 
 /** Returns a bit mask. */
 function toRemovableLists(state: JobState): number {
-  checkChoice(
-    state,
-    "state",
-    JOB_STATES.filter((each) => each !== "active"),
-  );
+  checkChoice(state, "state", REMOVABLE_STATES);
   return listsOf(state).reduce((mask, list) => mask | (1 << list), 0);
 }
 

@@ -98,6 +98,7 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
   const id = decodeId(idBytes);
   const state = STATES_OF_LISTS[listOf(record)]!;
   const isFinished = listOf(record) > CANCELING;
+  const keyEnd = record.key.indexOf(KEY_GROUP_SEPARATOR);
   const stack = stackOf({ stack: decodeValue(record.stack)?.value });
   const errors = decodeErrors(record.errors).map(({ startedAt, failedAt, error }, at, all): JobError => {
     const stored =
@@ -120,9 +121,7 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
     finishedAt: isFinished ? dateOf(finishedAt) : undefined,
     durationMs: isFinished && startedAt > 0 && startedAt >= record.readyAt ? Math.max(0, finishedAt - startedAt) : undefined,
     group: decodeName(record.group),
-    key: decodeName(
-      record.key.subarray(1, record.key.includes(KEY_GROUP_SEPARATOR) ? record.key.indexOf(KEY_GROUP_SEPARATOR) : undefined),
-    ),
+    key: decodeName(record.key.subarray(1, keyEnd < 0 ? undefined : keyEnd)),
     isCanceling: listOf(record) === CANCELING,
     progress: decodeValue(record.progress)?.value,
     maxAttempts: record.maxAttempts,

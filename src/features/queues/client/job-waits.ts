@@ -4,7 +4,7 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { JobInfo } from "../api.ts";
 import { describeStoredError } from "../../../client/stored-error.ts";
-import { CALL_OPTIONS, checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
+import { checkCallOptions, timeoutError, checkSubscribeOptions } from "../../../client/validation.ts";
 import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
 import { toJobInfo } from "./job-records.ts";
 import { toJobId } from "./job-store.ts";
@@ -13,17 +13,14 @@ import { QUEUE_WAIT_MS } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import type { FoundJob } from "../state/queue-lookups.ts";
 import { CANCELING, listOf } from "../state/queue-records.ts";
+import { closingIterator } from "../../../client/views/closing-iterator.ts";
 
 export async function waitForResult(queue: QueueContext, id: string, options: CallOptions): Promise<unknown> {
-  checkOptions(options, CALL_OPTIONS, "options");
+  checkCallOptions(options);
   const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
-  checkTimeout(timeoutMs);
   const wait = new JobWait(queue, id, signal);
-  wait.ended.onCancel(
-    wait.ended.cancelAfter(queue.scope.host.clock, timeoutMs, () => {
-      return new EngineError("TIMEOUT", `job ${id} did not finish within ${timeoutMs} ms`, { timeoutMs, waitedFor: "job" });
-    }),
-  );
+  const createError = (): EngineError => timeoutError(`job ${id} did not finish within ${timeoutMs} ms`, timeoutMs, "job");
+  wait.ended.onCancel(wait.ended.cancelAfter(queue.scope.host.clock, timeoutMs, createError));
   const job = toJobInfo(await wait.hold(wait.untilFinished()).finally(() => wait.close()));
   if (job.state === "completed") return job.result;
   if (job.state === "canceled")
@@ -36,18 +33,7 @@ export async function waitForResult(queue: QueueContext, id: string, options: Ca
 /** Unlike that of a generator, its return() also ends a pending next(). */
 export function watchJob(queue: QueueContext, id: string, options: Pick<CallOptions, "signal">): AsyncIterableIterator<JobInfo> {
   const returned = new Cancellation();
-  const jobs = followJob(queue, id, options, returned);
-  const done = { done: true, value: undefined } as const;
-  return {
-    [Symbol.asyncIterator]() {
-      return this;
-    },
-    next: () => jobs.next().catch((error: unknown) => (returned.isCancelled() ? done : Promise.reject(error as Error))),
-    return: () => {
-      returned.cancel(() => closedError("wait"));
-      return jobs.return(undefined);
-    },
-  };
+  return closingIterator(followJob(queue, id, options, returned), () => returned.cancel(() => closedError("wait")));
 }
 
 async function* followJob(
@@ -55,9 +41,8 @@ async function* followJob(
   id: string,
   options: Pick<CallOptions, "signal">,
   returned: Cancellation,
-): AsyncGenerator<JobInfo> {
-  checkOptions(options, new Set(["signal"]), "options");
-  const wait = new JobWait(queue, id, options.signal);
+): AsyncGenerator<JobInfo, void> {
+  const wait = new JobWait(queue, id, checkSubscribeOptions(options));
   wait.ended.cancelWith(returned);
   try {
     let found = await wait.hold(wait.read(0));
@@ -78,6 +63,8 @@ async function* followJob(
       if (record.key.length === 0 || record.startedAt > 0) found = { ...found, payload };
       else if (found.record.extraBytes > 0) found = await read(0);
     }
+  } catch (error) {
+    if (!returned.isCancelled()) throw error;
   } finally {
     wait.close();
   }
@@ -95,14 +82,10 @@ class JobWait {
   readonly #idBytes: Uint8Array;
 
   constructor(queue: QueueContext, id: string, signal: AbortSignal | undefined) {
-    checkSignal(signal);
     this.#queue = queue;
     this.#id = id;
     this.#idBytes = toJobId(id);
-    const resource = { close: async () => this.ended.cancel(() => closedError("client")) };
-    queue.scope.register(resource);
-    this.ended.onCancel(() => queue.scope.unregister(resource));
-    this.ended.onCancel(this.ended.cancelOnAbort(signal));
+    queue.scope.registerWait(this.ended, signal);
   }
 
   close(): void {

@@ -6,8 +6,8 @@ import {
   checkLeaseTiming,
   checkNumber,
   checkOptions,
-  describeValue,
   checkName,
+  checkSegment,
 } from "../../../client/validation.ts";
 import { QueueCalls } from "./queue-calls.ts";
 import type { AddOptions, JobPolicy, JobRateLimit, QueueOptions, QueueSettings, Retention, WorkOptions } from "../api.ts";
@@ -58,12 +58,12 @@ export interface QueueContext {
 }
 
 export function createQueueContext(scope: Scope, name: string, options: QueueOptions): QueueContext {
-  checkName(name, "name");
-  if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
+  checkSegment(name);
   checkOptions(options, KNOWN_QUEUE, "options");
   const { schema, defaults = {}, ...settings } = options;
   if (schema !== undefined) checkSchema(schema);
-  checkPolicyOptions(defaults, "defaults");
+  checkOptions(defaults, KNOWN_POLICY, "defaults");
+  checkPolicy(defaults);
   const prefix = `${QUEUES_PREFIX}${name}/`;
   const key = toRecordPrefix(scope.namespace + prefix);
   const calls = new QueueCalls(scope.internalCalls, key);
@@ -129,11 +129,6 @@ function toRetention(retention: Retention | undefined, argument: string, count: 
   checkNumber(maxAgeMs, `${argument}.maxAgeMs`, UNLIMITED);
   const toCount = (value: number): number => (value > Number.MAX_SAFE_INTEGER ? Number.POSITIVE_INFINITY : Math.floor(value));
   return { maxCount: toCount(maxCount), maxAgeMs: toCount(maxAgeMs) };
-}
-
-function checkPolicyOptions(policy: JobPolicy, argument: string): void {
-  checkOptions(policy, KNOWN_POLICY, argument);
-  checkPolicy(policy);
 }
 
 export function checkPolicy({ priority, maxAttempts, backoff, attemptTimeoutMs, maxStalls }: JobPolicy): void {

@@ -3,10 +3,8 @@ import type { SpanOptions, TraceSpan } from "../../../host/tracing.ts";
 import type { QueueContext } from "./queue-options.ts";
 
 export function startSendSpan(queue: QueueContext): TraceSpan | undefined {
-  return queue.scope.host.tracing?.startChild(`send ${queue.name}`, {
-    kind: "producer",
-    attributes: attributesOf(queue, "send"),
-  });
+  const { tracing } = queue.scope.host;
+  return tracing?.startChild(`send ${queue.name}`, { kind: "producer", attributes: attributesOf(queue, "send") });
 }
 
 /** The span of an attempt is a child of the one that added the job. */

@@ -5,12 +5,9 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import type { Clock } from "../../../host/clock.ts";
 import { Wakeup } from "../../../host/wakeup.ts";
 import type { Lease } from "../../../client/lease.ts";
-import type { WorkerStats } from "../api.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
-import type { Supervisor } from "../../../client/supervision/supervisor.ts";
-import { Attempt, type AttemptTenure, type AttemptWorker } from "./attempt.ts";
-import { Dispatcher, type DispatcherHost } from "./dispatcher.ts";
-import type { QueueContext } from "./queue-options.ts";
+import { Attempt, type AttemptTenure } from "./attempt.ts";
+import { Dispatcher, type DispatcherHost, type WorkerContext } from "./dispatcher.ts";
 import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_WAIT_MS } from "../limits.ts";
 import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
 import type { Settlement } from "../commands/queue-command.ts";
@@ -18,17 +15,8 @@ import type { Settlement } from "../commands/queue-command.ts";
 /** A worker returns to the event loop after starting handlers for this long, so that finished jobs are recorded. */
 const QUEUE_START_SLICE_MS = 20;
 
-export interface TenureHost extends AttemptWorker, Pick<Supervisor, "repeat"> {
-  readonly concurrency: number;
-  /** The number of running handlers, including those of earlier tenures. */
-  readonly active: number;
-  onActiveChanged(by: number): void;
-}
-
 export class WorkerTenure implements DispatcherHost, AttemptTenure {
-  readonly id: string;
-  readonly worker: TenureHost;
-  readonly queue: QueueContext;
+  readonly worker: WorkerContext;
   readonly lease: Lease;
   readonly lost: Cancellation = new Cancellation();
   /** Canceled when the tenure is lost or the worker closes. */
@@ -48,10 +36,8 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
   /** The runs that were canceled at the last poll, which can overtake the response with their claims. */
   #canceled = { tokens: new Set<number>(), version: 0 };
 
-  constructor(worker: TenureHost, lease: Lease) {
-    this.id = lease.id;
+  constructor(worker: WorkerContext, lease: Lease) {
     this.worker = worker;
-    this.queue = worker.queue;
     this.lease = lease;
     this.#clock = worker.queue.scope.host.clock;
     this.#dispatcher = new Dispatcher(this);
@@ -66,14 +52,6 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
     this.#ended.cancelWith(this.lost);
     this.#ended.cancelWith(this.drained);
     this.#ended.onCancel(() => this.notify());
-  }
-
-  get concurrency(): number {
-    return this.worker.concurrency;
-  }
-
-  get running(): number {
-    return this.worker.active;
   }
 
   /** As many finished jobs as it has slots may still wait for their outcome to be recorded. */
@@ -101,10 +79,6 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
 
   notify(): void {
     for (const wakeup of this.#wakeups) wakeup.notify();
-  }
-
-  count(counter: keyof WorkerStats): void {
-    this.worker.count(counter);
   }
 
   settle(settlement: Settlement): Promise<SettlementResult> {
@@ -139,8 +113,8 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
 
   /** Gives up the lease, so that all of this tenure's jobs are requeued. */
   abandon(reason: string): void {
-    const message = `worker of queue ${this.queue.name} gave up its jobs: ${reason}`;
-    this.lost.cancel(() => new EngineError("LOST", message, { resource: "lease", name: this.id }));
+    const message = `worker of queue ${this.worker.queue.name} gave up its jobs: ${reason}`;
+    this.lost.cancel(() => new EngineError("LOST", message, { resource: "lease", name: this.lease.id }));
   }
 
   /**
@@ -186,10 +160,9 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
 
   /** Notices at once if a job is canceled, the lease is revoked, or a restore has removed the worker. */
   async #watchRegistration(): Promise<number> {
-    const { queue, id: lease } = this;
     if (!this.#dispatcher.isRegistered) return Number.POSITIVE_INFINITY;
-    const { isAlive, canceled, version } = await queue.calls.waitForWorker(
-      { kind: "worker", lease, version: this.#canceled.version },
+    const { isAlive, canceled, version } = await this.worker.queue.calls.waitForWorker(
+      { kind: "worker", lease: this.lease.id, version: this.#canceled.version },
       { waitMs: QUEUE_WAIT_MS, signal: this.#ended.signal },
     );
     this.#canceled = { tokens: new Set(canceled), version };

@@ -5,10 +5,11 @@ import { ABORT_WAIT_MS } from "../../../client/limits.ts";
 import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { checkConcurrency, checkWorkOptions, type QueueContext } from "./queue-options.ts";
-import { WorkerTenure, type TenureHost } from "./worker-tenure.ts";
+import { WorkerTenure } from "./worker-tenure.ts";
 import { metricsOf } from "../../../client/scope/scope.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
 import { checkCallback } from "../../../client/validation.ts";
+import type { WorkerContext } from "./dispatcher.ts";
 
 type Counters = Record<keyof WorkerStats, number>;
 
@@ -19,7 +20,7 @@ function createCounters(): Counters {
 /** The totals of a client's workers, by queue name. */
 export const createQueueTotals = (): Map<string, Counters> => new Map();
 
-export class Worker extends Supervisor implements QueueWorker, TenureHost {
+export class Worker extends Supervisor implements QueueWorker, WorkerContext {
   readonly queue: QueueContext;
   concurrency: number;
   readonly handler: QueueHandler;

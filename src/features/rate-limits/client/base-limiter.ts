@@ -140,7 +140,8 @@ export abstract class BaseLimiter {
       this.#remember(key, hit, result);
       return read(result);
     };
-    const isLikelyDenied = hit.cost > capacityOf(hit) || this.isPresumedFull() || this.#isPresumedExhausted(key);
+    const isLikelyDenied =
+      hit.cost > capacityOf(hit) || this.isPresumedFull() || this.#isPresumed(this.memory.exhaustedUntil, key);
     return isLikelyDenied ? this.#previewAndRun(hit, options, finish) : this.run(hit, options, finish);
   }
 
@@ -161,18 +162,15 @@ export abstract class BaseLimiter {
   }
 
   protected isPresumedFull(): boolean {
-    const until = this.memory.fullUntil.get(this.prefix);
-    if (until === undefined) return false;
-    if (this.scope.host.clock.now() < until) return true;
-    this.memory.fullUntil.delete(this.prefix);
-    return false;
+    return this.#isPresumed(this.memory.fullUntil);
   }
 
-  #isPresumedExhausted(key: string): boolean {
-    const until = this.memory.exhaustedUntil.get(this.prefix, key);
+  /** Returns whether a presumption still holds, and forgets it otherwise. */
+  #isPresumed(presumptions: LimiterMemory["fullUntil"], key?: string): boolean {
+    const until = presumptions.get(this.prefix, key);
     if (until === undefined) return false;
     if (this.scope.host.clock.now() < until) return true;
-    this.memory.exhaustedUntil.delete(this.prefix, key);
+    presumptions.delete(this.prefix, key);
     return false;
   }
 

@@ -1,7 +1,7 @@
 /** Implements TokenBucketLimiter. */
 import type { ConsumeOptions, TokenBucketLimiter, TokenBucketOptions } from "../api.ts";
-import { checkNumber, checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
-import { EngineError, invalidArgument } from "../../../errors.ts";
+import { checkNumber, checkOptions, checkTimeout, describeValue, timeoutError } from "../../../client/validation.ts";
+import { invalidArgument } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
@@ -28,31 +28,25 @@ export class BucketLimiter extends BaseLimiter implements TokenBucketLimiter {
     this.checkConsumeOptions(options);
     const { signal, timeoutMs = RATE_LIMIT_WAIT_MS_DEFAULT } = options;
     checkTimeout(timeoutMs);
-    const hit = {
-      ...this.createHit(encodeKey(key), options),
-      maxWaitMs: Math.min(Math.floor(timeoutMs), RATE_LIMIT_WINDOW_MS_MAX),
-    };
+    const maxWaitMs = Math.min(Math.floor(timeoutMs), RATE_LIMIT_WINDOW_MS_MAX);
+    const hit = { ...this.createHit(encodeKey(key), options), maxWaitMs };
     if (hit.cost > hit.maxBurst) throw invalidArgument("cost", `must be at most maxBurst (${hit.maxBurst}), got ${hit.cost}`);
     const result = await this.decide(key, hit, options, (decided) => decided);
     if (result.outcome === "full" && !this.allowsIfFull) throw this.fullError(result);
     if (result.outcome === "denied") {
       const message = `the next turn of rate limiter ${describeValue(this.name)} is ${result.waitMs} ms away; raise timeoutMs (${timeoutMs}) or retry later`;
-      throw new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "rateLimit" });
+      throw timeoutError(message, timeoutMs, "rateLimit");
     }
     if (result.outcome === "done" && result.waitMs > 0) await this.#sleep(result.waitMs, signal);
   }
 
   /** An unused turn is not refunded: later callers keep theirs, so the next caller would share a turn with the last of them. */
   async #sleep(ms: number, signal: AbortSignal | undefined): Promise<void> {
-    const { scope } = this;
-    const cancellation = new Cancellation();
-    const resource = { close: () => Promise.resolve(cancellation.cancel(() => closedError("client"))) };
-    scope.register(resource);
-    const undo = cancellation.cancelOnAbort(signal);
-    await cancellation.sleep(scope.host.clock, ms);
-    undo();
-    scope.unregister(resource);
-    cancellation.throwIfCancelled();
+    const wait = new Cancellation();
+    this.scope.registerWait(wait, signal);
+    await wait.sleep(this.scope.host.clock, ms);
+    wait.throwIfCancelled();
+    wait.cancel(() => closedError("wait"));
   }
 
   protected createHit(key: Uint8Array, { cost = 1, max = this.max, windowMs = this.windowMs }: ConsumeOptions): Take {

@@ -126,9 +126,7 @@ export function traceRuns<Context extends LockContext>(
   if (tracing === undefined) return work;
   return (context) => {
     const attributes = { "d_engine.task.name": name, "d_engine.lock.token": context.token };
-    return inSpan(
-      tracing.startRemote(`${kind} ${name}`, { kind: "internal", attributes }, undefined),
-      async () => await work(context),
-    );
+    const span = tracing.startRemote(`${kind} ${name}`, { kind: "internal", attributes }, undefined);
+    return inSpan(span, async () => await work(context));
   };
 }

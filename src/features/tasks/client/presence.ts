@@ -7,7 +7,7 @@
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
-import { checkOptions, checkCallback } from "../../../client/validation.ts";
+import { checkOptions, checkCallback, CALL_OPTIONS } from "../../../client/validation.ts";
 import type { Presence, RegisterOptions } from "../api.ts";
 import type { CallOptions, Key, Revision, Value } from "../../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../../client/lease.ts";
@@ -19,8 +19,7 @@ import { toWaitOptions } from "../../locks/client/locks.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 
-const KNOWN_UPDATE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
-const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "maxAppLagMs", "onError"]);
+const KNOWN_REGISTER: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "maxAppLagMs", "onError"]);
 
 /** See the Recipes interface. */
 export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
@@ -81,7 +80,7 @@ class PresenceKey extends Supervisor implements Presence {
   }
 
   async update(value: Value, options: CallOptions = {}): Promise<void> {
-    checkOptions(options, KNOWN_UPDATE, "options");
+    checkOptions(options, CALL_OPTIONS, "options");
     this.shutdown.stopping.throwIfCancelled();
     const previous = this.#value;
     const newValue = new Uint8Array(toBytes(value, "value"));

@@ -70,13 +70,8 @@ export class RunLog {
 
   skip(scheduledAt: number, reason: SkippedRun["reason"], isManual = false): void {
     const outcome = reason === "unconfirmed" ? "lost" : "skipped";
-    const run = {
-      ...this.#createRun(scheduledAt),
-      outcome,
-      error: toStoredError(SKIP_REASONS[reason]),
-      isManual: isManual || undefined,
-    } as const;
-    this.#state = withRun(this.#state, run);
+    const error = toStoredError(SKIP_REASONS[reason]);
+    this.#state = withRun(this.#state, { ...this.#createRun(scheduledAt), outcome, error, isManual: isManual || undefined });
   }
 
   /** Returns the put that stores the log, if it has changed. Call `onStored` once that has been applied. */

@@ -65,13 +65,6 @@ export function skipIfDenied(error: unknown): undefined {
 }
 
 export function toTaskRun({ scheduledAt, startedAt, durationMs, outcome, error, owner, isManual }: LoggedRun): TaskRun {
-  return {
-    scheduledAt: dateOf(scheduledAt),
-    startedAt: dateOf(startedAt),
-    durationMs,
-    outcome,
-    error,
-    owner,
-    isManual: isManual === true,
-  };
+  const times = { scheduledAt: dateOf(scheduledAt), startedAt: dateOf(startedAt), durationMs };
+  return { ...times, outcome, error, owner, isManual: isManual === true };
 }

@@ -1,6 +1,6 @@
 /** Implements inspect.schedules() and the calls that run, pause and resume a schedule. */
 import type { CallOptions } from "../../../client/kv.ts";
-import { checkOptions, checkNonEmptyString } from "../../../client/validation.ts";
+import { checkOptions, checkNonEmptyString, CALL_OPTIONS } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
@@ -13,10 +13,10 @@ import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
 import type { LockInfo } from "../../locks/api.ts";
 import type { ScheduleInfo } from "../api.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
+import { rejectIfEtcd } from "../../../client/scope/recipe-errors.ts";
 
 /** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */
 const SCHEDULE_RUN_REQUEST_TTL_MS = 60_000;
-const ACTION_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 export async function readSchedules(
   lister: Lister,
@@ -69,11 +69,7 @@ function describeSchedule(
 }
 
 export async function runSchedule(lister: Lister, name: string, options: CallOptions = {}): Promise<void> {
-  if (lister.scope.host.isEtcd === true)
-    throw new EngineError("UNSUPPORTED", "a schedule on etcd cannot be run on request", {
-      feature: "runSchedule",
-      server: "etcd",
-    });
+  rejectIfEtcd(lister.scope.host, "runSchedule", "a schedule on etcd cannot be run on request");
   await requireSchedule(lister, name, options);
   if ((await readLock(lister, name, options)) === undefined) {
     const reason = `no replica is running the schedule ${name}; start one first`;
@@ -90,7 +86,7 @@ export async function setPaused(lister: Lister, name: string, isPaused: boolean,
 
 async function requireSchedule({ scope }: Lister, name: string, options: CallOptions): Promise<void> {
   checkNonEmptyString(name, "name");
-  checkOptions(options, ACTION_OPTIONS, "options");
+  checkOptions(options, CALL_OPTIONS, "options");
   if (parseRunLog((await scope.client.get(runLogKey(name), options))?.value)?.kind !== "schedule")
     throw new EngineError("NOT_FOUND", `schedule ${name} not found`, { resource: "schedule", id: name });
 }

@@ -68,14 +68,10 @@ export class ScheduleRunner {
       await this.#record.open(hasStoodBy);
       if (this.#scope.host.isEtcd !== true) void this.#serveRunRequests(serving);
       while (!this.#tenure.hasEnded()) {
-        const {
-          marks: { claimed, confirmed },
-          otherTimetable,
-          isRestored,
-        } = this.#record;
+        const { marks, otherTimetable, isRestored } = this.#record;
         if (otherTimetable !== undefined) await this.#replaceTimetable(otherTimetable);
-        else if (confirmed < claimed || isRestored) await this.#reportUnconfirmed();
-        else await this.#runNextOccurrence(claimed);
+        else if (marks.confirmed < marks.claimed || isRestored) await this.#reportUnconfirmed();
+        else await this.#runNextOccurrence(marks.claimed);
       }
     } catch (error) {
       if (!this.#tenure.hasEnded()) throw error;
@@ -190,12 +186,10 @@ export class ScheduleRunner {
     let occurrence = nextOccurrence(after);
     // Without a callback, the log gets one entry for all of them.
     if (this.#plan.onSkipped === undefined) return occurrence <= until ? this.#skip(occurrence, reason) : undefined;
-    for (
-      let count = 0;
-      occurrence <= until && count < SCHEDULE_SKIP_REPORTS_MAX;
-      count++, occurrence = nextOccurrence(occurrence)
-    )
+    for (let count = 0; occurrence <= until && count < SCHEDULE_SKIP_REPORTS_MAX; count++) {
       this.#skip(occurrence, reason);
+      occurrence = nextOccurrence(occurrence);
+    }
     if (occurrence <= until)
       this.#skip(occurrence, reason, { lastScheduledAt: dateOf(lastOccurrenceIn(nextOccurrence, after, until)) });
   }

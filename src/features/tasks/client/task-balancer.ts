@@ -13,6 +13,7 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { candidateSuffix, isCandidate } from "../../locks/client/lock-keys.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+import { assert } from "../../../core/assert.ts";
 
 /**
  * A replica yields its surplus tasks after their TTL plus up to this margin, which covers the expiry
@@ -162,6 +163,7 @@ export class TaskBalancer {
 
   #tally(replicas: number, change: number): void {
     const tasks = (this.#histogram.get(replicas) ?? 0) + change;
+    assert(tasks >= 0, "each sampled task is counted once, under its number of replicas");
     if (tasks === 0) this.#histogram.delete(replicas);
     else this.#histogram.set(replicas, tasks);
   }

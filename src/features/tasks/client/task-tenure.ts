@@ -18,18 +18,13 @@ export interface RunResult {
 /** Called when a run's function has settled. Must not throw. */
 type OnRunEnd = (result: RunResult) => void;
 
-interface RunLimit {
-  readonly maxHoldMs: number;
-  onExceeded(): void;
-}
-
 export interface TaskTenureOptions<Holder> {
   readonly holder: Holder;
   readonly supervisor: Supervisor;
   /** If set, runs outlast the tenure's cancellation until this one, unless the lock is lost. */
   readonly abortRuns?: Cancellation | undefined;
   /** Time limit for each run. */
-  readonly limit?: RunLimit;
+  readonly limit?: { readonly maxHoldMs: number; onExceeded(): void };
   /** Reports an error to the user. Never throws. */
   readonly report: (error: unknown) => void;
 }
@@ -41,16 +36,13 @@ export class TaskTenure<Holder extends RunHolder = Candidate> {
   readonly cancellation: Cancellation = new Cancellation();
   /** Runs that have neither settled nor exceeded their limit. They never reject. */
   readonly runs: Set<Promise<boolean>> = new Set();
-  readonly #supervisor: Supervisor;
-  readonly #abortRuns: Cancellation;
+  readonly #options: TaskTenureOptions<Holder>;
   readonly #clock: Clock;
   readonly #maxHoldMs: number;
-  readonly #limit: RunLimit | undefined;
 
-  constructor({ holder, supervisor, abortRuns, limit, report }: TaskTenureOptions<Holder>) {
-    this.#supervisor = supervisor;
-    this.#abortRuns = abortRuns ?? this.cancellation;
-    this.#limit = limit;
+  constructor(options: TaskTenureOptions<Holder>) {
+    const { holder, supervisor, limit, report } = options;
+    this.#options = options;
     this.holder = holder;
     this.report = report;
     this.#clock = supervisor.scope.host.clock;
@@ -80,7 +72,7 @@ export class TaskTenure<Holder extends RunHolder = Candidate> {
     if (this.#maxHoldMs === Number.POSITIVE_INFINITY) return this.#call(work, onEnd);
     return new Promise((resolve) => {
       const timer = this.#clock.setTimer(this.#maxHoldMs, () => {
-        this.#limit!.onExceeded();
+        this.#options.limit!.onExceeded();
         resolve(false);
       });
       timer.unref?.();
@@ -91,10 +83,10 @@ export class TaskTenure<Holder extends RunHolder = Candidate> {
   }
 
   async #call(work: (context: LockContext) => unknown, onEnd: OnRunEnd | undefined): Promise<boolean> {
-    const { holder } = this;
+    const { holder, supervisor, abortRuns = this.cancellation } = this.#options;
     // Each run gets its own signal, so that listeners do not accumulate across runs.
     const cancellation = new Cancellation();
-    for (const source of [this.#abortRuns, holder.cancellation]) cancellation.onCancel(cancellation.cancelWith(source));
+    for (const source of [abortRuns, holder.cancellation]) cancellation.onCancel(cancellation.cancelWith(source));
     const startedAt = this.#clock.now();
     const deadline = startedAt + this.#maxHoldMs;
     const end = (outcome: RunResult["outcome"], error: unknown): boolean => {
@@ -109,7 +101,7 @@ export class TaskTenure<Holder extends RunHolder = Candidate> {
         throwIfLost: () => holder.throwIfLost(),
         txn: (txn, options) => holder.txn(txn, options),
       };
-      await this.#supervisor.call(() => work(context));
+      await supervisor.call(() => work(context));
       return end(holder.isLost() ? "lost" : "succeeded", holder.cancellation.reason);
     } catch (error) {
       if (isCausedByAbort(cancellation.reason, error)) return end("lost", cancellation.reason);

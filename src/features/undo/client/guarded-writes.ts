@@ -30,6 +30,13 @@ export function findSkipReason(
   return isSchedule || name.includes("__d-engine/") ? "reserved" : undefined;
 }
 
+/** Our own limits are reported under the argument that exceeds them. Only their texts identify those of etcd and gRPC. */
+function isTooLarge(error: unknown): boolean {
+  if (!EngineError.is(error, "INVALID_ARGUMENT")) return false;
+  if (error.details.argument === "value" || error.details.argument === "txn") return true;
+  return /etcdserver: (?:request is too large|too many operations)|grpc: received message larger/.test(error.message);
+}
+
 /**
  * Applies the writes in as few transactions as fit. Returns those whose key had changed.
  * A write that is too large even alone causes INVALID_ARGUMENT, but only after the others, so that it cannot block them on every attempt.
@@ -49,8 +56,7 @@ export async function writeGuarded(
       if (batch.length === 1) return void conflicts.push(batch[0]!);
     } catch (error) {
       // The server's limits may be lower than ours, and etcd does not report its own.
-      if (!EngineError.is(error, "INVALID_ARGUMENT") || !/too large|larger than|too many operations/.test(error.message))
-        throw error;
+      if (!isTooLarge(error)) throw error;
       if (batch.length === 1) return void oversized.push(batch[0]!);
     }
     await write(batch.slice(0, batch.length >> 1));

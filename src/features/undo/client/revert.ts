@@ -3,7 +3,7 @@ import type { BackupLocation } from "../../../client/backup-access.ts";
 import { toInterval } from "../../../client/calls/arguments.ts";
 import type { Bytes, CallOptions, KeyRange, KeyValue, Revision } from "../../../client/kv.ts";
 import type { RevertChange, RevertOptions, RevertPlan, RevertSource, SourceKeyValue } from "../api.ts";
-import { checkNumber, checkOptions } from "../../../client/validation.ts";
+import { checkNumber, checkOptions, CALL_OPTIONS } from "../../../client/validation.ts";
 import { compareBytes, equalBytes } from "../../../core/bytes.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
@@ -16,7 +16,6 @@ import { REVERT_CHANGE_OVERHEAD_BYTES } from "../limits.ts";
 
 /** Memory for the changes of a revert, which are held from the preview until they are applied. */
 const REVERT_PLAN_BYTES_MAX = 1 << 30;
-const KNOWN_APPLY: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 const KNOWN_REVERT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "to", "from", "timeline"]);
 
 type Source = AsyncIterable<SourceKeyValue> | Iterable<SourceKeyValue>;
@@ -119,7 +118,7 @@ async function compare(scope: Scope, range: KeyRange, past: Past, call: CallOpti
       throw invalidArgument("range", `the changes exceed ${REVERT_PLAN_BYTES_MAX >> 20} MiB: revert narrower ranges one by one`);
   }
   const apply: RevertPlan["apply"] = async (options = {}) => {
-    checkOptions(options, KNOWN_APPLY, "options");
+    checkOptions(options, CALL_OPTIONS, "options");
     const conflicts = await writeGuarded(scope, writes, options);
     return { applied: writes.length - conflicts.length, conflicts: conflicts.map(({ key }) => key) };
   };

@@ -67,12 +67,8 @@ export class WebSessionStore {
   /** With `expected`, resolves with false, and stores nothing, unless a session of that generation exists. */
   async save(id: string, { cookie, ...data }: WebSession, ttlMs: number, generation = "", expected?: string): Promise<boolean> {
     const names = { id: encodeKey(id), generation: encodeKey(generation), expected: encodeKey(expected ?? "") };
-    return await this.#run(expected === undefined ? "create" : "update", {
-      ...names,
-      ttlMs,
-      cookie: encode(cookie),
-      data: encode(data),
-    });
+    const fields = { ...names, ttlMs, cookie: encode(cookie), data: encode(data) };
+    return await this.#run(expected === undefined ? "create" : "update", fields);
   }
 
   isTouchDue(deadline: number, ttlMs: number): boolean {
