@@ -24,8 +24,8 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     name: "a replica that lost its lease does not join again",
     violates: "item balance",
     file: "features/distributions/client/item-distributor.ts",
-    find: "this.#session = undefined;",
-    replace: "this.#session = undefined; await stopping.wait();",
+    find: "this.#tenure = undefined;",
+    replace: "this.#tenure = undefined; await stopping.wait();",
   },
   {
     name: "a semaphore admits one holder too many",

@@ -17,7 +17,7 @@ const NEXT: readonly Edit[] = [
   },
   {
     file: "client/data/writes.ts",
-    find: 'checkOptions(options, KNOWN_INCREMENT, "options");',
+    find: 'checkNumber(by, "by", { min: Number.MIN_SAFE_INTEGER });',
     replace: `if (this.#context.calls.featureLevel < ${NEXT_LEVEL})
       return this.#context.withFeatureLevel(${NEXT_LEVEL}, { timeoutMs: 10_000 }, () => this.increment(key, by, options));`,
   },

@@ -215,9 +215,9 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     name: "later pages of a scan show later revisions than the first",
     edits: [
       {
-        file: "client/data/reads.ts",
-        find: "{ revision: cursor.first.revision }",
-        replace: "{}",
+        file: "client/data/scan.ts",
+        find: ", revision: first.revision }",
+        replace: " }",
       },
     ],
     profile: { ...TRANSACTIONS, scanPageBytes: 1 },

@@ -10,7 +10,13 @@ import { HEADER_BYTES, recordBytes, recordKey } from "../../../core/kv/unversion
 import { DEDUPLICATION_KEY_BYTES } from "./deduplication-keys.ts";
 import { GROUP_BYTES } from "./job-groups.ts";
 import type { JobTransitions } from "./job-transitions.ts";
-import { createsQueue, type NewJob, type QueueCommand, type WorkerRegistration } from "../commands/queue-command.ts";
+import {
+  createsQueue,
+  type NewJob,
+  type QueueCommand,
+  type Settlement,
+  type WorkerRegistration,
+} from "../commands/queue-command.ts";
 import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
