@@ -11,7 +11,7 @@ import type { CallId } from "./messages.ts";
 export const CALL_IDS_PER_THREAD: number = 2 ** 44;
 
 /**
- * Returns the number of the thread that owns an ID, 0 being the thread that opened the node. The
+ * Returns the number of the thread that an ID belongs to, 0 being the thread that opened the node. The
  * node's own IDs are negative and belong to no thread.
  */
 export function threadOfCall(id: CallId): number {

@@ -158,7 +158,7 @@ export type ToNode =
   | (TimedCall & { readonly kind: "subscribe"; readonly interval: KeyInterval })
   /** A long poll for what the call `subscription` has collected. It ends only with its subscription or its response. */
   | (TimedCall & { readonly kind: "receive"; readonly subscription: CallId; readonly maxBytes: number })
-  /** The thread that owns `reader` has consumed this many bytes of read and write responses. No response. */
+  /** The thread with the ID `reader` has consumed this many bytes of read and write responses. No response. */
   | { readonly kind: "consumed"; readonly reader: CallId; readonly bytes: number }
   /**
    * Cancels whatever the caller started under this ID. A call gets no response, and a write not yet
@@ -230,7 +230,7 @@ export type ToNode =
   | (TimedCall & { readonly kind: "inspect"; readonly limitsFor?: "all" | { readonly user: string } | undefined })
   /** Collects every member's report, with the history after this wall-clock time. */
   | (TimedCall & { readonly kind: "diagnostics"; readonly sinceMs: number })
-  /** The shared-memory reads and the longest event-loop delay of the thread that owns `sender`, since its last report. No response. */
+  /** The shared-memory reads and the longest event-loop delay of the thread with the ID `sender`, since its last report. No response. */
   | { readonly kind: "threadReport"; readonly sender: CallId; readonly reads: number; readonly delayMs: number }
   /** Hashes the key-value data at `revision`, or at the latest locally applied revision if 0. */
   | (TimedCall & { readonly kind: "hash"; readonly revision: number })

@@ -1,6 +1,6 @@
 /**
  * The interface through which a client's calls reach the node. Calls sends them as the application,
- * and UserCalls (auth/user-calls.ts) authorizes them as a user.
+ * and UserCalls (engine/auth/user-calls.ts) authorizes them as a user.
  */
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";

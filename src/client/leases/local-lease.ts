@@ -1,4 +1,4 @@
-/** The holder's handle on a lease. leases.ts decides how it is kept alive. */
+/** The holder's handle on a lease. held-leases.ts decides how it is kept alive. */
 import { EngineError } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { type LeaseDeadline, readClocks } from "../../protocol/leases/lease-deadline.ts";

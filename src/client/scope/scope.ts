@@ -120,7 +120,7 @@ export class Scope implements WorkControl {
   #isClosed = false;
 
   /**
-   * A namespace passes `parent`, which owns this scope only while it is non-empty. A namespace can
+   * A namespace passes `parent`, which holds on to this scope only while it is non-empty. A namespace can
    * therefore be created per request and need not be closed. It also passes its parent's
    * `leasePool`, which a client with another identity must not share.
    */
@@ -207,7 +207,7 @@ export class Scope implements WorkControl {
     };
   }
 
-  /** Undefined for a namespace or a user's client, which close without the client that owns them. */
+  /** Undefined for a namespace or a user's client, which close without their parent. */
   get deadline(): CloseDeadline | undefined {
     return this.#parent === undefined ? this.host.deadline : undefined;
   }

@@ -48,7 +48,7 @@ export class RangeCache {
   readonly #firstKey: Uint8Array;
   readonly #cancellation = new Cancellation();
   readonly #readers = new Set<ChangeReader>();
-  /** Pending at() calls and their target revisions. */
+  /** Pending waitForRevision() calls and their target revisions. */
   readonly #waiters = new Map<() => void, Revision>();
   #watch: Watch | undefined;
   #confirmedAt = 0;

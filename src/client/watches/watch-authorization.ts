@@ -3,7 +3,7 @@ import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import type { EngineError } from "../../errors.ts";
 import type { WatchReader } from "./feed.ts";
 
-/** One caller's permissions. See auth/auth-cache.ts for method documentation. */
+/** One caller's permissions. UserCalls (engine/auth/user-calls.ts) implements it. */
 export interface WatchPermissions {
   allows(required: readonly RequiredPermission[]): boolean;
   /**

@@ -16,7 +16,7 @@ import {
   isSharedCall,
   NODE_SOCKET,
   PROCESS_PROTOCOL,
-  type OwnerDescription,
+  type HostDescription,
   type ProcessHello,
   type StandbyNotice,
   type ToProcess,
@@ -34,7 +34,7 @@ const PROCESS_UNSENT_BYTES_MAX = 1 << 30;
 export interface ProcessListenerOptions {
   /** The directory of the socket. The host holds its lock. */
   readonly directory: string;
-  readonly description: OwnerDescription;
+  readonly description: HostDescription;
   /** The memory of the host's Succession. */
   readonly succession: SharedArrayBuffer;
   /**
@@ -113,7 +113,7 @@ type ConnectionNode = ListenerNode & { readonly candidates: StandbyCandidates };
 
 class AttachedProcess implements AttachmentPort {
   readonly #socket: Socket;
-  readonly #description: OwnerDescription;
+  readonly #description: HostDescription;
   readonly #succession: Succession;
   readonly #node: ConnectionNode;
   #attachment: Attachment | undefined;
@@ -121,7 +121,7 @@ class AttachedProcess implements AttachmentPort {
   #isWelcomed = false;
   #isAccepted = false;
 
-  constructor(socket: Socket, description: OwnerDescription, succession: Succession, node: ConnectionNode) {
+  constructor(socket: Socket, description: HostDescription, succession: Succession, node: ConnectionNode) {
     this.#socket = socket;
     this.#description = description;
     this.#succession = succession;

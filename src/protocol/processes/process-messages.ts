@@ -17,7 +17,7 @@ export const NODE_SOCKET = "node.sock";
 export interface ProcessHello {
   readonly kind: "hello";
   readonly protocol: number;
-  /** Whether it runs the node when the owner stops. The CLI and lease renewal threads do not. */
+  /** Whether it runs the node when the host stops. The CLI and lease renewal threads do not. */
   readonly isSuccessor: boolean;
   /** Set by a successor that can be the standby. */
   readonly pid?: number | undefined;
@@ -30,7 +30,7 @@ export interface StandbyNotice {
 }
 
 /** What a node reports about itself to attaching processes. */
-export interface OwnerDescription {
+export interface HostDescription {
   readonly pid: number;
   /** Differs for each start of the node. */
   readonly nodeId: string;
@@ -42,7 +42,7 @@ export interface OwnerDescription {
 }
 
 /** The node's first message. "opened" or "openFailed" follows, unless the protocols differ. */
-export interface ProcessWelcome extends OwnerDescription {
+export interface ProcessWelcome extends HostDescription {
   readonly kind: "welcome";
   readonly protocol: number;
 }
@@ -56,7 +56,7 @@ const UNARY = { call: "number", timeoutMs: "number" } as const;
 const READ = { ...UNARY, consistency: "string", minRevision: "number" } as const;
 const INTERVAL = { start: "bytes" } as const;
 
-/** The calls that another process may make, with their required fields. The others concern only the owner. */
+/** The calls that another process may make, with their required fields. The others concern only the host. */
 export const SHARED_CALLS: { readonly [K in CallKind]?: Shape } = {
   write: { ...UNARY, record: "bytes", commands: "number" },
   read: { ...READ, reads: "bytes", count: "number", revision: "number" },

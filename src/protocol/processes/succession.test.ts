@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Succession } from "./succession.ts";
 
-test("a successor either leaves before the owner resigns, or has to take over", () => {
+test("a successor either leaves before the host resigns, or has to take over", () => {
   const early = new Succession();
   assert.deepEqual([early.add(), early.remove(), new Succession(early.memory).resign(), early.add()], [true, true, false, false]);
   const late = new Succession();

@@ -1,10 +1,10 @@
 /**
- * Counts the attached processes that would take over the node, in memory that the owner's thread
+ * Counts the attached processes that would take over the node, in memory that the host's thread
  * shares with the node's. Exactly one of several processes that close at the same time must learn
  * that it is the last, because that one flushes the backup and leaves the cluster.
  *
- * A successor counts until its departure is acknowledged. Once the owner has resigned, none is
- * acknowledged anymore, so a successor that the owner relied on takes over before it closes.
+ * A successor counts until its departure is acknowledged. Once the host has resigned, none is
+ * acknowledged anymore, so a successor that the host relied on takes over before it closes.
  *
  * Memory ordering: the count and the resignation share one atomic word, so both threads agree on
  * which came first.
@@ -20,7 +20,7 @@ export class Succession {
     this.#word = new Int32Array(memory);
   }
 
-  /** Returns false if the owner has resigned, as does remove(). */
+  /** Returns false if the host has resigned, as does remove(). */
   add(): boolean {
     return this.#change(1);
   }
@@ -39,7 +39,7 @@ export class Succession {
   }
 
   #change(by: number): boolean {
-    // Only the owner's resignation can intervene.
+    // Only the host's resignation can intervene.
     const count = Atomics.load(this.#word, 0);
     return count < RESIGNED && Atomics.compareExchange(this.#word, 0, count, count + by) === count;
   }
