@@ -64,7 +64,7 @@ const CHUNKS = {
     "client/scope/recipe-names",
     "client/scope/signal-handler",
     "features/client",
-    "protocol/call-permissions",
+    "protocol/call-table",
     ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime", "tracing"].map(
       (name) => `host/node-${name}`,
     ),

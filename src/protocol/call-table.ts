@@ -1,9 +1,16 @@
 /**
  * A single table of all call kinds, for every layer that relays calls between a caller and the
- * node. A new call needs one line here and one handler: in call-router.ts if the node serves it, or in
- * data/kv-state.ts if the key-value state does.
+ * node. A new call does not compile without a line here. It also needs one handler: in node/call-router.ts if the node
+ * serves it, or in node/data/kv-state.ts if the key-value state does.
  */
 import type { CallId, FromNode, ToNode } from "./messages.ts";
+import type { KeyInterval } from "../core/bytes.ts";
+import { REQUIRES_USER, REQUIRES_ADMIN, type RequiredPermission } from "../core/kv/auth/authorizer.ts";
+import { txnPermissions } from "../core/kv/commands/command-permissions.ts";
+import { readTxn } from "../core/kv/commands/txn-codec.ts";
+import { unpackLeaseKeys } from "../core/kv/reads/lease-reads.ts";
+import { PointReadDecoder } from "../core/kv/reads/point-reads.ts";
+import { channelKeyOf } from "../core/message-batch.ts";
 
 export type CallKind = ToNode["kind"];
 export type Call<K extends CallKind> = Extract<ToNode, { readonly kind: K }>;
@@ -14,6 +21,8 @@ export type CallHandlers<K extends CallKind> = { readonly [P in K]: (call: Call<
 interface CallRule<C> {
   /** Whether the caller expects a response, which even a stopping node must send. */
   readonly expectsResponse: boolean;
+  /** Returns the permissions that a user needs. Both engine.as() and the connect() protocol are expressed in these calls. */
+  readonly requires: (call: C) => readonly RequiredPermission[];
   /**
    * Returns whether the node keeps state for the call after responding, until it is canceled, as
    * for a watch. Default: false.
@@ -23,49 +32,64 @@ interface CallRule<C> {
   readonly bytes?: (call: C) => Uint8Array;
 }
 
-const UNARY = { expectsResponse: true };
-const ONE_WAY = { expectsResponse: false };
+const FOR_USERS = { expectsResponse: true, requires: () => REQUIRES_USER };
+/** This and ONE_WAY also cover the calls that a user's client never sends. */
+const FOR_ADMINS = { expectsResponse: true, requires: () => REQUIRES_ADMIN };
+const ONE_WAY = { expectsResponse: false, requires: () => REQUIRES_ADMIN };
 
 const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
-  write: { expectsResponse: true, bytes: ({ record }) => record },
-  read: { expectsResponse: true, bytes: ({ reads }) => reads },
-  query: { expectsResponse: true, bytes: ({ queries }) => queries },
-  readTxn: UNARY,
-  listing: UNARY,
-  lookup: UNARY,
-  range: { expectsResponse: true, isLongLived: ({ pin }) => pin },
-  watch: { expectsResponse: true, isLongLived: () => true },
+  // Each command is authorized at apply time, so that a denied one does not fail its batch.
+  write: { ...FOR_USERS, bytes: ({ record }) => record },
+  // Copy the bytes, since they are transferred to the node's thread before the response is authorized.
+  read: {
+    expectsResponse: true,
+    requires: ({ reads }) => permissionsForKeys(new Uint8Array(reads)),
+    bytes: ({ reads }) => reads,
+  },
+  query: { ...FOR_ADMINS, bytes: ({ queries }) => queries },
+  readTxn: { expectsResponse: true, requires: ({ txn }) => permissionsForReadTxn(txn) },
+  // The node leaves out the keys that the caller may not read.
+  listing: FOR_USERS,
+  lookup: { expectsResponse: true, requires: ({ key }) => toRead(key) },
+  range: { expectsResponse: true, requires: ({ request }) => toRead(request.interval), isLongLived: ({ pin }) => pin },
+  watch: { expectsResponse: true, requires: ({ interval }) => toRead(interval), isLongLived: () => true },
   watchCredit: ONE_WAY,
   watchProgress: ONE_WAY,
-  publish: { expectsResponse: true, bytes: ({ batch }) => batch },
-  subscribe: { expectsResponse: true, isLongLived: () => true },
-  receive: UNARY,
+  publish: {
+    expectsResponse: true,
+    requires: ({ batch }) => [{ kind: "write", where: new Uint8Array(channelKeyOf(batch)) }],
+    bytes: ({ batch }) => batch,
+  },
+  subscribe: { expectsResponse: true, requires: ({ interval }) => toRead(interval), isLongLived: () => true },
+  // A subscription ends when its permission is revoked.
+  receive: FOR_USERS,
   consumed: ONE_WAY,
   cancel: ONE_WAY,
-  members: UNARY,
+  members: FOR_USERS,
   announce: ONE_WAY,
   reloadPeerTls: ONE_WAY,
   certificates: ONE_WAY,
-  moveLeader: UNARY,
-  changeMember: UNARY,
-  leases: UNARY,
-  lease: UNARY,
-  keepAlive: { expectsResponse: false, isLongLived: () => true },
+  moveLeader: FOR_ADMINS,
+  changeMember: FOR_ADMINS,
+  leases: FOR_ADMINS,
+  lease: FOR_USERS,
+  keepAlive: { ...ONE_WAY, isLongLived: () => true },
   revokeAtExit: ONE_WAY,
-  subscribeAuth: { expectsResponse: true, isLongLived: () => true },
-  authInfo: UNARY,
-  revisions: UNARY,
-  revisionAt: UNARY,
-  inspect: UNARY,
-  diagnostics: UNARY,
+  subscribeAuth: { ...FOR_ADMINS, isLongLived: () => true },
+  authInfo: { expectsResponse: true, requires: ({ list }) => (list === "none" ? REQUIRES_USER : REQUIRES_ADMIN) },
+  revisions: { expectsResponse: true, requires: ({ keys }) => permissionsForKeys(keys) },
+  revisionAt: FOR_USERS,
+  inspect: FOR_USERS,
+  // Slow requests name keys and users.
+  diagnostics: FOR_ADMINS,
   threadReport: ONE_WAY,
-  hash: UNARY,
-  snapshot: { expectsResponse: true, isLongLived: ({ snapshot }) => snapshot === 0 },
-  backupPosition: UNARY,
-  backupEntries: UNARY,
+  hash: FOR_ADMINS,
+  snapshot: { ...FOR_ADMINS, isLongLived: ({ snapshot }) => snapshot === 0 },
+  backupPosition: FOR_ADMINS,
+  backupEntries: FOR_ADMINS,
   backupReport: ONE_WAY,
   ledgerReport: ONE_WAY,
-  attach: UNARY,
+  attach: FOR_ADMINS,
   close: ONE_WAY,
 };
 
@@ -114,10 +138,9 @@ export function getResponseBytes(response: FromNode): Uint8Array | undefined {
   return (RESPONSE_BYTES[response.kind] as ((response: FromNode) => Uint8Array | undefined) | undefined)?.(response);
 }
 
-/** Returns the bytes charged for a response until its thread consumes it (data/unread-responses.ts). */
+/** Returns the bytes charged for a response until its thread consumes it (node/data/unread-responses.ts). */
 export function getUnreadBytes(response: FromNode): number {
-  if (response.kind === "written") return response.results.length;
-  if (response.kind === "read") return response.results.length;
+  if (response.kind === "written" || response.kind === "read") return response.results.length;
   if (response.kind === "range") return response.kvs.length;
   if (response.kind === "listing") return response.result.length;
   if (response.kind === "lease") return response.info?.keys.length ?? 0;
@@ -128,3 +151,39 @@ export function getUnreadBytes(response: FromNode): number {
 
 /** A call that gets exactly one response. */
 export type UnaryNodeCall = Extract<ToNode, { readonly call: CallId; readonly timeoutMs: number }>;
+
+export function permissionsForCall(call: ToNode): readonly RequiredPermission[] {
+  return getRule(call).requires(call);
+}
+
+/** Returns the permissions required to see a response, beyond those of its call. */
+export function permissionsForResponse(response: FromNode): readonly RequiredPermission[] {
+  if (response.kind !== "lease" || response.info === undefined) return [];
+  return unpackLeaseKeys(response.info.keys, response.info.count).map((where) => ({ kind: "read", where }));
+}
+
+/**
+ * Returns whether a call must be authorized against the leader's auth store before it is sent. Such
+ * calls change the cluster, and no member authorizes them again. Update and repair are exempt,
+ * because a member that has moved or diverged cannot reach a leader until that call completes.
+ */
+export function requiresCatchUp(call: ToNode): boolean {
+  if (call.kind === "changeMember") return call.change.what !== "repair" && call.change.what !== "update";
+  return call.kind === "moveLeader";
+}
+
+function permissionsForKeys(packed: Uint8Array): readonly RequiredPermission[] {
+  const reader = new PointReadDecoder(packed);
+  const required = [...REQUIRES_USER];
+  for (let key = reader.next(); key !== undefined; key = reader.next()) required.push({ kind: "read", where: key });
+  return required;
+}
+
+function permissionsForReadTxn(txn: Uint8Array): readonly RequiredPermission[] {
+  const parsed = readTxn(txn);
+  return typeof parsed === "string" ? REQUIRES_ADMIN : [...REQUIRES_USER, ...txnPermissions(parsed)];
+}
+
+function toRead(where: Uint8Array | KeyInterval): readonly RequiredPermission[] {
+  return [{ kind: "read", where }];
+}

@@ -48,7 +48,7 @@ const MUTANTS: Readonly<Record<string, Edit>> = {
     replace: "true ? key :",
   },
   "only the first of several keys is authorized": {
-    file: "protocol/call-permissions.ts",
+    file: "protocol/call-table.ts",
     find: "key !== undefined; key = reader.next())",
     replace: "key !== undefined; key = undefined)",
   },

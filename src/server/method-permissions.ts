@@ -134,7 +134,7 @@ export const RULES: { readonly [Name in KernelServiceName]: ServiceRules<Name> }
     ChangeMember: admin("linearizable"),
   },
   "d_engine.remote.Remote": {
-    // Each request on the stream is authorized by protocol/call-permissions.ts. The grace period lets
+    // Each request on the stream is authorized by protocol/call-table.ts. The grace period lets
     // the client receive responses to in-flight writes, such as the one that enabled auth.
     Calls: { ...anyUser("continuous"), graceMs: REMOTE_STREAM_AUTH_GRACE_MS },
   },

@@ -3,7 +3,7 @@
  * abort handling, and adding commands to the current tick's batch. Independent of any specific
  * call.
  */
-import { ANY_STALENESS, type FromNode } from "../../protocol/messages.ts";
+import { ANY_STALENESS, type FromNode, type CallId, type ToNode } from "../../protocol/messages.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
@@ -127,7 +127,9 @@ export class ClientContext<Sender extends CallSender = Calls> {
   request<Kind extends FromNode["kind"]>(options: CallOptions, fields: CallFields, isWrite = false): InFlightCall<Kind>["reply"] {
     const { signal } = options;
     const timeoutMs = this.timeout(options.timeoutMs, signal);
-    const { call, reply } = this.calls.request<Kind>(timeoutMs, (id) => ({ call: id, timeoutMs, ...fields }), isWrite);
+    // Processes exchange calls as JSON, in which the kind comes first.
+    const toMessage = (id: CallId): ToNode => Object.assign({ kind: fields.kind, call: id }, fields, { timeoutMs });
+    const { call, reply } = this.calls.request<Kind>(timeoutMs, toMessage, isWrite);
     return this.cancellable(signal, call, reply, isWrite);
   }
 

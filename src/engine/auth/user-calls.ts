@@ -9,7 +9,13 @@ import { withCaller, type CommandBatch } from "../../core/kv/commands/command.ts
 import { asEngineError, EngineError } from "../../errors.ts";
 import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
-import { isLongLivedCall, isWaitingCall } from "../../protocol/call-table.ts";
+import {
+  isLongLivedCall,
+  isWaitingCall,
+  requiresCatchUp,
+  permissionsForResponse,
+  permissionsForCall,
+} from "../../protocol/call-table.ts";
 import { subscriptionLostError } from "../../protocol/subscription-lost-error.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { authError } from "../../client/calls/auth-errors.ts";
@@ -24,7 +30,6 @@ import {
 import type { Calls } from "../../client/calls/calls.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
 import { auditDenial, AuditedCall } from "../audit/audited-calls.ts";
-import { requiresCatchUp, permissionsForResponse, permissionsForCall } from "../../protocol/call-permissions.ts";
 import type { AuthCache } from "./auth-cache.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
 import { chargeCommands, applyRateLimits } from "./rate-limited-calls.ts";

@@ -1,7 +1,6 @@
 /** A member connection that translates node calls into etcd's protocol, and the responses back. */
-import type { UnaryNodeCall, Call } from "../../protocol/call-table.ts";
+import { permissionsForCall, type UnaryNodeCall, type Call } from "../../protocol/call-table.ts";
 import type { MemberLimits } from "../../wire/remote-protocol.ts";
-import { permissionsForCall } from "../../protocol/call-permissions.ts";
 import { withDeniedKeys } from "../../client/calls/auth-errors.ts";
 import { COMMAND_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
 import { EngineError, messageOf, toWire } from "../../errors.ts";

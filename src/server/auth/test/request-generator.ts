@@ -3,7 +3,6 @@
  * that the real code derives after an encoding round trip, and the accesses that docs/auth.md
  * specifies, as input for auth-model.ts.
  */
-import { permissionsForCall } from "../../../protocol/call-permissions.ts";
 import { ByteWriter, mapKeyToBytes, type KeyInterval } from "../../../core/bytes.ts";
 import type { RequiredPermission } from "../../../core/kv/auth/authorizer.ts";
 import { CommandReader, type CommandBatch } from "../../../core/kv/commands/command.ts";
@@ -22,6 +21,7 @@ import { RULES } from "../../method-permissions.ts";
 import { packCommands } from "./batches.ts";
 import { isInRange, NAMED_KEYS, UNIVERSE, type ModelAccess } from "./auth-model.ts";
 import { LOCK_RULES, ELECTION_RULES } from "../../../features/locks/server/feature.ts";
+import { permissionsForCall } from "../../../protocol/call-table.ts";
 
 export const USER_NAMES: readonly string[] = ["root", "ann", "bob", "\u00E9\u{1F600}"];
 export const ROLE_NAMES: readonly string[] = ["root", "r1", "r2", "r3", "ann"];
