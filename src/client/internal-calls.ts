@@ -4,7 +4,7 @@ import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
 import { toKey, toValue } from "./calls/arguments.ts";
 import { withDeniedKeys } from "./calls/auth-errors.ts";
 import type { SenderContext } from "./calls/client-context.ts";
-import { withPrefixNames } from "./calls/rejection-errors.ts";
+import { withPrefixNames, unsupportedByMember } from "./calls/rejection-errors.ts";
 import { traceCall, type Propagate } from "./traced-operations.ts";
 import { recordPermissions, countingPutPermissions } from "../core/kv/commands/command-permissions.ts";
 import type { RecordCommand, ResultsOf, CommandFamily } from "../core/kv/declarations/command-family.ts";
@@ -46,13 +46,8 @@ export interface LookupOptions extends CallOptions {
   readonly waitMs?: number;
 }
 
-function readWasDeleted({ deleted }: ResultReader): boolean {
-  return deleted > 0;
-}
-
-function readPlacement({ revision, counter }: ResultReader): Placement {
-  return { revision, keysAhead: counter };
-}
+const readWasDeleted = ({ deleted }: ResultReader): boolean => deleted > 0;
+const readPlacement = ({ revision, counter }: ResultReader): Placement => ({ revision, keysAhead: counter });
 
 /** One per identity. Keys and prefixes address the whole store, even in a namespace. */
 export class InternalCalls {
@@ -130,7 +125,7 @@ export class InternalCalls {
     const response = await this.context.request<"listing">(options, { kind: "listing", query: encodeJson(query), ...freshness });
     const result = decodeJson(response.result) as ListingResult<Item> | undefined;
     if (Array.isArray(result?.items)) return result;
-    throw new EngineError("UNSUPPORTED", "the member returned a malformed listing", { feature: "inspect", server: "member" });
+    throw unsupportedByMember("inspect", "the member returned a malformed listing");
   }
 
   #putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement> {
@@ -171,5 +166,5 @@ export class InternalCalls {
 }
 
 export function malformedLookupError(): never {
-  throw new EngineError("UNSUPPORTED", "the member returned a malformed result", { feature: "lookup", server: "member" });
+  throw unsupportedByMember("lookup", "the member returned a malformed result");
 }

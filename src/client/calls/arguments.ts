@@ -18,7 +18,7 @@ import type { Lease } from "../lease.ts";
 const SHORT_KEY_LENGTH_MAX = 64;
 const EMPTY = new Uint8Array(0);
 const keyScratch = Buffer.allocUnsafeSlow(4096);
-/** Cached views of `keyScratch` for short keys, by length. Creating one costs as much as packing a put. */
+/** Cached views of `keyScratch` for short keys, by length. */
 const keyViews: (Uint8Array | undefined)[] = Array.from({ length: SHORT_KEY_LENGTH_MAX + 1 });
 const valueScratch = Buffer.allocUnsafeSlow(4096);
 

@@ -45,18 +45,19 @@ const RESPONSE_ACK_BYTES = 1 << 20;
  */
 const CALL_SWEEP_INTERVAL_MS = 500;
 
-interface PendingCall {
+interface CallHandlers {
   readonly isWrite: boolean;
   /** A long poll does not keep the process alive. */
-  readonly isWaiting: boolean;
-  readonly timeoutMs: number;
-  /** When to abandon the call, on the #responsiveMs clock. The node should have responded well before. */
-  readonly deadline: number;
+  readonly isWaiting?: boolean;
   fail(error: EngineError): void;
   succeed(message: FromNode): void;
 }
 
-type CallHandlers = Pick<PendingCall, "isWrite" | "fail" | "succeed"> & Partial<Pick<PendingCall, "isWaiting">>;
+interface PendingCall extends Required<CallHandlers> {
+  readonly timeoutMs: number;
+  /** When to abandon the call, on the #responsiveMs clock. The node should have responded well before. */
+  readonly deadline: number;
+}
 
 export interface CallsOptions {
   readonly clock: Clock;
@@ -338,16 +339,8 @@ export class Calls extends CallSender {
     this.flushSoon();
   }
 
-  /** Sends a batch from within collectBatches(). `count` admitted callers await its single response. */
-  sendBatch(batch: {
-    readonly timeoutMs: number;
-    readonly count: number;
-    readonly isWrite: boolean;
-    readonly message: (call: CallId) => ToNode;
-    /** Called once. Each caller needs its own error (cloneError). */
-    readonly fail: (error: EngineError) => void;
-    readonly succeed: (message: FromNode) => void;
-  }): void {
+  /** Sends a batch from within collectBatches(). `count` admitted callers await its single response, and each needs its own error. */
+  sendBatch(batch: CallHandlers & { timeoutMs: number; count: number; message(call: CallId): ToNode }): void {
     const call = this.#nextCallId++;
     this.#addBatch(call, batch.timeoutMs, batch.count, batch);
     this.#outbox.push(batch.message(call));
@@ -486,13 +479,11 @@ export class Calls extends CallSender {
         const retryWaiters: ReadWaiter[] = [];
         for (const waiter of waiters) {
           const kv = reader.next();
-          if (kv === "omitted") retryWaiters.push(waiter);
-          else {
-            try {
-              waiter.onResult(kv, reader.revision);
-            } catch (error) {
-              waiter.reject(unreadableResponseError(error, false));
-            }
+          try {
+            if (kv === "omitted") retryWaiters.push(waiter);
+            else waiter.onResult(kv, reader.revision);
+          } catch (error) {
+            waiter.reject(unreadableResponseError(error, false));
           }
         }
         clearWaiters(waiters);

@@ -5,7 +5,6 @@
 import { types } from "node:util";
 import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
-import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { CompareResult, CompareTarget, TxnCommand, TxnCompare, TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import { invalidArgument } from "../../errors.ts";
@@ -137,7 +136,8 @@ function toOp(input: unknown, depth: number): TxnCommandOp {
     case "get":
       return { kind: "get", key: toOwnKey(op["get"]) };
     case "range":
-      return { kind: "range", request: toRange(op) };
+      checkNumber(op["revision"] as number | undefined, "revision", { min: 1 });
+      return { kind: "range", request: createRangeRequest(toInterval(op["range"] as KeyRange), op as RangeOptions, false) };
     case "put":
       return toPut(op);
     case "increment":
@@ -158,11 +158,6 @@ function parseFlag(op: Readonly<Record<string, unknown>>, name: string): boolean
   const flag = op[name] as boolean | undefined;
   checkFlag(flag, name);
   return flag ?? false;
-}
-
-function toRange(op: Readonly<Record<string, unknown>>): RangeRequest {
-  checkNumber(op["revision"] as number | undefined, "revision", { min: 1 });
-  return createRangeRequest(toInterval(op["range"] as KeyRange), op as RangeOptions, false);
 }
 
 function parseTtl(op: Readonly<Record<string, unknown>>): number | undefined {

@@ -4,14 +4,8 @@ import { dateOf } from "../../host/clock.ts";
 import { parseTime } from "../../host/time-text.ts";
 import { ReadBatch } from "../../core/kv/reads/point-reads.ts";
 import type { SenderContext } from "../calls/client-context.ts";
-import type { CallOptions, Revision } from "../kv.ts";
+import type { CallOptions, Revision, KeyVersion } from "../kv.ts";
 import { CALL_OPTIONS, checkNumber, checkOptions } from "../validation.ts";
-
-/** What is known about a revision besides its changes. */
-export interface RevisionInfo {
-  readonly writtenAt: Date | undefined;
-  readonly author: string | undefined;
-}
 
 export async function revisionAt(context: SenderContext, time: Date | string, options: CallOptions = {}): Promise<Revision> {
   const call = context.checkCall(options);
@@ -35,7 +29,7 @@ export async function describeRevisions(
   revisions: readonly Revision[],
   keys: readonly Uint8Array[],
   options: CallOptions,
-): Promise<readonly RevisionInfo[]> {
+): Promise<readonly Pick<KeyVersion, "writtenAt" | "author">[]> {
   const batch = new ReadBatch();
   for (const key of keys) batch.get(key);
   const request = context.request<"revisions">(options, { kind: "revisions", revisions, keys: batch.finish() });

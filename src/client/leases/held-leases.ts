@@ -2,14 +2,13 @@
  * Tracks the leases held by an engine's clients. The node sends the keep-alives; the application's
  * thread emits a liveness heartbeat and monitors the deadlines.
  */
-import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Timer } from "../../host/clock.ts";
 import { AppHeartbeat } from "../../protocol/leases/application-heartbeat.ts";
-import type { ClockReading } from "../../protocol/leases/lease-deadline.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
 import { LocalLease, type LocalLeaseDependencies } from "./local-lease.ts";
 import type { RecipeLeases } from "./recipe-leases.ts";
+import type { Call } from "../../protocol/call-table.ts";
 
 /**
  * Maximum interval between the application thread's liveness pulses. It is shortened to a quarter
@@ -17,13 +16,7 @@ import type { RecipeLeases } from "./recipe-leases.ts";
  */
 const APP_PULSE_INTERVAL_MS_MAX = 1_000;
 
-interface GrantedLease extends Omit<LocalLeaseDependencies, "clock" | "stopKeepAlive"> {
-  readonly sentAt: ClockReading;
-  readonly keepAlive: boolean;
-  readonly maxAppLagMs: number;
-  /** Undefined for the application. */
-  readonly caller: Caller | undefined;
-}
+type Renewal = Pick<Call<"keepAlive">, "sentAt" | "maxAppLagMs" | "caller">;
 
 /** One per engine. */
 export class HeldLeases {
@@ -54,38 +47,27 @@ export class HeldLeases {
     this.#context.calls.flush();
   }
 
-  hold(lease: GrantedLease): LocalLease {
-    const { id, ttlMs, slot, sentAt, keepAlive, maxAppLagMs, caller } = lease;
-    const { calls, clock } = this.#context;
-    const keepAliveId = keepAlive && !this.#context.isClosed ? calls.newId() : undefined;
-    const handle = new LocalLease({
-      ...lease,
-      clock,
-      stopKeepAlive: () => {
-        if (keepAliveId === undefined || !this.#keptAlive.delete(keepAliveId)) return;
-        this.#keptAliveIds.delete(id);
-        calls.send({ kind: "cancel", call: keepAliveId });
-        if (this.#keptAlive.size === 0) this.#stopHeartbeat();
-      },
-    });
-    if (keepAliveId === undefined) return handle;
-    this.#keptAlive.set(keepAliveId, handle);
+  /** Without `renewal`, the lease is not kept alive. */
+  hold(lease: Omit<LocalLeaseDependencies, "clock" | "stopKeepAlive">, renewal: Renewal | undefined): LocalLease {
+    const { id, ttlMs, slot } = lease;
+    const { calls, clock, isClosed } = this.#context;
+    if (renewal === undefined || isClosed) return new LocalLease({ ...lease, clock, stopKeepAlive: () => {} });
+    const call = calls.newId();
+    const stopKeepAlive = (): void => {
+      if (!this.#keptAlive.delete(call)) return;
+      this.#keptAliveIds.delete(id);
+      calls.send({ kind: "cancel", call });
+      if (this.#keptAlive.size === 0) this.#stopHeartbeat();
+    };
+    const handle = new LocalLease({ ...lease, clock, stopKeepAlive });
+    const { sentAt, maxAppLagMs, caller } = renewal;
+    this.#keptAlive.set(call, handle);
     this.#keptAliveIds.add(id);
     this.#heartbeat.beat(clock.now());
     this.#heartbeatIntervalMs = Math.min(this.#heartbeatIntervalMs, maxAppLagMs / 4);
     this.#heartbeatTimer ??= this.#scheduleHeartbeat();
-    const { buffer } = this.#heartbeat;
-    calls.send({
-      kind: "keepAlive",
-      call: keepAliveId,
-      lease: id,
-      ttlMs,
-      sentAt: sentAt.now,
-      maxAppLagMs,
-      slot: slot.buffer,
-      pulse: buffer,
-      caller,
-    });
+    const pulse = this.#heartbeat.buffer;
+    calls.send({ kind: "keepAlive", call, lease: id, ttlMs, sentAt, maxAppLagMs, slot: slot.buffer, pulse, caller });
     return handle;
   }
 

@@ -73,9 +73,8 @@ export class LocalLeases implements Leases {
         await this.#renew(granted.id, Math.max(1, deadline - clock.now()), signal);
         slot.extend(sentAt, ttlMs);
       }
-      const { id } = granted;
-      const caller = this.#caller;
-      const lease = this.#heldLeases.hold({ id, ttlMs, slot, sentAt, keepAlive, maxAppLagMs, caller, leases: this, onEnded });
+      const renewal = keepAlive ? { sentAt: sentAt.now, maxAppLagMs, caller: this.#caller } : undefined;
+      const lease = this.#heldLeases.hold({ id: granted.id, ttlMs, slot, leases: this, onEnded }, renewal);
       if (entry !== undefined) entry.handle = lease;
       // The node must learn of the lease before the caller can block this thread. The await lets
       // leases granted together share one message.

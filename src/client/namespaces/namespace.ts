@@ -5,7 +5,7 @@
  */
 import { EngineError } from "../../errors.ts";
 import { withKeyName } from "../calls/arguments.ts";
-import { checkSubscribeOptions, optionsOrCallback } from "../validation.ts";
+import { checkSubscribeOptions } from "../validation.ts";
 import type { Client, Recipes } from "../client.ts";
 import type { Cluster, Maintenance, Members } from "../cluster.ts";
 import type {
@@ -101,64 +101,53 @@ export class Namespace implements Client {
     return this.#parentClient;
   }
 
-  async get(key: Key, options?: ReadOptions, extra?: unknown): Promise<KeyValue | undefined> {
-    return this.#prefix.kv(await this.#parent.get(this.#prefix.key(key), optionsOrCallback(options, extra)));
+  // The options are passed on with whatever follows them, so that the parent rejects a callback.
+
+  async get(key: Key, ...rest: [ReadOptions?]): Promise<KeyValue | undefined> {
+    return this.#prefix.kv(await this.#parent.get(this.#prefix.key(key), ...rest));
   }
 
-  async getMany(keys: readonly Key[], options?: ReadOptions, extra?: unknown): Promise<readonly (KeyValue | undefined)[]> {
+  async getMany(keys: readonly Key[], ...rest: [ReadOptions?]): Promise<readonly (KeyValue | undefined)[]> {
     const prefixed = Array.isArray(keys) ? Array.from(keys, (key: Key) => this.#prefix.key(key)) : keys;
-    return (await this.#parent.getMany(prefixed, optionsOrCallback(options, extra))).map((kv) => this.#prefix.kv(kv));
+    return (await this.#parent.getMany(prefixed, ...rest)).map((kv) => this.#prefix.kv(kv));
   }
 
-  async range(range: KeyRange, options?: RangeOptions & PageOptions, extra?: unknown): Promise<RangeResult & Page> {
-    return this.#prefix.rangeResult(await this.#parent.range(this.#prefix.range(range), optionsOrCallback(options, extra)));
+  async range(range: KeyRange, ...rest: [(RangeOptions & PageOptions)?]): Promise<RangeResult & Page> {
+    return this.#prefix.rangeResult(await this.#parent.range(this.#prefix.range(range), ...rest));
   }
 
-  async count(range: KeyRange, options?: ReadOptions, extra?: unknown): Promise<number> {
-    return await this.#parent.count(this.#prefix.range(range), optionsOrCallback(options, extra));
+  async count(range: KeyRange, ...rest: [ReadOptions?]): Promise<number> {
+    return await this.#parent.count(this.#prefix.range(range), ...rest);
   }
 
-  scan(range: KeyRange, options?: Omit<RangeOptions, "sortBy">, extra?: unknown): Scan {
-    const scan = this.#parent.scan(this.#prefix.range(range), optionsOrCallback(options, extra));
-    return this.#wrapStream(scan, options?.signal, (kv) => this.#prefix.kv(kv));
+  scan(range: KeyRange, ...rest: [Omit<RangeOptions, "sortBy">?]): Scan {
+    return this.#wrapStream(this.#parent.scan(this.#prefix.range(range), ...rest), rest[0]?.signal, (kv) => this.#prefix.kv(kv));
   }
 
-  async put(key: Key, value: Value | undefined, options?: PutOptions, extra?: unknown): Promise<PutResult> {
-    const put = this.#parent.put(this.#prefix.key(key), value!, optionsOrCallback(options, extra));
-    return this.#prefix.putResult(await withUnprefixedKey(key, put));
+  async put(key: Key, value: Value | undefined, ...rest: [PutOptions?]): Promise<PutResult> {
+    return this.#prefix.putResult(await withUnprefixedKey(key, this.#parent.put(this.#prefix.key(key), value!, ...rest)));
   }
 
-  async delete(target: Target, options?: DeleteOptions, extra?: unknown): Promise<DeleteResult> {
-    return this.#prefix.deleteResult(await this.#parent.delete(this.#prefix.target(target), optionsOrCallback(options, extra)));
+  async delete(target: Target, ...rest: [DeleteOptions?]): Promise<DeleteResult> {
+    return this.#prefix.deleteResult(await this.#parent.delete(this.#prefix.target(target), ...rest));
   }
 
-  async compareAndSwap(
-    key: Key,
-    expected: Value | undefined,
-    value: Value,
-    options?: PutOptions,
-    extra?: unknown,
-  ): Promise<boolean> {
-    return await this.#parent.compareAndSwap(this.#prefix.key(key), expected, value, optionsOrCallback(options, extra));
+  async compareAndSwap(key: Key, ...rest: [Value | undefined, Value, PutOptions?]): Promise<boolean> {
+    return await this.#parent.compareAndSwap(this.#prefix.key(key), ...rest);
   }
 
-  async increment(key: Key, by?: number, options?: IncrementOptions, extra?: unknown): Promise<number> {
-    return await withUnprefixedKey(key, this.#parent.increment(this.#prefix.key(key), by, optionsOrCallback(options, extra)));
+  async increment(key: Key, ...rest: [number?, IncrementOptions?]): Promise<number> {
+    return await withUnprefixedKey(key, this.#parent.increment(this.#prefix.key(key), ...rest));
   }
 
-  async txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
-    txn: Txn<S, F>,
-    options?: CallOptions,
-    extra?: unknown,
-  ): Promise<TxnResult<S, F>> {
+  async txn<S extends readonly Op[], F extends readonly Op[]>(txn: Txn<S, F>, ...rest: [CallOptions?]): Promise<TxnResult<S, F>> {
     const prefixed = this.#prefix.txn(txn);
-    const result = await this.#parent.txn(prefixed, optionsOrCallback(options, extra));
-    return this.#prefix.txnResult(prefixed, result) as TxnResult<S, F>;
+    return this.#prefix.txnResult(prefixed, await this.#parent.txn(prefixed, ...rest)) as TxnResult<S, F>;
   }
 
-  watch(target: Target, options?: WatchOptions, extra?: unknown): Watch {
-    const watch = this.#parent.watch(this.#prefix.target(target), optionsOrCallback(options, extra));
-    const stream = this.#wrapStream(watch, options?.signal, (batch) => this.#prefix.batch(batch));
+  watch(target: Target, ...rest: [WatchOptions?]): Watch {
+    const watch = this.#parent.watch(this.#prefix.target(target), ...rest);
+    const stream = this.#wrapStream(watch, rest[0]?.signal, (batch) => this.#prefix.batch(batch));
     return { ...stream, requestProgress: (call) => watch.requestProgress(call) };
   }
 

@@ -8,6 +8,7 @@ import { decodeText } from "../../host/text.ts";
 import { toBytes } from "../calls/arguments.ts";
 import { createKeyValueWithKey, formatKeyValueFields } from "../decoded-kv.ts";
 import type { Bytes, Key, KeyValue } from "../kv.ts";
+import { assert } from "../../core/assert.ts";
 
 interface Slot {
   readonly kv: KeyValue;
@@ -54,6 +55,7 @@ export class SortedKeyValues {
       this.#sorted = slots.sort((a, b) => (a.sortKey < b.sortKey ? -1 : 1));
       this.#added.clear();
       this.#isSorted = true;
+      assert(this.#sorted.length === this.size, "the sorted list has exactly the live slots");
     }
     const from = interval === undefined ? 0 : this.#lowerBound(interval.start);
     const to = interval?.end === undefined ? this.size : this.#lowerBound(interval.end);

@@ -21,6 +21,7 @@ import type { FeedEntry } from "./feed-entry.ts";
 import { FeedSubscription, type WatchRegistry } from "./feed-subscriber.ts";
 import { LocalWatch } from "./local-watch.ts";
 import type { WatchPermissions } from "./watch-authorization.ts";
+import { assert } from "../../core/assert.ts";
 
 /**
  * Default interval of progress notifications, which keep the resume revision of an idle watch ahead
@@ -153,6 +154,7 @@ export class LocalWatches implements FeedManager, WatchRegistry {
 
   /** Must be called when an admitted watch ends. */
   release(): void {
+    assert(this.count > 0, "a watch is released once, and only if it was admitted");
     this.#limitWarning.shouldWarn(--this.count);
   }
 

@@ -3,7 +3,6 @@ import { EngineError, invalidArgument } from "../../../errors.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { crc32 } from "../../../core/checksum.ts";
 import { inSpan } from "../../../host/tracing.ts";
-import { toBytes } from "../../../client/calls/arguments.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type {
@@ -31,7 +30,7 @@ import { withOptions, type CallbackLast } from "../../../client/scope/callback-l
 import type { Scope } from "../../../client/scope/scope.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
 import { encodeValue, toJobInfo } from "./job-records.ts";
-import { changeAll, JOB_STATES, listJobPage, listsOf, toJobId } from "./job-store.ts";
+import { changeAll, JOB_STATES, listJobPage, listsOf, toJobId, toNameBytes } from "./job-store.ts";
 import { waitForResult, watchJob } from "./job-waits.ts";
 import { Producer } from "./producer.ts";
 import {
@@ -186,18 +185,18 @@ export class JobQueue implements Queue {
       ...(toLimit(concurrency, "concurrency") && { concurrency: concurrency! }),
       ...(rateLimit && { rateMax: rateLimit.max, rateWindowMs: rateLimit.windowMs }),
     };
-    await this.#run({ kind: "configureGroup", name: toName(group, "group"), limits }, options);
+    await this.#run({ kind: "configureGroup", name: toNameBytes(group, "group"), limits }, options);
   }
 
   async pauseGroup(group: string, options: CallOptions & { readonly forMs?: number | undefined } = {}): Promise<void> {
     checkOptions(options, new Set(["forMs", ...CALL_OPTIONS]), "options");
     const { forMs = Number.POSITIVE_INFINITY, ...call } = options;
     if (forMs !== Number.POSITIVE_INFINITY) checkNumber(forMs, "forMs", { min: 0, max: JOB_DELAY_MS_MAX, integer: false });
-    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: Math.max(1, Math.ceil(forMs)) }, call);
+    await this.#run({ kind: "pauseGroup", name: toNameBytes(group, "group"), forMs: Math.max(1, Math.ceil(forMs)) }, call);
   }
 
   async resumeGroup(group: string, options?: CallOptions): Promise<void> {
-    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: 0 }, options);
+    await this.#run({ kind: "pauseGroup", name: toNameBytes(group, "group"), forMs: 0 }, options);
   }
 
   async listGroups(options: PageOptions = {}): ReturnType<Queue["listGroups"]> {
@@ -219,7 +218,7 @@ export class JobQueue implements Queue {
     const definition = packScheduleDefinition({ timetable, allowsOverlap: recurrence.allowsOverlap, job });
     const call = { signal, timeoutMs };
     try {
-      return await this.#runWithSettings({ kind: "upsertSchedule", name: toName(name, "name"), definition }, call);
+      return await this.#runWithSettings({ kind: "upsertSchedule", name: toNameBytes(name, "name"), definition }, call);
     } catch (error) {
       // Replicas upsert at startup, and must still start in a full store.
       if (EngineError.is(error, "NO_SPACE") && (await this.#findSchedule(name, call))?.checksum === crc32(definition))
@@ -229,7 +228,7 @@ export class JobQueue implements Queue {
   }
 
   async removeSchedule(name: string, options?: CallOptions): Promise<boolean> {
-    return await this.#run({ kind: "removeSchedule", name: toName(name, "name") }, options);
+    return await this.#run({ kind: "removeSchedule", name: toNameBytes(name, "name") }, options);
   }
 
   async getSchedule(name: string, options: CallOptions = {}): Promise<JobScheduleInfo | undefined> {
@@ -238,7 +237,7 @@ export class JobQueue implements Queue {
   }
 
   async #findSchedule(name: string, options: CallOptions): Promise<QueueListingItems["schedules"] | undefined> {
-    const from = mapKey(toName(name, "name"));
+    const from = mapKey(toNameBytes(name, "name"));
     const { items } = await this.#queue.calls.list({ kind: "schedules", from, limit: 1 }, options);
     return items.find((item) => item.name === from);
   }
@@ -264,11 +263,6 @@ export class JobQueue implements Queue {
 function toRemovableLists(state: JobState): number {
   checkChoice(state, "state", REMOVABLE_STATES);
   return listsOf(state).reduce((mask, list) => mask | (1 << list), 0);
-}
-
-function toName(name: string, argument: string): Uint8Array {
-  checkName(name, argument);
-  return toBytes(name, argument);
 }
 
 function checkCall(options: CallOptions | undefined): CallOptions | undefined {

@@ -14,10 +14,12 @@ import { listOf } from "../state/queue-records.ts";
 
 export const JOB_STATES: readonly JobState[] = [...new Set(STATES_OF_LISTS)];
 
-export function toJobId(id: string): Uint8Array {
-  checkName(id, "id");
-  return toBytes(id, "id");
+export function toNameBytes(name: string, argument: string): Uint8Array {
+  checkName(name, argument);
+  return toBytes(name, argument);
 }
+
+export const toJobId = (id: string): Uint8Array => toNameBytes(id, "id");
 
 export function listsOf(state: JobState): number[] {
   return STATES_OF_LISTS.flatMap((each, list) => (each === state ? [list] : []));
