@@ -7,7 +7,7 @@ import type { Client } from "./client.ts";
 import type { CallOptions, Page, PageOptions } from "./common-types.ts";
 import { encodeCursor } from "./cursor.ts";
 import type { ListingResult } from "../core/listings.ts";
-import { scanLocks } from "../features/locks/client/scanned-locks.ts";
+import { scanLocks } from "../features/locks/client/lock-inspection.ts";
 
 const cluster = await createTestCluster({ seed: 1 });
 after(() => cluster.close());

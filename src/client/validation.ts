@@ -153,3 +153,13 @@ export function checkNonEmptyString(text: string, argument: string): string {
   if (typeof text === "string" && text !== "") return text;
   throw invalidArgument(argument, `must be a non-empty string, got ${describeValue(text)}`);
 }
+
+/** The trailing arguments of a call whose options are optional. */
+export type CallbackLast<Options, Callback> = readonly [Callback] | readonly [Options | undefined, Callback];
+
+/** If an argument follows the callback, the callback replaces the options, so that checkOptions() rejects it. */
+export function withOptions<Options, Callback>(rest: CallbackLast<Options, Callback>): readonly [Partial<Options>, Callback] {
+  if (rest.length === 1) return [{}, rest[0]];
+  const [options = {}, callback] = rest;
+  return [(rest.length > 2 ? callback : options) as Partial<Options>, callback];
+}

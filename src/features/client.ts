@@ -1,11 +1,10 @@
 /** Adds the features' methods to a client. Every kind of client gets them from here, so they behave identically. */
-import { optionsOrCallback } from "../client/validation.ts";
+import { optionsOrCallback, withOptions, type CallbackLast } from "../client/validation.ts";
 import type { Client, Recipes } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "./distributions/api.ts";
 import type { ScheduleContext, ScheduleOptions, SingletonOptions } from "./tasks/api.ts";
 import type { LockContext, Lock, LockOptions } from "./locks/api.ts";
 import type { RateLimiterOptions, TokenBucketOptions } from "./rate-limits/api.ts";
-import { withOptions, type CallbackLast } from "../client/scope/callback-last.ts";
 import { NamedChannel } from "./channels/client/named-channel.ts";
 import { DocumentCollection } from "./collections/client/document-collection.ts";
 import { RangeCache } from "../client/views/range-cache.ts";

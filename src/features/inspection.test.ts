@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { KEY_BYTES_MAX } from "../core/limits.ts";
 import { toStoredError } from "../client/supervision/error-serializer.ts";
-import { runLogKey } from "./tasks/client/task-keys.ts";
 import {
+  runLogKey,
   createRunLogState,
   TASK_LOGGED_CRON_LENGTH_MAX,
   TASK_LOGGED_RUNS,

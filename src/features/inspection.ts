@@ -2,12 +2,11 @@
 import type { Scope } from "../client/scope/scope.ts";
 import { readChildren, search, readLeases } from "../client/listings/key-inspection.ts";
 import { forceRelease, readLocks } from "./locks/client/lock-inspection.ts";
-import { readQueues } from "./queues/client/queue-inspection.ts";
-import { readRateLimiters } from "./rate-limits/client/limiter-inspection.ts";
-import { readSchedules, runSchedule, setPaused } from "./tasks/client/schedule-inspection.ts";
+import { readSchedules, runSchedule, setPaused, readTaskSummaries } from "./tasks/client/schedule-inspection.ts";
 import { parseListOptions, Lister } from "../client/listings/lister.ts";
 import type { Admin, Inspection } from "./api.ts";
-import { readTaskSummaries } from "./tasks/client/run-logs.ts";
+import { readQueues } from "./queues/client/queue-pages.ts";
+import { readRateLimiters } from "./rate-limits/client/base-limiter.ts";
 
 export function createInspector(scope: Scope, namespace: string): Inspection & Admin {
   const lister = new Lister(scope, namespace);

@@ -7,7 +7,7 @@ import { queueMetrics, localQueueMetrics } from "./queues/metrics.ts";
 import { rateLimitMetrics } from "./rate-limits/metrics.ts";
 import { scrapeRunLogs, taskMetrics } from "./tasks/metrics.ts";
 import { webSessionMetrics } from "./web-sessions/metrics.ts";
-import { summarizeTasks } from "./tasks/client/run-logs.ts";
+import { summarizeTasks } from "./tasks/client/schedule-inspection.ts";
 
 export function scrapeFeatures(scope: Scope): readonly (string | Promise<string>)[] {
   const lister = new Lister(scope, "");

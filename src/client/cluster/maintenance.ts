@@ -1,6 +1,5 @@
 /** Implements maintenance operations on an embedded engine's data and node. */
 import { types } from "node:util";
-import { withDates } from "./with-dates.ts";
 import { collectAlarms, collectWarnings, CORRUPT_ALARM, NO_SPACE_ALARM } from "../../protocol/status-warnings.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";
@@ -12,6 +11,8 @@ import type { Diagnostics, DiagnosticsOptions } from "../diagnostics.ts";
 import type { StatusTracker } from "./status-tracker.ts";
 import { SnapshotDownload } from "../data/snapshot-download.ts";
 import { toLimitStatuses } from "../calls/limit-errors.ts";
+import { dateOf } from "../../host/clock.ts";
+import type { Encoded } from "../../protocol/diagnostics-messages.ts";
 
 const KNOWN_HASH: ReadonlySet<string> = new Set([...CALL_OPTIONS, "revision"]);
 const KNOWN_DIAGNOSTICS: ReadonlySet<string> = new Set([...CALL_OPTIONS, "startAt"]);
@@ -109,4 +110,16 @@ export class LocalMaintenance implements Maintenance {
     const reason = `its cause persists; ${remedy}`;
     throw new EngineError("REJECTED", `cannot disarm alarm ${alarm}: ${reason}`, { reason });
   }
+}
+
+/** Converts a message to its public form, in which each number `xAtMs` is a Date `xAt`. */
+function withDates<T>(message: NoInfer<Encoded<T>>): T {
+  if (typeof message !== "object" || message === null) return message as T;
+  if (Array.isArray(message)) return message.map(withDates<unknown>) as T;
+  const fields = Object.entries(message).map(([name, value]: [string, unknown]) =>
+    name.endsWith("AtMs")
+      ? [name.slice(0, -"Ms".length), typeof value === "number" ? dateOf(value) : undefined]
+      : [name, withDates<unknown>(value)],
+  );
+  return Object.fromEntries(fields) as T;
 }

@@ -3,11 +3,11 @@ import type { ReadBackupAt } from "../backup-access.ts";
 import { invalidArgument, overLimitError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
-import type { Random } from "../../host/random.ts";
+import { randomLeaseId, type Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { LeaseId } from "../kv.ts";
 import { LeasePool } from "./lease-pool.ts";
-import type { InternalCalls } from "../internal-calls.ts";
+import { IS_RECIPE_LEASE, type InternalCalls } from "../internal-calls.ts";
 import type { CloseOptions, ShutdownHandler } from "../background-work.ts";
 import type { CloseDeadline } from "../close-deadline.ts";
 import type { LogRecord } from "../settings.ts";
@@ -18,6 +18,7 @@ import { workControlOf, type SignalHandling, type WorkControl } from "../work-co
 import type { Tracing } from "../../host/tracing.ts";
 import type { Primitives } from "../primitives.ts";
 import type { Cancellation } from "../../host/cancellation.ts";
+import type { LeaseOptions } from "../lease.ts";
 
 /**
  * Maximum number of locks, tasks, views and similar resources that one client has open. Further ones
@@ -276,4 +277,28 @@ export class Scope implements WorkControl {
       this.#parent?.unregister(this);
     });
   }
+}
+
+/** The state of an open resource, such as a semaphore, for the metrics of its client. */
+export interface UsageSample {
+  readonly kind: string;
+  readonly name: string;
+  readonly values: Readonly<Record<string, number>>;
+}
+
+const sourcesByHost = new WeakMap<RecipeHost, Set<() => UsageSample>>();
+
+/** Returns the functions that a scrape calls. A resource adds its own, and deletes it when it closes. */
+export function usageSourcesOf(host: RecipeHost): Set<() => UsageSample> {
+  if (!sourcesByHost.has(host)) sourcesByHost.set(host, new Set());
+  return sourcesByHost.get(host)!;
+}
+
+export function newRecipeLeaseId(host: RecipeHost): LeaseId {
+  return host.newLeaseId?.() ?? randomLeaseId(host.random);
+}
+
+/** Returns the options with which a recipe calls lease(). Such a lease ends with its process. */
+export function toRecipeLease(host: RecipeHost, options: LeaseOptions): LeaseOptions & { readonly [IS_RECIPE_LEASE]: true } {
+  return { ...options, id: options.id ?? newRecipeLeaseId(host), [IS_RECIPE_LEASE]: true };
 }

@@ -3,9 +3,9 @@
  * even without a quorum. The rest count this engine's own calls.
  */
 import type { Lister, ListRequest } from "../../client/listings/lister.ts";
-import { usageSourcesOf } from "../../client/scope/usage.ts";
 import { METRICS_INSPECT_TIMEOUT_MS } from "../limits.ts";
 import { metric, escapeLabel, type MetricType, type MetricSample } from "./prometheus-format.ts";
+import { usageSourcesOf } from "../../client/scope/scope.ts";
 
 /** Maximum number of names of one kind in the metrics of open resources. It bounds their cardinality. */
 const USAGE_METRICS_NAMES_MAX = 100;

@@ -3,9 +3,9 @@ import { escapeLabel, type MetricSample } from "../../engine/metrics/prometheus-
 import type { Lister } from "../../client/listings/lister.ts";
 import { metricsOf } from "../../client/scope/scope.ts";
 import { scrapeRequest, labelsOf, metricIfAny } from "../../engine/metrics/scrape.ts";
-import { readQueues } from "./client/queue-inspection.ts";
 import { createQueueTotals } from "./client/worker.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "./limits.ts";
+import { readQueues } from "./client/queue-pages.ts";
 
 export async function queueMetrics(lister: Lister): Promise<string> {
   const now = lister.scope.host.clock.wallNow();

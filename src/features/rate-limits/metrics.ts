@@ -1,10 +1,10 @@
 /** Metrics of the cluster's rate limiters, and of the requests that this engine has made to them. */
 import { Lister } from "../../client/listings/lister.ts";
-import { readRateLimiters } from "./client/limiter-inspection.ts";
 import { limiterMemoryOf } from "./client/limiter-memory.ts";
 import { scrapeRequest, labelsOf } from "../../engine/metrics/scrape.ts";
 import { metric } from "../../engine/metrics/prometheus-format.ts";
 import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "./limits.ts";
+import { readRateLimiters } from "./client/base-limiter.ts";
 
 /** Never rejects. Returns nothing if there are no limiters, and omits the gauge if it cannot be read. */
 export async function rateLimitMetrics(lister: Lister): Promise<string> {

@@ -4,8 +4,7 @@ import type { Lister } from "../../client/listings/lister.ts";
 import { scrapeRequest, metricIfAny } from "../../engine/metrics/scrape.ts";
 import type { TaskRun } from "../locks/api.ts";
 import type { ScheduleInfo } from "./api.ts";
-import { readRunLogs, type RunLogPage, type NamedRunLog } from "./client/run-logs.ts";
-import { describeSchedules } from "./client/schedule-inspection.ts";
+import { readRunLogs, describeSchedules, type RunLogPage, type NamedRunLog } from "./client/schedule-inspection.ts";
 
 const METRICS_TASKS_MAX = 1_000;
 /** Tasks that have series of their own, which bounds the cardinality of the `name` label. */

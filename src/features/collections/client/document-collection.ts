@@ -2,20 +2,20 @@
 import { invalidArgument } from "../../../errors.ts";
 import { checkNumber, checkOptions, optionsOrCallback, checkNonEmptyString } from "../../../client/validation.ts";
 import type { Client } from "../../../client/client.ts";
-import type { Collection, CollectionOptions, CollectionView, Item, ItemPage, ItemWatch } from "../api.ts";
+import type { Collection, CollectionOptions, CollectionView, Item, ItemPage, ItemWatch, ItemEvent } from "../api.ts";
 import type { CallOptions, KeyValue, PutOptions, PutResult, ReadOptions, Scan } from "../../../client/kv.ts";
 import type { DeleteOp, PutOp } from "../../../client/transaction.ts";
 import type { WatchOptions } from "../../../client/watch.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { derivedStream } from "../../../client/views/closing-iterator.ts";
-import { DocumentView } from "./document-view.ts";
-import { DocumentCodec } from "./document-codec.ts";
+import { derivedStream, closingIterator } from "../../../client/views/closing-iterator.ts";
+import { DocumentCodec, copyDocument } from "./document-codec.ts";
 import { RangeCache } from "../../../client/views/range-cache.ts";
 import { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
 import { checkChange, versionAfterPut } from "../../../client/updates/updates.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
 import { isLockKey } from "../../../core/recipe-keys.ts";
 import { READ_OPTIONS } from "../../../client/calls/client-context.ts";
+import { RangeView } from "../../../client/views/key-view.ts";
 
 /** Default page size of a collection. Each document is validated, so it is about what one screen shows. */
 const COLLECTION_PAGE_ITEMS_DEFAULT = 100;
@@ -136,4 +136,56 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
   deleteOp(id: string): DeleteOp {
     return { delete: this.key(id) };
   }
+}
+
+interface DocumentViewDependencies<T> {
+  readonly cache: RangeCache;
+  readonly codec: Pick<DocumentCodec<unknown, T>, "events">;
+  /** The parsed document for each valid key-value in `cache`. */
+  readonly items: WeakMap<KeyValue, Item<T>>;
+  readonly keyOf: (id: string) => string;
+}
+
+/** Schemas may be asynchronous, so documents are parsed before they become visible. */
+class DocumentView<T> extends RangeView implements CollectionView<T> {
+  readonly #deps: DocumentViewDependencies<T>;
+  #cachedList: { readonly generation: number; readonly items: readonly Item<T>[] } | undefined;
+
+  constructor(deps: DocumentViewDependencies<T>) {
+    super(deps.cache);
+    this.#deps = deps;
+  }
+
+  get size(): number {
+    return this.#list().length;
+  }
+
+  get(id: string): Item<T> | undefined {
+    const { cache, items, keyOf } = this.#deps;
+    const kv = cache.entries.get(keyOf(id));
+    const item = kv && items.get(kv);
+    return item && copyItem(item);
+  }
+
+  [Symbol.iterator](): Iterator<Item<T>> {
+    return this.#list().map(copyItem).values();
+  }
+
+  watchChanges(options?: Pick<CallOptions, "signal">): AsyncIterable<ItemEvent<T>> {
+    const { cache, codec } = this.#deps;
+    const reader = cache.watchChanges(options);
+    return { [Symbol.asyncIterator]: () => closingIterator(codec.events(reader), () => reader.close()) };
+  }
+
+  #list(): readonly Item<T>[] {
+    const { cache, items } = this.#deps;
+    const { generation, entries } = cache;
+    if (this.#cachedList?.generation !== generation)
+      this.#cachedList = { generation, items: entries.list().flatMap((kv) => items.get(kv) ?? []) };
+    return this.#cachedList.items;
+  }
+}
+
+function copyItem<T>(item: Item<T>): Item<T> {
+  return { ...item, value: copyDocument(item.value) };
 }

@@ -1,19 +1,31 @@
 /** Implements inspect.locks() and admin.forceRelease(). */
-import { mapKeyToBytes } from "../../../core/bytes.ts";
+import { mapKeyToBytes, mapKey } from "../../../core/bytes.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { Revision } from "../../../client/kv.ts";
 import { checkNumber, checkOptions, checkNonEmptyString } from "../../../client/validation.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { parseStamp, countHolders, parseLockValue } from "./lock-values.ts";
 import { SEMAPHORES_PREFIX } from "./semaphore.ts";
-import { findAcquisitionTime } from "./acquisition-time.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
 import { INSPECT_CONCURRENT_READS, LOCK_OWNER_BYTES_MAX } from "../../../client/limits.ts";
 import type { ForceReleaseOptions, LockHolder, LockInfo, LockKind, LockWaiter } from "../api.ts";
-import type { ListedCandidate, ListedLock } from "../commands/lock-listing.ts";
-import { scanLocks } from "./scanned-locks.ts";
-import { rejectIfEtcd } from "../../../client/scope/recipe-errors.ts";
+import { isLockPrefix, type ListedCandidate, type ListedLock, type LocksQuery } from "../commands/lock-listing.ts";
+import { rejectIfEtcd, closedError } from "../../../client/scope/recipe-errors.ts";
+import type { CallOptions } from "../../../client/common-types.ts";
+import { spanToRange } from "../../../client/listings/scanned-listing.ts";
+import type { Primitives } from "../../../client/primitives.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { AFTER_ALL_KEYS } from "../../../core/key-spans.ts";
+import type { ListingQuery, ListingResult } from "../../../core/listings.ts";
+import { isNamedAfterLease } from "../../../core/recipe-keys.ts";
+import { EngineError } from "../../../errors.ts";
+import { isCandidate, candidateSuffix, departedSuffix } from "./lock-keys.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
 
+/** Keys that are scanned for locks if the server cannot find them itself. */
+const INSPECT_SCANNED_KEYS_MAX = 100_000;
+/** Older candidates that are traced through history to find when a holder acquired its lock. */
+const INSPECT_BLOCKERS_MAX = 1_000;
 /** Holders, and waiters, that are listed for one lock. */
 const INSPECT_CANDIDATES_LISTED = 100;
 const RELEASE_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "token"]);
@@ -130,4 +142,92 @@ export async function forceRelease(lister: Lister, name: string, options: ForceR
     return lister.scope.internalCalls.drainLease({ key, createRevision, lease }, call);
   });
   return drained.includes(true);
+}
+
+interface Holding {
+  readonly lock: LockInfo;
+  readonly holder: LockHolder;
+  /** A revision at which it held the lock. */
+  readonly revision: Revision;
+}
+
+/**
+ * Finds out from history when a holder without a stamp acquired its lock: when enough older candidates had left. Resolves
+ * with undefined if that history is compacted, too large, or not readable by the caller.
+ */
+async function findAcquisitionTime(scope: Scope, holding: Holding, options: CallOptions): Promise<Date | undefined> {
+  // etcd has no timestamps.
+  if (scope.host.isEtcd === true) return undefined;
+  try {
+    const revision = await findAcquisitionRevision(scope, holding, options);
+    return revision === undefined ? undefined : await scope.client.timeOf(revision, options);
+  } catch (error) {
+    if (EngineError.is(error) && ["COMPACTED", "OVERLOADED", "PERMISSION_DENIED"].includes(error.code)) return undefined;
+    throw error;
+  }
+}
+
+async function findAcquisitionRevision(
+  { client, host }: Scope,
+  { lock: { name, permits = 1 }, holder: { token, mode }, revision }: Holding,
+  options: CallOptions,
+): Promise<Revision | undefined> {
+  const range = { prefix: `${name}/` };
+  const read = { ...options, revision: token, limit: INSPECT_BLOCKERS_MAX };
+  // The data that a lock guards may be stored under its name, so values are read only if they matter.
+  const { kvs, more } = await client.range(range, { ...read, keysOnly: true });
+  if (more) return undefined;
+  const blockers = new Set(
+    kvs.filter((kv) => kv.createRevision < token && isCandidate(name, kv)).map((kv) => candidateSuffix(name, kv)),
+  );
+  if (mode === "shared" && blockers.size > 0)
+    for (const kv of (await client.range(range, read)).kvs)
+      if (isCandidate(name, kv) && parseLockValue(kv.value).isShared) blockers.delete(candidateSuffix(name, kv));
+  if (blockers.size < permits) return token;
+  let acquiredAt: Revision | undefined;
+  const waiting = new Cancellation();
+  const undo = waiting.cancelAfter(host.clock, options.timeoutMs ?? host.timeoutMs, () => closedError("watch"));
+  const watch = client.watch(range, { fromRevision: token + 1, only: "deletes", progressMs: 0, signal: options.signal });
+  // A blocker that was detached from its lease is never deleted, so only progress ends the wait. Any error surfaces below.
+  const requestProgress = (): void => void watch.requestProgress().catch(() => {});
+  requestProgress();
+  await waiting
+    .consumeWatch(watch, (batch) => {
+      for (const event of batch.kind === "events" ? batch.events : []) blockers.delete(departedSuffix(name, event)!);
+      if (blockers.size < permits) acquiredAt = batch.revision;
+      if (batch.kind === "progress") {
+        if (batch.revision >= revision) return true;
+        requestProgress();
+      }
+      return acquiredAt !== undefined || batch.revision > revision;
+    })
+    .finally(undo);
+  return acquiredAt;
+}
+
+/** Emulates the listing of locks with ordinary reads, for etcd. The caller must be able to read the whole range. */
+export async function scanLocks(
+  client: Primitives,
+  { start, end = AFTER_ALL_KEYS, isExact, from = "", limit }: ListingQuery & LocksQuery,
+  options: CallOptions,
+): Promise<ListingResult<ListedLock>> {
+  const queues = new Map<string, ListedCandidate[]>();
+  const scan = client.scan(spanToRange([start, end]), { ...options, limit: INSPECT_SCANNED_KEYS_MAX });
+  const { revision } = await scan.ready();
+  let scanned = 0;
+  for await (const { keyBytes, value, lease, createRevision: token } of scan) {
+    scanned++;
+    const key = mapKey(keyBytes);
+    const prefix = key.slice(0, key.lastIndexOf("/") + 1);
+    const suffix = key.slice(prefix.length);
+    const isWanted = prefix !== "" && prefix >= from && (isExact ? prefix === start : isLockPrefix(prefix));
+    if (!isWanted || !isNamedAfterLease(suffix, lease)) continue;
+    if (!queues.has(prefix)) queues.set(prefix, []);
+    queues.get(prefix)!.push({ suffix, lease: lease!, token, value: mapKey(value), isDraining: false });
+  }
+  const items = Array.from(queues, ([prefix, candidates]) => {
+    return { prefix, candidates: candidates.toSorted((a, b) => a.token - b.token), count: candidates.length };
+  }).toSorted((a, b) => (a.prefix < b.prefix ? -1 : 1));
+  const isIncomplete = scanned === INSPECT_SCANNED_KEYS_MAX;
+  return { items: items.slice(0, limit), next: items[limit]?.prefix, isIncomplete, revision };
 }

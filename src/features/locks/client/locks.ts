@@ -3,8 +3,13 @@ import { checkOptions, checkSignal, checkTimeout, checkCallback } from "../../..
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Lock, LockOptions } from "../api.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
-import type { RecipeHost, Scope, ScopedResource } from "../../../client/scope/scope.ts";
-import { usageSourcesOf, type UsageSample } from "../../../client/scope/usage.ts";
+import {
+  usageSourcesOf,
+  type RecipeHost,
+  type Scope,
+  type ScopedResource,
+  type UsageSample,
+} from "../../../client/scope/scope.ts";
 import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";

@@ -1,8 +1,14 @@
 /** A semaphore is a lock queue in which each of the oldest `permits` candidates holds a permit. See the Semaphore interface. */
 import { invalidArgument } from "../../../errors.ts";
-import { checkNumber, checkOptions, optionsOrCallback, checkNonEmptyString } from "../../../client/validation.ts";
+import {
+  checkNumber,
+  checkOptions,
+  optionsOrCallback,
+  checkNonEmptyString,
+  withOptions,
+  type CallbackLast,
+} from "../../../client/validation.ts";
 import type { Lock, PermitOptions, Semaphore, SemaphoreOptions } from "../api.ts";
-import { withOptions, type CallbackLast } from "../../../client/scope/callback-last.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
 import { toLockRequest, type LockRequest } from "./lock-request.ts";
 import { formatPermitValue } from "./lock-values.ts";

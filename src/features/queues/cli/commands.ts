@@ -1,7 +1,6 @@
 /** Commands that inspect and administer job queues. */
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { JobInfo, JobState } from "../api.ts";
-import { JOB_STATES } from "../client/job-store.ts";
 import { parseInteger, type CommandLine, type CliCommand, type FeatureCli } from "../../../cli/command.ts";
 import { parseDurationMs } from "../../../engine/settings/setting.ts";
 import { ExitError, usageError, negativeError } from "../../../cli/exit.ts";
@@ -12,6 +11,7 @@ import { groupCommands } from "./queue-groups.ts";
 import { jobScheduleCommands } from "./queue-schedules.ts";
 import { workCommand } from "./queue-work.ts";
 import { recipeCommand } from "../../../cli/client.ts";
+import { JOB_STATES } from "../client/queue-pages.ts";
 
 function notFound(what: string, line: CommandLine): ExitError {
   return negativeError(`${what} ${JSON.stringify(line.positional("id"))} not found`);

@@ -25,12 +25,18 @@ import type {
   WorkOptions,
 } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
-import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkName } from "../../../client/validation.ts";
-import { withOptions, type CallbackLast } from "../../../client/scope/callback-last.ts";
+import {
+  CALL_OPTIONS,
+  checkChoice,
+  checkNumber,
+  checkOptions,
+  checkName,
+  withOptions,
+  type CallbackLast,
+} from "../../../client/validation.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
 import { encodeValue, toJobInfo } from "./job-records.ts";
-import { changeAll, JOB_STATES, listJobPage, listsOf, toJobId, toNameBytes } from "./job-store.ts";
 import { waitForResult, watchJob } from "./job-waits.ts";
 import { Producer } from "./producer.ts";
 import {
@@ -42,7 +48,18 @@ import {
   toStoredSettings,
   type QueueContext,
 } from "./queue-options.ts";
-import { readQueuePage, toGroupInfo, toJobScheduleInfo, toWorkerInfo } from "./queue-pages.ts";
+import {
+  changeAll,
+  JOB_STATES,
+  listJobPage,
+  listsOf,
+  toJobId,
+  toNameBytes,
+  readQueuePage,
+  toGroupInfo,
+  toJobScheduleInfo,
+  toWorkerInfo,
+} from "./queue-pages.ts";
 import { startSendSpan } from "./queue-spans.ts";
 import { Worker } from "./worker.ts";
 import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../limits.ts";

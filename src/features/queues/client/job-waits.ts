@@ -7,13 +7,13 @@ import { describeStoredError } from "../../../client/stored-error.ts";
 import { checkCallOptions, timeoutError, checkSubscribeOptions } from "../../../client/validation.ts";
 import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
 import { toJobInfo } from "./job-records.ts";
-import { toJobId } from "./job-store.ts";
 import type { QueueContext } from "./queue-options.ts";
 import { QUEUE_WAIT_MS } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import type { FoundJob } from "../state/queue-lookups.ts";
 import { CANCELING, listOf } from "../state/queue-records.ts";
 import { closingIterator } from "../../../client/views/closing-iterator.ts";
+import { toJobId } from "./queue-pages.ts";
 
 export async function waitForResult(queue: QueueContext, id: string, options: CallOptions): Promise<unknown> {
   checkCallOptions(options);

@@ -2,11 +2,10 @@
 import type { QueueHandler, QueueWorker, WorkerStats, WorkOptions } from "../api.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { ABORT_WAIT_MS } from "../../../client/limits.ts";
-import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { checkConcurrency, checkWorkOptions, type QueueContext } from "./queue-options.ts";
 import { WorkerTenure } from "./worker-tenure.ts";
-import { metricsOf } from "../../../client/scope/scope.ts";
+import { toRecipeLease, metricsOf } from "../../../client/scope/scope.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
 import { checkCallback } from "../../../client/validation.ts";
 import type { WorkerContext } from "./dispatcher.ts";

@@ -7,7 +7,6 @@ import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import type { AddOptions } from "../api.ts";
 import { JobQueue } from "../client/job-queue.ts";
 import { EncodedValue, NO_BYTES, toJobInfo } from "../client/job-records.ts";
-import { toJobId } from "../client/job-store.ts";
 import { Producer } from "../client/producer.ts";
 import { QUEUES_PREFIX, type QueueContext } from "../client/queue-options.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
@@ -24,6 +23,7 @@ import {
   type OperationHandler,
 } from "../../../server/operations/operation-api.ts";
 import type { ServiceRules, ServerFeature } from "../../../server/server-feature.ts";
+import { toJobId } from "../client/queue-pages.ts";
 
 /** The memory charged for a poll: its call, its client and its names. */
 const CLAIM_POLL_BYTES = 16_384;

@@ -1,5 +1,4 @@
 /** The operations on queues. Their fields match wire/proto/d_engine_queues.proto, which a test checks. */
-import { JOB_STATES } from "../client/job-store.ts";
 import type { SERVICES } from "../../../wire/schema/tables.ts";
 import type { Schema } from "../../../server/operations/schema.ts";
 import {
@@ -12,6 +11,7 @@ import {
   WORKER_OWNER_LENGTH_MAX,
 } from "../limits.ts";
 import { SCHEMAS, operation, type Operation, type OperationTable } from "../../../server/operations/operation.ts";
+import { JOB_STATES } from "../client/queue-pages.ts";
 
 /** The longest poll for a job. Proxies commonly close a connection that has been idle for a minute. */
 const CLAIM_WAIT_MS_MAX = 55_000;

@@ -1,6 +1,6 @@
 /** What fixed windows and token buckets share. The state machine decides each request. */
 import type { CallOptions } from "../../../client/kv.ts";
-import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "../api.ts";
+import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow, RateLimiterInfo } from "../api.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, describeValue, checkName } from "../../../client/validation.ts";
 import { mapKeyToBytes, mapKey } from "../../../core/bytes.ts";
 import { invalidArgument, overLimitError, type EngineError } from "../../../errors.ts";
@@ -14,6 +14,8 @@ import type { Consume, Take, LimiterCommand, CounterCommand } from "../commands/
 import { LIMITER_FAMILY } from "../commands/limiter-family.ts";
 import { readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import type { CounterPosition, CounterPage } from "../state/limiter-lookups.ts";
+import type { InspectionPage } from "../../../client/inspection.ts";
+import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
 
 /** Maximum length of a limiter's name. It has space for a store's name and a route. */
 const RATE_LIMIT_NAME_LENGTH_MAX = 512;
@@ -233,4 +235,13 @@ export function toWindow({ windowId, used, resetAfterMs }: LimiterResult): RateL
 
 function capacityOf(hit: Consume | Take): number {
   return hit.kind === "take" ? hit.maxBurst : hit.max;
+}
+
+/** Implements inspect.rateLimiters(). */
+export async function readRateLimiters(
+  lister: Lister,
+  request: ListRequest,
+): Promise<InspectionPage & { limiters: RateLimiterInfo[] }> {
+  const { items, cursor } = await lister.listPrefixes<{ keys: number }>("limiters", RATE_LIMITS_PREFIX, request);
+  return { limiters: items, cursor, isIncomplete: false };
 }

@@ -14,10 +14,9 @@ import type { Lease, LeaseOptions } from "../../../client/lease.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
-import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import { toWaitOptions } from "../../locks/client/locks.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
-import type { Scope } from "../../../client/scope/scope.ts";
+import { toRecipeLease, type Scope } from "../../../client/scope/scope.ts";
 
 const KNOWN_REGISTER: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "maxAppLagMs", "onError"]);
 

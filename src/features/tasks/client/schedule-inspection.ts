@@ -1,19 +1,27 @@
-/** Implements inspect.schedules() and the calls that run, pause and resume a schedule. */
-import type { CallOptions } from "../../../client/kv.ts";
+/** Reads the run logs of tasks. Implements inspect.schedules() and the calls that run, pause and resume a schedule. */
+import type { CallOptions, KeyValue } from "../../../client/kv.ts";
 import { checkOptions, checkNonEmptyString, CALL_OPTIONS } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
-import { pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
-import { parseRunLog, withLostRuns } from "./run-log-state.ts";
+import {
+  pausedKey,
+  runLogKey,
+  runRequestKey,
+  parseRunLog,
+  withLostRuns,
+  RUN_LOG_NAME,
+  type RunLogState,
+  type LoggedRun,
+} from "./run-log-state.ts";
 import { parseTimetableOrEmpty } from "../../../host/timetable.ts";
-import { readLock } from "../../locks/client/lock-inspection.ts";
-import { getIfReadable, readRunLogs, toTaskRun, type NamedRunLog } from "./run-logs.ts";
+import { readLock, type TaskPage } from "../../locks/client/lock-inspection.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
 import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
-import type { LockInfo } from "../../locks/api.ts";
+import type { LockInfo, TaskRun } from "../../locks/api.ts";
 import type { ScheduleInfo } from "../api.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import { rejectIfEtcd } from "../../../client/scope/recipe-errors.ts";
+import type { ListingResult } from "../../../core/listings.ts";
 
 /** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */
 const SCHEDULE_RUN_REQUEST_TTL_MS = 60_000;
@@ -89,4 +97,63 @@ async function requireSchedule({ scope }: Lister, name: string, options: CallOpt
   checkOptions(options, CALL_OPTIONS, "options");
   if (parseRunLog((await scope.client.get(runLogKey(name), options))?.value)?.kind !== "schedule")
     throw new EngineError("NOT_FOUND", `schedule ${name} not found`, { resource: "schedule", id: name });
+}
+
+export interface NamedRunLog {
+  readonly name: string;
+  readonly log: RunLogState;
+}
+
+export interface RunLogPage {
+  readonly logs: readonly NamedRunLog[];
+  readonly next?: string | undefined;
+  readonly isIncomplete?: boolean;
+}
+
+export async function readRunLogs(lister: Lister, { prefix, from, limit, read }: ListRequest): Promise<RunLogPage> {
+  const query = { kind: "reserved", suffix: RUN_LOG_NAME, from, limit } as const;
+  const { items, next, isIncomplete }: ListingResult<string> = await lister.list(lister.spanOf(prefix), query, read);
+  const suffix = runLogKey("");
+  const names = items.flatMap((item) => {
+    const key = lister.decodeName(item);
+    return key?.endsWith(suffix) === true && key.length - suffix.length >= prefix.length ? [key.slice(0, -suffix.length)] : [];
+  });
+  const logs = await mapInBatches(names, INSPECT_CONCURRENT_READS, async (name) => {
+    const log = parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value);
+    return log === undefined ? [] : [{ name, log }];
+  });
+  return { logs: logs.flat(), next, isIncomplete };
+}
+
+/** Returns what the listing of locks shows of these tasks. */
+export function summarizeTasks({ logs, ...page }: RunLogPage): TaskPage {
+  const tasks = logs.map(({ name, log: { kind, lastFailure, consecutiveFailures } }) =>
+    kind === "singleton"
+      ? { name, kind, lastFailure: lastFailure && toTaskRun(lastFailure), failures: consecutiveFailures }
+      : { name, kind, lastFailure: undefined, failures: 0 },
+  );
+  return { tasks, ...page };
+}
+
+/** Etcd cannot list run logs, so its locks are listed without them. */
+export async function readTaskSummaries(lister: Lister, request: ListRequest): Promise<TaskPage> {
+  try {
+    return summarizeTasks(await readRunLogs(lister, request));
+  } catch (error) {
+    if (EngineError.is(error, "UNSUPPORTED")) return { tasks: [] };
+    throw error;
+  }
+}
+
+function getIfReadable({ scope }: Lister, key: string, read: ListRequest["read"]): Promise<KeyValue | undefined> {
+  return scope.client.get(key, read).catch(skipIfDenied);
+}
+
+function skipIfDenied(error: unknown): undefined {
+  if (!EngineError.is(error, "PERMISSION_DENIED")) throw error;
+}
+
+function toTaskRun({ scheduledAt, startedAt, durationMs, outcome, error, owner, isManual }: LoggedRun): TaskRun {
+  const times = { scheduledAt: dateOf(scheduledAt), startedAt: dateOf(startedAt), durationMs };
+  return { ...times, outcome, error, owner, isManual: isManual === true };
 }

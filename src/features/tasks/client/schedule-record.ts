@@ -10,9 +10,9 @@ import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
 import type { TaskTenure } from "./task-tenure.ts";
 import type { Timetable } from "../../../host/timetable.ts";
-import { pausedKey } from "./task-keys.ts";
 import { RunLog } from "./run-log.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
+import { pausedKey } from "./run-log-state.ts";
 
 /** Both are timestamps, and confirmed <= claimed. */
 export interface ScheduleMarks {

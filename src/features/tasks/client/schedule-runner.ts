@@ -20,9 +20,9 @@ import {
   type Timetable,
 } from "../../../host/timetable.ts";
 import { pollWallClock } from "./wall-clock-poller.ts";
-import { runRequestKey } from "./task-keys.ts";
 import { SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
+import { runRequestKey } from "./run-log-state.ts";
 
 /**
  * Skipped occurrences beyond this count are reported as one span, so that a long outage does not
