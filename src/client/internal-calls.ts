@@ -4,7 +4,7 @@ import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
 import { toKey, toValue } from "./calls/arguments.ts";
 import { withDeniedKeys } from "./calls/auth-errors.ts";
 import type { SenderContext } from "./calls/client-context.ts";
-import { withPrefixNames } from "./calls/rejection-errors.ts";
+import { withPrefixNames, unsupportedByMember } from "./calls/rejection-errors.ts";
 import { traceCall, type Propagate } from "./traced-operations.ts";
 import { recordPermissions, countingPutPermissions } from "../core/kv/commands/command-permissions.ts";
 import type { RecordCommand, ResultsOf, CommandFamily } from "../core/kv/declarations/command-family.ts";
@@ -46,13 +46,8 @@ export interface LookupOptions extends CallOptions {
   readonly waitMs?: number;
 }
 
-function readWasDeleted({ deleted }: ResultReader): boolean {
-  return deleted > 0;
-}
-
-function readPlacement({ revision, counter }: ResultReader): Placement {
-  return { revision, keysAhead: counter };
-}
+const readWasDeleted = ({ deleted }: ResultReader): boolean => deleted > 0;
+const readPlacement = ({ revision, counter }: ResultReader): Placement => ({ revision, keysAhead: counter });
 
 /** One per identity. Keys and prefixes address the whole store, even in a namespace. */
 export class InternalCalls {
@@ -104,20 +99,11 @@ export class InternalCalls {
     const { context } = this;
     const { signal, waitMs = 0 } = options;
     const timeoutMs = Math.min(Number.MAX_SAFE_INTEGER, context.timeout(options.timeoutMs, signal) + waitMs);
-    const { call, reply } = context.calls.request<"listing">(timeoutMs, (id) => {
-      return {
-        kind: "lookup",
-        call: id,
-        key,
-        query: encodeJson(query),
-        waitMs,
-        consistency: "linearizable",
-        minRevision: 0,
-        timeoutMs,
-      };
-    });
+    const freshness = { consistency: "linearizable", minRevision: 0 } as const;
+    const lookup = { kind: "lookup", key, query: encodeJson(query), waitMs, ...freshness } as const;
+    const response = context.request<"listing">({ signal, timeoutMs }, lookup);
     try {
-      return (await context.cancellable(signal, call, reply)).result;
+      return (await response).result;
     } catch (error) {
       if (waitMs === 0 || !EngineError.is(error, "OVERLOADED")) throw error;
     }
@@ -134,16 +120,12 @@ export class InternalCalls {
   }
 
   async list<Item>(query: ListingQuery, options: ListingReadOptions): Promise<ListingResult<Item>> {
-    const { context } = this;
-    const { signal, consistency = "linearizable" } = options;
-    const timeoutMs = context.timeout(options.timeoutMs, signal);
+    const { consistency = "linearizable" } = options;
     const freshness = { consistency, minRevision: 0, maxStalenessMs: options.consistency && ANY_STALENESS } as const;
-    const { call, reply } = context.calls.request<"listing">(timeoutMs, (id) => {
-      return { kind: "listing", call: id, query: encodeJson(query), ...freshness, timeoutMs };
-    });
-    const result = decodeJson((await context.cancellable(signal, call, reply)).result) as ListingResult<Item> | undefined;
+    const response = await this.context.request<"listing">(options, { kind: "listing", query: encodeJson(query), ...freshness });
+    const result = decodeJson(response.result) as ListingResult<Item> | undefined;
     if (Array.isArray(result?.items)) return result;
-    throw new EngineError("UNSUPPORTED", "the member returned a malformed listing", { feature: "inspect", server: "member" });
+    throw unsupportedByMember("inspect", "the member returned a malformed listing");
   }
 
   #putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement> {
@@ -184,5 +166,5 @@ export class InternalCalls {
 }
 
 export function malformedLookupError(): never {
-  throw new EngineError("UNSUPPORTED", "the member returned a malformed result", { feature: "lookup", server: "member" });
+  throw unsupportedByMember("lookup", "the member returned a malformed result");
 }

@@ -20,6 +20,7 @@ import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type Wr
 import { reserveForCall, reserveForWrite } from "./reserved-capacity.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
 import { CALL_BATCH_BYTES_MAX } from "../limits.ts";
+import { assert } from "../../core/assert.ts";
 
 /** A batch with this many jobs or locks takes longer to apply than to sync, so it is worth sending early. */
 const PIPELINED_BATCH_WORK = 50;
@@ -44,18 +45,19 @@ const RESPONSE_ACK_BYTES = 1 << 20;
  */
 const CALL_SWEEP_INTERVAL_MS = 500;
 
-interface PendingCall {
+interface CallHandlers {
   readonly isWrite: boolean;
   /** A long poll does not keep the process alive. */
-  readonly isWaiting: boolean;
-  readonly timeoutMs: number;
-  /** When to abandon the call, on the #responsiveMs clock. The node should have responded well before. */
-  readonly deadline: number;
+  readonly isWaiting?: boolean;
   fail(error: EngineError): void;
   succeed(message: FromNode): void;
 }
 
-type CallHandlers = Pick<PendingCall, "isWrite" | "fail" | "succeed"> & Partial<Pick<PendingCall, "isWaiting">>;
+interface PendingCall extends Required<CallHandlers> {
+  readonly timeoutMs: number;
+  /** When to abandon the call, on the #responsiveMs clock. The node should have responded well before. */
+  readonly deadline: number;
+}
 
 export interface CallsOptions {
   readonly clock: Clock;
@@ -129,11 +131,8 @@ export class Calls extends CallSender {
     this.#nextCallId = options.firstCall ?? 1;
     this.#valueFetcher = new ValueFetcher(options.clock, (read, timeoutMs, done) => {
       const call = this.#nextCallId++;
-      this.#addBatch(call, timeoutMs, 0, {
-        isWrite: false,
-        fail: done,
-        succeed: (message) => done((message as FromNode & { readonly kind: "read" }).results),
-      });
+      const succeed = (message: FromNode): void => done((message as FromNode & { readonly kind: "read" }).results);
+      this.#addBatch(call, timeoutMs, 0, { isWrite: false, fail: done, succeed });
       // Post the read immediately. Otherwise a closing client could appear idle between a write's response and this read.
       options.post([read(call)]);
     });
@@ -182,8 +181,9 @@ export class Calls extends CallSender {
 
   /** Without `caller`, the command runs as the application. */
   finishWrite(waiter: WriteWaiter, caller?: Caller): void {
-    if (this.#currentWrites!.batch.bytes > this.#isolateAboveBytes && this.#currentWrites === this.#writes) this.#isolateLast();
-    const { batch, waiters, hasCaller } = this.#currentWrites!;
+    assert(this.#currentWrites !== undefined, "beginWrite() precedes finishWrite()");
+    if (this.#currentWrites.batch.bytes > this.#isolateAboveBytes && this.#currentWrites === this.#writes) this.#isolateLast();
+    const { batch, waiters, hasCaller } = this.#currentWrites;
     hasCaller.push(caller !== undefined);
     if (caller !== undefined) batch.setCaller(caller);
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
@@ -339,16 +339,8 @@ export class Calls extends CallSender {
     this.flushSoon();
   }
 
-  /** Sends a batch from within collectBatches(). `count` admitted callers await its single response. */
-  sendBatch(batch: {
-    readonly timeoutMs: number;
-    readonly count: number;
-    readonly isWrite: boolean;
-    readonly message: (call: CallId) => ToNode;
-    /** Called once. Each caller needs its own error (cloneError). */
-    readonly fail: (error: EngineError) => void;
-    readonly succeed: (message: FromNode) => void;
-  }): void {
+  /** Sends a batch from within collectBatches(). `count` admitted callers await its single response, and each needs its own error. */
+  sendBatch(batch: CallHandlers & { timeoutMs: number; count: number; message(call: CallId): ToNode }): void {
     const call = this.#nextCallId++;
     this.#addBatch(call, batch.timeoutMs, batch.count, batch);
     this.#outbox.push(batch.message(call));
@@ -427,12 +419,7 @@ export class Calls extends CallSender {
         const onComplete = (): void => void (--incompleteCount === 0 && this.send({ kind: "cancel", call }));
         for (let i = 0; i < waiters.length; i++) {
           const waiter = waiters[i]!;
-          if (!reader.next())
-            waiter.reject(
-              new EngineError("INTERNAL", "cluster returned no result for the command", {
-                invariant: "every command in a batch has a result",
-              }),
-            );
+          if (!reader.next()) waiter.reject(missingResultError());
           else if (reader.rejection !== undefined) waiter.reject(rejectionError(reader.rejection));
           else if (reader.omitsValues) {
             incompleteCount++;
@@ -453,13 +440,7 @@ export class Calls extends CallSender {
   }
 
   /** Settles a write when the omitted values of its result have been read. It counts as pending until then. */
-  #fetchOmittedValues(
-    reader: ResultReader,
-    waiter: WriteWaiter,
-    timeoutMs: number,
-    hasCaller: boolean,
-    onComplete: () => void,
-  ): void {
+  #fetchOmittedValues(reader: ResultReader, waiter: WriteWaiter, timeoutMs: number, hasCaller: boolean, done: () => void): void {
     this.#pendingCount++;
     this.#valueFetcher.add({
       result: reader.bytes(),
@@ -472,7 +453,7 @@ export class Calls extends CallSender {
         const completeReader = new ResultReader(result);
         completeReader.next();
         deliver(completeReader, waiter);
-        onComplete();
+        done();
       },
     });
   }
@@ -498,13 +479,11 @@ export class Calls extends CallSender {
         const retryWaiters: ReadWaiter[] = [];
         for (const waiter of waiters) {
           const kv = reader.next();
-          if (kv === "omitted") retryWaiters.push(waiter);
-          else {
-            try {
-              waiter.onResult(kv, reader.revision);
-            } catch (error) {
-              waiter.reject(unreadableResponseError(error, false));
-            }
+          try {
+            if (kv === "omitted") retryWaiters.push(waiter);
+            else waiter.onResult(kv, reader.revision);
+          } catch (error) {
+            waiter.reject(unreadableResponseError(error, false));
           }
         }
         clearWaiters(waiters);
@@ -564,14 +543,8 @@ export class Calls extends CallSender {
       this.#calls.delete(id);
       this.isNodeHung = true;
       const { timeoutMs, isWrite } = call;
-      call.fail(
-        new EngineError(
-          "TIMEOUT",
-          `node did not respond within ${timeoutMs} ms`,
-          { timeoutMs, waitedFor: "queue" },
-          { mayHaveApplied: isWrite },
-        ),
-      );
+      const message = `node did not respond within ${timeoutMs} ms`;
+      call.fail(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "queue" }, { mayHaveApplied: isWrite }));
     }
     if (this.#calls.size > 0) this.#armSweep(areAllWaiting);
   }
@@ -604,10 +577,11 @@ export function cloneError(error: EngineError): EngineError {
  * memory. The other calls in the batch still get their results.
  */
 function unreadableResponseError(cause: unknown, mayHaveApplied: boolean): EngineError {
-  return new EngineError(
-    "INTERNAL",
-    "failed to read the response",
-    { invariant: "responses are readable" },
-    { mayHaveApplied, cause },
-  );
+  const details = { invariant: "responses are readable" };
+  return new EngineError("INTERNAL", "failed to read the response", details, { mayHaveApplied, cause });
+}
+
+function missingResultError(): EngineError {
+  const details = { invariant: "every command in a batch has a result" };
+  return new EngineError("INTERNAL", "cluster returned no result for the command", details);
 }

@@ -1,6 +1,5 @@
 /** Implements maintenance operations on an embedded engine's data and node. */
 import { types } from "node:util";
-import { withDates } from "./with-dates.ts";
 import { collectAlarms, collectWarnings, CORRUPT_ALARM, NO_SPACE_ALARM } from "../../protocol/status-warnings.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";
@@ -12,6 +11,8 @@ import type { Diagnostics, DiagnosticsOptions } from "../diagnostics.ts";
 import type { StatusTracker } from "./status-tracker.ts";
 import { SnapshotDownload } from "../data/snapshot-download.ts";
 import { toLimitStatuses } from "../calls/limit-errors.ts";
+import { dateOf } from "../../host/clock.ts";
+import type { Encoded } from "../../protocol/diagnostics-messages.ts";
 
 const KNOWN_HASH: ReadonlySet<string> = new Set([...CALL_OPTIONS, "revision"]);
 const KNOWN_DIAGNOSTICS: ReadonlySet<string> = new Set([...CALL_OPTIONS, "startAt"]);
@@ -39,9 +40,8 @@ export class LocalMaintenance implements Maintenance {
    * expensive for etcd's Status RPC.
    */
   async readStatus(options: CallOptions, limitsFor?: "all"): Promise<Status> {
-    const { signal, timeoutMs } = this.#context.checkCall(options);
-    const request = this.#context.calls.inspect(timeoutMs, limitsFor);
-    const { inspection } = await this.#context.cancellable(signal, request.call, request.reply);
+    const call = this.#context.checkCall(options);
+    const { inspection } = await this.#context.request<"inspect">(call, { kind: "inspect", limitsFor });
     const { clusterId, memberId, role, leader, durable, peerProblems } = this.#status.node;
     const { term, commitIndex, revision, compactRevision, keys, dataBytes, maxDataBytes, diskBytes, appliedIndex } = inspection;
     return {
@@ -73,19 +73,13 @@ export class LocalMaintenance implements Maintenance {
 
   async diagnostics(options: DiagnosticsOptions = {}): Promise<Diagnostics> {
     checkOptions(options, KNOWN_DIAGNOSTICS, "options");
-    const { signal, startAt } = options;
+    const { startAt } = options;
     if (startAt !== undefined && (!types.isDate(startAt) || Number.isNaN(startAt.getTime())))
       throw invalidArgument("startAt", `must be a valid Date, got ${describeValue(startAt)}`);
     // The bound in the request is exclusive.
     const sinceMs = Math.max(0, (startAt?.getTime() ?? 0) - 1);
-    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-    const request = this.#context.calls.request<"diagnostics">(timeoutMs, (call) => ({
-      kind: "diagnostics",
-      call,
-      sinceMs,
-      timeoutMs,
-    }));
-    return withDates<Diagnostics>((await this.#context.cancellable(signal, request.call, request.reply)).diagnostics);
+    const { diagnostics } = await this.#context.request<"diagnostics">(options, { kind: "diagnostics", sinceMs });
+    return withDates<Diagnostics>(diagnostics);
   }
 
   // oxlint-disable-next-line require-await -- async turns a thrown error into a rejection
@@ -97,20 +91,13 @@ export class LocalMaintenance implements Maintenance {
   snapshot(options: CallOptions = {}): AsyncIterable<Bytes> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
-    return new SnapshotDownload({
-      context: this.#context,
-      clusterId: this.#status.node.clusterId,
-      signal,
-      timeoutMs: this.#context.timeout(timeoutMs, signal),
-    });
+    return new SnapshotDownload(this.#context, this.#status.node.clusterId, signal, this.#context.timeout(timeoutMs, signal));
   }
 
   async hash(options: CallOptions & { readonly revision?: number | undefined } = {}): Promise<HashResult> {
     checkOptions(options, KNOWN_HASH, "options");
-    const { signal, revision } = options;
-    checkNumber(revision, "revision", { min: 1 });
-    const request = this.#context.calls.hash(revision ?? 0, this.#context.timeout(options.timeoutMs, signal));
-    const response = await this.#context.cancellable(signal, request.call, request.reply);
+    checkNumber(options.revision, "revision", { min: 1 });
+    const response = await this.#context.request<"hash">(options, { kind: "hash", revision: options.revision ?? 0 });
     return { hash: response.hash, revision: response.revision, compactRevision: response.compactRevision };
   }
 
@@ -123,4 +110,16 @@ export class LocalMaintenance implements Maintenance {
     const reason = `its cause persists; ${remedy}`;
     throw new EngineError("REJECTED", `cannot disarm alarm ${alarm}: ${reason}`, { reason });
   }
+}
+
+/** Converts a message to its public form, in which each number `xAtMs` is a Date `xAt`. */
+function withDates<T>(message: NoInfer<Encoded<T>>): T {
+  if (typeof message !== "object" || message === null) return message as T;
+  if (Array.isArray(message)) return message.map(withDates<unknown>) as T;
+  const fields = Object.entries(message).map(([name, value]: [string, unknown]) =>
+    name.endsWith("AtMs")
+      ? [name.slice(0, -"Ms".length), typeof value === "number" ? dateOf(value) : undefined]
+      : [name, withDates<unknown>(value)],
+  );
+  return Object.fromEntries(fields) as T;
 }

@@ -4,20 +4,13 @@ import { dateOf } from "../../host/clock.ts";
 import { parseTime } from "../../host/time-text.ts";
 import { ReadBatch } from "../../core/kv/reads/point-reads.ts";
 import type { SenderContext } from "../calls/client-context.ts";
-import type { CallOptions, Revision } from "../kv.ts";
+import type { CallOptions, Revision, KeyVersion } from "../kv.ts";
 import { CALL_OPTIONS, checkNumber, checkOptions } from "../validation.ts";
 
-/** What is known about a revision besides its changes. */
-export interface RevisionInfo {
-  readonly writtenAt: Date | undefined;
-  readonly author: string | undefined;
-}
-
 export async function revisionAt(context: SenderContext, time: Date | string, options: CallOptions = {}): Promise<Revision> {
-  const { signal, timeoutMs } = context.checkCall(options);
+  const call = context.checkCall(options);
   const timeMs = parseTime(time, "time", context.clock.wallNow());
-  const request = context.calls.request<"revisionAt">(timeoutMs, (call) => ({ kind: "revisionAt", call, timeMs, timeoutMs }));
-  return (await context.cancellable(signal, request.call, request.reply)).revision;
+  return (await context.request<"revisionAt">(call, { kind: "revisionAt", timeMs })).revision;
 }
 
 export async function timeOf(context: SenderContext, revision: Revision, options: CallOptions = {}): Promise<Date | undefined> {
@@ -35,16 +28,13 @@ export async function describeRevisions(
   context: SenderContext,
   revisions: readonly Revision[],
   keys: readonly Uint8Array[],
-  { signal, timeoutMs: requestedMs }: CallOptions,
-): Promise<readonly RevisionInfo[]> {
-  const timeoutMs = context.timeout(requestedMs, signal);
+  options: CallOptions,
+): Promise<readonly Pick<KeyVersion, "writtenAt" | "author">[]> {
   const batch = new ReadBatch();
   for (const key of keys) batch.get(key);
-  const request = context.calls.request<"revisions">(timeoutMs, (call) => {
-    return { kind: "revisions", call, revisions, keys: batch.finish(), timeoutMs };
-  });
+  const request = context.request<"revisions">(options, { kind: "revisions", revisions, keys: batch.finish() });
   // etcd does not know the call.
-  const response = await context.cancellable(signal, request.call, request.reply).catch((error: unknown) => {
+  const response = await request.catch((error: unknown) => {
     if (!EngineError.is(error, "UNSUPPORTED")) throw error;
   });
   return revisions.map((_, at) => ({

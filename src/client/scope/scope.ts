@@ -1,13 +1,13 @@
 /** A scope provides the recipes with their client and clock, and closes the resources that they create. */
 import type { ReadBackupAt } from "../backup-access.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { invalidArgument, overLimitError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
-import type { Random } from "../../host/random.ts";
+import { randomLeaseId, type Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { LeaseId } from "../kv.ts";
 import { LeasePool } from "./lease-pool.ts";
-import type { InternalCalls } from "../internal-calls.ts";
+import { IS_RECIPE_LEASE, type InternalCalls } from "../internal-calls.ts";
 import type { CloseOptions, ShutdownHandler } from "../background-work.ts";
 import type { CloseDeadline } from "../close-deadline.ts";
 import type { LogRecord } from "../settings.ts";
@@ -17,6 +17,8 @@ import { Shutdown } from "../shutdown.ts";
 import { workControlOf, type SignalHandling, type WorkControl } from "../work-control.ts";
 import type { Tracing } from "../../host/tracing.ts";
 import type { Primitives } from "../primitives.ts";
+import type { Cancellation } from "../../host/cancellation.ts";
+import type { LeaseOptions } from "../lease.ts";
 
 /**
  * Maximum number of locks, tasks, views and similar resources that one client has open. Further ones
@@ -119,7 +121,7 @@ export class Scope implements WorkControl {
   #isClosed = false;
 
   /**
-   * A namespace passes `parent`, which owns this scope only while it is non-empty. A namespace can
+   * A namespace passes `parent`, which holds on to this scope only while it is non-empty. A namespace can
    * therefore be created per request and need not be closed. It also passes its parent's
    * `leasePool`, which a client with another identity must not share.
    */
@@ -151,17 +153,21 @@ export class Scope implements WorkControl {
 
   /** Closes `resource` when the client closes, unless unregister() is called first. Throws CLOSED or OVERLOADED. */
   register(resource: ScopedResource): void {
-    if (this.#isClosed) throw new EngineError("CLOSED", "client is closed", {});
+    if (this.#isClosed) throw closedError("client");
     if (this.#resources.size >= CLIENT_RESOURCES_MAX) {
-      const details = { limit: "resources", max: CLIENT_RESOURCES_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
-      throw new EngineError(
-        "OVERLOADED",
-        `too many open locks, tasks and views on this client (limit ${CLIENT_RESOURCES_MAX})`,
-        details,
-      );
+      const message = `too many open locks, tasks and views on this client (limit ${CLIENT_RESOURCES_MAX})`;
+      throw overLimitError(message, "resources", CLIENT_RESOURCES_MAX, RETRY_AFTER_RESOURCE_MS);
     }
     this.#parent?.register(this);
     this.#resources.add(resource);
+  }
+
+  /** Makes the signal and close() end a wait, which the caller must cancel once it is over. Throws like register(). */
+  registerWait(wait: Cancellation, signal: AbortSignal | undefined): void {
+    const resource = { close: async (): Promise<void> => wait.cancel(() => closedError("client")) };
+    this.register(resource);
+    wait.onCancel(() => this.unregister(resource));
+    wait.onCancel(wait.cancelOnAbort(signal));
   }
 
   /** Registers background work, and replaces what was declared with this identity before. Throws CLOSED or OVERLOADED. */
@@ -202,7 +208,7 @@ export class Scope implements WorkControl {
     };
   }
 
-  /** Undefined for a namespace or a user's client, which close without the client that owns them. */
+  /** Undefined for a namespace or a user's client, which close without their parent. */
   get deadline(): CloseDeadline | undefined {
     return this.#parent === undefined ? this.host.deadline : undefined;
   }
@@ -271,4 +277,28 @@ export class Scope implements WorkControl {
       this.#parent?.unregister(this);
     });
   }
+}
+
+/** The state of an open resource, such as a semaphore, for the metrics of its client. */
+export interface UsageSample {
+  readonly kind: string;
+  readonly name: string;
+  readonly values: Readonly<Record<string, number>>;
+}
+
+const sourcesByHost = new WeakMap<RecipeHost, Set<() => UsageSample>>();
+
+/** Returns the functions that a scrape calls. A resource adds its own, and deletes it when it closes. */
+export function usageSourcesOf(host: RecipeHost): Set<() => UsageSample> {
+  if (!sourcesByHost.has(host)) sourcesByHost.set(host, new Set());
+  return sourcesByHost.get(host)!;
+}
+
+export function newRecipeLeaseId(host: RecipeHost): LeaseId {
+  return host.newLeaseId?.() ?? randomLeaseId(host.random);
+}
+
+/** Returns the options with which a recipe calls lease(). Such a lease ends with its process. */
+export function toRecipeLease(host: RecipeHost, options: LeaseOptions): LeaseOptions & { readonly [IS_RECIPE_LEASE]: true } {
+  return { ...options, id: options.id ?? newRecipeLeaseId(host), [IS_RECIPE_LEASE]: true };
 }

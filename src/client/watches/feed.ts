@@ -17,6 +17,7 @@ import type { Clock } from "../../host/clock.ts";
 import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 import { WATCH_CHUNK_REVISIONS_MAX, WATCH_WHOLE_REVISION_BYTES_MAX } from "../limits.ts";
+import { assert } from "../../core/assert.ts";
 
 /**
  * Maximum size of a shared feed's log. A feed with a batching reader always gets this size. A watch that
@@ -89,7 +90,7 @@ export interface FeedSubscriber {
 }
 
 /** A feed's interface to the manager of all feeds on its thread. `LocalWatches` documents the members. */
-export interface FeedOwner {
+export interface FeedManager {
   bytes: number;
   readonly maxBytes: number;
   readonly count: number;
@@ -113,7 +114,7 @@ export class WatchFeed {
   isLive = false;
   /** The key under which identical watches can join, or undefined if the feed is not shared. */
   key: string | undefined = undefined;
-  readonly #owner: FeedOwner;
+  readonly #manager: FeedManager;
   readonly #subscribers = new Set<FeedSubscriber>();
   /** Number of subscribers with batching readers. */
   #batchingCount = 0;
@@ -155,12 +156,8 @@ export class WatchFeed {
   pendingCreditBytes = 0;
 
   /** `entries` are those that the first subscriber still needs from its previous feed. */
-  constructor(
-    watches: FeedOwner,
-    { id, spec, creditBytes }: { readonly id: number; readonly spec: WatchSpec; readonly creditBytes: number },
-    entries: readonly FeedEntry[],
-  ) {
-    this.#owner = watches;
+  constructor(manager: FeedManager, id: number, spec: WatchSpec, creditBytes: number, entries: readonly FeedEntry[]) {
+    this.#manager = manager;
     this.id = id;
     this.spec = spec;
     this.creditBytes = creditBytes;
@@ -195,7 +192,7 @@ export class WatchFeed {
    * memory budget.
    */
   get chunkBytes(): number {
-    return Math.min(WATCH_CHUNK_BYTES_MAX, Math.floor(this.#owner.maxBytes / this.#owner.count));
+    return Math.min(WATCH_CHUNK_BYTES_MAX, Math.floor(this.#manager.maxBytes / this.#manager.count));
   }
 
   /** Whether several watches share the entries. */
@@ -251,7 +248,7 @@ export class WatchFeed {
     // A pending request at the same revision covers this one too.
     if (this.#progressRequestRevision >= revision || this.#hasEnded) return;
     this.#progressRequestRevision = revision;
-    this.#owner.requestProgress(this);
+    this.#manager.requestProgress(this);
   }
 
   /**
@@ -318,12 +315,9 @@ export class WatchFeed {
     const pauseMs =
       this.#batchingCount === 0 ? 0 : Math.min(FEED_PAUSE_MS_MAX, Math.floor(this.passElapsedMs * FEED_PAUSE_FACTOR));
     this.passElapsedMs = 0;
-    if (pauseMs < 1) {
-      this.#startPass();
-      return;
-    }
+    if (pauseMs < 1) return this.#startPass();
     this.#pass = "paused";
-    this.#owner.clock.setTimer(pauseMs, () => this.#startPass()).unref?.();
+    this.#manager.clock.setTimer(pauseMs, () => this.#startPass()).unref?.();
   }
 
   /** Enqueues every subscriber that is behind. Later events wait for the next pass. */
@@ -386,13 +380,14 @@ export class WatchFeed {
   #onCaughtUp(subscriber: FeedSubscriber, revision: number): void {
     if (revision < subscriber.deliveredRevision || this.#hasEnded) return;
     subscriber.deliveredRevision = revision;
-    const live = this.#owner.findFeed({ ...this.spec, fromRevision: undefined });
-    if (live === undefined) this.#owner.share(this, true);
+    const live = this.#manager.findFeed({ ...this.spec, fromRevision: undefined });
+    if (live === undefined) this.#manager.share(this, true);
     else if (!live.joinBehind(subscriber)) return;
     subscriber.onCaughtUp();
   }
 
   #add(subscriber: FeedSubscriber, position: number): void {
+    assert(subscriber.feed === undefined, "a watch reads one feed at a time");
     this.#subscribers.add(subscriber);
     if (subscriber.reader.isBatching) this.#batchingCount++;
     subscriber.feed = this;
@@ -435,7 +430,7 @@ export class WatchFeed {
     if (subscriber.isQueued) return;
     subscriber.isQueued = true;
     this.#queue.push(subscriber);
-    if (this.#queue.length - this.#queueIndex === 1) this.#owner.onWork(this);
+    if (this.#queue.length - this.#queueIndex === 1) this.#manager.onWork(this);
   }
 
   #append(entry: FeedEntry): void {
@@ -475,7 +470,7 @@ export class WatchFeed {
     while (
       this.isShared &&
       this.head > this.#firstPosition &&
-      (this.#owner.isFull || (this.#bytes > maxBytes && this.head - this.#firstPosition > 1))
+      (this.#manager.isFull || (this.#bytes > maxBytes && this.head - this.#firstPosition > 1))
     ) {
       if (this.#detachLaggards()) continue;
       this.#evictFirst();
@@ -518,22 +513,20 @@ export class WatchFeed {
   #returnCredit(): void {
     if (this.#hasEnded) return;
     const owedBytes = this.isShared ? 0 : Math.min(this.#owedBytes, Math.max(0, this.#chargedBytes - this.#freeBytes));
-    if (owedBytes < this.#owedBytes) this.#owner.returnCredit(this, this.#owedBytes - owedBytes);
+    if (owedBytes < this.#owedBytes) this.#manager.returnCredit(this, this.#owedBytes - owedBytes);
     this.#owedBytes = owedBytes;
     const uncredited = Math.max(0, this.#bytes - owedBytes);
-    this.#owner.bytes += uncredited - this.#uncreditedBytes;
+    this.#manager.bytes += uncredited - this.#uncreditedBytes;
     this.#uncreditedBytes = uncredited;
   }
 
   /** Bytes that the log may buffer for a sole subscriber beyond its credit. */
   get #freeBytes(): number {
     if (this.#batchingCount === 0) return 0;
-    const { bytes, maxBytes } = this.#owner;
+    const { bytes, maxBytes } = this.#manager;
     const free = maxBytes - bytes + this.#uncreditedBytes - (this.#bytes - this.#chargedBytes);
-    return Math.max(
-      0,
-      Math.min(free, this.#log.at(-1)?.message.more === true ? WATCH_WHOLE_REVISION_BYTES_MAX : this.chunkBytes),
-    );
+    const wanted = this.#log.at(-1)?.message.more === true ? WATCH_WHOLE_REVISION_BYTES_MAX : this.chunkBytes;
+    return Math.max(0, Math.min(free, wanted));
   }
 
   /**
@@ -574,8 +567,8 @@ export class WatchFeed {
   #stop(): void {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
-    this.#owner.bytes -= this.#uncreditedBytes;
-    this.#owner.removeFeed(this);
+    this.#manager.bytes -= this.#uncreditedBytes;
+    this.#manager.removeFeed(this);
   }
 
   onRegistered(revision: number): void {
@@ -584,13 +577,13 @@ export class WatchFeed {
     this.#lastRevision = revision;
     // Iterate over a copy, since a subscriber may close others.
     for (const subscriber of [...this.#subscribers]) if (subscriber.feed === this) subscriber.onRegistered(revision);
-    if (!this.isLive) this.requestProgress(this.#owner.revision());
+    if (!this.isLive) this.requestProgress(this.#manager.revision());
   }
 
   onMessage(message: WatchUpdate): void {
     const { type, revision, more } = message;
     if (type === "progress") {
-      this.#owner.returnCredit(this, WATCH_MESSAGE_OVERHEAD_BYTES);
+      this.#manager.returnCredit(this, WATCH_MESSAGE_OVERHEAD_BYTES);
       this.#onProgress(message);
       return;
     }
@@ -602,7 +595,7 @@ export class WatchFeed {
     }
     this.#lastRevision = revision;
     this.#append(new FeedEntry(message));
-    if (!this.isLive && !more && this.#progressRequestRevision === 0) this.requestProgress(this.#owner.revision());
+    if (!this.isLive && !more && this.#progressRequestRevision === 0) this.requestProgress(this.#manager.revision());
   }
 
   #onProgress(message: WatchUpdate): void {
@@ -610,10 +603,7 @@ export class WatchFeed {
     this.#progressRequestRevision = 0;
     const last = this.#log.at(-1);
     // Coalesce with the last progress entry if no subscriber has received it yet.
-    if (last === undefined || last.message.type !== "progress" || this.#caughtUpCount > 0) {
-      this.#append(new FeedEntry(message, isPeriodic));
-      return;
-    }
+    if (last?.message.type !== "progress" || this.#caughtUpCount > 0) return this.#append(new FeedEntry(message, isPeriodic));
     last.revision = message.revision;
     last.isPeriodic ||= isPeriodic;
   }

@@ -16,11 +16,12 @@ import { toTargetInterval } from "../calls/arguments.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { Target } from "../kv.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
-import { WatchFeed, type WatchSpec, type FeedOwner } from "./feed.ts";
+import { WatchFeed, type WatchSpec, type FeedManager } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import { FeedSubscription, type WatchRegistry } from "./feed-subscriber.ts";
 import { LocalWatch } from "./local-watch.ts";
 import type { WatchPermissions } from "./watch-authorization.ts";
+import { assert } from "../../core/assert.ts";
 
 /**
  * Default interval of progress notifications, which keep the resume revision of an idle watch ahead
@@ -69,7 +70,7 @@ const KNOWN_WATCH: ReadonlySet<string> = new Set([
 type Warn = (message: string, fields: Readonly<Record<string, number>>) => void;
 
 /** One per engine. */
-export class LocalWatches implements FeedOwner, WatchRegistry {
+export class LocalWatches implements FeedManager, WatchRegistry {
   /** Bytes buffered in all feeds' logs beyond the node's credit, and the limit on them. */
   bytes = 0;
   maxBytes: number = THREAD_WATCH_BYTES_MAX;
@@ -112,15 +113,8 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
   /** Without `permissions`, the watch runs as the application. */
   watch(target: Target, options: WatchOptions = {}, permissions?: WatchPermissions): Watch {
     checkOptions(options, KNOWN_WATCH, "options");
-    const {
-      fromRevision,
-      initial = false,
-      prevKv = false,
-      only,
-      ifCompacted = "throw",
-      progressMs = WATCH_PROGRESS_INTERVAL_MS_DEFAULT,
-      signal,
-    } = options;
+    const { fromRevision, initial = false, prevKv = false, only, ifCompacted = "throw", signal } = options;
+    const { progressMs = WATCH_PROGRESS_INTERVAL_MS_DEFAULT } = options;
     checkNumber(fromRevision, "fromRevision", { min: 1 });
     checkNumber(progressMs, "progressMs", { min: 0, integer: false });
     checkChoice(only, "only", ["puts", "deletes"]);
@@ -129,17 +123,9 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     checkFlag(prevKv, "prevKv");
     checkSignal(signal);
     if (initial && fromRevision !== undefined) throw invalidArgument("initial", "cannot be combined with fromRevision");
-    const interval = toTargetInterval(target);
+    const spec = { interval: toTargetInterval(target), fromRevision, initial, prevKv, only, ifCompacted, progressMs };
     const watch = new LocalWatch(this.#context, signal);
-    if (signal?.aborted !== true)
-      watch.open(
-        new FeedSubscription(
-          this,
-          { interval, fromRevision, initial, prevKv, only, ifCompacted, progressMs },
-          watch,
-          permissions,
-        ),
-      );
+    if (signal?.aborted !== true) watch.open(new FeedSubscription(this, spec, watch, permissions));
     return watch;
   }
 
@@ -168,6 +154,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 
   /** Must be called when an admitted watch ends. */
   release(): void {
+    assert(this.count > 0, "a watch is released once, and only if it was admitted");
     this.#limitWarning.shouldWarn(--this.count);
   }
 
@@ -190,7 +177,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     const id = calls.newId();
     const fairShare = Math.floor(THREAD_WATCH_BYTES_MAX / (this.#feeds.size + 1));
     const creditBytes = Math.min(settings.watchCreditBytes, Math.max(FEED_CREDIT_BYTES_MIN, fairShare));
-    const feed = new WatchFeed(this, { id, spec, creditBytes }, entries);
+    const feed = new WatchFeed(this, id, spec, creditBytes, entries);
     this.#feeds.set(id, feed);
     this.#unregisteredIds.add(id);
     calls.send({ kind: "watch", call: id, ...spec, creditBytes: creditBytes - feed.owedBytes });
@@ -326,7 +313,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 
 /** Returns the same key for all watch requests that one feed can serve. */
 function feedKey({ interval, fromRevision, prevKv, only, ifCompacted, progressMs }: WatchSpec): string {
-  const { start, end: close } = interval;
+  const { start, end } = interval;
   const rest = `${fromRevision ?? ""} ${prevKv ? "p" : ""}${only ?? ""} ${ifCompacted} ${progressMs}`;
-  return `${rest} ${start.length} ${mapKey(start)}${close === undefined ? "" : ` ${mapKey(close)}`}`;
+  return `${rest} ${start.length} ${mapKey(start)}${end === undefined ? "" : ` ${mapKey(end)}`}`;
 }

@@ -18,6 +18,7 @@ import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
 import type { UsageLimit } from "../auth/usage-limits.ts";
 import type { AuthStore } from "../auth/auth-store.ts";
+import type { HistoryTracker } from "../table/history-tracker.ts";
 import { NO_OWNER, sessionOwnerOf } from "../auth/caller.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
@@ -101,7 +102,7 @@ export class KvMachine {
     this.#context.revision = state?.revision ?? 1;
     this.#context.clockMs = applied?.clockMs ?? 0;
     this.#applier = new EntryApplier(this.#context, this.#pins, (change, caller) => this.onAuthChanged?.(change, caller));
-    this.#freedRevision = this.data.ledger.compactRevision;
+    this.#freedRevision = this.data.history.compactRevision;
     this.#appliedIndex = applied?.index ?? 0;
     this.#appliedTerm = applied?.term ?? 0;
     this.#publish();
@@ -114,7 +115,7 @@ export class KvMachine {
 
   /** The last revision whose events have been discarded. */
   get compactRevision(): number {
-    return this.data.ledger.compactRevision;
+    return this.data.history.compactRevision;
   }
 
   /**
@@ -127,17 +128,17 @@ export class KvMachine {
   }
 
   get history(): HistoryLimits {
-    return this.data.ledger.limits;
+    return this.data.history.limits;
   }
 
   /** Logical size of the history above the compact revision. Identical on all members. */
   get historyBytes(): number {
-    return this.data.ledger.historyBytes;
+    return this.data.history.historyBytes;
   }
 
   /** Logical size of live keys, history and unversioned records, which counts against quotas. Identical on all members. */
   get usedBytes(): number {
-    return this.data.liveBytes + this.data.ledger.historyBytes + this.data.unversioned.bytes;
+    return this.data.liveBytes + this.data.history.historyBytes + this.data.unversioned.bytes;
   }
 
   /**
@@ -149,7 +150,7 @@ export class KvMachine {
   }
 
   get #retainedHistoryBytes(): number {
-    return Math.max(0, this.table.historyBytes - this.data.ledger.historyBytes);
+    return Math.max(0, this.table.historyBytes - this.data.history.historyBytes);
   }
 
   /** For reading only. While an entry is being applied, it holds a part of that entry's changes. */
@@ -168,17 +169,9 @@ export class KvMachine {
     return ref === 0 ? 0 : this.table.valueBytes(ref);
   }
 
-  /** Returns how many bytes would be freed by compacting history through this revision, inclusive. */
-  bytesFreedBy(revision: number): number {
-    return this.data.ledger.bytesThrough(revision);
-  }
-
-  /**
-   * Returns the revision through which history must be compacted to free this many logical bytes,
-   * or to free all of it if history is smaller. Returns 0 if there is no history.
-   */
-  revisionToFree(bytes: number): number {
-    return this.data.ledger.revisionToFree(bytes);
+  /** For reading only. */
+  get historyTracker(): HistoryTracker {
+    return this.data.history;
   }
 
   /**
@@ -274,10 +267,6 @@ export class KvMachine {
 
   get leases(): number {
     return this.data.leases.count;
-  }
-
-  get leasesWithKeys(): number {
-    return this.data.leases.countWithKeys;
   }
 
   /** Whether an entry is partially applied. */
@@ -381,19 +370,14 @@ export class KvMachine {
     revision: number,
     maxBytes: number = RESULT_BYTES_MAX,
   ): Uint8Array<ArrayBuffer> | ReadRejection {
-    return (
-      this.#checkRevision(revision) ?? lookUpPoints(this.table, { reads, count, revision, maxBytes }, this.#readResultWriter)
-    );
+    const lookup = { reads, count, revision, maxBytes };
+    return this.#checkRevision(revision) ?? lookUpPoints(this.table, lookup, this.#readResultWriter);
   }
 
   /** Starts a range read. The caller must finish or cancel it. */
   range(request: RangeRequest, options: RangeReaderOptions = {}): RangeReader {
-    return new RangeReader(
-      this.openView(request.revision ?? this.#context.revision, options.pinned),
-      this.table,
-      request,
-      options,
-    );
+    const view = this.openView(request.revision ?? this.#context.revision, options.pinned);
+    return new RangeReader(view, this.table, request, options);
   }
 
   /**
@@ -412,12 +396,8 @@ export class KvMachine {
     // Pin the past revisions that the transaction reads, in case they are compacted before it
     // reaches them.
     const pin = pins.tryAcquire(Math.min(revision, oldestReadRevision(txn, readableFrom)));
-    return new ReadOnlyTxn(
-      { data, pins, revision, readableFrom, writer: undefined, maxKeptBytes: 0, isNewest },
-      txn,
-      pin,
-      maxResponseBytes,
-    );
+    const context = { data, pins, revision, readableFrom, writer: undefined, maxKeptBytes: 0, isNewest };
+    return new ReadOnlyTxn(context, txn, pin, maxResponseBytes);
   }
 
   /**
@@ -429,7 +409,7 @@ export class KvMachine {
     const { leases } = this.data;
     if (!leases.isLive(id, this.#context.clockMs)) return undefined;
     const pin = this.#pins.acquire(this.#context.revision);
-    return new LeaseReader({ table: this.table, leases, id, withKeys, revision: this.#context.revision, pin, maxBytes });
+    return new LeaseReader({ table: this.table, leases, id, withKeys, pin, maxBytes });
   }
 
   /** For reading only. While an entry is being applied, it may be ahead of `revision`. */
@@ -470,11 +450,11 @@ export class KvMachine {
   /**
    * Returns the revision through which compacted history is freed even if watches are still reading
    * it. Watches may hold back up to `limits`, plus two revisions of any size
-   * (HistoryLedger.forcedFreeRevision).
+   * (HistoryTracker.forcedFreeRevision).
    */
   forcedFreeRevision(limits: HistoryLimits): number {
     if (this.#retainedHistoryBytes <= limits.maxBytes) return Math.max(0, this.compactRevision - limits.maxRevisions);
-    return this.data.ledger.forcedFreeRevision(limits);
+    return this.data.history.forcedFreeRevision(limits);
   }
 
   /**
@@ -520,7 +500,7 @@ export class KvMachine {
   maintain(maxRecords: number): boolean {
     const freeThrough = Math.min(this.compactRevision, this.#pins.lowestRevision, this.#oldestNeededRevision());
     this.#freedRevision = Math.max(this.#freedRevision, freeThrough);
-    this.data.ledger.forget(this.#freedRevision);
+    this.data.history.forget(this.#freedRevision);
     const isDone = this.data.unversioned.maintain(Math.max(1, maxRecords));
     return this.table.compact(this.#freedRevision, Math.max(1, maxRecords)) && isDone;
   }

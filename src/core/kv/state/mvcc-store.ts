@@ -1,10 +1,10 @@
 /**
- * The MVCC data: records, leases and the history ledger, which change together. Applying a command
+ * The MVCC data: records, leases and the history tracker, which change together. Applying a command
  * and replaying a snapshot's events both go through this file, so both produce the same state. It
  * knows nothing about commands, results or entries.
  */
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
-import { HistoryLedger } from "../table/history-ledger.ts";
+import { HistoryTracker } from "../table/history-tracker.ts";
 import { type HistoryLimits, DATA_BYTES_MAX, KEYS_MAX } from "../../limits.ts";
 import { LeaseTable } from "./lease-table.ts";
 import { RevisionTimes } from "./revision-times.ts";
@@ -14,7 +14,6 @@ import { AuthStore } from "../auth/auth-store.ts";
 import { RevisionAuthors } from "../auth/revision-authors.ts";
 import { leaseFromWords, leaseHigh, leaseLow, implicitLeaseId } from "../table/lease-id.ts";
 import { LeaseWriterCache } from "../auth/lease-writer-cache.ts";
-import type { UserQuota } from "../auth/user-quota.ts";
 import type { LimitExcess } from "../rejections.ts";
 import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } from "./usage-counters.ts";
 import { ReservedPrefixes } from "./reserved-prefixes.ts";
@@ -32,13 +31,13 @@ export class MvccStore {
   readonly authors: RevisionAuthors = new RevisionAuthors();
   readonly times: RevisionTimes = new RevisionTimes();
   readonly leaseWriters: LeaseWriterCache = new LeaseWriterCache(this.authStore);
-  readonly ledger: HistoryLedger;
+  readonly history: HistoryTracker;
   readonly usageCounters: UsageCounters;
   readonly reservedPrefixes: ReservedPrefixes;
   readonly unversioned: UnversionedStore;
   readonly budget: SpaceBudget;
-  /** Logical size of the live keys (docs/formats.md). */
-  #liveByteCount: number = 0;
+  /** Logical size of the live keys (docs/formats.md). Only this class may modify it. */
+  liveBytes = 0;
   /** Reused for every record. The table copies what it needs from them. */
   readonly #putRecord: { key: Uint8Array; value: Uint8Array; revision: number; lease: string | undefined };
   /** The number of leased keys that this object has deleted. Not replicated state. */
@@ -51,7 +50,7 @@ export class MvccStore {
     this.unversioned = new UnversionedStore({ hashSeed: table.hashSeed }, this.usageCounters);
     this.budget = new SpaceBudget(this.unversioned, this);
     this.reservedPrefixes = new ReservedPrefixes(table);
-    this.ledger = new HistoryLedger(limits, compactRevision);
+    this.history = new HistoryTracker(limits, compactRevision);
     this.#putRecord = { key: EMPTY_BYTES, value: EMPTY_BYTES, revision: 0, lease: undefined };
     this.#deletedRecord = { key: EMPTY_BYTES, revision: 0, cause: "request" };
   }
@@ -72,27 +71,23 @@ export class MvccStore {
     return Math.floor(clockMs) + this.unversioned.windowOffsetMs;
   }
 
-  get liveBytes(): number {
-    return this.#liveByteCount;
-  }
-
   /**
    * Returns the reason for rejecting a put, or undefined. The limits are part of the replicated
    * state, so every member rejects the same puts.
    */
   checkPutCapacity(key: Uint8Array, valueBytes: number): "maxKeys" | "maxDataBytes" | undefined {
     const bytes = RECORD_OVERHEAD_BYTES + key.length + valueBytes;
-    if (this.table.keys < KEYS_MAX && this.#liveByteCount + bytes <= DATA_BYTES_MAX) return undefined;
+    if (this.table.keys < KEYS_MAX && this.liveBytes + bytes <= DATA_BYTES_MAX) return undefined;
     const previous = this.live(key);
     if (previous === 0) return this.table.keys >= KEYS_MAX ? "maxKeys" : "maxDataBytes";
     const addedBytes = valueBytes - this.table.valueBytes(previous);
-    return addedBytes > 0 && this.#liveByteCount + addedBytes > DATA_BYTES_MAX ? "maxDataBytes" : undefined;
+    return addedBytes > 0 && this.liveBytes + addedBytes > DATA_BYTES_MAX ? "maxDataBytes" : undefined;
   }
 
   /** Returns the limit that this many more keys and logical bytes would exceed, or undefined. */
   checkCapacity(keys: number, bytes: number): "maxKeys" | "maxDataBytes" | undefined {
     if (this.table.keys + keys > KEYS_MAX && keys > 0) return "maxKeys";
-    return this.#liveByteCount + bytes > DATA_BYTES_MAX && bytes > 0 ? "maxDataBytes" : undefined;
+    return this.liveBytes + bytes > DATA_BYTES_MAX && bytes > 0 ? "maxDataBytes" : undefined;
   }
 
   /** Returns how much a put would add to the key count and to the total size of keys and values. */
@@ -132,15 +127,10 @@ export class MvccStore {
     return (encrypted && leaseFromWords(encrypted.high & 0x7fff_ffff, encrypted.low)) ?? plainId;
   }
 
-  /** Returns whether `count` more leases would exceed the user's quota. */
-  exceedsLeaseQuota(quota: UserQuota | undefined, count: number): boolean {
-    return quota !== undefined && this.leases.countOf(quota.owner) + count > quota.max;
-  }
-
   /** Accounts for a record that was restored into the table. */
   onRestored(key: Uint8Array, value: Uint8Array): void {
     this.reservedPrefixes.onKeyCreated(key);
-    this.#liveByteCount += RECORD_OVERHEAD_BYTES + key.length + value.length;
+    this.liveBytes += RECORD_OVERHEAD_BYTES + key.length + value.length;
     if (this.usageCounters.isActive) this.usageCounters.record(key, 1, key.length + value.length);
   }
 
@@ -158,13 +148,13 @@ export class MvccStore {
     let previous = table.previous(ref);
     if (previous !== 0 && table.version(previous) === 0) previous = 0;
     let bytes = EVENT_BYTES;
-    this.#liveByteCount += RECORD_OVERHEAD_BYTES + key.length + value.length;
+    this.liveBytes += RECORD_OVERHEAD_BYTES + key.length + value.length;
     if (previous !== 0) {
       const superseded = RECORD_OVERHEAD_BYTES + key.length + table.valueBytes(previous);
       bytes += superseded;
-      this.#liveByteCount -= superseded;
+      this.liveBytes -= superseded;
     } else this.reservedPrefixes.onKeyCreated(key);
-    this.ledger.add(revision, bytes);
+    this.history.add(revision, bytes);
     if (this.usageCounters.isActive)
       this.usageCounters.record(
         key,
@@ -189,8 +179,8 @@ export class MvccStore {
     deletedRecord.revision = revision;
     deletedRecord.cause = cause;
     const valueBytes = table.valueBytes(previous);
-    this.ledger.add(revision, EVENT_BYTES + 2 * (RECORD_OVERHEAD_BYTES + keyBytes) + valueBytes);
-    this.#liveByteCount -= RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
+    this.history.add(revision, EVENT_BYTES + 2 * (RECORD_OVERHEAD_BYTES + keyBytes) + valueBytes);
+    this.liveBytes -= RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
     if (this.usageCounters.isActive) this.usageCounters.record(key, -1, -keyBytes - valueBytes);
     table.delete(deletedRecord);
     deletedRecord.key = EMPTY_BYTES;

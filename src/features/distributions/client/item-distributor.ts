@@ -1,28 +1,26 @@
-/** Implements distribute(): applies the list of items, then joins the distribution again whenever a session ends. */
-import { EngineError } from "../../../errors.ts";
-import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions, checkCallback } from "../../../client/validation.ts";
+/** Implements distribute(): applies the list of items, then joins the distribution again whenever a tenure ends. */
+import {
+  checkLeaseTiming,
+  checkNumber,
+  checkOptions,
+  checkCallback,
+  checkCallOptions,
+  timeoutError,
+} from "../../../client/validation.ts";
 import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, ItemOwner } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { LeaseOptions } from "../../../client/lease.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { toLockRequest } from "../../locks/client/lock-request.ts";
-import { toWaitOptions } from "../../locks/client/locks.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
-import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
-import type { Scope } from "../../../client/scope/scope.ts";
-import { usageSourcesOf, type UsageSample } from "../../../client/scope/usage.ts";
+import { toRecipeLease, usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";
 import { applyList, ItemSet, toItems } from "./item-set.ts";
-import { ReplicaSession, type ReplicaSettings } from "./replica-session.ts";
+import { ReplicaTenure } from "./replica-tenure.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
+import type { ReplicaSettings } from "./owned-item.ts";
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
-  "ttlMs",
-  "owner",
-  "maxAppLagMs",
-  "rebalanceDelayMs",
-  "restartDelayMs",
-  ...BACKGROUND_OPTIONS,
-]);
+const OWN_OPTIONS = ["ttlMs", "owner", "maxAppLagMs", "rebalanceDelayMs", "restartDelayMs"];
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...OWN_OPTIONS, ...BACKGROUND_OPTIONS]);
 
 export class ItemDistributor extends Supervisor implements Distributor {
   readonly prefix: string;
@@ -32,7 +30,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
   readonly #list: readonly string[];
   #isListApplied = false;
   #applying: Promise<void> | undefined;
-  #session: ReplicaSession | undefined;
+  #tenure: ReplicaTenure | undefined;
   #lastReported: unknown;
   #starts = 0;
 
@@ -64,7 +62,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
   }
 
   get owned(): readonly string[] {
-    return this.#session?.owned ?? [];
+    return this.#tenure?.owned ?? [];
   }
 
   async add(items: string | readonly string[], options: CallOptions = {}): Promise<void> {
@@ -88,15 +86,11 @@ export class ItemDistributor extends Supervisor implements Distributor {
   /** The list must not overtake a later add() or remove(). */
   async #awaitList(options: CallOptions): Promise<void> {
     if (this.#isListApplied || this.shutdown.stopping.isCancelled()) return;
-    checkOptions(options, CALL_OPTIONS, "options");
-    const { timeoutMs, signal } = toWaitOptions(options, Number.POSITIVE_INFINITY);
+    checkCallOptions(options);
+    const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
     const message = `the items of ${this.name} were not stored within ${timeoutMs} ms`;
     const waiting = new Cancellation();
-    const undoTimer = waiting.cancelAfter(
-      this.scope.host.clock,
-      timeoutMs,
-      () => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "quorum" }),
-    );
+    const undoTimer = waiting.cancelAfter(this.scope.host.clock, timeoutMs, () => timeoutError(message, timeoutMs, "quorum"));
     await waiting.race(this.#applyList()).finally(waiting.cancelOnAbort(signal)).finally(undoTimer);
   }
 
@@ -109,23 +103,23 @@ export class ItemDistributor extends Supervisor implements Distributor {
   }
 
   protected isRunning(): boolean {
-    return this.#session?.state !== undefined && !this.#session.ended.isCancelled();
+    return this.#tenure?.state !== undefined && !this.#tenure.ended.isCancelled();
   }
 
-  protected async runSession(): Promise<never> {
+  protected async runTenure(): Promise<never> {
     const { client, host } = this.scope;
     const { stopping } = this.shutdown;
     usageSourcesOf(host).add(this.#sampleUsage);
     await this.#applyList();
     const lease = await client.lease(toRecipeLease(host, { ...this.#leaseOptions, signal: stopping.signal }));
-    const session = (this.#session = new ReplicaSession(this, lease, this.#settings));
-    const undo = session.ended.cancelWith(stopping);
+    const tenure = (this.#tenure = new ReplicaTenure(this, lease, this.#settings));
+    const undo = tenure.ended.cancelWith(stopping);
     try {
-      return await session.run();
+      return await tenure.run();
     } finally {
       undo();
-      this.#session = undefined;
-      if (session.wasDeleted) this.#isListApplied = false;
+      this.#tenure = undefined;
+      if (tenure.wasDeleted) this.#isListApplied = false;
     }
   }
 
@@ -134,7 +128,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
   }
 
   readonly #sampleUsage = (): UsageSample => {
-    const state = this.#session?.state;
+    const state = this.#tenure?.state;
     const values = { owned: this.owned.length, starts: this.#starts };
     if (state === undefined) return { kind: "distribution", name: this.name, values };
     const unowned = [...state.items].filter((item) => !state.owners.has(item)).length;

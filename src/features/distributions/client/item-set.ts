@@ -1,6 +1,6 @@
 /** Reads and changes a distribution's items. See the Distribution interface. */
-import { EngineError, invalidArgument } from "../../../errors.ts";
-import { CALL_OPTIONS, checkOptions, describeValue, checkName } from "../../../client/validation.ts";
+import { invalidArgument, overLimitError } from "../../../errors.ts";
+import { CALL_OPTIONS, checkOptions, describeValue, checkName, checkSegment } from "../../../client/validation.ts";
 import type { Distribution, DistributionStatus, ItemOwner } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Op } from "../../../client/transaction.ts";
@@ -20,8 +20,7 @@ export class ItemSet implements Distribution {
   readonly #keys: DistributionKeys;
 
   constructor(scope: Scope, name: string) {
-    checkName(name, "name");
-    if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
+    checkSegment(name);
     this.#scope = scope;
     this.#keys = new DistributionKeys(name);
     this.name = name;
@@ -101,7 +100,7 @@ export function toItems(items: readonly string[]): string[] {
   return [...new Set<string>(items)];
 }
 
-/** Splits items into groups that fit in a transaction with two operations or comparisons per item. */
+/** Splits items into batches that fit in a transaction with two operations or comparisons per item. */
 export function toBatches<T>({ host }: Scope, items: readonly T[]): T[][] {
   const size = Math.max(1, Math.min(DISTRIBUTION_BATCH_ITEMS_MAX, Math.floor(host.maxTxnOps / 2)));
   return Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size));
@@ -125,5 +124,5 @@ async function readItems({ client }: Scope, prefix: string, options: CallOptions
 function checkItemCount(name: string, count: number): void {
   if (count <= DISTRIBUTION_ITEMS_MAX) return;
   const message = `distribution ${name} would have ${count} items (limit ${DISTRIBUTION_ITEMS_MAX}); group them into partitions`;
-  throw new EngineError("OVERLOADED", message, { limit: "distributionItems", max: DISTRIBUTION_ITEMS_MAX, retryAfterMs: 0 });
+  throw overLimitError(message, "distributionItems", DISTRIBUTION_ITEMS_MAX, 0);
 }

@@ -3,8 +3,13 @@ import { checkOptions, checkSignal, checkTimeout, checkCallback } from "../../..
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Lock, LockOptions } from "../api.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
-import type { RecipeHost, Scope, ScopedResource } from "../../../client/scope/scope.ts";
-import { usageSourcesOf, type UsageSample } from "../../../client/scope/usage.ts";
+import {
+  usageSourcesOf,
+  type RecipeHost,
+  type Scope,
+  type ScopedResource,
+  type UsageSample,
+} from "../../../client/scope/scope.ts";
 import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
@@ -40,10 +45,8 @@ export async function tryLock<Target>(
   target: Target,
   options: LockOptions = {},
 ): Promise<Lock | undefined> {
-  const holder = await acquire(scope, parse(target, options, scope.host), {
-    ...toWaitOptions(options, scope.host.timeoutMs),
-    isTry: true,
-  });
+  const request = parse(target, options, scope.host);
+  const holder = await acquire(scope, request, { ...toWaitOptions(options, scope.host.timeoutMs), isTry: true });
   return holder === undefined ? undefined : new HeldLock(holder);
 }
 
@@ -124,7 +127,8 @@ class LockResource implements ScopedResource {
 
   acquire(): Promise<Candidate | undefined> {
     const { kind, name } = this.#request;
-    const span = this.#scope.host.tracing?.startChild(`d-engine acquire ${kind}`, {
+    const { tracing } = this.#scope.host;
+    const span = tracing?.startChild(`d-engine acquire ${kind}`, {
       kind: "internal",
       attributes: { "d_engine.lock.name": name },
     });

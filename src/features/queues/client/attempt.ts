@@ -4,15 +4,13 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { dateOf, withUnrefTimers } from "../../../host/clock.ts";
 import { inSpan } from "../../../host/tracing.ts";
 import type { Lease } from "../../../client/lease.ts";
-import type { QueueHandler, QueueJobContext, WorkerStats } from "../api.ts";
+import type { QueueJobContext } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
-import type { Supervisor } from "../../../client/supervision/supervisor.ts";
-import { maxSettlementBytes } from "./dispatcher.ts";
+import { maxSettlementBytes, type WorkerContext } from "./dispatcher.ts";
 import * as records from "./job-records.ts";
-import { ProgressReporter } from "./progress-reporter.ts";
-import { JOB_DELAY_RANGE, type QueueContext } from "./queue-options.ts";
+import { JOB_DELAY_RANGE } from "./queue-options.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
@@ -35,16 +33,10 @@ const LAZY_SIGNAL: PropertyDescriptor = {
   },
 };
 
-export interface AttemptWorker extends Pick<Supervisor, "report" | "warn"> {
-  readonly queue: QueueContext;
-  readonly handler: QueueHandler;
-  count(counter: keyof WorkerStats): void;
-}
-
-export interface AttemptSession {
-  readonly worker: AttemptWorker;
+export interface AttemptTenure {
+  readonly worker: WorkerContext;
   readonly lease: Lease;
-  /** Canceled when the session is lost, which stops retries. The queue then requeues the job. */
+  /** Canceled when the tenure is lost, which stops retries. The queue then requeues the job. */
   readonly lost: Cancellation;
   settle(settlement: Settlement): Promise<SettlementResult>;
   /** Called once, when the job no longer needs its slot. */
@@ -67,8 +59,8 @@ export class Attempt {
   readonly id: string;
   /** Canceled with LOST, TIMEOUT, ABORTED or CLOSED. */
   readonly cancellation: Cancellation = new Cancellation();
-  readonly #session: AttemptSession;
-  readonly #worker: AttemptWorker;
+  readonly #tenure: AttemptTenure;
+  readonly #worker: WorkerContext;
   readonly #options: records.JobOptions;
   #staged: { readonly compare: Comparison[]; readonly success: Op[] } | undefined;
   #progress: ProgressReporter | undefined;
@@ -76,11 +68,11 @@ export class Attempt {
   #mayRetry = true;
   #hasEnded = false;
 
-  constructor(session: AttemptSession, claim: Claim) {
+  constructor(tenure: AttemptTenure, claim: Claim) {
     this.claim = claim;
     this.id = records.decodeId(claim.id);
-    this.#session = session;
-    this.#worker = session.worker;
+    this.#tenure = tenure;
+    this.#worker = tenure.worker;
     this.#options = records.decodeOptions(claim.options);
   }
 
@@ -96,7 +88,7 @@ export class Attempt {
     } finally {
       this.#hasEnded = true;
       this.#worker.queue.scope.host.heartbeat();
-      this.#session.onHandlerEnded(this);
+      this.#tenure.onHandlerEnded(this);
     }
     // A handler that was told to stop may return without having done its work.
     const { reason } = this.cancellation;
@@ -214,7 +206,7 @@ export class Attempt {
     if (this.#staged === undefined) return void (await this.#settle("complete", 0, result));
     const { queue } = this.#worker;
     const settlements = [this.#toSettlement("complete", 0, result, records.NO_BYTES)];
-    const exchange = { lease: this.#session.lease.id, serial: 0, settlements, maxJobs: 0, maxBytes: 0, wantsSuspect: false };
+    const exchange = { lease: this.#tenure.lease.id, serial: 0, settlements, maxJobs: 0, maxBytes: 0, wantsSuspect: false };
     const { compare, success } = this.#staged;
     const txn = { compare, success: [queue.calls.toOp(this.id, { kind: "exchange", ...exchange }), ...success] };
     try {
@@ -222,7 +214,7 @@ export class Attempt {
       const message = "a comparison passed to stage() did not hold when the job completed";
       throw new EngineError("REJECTED", message, { reason: "comparison" });
     } catch (error) {
-      if (this.#session.lost.isCancelled()) return;
+      if (this.#tenure.lost.isCancelled()) return;
       // An earlier try may have completed the job, in which case there is no failure to report.
       const settled = await this.#settleFailure(error);
       if (settled !== "lost" && settled !== "canceled") this.#report(error);
@@ -250,14 +242,12 @@ export class Attempt {
     this.#mayRetry = false;
     if (deferrals >= QUEUE_DEFERRALS_MAX) return await this.#fail(error);
     if (deferrals === 0) this.#report(error);
-    await this.#settle(
-      "defer",
-      records.retryDelayMs(deferrals + 1, this.#worker.queue.scope.host.random, QUEUE_DEFERRAL_BACKOFF),
-    );
+    const { random } = this.#worker.queue.scope.host;
+    await this.#settle("defer", records.retryDelayMs(deferrals + 1, random, QUEUE_DEFERRAL_BACKOFF));
   }
 
   async #settle(outcome: RunOutcome, delayMs = 0, value = records.NO_BYTES, stack = records.NO_BYTES): Promise<SettlementResult> {
-    const result = await this.#session.settle(this.#toSettlement(outcome, delayMs, value, stack));
+    const result = await this.#tenure.settle(this.#toSettlement(outcome, delayMs, value, stack));
     if (result !== "lost" && result !== "released") this.#worker.count(result);
     return result;
   }
@@ -267,7 +257,7 @@ export class Attempt {
   }
 
   async #retry<T>(call: () => Promise<T>): Promise<T> {
-    const { lost } = this.#session;
+    const { lost } = this.#tenure;
     for (;;) {
       try {
         return await call();
@@ -299,7 +289,7 @@ export class Attempt {
     const { id, token } = this.claim;
     this.#throwIfLost();
     try {
-      if (await this.#retry(() => queue.calls.run({ kind: "progress", lease: this.#session.lease.id, id, token, value }))) return;
+      if (await this.#retry(() => queue.calls.run({ kind: "progress", lease: this.#tenure.lease.id, id, token, value }))) return;
       this.#worker.warn("dropped its progress, because the queue is out of space", { jobId: this.id });
     } catch (error) {
       const reason = EngineError.is(error, "REJECTED") ? error.details.reason : undefined;
@@ -311,7 +301,7 @@ export class Attempt {
 
   #throwIfLost(): void {
     this.cancellation.throwIfCancelled();
-    this.#session.lease.throwIfLost();
+    this.#tenure.lease.throwIfLost();
   }
 
   #createContext(): QueueJobContext {
@@ -336,5 +326,32 @@ export class Attempt {
       },
     };
     return Object.defineProperty(context, "signal", LAZY_SIGNAL) as typeof context & { readonly signal: AbortSignal };
+  }
+}
+
+/** Sends the progress of one run, with at most one write in flight. Values that are superseded meanwhile are never sent. */
+class ProgressReporter {
+  /** Resolves once nothing is left to send. Never rejects. */
+  flushed: Promise<void> = Promise.resolve();
+  readonly #send: (value: Uint8Array) => Promise<void>;
+  #next: { value: Uint8Array; readonly sent: Promise<void> } | undefined;
+
+  constructor(send: (value: Uint8Array) => Promise<void>) {
+    this.#send = send;
+  }
+
+  /** The promise may be ignored, even if it rejects. */
+  report(value: Uint8Array): Promise<void> {
+    if (this.#next === undefined) {
+      const sent = this.flushed.then(() => {
+        const latest = this.#next!.value;
+        this.#next = undefined;
+        return this.#send(latest);
+      });
+      this.#next = { value, sent };
+      this.flushed = sent.catch(() => {});
+    }
+    this.#next.value = value;
+    return this.#next.sent;
   }
 }

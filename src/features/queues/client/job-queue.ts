@@ -3,7 +3,6 @@ import { EngineError, invalidArgument } from "../../../errors.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { crc32 } from "../../../core/checksum.ts";
 import { inSpan } from "../../../host/tracing.ts";
-import { toBytes } from "../../../client/calls/arguments.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type {
@@ -26,12 +25,18 @@ import type {
   WorkOptions,
 } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
-import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkName } from "../../../client/validation.ts";
-import { withOptions, type CallbackLast } from "../../../client/scope/callback-last.ts";
+import {
+  CALL_OPTIONS,
+  checkChoice,
+  checkNumber,
+  checkOptions,
+  checkName,
+  withOptions,
+  type CallbackLast,
+} from "../../../client/validation.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
 import { encodeValue, toJobInfo } from "./job-records.ts";
-import { changeAll, JOB_STATES, listJobPage, listsOf, toJobId } from "./job-store.ts";
 import { waitForResult, watchJob } from "./job-waits.ts";
 import { Producer } from "./producer.ts";
 import {
@@ -43,7 +48,18 @@ import {
   toStoredSettings,
   type QueueContext,
 } from "./queue-options.ts";
-import { readQueuePage, toGroupInfo, toJobScheduleInfo, toWorkerInfo } from "./queue-pages.ts";
+import {
+  changeAll,
+  JOB_STATES,
+  listJobPage,
+  listsOf,
+  toJobId,
+  toNameBytes,
+  readQueuePage,
+  toGroupInfo,
+  toJobScheduleInfo,
+  toWorkerInfo,
+} from "./queue-pages.ts";
 import { startSendSpan } from "./queue-spans.ts";
 import { Worker } from "./worker.ts";
 import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../limits.ts";
@@ -55,6 +71,7 @@ import type { QueueListingItems } from "../state/queue-listings.ts";
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
 const KNOWN_REMOVE: ReadonlySet<string> = new Set(["state", ...CALL_OPTIONS]);
 const KNOWN_SCHEDULE: ReadonlySet<string> = new Set([...RECURRENCE_OPTIONS, ...POLICY_OPTIONS, "group", ...CALL_OPTIONS]);
+const REMOVABLE_STATES = JOB_STATES.filter((state) => state !== "active");
 const ALL_LISTS = 0xffff_ffff;
 
 export class JobQueue implements Queue {
@@ -121,10 +138,8 @@ export class JobQueue implements Queue {
   async remove(id: string, options: CallOptions & { readonly state?: JobState | undefined } = {}): Promise<boolean> {
     checkOptions(options, KNOWN_REMOVE, "options");
     const { state, ...call } = options;
-    return await this.#run(
-      { kind: "remove", id: toJobId(id), lists: state === undefined ? ALL_LISTS : toRemovableLists(state) },
-      call,
-    );
+    const lists = state === undefined ? ALL_LISTS : toRemovableLists(state);
+    return await this.#run({ kind: "remove", id: toJobId(id), lists }, call);
   }
 
   async retryAll(options: BulkOptions & { readonly state?: JobState | undefined } = {}): Promise<number> {
@@ -187,18 +202,18 @@ export class JobQueue implements Queue {
       ...(toLimit(concurrency, "concurrency") && { concurrency: concurrency! }),
       ...(rateLimit && { rateMax: rateLimit.max, rateWindowMs: rateLimit.windowMs }),
     };
-    await this.#run({ kind: "configureGroup", name: toName(group, "group"), limits }, options);
+    await this.#run({ kind: "configureGroup", name: toNameBytes(group, "group"), limits }, options);
   }
 
   async pauseGroup(group: string, options: CallOptions & { readonly forMs?: number | undefined } = {}): Promise<void> {
     checkOptions(options, new Set(["forMs", ...CALL_OPTIONS]), "options");
     const { forMs = Number.POSITIVE_INFINITY, ...call } = options;
     if (forMs !== Number.POSITIVE_INFINITY) checkNumber(forMs, "forMs", { min: 0, max: JOB_DELAY_MS_MAX, integer: false });
-    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: Math.max(1, Math.ceil(forMs)) }, call);
+    await this.#run({ kind: "pauseGroup", name: toNameBytes(group, "group"), forMs: Math.max(1, Math.ceil(forMs)) }, call);
   }
 
   async resumeGroup(group: string, options?: CallOptions): Promise<void> {
-    await this.#run({ kind: "pauseGroup", name: toName(group, "group"), forMs: 0 }, options);
+    await this.#run({ kind: "pauseGroup", name: toNameBytes(group, "group"), forMs: 0 }, options);
   }
 
   async listGroups(options: PageOptions = {}): ReturnType<Queue["listGroups"]> {
@@ -220,7 +235,7 @@ export class JobQueue implements Queue {
     const definition = packScheduleDefinition({ timetable, allowsOverlap: recurrence.allowsOverlap, job });
     const call = { signal, timeoutMs };
     try {
-      return await this.#runWithSettings({ kind: "upsertSchedule", name: toName(name, "name"), definition }, call);
+      return await this.#runWithSettings({ kind: "upsertSchedule", name: toNameBytes(name, "name"), definition }, call);
     } catch (error) {
       // Replicas upsert at startup, and must still start in a full store.
       if (EngineError.is(error, "NO_SPACE") && (await this.#findSchedule(name, call))?.checksum === crc32(definition))
@@ -230,7 +245,7 @@ export class JobQueue implements Queue {
   }
 
   async removeSchedule(name: string, options?: CallOptions): Promise<boolean> {
-    return await this.#run({ kind: "removeSchedule", name: toName(name, "name") }, options);
+    return await this.#run({ kind: "removeSchedule", name: toNameBytes(name, "name") }, options);
   }
 
   async getSchedule(name: string, options: CallOptions = {}): Promise<JobScheduleInfo | undefined> {
@@ -239,7 +254,7 @@ export class JobQueue implements Queue {
   }
 
   async #findSchedule(name: string, options: CallOptions): Promise<QueueListingItems["schedules"] | undefined> {
-    const from = mapKey(toName(name, "name"));
+    const from = mapKey(toNameBytes(name, "name"));
     const { items } = await this.#queue.calls.list({ kind: "schedules", from, limit: 1 }, options);
     return items.find((item) => item.name === from);
   }
@@ -263,17 +278,8 @@ export class JobQueue implements Queue {
 
 /** Returns a bit mask. */
 function toRemovableLists(state: JobState): number {
-  checkChoice(
-    state,
-    "state",
-    JOB_STATES.filter((each) => each !== "active"),
-  );
+  checkChoice(state, "state", REMOVABLE_STATES);
   return listsOf(state).reduce((mask, list) => mask | (1 << list), 0);
-}
-
-function toName(name: string, argument: string): Uint8Array {
-  checkName(name, argument);
-  return toBytes(name, argument);
 }
 
 function checkCall(options: CallOptions | undefined): CallOptions | undefined {

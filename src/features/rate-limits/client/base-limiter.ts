@@ -1,6 +1,6 @@
 /** What fixed windows and token buckets share. The state machine decides each request. */
 import type { CallOptions } from "../../../client/kv.ts";
-import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "../api.ts";
+import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow, RateLimiterInfo } from "../api.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, describeValue, checkName } from "../../../client/validation.ts";
 import { mapKeyToBytes, mapKey } from "../../../core/bytes.ts";
 import { invalidArgument, overLimitError, type EngineError } from "../../../errors.ts";
@@ -14,6 +14,8 @@ import type { Consume, Take, LimiterCommand, CounterCommand } from "../commands/
 import { LIMITER_FAMILY } from "../commands/limiter-family.ts";
 import { readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import type { CounterPosition, CounterPage } from "../state/limiter-lookups.ts";
+import type { InspectionPage } from "../../../client/inspection.ts";
+import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
 
 /** Maximum length of a limiter's name. It has space for a store's name and a route. */
 const RATE_LIMIT_NAME_LENGTH_MAX = 512;
@@ -140,7 +142,8 @@ export abstract class BaseLimiter {
       this.#remember(key, hit, result);
       return read(result);
     };
-    const isLikelyDenied = hit.cost > capacityOf(hit) || this.isPresumedFull() || this.#isPresumedExhausted(key);
+    const isLikelyDenied =
+      hit.cost > capacityOf(hit) || this.isPresumedFull() || this.#isPresumed(this.memory.exhaustedUntil, key);
     return isLikelyDenied ? this.#previewAndRun(hit, options, finish) : this.run(hit, options, finish);
   }
 
@@ -161,18 +164,15 @@ export abstract class BaseLimiter {
   }
 
   protected isPresumedFull(): boolean {
-    const until = this.memory.fullUntil.get(this.prefix);
-    if (until === undefined) return false;
-    if (this.scope.host.clock.now() < until) return true;
-    this.memory.fullUntil.delete(this.prefix);
-    return false;
+    return this.#isPresumed(this.memory.fullUntil);
   }
 
-  #isPresumedExhausted(key: string): boolean {
-    const until = this.memory.exhaustedUntil.get(this.prefix, key);
+  /** Returns whether a presumption still holds, and forgets it otherwise. */
+  #isPresumed(presumptions: LimiterMemory["fullUntil"], key?: string): boolean {
+    const until = presumptions.get(this.prefix, key);
     if (until === undefined) return false;
     if (this.scope.host.clock.now() < until) return true;
-    this.memory.exhaustedUntil.delete(this.prefix, key);
+    presumptions.delete(this.prefix, key);
     return false;
   }
 
@@ -235,4 +235,13 @@ export function toWindow({ windowId, used, resetAfterMs }: LimiterResult): RateL
 
 function capacityOf(hit: Consume | Take): number {
   return hit.kind === "take" ? hit.maxBurst : hit.max;
+}
+
+/** Implements inspect.rateLimiters(). */
+export async function readRateLimiters(
+  lister: Lister,
+  request: ListRequest,
+): Promise<InspectionPage & { limiters: RateLimiterInfo[] }> {
+  const { items, cursor } = await lister.listPrefixes<{ keys: number }>("limiters", RATE_LIMITS_PREFIX, request);
+  return { limiters: items, cursor, isIncomplete: false };
 }

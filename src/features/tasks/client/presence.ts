@@ -7,20 +7,18 @@
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
-import { checkOptions, checkCallback } from "../../../client/validation.ts";
+import { checkOptions, checkCallback, CALL_OPTIONS } from "../../../client/validation.ts";
 import type { Presence, RegisterOptions } from "../api.ts";
 import type { CallOptions, Key, Revision, Value } from "../../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../../client/lease.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
-import { toRecipeLease } from "../../../client/scope/recipe-lease.ts";
 import { toWaitOptions } from "../../locks/client/locks.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
-import type { Scope } from "../../../client/scope/scope.ts";
+import { toRecipeLease, type Scope } from "../../../client/scope/scope.ts";
 
-const KNOWN_UPDATE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
-const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "maxAppLagMs", "onError"]);
+const KNOWN_REGISTER: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "maxAppLagMs", "onError"]);
 
 /** See the Recipes interface. */
 export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
@@ -53,7 +51,7 @@ interface InitialPut {
 class PresenceKey extends Supervisor implements Presence {
   readonly #key: Uint8Array;
   readonly #leaseOptions: LeaseOptions;
-  /** The revision of the initial put, until the first session has started. */
+  /** The revision of the initial put, until the first tenure has started. */
   #initialRevision: Revision | undefined;
   #value: Uint8Array;
   #lease: Lease;
@@ -81,7 +79,7 @@ class PresenceKey extends Supervisor implements Presence {
   }
 
   async update(value: Value, options: CallOptions = {}): Promise<void> {
-    checkOptions(options, KNOWN_UPDATE, "options");
+    checkOptions(options, CALL_OPTIONS, "options");
     this.shutdown.stopping.throwIfCancelled();
     const previous = this.#value;
     const newValue = new Uint8Array(toBytes(value, "value"));
@@ -97,11 +95,11 @@ class PresenceKey extends Supervisor implements Presence {
     }
   }
 
-  protected async runSession(): Promise<void> {
+  protected async runTenure(): Promise<void> {
     const revision = this.#initialRevision;
     this.#initialRevision = undefined;
     try {
-      await this.#watchOwner(revision ?? (await this.#restore()));
+      await this.#watchKey(revision ?? (await this.#restore()));
     } catch (error) {
       if (isLeaseMissing(error)) await this.#lease.close();
       throw error;
@@ -146,8 +144,8 @@ class PresenceKey extends Supervisor implements Presence {
     this.report(new EngineError("LOST", message, { resource: "key", name: this.name }));
   }
 
-  /** Tracks the key's owner until the key is deleted, the lease is lost or the presence is closed. */
-  async #watchOwner(revision: Revision): Promise<void> {
+  /** Tracks whether the key is ours until the key is deleted, the lease is lost or the presence is closed. */
+  async #watchKey(revision: Revision): Promise<void> {
     const needsRestore = (batch: WatchBatch): boolean => {
       if (batch.kind !== "events") return batch.kind === "reset";
       const event = batch.events.at(-1)!;

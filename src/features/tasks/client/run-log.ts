@@ -9,9 +9,16 @@ import type { Clock } from "../../../host/clock.ts";
 import type { Candidate } from "../../locks/client/candidate.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import { toStoredError } from "../../../client/supervision/error-serializer.ts";
-import { runLogKey } from "./task-keys.ts";
-import type { RunResult } from "./run-group.ts";
-import { createRunLogState, parseRunLog, withLostRuns, withRun, type LoggedRun, type RunLogState } from "./run-log-state.ts";
+import type { RunResult } from "./task-tenure.ts";
+import {
+  runLogKey,
+  createRunLogState,
+  parseRunLog,
+  withLostRuns,
+  withRun,
+  type LoggedRun,
+  type RunLogState,
+} from "./run-log-state.ts";
 import type { Timetable } from "../../../host/timetable.ts";
 import { LOCK_OWNER_BYTES_MAX, OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
@@ -70,13 +77,8 @@ export class RunLog {
 
   skip(scheduledAt: number, reason: SkippedRun["reason"], isManual = false): void {
     const outcome = reason === "unconfirmed" ? "lost" : "skipped";
-    const run = {
-      ...this.#createRun(scheduledAt),
-      outcome,
-      error: toStoredError(SKIP_REASONS[reason]),
-      isManual: isManual || undefined,
-    } as const;
-    this.#state = withRun(this.#state, run);
+    const error = toStoredError(SKIP_REASONS[reason]);
+    this.#state = withRun(this.#state, { ...this.#createRun(scheduledAt), outcome, error, isManual: isManual || undefined });
   }
 
   /** Returns the put that stores the log, if it has changed. Call `onStored` once that has been applied. */

@@ -1,22 +1,30 @@
-/** Implements inspect.schedules() and the calls that run, pause and resume a schedule. */
-import type { CallOptions } from "../../../client/kv.ts";
-import { checkOptions, checkNonEmptyString } from "../../../client/validation.ts";
+/** Reads the run logs of tasks. Implements inspect.schedules() and the calls that run, pause and resume a schedule. */
+import type { CallOptions, KeyValue } from "../../../client/kv.ts";
+import { checkOptions, checkNonEmptyString, CALL_OPTIONS } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
-import { pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
-import { parseRunLog, withLostRuns } from "./run-log-state.ts";
+import {
+  pausedKey,
+  runLogKey,
+  runRequestKey,
+  parseRunLog,
+  withLostRuns,
+  RUN_LOG_NAME,
+  type RunLogState,
+  type LoggedRun,
+} from "./run-log-state.ts";
 import { parseTimetableOrEmpty } from "../../../host/timetable.ts";
-import { readLock } from "../../locks/client/lock-inspection.ts";
-import { getIfReadable, readRunLogs, toTaskRun, type NamedRunLog } from "./run-logs.ts";
+import { readLock, type TaskPage } from "../../locks/client/lock-inspection.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
 import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
-import type { LockInfo } from "../../locks/api.ts";
+import type { LockInfo, TaskRun } from "../../locks/api.ts";
 import type { ScheduleInfo } from "../api.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
+import { rejectIfEtcd } from "../../../client/scope/recipe-errors.ts";
+import type { ListingResult } from "../../../core/listings.ts";
 
 /** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */
 const SCHEDULE_RUN_REQUEST_TTL_MS = 60_000;
-const ACTION_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 export async function readSchedules(
   lister: Lister,
@@ -34,7 +42,7 @@ export function describeSchedules(
   const schedules = logs.filter(({ log }) => log.kind === "schedule");
   return mapInBatches(schedules, INSPECT_CONCURRENT_READS, async ({ name, log }) => {
     const [lock, paused] = await Promise.all([readLock(lister, name, read), getIfReadable(lister, pausedKey(name), read)]);
-    // The log was read before the lock, so a run that it shows as unfinished may have ended with its session since.
+    // The log was read before the lock, so a run that it shows as unfinished may have ended with its tenure since.
     const isStale = log.token !== lock?.holders[0]?.token && log.runs.some(({ outcome }) => outcome === "running");
     const latest = isStale ? parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value) : undefined;
     return describeSchedule({ name, log: latest ?? log }, lock, paused !== undefined, lister.scope.host.clock.wallNow());
@@ -69,11 +77,7 @@ function describeSchedule(
 }
 
 export async function runSchedule(lister: Lister, name: string, options: CallOptions = {}): Promise<void> {
-  if (lister.scope.host.isEtcd === true)
-    throw new EngineError("UNSUPPORTED", "a schedule on etcd cannot be run on request", {
-      feature: "runSchedule",
-      server: "etcd",
-    });
+  rejectIfEtcd(lister.scope.host, "runSchedule", "a schedule on etcd cannot be run on request");
   await requireSchedule(lister, name, options);
   if ((await readLock(lister, name, options)) === undefined) {
     const reason = `no replica is running the schedule ${name}; start one first`;
@@ -90,7 +94,66 @@ export async function setPaused(lister: Lister, name: string, isPaused: boolean,
 
 async function requireSchedule({ scope }: Lister, name: string, options: CallOptions): Promise<void> {
   checkNonEmptyString(name, "name");
-  checkOptions(options, ACTION_OPTIONS, "options");
+  checkOptions(options, CALL_OPTIONS, "options");
   if (parseRunLog((await scope.client.get(runLogKey(name), options))?.value)?.kind !== "schedule")
     throw new EngineError("NOT_FOUND", `schedule ${name} not found`, { resource: "schedule", id: name });
+}
+
+export interface NamedRunLog {
+  readonly name: string;
+  readonly log: RunLogState;
+}
+
+export interface RunLogPage {
+  readonly logs: readonly NamedRunLog[];
+  readonly next?: string | undefined;
+  readonly isIncomplete?: boolean;
+}
+
+export async function readRunLogs(lister: Lister, { prefix, from, limit, read }: ListRequest): Promise<RunLogPage> {
+  const query = { kind: "reserved", suffix: RUN_LOG_NAME, from, limit } as const;
+  const { items, next, isIncomplete }: ListingResult<string> = await lister.list(lister.spanOf(prefix), query, read);
+  const suffix = runLogKey("");
+  const names = items.flatMap((item) => {
+    const key = lister.decodeName(item);
+    return key?.endsWith(suffix) === true && key.length - suffix.length >= prefix.length ? [key.slice(0, -suffix.length)] : [];
+  });
+  const logs = await mapInBatches(names, INSPECT_CONCURRENT_READS, async (name) => {
+    const log = parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value);
+    return log === undefined ? [] : [{ name, log }];
+  });
+  return { logs: logs.flat(), next, isIncomplete };
+}
+
+/** Returns what the listing of locks shows of these tasks. */
+export function summarizeTasks({ logs, ...page }: RunLogPage): TaskPage {
+  const tasks = logs.map(({ name, log: { kind, lastFailure, consecutiveFailures } }) =>
+    kind === "singleton"
+      ? { name, kind, lastFailure: lastFailure && toTaskRun(lastFailure), failures: consecutiveFailures }
+      : { name, kind, lastFailure: undefined, failures: 0 },
+  );
+  return { tasks, ...page };
+}
+
+/** Etcd cannot list run logs, so its locks are listed without them. */
+export async function readTaskSummaries(lister: Lister, request: ListRequest): Promise<TaskPage> {
+  try {
+    return summarizeTasks(await readRunLogs(lister, request));
+  } catch (error) {
+    if (EngineError.is(error, "UNSUPPORTED")) return { tasks: [] };
+    throw error;
+  }
+}
+
+function getIfReadable({ scope }: Lister, key: string, read: ListRequest["read"]): Promise<KeyValue | undefined> {
+  return scope.client.get(key, read).catch(skipIfDenied);
+}
+
+function skipIfDenied(error: unknown): undefined {
+  if (!EngineError.is(error, "PERMISSION_DENIED")) throw error;
+}
+
+function toTaskRun({ scheduledAt, startedAt, durationMs, outcome, error, owner, isManual }: LoggedRun): TaskRun {
+  const times = { scheduledAt: dateOf(scheduledAt), startedAt: dateOf(startedAt), durationMs };
+  return { ...times, outcome, error, owner, isManual: isManual === true };
 }

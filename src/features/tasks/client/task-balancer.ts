@@ -13,6 +13,7 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { candidateSuffix, isCandidate } from "../../locks/client/lock-keys.ts";
 import { closedError } from "../../../client/scope/recipe-errors.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+import { assert } from "../../../core/assert.ts";
 
 /**
  * A replica yields its surplus tasks after their TTL plus up to this margin, which covers the expiry
@@ -28,7 +29,7 @@ export interface BalancedTask {
   readonly ttlMs: number;
   /** Returns whether the task, which this replica holds, may be yielded right now. */
   isMovable(): boolean;
-  /** Ends the session. */
+  /** Ends the tenure. */
   move(): void;
 }
 
@@ -123,7 +124,7 @@ export class TaskBalancer {
     return !hasReturned;
   }
 
-  /** Called at the start of a session. */
+  /** Called at the start of a tenure. */
   onAccepted(task: BalancedTask): void {
     const entry = this.#entries.get(task);
     if (entry === undefined) return;
@@ -136,7 +137,7 @@ export class TaskBalancer {
     return this.#surplus() >= 0 && this.#replicasOf(entry) > 1;
   }
 
-  /** Called at the end of a session. */
+  /** Called at the end of a tenure. */
   onReleased(task: BalancedTask, wasMoved: boolean): void {
     const entry = this.#entries.get(task);
     if (entry === undefined) return;
@@ -162,6 +163,7 @@ export class TaskBalancer {
 
   #tally(replicas: number, change: number): void {
     const tasks = (this.#histogram.get(replicas) ?? 0) + change;
+    assert(tasks >= 0, "each sampled task is counted once, under its number of replicas");
     if (tasks === 0) this.#histogram.delete(replicas);
     else this.#histogram.set(replicas, tasks);
   }
