@@ -12,7 +12,8 @@
  * Code that applies an entry checks the entry's level (Entry.featureLevel), and code that writes or
  * sends checks the configuration's. Neither may check the level that this build supports. A new
  * command needs no check, because it declares its level. A client call that needs a level confirms
- * it first with `withFeatureLevel()`. mutants/next-version.ts is a worked example.
+ * it first with `withFeatureLevel()`.
+ * test/simulation/mutants/next-version.ts is a worked example.
  */
 export interface FeatureLevel {
   /** The first version of this package that supports the level. */

@@ -62,7 +62,7 @@ export const TXN_KEYS_MAX = 100_000;
 
 /**
  * Size of the leading part of a write's result in which long values are inlined. The rest are
- * fetched from history (kv/results/omitted-values.ts). It is below LEVEL_1_CACHED_RESULT_BYTES_MAX.
+ * fetched from history (kv/results/omitted-values.ts). It is below RESULT_BYTES_GUARANTEED.
  * Replicated.
  */
 export const RESULT_INLINE_BYTES = 3_072;

@@ -46,7 +46,7 @@ const PROPOSAL_PENDING_BYTES_DEFAULT = 256 << 20;
 const PROPOSAL_RESERVED_BYTES = 4 << 20;
 /**
  * Maximum time for which a leader accumulates writes while a replication round is in flight, since
- * a group costs about as much as one write. The cap lets distant members pipeline several rounds.
+ * a round costs about the same for many writes as for one. The cap lets distant members pipeline several rounds.
  */
 const PROPOSAL_BATCH_DELAY_MS_MAX = 1;
 

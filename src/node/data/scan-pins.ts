@@ -19,7 +19,7 @@ const SCAN_PIN_IDLE_MS = 60_000;
 
 interface ScanPin {
   readonly pin: Pin;
-  readonly owner: string | undefined;
+  readonly principal: string | undefined;
   usedAt: number;
 }
 
@@ -27,7 +27,7 @@ interface ScanPin {
 export class ScanPins {
   /** Oldest first. */
   readonly #pins = new Map<CallId, ScanPin>();
-  readonly #countByOwner = new Map<string, number>();
+  readonly #countByPrincipal = new Map<string, number>();
 
   get count(): number {
     return this.#pins.size;
@@ -49,7 +49,7 @@ export class ScanPins {
    * `createPin` returns undefined if the revision cannot be pinned.
    */
   acquire(scan: CallId, createPin: () => Pin | undefined, now: number, quota?: UserQuota): number {
-    const count = quota === undefined ? 0 : (this.#countByOwner.get(quota.owner) ?? 0);
+    const count = quota === undefined ? 0 : (this.#countByPrincipal.get(quota.owner) ?? 0);
     if (quota !== undefined && count >= quota.max) throw userQuotaError("scans", quota.max);
     if (this.#pins.size >= SCANS_MAX) {
       throw new EngineError("OVERLOADED", `too many scans on this node (limit ${SCANS_MAX})`, {
@@ -59,8 +59,8 @@ export class ScanPins {
       });
     }
     const acquired = createPin();
-    if (acquired !== undefined) this.#pins.set(scan, { pin: acquired, owner: quota?.owner, usedAt: now });
-    if (acquired !== undefined && quota !== undefined) this.#countByOwner.set(quota.owner, count + 1);
+    if (acquired !== undefined) this.#pins.set(scan, { pin: acquired, principal: quota?.owner, usedAt: now });
+    if (acquired !== undefined && quota !== undefined) this.#countByPrincipal.set(quota.owner, count + 1);
     return now + SCAN_PIN_IDLE_MS;
   }
 
@@ -68,11 +68,11 @@ export class ScanPins {
     const entry = this.#pins.get(scan);
     entry?.pin.release();
     this.#pins.delete(scan);
-    if (entry?.owner === undefined) return;
-    const remaining = this.#countByOwner.get(entry.owner)! - 1;
+    if (entry?.principal === undefined) return;
+    const remaining = this.#countByPrincipal.get(entry.principal)! - 1;
     assert(remaining >= 0, "each of a user's scans is counted");
-    if (remaining === 0) this.#countByOwner.delete(entry.owner);
-    else this.#countByOwner.set(entry.owner, remaining);
+    if (remaining === 0) this.#countByPrincipal.delete(entry.principal);
+    else this.#countByPrincipal.set(entry.principal, remaining);
   }
 
   releaseAll(): void {

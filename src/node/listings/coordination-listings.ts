@@ -64,7 +64,7 @@ export function* listReserved(
     yield SEEK_COST;
   }
   const page = new ListingPage<string>(limit);
-  for (const owner of found.sorted) if (!page.add(owner, owner + RESERVED_SEGMENT + suffix, owner.length)) break;
+  for (const start of found.sorted) if (!page.add(start, start + RESERVED_SEGMENT + suffix, start.length)) break;
   page.isIncomplete = reservedPrefixes.isIncomplete;
   return page;
 }

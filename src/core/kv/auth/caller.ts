@@ -87,21 +87,21 @@ export function localUserOf(caller: Caller | undefined): string | undefined {
   return caller === undefined || caller.user === "" || caller.roles !== undefined ? undefined : caller.user;
 }
 
-/** An owner that matches no caller, assigned to the sessions of a deleted user. */
-export const NO_OWNER = "-";
+/** A principal that matches no caller, assigned to the sessions of a deleted user. */
+export const NO_PRINCIPAL = "-";
 
 /**
- * Returns the caller's identity as a session owner. A name from an external issuer or a certificate
- * can collide with a user in the auth store who has different permissions, so a one-letter prefix
+ * Returns the caller's principal: the identity that its sessions, leases and scans belong to. A name from an external issuer
+ * or a certificate can collide with a user in the auth store who has different permissions, so a one-letter prefix
  * distinguishes them.
  */
-export function sessionOwnerOf(caller: CallerAttributes | undefined): string {
+export function principalOf(caller: CallerAttributes | undefined): string {
   if (caller?.roles !== undefined) return `o${caller.user}`;
   return caller === undefined || caller.user === "" ? "" : `${caller.withoutRoot === true ? "w" : "a"}${caller.user}`;
 }
 
-export function isSessionOwner(owner: unknown): owner is string {
-  return typeof owner === "string" && owner.length > 0 && owner.length <= AUTH_NAME_LENGTH_MAX + 1;
+export function isPrincipal(principal: unknown): principal is string {
+  return typeof principal === "string" && principal.length > 0 && principal.length <= AUTH_NAME_LENGTH_MAX + 1;
 }
 
 function parseCaller(text: string): Caller {

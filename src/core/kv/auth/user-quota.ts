@@ -5,7 +5,7 @@
 import { USER_LEASES_MAX, USER_SCANS_MAX, USER_SESSIONS_MAX } from "../../limits.ts";
 import type { USER_LIMIT_NAMES } from "./usage-limits.ts";
 import type { AuthStore } from "./auth-store.ts";
-import { localUserOf, sessionOwnerOf, type Caller } from "./caller.ts";
+import { localUserOf, principalOf, type Caller } from "./caller.ts";
 import { authorize, REQUIRES_ADMIN } from "./authorizer.ts";
 
 type QuotaName = (typeof USER_LIMIT_NAMES)[number];
@@ -17,17 +17,17 @@ const DEFAULTS: Readonly<Record<QuotaName, number>> = {
 };
 
 export interface UserQuota {
-  /** The owner that the resource is charged to (sessionOwnerOf). */
+  /** The principal that the resource is charged to. Attached processes send this field by its name, so it cannot be renamed. */
   readonly owner: string;
   readonly max: number;
 }
 
 /** Returns undefined if the caller is not a user. An administrator has no limit unless one is set. */
 export function getUserQuota(authStore: AuthStore, caller: Caller | undefined, name: QuotaName): UserQuota | undefined {
-  const owner = sessionOwnerOf(caller);
-  if (caller === undefined || owner === "") return undefined;
+  const principal = principalOf(caller);
+  if (caller === undefined || principal === "") return undefined;
   const user = localUserOf(caller);
   const configured = user === undefined ? undefined : authStore.limits.get({ user })?.values[name];
   const isAdmin = authorize(authStore, caller, REQUIRES_ADMIN) === undefined;
-  return { owner, max: configured ?? (isAdmin ? Number.POSITIVE_INFINITY : DEFAULTS[name]) };
+  return { owner: principal, max: configured ?? (isAdmin ? Number.POSITIVE_INFINITY : DEFAULTS[name]) };
 }

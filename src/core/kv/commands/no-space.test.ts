@@ -113,7 +113,7 @@ test("a stub with an unknown code is rejected as malformed", () => {
   }
 });
 
-test("quota usage rises with puts and falls with compaction, and the ledger reports how far to compact", () => {
+test("quota usage rises with puts and falls with compaction, and the tracker reports how far to compact", () => {
   const machine = newMachine();
   assert.equal(machine.usedBytes, 0);
   assert.equal(machine.revisionToFree(1), 0);

@@ -8,7 +8,7 @@ import type { RangeRequest } from "./range-request.ts";
 import type { KeyInterval } from "../../bytes.ts";
 import type { TXN_FAMILY } from "../../../features/commands.ts";
 
-/** The field of a key that a comparison tests, or the number of live keys. */
+/** The field of a key that a comparison tests. */
 export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease";
 export type CompareResult = "equal" | "not" | "less" | "greater";
 

@@ -73,7 +73,7 @@ export class CommandContext implements WritePosition, RecordContext {
 
   /** The oldest readable revision, or 1 if nothing has been compacted. */
   get readableFrom(): number {
-    return Math.min(this.data.ledger.compactRevision + 1, this.revision);
+    return Math.min(this.data.history.compactRevision + 1, this.revision);
   }
 
   /** A session caches a rejection even for a plain put, whose result it otherwise does not need. */

@@ -1,12 +1,12 @@
 /** The commands that write no keys: history retention, sessions, lease grants and the auth store. */
 import type { BatchSession } from "../../batch.ts";
 import { isTokenChange, readAuthChange, type AuthChange } from "../auth/auth-change.ts";
-import { NO_OWNER, sessionOwnerOf, type Caller } from "../auth/caller.ts";
+import { NO_PRINCIPAL, principalOf, type Caller } from "../auth/caller.ts";
 import { getUserQuota } from "../auth/user-quota.ts";
 import { readNoSpace } from "../commands/no-space.ts";
 import { areValidSessionParams, CLIENT_SESSION_POSITION } from "../limit-checks.ts";
 import { leaseDeadline, LEASE_GRANTED } from "../state/lease-table.ts";
-import { areValidHistoryLimits } from "../table/history-ledger.ts";
+import { areValidHistoryLimits } from "../table/history-tracker.ts";
 import { commandIdWords } from "../table/lease-id.ts";
 import type { CommandContext } from "./command-context.ts";
 import { checkNewLease } from "./lease-changes.ts";
@@ -33,14 +33,14 @@ export type AuthChangeListener = (change: AuthChange, caller: Caller | undefined
 
 /** Compacts history: revisions below the command's can no longer be read or watched. */
 export function compact(context: CommandContext): void {
-  const { ledger } = context.data;
+  const { history } = context.data;
   const revision = context.commands.number(0);
   if (!Number.isSafeInteger(revision) || revision < 0) return context.reject("malformed");
   if (revision > context.revision) return context.reject("future", undefined, context.revision);
   // If nothing has ever been compacted, a no-op compaction is not an error.
-  if (revision <= ledger.compactRevision + 1 && ledger.compactRevision > 0)
+  if (revision <= history.compactRevision + 1 && history.compactRevision > 0)
     return context.reject("compacted", undefined, context.readableFrom);
-  ledger.compact(Math.max(0, revision - 1));
+  history.compact(Math.max(0, revision - 1));
   context.complete(OP_COMPACT);
 }
 
@@ -49,18 +49,18 @@ export function compact(context: CommandContext): void {
  * stays readable even if its events are discarded.
  */
 export function freeHistory(context: CommandContext): void {
-  const { ledger } = context.data;
+  const { history } = context.data;
   const revision = context.commands.number(0);
   if (!Number.isSafeInteger(revision) || revision < 0) return context.reject("malformed");
-  const through = Math.min(revision, ledger.lastRevision);
-  if (through > ledger.compactRevision) ledger.compact(through);
+  const through = Math.min(revision, history.lastRevision);
+  if (through > history.compactRevision) history.compact(through);
   context.complete(OP_FREE_HISTORY);
 }
 
 export function limitHistory(context: CommandContext): void {
   const limits = { maxRevisions: context.commands.number(0), maxBytes: context.commands.number(1) };
   if (!areValidHistoryLimits(limits)) return context.reject("malformed");
-  context.data.ledger.setLimits(limits);
+  context.data.history.setLimits(limits);
   context.complete(OP_HISTORY_LIMITS);
 }
 
@@ -79,7 +79,7 @@ export function openSession(context: CommandContext): void {
   const share = command === CLIENT_SESSION_POSITION ? CLIENT_SESSIONS_SHARE : 1;
   const rejection = data.sessions.open({ high, low, ...params }, context.clockMs, share);
   if (rejection !== undefined) return context.reject(rejection);
-  data.sessions.setOwner(high, low, sessionOwnerOf(caller));
+  data.sessions.setPrincipal(high, low, principalOf(caller));
   if (context.wantsResult) context.results.sessionOpened(context.revision, high, low);
 }
 
@@ -91,10 +91,10 @@ export function closeSession(context: CommandContext): void {
 
 /**
  * Returns whether this client session was opened by a user other than the current caller. Session
- * IDs are guessable, and a session caches results that only its owner may see.
+ * IDs are guessable, and a session caches results that only its principal may see.
  */
 export function isForeignSession({ data, caller }: CommandContext, { high, low }: Pick<BatchSession, "high" | "low">): boolean {
-  return (low & 0xffff) === CLIENT_SESSION_POSITION && data.sessions.ownerOf(high, low) !== sessionOwnerOf(caller);
+  return (low & 0xffff) === CLIENT_SESSION_POSITION && data.sessions.principalOf(high, low) !== principalOf(caller);
 }
 
 export function applyLeaseGrant(context: CommandContext): void {
@@ -104,7 +104,7 @@ export function applyLeaseGrant(context: CommandContext): void {
   const quota = getUserQuota(data.authStore, context.caller, "maxLeases");
   const rejection = checkNewLease(data, id, quota, 1);
   if (rejection !== undefined) return context.reject(rejection.code, rejection.lease, rejection.max);
-  data.leases.add({ id, ttlMs, dueMs: leaseDeadline(context.clockMs, ttlMs), kind: LEASE_GRANTED, owner: quota?.owner });
+  data.leases.add({ id, ttlMs, dueMs: leaseDeadline(context.clockMs, ttlMs), kind: LEASE_GRANTED, principal: quota?.owner });
   context.complete(OP_LEASE_GRANT);
 }
 
@@ -125,7 +125,7 @@ export function applyAuthChange(context: CommandContext, onChanged: AuthChangeLi
   const rejection = data.authStore.apply(change);
   if (rejection !== undefined) return context.reject(rejection);
   if (!isTokenChange(change)) data.usageCounters.sync();
-  if (change.kind === "deleteUser") disownSessions(context, change.user);
+  if (change.kind === "deleteUser") detachSessions(context, change.user);
   onChanged(change, context.caller);
   if (context.wantsResult) context.results.authChanged(context.revision, context.index);
 }
@@ -134,8 +134,8 @@ export function applyAuthChange(context: CommandContext, onChanged: AuthChangeLi
  * Prevents a future user with the same name from reading the results cached in a deleted user's
  * sessions. The sessions stay open because the current command may belong to one of them.
  */
-function disownSessions({ data }: CommandContext, user: string): void {
-  for (const withoutRoot of [false, true]) data.sessions.replaceOwner(sessionOwnerOf({ user, withoutRoot }), NO_OWNER);
+function detachSessions({ data }: CommandContext, user: string): void {
+  for (const withoutRoot of [false, true]) data.sessions.replacePrincipal(principalOf({ user, withoutRoot }), NO_PRINCIPAL);
 }
 
 /** Responds to a command that the leader replaced with OP_NO_SPACE. */

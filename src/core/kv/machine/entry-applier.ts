@@ -206,7 +206,7 @@ export class EntryApplier {
     context.writer.release();
     // However low the history limits are, the last entry's changes stay watchable and the current
     // revision stays readable.
-    context.data.ledger.trim(Math.min(this.revisionBefore, context.revision - 1));
+    context.data.history.trim(Math.min(this.revisionBefore, context.revision - 1));
   }
 
   #beginExpiry(): void {

@@ -131,7 +131,7 @@ export class KeyWriter {
     if (ttlMs !== undefined) {
       lease = this.#newLeaseId ?? this.#chooseLease();
       const dueMs = leaseDeadline(this.#position.clockMs, ttlMs);
-      data.leases.add({ id: lease, ttlMs, dueMs, kind: LEASE_IMPLICIT, owner: this.#quota?.owner });
+      data.leases.add({ id: lease, ttlMs, dueMs, kind: LEASE_IMPLICIT, principal: this.#quota?.owner });
     }
     // Copy a kept value, because the put would invalidate a view of it.
     const value = this.ignoreValue ? data.table.value(this.#previousRef).slice() : this.value;

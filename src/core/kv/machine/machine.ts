@@ -18,7 +18,7 @@ import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
 import type { UsageLimit } from "../auth/usage-limits.ts";
 import type { AuthStore } from "../auth/auth-store.ts";
-import { NO_OWNER, sessionOwnerOf } from "../auth/caller.ts";
+import { NO_PRINCIPAL, principalOf } from "../auth/caller.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { readTxn } from "../commands/txn-codec.ts";
@@ -101,7 +101,7 @@ export class KvMachine {
     this.#context.revision = state?.revision ?? 1;
     this.#context.clockMs = applied?.clockMs ?? 0;
     this.#applier = new EntryApplier(this.#context, this.#pins, (change, caller) => this.onAuthChanged?.(change, caller));
-    this.#freedRevision = this.data.ledger.compactRevision;
+    this.#freedRevision = this.data.history.compactRevision;
     this.#appliedIndex = applied?.index ?? 0;
     this.#appliedTerm = applied?.term ?? 0;
     this.#publish();
@@ -114,7 +114,7 @@ export class KvMachine {
 
   /** The last revision whose events have been discarded. */
   get compactRevision(): number {
-    return this.data.ledger.compactRevision;
+    return this.data.history.compactRevision;
   }
 
   /**
@@ -127,17 +127,17 @@ export class KvMachine {
   }
 
   get history(): HistoryLimits {
-    return this.data.ledger.limits;
+    return this.data.history.limits;
   }
 
   /** Logical size of the history above the compact revision. Identical on all members. */
   get historyBytes(): number {
-    return this.data.ledger.historyBytes;
+    return this.data.history.historyBytes;
   }
 
   /** Logical size of live keys, history and unversioned records, which counts against quotas. Identical on all members. */
   get usedBytes(): number {
-    return this.data.liveBytes + this.data.ledger.historyBytes + this.data.unversioned.bytes;
+    return this.data.liveBytes + this.data.history.historyBytes + this.data.unversioned.bytes;
   }
 
   /**
@@ -149,7 +149,7 @@ export class KvMachine {
   }
 
   get #retainedHistoryBytes(): number {
-    return Math.max(0, this.table.historyBytes - this.data.ledger.historyBytes);
+    return Math.max(0, this.table.historyBytes - this.data.history.historyBytes);
   }
 
   /** For reading only. While an entry is being applied, it holds a part of that entry's changes. */
@@ -170,7 +170,7 @@ export class KvMachine {
 
   /** Returns how many bytes would be freed by compacting history through this revision, inclusive. */
   bytesFreedBy(revision: number): number {
-    return this.data.ledger.bytesThrough(revision);
+    return this.data.history.bytesThrough(revision);
   }
 
   /**
@@ -178,7 +178,7 @@ export class KvMachine {
    * or to free all of it if history is smaller. Returns 0 if there is no history.
    */
   revisionToFree(bytes: number): number {
-    return this.data.ledger.revisionToFree(bytes);
+    return this.data.history.revisionToFree(bytes);
   }
 
   /**
@@ -218,10 +218,10 @@ export class KvMachine {
 
   /** Returns a user's leases and sessions, each only if the limit sets a maximum for it. */
   ownedResourceCounts({ of, values }: UsageLimit): { readonly leases?: number; readonly sessions?: number } {
-    const owner = "user" in of ? sessionOwnerOf(of) : NO_OWNER;
+    const principal = "user" in of ? principalOf(of) : NO_PRINCIPAL;
     return {
-      ...(values.maxLeases === undefined ? {} : { leases: this.data.leases.countOf(owner) }),
-      ...(values.maxSessions === undefined ? {} : { sessions: this.data.sessions.countOf(owner) }),
+      ...(values.maxLeases === undefined ? {} : { leases: this.data.leases.countOf(principal) }),
+      ...(values.maxSessions === undefined ? {} : { sessions: this.data.sessions.countOf(principal) }),
     };
   }
 
@@ -470,11 +470,11 @@ export class KvMachine {
   /**
    * Returns the revision through which compacted history is freed even if watches are still reading
    * it. Watches may hold back up to `limits`, plus two revisions of any size
-   * (HistoryLedger.forcedFreeRevision).
+   * (HistoryTracker.forcedFreeRevision).
    */
   forcedFreeRevision(limits: HistoryLimits): number {
     if (this.#retainedHistoryBytes <= limits.maxBytes) return Math.max(0, this.compactRevision - limits.maxRevisions);
-    return this.data.ledger.forcedFreeRevision(limits);
+    return this.data.history.forcedFreeRevision(limits);
   }
 
   /**
@@ -520,7 +520,7 @@ export class KvMachine {
   maintain(maxRecords: number): boolean {
     const freeThrough = Math.min(this.compactRevision, this.#pins.lowestRevision, this.#oldestNeededRevision());
     this.#freedRevision = Math.max(this.#freedRevision, freeThrough);
-    this.data.ledger.forget(this.#freedRevision);
+    this.data.history.forget(this.#freedRevision);
     const isDone = this.data.unversioned.maintain(Math.max(1, maxRecords));
     return this.table.compact(this.#freedRevision, Math.max(1, maxRecords)) && isDone;
   }

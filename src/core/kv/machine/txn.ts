@@ -352,7 +352,7 @@ export class TxnExecutor implements PreviousSink {
     if (id === undefined) return;
     const { leases } = this.#context.data;
     this.#leases ??= [];
-    this.#leases.push({ id, ttlMs: leases.ttlOf(id)!, dueMs: leases.dueOf(id)!, owner: leases.ownerOf(id) });
+    this.#leases.push({ id, ttlMs: leases.ttlOf(id)!, dueMs: leases.dueOf(id)!, principal: leases.principalOf(id) });
   }
 
   /** Computes how much the operation grows the data, without crediting the transaction's own deletions. */

@@ -1,11 +1,11 @@
 /**
- * Users, roles, authors, timestamps, session owners and unversioned scalars in the portable snapshot stream (snapshots/format.ts),
+ * Users, roles, authors, timestamps, session principals and unversioned scalars in the portable snapshot stream (snapshots/format.ts),
  * each stored as one JSON record.
  */
 import { mapKeyToBytes, type ByteWriter } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { asciiJson, parsedFields, parseAsciiJson } from "../../ascii-json.ts";
-import { isSessionOwner } from "../auth/caller.ts";
+import { isPrincipal } from "../auth/caller.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import { scalarsText } from "../unversioned/unversioned-store.ts";
@@ -24,7 +24,8 @@ export function* authRecordTexts({
   yield* times;
   const scalars = scalarsText(unversioned);
   if (scalars !== undefined) yield scalars;
-  for (const { high, low, owner } of sessions.sessions) if (owner !== "") yield asciiJson({ owner, high, low });
+  for (const { high, low, principal } of sessions.sessions)
+    if (principal !== "") yield asciiJson({ owner: principal, high, low });
 }
 
 export function writeAuthRecord(writer: ByteWriter, text: string): void {
@@ -36,20 +37,20 @@ export function writeAuthRecord(writer: ByteWriter, text: string): void {
 /** Restores one JSON record. Returns false if it is invalid. */
 export function restoreAuthRecord({ authStore, authors, times, sessions, unversioned }: MvccStore, json: Uint8Array): boolean {
   const parsed = parseAsciiJson(json);
-  const { page, owner, high, low, timeOffset, times: runs, sequence } = parsedFields(parsed);
+  const { page, owner: principal, high, low, timeOffset, times: runs, sequence } = parsedFields(parsed);
   if (sequence !== undefined) return unversioned.restoreScalars(parsed);
   if (timeOffset !== undefined || runs !== undefined) return times.restore(parsed);
-  if (owner === undefined) return page === undefined ? authStore.restore(parsed) : authors.restore(parsed);
-  return isSessionOwner(owner) && isCount(high) && isCount(low) && sessions.setOwner(high, low, owner);
+  if (principal === undefined) return page === undefined ? authStore.restore(parsed) : authors.restore(parsed);
+  return isPrincipal(principal) && isCount(high) && isCount(low) && sessions.setPrincipal(high, low, principal);
 }
 
-/** Returns the record that names the owner of the leases that follow it. */
-export function leaseOwnerText(owner: string | undefined): string {
-  return asciiJson({ leasesOf: owner ?? "" });
+/** Returns the record that names the principal of the leases that follow it. */
+export function leasePrincipalText(principal: string | undefined): string {
+  return asciiJson({ leasesOf: principal ?? "" });
 }
 
-/** Reads a record written by leaseOwnerText(). Returns false if the JSON is anything else. */
-export function readLeaseOwner(json: Uint8Array): string | undefined | false {
+/** Reads a record written by leasePrincipalText(). Returns false if the JSON is anything else. */
+export function readLeasePrincipal(json: Uint8Array): string | undefined | false {
   const { leasesOf } = parsedFields(parseAsciiJson(json));
-  return leasesOf === "" ? undefined : isSessionOwner(leasesOf) && leasesOf;
+  return leasesOf === "" ? undefined : isPrincipal(leasesOf) && leasesOf;
 }

@@ -15,7 +15,7 @@
  *            | u32 bytes | bytes
  *            the cached results of all sessions, oldest first
  *   auth     u8 8 | u8 0 | u16 0 | u32 bytes | JSON
- *            users, roles, authors, timestamps, session owners and the unversioned scalars (auth-records.ts)
+ *            users, roles, authors, timestamps, session principals and the unversioned scalars (auth-records.ts)
  *   base     u8 2 | kv
  *            the live keys at the compact revision, in key order
  *   put      u8 3 | kv

@@ -38,7 +38,7 @@ import {
 import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, Table } from "../table/table.ts";
 import { HEADER_BYTES, isRecordPrefix, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
-import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
+import { readLeasePrincipal, restoreAuthRecord } from "./auth-records.ts";
 import type { RecordValidator } from "../state/feature-machine.ts";
 import { createRecordValidators } from "../../../features/state.ts";
 
@@ -87,8 +87,8 @@ export class SnapshotRestorer {
   #offset = 0;
   #crc = 0;
   #ended = false;
-  /** The owner of the lease records that follow. */
-  #leaseOwner: string | undefined = undefined;
+  /** The principal of the lease records that follow. */
+  #leasePrincipal: string | undefined = undefined;
   #hasAuthChanges = false;
   #revision = 0;
   #compactRevision = 0;
@@ -266,9 +266,9 @@ export class SnapshotRestorer {
         if (this.#baseCount > 0 || this.#events > 0 || this.#data!.unversioned.table !== undefined) return "order";
         const json = this.#bytes.subarray(at + AUTH_HEADER_BYTES, at + this.#recordBytes(at));
         if (this.#leasesRemaining > 0) {
-          const owner = readLeaseOwner(json);
-          if (owner === false) return "lease";
-          this.#leaseOwner = owner;
+          const principal = readLeasePrincipal(json);
+          if (principal === false) return "lease";
+          this.#leasePrincipal = principal;
           return undefined;
         }
         this.#hasAuthChanges = true;
@@ -306,7 +306,7 @@ export class SnapshotRestorer {
     if (this.#leasesRemaining-- === 0 || this.#baseCount > 0 || this.#events > 0) return "order";
     if (id === undefined || leases.has(id) || !isValidTime(ttlMs) || !isValidTime(dueMs)) return "lease";
     if (kind !== LEASE_GRANTED && kind !== LEASE_IMPLICIT && kind !== LEASE_DRAINING) return "lease";
-    leases.add({ id, ttlMs, dueMs, kind, owner: this.#leaseOwner });
+    leases.add({ id, ttlMs, dueMs, kind, principal: this.#leasePrincipal });
     return undefined;
   }
 

@@ -24,7 +24,7 @@ import {
 } from "./format.ts";
 import type { RecordRef, TableCursor } from "../table/table.ts";
 import { recordsOf } from "../unversioned/unversioned-store.ts";
-import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./auth-records.ts";
+import { authRecordTexts, leasePrincipalText, writeAuthRecord } from "./auth-records.ts";
 
 /**
  * Maximum number of records visited per slice of a snapshot stream, which bounds the pause. A slice
@@ -186,8 +186,8 @@ export class SnapshotSerializer {
       return;
     }
     const at = this.#lease++;
-    const owner = leases.owners[at];
-    if (owner !== leases.owners[at - 1]) writeAuthRecord(writer, leaseOwnerText(owner));
+    const principal = leases.principals[at];
+    if (principal !== leases.principals[at - 1]) writeAuthRecord(writer, leasePrincipalText(principal));
     const start = writer.length;
     writer.u8(TAG_LEASE);
     writer.u8(leases.kind[at]!);
@@ -196,7 +196,7 @@ export class SnapshotSerializer {
     writer.f64(leases.ttlMs[at]!);
     writer.f64(leases.dueMs[at]!);
     const crc = crc32(writer.written(start));
-    this.#leasesSum = (this.#leasesSum + (owner === undefined ? crc : crc32(mapKeyToBytes(owner), crc))) >>> 0;
+    this.#leasesSum = (this.#leasesSum + (principal === undefined ? crc : crc32(mapKeyToBytes(principal), crc))) >>> 0;
   }
 
   /** Writes and hashes a record, or starts the next phase if there is none. */

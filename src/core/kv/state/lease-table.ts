@@ -36,7 +36,7 @@ export interface NewLease {
   /** LEASE_GRANTED or LEASE_IMPLICIT. */
   readonly kind: number;
   /** The user who created it (auth/user-quota.ts), if any. */
-  readonly owner?: string | undefined;
+  readonly principal?: string | undefined;
 }
 
 /** A point-in-time copy of the columns. */
@@ -47,12 +47,12 @@ export interface LeaseColumns {
   readonly ttlMs: Float64Array;
   readonly dueMs: Float64Array;
   readonly kind: Uint8Array;
-  /** Empty if no lease has an owner. */
-  readonly owners: readonly (string | undefined)[];
+  /** Empty if no lease has a principal. */
+  readonly principals: readonly (string | undefined)[];
 }
 
-interface OwnerUsage {
-  readonly owner: string;
+interface PrincipalUsage {
+  readonly principal: string;
   leases: number;
 }
 
@@ -82,9 +82,9 @@ export class LeaseTable {
   #singleRef: Float64Array = new Float64Array(0);
   /** The newest records of the keys, for a lease that has had more than one. */
   readonly #refSets: Map<number, RecordSet> = new Map();
-  /** Indexed by slot. Extends only to the highest slot that has had an owner. */
-  readonly #owners: (OwnerUsage | undefined)[] = [];
-  readonly #usageByOwner: Map<string, OwnerUsage> = new Map();
+  /** Indexed by slot. Extends only to the highest slot that has had a principal. */
+  readonly #principals: (PrincipalUsage | undefined)[] = [];
+  readonly #usageByPrincipal: Map<string, PrincipalUsage> = new Map();
   #size = 0;
   #countWithKeys = 0;
   /**
@@ -125,13 +125,13 @@ export class LeaseTable {
     return slot !== undefined && this.#kinds[slot] === LEASE_DRAINING;
   }
 
-  countOf(owner: string): number {
-    return this.#usageByOwner.get(owner)?.leases ?? 0;
+  countOf(principal: string): number {
+    return this.#usageByPrincipal.get(principal)?.leases ?? 0;
   }
 
-  ownerOf(id: string): string | undefined {
+  principalOf(id: string): string | undefined {
     const slot = this.#shard(id).get(id);
-    return slot === undefined ? undefined : this.#owners[slot]?.owner;
+    return slot === undefined ? undefined : this.#principals[slot]?.principal;
   }
 
   has(id: string): boolean {
@@ -200,21 +200,21 @@ export class LeaseTable {
     this.#kinds[slot] = lease.kind;
     this.#singleRef[slot] = 0;
     this.#siftUp(at);
-    if (lease.owner !== undefined) this.#setOwner(slot, lease.owner);
+    if (lease.principal !== undefined) this.#setPrincipal(slot, lease.principal);
   }
 
-  #setOwner(slot: number, owner: string): void {
-    const usage = this.#usageByOwner.get(owner) ?? { owner, leases: 0 };
-    if (usage.leases++ === 0) this.#usageByOwner.set(owner, usage);
-    while (this.#owners.length < slot) this.#owners.push(undefined);
-    this.#owners[slot] = usage;
+  #setPrincipal(slot: number, principal: string): void {
+    const usage = this.#usageByPrincipal.get(principal) ?? { principal, leases: 0 };
+    if (usage.leases++ === 0) this.#usageByPrincipal.set(principal, usage);
+    while (this.#principals.length < slot) this.#principals.push(undefined);
+    this.#principals[slot] = usage;
   }
 
-  #clearOwner(slot: number): void {
-    const usage = this.#owners[slot];
+  #clearPrincipal(slot: number): void {
+    const usage = this.#principals[slot];
     if (usage === undefined) return;
-    this.#owners[slot] = undefined;
-    if (--usage.leases === 0) this.#usageByOwner.delete(usage.owner);
+    this.#principals[slot] = undefined;
+    if (--usage.leases === 0) this.#usageByPrincipal.delete(usage.principal);
   }
 
   /**
@@ -288,9 +288,9 @@ export class LeaseTable {
 
   copyColumns(): LeaseColumns {
     const length = this.#heap.length;
-    const owners: (string | undefined)[] = [];
+    const principals: (string | undefined)[] = [];
     const columns: LeaseColumns = {
-      owners,
+      principals,
       count: this.#size,
       idHigh: new Uint32Array(this.#size),
       idLow: new Uint32Array(this.#size),
@@ -305,7 +305,7 @@ export class LeaseTable {
       columns.ttlMs[to] = this.#ttlMs[slot]!;
       columns.dueMs[to] = this.#dueMs[slot]!;
       columns.kind[to] = this.#kinds[slot]!;
-      if (this.#usageByOwner.size > 0) owners.push(this.#owners[slot]?.owner);
+      if (this.#usageByPrincipal.size > 0) principals.push(this.#principals[slot]?.principal);
       to++;
     }
     return columns;
@@ -346,7 +346,7 @@ export class LeaseTable {
 
   #remove(id: string, slot: number): void {
     this.#shard(id).delete(id);
-    if (this.#usageByOwner.size > 0) this.#clearOwner(slot);
+    if (this.#usageByPrincipal.size > 0) this.#clearPrincipal(slot);
     if (this.#refSets.delete(slot) || this.#singleRef[slot] !== 0) this.#countWithKeys--;
     this.#singleRef[slot] = 0;
     const at = this.#heapIndex[slot]!;

@@ -1,10 +1,10 @@
 /**
- * The MVCC data: records, leases and the history ledger, which change together. Applying a command
+ * The MVCC data: records, leases and the history tracker, which change together. Applying a command
  * and replaying a snapshot's events both go through this file, so both produce the same state. It
  * knows nothing about commands, results or entries.
  */
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
-import { HistoryLedger } from "../table/history-ledger.ts";
+import { HistoryTracker } from "../table/history-tracker.ts";
 import { type HistoryLimits, DATA_BYTES_MAX, KEYS_MAX } from "../../limits.ts";
 import { LeaseTable } from "./lease-table.ts";
 import { RevisionTimes } from "./revision-times.ts";
@@ -32,7 +32,7 @@ export class MvccStore {
   readonly authors: RevisionAuthors = new RevisionAuthors();
   readonly times: RevisionTimes = new RevisionTimes();
   readonly leaseWriters: LeaseWriterCache = new LeaseWriterCache(this.authStore);
-  readonly ledger: HistoryLedger;
+  readonly history: HistoryTracker;
   readonly usageCounters: UsageCounters;
   readonly reservedPrefixes: ReservedPrefixes;
   readonly unversioned: UnversionedStore;
@@ -51,7 +51,7 @@ export class MvccStore {
     this.unversioned = new UnversionedStore({ hashSeed: table.hashSeed }, this.usageCounters);
     this.budget = new SpaceBudget(this.unversioned, this);
     this.reservedPrefixes = new ReservedPrefixes(table);
-    this.ledger = new HistoryLedger(limits, compactRevision);
+    this.history = new HistoryTracker(limits, compactRevision);
     this.#putRecord = { key: EMPTY_BYTES, value: EMPTY_BYTES, revision: 0, lease: undefined };
     this.#deletedRecord = { key: EMPTY_BYTES, revision: 0, cause: "request" };
   }
@@ -164,7 +164,7 @@ export class MvccStore {
       bytes += superseded;
       this.#liveByteCount -= superseded;
     } else this.reservedPrefixes.onKeyCreated(key);
-    this.ledger.add(revision, bytes);
+    this.history.add(revision, bytes);
     if (this.usageCounters.isActive)
       this.usageCounters.record(
         key,
@@ -189,7 +189,7 @@ export class MvccStore {
     deletedRecord.revision = revision;
     deletedRecord.cause = cause;
     const valueBytes = table.valueBytes(previous);
-    this.ledger.add(revision, EVENT_BYTES + 2 * (RECORD_OVERHEAD_BYTES + keyBytes) + valueBytes);
+    this.history.add(revision, EVENT_BYTES + 2 * (RECORD_OVERHEAD_BYTES + keyBytes) + valueBytes);
     this.#liveByteCount -= RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
     if (this.usageCounters.isActive) this.usageCounters.record(key, -1, -keyBytes - valueBytes);
     table.delete(deletedRecord);

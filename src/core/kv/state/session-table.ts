@@ -66,8 +66,8 @@ export interface Session {
   readonly low: number;
   readonly window: number;
   readonly lifeMs: number;
-  /** The caller that opened this client session (sessionOwnerOf). No other caller can read its results. */
-  owner: string;
+  /** The caller that opened this client session (principalOf). No other caller can read its results. */
+  principal: string;
   dueMs: number;
   acked: number;
   /** The highest sequence number that has a result. */
@@ -149,26 +149,26 @@ export class SessionTable {
   }
 
   /** Returns undefined if there is no such session. */
-  ownerOf(high: number, low: number): string | undefined {
-    return this.#find(high, low)?.owner;
+  principalOf(high: number, low: number): string | undefined {
+    return this.#find(high, low)?.principal;
   }
 
   /** Returns false if there is no such session. */
-  setOwner(high: number, low: number, owner: string): boolean {
+  setPrincipal(high: number, low: number, principal: string): boolean {
     const session = this.#find(high, low);
-    if (session !== undefined) session.owner = owner;
+    if (session !== undefined) session.principal = principal;
     return session !== undefined;
   }
 
-  countOf(owner: string): number {
+  countOf(principal: string): number {
     let count = 0;
-    for (const session of this.#sessions) if (session.owner === owner) count++;
+    for (const session of this.#sessions) if (session.principal === principal) count++;
     return count;
   }
 
-  /** Transfers all of one owner's sessions to another owner. */
-  replaceOwner(owner: string, newOwner: string): void {
-    for (const session of this.#sessions) if (session.owner === owner) session.owner = newOwner;
+  /** Transfers all of one principal's sessions to another principal. */
+  replacePrincipal(principal: string, newPrincipal: string): void {
+    for (const session of this.#sessions) if (session.principal === principal) session.principal = newPrincipal;
   }
 
   /** Expires the sessions that are due. */
@@ -329,7 +329,7 @@ export class SessionTable {
       low,
       window,
       lifeMs,
-      owner: "",
+      principal: "",
       dueMs,
       acked,
       highest: acked,

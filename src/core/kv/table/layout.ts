@@ -92,7 +92,7 @@ export const SLOT_DELETED = 0xffffffff;
 export const CONTROL_RECLAMATIONS = 0;
 export const CONTROL_DEPTH = 16;
 /**
- * Offset of the slots, each a 64-bit floating-point number. The table's owner assigns all but the
+ * Offset of the slots, each a 64-bit floating-point number. The table's writer assigns all but the
  * last, which holds the published revision.
  */
 export const CONTROL_SLOTS = 32;

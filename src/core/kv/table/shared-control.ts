@@ -39,7 +39,7 @@ export class SharedControl {
     this.#store(PUBLISHED_SLOT, revision);
   }
 
-  /** Sets a number on behalf of the table's owner, in a slot below PUBLISHED_SLOT. */
+  /** Sets a number on behalf of the table's writer, in a slot below PUBLISHED_SLOT. */
   setShared(slot: number, value: number): void {
     assert(Number.isInteger(slot) && slot >= 0 && slot < PUBLISHED_SLOT, "the shared slot number must be in range");
     this.#store(slot, value);

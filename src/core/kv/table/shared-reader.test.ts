@@ -113,7 +113,7 @@ describe("a reader of a shared table", () => {
     assert.ok(typeof hit === "object" && hit.value.length === 18_000_000);
   });
 
-  test("reads the shared numbers set by the table's owner", () => {
+  test("reads the shared numbers set by the table's writer", () => {
     const table = createTable({ hashSeed });
     const reader = new SharedTableReader(table.share());
     assert.equal(reader.shared(3), 0);

@@ -152,7 +152,7 @@ export class SharedTableReader {
     return this.shared(PUBLISHED_SLOT);
   }
 
-  /** Returns the number that the table's owner set in this slot, initially 0. */
+  /** Returns the number that the table's writer set in this slot, initially 0. */
   shared(slot: number): number {
     this.#bits[0] = Atomics.load(this.#slots, slot);
     return this.#float[0]!;

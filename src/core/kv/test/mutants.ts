@@ -296,7 +296,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
     name: "history counts at most 80 bytes for a revision",
     mutate: (machine) =>
       replace(
-        field(field(machine, "data"), "ledger"),
+        field(field(machine, "data"), "history"),
         "add",
         (original) => (revision, bytes) => original(revision, Math.min(bytes as number, 80)),
       ),
@@ -304,7 +304,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
   {
     name: "history is trimmed one revision late",
     mutate: (machine) =>
-      replace(field(field(machine, "data"), "ledger"), "trim", (original) => (through) => original((through as number) - 1)),
+      replace(field(field(machine, "data"), "history"), "trim", (original) => (through) => original((through as number) - 1)),
   },
   {
     name: "a pin does not retain history",
@@ -509,7 +509,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
     name: "a compaction also removes its target revision",
     mutate: (machine) =>
       replace(
-        field(field(machine, "data"), "ledger"),
+        field(field(machine, "data"), "history"),
         "compact",
         (original) => (through) => original(Math.min((through as number) + 1, machine.revision - 1)),
       ),

@@ -1,5 +1,5 @@
 /**
- * A cohort: a group of watchers that read history together from a shared position.
+ * A cohort: a set of watchers that read history together from a shared position.
  *
  * An interval index finds the watchers that match an event, so an event's cost depends on the
  * number of matches rather than on the total number of watchers. The cohort only records which

@@ -220,7 +220,7 @@ export class WatchHub {
    *
    * A single revision can exceed the history limit, and is then compacted by the next entry.
    * Watchers that are reading it, or are about to, still receive all of it: see
-   * HistoryLedger.forcedFreeRevision(). In the middle of a revision they may retain up to
+   * HistoryTracker.forcedFreeRevision(). In the middle of a revision they may retain up to
    * RETAINED_HISTORY_LIMITS, however low the history limits are.
    */
   oldestNeededRevision(): number {

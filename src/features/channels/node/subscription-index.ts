@@ -14,24 +14,24 @@ export class SubscriptionIndex<T extends { readonly interval: KeyInterval }> {
   add(id: number, subscription: T): void {
     this.delete(id);
     this.#byId.set(id, subscription);
-    const group = this.#byInterval.get(subscription.interval);
-    if (group === undefined) this.#byInterval.add(subscription.interval, new Set([subscription]));
-    else group.add(subscription);
+    const sameInterval = this.#byInterval.get(subscription.interval);
+    if (sameInterval === undefined) this.#byInterval.add(subscription.interval, new Set([subscription]));
+    else sameInterval.add(subscription);
   }
 
   delete(id: number): void {
     const subscription = this.#byId.get(id);
     if (subscription === undefined) return;
     this.#byId.delete(id);
-    const group = this.#byInterval.get(subscription.interval)!;
-    group.delete(subscription);
-    if (group.size === 0) this.#byInterval.remove(subscription.interval);
+    const sameInterval = this.#byInterval.get(subscription.interval)!;
+    sameInterval.delete(subscription);
+    if (sameInterval.size === 0) this.#byInterval.remove(subscription.interval);
   }
 
-  /** Returns the subscriptions that cover the key, grouped by interval. */
+  /** Returns the subscriptions that cover the key, in one set per interval. */
   find(key: Uint8Array): readonly ReadonlySet<T>[] {
-    const groups: Set<T>[] = [];
-    this.#byInterval.collect(key, groups);
-    return groups;
+    const matches: Set<T>[] = [];
+    this.#byInterval.collect(key, matches);
+    return matches;
   }
 }

@@ -16,7 +16,7 @@ export interface ListedCandidate {
   readonly value: string;
   /** The timestamp of `token`. */
   readonly queuedAtMs?: number | undefined;
-  /** The value of its stamp (recipe-keys.ts). */
+  /** The value of its stamp (core/recipe-keys.ts). */
   readonly stamp?: string | undefined;
   readonly isDraining: boolean;
 }

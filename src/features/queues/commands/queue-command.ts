@@ -114,7 +114,7 @@ export interface Settlement {
 }
 
 /**
- * Registers the worker that owns a lease. A worker numbers its commands, and one that arrives after a higher `serial` claims
+ * Registers the worker that holds a lease. A worker numbers its commands, and one that arrives after a higher `serial` claims
  * nothing, so tokens ascend in the order in which the worker has asked for them. If it does not learn the outcome of an
  * exchange, it registers again. That fences the exchange, and requeues the jobs whose tokens are above `lastToken`.
  */

@@ -76,7 +76,7 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     return toResult(decision, this.#save(prefix, command.key, ref, changed), nowMs);
   }
 
-  /** Returns what run() would, without writing. It also reports whether "get" has found the limiter full. */
+  /** Returns what apply() would, without writing. It also reports whether "get" has found the limiter full. */
   preview(prefix: Uint8Array, command: CounterCommand, nowMs: number, user: string | undefined): LimiterResult {
     const ref = this.counters.find(prefix, command.key);
     const decision = decide(this.liveCounter(ref, nowMs), command, nowMs);

@@ -1,7 +1,7 @@
 /**
  * Tracks the size of the MVCC history and the revision from which it is retained.
  *
- * The ledger counts what the log has produced, not what is in this member's memory. Each member
+ * The tracker counts what the log has produced, not what is in this member's memory. Each member
  * frees memory at its own pace, and pins can delay it, but the compact revision is replicated state
  * and must be identical on all members. So must the two limits, which is why snapshots carry them.
  */
@@ -9,7 +9,7 @@ import { assert } from "../../assert.ts";
 import type { HistoryLimits } from "../../limits.ts";
 
 /**
- * The number of revisions per bucket of the history ledger, small enough to scan a bucket without a
+ * The number of revisions per bucket of the history tracker, small enough to scan a bucket without a
  * noticeable pause.
  */
 const HISTORY_BUCKET_REVISIONS = 4_096;
@@ -32,11 +32,11 @@ interface Bucket {
 const NO_BYTES = { total: 0, largest: 0 } as const;
 
 /**
- * The history ledger of one state. It stores one size per revision, in buckets that are added and
+ * The history tracker of one state. It stores one size per revision, in buckets that are added and
  * dropped, so no operation slows down as history grows. Compacted revisions are tracked until their
  * memory is freed, because readers may hold some of them back.
  */
-export class HistoryLedger {
+export class HistoryTracker {
   #limits: HistoryLimits;
   #compacted: number;
   #bytes = 0;

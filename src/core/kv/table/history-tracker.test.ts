@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { HistoryLedger } from "./history-ledger.ts";
+import { HistoryTracker } from "./history-tracker.ts";
 
-/** A reference ledger that scans every revision. */
+/** A reference tracker that scans every revision. */
 class ReferenceLedger {
   compacted: number;
   last: number;
@@ -53,7 +53,7 @@ class ReferenceLedger {
   }
 }
 
-test("the ledger matches one that scans every revision", () => {
+test("the tracker matches one that scans every revision", () => {
   const step = fc.oneof(
     {
       weight: 6,
@@ -80,40 +80,40 @@ test("the ledger matches one that scans every revision", () => {
       fc.array(step, { maxLength: 25 }),
       fc.boolean(),
       (from, steps, isFreed) => {
-        const ledger = new HistoryLedger({ maxRevisions: 1e9, maxBytes: 1e9 }, from);
+        const tracker = new HistoryTracker({ maxRevisions: 1e9, maxBytes: 1e9 }, from);
         const reference = new ReferenceLedger(from);
         for (const action of steps) {
           if (action.do === "add") {
             const revision = Math.max(reference.last, reference.compacted + 1) + action.after;
-            ledger.add(revision, action.bytes);
+            tracker.add(revision, action.bytes);
             reference.add(revision, action.bytes);
           } else if (action.do === "compact") {
             const through = Math.max(reference.compacted, reference.last - action.back);
-            ledger.compact(through);
+            tracker.compact(through);
             reference.compacted = through;
           } else {
             const through = Math.max(0, reference.last - action.back);
-            ledger.setLimits(action);
-            ledger.trim(through);
+            tracker.setLimits(action);
+            tracker.trim(through);
             reference.trim(through, action);
           }
-          assert.equal(ledger.compactRevision, reference.compacted);
-          assert.equal(ledger.lastRevision, reference.last);
-          assert.equal(ledger.historyBytes, reference.total);
-          assert.equal(ledger.bytesThrough(reference.last - 2), reference.bytesThrough(reference.last - 2));
+          assert.equal(tracker.compactRevision, reference.compacted);
+          assert.equal(tracker.lastRevision, reference.last);
+          assert.equal(tracker.historyBytes, reference.total);
+          assert.equal(tracker.bytesThrough(reference.last - 2), reference.bytesThrough(reference.last - 2));
           // Once compacted revisions are freed, their sizes are forgotten.
-          if (isFreed) ledger.forget(reference.compacted);
+          if (isFreed) tracker.forget(reference.compacted);
           for (const maxRevisions of isFreed ? [] : [0, 3, 6_000])
             for (const maxBytes of [0, 150]) {
               const limits = { maxRevisions, maxBytes };
               assert.equal(
-                ledger.forcedFreeRevision(limits),
+                tracker.forcedFreeRevision(limits),
                 reference.freedAnyway(limits),
                 `retained: ${maxRevisions} revisions, ${maxBytes} bytes`,
               );
             }
           for (const bytes of [0, 1, 150])
-            assert.equal(ledger.revisionToFree(bytes), reference.revisionFreeing(bytes), `freeing ${bytes}`);
+            assert.equal(tracker.revisionToFree(bytes), reference.revisionFreeing(bytes), `freeing ${bytes}`);
         }
       },
     ),
