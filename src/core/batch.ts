@@ -7,7 +7,7 @@
  *
  * A batch is not atomic: each command has its own result.
  */
-import { wordsToHex } from "./bytes.ts";
+import { wordsToHex, wordAt } from "./bytes.ts";
 import { ENTRY_HEADER_BYTES } from "./raft/entry.ts";
 import type { MemberId } from "./raft/configuration.ts";
 
@@ -79,9 +79,7 @@ export function writeCallerBytes(record: Uint8Array, bytes: number): void {
 
 /** Returns the callers at the end of a batch, or undefined if all commands are the application's. */
 export function readBatchCallers(payload: Uint8Array): Uint8Array | undefined {
-  const offset = CALLER_BYTES_OFFSET;
-  const bytes =
-    (payload[offset]! | (payload[offset + 1]! << 8) | (payload[offset + 2]! << 16) | (payload[offset + 3]! << 24)) >>> 0;
+  const bytes = wordAt(payload, CALLER_BYTES_OFFSET);
   return bytes === 0 ? undefined : payload.subarray(Math.max(BATCH_HEADER_BYTES, payload.length - bytes));
 }
 

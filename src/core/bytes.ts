@@ -115,8 +115,14 @@ export function grown<T extends Uint8Array | Uint32Array | Float64Array>(array: 
   return copy;
 }
 
-const EMPTY: Uint8Array<ArrayBuffer> = new Uint8Array(0);
-const EMPTY_VIEW: DataView = new DataView(EMPTY.buffer);
+/** Reads a little-endian u32 without the cost of creating a DataView. Bytes past the end count as zero. */
+export function wordAt(bytes: Uint8Array, at: number): number {
+  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
+}
+
+/** Shared, so it must never reach the application, or a message whose buffers are transferred. */
+export const EMPTY_BYTES: Uint8Array<ArrayBuffer> = new Uint8Array(0);
+export const EMPTY_VIEW: DataView = new DataView(EMPTY_BYTES.buffer);
 
 const SCRATCH_VIEWS_MAX = 1_024;
 
@@ -127,7 +133,7 @@ const SCRATCH_VIEWS_MAX = 1_024;
 export class ByteWriter {
   length = 0;
   #capacityBytes: number;
-  #buffer: Uint8Array<ArrayBuffer> = EMPTY;
+  #buffer: Uint8Array<ArrayBuffer> = EMPTY_BYTES;
   #view: DataView = EMPTY_VIEW;
 
   /** The views that written() has returned, by length. */
@@ -213,11 +219,11 @@ export class ByteWriter {
    * new buffer of about the same size.
    */
   take(): Uint8Array<ArrayBuffer> {
-    // An empty result is a new array, not the shared EMPTY, because the caller may transfer its
+    // An empty result is a new array, not the shared EMPTY_BYTES, because the caller may transfer its
     // buffer to another thread.
     const bytes = this.length === 0 ? new Uint8Array(0) : this.#buffer.subarray(0, this.length);
     this.#capacityBytes = Math.min(65_536, Math.max(256, this.length));
-    this.#buffer = EMPTY;
+    this.#buffer = EMPTY_BYTES;
     this.length = 0;
     return bytes;
   }

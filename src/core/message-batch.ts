@@ -6,10 +6,11 @@
  * Among the batches that a subscriber receives, an empty one marks a gap.
  */
 import { CHANNEL_BATCH_BYTES_MAX, CHANNEL_BATCH_MESSAGES_MAX, CHANNEL_KEY_BYTES_MAX } from "./limits.ts";
+import { wordAt } from "./bytes.ts";
 
 /** Returns where the key or message ends whose length is at `at`. The result is beyond the batch if that is truncated. */
 export function fieldEnd(batch: Uint8Array, at: number): number {
-  return at + 4 + ((batch[at]! | (batch[at + 1]! << 8) | (batch[at + 2]! << 16) | (batch[at + 3]! << 24)) >>> 0);
+  return at + 4 + wordAt(batch, at);
 }
 
 export function channelKeyOf(batch: Uint8Array): Uint8Array {

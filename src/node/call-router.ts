@@ -109,14 +109,15 @@ export class CallRouter {
 
   /** Delivers the results of a write to its caller, or to the component that issued it. */
   onWritten(call: CallId, results: Uint8Array): void {
-    if (this.#internalWrites.resolve(call, results)) return;
+    if (call < 0) return this.#internalWrites.take(call)?.done(results);
     this.#context.post({ kind: "written", call, results });
     this.#context.state.onResultsSent?.(call, results.length);
   }
 
   /** Fails a pending write or read. */
   fail(call: CallId, error: EngineError): void {
-    if (!this.#internalWrites.reject(call, error)) this.#postFailure(call, error);
+    if (call < 0) this.#internalWrites.take(call)?.failed(error);
+    else this.#postFailure(call, error);
   }
 
   /** Fails the calls that have timed out. */

@@ -75,7 +75,7 @@ export interface Components {
 
 export function createComponents(context: NodeContext, host: ComponentHost): Components {
   const { environment, options, state, bootId, send } = context;
-  const { membership, now } = host;
+  const { membership, now, close } = host;
   const fail = (call: CallId, error: EngineError): void => calls.fail(call, error);
   const write = (internalWrite: InternalWrite): void => calls.writeInternal(internalWrite);
   const isHeld = (): boolean => state.holdsCalls === true;
@@ -161,27 +161,14 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     state,
   ];
   const parts = [...beforeApplying, ...afterApplying, channels];
-  const calls: CallRouter = new CallRouter(context, {
-    membership,
-    proposals,
-    reads,
-    transfers,
-    quota,
-    backup,
-    status,
-    monitor,
-    diagnostics,
-    channels,
-    parts,
-    now,
-    close: host.close,
-  });
+  const shared = { proposals, reads, status, monitor, channels, parts };
+  const calls: CallRouter = new CallRouter(context, { ...shared, membership, transfers, quota, backup, diagnostics, now, close });
 
   const frameHandlers: FrameHandlers = {
     ...membership.frameHandlers,
-    [FRAME_FORWARD]: (from, bytes, raft) => proposals.onForward(from, bytes, raft),
+    [FRAME_FORWARD]: (from, bytes, raft) => proposals.forwarded.receive(from, bytes, raft),
     [FRAME_FORWARD_ACK]: (_from, bytes) => proposals.onForwardAck(bytes),
-    [FRAME_FORWARD_PROBE]: (from, bytes, raft) => proposals.onForwardProbe(from, bytes, raft),
+    [FRAME_FORWARD_PROBE]: (from, bytes, raft) => proposals.forwarded.onProbe(from, bytes, raft),
     [FRAME_SNAPSHOT_BEGIN]: (from, bytes, raft) => snapshots.onBegin(from, bytes, raft),
     [FRAME_SNAPSHOT_CHUNK]: (from, bytes) => snapshots.onChunk(from, bytes),
     [FRAME_SNAPSHOT_ACK]: (from, bytes, _raft, at) => snapshots.onAck(from, bytes, at),
@@ -207,19 +194,5 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);
-  return {
-    calls,
-    proposals,
-    reads,
-    output,
-    snapshots,
-    fullDisk,
-    spaceAlarms,
-    status,
-    monitor,
-    channels,
-    frameHandlers,
-    parts,
-    getPolledComponents,
-  };
+  return { ...shared, calls, output, snapshots, fullDisk, spaceAlarms, frameHandlers, getPolledComponents };
 }

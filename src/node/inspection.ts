@@ -11,6 +11,7 @@ import type { Membership } from "./membership/membership.ts";
 import type { BackupFeed } from "./persistence/backup-feed.ts";
 import type { Monitor } from "./diagnostics/monitor.ts";
 import type { MessageRouter } from "./feature-hooks.ts";
+import { principalOf, NO_PRINCIPAL } from "../core/kv/auth/caller.ts";
 
 export interface InspectionSources {
   readonly membership: Membership;
@@ -69,7 +70,12 @@ function inspectLimits(kv: KvMachine, scope: Call<"inspect">["limitsFor"]): read
   if (scope === undefined) return [];
   const { limits } = kv.authStore;
   return (scope === "all" ? [...limits.all()] : [limits.get(scope) ?? []].flat()).map((limit) => {
-    const amount = kv.usageOf(limit);
-    return { ...limit, keys: amount?.keys, bytes: amount?.bytes, held: kv.ownedResourceCounts(limit) };
+    const amount = kv.data.usageCounters.usageOf(limit);
+    const principal = "user" in limit.of ? principalOf(limit.of) : NO_PRINCIPAL;
+    const held = {
+      ...(limit.values.maxLeases !== undefined && { leases: kv.data.leases.countOf(principal) }),
+      ...(limit.values.maxSessions !== undefined && { sessions: kv.data.sessions.countOf(principal) }),
+    };
+    return { ...limit, keys: amount?.keys, bytes: amount?.bytes, held };
   });
 }

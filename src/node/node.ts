@@ -40,6 +40,7 @@ import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/member-recovery.ts";
 import { checkForTwin } from "./membership/twins.ts";
 import { openState, type OpenedState } from "./open-state.ts";
+import type { MemberId } from "../core/raft/configuration.ts";
 
 /**
  * Under sustained writes, a member that the quorum does not need lags by this much, so that it
@@ -220,15 +221,7 @@ export class Node {
       twinCheck.catch(() => {}); // It overlaps with loading, and is awaited below.
       const stateFactory = await openState(environment, options, storage, (fraction) => reportProgress("loading", fraction));
       const createState = (host: StateHost): OpenedState => (opened = stateFactory(host));
-      const node = new Node({
-        environment,
-        options: advertised,
-        storage,
-        identity,
-        corruption,
-        createState,
-        deliver,
-      });
+      const node = new Node({ environment, options: advertised, storage, identity, corruption, createState, deliver });
       environment.observe?.(() => ({ raft: node.#raft, machine: node.#state.kv, appliedIndex: node.#state.appliedIndex }));
       if (await twinCheck) node.#membership.onPossibleTwin();
       if (isNew && log !== undefined) node.#membership.formation.logSingleNodeBootstrap();
@@ -260,6 +253,10 @@ export class Node {
       this.#startRaft(log, clockMark, await this.#membership.timeoutRecord.recover());
     }
     if (options.peer !== undefined) {
+      const reportTo = (peers: MemberId[]) => (peer: MemberId) => {
+        peers.push(peer);
+        this.#wake();
+      };
       this.#transport = await this.#membership.openTransport({
         onFrame: (from, lane, bytes) => {
           if (bytes[0] === this.#components.channels.frameType && this.#canBypassIteration())
@@ -267,18 +264,9 @@ export class Node {
           this.#inbox.addFrame({ from, lane, bytes });
           this.#wake();
         },
-        onUp: (peer) => {
-          this.#inbox.connected.push(peer);
-          this.#wake();
-        },
-        onDown: (peer) => {
-          this.#inbox.disconnected.push(peer);
-          this.#wake();
-        },
-        onRedialFailed: (peer) => {
-          this.#inbox.redialFailed.push(peer);
-          this.#wake();
-        },
+        onUp: reportTo(this.#inbox.connected),
+        onDown: reportTo(this.#inbox.disconnected),
+        onRedialFailed: reportTo(this.#inbox.redialFailed),
       });
     }
     this.#membership.start({ hasLog: log !== undefined });

@@ -1,38 +1,31 @@
 /** Reports the node's status to the caller's thread whenever it changes. */
 import { assert } from "../core/assert.ts";
-import type { Shortage } from "../core/kv/commands/no-space.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Raft } from "../core/raft/raft.ts";
-import type { Role } from "../core/raft/ready.ts";
 import { noSpaceError, toWire } from "../errors.ts";
-import type { LedgerRequests } from "../protocol/ledger-messages.ts";
 import type { MembersState, NodeState, NodeStatus } from "../protocol/messages.ts";
-import type { NodeContext, LifecyclePhase } from "./context/node-context.ts";
+import type { NodeContext } from "./context/node-context.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { Quota } from "./persistence/quota.ts";
 
-/** The inputs to the last status. */
-interface StatusInputs {
-  readonly phase: LifecyclePhase;
-  readonly removed: boolean;
-  readonly started: boolean;
-  readonly role: Role;
-  readonly term: number | undefined;
-  readonly leader: MemberId | undefined;
-  readonly hasCommittedInTerm: boolean;
-  readonly hasCaughtUp: boolean;
-  readonly servesReads: boolean;
-  readonly isStalled: boolean;
-  readonly configurationIndex: number;
-  readonly isCommitted: boolean;
-  readonly shortage: Shortage | undefined;
-  readonly isHeldUpByDisk: boolean;
-  readonly isDiverged: boolean;
-  readonly spaceAlarms: readonly MemberId[];
-  readonly corruptMembers: readonly MemberId[];
-  readonly peerProblems: readonly string[];
-  readonly isAuthEnabled: boolean;
-  readonly ledgerRequests: LedgerRequests | undefined;
+/** Compares a sequence of values with those of the previous pass, without allocating. */
+class ChangeDetector {
+  readonly #values: unknown[] = [];
+  #at = 0;
+  #hasChanged = true;
+
+  observe(value: unknown): void {
+    this.#hasChanged ||= this.#values[this.#at] !== value;
+    this.#values[this.#at++] = value;
+  }
+
+  /** Ends a pass. Returns whether it was the first, or differed from the previous one. */
+  finish(): boolean {
+    const hasChanged = this.#hasChanged;
+    this.#at = 0;
+    this.#hasChanged = false;
+    return hasChanged;
+  }
 }
 
 /** The components that the status is derived from. Each array is replaced on every change. */
@@ -49,7 +42,7 @@ export class StatusReporter {
   readonly #context: NodeContext;
   readonly #sources: StatusSources;
   #caughtUpRevision: number | undefined;
-  #previous: StatusInputs | undefined;
+  readonly #inputs = new ChangeDetector();
   #status: NodeStatus | undefined;
   #reportedConfigurationIndex = -1;
   #members: MembersState = { members: [], leader: undefined, index: 0, featureLevel: 1 };
@@ -95,71 +88,42 @@ export class StatusReporter {
     const now = this.#sources.now();
     const hasCommittedInTerm =
       raft?.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term && !membership.readiness.isCutOff(raft, now);
-    const servesReads = this.#previous?.servesReads === true || reads.hasCaughtUp;
+    const servesReads = this.#status?.hasCaughtUp === true || reads.hasCaughtUp;
     const isCurrent = hasCommittedInTerm && raft.hasCaughtUp && servesReads;
     const hasCaughtUp = raft !== undefined && !membership.readiness.awaitsPair(raft, isCurrent, now) && isCurrent;
     const isStalled = raft !== undefined && membership.readiness.isStalled(raft, isCurrent, now);
     const leader = raft?.leader;
     const role = raft?.role ?? "follower";
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
-    const shortage = quota.rejection?.of;
     const isHeldUpByDisk = raft !== undefined && this.#isHeldUpByDisk(raft);
     const { spaceAlarms } = quota;
     const corruptMembers = membership.divergedMembers;
     const peerProblems = membership.peerProblems.messages;
     const isAuthEnabled = this.#context.state.kv?.authStore.isEnabled === true;
     const ledgerRequests = membership.ledger.requests;
-    const isDiverged = this.#context.identity.isDiverged === true;
     if (raft !== undefined && !this.#removed) this.#removed = membership.wasRemoved(raft);
-    const previous = this.#previous;
-    // This runs on every iteration and rarely finds a change, so it allocates nothing until it
-    // does.
-    if (
-      previous?.phase === phase &&
-      previous.removed === this.#removed &&
-      previous.started === (raft !== undefined) &&
-      previous.role === role &&
-      previous.term === raft?.term &&
-      previous.leader === leader &&
-      previous.hasCommittedInTerm === hasCommittedInTerm &&
-      previous.hasCaughtUp === hasCaughtUp &&
-      previous.servesReads === servesReads &&
-      previous.isStalled === isStalled &&
-      previous.configurationIndex === configurationIndex &&
-      previous.isCommitted === isCommitted &&
-      previous.shortage === shortage &&
-      previous.isHeldUpByDisk === isHeldUpByDisk &&
-      previous.isDiverged === isDiverged &&
-      previous.spaceAlarms === spaceAlarms &&
-      previous.corruptMembers === corruptMembers &&
-      previous.peerProblems === peerProblems &&
-      previous.isAuthEnabled === isAuthEnabled &&
-      previous.ledgerRequests === ledgerRequests
-    ) {
-      return;
-    }
-    this.#previous = {
-      phase,
-      removed: this.#removed,
-      started: raft !== undefined,
-      role,
-      term: raft?.term,
-      leader,
-      hasCommittedInTerm,
-      hasCaughtUp,
-      servesReads,
-      isStalled,
-      configurationIndex,
-      isCommitted,
-      shortage,
-      isHeldUpByDisk,
-      isDiverged,
-      spaceAlarms,
-      corruptMembers,
-      peerProblems,
-      isAuthEnabled,
-      ledgerRequests,
-    };
+    // This runs on every iteration and rarely finds a change, so it allocates nothing until it does.
+    const inputs = this.#inputs;
+    inputs.observe(phase);
+    inputs.observe(this.#removed);
+    inputs.observe(role);
+    inputs.observe(raft?.term);
+    inputs.observe(leader);
+    inputs.observe(hasCommittedInTerm);
+    inputs.observe(hasCaughtUp);
+    inputs.observe(servesReads);
+    inputs.observe(isStalled);
+    inputs.observe(configurationIndex);
+    inputs.observe(isCommitted);
+    inputs.observe(quota.rejection?.of);
+    inputs.observe(isHeldUpByDisk);
+    inputs.observe(this.#context.identity.isDiverged === true);
+    inputs.observe(spaceAlarms);
+    inputs.observe(corruptMembers);
+    inputs.observe(peerProblems);
+    inputs.observe(isAuthEnabled);
+    inputs.observe(ledgerRequests);
+    if (!inputs.finish()) return;
     if (leader !== undefined && leader !== this.#lastLeader) {
       this.#lastLeader = leader;
       this.#leaderChanges++;
@@ -180,10 +144,10 @@ export class StatusReporter {
     // A restarted member learns the commit index only from a leader. Until then it lists the members of its log.
     if (raft !== undefined && this.#reportedConfigurationIndex < 0) this.#members = toMembersState(raft);
     this.#members = { ...this.#members, leader };
-    assert(raft === undefined || raft.term >= (previous?.term ?? 0), "the reported term never decreases");
+    assert(raft === undefined || raft.term >= (this.#status?.term ?? 0), "the reported term never decreases");
     assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
     this.#status = {
-      state: this.#state(this.#previous),
+      state: this.#state(hasCommittedInTerm, hasCaughtUp, isHeldUpByDisk),
       name: identity.name,
       memberId: identity.memberId,
       // Until this member is active, another bootstrap may supersede the one that it holds.
@@ -218,7 +182,7 @@ export class StatusReporter {
     return (full || this.#sources.snapshots.lacksSpace) && leader !== undefined && leader !== id;
   }
 
-  #state({ hasCommittedInTerm, hasCaughtUp, isHeldUpByDisk }: StatusInputs): NodeState {
+  #state(hasCommittedInTerm: boolean, hasCaughtUp: boolean, isHeldUpByDisk: boolean): NodeState {
     const { phase, failure, raft, storage } = this.#context;
     if (phase === "closed") return { kind: "closed" };
     if (this.#removed) return { kind: "removed" };

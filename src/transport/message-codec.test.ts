@@ -3,7 +3,8 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry, type EntryKind } from "../core/raft/entry.ts";
 import type { AppendEntries, Message } from "../core/raft/message.ts";
-import { decodeRaftMessage, encodeRaftMessage, MESSAGE_TYPE_MAX } from "./message-codec.ts";
+import { decodeRaftMessage, encodeRaftMessage } from "./message-codec.ts";
+import { FRAME_FORWARD } from "../node/frames/peer-frames.ts";
 
 const endpoints = { from: "00000000000000aa", to: "00000000000000bb" };
 const count = fc.oneof(fc.nat(1000), fc.maxSafeNat());
@@ -89,7 +90,7 @@ test("every message round-trips", () => {
   fc.assert(
     fc.property(messages, (message) => {
       const bytes = body(message);
-      assert.ok((bytes[0] as number) >= 1 && (bytes[0] as number) <= MESSAGE_TYPE_MAX);
+      assert.ok((bytes[0] as number) >= 1 && (bytes[0] as number) < FRAME_FORWARD);
       assert.deepEqual(plain(decodeRaftMessage(bytes, endpoints)), plain(message));
     }),
     { numRuns: 1000 },

@@ -14,8 +14,6 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import { decodeEntry, type Entry } from "../core/raft/entry.ts";
 import type { Message } from "../core/raft/message.ts";
 
-/** The highest Raft message type. A body with a higher first byte is a node frame. */
-export const MESSAGE_TYPE_MAX = 31;
 const MESSAGE_VERSION = 1;
 
 /** The member at the other end of the connection, and the one that reads the message. */

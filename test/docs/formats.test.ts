@@ -200,7 +200,7 @@ test("a snapshot stream restores the state that it was taken from", () => {
   const machine = restorer.finish({ index: 11, term: 3 });
   assert.ok(machine instanceof KvMachine);
   assert.deepEqual(
-    [machine.revision, machine.compactRevision, machine.clockMs, machine.leases, machine.nextDue()],
+    [machine.revision, machine.compactRevision, machine.clockMs, machine.data.leases.count, machine.nextDue()],
     [5, 3, 1003, 1, 6002],
   );
 });

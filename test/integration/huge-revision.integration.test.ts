@@ -4,7 +4,7 @@ import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { REVISION_PART_EVENTS } from "../../src/core/kv/watches/hub.ts";
+import { REVISION_PART_EVENTS } from "../../src/core/limits.ts";
 
 /** A million keys need no more memory than this. */
 const KEYS = 100_000;

@@ -40,8 +40,8 @@ for (const [name, profile, violation, file, find, replace] of [
     QUEUES,
     /a snapshot rebuilds|was lost|diverged|replicas equal/,
     "core/kv/snapshots/snapshot-serializer.ts",
-    'this.#phase = "unversioned";',
-    'this.#phase = "end";',
+    "recordsOf(unversioned)",
+    "[]",
   ],
   [
     "a list keeps the size of its removed records",

@@ -4,7 +4,6 @@
  * All must end up with one state, which starts no lower than any of their disks did.
  */
 import assert from "node:assert/strict";
-import { stateHash } from "../../src/core/kv/snapshots/snapshot-serializer.ts";
 import type { Engine } from "../../src/engine/engine.ts";
 import { writeRestoredMember } from "../../src/node/membership/restored-member.ts";
 import { chooseRevisionBump } from "../../src/node/membership/start-revision.ts";
@@ -12,6 +11,7 @@ import { createMachine } from "../../src/node/persistence/node-machine.ts";
 import { openStorage } from "../../src/storage/thread/disk-client.ts";
 import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
+import { stateHash } from "../../src/core/kv/test/state-hash.ts";
 
 class RestoredCluster extends SimCluster {
   /** The revision to which each member's current disk was restored. */

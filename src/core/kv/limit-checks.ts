@@ -35,17 +35,8 @@ export const CLIENT_SESSION_POSITION = 1;
 
 /** Returns whether these are valid parameters for opening a session. */
 export function areValidSessionParams({ window, lifeMs }: { readonly window: number; readonly lifeMs: number }): boolean {
-  return isSessionWindow(window) && isSessionIdleTimeout(lifeMs);
-}
-
-/** Returns whether this is a valid window of in-flight writes for a session. */
-export function isSessionWindow(window: number): boolean {
-  return Number.isSafeInteger(window) && window >= 1 && window <= SESSION_WINDOW_MAX;
-}
-
-/** Returns whether this is a valid session idle timeout, in whole milliseconds. */
-export function isSessionIdleTimeout(lifeMs: number): boolean {
-  return Number.isSafeInteger(lifeMs) && lifeMs >= SESSION_LIFE_MS_MIN && lifeMs <= SESSION_LIFE_MS_MAX;
+  const isWindow = Number.isSafeInteger(window) && window >= 1 && window <= SESSION_WINDOW_MAX;
+  return isWindow && Number.isSafeInteger(lifeMs) && lifeMs >= SESSION_LIFE_MS_MIN && lifeMs <= SESSION_LIFE_MS_MAX;
 }
 
 /** The length of a token's ID. */

@@ -1,18 +1,5 @@
 /** The reasons for rejecting a command, from which both logged results and callers' errors are derived. */
-import {
-  KEY_BYTES_MAX,
-  COMMAND_BYTES_MAX,
-  TTL_MS_MAX,
-  LEASES_MAX,
-  KEYS_MAX,
-  DATA_BYTES_MAX,
-  TXN_OPS_CEILING,
-  TXN_DEPTH_MAX,
-  TXN_KEYS_MAX,
-  KEPT_BYTES_MAX,
-  SESSIONS_MAX,
-  SESSION_SLOTS_MAX,
-} from "../limits.ts";
+import * as limits from "../limits.ts";
 import type { RejectionDeclaration } from "./declarations/command-family.ts";
 import { FAMILIES, type FeatureRejectionCode } from "../../features/commands.ts";
 
@@ -107,6 +94,13 @@ export interface Rejection {
   readonly of?: LimitSubject | undefined;
 }
 
+/** A rejection while a command is checked. `max` is undefined if the code has a fixed limit (limitForCode). */
+export interface CommandRejection {
+  readonly code: RejectionCode;
+  readonly max?: number | undefined;
+  readonly lease?: string | undefined;
+}
+
 /** The user or prefix that a limit applies to. A prefix has one character per byte (mapKey). */
 export type LimitSubject = { readonly user: string } | { readonly prefix: string };
 
@@ -130,26 +124,26 @@ export function isLimitRejection(code: RejectionCode): code is LimitExcess["code
 export class CommandError extends Error {
   readonly rejection: Rejection;
 
-  constructor(rejection: Rejection) {
-    super(`command rejected: ${rejection.code}`);
+  constructor(code: RejectionCode, max: number = limitForCode(code)) {
+    super(`command rejected: ${code}`);
     this.name = "CommandError";
-    this.rejection = rejection;
+    this.rejection = { code, max, lease: undefined };
   }
 }
 
 const FIXED_LIMITS: Partial<Record<RejectionCode, number>> = {
-  keyBytes: KEY_BYTES_MAX,
-  requestBytes: COMMAND_BYTES_MAX,
-  ttlMs: TTL_MS_MAX,
-  maxLeases: LEASES_MAX,
-  maxKeys: KEYS_MAX,
-  maxDataBytes: DATA_BYTES_MAX,
-  txnOps: TXN_OPS_CEILING,
-  txnDepth: TXN_DEPTH_MAX,
-  maxSessions: SESSIONS_MAX,
-  maxSessionSlots: SESSION_SLOTS_MAX,
-  keptBytes: KEPT_BYTES_MAX,
-  txnKeys: TXN_KEYS_MAX,
+  keyBytes: limits.KEY_BYTES_MAX,
+  requestBytes: limits.COMMAND_BYTES_MAX,
+  ttlMs: limits.TTL_MS_MAX,
+  maxLeases: limits.LEASES_MAX,
+  maxKeys: limits.KEYS_MAX,
+  maxDataBytes: limits.DATA_BYTES_MAX,
+  txnOps: limits.TXN_OPS_CEILING,
+  txnDepth: limits.TXN_DEPTH_MAX,
+  maxSessions: limits.SESSIONS_MAX,
+  maxSessionSlots: limits.SESSION_SLOTS_MAX,
+  keptBytes: limits.KEPT_BYTES_MAX,
+  txnKeys: limits.TXN_KEYS_MAX,
 };
 
 /** Returns the fixed limit that this rejection code refers to, or 0 if there is none. */

@@ -13,7 +13,8 @@ import { incompatibleError } from "../../errors.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { CheckpointLag } from "../persistence/checkpoint-lag.ts";
-import type { ReplicatedState, ResultDelivery, StateEntry } from "../context/replicated-state.ts";
+import type { ReplicatedState, ResultDelivery } from "../context/replicated-state.ts";
+import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 
 /** Records applied per slice, about a millisecond of work. */
 const APPLY_SLICE_RECORDS = 1_000;
@@ -48,7 +49,7 @@ export interface ApplierOptions {
 
 /** The commands that an entry carries for the state machine. `header` is undefined if it has none. */
 export interface EntryCommands extends Pick<
-  StateEntry,
+  MachineEntry,
   "commands" | "count" | "session" | "callers" | "featureLevel" | "wallMs"
 > {
   readonly header: BatchHeader | undefined;
@@ -120,14 +121,14 @@ export class Applier implements PolledComponent {
 
   poll(raft: Raft, now: number): void {
     this.#isStateReplaced = false;
-    const leasedKeysDeletedBefore = this.#state.kv?.leasedKeysDeleted;
+    const leasedKeysDeletedBefore = this.#state.kv?.data.leasedKeysDeleted;
     const term = this.#term;
     const { hasCaughtUp } = raft;
     const hasMore = this.#run();
     // Writes may be waiting for a new term or for catch-up, and have already been polled in this
     // iteration.
     if (hasMore || this.#term !== term || raft.hasCaughtUp !== hasCaughtUp) this.#options.wake();
-    if (this.#state.kv?.leasedKeysDeleted !== leasedKeysDeletedBefore && raft.role === "leader") this.#expediteCommit(raft);
+    if (this.#state.kv?.data.leasedKeysDeleted !== leasedKeysDeletedBefore && raft.role === "leader") this.#expediteCommit(raft);
     this.#state.onApplied?.();
     if (!this.#isCaughtUp) this.#checkCaughtUp(now);
     this.#options.onApplied();

@@ -46,9 +46,10 @@ interface ForwardedBatch {
 }
 
 export interface ForwardedWritesOptions {
+  /** Interval between checks for forwarded batches that were lost. */
   readonly resendMs: number;
   /** Checks proposals against the available space. Default: unlimited. */
-  readonly quota?: Pick<Quota, "checkSpace" | "withoutGrowth" | "onProposed"> | undefined;
+  readonly quota?: Pick<Quota, "checkSpace" | "error" | "withoutGrowth" | "onProposed"> | undefined;
   send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
 }
 
@@ -132,10 +133,7 @@ export class ForwardedWrites {
 
   /** Drops batches from earlier terms and sends acknowledgments to the forwarders. */
   poll(raft: Raft, now: number): void {
-    if (raft.role !== "leader" || raft.term !== this.#term) {
-      this.#startTerm(raft.term);
-      return;
-    }
+    if (raft.role !== "leader" || raft.term !== this.#term) return this.#startTerm(raft.term);
     for (const [origin, streams] of this.#streams) {
       for (const stream of streams) {
         if (stream.acked === stream.nextOrdinal) continue;

@@ -3,7 +3,6 @@
  * issuing component instead of a caller.
  */
 import type { InternalWrite } from "../../protocol/internal-write.ts";
-import type { EngineError } from "../../errors.ts";
 import type { CallId } from "../../protocol/messages.ts";
 
 /** IDs are negative, so they never collide with callers' IDs. */
@@ -17,20 +16,10 @@ export class InternalWrites {
     return call;
   }
 
-  /** Delivers the results if the call is an internal write, and returns whether it is. */
-  resolve(call: CallId, results: Uint8Array): boolean {
-    this.#remove(call)?.done(results);
-    return call < 0;
-  }
-
-  reject(call: CallId, error: EngineError): boolean {
-    this.#remove(call)?.failed(error);
-    return call < 0;
-  }
-
-  #remove(call: CallId): InternalWrite | undefined {
-    const write = call < 0 ? this.#writes.get(call) : undefined;
-    if (write !== undefined) this.#writes.delete(call);
+  /** Removes a pending write, and returns it so that it can be completed. */
+  take(call: CallId): InternalWrite | undefined {
+    const write = this.#writes.get(call);
+    this.#writes.delete(call);
     return write;
   }
 }

@@ -67,7 +67,8 @@ class Member {
       session: withSession ? session : undefined,
       send: () => true,
       fail: (call, error) => {
-        if (!this.#internalWrites.reject(call, error)) this.failures.push(error);
+        if (call < 0) this.#internalWrites.take(call)?.failed(error);
+        else this.failures.push(error);
       },
     });
   }
@@ -119,7 +120,8 @@ class Member {
       const results = this.kv.results();
       const call = header === undefined || !deliversResults ? undefined : this.proposals.findCall(header);
       if (call === undefined || this.proposals.onApplied(header!, results)) continue;
-      if (!this.#internalWrites.resolve(call, results)) this.responses.set(call, new ResultReader(results));
+      if (call < 0) this.#internalWrites.take(call)?.done(results);
+      else this.responses.set(call, new ResultReader(results));
     }
     if (!deliversResults) this.proposals.onStateReplaced();
   }

@@ -118,16 +118,16 @@ test("a leader does not re-accept a batch from an earlier boot after one from a 
   const { term } = raft;
   // 1. The first boot forwards a batch. Its caller learns that it was applied, and the process
   //    exits.
-  proposals.onForward(FOLLOWER, forward(term, 1, 100), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term, 1, 100), raft);
   proposals.poll(raft, 0);
   persist(raft);
   const applied = raft.commitIndex;
   // 2. The member reopens and forwards a batch.
   // 3. The leader belatedly reads the old connection and finds a retransmission of the first batch.
-  proposals.onForward(FOLLOWER, forward(term, 1, 200), raft);
-  proposals.onForward(FOLLOWER, forward(term, 1, 100), raft);
-  proposals.onForward(FOLLOWER, forward(term, 1, 200), raft);
-  proposals.onForward(FOLLOWER, forward(term, 2, 200), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term, 1, 200), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term, 1, 100), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term, 1, 200), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term, 2, 200), raft);
   proposals.poll(raft, 0);
   assert.equal(raft.lastIndex, applied + 2, "each batch of the later boot is in the log once");
   assert.deepEqual(recorded.acks, [
@@ -140,13 +140,13 @@ test("a leader accepts forwarded batches only in order and only for its own term
   const raft = createLeader();
   const { proposals } = create();
   const { term, lastIndex } = raft;
-  proposals.onForward(FOLLOWER, forward(term, 2, 100), raft);
-  proposals.onForward(FOLLOWER, forward(term - 1, 1, 100), raft);
-  proposals.onForward(FOLLOWER, forward(term + 1, 1, 100), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term, 2, 100), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term - 1, 1, 100), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term + 1, 1, 100), raft);
   proposals.poll(raft, 0);
   assert.equal(raft.lastIndex, lastIndex);
-  proposals.onForward(FOLLOWER, forward(term, 1, 100), raft);
-  proposals.onForward(FOLLOWER, forward(term, 2, 100), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term, 1, 100), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(term, 2, 100), raft);
   proposals.poll(raft, 0);
   assert.equal(raft.lastIndex, lastIndex + 2);
 });
@@ -155,7 +155,7 @@ test("a leader accepts the largest batch that any member may send, even if its o
   const raft = createLeader();
   const { proposals } = create();
   const { lastIndex } = raft;
-  proposals.onForward(FOLLOWER, forward(raft.term, 1, 100, 17 << 20), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(raft.term, 1, 100, 17 << 20), raft);
   proposals.poll(raft, 0);
   assert.equal(raft.lastIndex, lastIndex + 1, "a rejected batch would block everything that this member forwards later");
 });
@@ -229,7 +229,7 @@ test("under backpressure, a leader alternates between its own callers and other 
   const { lastIndex } = raft;
   for (let i = 1; i <= 3; i++) {
     proposals.add(localWrite(i), 0);
-    proposals.onForward(FOLLOWER, forward(raft.term, i, 100), raft);
+    proposals.forwarded.receive(FOLLOWER, forward(raft.term, i, 100), raft);
   }
   // Raft accepts one entry at a time.
   for (let now = 0; now < 6; now++) {
@@ -246,8 +246,8 @@ test("urgent writes are proposed first and do not wait for the record store", ()
   const { proposals } = create(() => isBehind);
   const { lastIndex } = raft;
   proposals.add(localWrite(1), 0);
-  proposals.onForward(FOLLOWER, forward(raft.term, 1, 100), raft);
-  proposals.onForward(FOLLOWER, forward(raft.term, 1, 100, 100, true), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(raft.term, 1, 100), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(raft.term, 1, 100, 100, true), raft);
   proposals.add(localWrite(2, 100, true), 0);
   proposals.poll(raft, 0);
   assert.deepEqual(proposedBatches(raft, lastIndex), ["own 2", "forwarded 1"]);
@@ -280,8 +280,9 @@ test("a leader with no capacity for another member's large writes still accepts 
   const { lastIndex } = raft;
   // The other member's callers time out and write again, while the leader still holds the abandoned
   // batches.
-  for (let ordinal = 1; ordinal <= 4; ordinal++) proposals.onForward(FOLLOWER, forward(raft.term, ordinal, 100, 3 << 20), raft);
-  proposals.onForward(FOLLOWER, forward(raft.term, 1, 100, 100, true), raft);
+  for (let ordinal = 1; ordinal <= 4; ordinal++)
+    proposals.forwarded.receive(FOLLOWER, forward(raft.term, ordinal, 100, 3 << 20), raft);
+  proposals.forwarded.receive(FOLLOWER, forward(raft.term, 1, 100, 100, true), raft);
   proposals.poll(raft, 0);
   assert.deepEqual(proposedBatches(raft, lastIndex), ["forwarded 1"]);
   persist(raft);
@@ -302,8 +303,8 @@ test("batches are resent once the leader reports them lost, and not while they a
   // The leader has only the first batch, and says so in response to each of the three probes.
   const leader = createLeader();
   const other = create();
-  other.proposals.onForward(FOLLOWER, forward(leader.term, 1, 1), leader);
-  for (const probe of recorded.frames) other.proposals.onForwardProbe(FOLLOWER, probe, leader);
+  other.proposals.forwarded.receive(FOLLOWER, forward(leader.term, 1, 1), leader);
+  for (const probe of recorded.frames) other.proposals.forwarded.onProbe(FOLLOWER, probe, leader);
   assert.equal(other.recorded.frames.length, 3);
   for (const ack of other.recorded.frames) proposals.onForwardAck(ack);
   assert.deepEqual(recorded.forwards, [2, 3]);

@@ -28,10 +28,9 @@ import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { NodeSession, SequenceRange } from "./node-session.ts";
-import type { Quota } from "../persistence/quota.ts";
 import { decodeForwardAck, encodeForward, encodeForwardAck, FRAME_FORWARD_PROBE } from "../frames/peer-frames.ts";
 import { FORWARDED_BYTES_MAX } from "../limits.ts";
-import { ForwardedWrites } from "./forwarded-writes.ts";
+import { ForwardedWrites, type ForwardedWritesOptions } from "./forwarded-writes.ts";
 import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { WriteBackpressure } from "./write-backpressure.ts";
 import type { ResultDelivery } from "../context/replicated-state.ts";
@@ -73,19 +72,15 @@ interface Batch extends ResultDelivery {
   mayHaveApplied: boolean;
 }
 
-export interface ProposalsOptions {
+export interface ProposalsOptions extends ForwardedWritesOptions {
   /** Returns this member's ID, which is assigned late when it replaces a lost member. */
   readonly memberId: () => MemberId;
   readonly bootId: number;
-  /** Interval between checks for forwarded batches that were lost. */
-  readonly resendMs: number;
   /**
    * Maximum bytes of queued and in-flight batches. Calls beyond it are rejected immediately.
    * Default: 256 MiB.
    */
   readonly maxPendingBytes?: number;
-  /** Checks proposals against the available space. Default: unlimited. */
-  readonly quota?: Pick<Quota, "checkSpace" | "error" | "withoutGrowth" | "onProposed">;
   /** Assigns sequence numbers to commands. Default: unnumbered. */
   readonly session?: NodeSession | undefined;
   /** Returns whether the state is holding back callers' writes (ReplicatedState.holdsCalls). */
@@ -97,7 +92,6 @@ export interface ProposalsOptions {
   hasLeader(): boolean;
   /** Called when a batch is proposed at `index`, or with 0 when it is forwarded. */
   onSubmitted?(call: CallId, index: number): void;
-  send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
   fail(call: CallId, error: EngineError): void;
 }
 
@@ -117,14 +111,14 @@ interface Lane {
 const EMPTY_QUEUE = new TwoPriorityQueue<never>();
 
 export class Proposals implements PolledComponent, PendingCalls {
+  /** Writes forwarded by other members while this node is leader. */
+  readonly forwarded: ForwardedWrites;
   readonly #options: ProposalsOptions;
   /** Sequence numbers of the batches waiting to be proposed or forwarded. */
   readonly #waiting = new TwoPriorityQueue<number>();
   readonly #writeBackpressure = new WriteBackpressure();
   readonly #batches = new Map<number, Batch>();
   readonly #sequenceByCall = new Map<CallId, number>();
-  /** Writes forwarded by other members while this node is leader. */
-  readonly #forwarded: ForwardedWrites;
   /** Alternates between local and forwarded writes. */
   #isForwardedNext = false;
   /** The batches forwarded in #forwardTerm. */
@@ -154,7 +148,7 @@ export class Proposals implements PolledComponent, PendingCalls {
 
   constructor(options: ProposalsOptions) {
     this.#options = options;
-    this.#forwarded = new ForwardedWrites(options);
+    this.forwarded = new ForwardedWrites(options);
   }
 
   get pending(): number {
@@ -169,7 +163,7 @@ export class Proposals implements PolledComponent, PendingCalls {
 
   /** Returns whether nothing is queued, awaiting resend, or accepted on behalf of other members. */
   isIdle(): boolean {
-    return this.#batches.size === 0 && this.#waiting.length === 0 && !this.#hasUnacked() && this.#forwarded.isIdle();
+    return this.#batches.size === 0 && this.#waiting.length === 0 && !this.#hasUnacked() && this.forwarded.isIdle();
   }
 
   #hasUnacked(): boolean {
@@ -257,8 +251,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     const { session } = this.#options;
     const isSessionExpired = batch?.sequenceRange !== undefined && session!.isExpired(batch.sequenceRange, results);
     if (isSessionExpired && !batch.mayHaveApplied) {
-      this.#markQueued(batch);
-      batch.record = batch.record.slice();
+      this.#prepareRetry(batch);
       session!.unassign(batch.record, batch.sequenceRange!);
       batch.sequenceRange = undefined;
       this.#waiting.requeue([header.sequence]);
@@ -267,6 +260,12 @@ export class Proposals implements PolledComponent, PendingCalls {
     if (batch?.isWide === true) this.#writeBackpressure.onResult(batch.call, results.length);
     this.#remove(header.sequence);
     return false;
+  }
+
+  #prepareRetry(batch: Batch): void {
+    this.#markQueued(batch);
+    // Copy, because a socket or a pending disk write may still reference the old bytes.
+    batch.record = batch.record.slice();
   }
 
   /** Marks the batch as queued again, and no longer in any log. */
@@ -293,9 +292,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     const retries: number[] = [];
     for (const [sequence, batch] of this.#batches) {
       if (batch.term === 0 || batch.term >= term) continue;
-      this.#markQueued(batch);
-      // Copy, because a socket or a pending disk write may still reference the old bytes.
-      batch.record = batch.record.slice();
+      this.#prepareRetry(batch);
       retries.push(sequence);
     }
     this.#waiting.requeue(retries);
@@ -311,8 +308,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     for (const [sequence, batch] of this.#batches) {
       if (batch.term === 0) continue;
       if (batch.sequenceRange !== undefined || batch.inSessions === true) {
-        this.#markQueued(batch);
-        batch.record = batch.record.slice();
+        this.#prepareRetry(batch);
         batch.mayHaveApplied = true;
         retries.push(sequence);
         continue;
@@ -334,7 +330,7 @@ export class Proposals implements PolledComponent, PendingCalls {
       this.#needsSession = false;
       this.#options.session?.prepare(now);
     }
-    if (!this.#forwarded.isIdle()) this.#forwarded.poll(raft, now);
+    if (!this.forwarded.isIdle()) this.forwarded.poll(raft, now);
     if (raft.role === "leader") this.#proposeAll(raft, now, isHeld);
     else if (!isHeld && raft.leader !== undefined) this.#forwardAll(raft, raft.leader, now);
     if (!isHeld && now >= this.#resendAt) this.#probe(raft, now);
@@ -347,13 +343,13 @@ export class Proposals implements PolledComponent, PendingCalls {
    */
   #proposeAll(raft: Raft, now: number, isHeld: boolean): void {
     assert(raft.role === "leader", "only a leader proposes");
-    const forwarded = this.#forwarded.waiting;
+    const forwarded = this.forwarded.waiting;
     const local = isHeld || this.#isBatching(raft, now) ? EMPTY_QUEUE : this.#waiting;
     while (local.length + forwarded.length > 0 && raft.proposalRejection() === undefined) {
       const isUrgent = local.hasUrgent || forwarded.hasUrgent;
       if (!isUrgent && this.#options.isCheckpointLagging?.() === true) break;
       const isForwarded = isUrgent ? !local.hasUrgent : local.length === 0 || (this.#isForwardedNext && forwarded.length > 0);
-      if (!(isForwarded ? this.#forwarded.propose(raft) : this.#propose(local.first!, raft, now))) break;
+      if (!(isForwarded ? this.forwarded.propose(raft) : this.#propose(local.first!, raft, now))) break;
       if (!isForwarded) local.removeFirst();
       this.#isForwardedNext = !isForwarded;
     }
@@ -487,14 +483,6 @@ export class Proposals implements PolledComponent, PendingCalls {
     const lane = this.#getLane(ack);
     this.#acknowledge(lane, ack.nextOrdinal - 1);
     if (ack.attempt === lane.attempt && this.#forwardTo !== undefined) this.#resend(lane, this.#forwardTo);
-  }
-
-  onForwardProbe(from: MemberId, frame: Uint8Array, raft: Raft): void {
-    this.#forwarded.onProbe(from, frame, raft);
-  }
-
-  onForward(from: MemberId, frame: Uint8Array, raft: Raft): void {
-    this.#forwarded.receive(from, frame, raft);
   }
 
   expire(now: number): number {

@@ -210,13 +210,8 @@ export class RaftOutput implements PolledComponent {
     const { syncMs } = this.#context.storage;
     if (syncMs < SLOW_SYNC_WARNING_MS || syncMs === this.#lastWarnedSyncMs) return;
     this.#lastWarnedSyncMs = syncMs;
-    this.#context.post({
-      kind: "log",
-      level: "warn",
-      message: "slow log sync",
-      fields: { syncMs: Math.round(syncMs) },
-      isRoutine: true,
-    });
+    const fields = { syncMs: Math.round(syncMs) };
+    this.#context.post({ kind: "log", level: "warn", message: "slow log sync", fields, isRoutine: true });
     this.#context.wake();
   }
 

@@ -3,7 +3,6 @@
  * code know nothing else about a state machine. One object lives for as long as the node is open,
  * and installing a snapshot replaces the data within it.
  */
-import type { BatchSession } from "../../core/batch.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { GrowthCost } from "../../core/kv/commands/growth-cost.ts";
 import type { SpaceRejection } from "../../core/kv/commands/no-space.ts";
@@ -14,26 +13,7 @@ import type { ReadCall, AuthStaleness, CallId, FromNode } from "../../protocol/m
 import type { CallHandlers, CallKind } from "../../protocol/call-table.ts";
 import type { PendingCalls } from "./node-component.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
-
-/**
- * A committed entry. Without `commands`, only its clock matters. Its bytes must not be modified
- * until it is applied.
- */
-export interface StateEntry {
-  readonly index: number;
-  readonly term: number;
-  readonly clockMs: number;
-  readonly commands: Uint8Array | undefined;
-  readonly count: number;
-  /** The feature level whose rules govern how the entry is applied (core/feature-levels.ts). */
-  readonly featureLevel: number;
-  /** The commands' sequence numbers in a client session, if the state supports sessions. */
-  readonly session: BatchSession | undefined;
-  /** Identifies the commands' callers (core/kv/auth/caller.ts). */
-  readonly callers?: Uint8Array | undefined;
-  /** The wall-clock time, if the entry is a time mark. */
-  readonly wallMs?: number | undefined;
-}
+import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 
 /** A batch that the state itself wants proposed. Its header is not yet written. */
 export interface StateBatch {
@@ -108,7 +88,7 @@ export interface ReplicatedState extends PendingCalls {
   readonly revision: number;
   readonly clockMs: number;
   /** Starts applying an entry. Results are produced only if a `call` is waiting for them. */
-  begin(entry: StateEntry, call: CallId | undefined, delivery?: ResultDelivery): void;
+  begin(entry: MachineEntry, call: CallId | undefined, delivery?: ResultDelivery): void;
   /** Applies up to this many records or commands of the entry. Returns true when the entry is finished. */
   step(maxRecords: number): boolean;
   /** Returns the results of the entry just finished, if they were requested. May be called only once. */

@@ -8,13 +8,13 @@ import { assert } from "../../core/assert.ts";
 import { SUSPENSION_MS, RESULT_BYTES_MAX } from "../../core/limits.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { classifyGrowth, rejectGrowth, type SpaceRejection } from "../../core/kv/commands/no-space.ts";
+import { classifyGrowth, rejectGrowth } from "../../core/kv/commands/no-space.ts";
 import { growthCost, type GrowthCost } from "../../core/kv/commands/growth-cost.ts";
 import { boundBytes } from "../../core/bytes.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SharedTableGrowth, SharedTableHandle } from "../../core/kv/table/shared-reader.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
@@ -26,15 +26,15 @@ import {
   SHARED_OPEN,
   SHARED_WALL_OFFSET,
   type CallId,
-  type ToNode,
+  type ReadCall,
 } from "../../protocol/messages.ts";
-import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
+import type { Call } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
 import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
 import { AutoCompactor } from "./auto-compaction.ts";
 import { revokeAtExit } from "../../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
-import { LeaseQueries } from "./lease-queries.ts";
+import { LeaseQueries, type LeaseCall } from "./lease-queries.ts";
 import { Lookups } from "./lookups.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
 import { MachineRestorer, type NodeMachine } from "../persistence/node-machine.ts";
@@ -45,7 +45,6 @@ import type {
   ResultDelivery,
   StateBatch,
   StateHandlers,
-  StateEntry,
   StateHost,
   SnapshotSource,
   StateRestorer,
@@ -54,6 +53,9 @@ import { LimitWarning } from "../../host/limit-warning.ts";
 import { NodeWatches } from "./watches.ts";
 import { AuthSubscribers } from "./auth-subscribers.ts";
 import { NODE_FEATURES } from "../../features/node.ts";
+import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
+import type { ReadContext } from "./read-context.ts";
+import { UnreadResponses } from "./unread-responses.ts";
 
 const LEADER_TASKS = NODE_FEATURES.flatMap(({ leaderTask }) => leaderTask ?? []);
 
@@ -77,6 +79,8 @@ const WATCH_KEY_BYTES_MIN = 1 << 20;
 export const KEY_INDEX_BYTES = 80;
 export const LEASE_INDEX_BYTES = 320;
 
+type TimedCall = Pick<ReadCall, "call" | "timeoutMs">;
+
 export interface KvStateOptions {
   readonly machine: NodeMachine;
   readonly host: StateHost;
@@ -86,13 +90,18 @@ export interface KvStateOptions {
 }
 
 export class KvState implements ReplicatedState {
+  /** Always true, because a new state is restored alongside the current one. */
+  readonly isReady = true;
   readonly handlers: StateHandlers;
+  readonly unread: UnreadResponses;
+  readonly growth: typeof classifyGrowth = classifyGrowth;
+  readonly withoutGrowth: typeof rejectGrowth = rejectGrowth;
   readonly #host: StateHost;
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #watchLimit: LimitWarning;
   readonly #indexBytesFree: number;
-  readonly #maxResponseBytes: number;
+  readonly #context: ReadContext;
   #machine: NodeMachine;
   readonly #watches: NodeWatches;
   readonly #ranges: RangeReads;
@@ -101,11 +110,12 @@ export class KvState implements ReplicatedState {
   readonly #keepAlives: KeepAliveManager;
   readonly #authSubscribers: AuthSubscribers;
   readonly #maintenance: MaintenanceCalls;
+  readonly #readers: readonly (RangeReads | LeaseQueries | Lookups | MaintenanceCalls)[];
   readonly #pinnedHistory: PinnedHistoryLimiter;
   readonly #compactor: AutoCompactor;
   /** Whether onCaughtUp() has been called. */
   #caughtUp = false;
-  #deferredWatches: (ToNode & { readonly kind: "watch" })[] = [];
+  #deferredWatches: Call<"watch">[] = [];
   /** Total size of the deferred watches' intervals. */
   #deferredBytes = 0;
   /** How many bytes of omitted values are added to the results of the current entry. */
@@ -120,7 +130,6 @@ export class KvState implements ReplicatedState {
     const { maxWatches, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
     const { post } = host;
     this.#machine = machine;
-    this.#maxResponseBytes = maxResponseBytes;
     this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
     this.#compactor = new AutoCompactor(toRetentionPolicy(options), machine.kv);
     this.#host = host;
@@ -128,72 +137,52 @@ export class KvState implements ReplicatedState {
     this.#random = random;
     this.#watchLimit = new LimitWarning(maxWatches);
     this.#watches = new NodeWatches(machine.kv, post, watchFragmentEvents);
-    this.#ranges = new RangeReads(machine.kv, post, {
-      maxResponseBytes,
-      maxIterationRecords,
-      clockMs: () => host.leaseClock(),
-    });
-    this.#leases = new LeaseQueries({
+    this.unread = new UnreadResponses(maxResponseBytes);
+    this.#context = {
       machine: machine.kv,
+      unread: this.unread,
+      maxResponseBytes,
       now: () => clock.now(),
       clockMs: () => host.leaseClock(),
       post,
-      maxResponseBytes,
-      unread: this.#ranges.unread,
-    });
-    this.#lookups = new Lookups({
-      machine: machine.kv,
-      now: () => clock.now(),
-      clockMs: () => host.leaseClock(),
-      post,
-      unread: this.#ranges.unread,
-    });
+      fail: (call, error) => post({ kind: "failed", call, error: toWire(error) }),
+    };
+    this.#ranges = new RangeReads(this.#context, maxIterationRecords);
+    this.#leases = new LeaseQueries(this.#context);
+    this.#lookups = new Lookups(this.#context);
+    this.#maintenance = new MaintenanceCalls(this.#context, () => host.featureLevel());
+    this.#readers = [this.#ranges, this.#leases, this.#lookups, this.#maintenance];
     this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
     this.#authSubscribers = new AuthSubscribers(host, machine);
-    this.#maintenance = new MaintenanceCalls({
-      machine: machine.kv,
-      now: () => clock.now(),
-      post,
-      featureLevel: () => host.featureLevel(),
-    });
     this.#pinnedHistory = new PinnedHistoryLimiter([this.#maintenance, this.#ranges], options.minPinnedHistoryBytes);
     this.handlers = this.#createHandlers();
   }
 
   #createHandlers(): StateHandlers {
-    const rejectIfDiverged = ({ call }: { readonly call: CallId }): boolean => {
-      if (this.#createDivergedError !== undefined)
-        this.#host.post({ kind: "failed", call, error: toWire(this.#createDivergedError(false)) });
+    const rejectIfDiverged = (call: CallId): boolean => {
+      if (this.#createDivergedError !== undefined) this.#context.fail(call, this.#createDivergedError(false));
       return this.#createDivergedError !== undefined;
     };
-    const addRead = (call: Call<"read"> | Call<"range"> | Call<"readTxn"> | Call<"listing">, now: number): void => {
-      if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#ranges.add(call, now));
+    const read = (call: ReadCall, now: number, serve: () => void): void => {
+      if (!rejectIfDiverged(call.call)) this.#host.read(call, now, serve);
     };
-    const addLeaseQuery = (call: Call<"lease"> | Call<"leases">, now: number): void => {
-      if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#leases.add(call, now));
-    };
-    const readLinearizably = ({ call, timeoutMs }: UnaryNodeCall, now: number, serve: () => void): void => {
-      if (!rejectIfDiverged({ call }))
-        this.#host.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now, serve);
-    };
+    const addRead = (call: Call<"read" | "range" | "readTxn" | "listing">, now: number): void =>
+      read(call, now, () => this.#ranges.add(call, now));
+    const addLeaseQuery = (call: LeaseCall, now: number): void => read(call, now, () => this.#leases.add(call, now));
+    const readLinearizably = ({ call, timeoutMs }: TimedCall, now: number, serve: () => void): void =>
+      read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now, serve);
     // A diverged member cannot catch up, and operators need its hash.
-    const whenCaughtUp = ({ call, timeoutMs }: Call<"hash"> | Call<"snapshot">, now: number, serve: () => void): void => {
-      if (this.#caughtUp || this.#createDivergedError !== undefined) return serve();
-      this.#host.read(
-        { call, timeoutMs: Math.min(timeoutMs, MAINTENANCE_CATCH_UP_MS_MAX), consistency: "linearizable", minRevision: 0 },
-        now,
-        serve,
-      );
+    const whenCaughtUp = ({ call, timeoutMs }: TimedCall, now: number, serve: () => void): void => {
+      if (this.#caughtUp || this.#createDivergedError !== undefined) serve();
+      else readLinearizably({ call, timeoutMs: Math.min(timeoutMs, MAINTENANCE_CATCH_UP_MS_MAX) }, now, serve);
     };
     return {
       read: addRead,
       range: addRead,
       readTxn: addRead,
       listing: addRead,
-      lookup: (call, now) => {
-        if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#lookups.add(call, now));
-      },
-      consumed: ({ reader, bytes }) => this.#ranges.unread.onConsumed(reader, bytes),
+      lookup: (call, now) => read(call, now, () => this.#lookups.add(call, now)),
+      consumed: ({ reader, bytes }) => this.unread.onConsumed(reader, bytes),
       lease: addLeaseQuery,
       leases: addLeaseQuery,
       subscribeAuth: ({ call }) => this.#authSubscribers.subscribe(call),
@@ -202,7 +191,7 @@ export class KvState implements ReplicatedState {
       revisionAt: (call, now) => readLinearizably(call, now, () => this.#host.post(findRevisionAt(this.kv, call))),
       hash: (call, now) => whenCaughtUp(call, now, () => this.#maintenance.onHash(call, now)),
       snapshot: (call, now) => {
-        if (!rejectIfDiverged(call)) whenCaughtUp(call, now, () => this.#maintenance.onSnapshot(call, now));
+        if (!rejectIfDiverged(call.call)) whenCaughtUp(call, now, () => this.#maintenance.onSnapshot(call, now));
       },
       keepAlive: (call) => {
         if (this.#createDivergedError === undefined) this.#keepAlives.add(call);
@@ -211,17 +200,13 @@ export class KvState implements ReplicatedState {
       revokeAtExit: (call) => revokeAtExit(call, (write) => this.#host.write(write)),
       watch: (call, now) => this.#watch(call, now),
       watchCredit: ({ watches, bytes }) => this.#watches.credit(watches, bytes),
-      watchProgress: ({ watch }) => this.#watches.requestProgress(watch),
+      watchProgress: ({ watch }) => this.#watches.hub.requestProgress(watch),
     };
   }
 
   /** The current state machine. */
   get kv(): KvMachine {
     return this.#machine.kv;
-  }
-  /** Always true, because a new state is restored alongside the current one. */
-  get isReady(): boolean {
-    return true;
   }
 
   get appliedIndex(): number {
@@ -236,15 +221,15 @@ export class KvState implements ReplicatedState {
     return this.#machine.kv.clockMs;
   }
 
-  begin(entry: StateEntry, call: CallId | undefined, delivery?: ResultDelivery): void {
+  begin(entry: MachineEntry, call: CallId | undefined, delivery?: ResultDelivery): void {
     const { kv } = this.#machine;
-    const { unread } = this.#ranges;
+    const { unread, maxResponseBytes } = this.#context;
     // A tighter result limit is safe unless the command is wide, and wide commands are already
     // subject to backpressure.
     const isCallerFarBehind = call !== undefined && delivery?.isWide !== true && unread.isFarBehind(call);
     const isPulled = call === undefined || delivery?.isRelayed === true;
-    this.#maxValueBytes = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (this.#maxResponseBytes - unread.freeBytes(call));
-    kv.setMaxResultBytes(isCallerFarBehind ? 0 : this.#maxResponseBytes);
+    this.#maxValueBytes = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (maxResponseBytes - unread.freeBytes(call));
+    kv.setMaxResultBytes(isCallerFarBehind ? 0 : maxResponseBytes);
     kv.begin(entry, call !== undefined);
   }
 
@@ -256,18 +241,14 @@ export class KvState implements ReplicatedState {
     return this.#machine.kv.results(this.#maxValueBytes);
   }
 
-  get unread(): RangeReads["unread"] {
-    return this.#ranges.unread;
-  }
-
   onResultsSent(call: CallId, bytes: number): void {
-    this.#ranges.unread.onSent(call, bytes);
+    this.unread.onSent(call, bytes);
     const pin = this.#machine.kv.pinOmittedValues();
     if (pin !== undefined) this.#ranges.pinValues(call, pin, this.#clock.now());
   }
 
   isCallerBehind(call: CallId): boolean {
-    return this.#ranges.unread.isFarBehind(call);
+    return this.unread.isFarBehind(call);
   }
 
   nextExpiry(): number | undefined {
@@ -285,10 +266,11 @@ export class KvState implements ReplicatedState {
   maintain(): boolean {
     return this.#machine.kv.maintain(MAINTENANCE_SLICE_RECORDS);
   }
+
   get usedBytes(): number {
     const { kv, table } = this.#machine;
     // Granting a lease needs no permission, so leases alone must not fill the store.
-    const indexBytes = table.keys * KEY_INDEX_BYTES + kv.leasesWithKeys * LEASE_INDEX_BYTES;
+    const indexBytes = table.keys * KEY_INDEX_BYTES + kv.data.leases.countWithKeys * LEASE_INDEX_BYTES;
     return kv.usedBytes + Math.max(0, indexBytes - this.#indexBytesFree);
   }
 
@@ -297,23 +279,15 @@ export class KvState implements ReplicatedState {
   }
 
   get watches(): number {
-    return this.#watches.count;
+    return this.#watches.hub.count;
   }
 
   get keys(): number {
     return this.#machine.table.keys;
   }
 
-  growth(record: Uint8Array, commands: number): "none" | "some" | "all" {
-    return classifyGrowth(record, commands);
-  }
-
   growthCost(record: Uint8Array, commands: number): GrowthCost {
     return growthCost(record, commands, this.#machine.kv);
-  }
-
-  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection): Uint8Array {
-    return rejectGrowth(record, commands, rejection);
   }
 
   leaderBatch(clockMs: number, isDiskFull: boolean): StateBatch | undefined {
@@ -338,13 +312,14 @@ export class KvState implements ReplicatedState {
     const { kv } = this.#machine;
     // With manual compaction only, keep the history unless it has already been compacted up to the current revision.
     if (isManualOnly(this.#compactor.policy) && kv.readableFrom < kv.revision) return undefined;
-    const revision = kv.revisionToFree(bytes);
+    const revision = kv.data.history.revisionToFree(bytes);
     if (revision === 0) return undefined;
-    const freedBytes = kv.bytesFreedBy(revision);
+    const freedBytes = kv.data.history.bytesThrough(revision);
     const batch = new CommandBatch(64);
     batch.freeHistory(revision);
     return { record: batch.finish(), commands: 1, bytes: freedBytes };
   }
+
   snapshot(): SnapshotSource {
     return readSnapshot(this.#machine.kv);
   }
@@ -360,11 +335,9 @@ export class KvState implements ReplicatedState {
     this.#createDivergedError = undefined;
     this.#machine.table.setShared(SHARED_OPEN, 0);
     this.#machine = machine;
-    this.#ranges.replace(machine.kv);
-    this.#leases.replace(machine.kv);
-    this.#lookups.replace(machine.kv);
-    this.#maintenance.replace(machine.kv);
-    this.#watches.replace(machine.kv);
+    this.#context.machine = machine.kv;
+    for (const reader of this.#readers) reader.onStateReplaced();
+    this.#watches.hub.rebase(machine.kv);
     this.#compactor.reset(machine.kv);
     this.#authSubscribers.replace(machine);
     this.#host.post({ kind: "shared", shared: machine.table.share() });
@@ -374,10 +347,7 @@ export class KvState implements ReplicatedState {
   setTrusted(isTrusted: boolean, createError: (mayHaveApplied: boolean) => EngineError): void {
     this.#createDivergedError = isTrusted ? undefined : createError;
     if (isTrusted) return;
-    this.#ranges.failAll(createError);
-    this.#leases.failAll(createError);
-    this.#lookups.failAll(createError);
-    this.#maintenance.failAll(createError);
+    for (const reader of this.#readers) reader.failAll(createError);
     this.#keepAlives.markAllLost();
   }
 
@@ -430,6 +400,7 @@ export class KvState implements ReplicatedState {
     table.setShared(SHARED_SINGLE_MEMBER, raft.isSoleMember ? 1 : 0);
     table.setShared(SHARED_OPEN, this.#caughtUp ? 1 : 0);
   }
+
   /**
    * A new watch must not report the entries that a reopened node has yet to apply, so it waits
    * until the node first catches up. Later writes and reads from local callers queue behind it.
@@ -449,26 +420,24 @@ export class KvState implements ReplicatedState {
     return deferred.length > 0;
   }
 
-  #watch(call: ToNode & { readonly kind: "watch" }, now: number): void {
+  #watch(call: Call<"watch">, now: number): void {
     const { max } = this.#watchLimit;
-    const count = this.#watches.count + this.#deferredWatches.length;
+    const count = this.#watches.hub.count + this.#deferredWatches.length;
     if (this.#watchLimit.shouldWarn(count + 1)) this.#host.log("warn", "approaching the watch limit", { count: count + 1, max });
-    if (count >= max)
-      return this.#rejectWatch(call.call, `too many watches on this node (limit ${max})`, { limit: "maxWatches", max });
+    if (count >= max) return this.#rejectWatch(call.call, `too many watches on this node (limit ${max})`, "maxWatches", max);
     const bytes = boundBytes(call.interval);
     const maxBytes = Math.max(WATCH_KEY_BYTES_MIN, max * WATCH_KEY_BYTES_PER_WATCH);
-    if (this.#watches.keyBytes + this.#deferredBytes + bytes > maxBytes) {
+    if (this.#watches.hub.keyBytes + this.#deferredBytes + bytes > maxBytes) {
       const message = `the keys of this node's watches would exceed ${maxBytes} bytes`;
-      return this.#rejectWatch(call.call, message, { limit: "watchedBytes", max: maxBytes });
+      return this.#rejectWatch(call.call, message, "watchedBytes", maxBytes);
     }
     if (this.#caughtUp) return this.#watches.add(call, now);
     this.#deferredWatches.push(call);
     this.#deferredBytes += bytes;
   }
 
-  #rejectWatch(call: CallId, message: string, limit: { readonly limit: string; readonly max: number }): void {
-    const error = new EngineError("OVERLOADED", message, { ...limit, retryAfterMs: RETRY_AFTER_RESOURCE_MS });
-    this.#host.post({ kind: "failed", call, error: toWire(error) });
+  #rejectWatch(call: CallId, message: string, limit: string, max: number): void {
+    this.#context.fail(call, overLimitError(message, limit, max, RETRY_AFTER_RESOURCE_MS));
   }
 
   cancel(call: CallId): void {
@@ -479,10 +448,7 @@ export class KvState implements ReplicatedState {
     this.#watches.remove(call);
     this.#keepAlives.release(call);
     this.#authSubscribers.cancel(call);
-    this.#ranges.cancel(call);
-    this.#leases.cancel(call);
-    this.#lookups.cancel(call);
-    this.#maintenance.cancel(call);
+    for (const reader of this.#readers) reader.cancel(call);
   }
 
   pump(now: number): boolean {
@@ -511,10 +477,7 @@ export class KvState implements ReplicatedState {
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
-    this.#ranges.failAll(createError);
-    this.#leases.failAll(createError);
-    this.#lookups.failAll(createError);
-    this.#maintenance.failAll(createError);
+    for (const reader of this.#readers) reader.failAll(createError);
     this.#keepAlives.stop();
   }
 

@@ -10,6 +10,8 @@ import { EngineError } from "../../errors.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import { LeaseQueries, type LeaseCall } from "./lease-queries.ts";
 import { UnreadResponses } from "./unread-responses.ts";
+import { createReadContext } from "./test/read-context.ts";
+import type { ReadContext } from "./read-context.ts";
 
 const encoder = new TextEncoder();
 const LEASE = "00000000000000ab";
@@ -38,6 +40,7 @@ function setUp(
   maxResponseBytes = 1 << 20,
 ): {
   readonly reads: LeaseQueries;
+  readonly context: ReadContext;
   readonly posted: FromNode[];
   readonly time: { now: number };
   readonly unread: UnreadResponses;
@@ -45,15 +48,9 @@ function setUp(
   const posted: FromNode[] = [];
   const time = { now: 0 };
   const unread = new UnreadResponses(1 << 20);
-  const reads = new LeaseQueries({
-    machine,
-    now: () => time.now,
-    clockMs: () => 2_500,
-    post: (message) => posted.push(message),
-    unread,
-    maxResponseBytes,
-  });
-  return { reads, posted, time, unread };
+  const context = createReadContext(machine, posted, { now: () => time.now, clockMs: () => 2_500, unread, maxResponseBytes });
+  const reads = new LeaseQueries(context);
+  return { reads, context, posted, time, unread };
 }
 
 const get = (call: number, keys = true, lease = LEASE): LeaseCall => ({
@@ -151,10 +148,11 @@ test("a call gets one error if it times out or its node stops, and none if it is
 
 test("when a snapshot replaces the state, a lease read restarts", () => {
   const machine = machineWith(3_000);
-  const { reads, posted } = setUp(machine);
+  const { reads, posted, context } = setUp(machine);
   reads.add(get(1), 0);
   reads.step();
-  reads.replace(machineWith(5));
+  context.machine = machineWith(5);
+  reads.onStateReplaced();
   while (reads.step());
   assert.ok(posted[0]?.kind === "lease" && posted[0].info?.count === 5);
 });

@@ -5,14 +5,12 @@
  * A lease's remaining TTL is computed from this member's reading of the lease clock, which trails
  * the leader's by one message delay.
  */
-import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { LeaseLister, type LeaseReader } from "../../core/kv/reads/lease-reads.ts";
-import { RESULT_BYTES_MAX } from "../../core/limits.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, overLimitError } from "../../errors.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
-import type { UnreadResponses } from "./unread-responses.ts";
 import { queueTimeoutError } from "../shutdown.ts";
+import type { ReadContext } from "./read-context.ts";
 
 /** Keys of a lease read per slice, so that a large lease does not prolong an iteration. */
 const LEASE_QUERY_SLICE_RECORDS = 500;
@@ -29,29 +27,13 @@ interface PendingQuery {
   reader: LeaseReader | LeaseLister | undefined;
 }
 
-export interface LeaseQueriesOptions {
-  readonly machine: KvMachine;
-  now(): number;
-  /** Returns this member's reading of the lease clock. */
-  clockMs(): number;
-  post(message: FromNode): void;
-  /** Limit on the size of the keys in one response. Default: RESULT_BYTES_MAX. */
-  readonly maxResponseBytes?: number;
-  /** Backpressure: large responses wait until their thread has consumed earlier ones. */
-  readonly unread: UnreadResponses;
-}
-
 export class LeaseQueries {
-  readonly #options: LeaseQueriesOptions;
-  readonly #maxBytes: number;
-  #machine: KvMachine;
+  readonly #context: ReadContext;
   /** Bounded by the limit on callers' pending calls. */
   #queue: PendingQuery[] = [];
 
-  constructor(options: LeaseQueriesOptions) {
-    this.#options = options;
-    this.#machine = options.machine;
-    this.#maxBytes = options.maxResponseBytes ?? RESULT_BYTES_MAX;
+  constructor(context: ReadContext) {
+    this.#context = context;
   }
 
   /** Queues a call that may now read the state. */
@@ -65,7 +47,7 @@ export class LeaseQueries {
    */
   step(): boolean {
     if (this.#queue.length === 0) return false;
-    const now = this.#options.now();
+    const now = this.#context.now();
     const blocked: PendingQuery[] = [];
     let visited = 0;
     while (visited < this.#queue.length) {
@@ -74,31 +56,31 @@ export class LeaseQueries {
       else if (this.#mustWait(query)) blocked.push(query);
       else if (!this.#respond(query)) break;
       visited++;
-      if (this.#options.now() - now >= LEASE_QUERY_ITERATION_MS_MAX) break;
+      if (this.#context.now() - now >= LEASE_QUERY_ITERATION_MS_MAX) break;
     }
     this.#queue = blocked.concat(this.#queue.slice(visited));
-    return this.#queue.length > blocked.length && !this.#machine.applying;
+    return this.#queue.length > blocked.length && !this.#context.machine.applying;
   }
 
   #mustWait({ call, reader }: PendingQuery): boolean {
-    return reader === undefined && (call.kind === "leases" || call.keys) && this.#options.unread.freeBytes(call.call) <= 0;
+    return reader === undefined && (call.kind === "leases" || call.keys) && this.#context.unread.freeBytes(call.call) <= 0;
   }
 
   #post(response: FromNode & { readonly kind: "lease" | "leases" }): void {
-    this.#options.unread.onSent(response.call, getUnreadBytes(response));
-    this.#options.post(response);
+    this.#context.unread.onSent(response.call, getUnreadBytes(response));
+    this.#context.post(response);
   }
 
   /** Returns true once the response has been sent. */
   #respond(query: PendingQuery): boolean {
     const { call } = query;
-    const machine = this.#machine;
+    const { machine, maxResponseBytes } = this.#context;
     if (query.reader === undefined) {
       if (machine.applying) return false;
       query.reader =
-        call.kind === "leases" ? new LeaseLister(machine.leaseColumns()) : machine.lease(call.lease, call.keys, this.#maxBytes);
+        call.kind === "leases" ? new LeaseLister(machine.leaseColumns()) : machine.lease(call.lease, call.keys, maxResponseBytes);
       if (query.reader === undefined) {
-        this.#options.post({ kind: "lease", call: call.call, info: undefined });
+        this.#context.post({ kind: "lease", call: call.call, info: undefined });
         return true;
       }
     }
@@ -110,18 +92,12 @@ export class LeaseQueries {
     if (!query.reader.step(LEASE_QUERY_SLICE_RECORDS)) return false;
     const result = query.reader.result();
     if (result === "tooLarge") {
-      this.#fail(
-        call.call,
-        new EngineError("OVERLOADED", "the lease's keys exceed the maximum response size: read the lease without its keys", {
-          limit: "responseBytes",
-          max: this.#maxBytes,
-          retryAfterMs: 0,
-        }),
-      );
+      const message = "the lease's keys exceed the maximum response size: read the lease without its keys";
+      this.#context.fail(call.call, overLimitError(message, "responseBytes", maxResponseBytes, 0));
       return true;
     }
     const { ttlMs, dueMs, keys, count } = result;
-    const remainingMs = Math.min(ttlMs, Math.max(0, dueMs - this.#options.clockMs()));
+    const remainingMs = Math.min(ttlMs, Math.max(0, dueMs - this.#context.clockMs()));
     this.#post({ kind: "lease", call: call.call, info: { ttlMs, remainingMs, keys, count } });
     return true;
   }
@@ -131,29 +107,24 @@ export class LeaseQueries {
     if (position >= 0) this.#queue.splice(position, 1)[0]!.reader?.cancel();
   }
 
-  /** Called when a snapshot has replaced the state. All reads restart. */
-  replace(machine: KvMachine): void {
+  /** All reads restart. */
+  onStateReplaced(): void {
     for (const query of this.#queue) {
       query.reader?.cancel();
       query.reader = undefined;
     }
-    this.#machine = machine;
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
     for (const { call, reader } of this.#queue.splice(0)) {
       reader?.cancel();
-      this.#fail(call.call, createError(false));
+      this.#context.fail(call.call, createError(false));
     }
   }
 
   #timeOut({ call, reader }: PendingQuery): void {
     reader?.cancel();
     const { timeoutMs } = call;
-    this.#fail(call.call, queueTimeoutError(`lease query timed out after ${timeoutMs} ms`, timeoutMs));
-  }
-
-  #fail(call: CallId, error: EngineError): void {
-    this.#options.post({ kind: "failed", call, error: toWire(error) });
+    this.#context.fail(call.call, queueTimeoutError(`lease query timed out after ${timeoutMs} ms`, timeoutMs));
   }
 }

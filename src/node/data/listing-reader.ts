@@ -108,9 +108,12 @@ export class ListingReader {
 
   /** Starts over if the caller's permissions have changed in the meantime. The call's timeout bounds the loop. */
   *#run({ table, revision }: ReadView): Sliced<ListingPage<unknown>> {
+    const { machine, query, clockMs } = this.#options;
     for (;;) {
       const access = this.#readAccess();
-      const page = yield* this.#list(new VisibleKeys(table, revision, access.spans), access.seesAllLeases);
+      const keys = new VisibleKeys(table, revision, access.spans);
+      const context = { machine, keys, leases: machine.data.leases, seesAllLeases: access.seesAllLeases, clockMs };
+      const page = yield* LISTINGS[query.kind]!(context, query as never);
       if (JSON.stringify(access) === JSON.stringify(this.#readAccess())) return page;
     }
   }
@@ -124,10 +127,5 @@ export class ListingReader {
       spans: spans.filter(([start, end]) => start < end),
       seesAllLeases: isAdmin && query.start === "" && query.end === undefined,
     };
-  }
-
-  #list(keys: VisibleKeys, seesAllLeases: boolean): Sliced<ListingPage<unknown>> {
-    const { machine, query, clockMs } = this.#options;
-    return LISTINGS[query.kind]!({ machine, keys, leases: machine.leaseTable, seesAllLeases, clockMs }, query as never);
   }
 }

@@ -4,15 +4,15 @@
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { isRecordPrefix } from "../../core/kv/unversioned/record-format.ts";
-import { invalidArgument, overLimitError, toWire, type EngineError } from "../../errors.ts";
+import { invalidArgument, overLimitError, type EngineError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { Call } from "../../protocol/call-table.ts";
-import type { CallId, FromNode } from "../../protocol/messages.ts";
+import type { CallId } from "../../protocol/messages.ts";
 import { queueTimeoutError } from "../shutdown.ts";
-import type { UnreadResponses } from "./unread-responses.ts";
 import { NODE_FEATURES } from "../../features/node.ts";
 import type { FeatureLookups, LookupContext, LookupWaits, LookupWait } from "../feature-hooks.ts";
+import type { ReadContext } from "./read-context.ts";
 
 /** Time per iteration for reading unversioned records. One page of jobs may take a few milliseconds more. */
 const LOOKUP_ITERATION_MS_MAX = 2;
@@ -21,44 +21,33 @@ const LOOKUP_WAITS_MAX = 50_000;
 /** A wait responds this long before its call would time out. */
 const LOOKUP_WAIT_MARGIN_MS = 1_000;
 
-interface PendingLookup {
-  readonly call: Call<"lookup">;
-  readonly query: object;
+/** Its `waitUntil` is 0 if it does not wait, or has waited. */
+interface PendingLookup extends LookupWait {
   readonly feature: FeatureLookups;
   readonly deadline: number;
-  /** 0 if the lookup does not wait, or has waited. */
-  readonly waitUntil: number;
   /** Set if its wait has produced the result, which other lookups may share. */
   readonly result?: Uint8Array | undefined;
 }
 
-export interface LookupsOptions {
-  readonly machine: KvMachine;
-  now(): number;
-  /** The lease clock, which is ahead of the last applied entry. */
-  clockMs(): number;
-  post(message: FromNode): void;
-  /** Backpressure: responses wait until their thread has consumed earlier ones. */
-  readonly unread: UnreadResponses;
-}
-
 export class Lookups implements LookupContext {
-  machine: KvMachine;
-  readonly #options: LookupsOptions;
+  readonly #context: ReadContext;
   readonly #features: readonly FeatureLookups[];
   readonly #waits: readonly LookupWaits[];
   /** Bounded by the limit on callers' pending calls. */
   readonly #pending = new Map<CallId, PendingLookup>();
 
-  constructor(options: LookupsOptions) {
-    this.#options = options;
-    this.machine = options.machine;
+  constructor(context: ReadContext) {
+    this.#context = context;
     this.#features = NODE_FEATURES.flatMap(({ createLookups }) => createLookups?.(this) ?? []);
     this.#waits = this.#features.flatMap(({ waits }) => waits ?? []);
   }
 
+  get machine(): KvMachine {
+    return this.#context.machine;
+  }
+
   clockMs(): number {
-    return Math.max(this.machine.clockMs, this.#options.clockMs());
+    return Math.max(this.machine.clockMs, this.#context.clockMs());
   }
 
   resume({ call, query }: LookupWait, result?: Uint8Array, waitUntil = 0): void {
@@ -82,15 +71,10 @@ export class Lookups implements LookupContext {
     const query = decodeJson(call.query);
     const feature = query !== undefined && isRecordPrefix(call.key) ? this.#featureOf(query) : undefined;
     if (query === undefined || feature === undefined)
-      return this.#fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
+      return this.#context.fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
     const waitMs = Math.min(call.waitMs, call.timeoutMs - LOOKUP_WAIT_MARGIN_MS);
-    this.#pending.set(call.call, {
-      call,
-      query,
-      feature,
-      deadline: now + call.timeoutMs,
-      waitUntil: waitMs > 0 ? now + waitMs : 0,
-    });
+    const waitUntil = waitMs > 0 ? now + waitMs : 0;
+    this.#pending.set(call.call, { call, query, feature, deadline: now + call.timeoutMs, waitUntil });
   }
 
   /** Does one iteration's work. Returns whether more can be done immediately. */
@@ -104,19 +88,19 @@ export class Lookups implements LookupContext {
 
   /** Returns whether it ran out of time. */
   #servePending(now: number): boolean {
-    const { unread, post } = this.#options;
-    const startedAt = this.#options.now();
+    const { unread, post } = this.#context;
+    const startedAt = this.#context.now();
     for (const [id, lookup] of this.#pending) {
       const { call, deadline } = lookup;
       if (now < deadline && unread.freeBytes(id) <= 0) continue;
       this.#pending.delete(id);
-      if (now >= deadline) this.#fail(id, queueTimeoutError(`read timed out after ${call.timeoutMs} ms`, call.timeoutMs));
+      if (now >= deadline) this.#context.fail(id, queueTimeoutError(`read timed out after ${call.timeoutMs} ms`, call.timeoutMs));
       else if (!this.#park(lookup)) {
         const result = lookup.result?.slice() ?? lookup.feature.read(call, lookup.query);
         unread.onSent(id, result.length);
         post({ kind: "listing", call: id, result });
       }
-      if (this.#options.now() - startedAt >= LOOKUP_ITERATION_MS_MAX) return true;
+      if (this.#context.now() - startedAt >= LOOKUP_ITERATION_MS_MAX) return true;
     }
     return false;
   }
@@ -126,7 +110,7 @@ export class Lookups implements LookupContext {
     if (waitUntil === 0 || waits?.mustWait(call, query) !== true) return false;
     const max = LOOKUP_WAITS_MAX;
     if (waits.count < max) waits.add({ call, query, waitUntil });
-    else this.#fail(call.call, overLimitError("too many long polls on this node", "waits", max, RETRY_AFTER_RESOURCE_MS));
+    else this.#context.fail(call.call, overLimitError("too many long polls on this node", "waits", max, RETRY_AFTER_RESOURCE_MS));
     return true;
   }
 
@@ -135,22 +119,17 @@ export class Lookups implements LookupContext {
     for (const waits of this.#waits) waits.cancel(call);
   }
 
-  /** Called when a snapshot has replaced the state. All waits check their conditions again. */
-  replace(machine: KvMachine): void {
-    this.machine = machine;
+  /** All waits check their conditions again. */
+  onStateReplaced(): void {
     for (const wait of this.#clearWaits()) this.resume(wait, undefined, wait.waitUntil);
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
-    for (const { call } of [...this.#clearWaits(), ...this.#pending.values()]) this.#fail(call.call, createError(false));
+    for (const { call } of [...this.#clearWaits(), ...this.#pending.values()]) this.#context.fail(call.call, createError(false));
     this.#pending.clear();
   }
 
   #clearWaits(): LookupWait[] {
     return this.#waits.flatMap((waits) => waits.clear());
-  }
-
-  #fail(call: CallId, error: EngineError): void {
-    this.#options.post({ kind: "failed", call, error: toWire(error) });
   }
 }

@@ -8,6 +8,8 @@ import { EngineError } from "../../errors.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import { SNAPSHOT_EXPORT_IDLE_MS, SNAPSHOT_EXPORTS_MAX, MaintenanceCalls } from "./maintenance-calls.ts";
 import { VERSION } from "../../version.ts";
+import { createReadContext } from "./test/read-context.ts";
+import type { ReadContext } from "./read-context.ts";
 
 const emptyTable = (): ReturnType<typeof createTable> => createTable({ hashSeed: { low: 1, high: 2 } });
 
@@ -29,16 +31,18 @@ function put(machine: KvMachine, count: number): void {
   );
 }
 
-function create(): { readonly calls: MaintenanceCalls; readonly machine: KvMachine; readonly posted: FromNode[] } {
+function create(): {
+  readonly calls: MaintenanceCalls;
+  readonly context: ReadContext;
+  readonly machine: KvMachine;
+  readonly posted: FromNode[];
+} {
   const machine = new KvMachine({ table: emptyTable() });
   put(machine, 500);
   while (!machine.step(100));
   const posted: FromNode[] = [];
-  return {
-    machine,
-    posted,
-    calls: new MaintenanceCalls({ machine, now: () => 0, post: (message) => posted.push(message), featureLevel: () => 1 }),
-  };
+  const context = createReadContext(machine, posted);
+  return { machine, posted, context, calls: new MaintenanceCalls(context, () => 1) };
 }
 
 const codes = (posted: readonly FromNode[]): unknown[] =>
@@ -155,10 +159,11 @@ test("a call gets one error if it times out or its node stops, and none if it is
 });
 
 test("when a snapshot replaces the state, a hash restarts and a snapshot continues with the old state", () => {
-  const { calls, posted } = create();
+  const { calls, posted, context } = create();
   calls.onSnapshot({ kind: "snapshot", call: 1, snapshot: 0, timeoutMs: 10 }, 0);
   calls.onHash({ kind: "hash", call: 2, revision: 0, timeoutMs: 10 }, 0);
-  calls.replace(new KvMachine({ table: emptyTable() }));
+  context.machine = new KvMachine({ table: emptyTable() });
+  calls.onStateReplaced();
   run(calls);
   assert.deepEqual(codes(posted), [
     [2, "hash"],

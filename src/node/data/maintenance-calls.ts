@@ -13,14 +13,15 @@
 import { assert } from "../../core/assert.ts";
 import { readSnapshot, type SnapshotSerializer } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import type { KvHasher } from "../../core/kv/reads/kv-hasher.ts";
-import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import { EngineError, toWire } from "../../errors.ts";
+import { EngineError, overLimitError } from "../../errors.ts";
 import { SnapshotFileWriter } from "../../snapshot-file/snapshot-writer.ts";
 import { VERSION } from "../../version.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
-import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import type { CallId } from "../../protocol/messages.ts";
 import { readRejectionError } from "./range-reads.ts";
 import { queueTimeoutError } from "../shutdown.ts";
+import type { ReadContext } from "./read-context.ts";
+import type { Call } from "../../protocol/call-table.ts";
 
 /** Maximum number of concurrent exports per node, each of which pins a revision. Further ones are rejected. */
 export const SNAPSHOT_EXPORTS_MAX = 4;
@@ -50,11 +51,8 @@ const SNAPSHOT_EXPORT_PAUSE_MS_MAX = 5;
 /** Exports are throttled if the node applied an entry this recently. */
 const SNAPSHOT_EXPORT_BUSY_WINDOW_MS = 100;
 
-type HashCall = ToNode & { readonly kind: "hash" };
-type SnapshotCall = ToNode & { readonly kind: "snapshot" };
-
 interface PendingHash {
-  readonly call: HashCall;
+  readonly call: Call<"hash">;
   readonly deadline: number;
   reader: KvHasher | undefined;
 }
@@ -66,26 +64,19 @@ interface Snapshot {
 }
 
 interface ChunkRequest {
-  readonly call: SnapshotCall;
+  readonly call: Call<"snapshot">;
   readonly deadline: number;
 }
 
 function snapshotTooSlowError(max: number): EngineError {
   const message = `snapshot aborted: it retained more than ${max} bytes of compacted history`;
-  return new EngineError("OVERLOADED", message, { limit: "retainedBytes", max, retryAfterMs: 0 });
-}
-
-export interface MaintenanceCallsOptions {
-  readonly machine: KvMachine;
-  now(): number;
-  post(message: FromNode): void;
-  /** Returns the cluster's feature level according to this member's log. */
-  featureLevel(): number;
+  return overLimitError(message, "retainedBytes", max, 0);
 }
 
 export class MaintenanceCalls {
-  readonly #options: MaintenanceCallsOptions;
-  #machine: KvMachine;
+  readonly #context: ReadContext;
+  /** Returns the cluster's feature level according to this member's log. */
+  readonly #featureLevel: () => number;
   /** Only the first is in progress. */
   readonly #hashes: PendingHash[] = [];
   readonly #snapshots = new Map<CallId, Snapshot>();
@@ -101,17 +92,17 @@ export class MaintenanceCalls {
   #busyUntil = 0;
   #appliedIndex = 0;
 
-  constructor(options: MaintenanceCallsOptions) {
-    this.#machine = options.machine;
-    this.#options = options;
+  constructor(context: ReadContext, featureLevel: () => number) {
+    this.#context = context;
+    this.#featureLevel = featureLevel;
   }
 
-  onHash(call: HashCall, now: number): void {
+  onHash(call: Call<"hash">, now: number): void {
     if (this.#hashes.length >= HASHES_MAX) return this.#reject(call.call, "hashes", HASHES_MAX);
     this.#hashes.push({ call, deadline: now + call.timeoutMs, reader: undefined });
   }
 
-  onSnapshot(call: SnapshotCall, now: number): void {
+  onSnapshot(call: Call<"snapshot">, now: number): void {
     this.#chunkRequests.push({ call, deadline: now + call.timeoutMs });
   }
 
@@ -127,7 +118,7 @@ export class MaintenanceCalls {
       const requests = this.#chunkRequests.filter(({ call }) => call.snapshot === id);
       this.cancel(id);
       this.#abortedSnapshots.set(id, max);
-      for (const { call } of requests) this.#fail(call.call, snapshotTooSlowError(max));
+      for (const { call } of requests) this.#context.fail(call.call, snapshotTooSlowError(max));
       return true;
     }
     return false;
@@ -160,10 +151,10 @@ export class MaintenanceCalls {
     if (pending === undefined) return false;
     const { call } = pending;
     if (pending.reader === undefined) {
-      const hasherOrRejection = this.#machine.hash(call.revision === 0 ? undefined : call.revision);
+      const hasherOrRejection = this.#context.machine.hash(call.revision === 0 ? undefined : call.revision);
       if ("rejected" in hasherOrRejection) {
         this.#hashes.shift();
-        this.#fail(call.call, readRejectionError(hasherOrRejection, call.revision));
+        this.#context.fail(call.call, readRejectionError(hasherOrRejection, call.revision));
         return this.#hashes.length > 0;
       }
       pending.reader = hasherOrRejection;
@@ -172,17 +163,16 @@ export class MaintenanceCalls {
     if (!reader.step(HASH_SLICE_RECORDS)) return true;
     this.#hashes.shift();
     const { hash, revision } = reader;
-    this.#options.post({ kind: "hash", call: call.call, hash, revision, compactRevision: this.#machine.readableFrom });
+    this.#context.post({ kind: "hash", call: call.call, hash, revision, compactRevision: this.#context.machine.readableFrom });
     return this.#hashes.length > 0;
   }
 
   #stepSnapshot(now: number): boolean {
     if (this.#chunkRequests.length === 0) return false;
-    const { appliedIndex } = this.#machine;
+    const { appliedIndex, applying } = this.#context.machine;
     if (appliedIndex !== this.#appliedIndex) this.#busyUntil = now + SNAPSHOT_EXPORT_BUSY_WINDOW_MS;
     this.#appliedIndex = appliedIndex;
     if (this.#isPaused(now)) return false;
-    const { applying } = this.#machine;
     const position = this.#chunkRequests.findIndex(({ call }) => call.snapshot !== 0 || !applying);
     if (position < 0) return false;
     const [{ call }] = this.#chunkRequests.splice(position, 1) as [ChunkRequest];
@@ -200,47 +190,39 @@ export class MaintenanceCalls {
     return this.#chunkRequests.length > 0 ? this.#pausedUntil : Number.POSITIVE_INFINITY;
   }
 
-  #startSnapshot(call: SnapshotCall, now: number): void {
-    assert(!this.#machine.applying, "a snapshot starts between entries");
+  #startSnapshot(call: Call<"snapshot">, now: number): void {
+    assert(!this.#context.machine.applying, "a snapshot starts between entries");
     if (this.#snapshots.size >= SNAPSHOT_EXPORTS_MAX) return this.#reject(call.call, "snapshots", SNAPSHOT_EXPORTS_MAX);
-    const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
-    const description = {
-      revision,
-      sequence: this.#machine.unversioned.sequence,
-      compactRevision,
-      index,
-      clockMs,
-      featureLevel: this.#options.featureLevel(),
-      writtenBy: VERSION,
-    };
+    const { machine } = this.#context;
+    const { revision, compactRevision, appliedIndex: index, clockMs } = machine;
+    const [{ sequence }, featureLevel] = [machine.unversioned, this.#featureLevel()];
+    const description = { revision, sequence, compactRevision, index, clockMs, featureLevel, writtenBy: VERSION };
     const { etcdClusterId: clusterId } = call;
     const reader =
-      clusterId !== undefined
-        ? new SnapshotFileWriter(this.#machine.copy(), { clusterId, ...description })
-        : readSnapshot(this.#machine);
+      clusterId === undefined ? readSnapshot(machine) : new SnapshotFileWriter(machine.copy(), { clusterId, ...description });
     this.#snapshots.set(call.call, { reader, isFinished: false, usedAt: now });
-    this.#options.post({ kind: "snapshot", call: call.call, description, bytes: new Uint8Array(0), last: false });
+    this.#context.post({ kind: "snapshot", call: call.call, description, bytes: new Uint8Array(0), last: false });
   }
 
-  #readChunk(call: SnapshotCall, now: number): void {
+  #readChunk(call: Call<"snapshot">, now: number): void {
     const snapshot = this.#snapshots.get(call.snapshot);
     const maxRetainedBytes = this.#abortedSnapshots.get(call.snapshot);
-    if (maxRetainedBytes !== undefined) return this.#fail(call.call, snapshotTooSlowError(maxRetainedBytes));
+    if (maxRetainedBytes !== undefined) return this.#context.fail(call.call, snapshotTooSlowError(maxRetainedBytes));
     if (snapshot === undefined) {
       const timeoutMs = SNAPSHOT_EXPORT_IDLE_MS;
-      this.#fail(call.call, queueTimeoutError(`snapshot aborted: no chunk was requested for ${timeoutMs} ms`, timeoutMs));
+      this.#context.fail(call.call, queueTimeoutError(`snapshot aborted: no chunk was requested for ${timeoutMs} ms`, timeoutMs));
       return;
     }
     snapshot.usedAt = now;
     // A slice can be empty if it scanned many records and included none.
-    const startedAt = this.#options.now();
+    const startedAt = this.#context.now();
     const bytes = snapshot.isFinished
       ? undefined
       : snapshot.reader.read(SNAPSHOT_EXPORT_CHUNK_BYTES_MAX, SNAPSHOT_EXPORT_CHUNK_BYTES);
-    const endedAt = this.#options.now();
+    const endedAt = this.#context.now();
     this.#pausedUntil = endedAt + Math.min(SNAPSHOT_EXPORT_PAUSE_MS_MAX, (endedAt - startedAt) * SNAPSHOT_EXPORT_PAUSE_FACTOR);
     if (bytes === undefined) snapshot.isFinished = true;
-    this.#options.post({
+    this.#context.post({
       kind: "snapshot",
       call: call.call,
       description: undefined,
@@ -250,16 +232,12 @@ export class MaintenanceCalls {
     });
   }
 
-  /**
-   * Called when a Raft snapshot has replaced the state. Hashes restart, while exports continue on the
-   * old state and keep it in memory.
-   */
-  replace(machine: KvMachine): void {
+  /** Hashes restart, while exports continue on the old state and keep it in memory. */
+  onStateReplaced(): void {
     for (const pending of this.#hashes) {
       pending.reader?.cancel();
       pending.reader = undefined;
     }
-    this.#machine = machine;
   }
 
   /** The latest time for the next expire(). */
@@ -278,7 +256,7 @@ export class MaintenanceCalls {
       if (deadline > now) continue;
       this.cancel(call.call);
       const { timeoutMs } = call;
-      this.#fail(call.call, queueTimeoutError(`the node did not respond within ${timeoutMs} ms`, timeoutMs));
+      this.#context.fail(call.call, queueTimeoutError(`the node did not respond within ${timeoutMs} ms`, timeoutMs));
     }
     for (const [id, { usedAt }] of [...this.#snapshots]) if (usedAt + SNAPSHOT_EXPORT_IDLE_MS <= now) this.cancel(id);
     return this.expireAt;
@@ -287,23 +265,13 @@ export class MaintenanceCalls {
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
     for (const { call } of [...this.#hashes, ...this.#chunkRequests]) {
       this.cancel(call.call);
-      this.#fail(call.call, createError(false));
+      this.#context.fail(call.call, createError(false));
     }
     for (const id of [...this.#snapshots.keys()]) this.cancel(id);
   }
 
   #reject(call: CallId, limit: string, max: number): void {
-    this.#fail(
-      call,
-      new EngineError("OVERLOADED", `too many concurrent ${limit} on this node (limit ${max})`, {
-        limit,
-        max,
-        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
-      }),
-    );
-  }
-
-  #fail(call: CallId, error: EngineError): void {
-    this.#options.post({ kind: "failed", call, error: toWire(error) });
+    const message = `too many concurrent ${limit} on this node (limit ${max})`;
+    this.#context.fail(call, overLimitError(message, limit, max, RETRY_AFTER_RESOURCE_MS));
   }
 }

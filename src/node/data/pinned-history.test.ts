@@ -11,6 +11,7 @@ import { createTable } from "../../core/kv/table/packed-table.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
+import { createReadContext } from "./test/read-context.ts";
 
 const KEY = new TextEncoder().encode("k");
 const VALUE_BYTES = 10_000;
@@ -43,7 +44,7 @@ function overwrite(machine: KvMachine, times: number): void {
 test("a snapshot that pins too much history is aborted with an error, and the history is freed", () => {
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const posted: FromNode[] = [];
-  const calls = new MaintenanceCalls({ machine, now: () => 0, post: (message) => posted.push(message), featureLevel: () => 1 });
+  const calls = new MaintenanceCalls(createReadContext(machine, posted), () => 1);
   const pinned = new PinnedHistoryLimiter([calls], 50 * VALUE_BYTES);
   overwrite(machine, 2);
   for (const call of [1, 2]) {

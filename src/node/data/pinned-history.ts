@@ -4,6 +4,7 @@
  * Above the limit, snapshots and scans are aborted one at a time, oldest first.
  */
 import { PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
+import type { KvMachine } from "../../core/kv/machine/machine.ts";
 
 /**
  * Interval between checks of pinned history. It gives the last aborted reader's history time to be
@@ -15,11 +16,6 @@ const PINNED_HISTORY_CHECK_MS = 1_000;
 export interface LongReaders {
   /** Aborts the oldest reader. Returns false if there is none. */
   abortOldest(max: number): boolean;
-}
-
-export interface PinnedHistoryUsage {
-  readonly retainedBytes: number;
-  readonly usedBytes: number;
 }
 
 export class PinnedHistoryLimiter {
@@ -35,7 +31,7 @@ export class PinnedHistoryLimiter {
   }
 
   /** Called once per iteration while there are readers. */
-  poll(state: PinnedHistoryUsage, now: number): void {
+  poll(state: Pick<KvMachine, "retainedBytes" | "usedBytes">, now: number): void {
     if (now < this.#nextCheckAt) return;
     this.#nextCheckAt = now + PINNED_HISTORY_CHECK_MS;
     const { retainedBytes, usedBytes } = state;

@@ -9,6 +9,7 @@ import { EngineError } from "../../errors.ts";
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { CALL_IDS_PER_THREAD } from "../../protocol/call-ids.ts";
 import { RangeReads } from "./range-reads.ts";
+import { createReadContext } from "./test/read-context.ts";
 
 const RECORDS = 5_000;
 
@@ -64,7 +65,7 @@ function call(id: number, overrides: Partial<ToNode & { readonly kind: "range" }
 test("an iteration reads a bounded number of records across all ranges, and every range completes", () => {
   const posted: FromNode[] = [];
   const machine = createFilledMachine();
-  const ranges = new RangeReads(machine, (message) => posted.push(message));
+  const ranges = new RangeReads(createReadContext(machine, posted));
   const count = 20;
   for (let id = 1; id <= count; id++) ranges.add(call(id), 0);
   let iterations = 0;
@@ -76,7 +77,7 @@ test("an iteration reads a bounded number of records across all ranges, and ever
 });
 
 test("range work stops when the iteration's time budget is spent", () => {
-  const ranges = new RangeReads(createFilledMachine(), () => {});
+  const ranges = new RangeReads(createReadContext(createFilledMachine()));
   for (let id = 1; id <= 20; id++) ranges.add(call(id), 0);
   let now = 0;
   let clockReads = 0;
@@ -90,7 +91,7 @@ test("range work stops when the iteration's time budget is spent", () => {
 test("a range gets an error if its node stops or it times out, and nothing if it is canceled", () => {
   const posted: FromNode[] = [];
   const machine = createFilledMachine();
-  const ranges = new RangeReads(machine, (message) => posted.push(message));
+  const ranges = new RangeReads(createReadContext(machine, posted));
   for (let id = 1; id <= 3; id++) ranges.add(call(id, { timeoutMs: id === 2 ? 50 : 1_000 }), 0);
   assert.equal(
     ranges.step(() => 0),
@@ -117,7 +118,7 @@ test("a range gets an error if its node stops or it times out, and nothing if it
 test("a pin is released when its caller cancels it, or after a minute of disuse", () => {
   const posted: FromNode[] = [];
   const machine = createFilledMachine(10);
-  const ranges = new RangeReads(machine, (message) => posted.push(message));
+  const ranges = new RangeReads(createReadContext(machine, posted));
   ranges.add(call(1, { pin: true, maxBytes: 100 }), 0);
   ranges.add(call(2, { pin: true, maxBytes: 100 }), 0);
   // These two calls get no pin because nothing is left to read: one read the whole range, and the
@@ -150,7 +151,8 @@ test("a pin is released when its caller cancels it, or after a minute of disuse"
 
 test("backpressure makes a thread that does not read its responses wait without a timeout, and other threads are unaffected", () => {
   const posted: FromNode[] = [];
-  const ranges = new RangeReads(createFilledMachine(1_000), (message) => posted.push(message), { maxResponseBytes: 50_000 });
+  const context = createReadContext(createFilledMachine(1_000), posted, { maxResponseBytes: 50_000 });
+  const ranges = new RangeReads(context);
   const responseCount = (owner: number): number =>
     posted.filter((message) => "call" in message && Math.floor(message.call / CALL_IDS_PER_THREAD) === owner).length;
   const run = (): void => {
@@ -166,7 +168,7 @@ test("backpressure makes a thread that does not read its responses wait without 
   ranges.expire(100_000);
   assert.equal(posted.filter(({ kind }) => kind === "failed").length, 0);
   while (responseCount(0) < 20) {
-    ranges.unread.onConsumed(1, 50_000);
+    context.unread.onConsumed(1, 50_000);
     run();
   }
 });
@@ -188,7 +190,8 @@ test("reads that do not fit in one response are returned to the caller and serve
     false,
   );
   while (!machine.step(10_000));
-  const ranges = new RangeReads(machine, (message) => posted.push(message), { maxResponseBytes: 100_000 });
+  const context = createReadContext(machine, posted, { maxResponseBytes: 100_000 });
+  const ranges = new RangeReads(context);
   const reads = new ReadBatch();
   for (let i = 0; i < 10; i++) reads.get(Buffer.from(`large${i}`));
   const freshness = { consistency: "eventual", minRevision: 0, timeoutMs: 1_000, revision: 0 } as const;
@@ -205,7 +208,7 @@ test("reads that do not fit in one response are returned to the caller and serve
       const kv = reader.next();
       if (typeof kv === "object") keys.push(Buffer.from(kv.key).toString());
     }
-    ranges.unread.onConsumed(id, response.results.length);
+    context.unread.onConsumed(id, response.results.length);
     remainingReads = response.omitted;
   }
   assert.deepEqual(
@@ -216,7 +219,8 @@ test("reads that do not fit in one response are returned to the caller and serve
 
 test("an unpaginated range is rejected if it is too large for the process's memory", () => {
   const posted: FromNode[] = [];
-  const ranges = new RangeReads(createFilledMachine(), (message) => posted.push(message), { maxResponseBytes: 10_000 });
+  const context = createReadContext(createFilledMachine(), posted, { maxResponseBytes: 10_000 });
+  const ranges = new RangeReads(context);
   ranges.add(call(1), 0);
   while (ranges.step(() => 0));
   assert.ok(posted[0]?.kind === "failed" && posted[0].error.code === "OVERLOADED");
@@ -225,10 +229,12 @@ test("an unpaginated range is rejected if it is too large for the process's memo
 
 test("a range restarts when a snapshot replaces the state", () => {
   const posted: FromNode[] = [];
-  const ranges = new RangeReads(createFilledMachine(100), (message) => posted.push(message), { maxIterationRecords: 10 });
+  const context = createReadContext(createFilledMachine(100), posted);
+  const ranges = new RangeReads(context, 10);
   ranges.add(call(1), 0);
   assert.ok(ranges.step(() => 0));
-  ranges.replace(createFilledMachine(5));
+  context.machine = createFilledMachine(5);
+  ranges.onStateReplaced();
   while (ranges.step(() => 0));
   assert.deepEqual(
     posted.map((message) => message.kind === "range" && message.returned),
@@ -238,10 +244,11 @@ test("a range restarts when a snapshot replaces the state", () => {
 
 test("a point read is held back until its thread has consumed earlier responses", () => {
   const posted: FromNode[] = [];
-  const ranges = new RangeReads(createFilledMachine(1), (message) => posted.push(message), { maxResponseBytes: 100 });
+  const context = createReadContext(createFilledMachine(1), posted, { maxResponseBytes: 100 });
+  const ranges = new RangeReads(context);
   const batch = new ReadBatch();
   batch.get(Buffer.from("k0"));
-  ranges.unread.onSent(1, 100);
+  context.unread.onSent(1, 100);
   ranges.add(
     {
       kind: "read",
@@ -257,7 +264,7 @@ test("a point read is held back until its thread has consumed earlier responses"
   );
   ranges.step(() => 0);
   assert.equal(posted.length, 0);
-  ranges.unread.onConsumed(1, 100);
+  context.unread.onConsumed(1, 100);
   ranges.step(() => 0);
   assert.deepEqual(
     posted.map(({ kind }) => kind),
@@ -267,7 +274,7 @@ test("a point read is held back until its thread has consumed earlier responses"
 
 test("abortOldest() releases the oldest scan first, and the values of writes last", () => {
   const machine = createFilledMachine(100);
-  const ranges = new RangeReads(machine, () => {});
+  const ranges = new RangeReads(createReadContext(machine));
   ranges.pinValues(1, machine.pin(machine.revision)!, 0);
   for (const id of [2, 3]) ranges.add(call(id, { pin: true, maxBytes: 100 }), 0);
   while (ranges.step(() => 0));

@@ -5,19 +5,19 @@
  * thread that is not consuming its responses gets no more until it does.
  */
 import { PINS_MAX, RESULT_BYTES_MAX } from "../../core/limits.ts";
-import type { KvMachine, Pin } from "../../core/kv/machine/machine.ts";
+import type { Pin } from "../../core/kv/machine/machine.ts";
 import { isPageTruncated } from "../../core/kv/commands/range-request.ts";
 import { omittedReads, type ReadRejection } from "../../core/kv/reads/point-reads.ts";
 import type { RangeReader } from "../../core/kv/reads/range-reader.ts";
 import type { ReadOnlyTxn } from "../../core/kv/machine/read-only-txn.ts";
-import { EngineError, invalidArgument, toWire } from "../../errors.ts";
+import { EngineError, invalidArgument, overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
-import type { CallId, FromNode } from "../../protocol/messages.ts";
+import type { CallId } from "../../protocol/messages.ts";
 import { ScanPins } from "./scan-pins.ts";
-import { UnreadResponses } from "./unread-responses.ts";
 import { parseListingQuery, ListingReader } from "./listing-reader.ts";
 import { queueTimeoutError } from "../shutdown.ts";
 import type { Call } from "../../protocol/call-table.ts";
+import type { ReadContext } from "./read-context.ts";
 
 /** Recheck interval for reads held back by backpressure, which do not time out meanwhile. */
 const READ_BACKPRESSURE_RECHECK_MS = 1_000;
@@ -50,40 +50,19 @@ interface QueuedRead {
 }
 
 export class RangeReads {
-  /** Also counts write responses. */
-  readonly unread: UnreadResponses;
-  readonly #post: (message: FromNode) => void;
-  #machine: KvMachine;
+  readonly #context: ReadContext;
   /** Bounded by the limit on callers' pending calls. */
   #queue: QueuedRead[] = [];
   readonly #scanPins = new ScanPins();
   /** Pins on the history that holds results' omitted values, keyed by the write's call ID. */
   readonly #valuePins = new ScanPins();
-  readonly #maxResponseBytes: number;
   readonly #iterationRecords: number;
   readonly #sliceRecords: number;
-  readonly #clockMs: () => number;
   #expireAt = Number.POSITIVE_INFINITY;
 
-  /**
-   * `maxResponseBytes` limits each thread's unconsumed responses. `maxIterationRecords` lowers the number
-   * of records read per iteration. `clockMs` reads the lease clock.
-   */
-  constructor(
-    machine: KvMachine,
-    post: (message: FromNode) => void,
-    options: {
-      readonly maxResponseBytes?: number;
-      readonly maxIterationRecords?: number | undefined;
-      readonly clockMs?: () => number;
-    } = {},
-  ) {
-    const { maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords = RANGE_ITERATION_RECORDS_MAX } = options;
-    this.#machine = machine;
-    this.#post = post;
-    this.#clockMs = options.clockMs ?? (() => this.#machine.clockMs);
-    this.#maxResponseBytes = maxResponseBytes;
-    this.unread = new UnreadResponses(maxResponseBytes);
+  /** `maxIterationRecords` lowers the number of records read per iteration. */
+  constructor(context: ReadContext, maxIterationRecords: number = RANGE_ITERATION_RECORDS_MAX) {
+    this.#context = context;
     this.#iterationRecords = Math.min(RANGE_ITERATION_RECORDS_MAX, maxIterationRecords);
     this.#sliceRecords = Math.min(RANGE_SLICE_RECORDS, maxIterationRecords);
   }
@@ -95,11 +74,7 @@ export class RangeReads {
   /** Holds a pin for the values that a write's results have omitted, until the call is cancelled. */
   pinValues(call: CallId, pin: Pin, now: number): void {
     if (this.#valuePins.count >= VALUE_PINS_MAX) pin.release();
-    else
-      this.#expireAt = Math.min(
-        this.#expireAt,
-        this.#valuePins.acquire(call, () => pin, now),
-      );
+    else this.#expireBy(this.#valuePins.acquire(call, () => pin, now));
   }
 
   /** The next time that expire() has work, as of the last check. */
@@ -107,12 +82,16 @@ export class RangeReads {
     return this.#expireAt;
   }
 
+  #expireBy(deadline: number): void {
+    this.#expireAt = Math.min(this.#expireAt, deadline);
+  }
+
   /** Accepts a call that may now read the state. It is served at the current revision or a later one. */
   add(call: QueuedRead["call"], now: number): void {
-    if (call.kind === "read" && this.unread.freeBytes(call.call) > 0) return this.#servePointReads(call);
+    if (call.kind === "read" && this.#context.unread.freeBytes(call.call) > 0) return this.#servePointReads(call);
     if (call.kind === "range") this.#scanPins.touch(call.pinned, now);
     const deadline = now + call.timeoutMs;
-    this.#expireAt = Math.min(this.#expireAt, deadline);
+    this.#expireBy(deadline);
     this.#queue.push({ call, deadline, reader: undefined, storeRevision: 0 });
   }
 
@@ -127,7 +106,7 @@ export class RangeReads {
     let position = 0;
     while (position < this.#queue.length && remainingRecords > 0) {
       const queued = this.#queue[position++]!;
-      if (this.unread.freeBytes(queued.call.call) <= 0) {
+      if (this.#context.unread.freeBytes(queued.call.call) <= 0) {
         blocked.push(queued);
         continue;
       }
@@ -137,7 +116,7 @@ export class RangeReads {
       }
       if (queued.reader === undefined) {
         queued.reader = this.#createReader(queued.call);
-        queued.storeRevision = this.#machine.revision;
+        queued.storeRevision = this.#context.machine.revision;
       }
       if (queued.reader !== undefined) {
         if (queued.reader.step(this.#sliceRecords))
@@ -152,81 +131,64 @@ export class RangeReads {
     return this.#queue.length > blocked.length;
   }
 
-  #servePointReads(call: Call<"read">): void {
-    const { reads, count, revision, modRevisions } = call;
+  #servePointReads({ call, reads, count, revision, modRevisions }: Call<"read">): void {
+    const { machine, unread, maxResponseBytes } = this.#context;
     if (modRevisions !== undefined) {
-      const results = this.#machine.readVersions(reads, modRevisions, OMITTED_VALUES_READ_BYTES_MAX);
-      this.unread.onSent(call.call, results.length);
-      return this.#post({ kind: "read", call: call.call, results });
+      const results = machine.readVersions(reads, modRevisions, OMITTED_VALUES_READ_BYTES_MAX);
+      unread.onSent(call, results.length);
+      return this.#context.post({ kind: "read", call, results });
     }
-    const maxBytes = revision === 0 ? Math.max(this.unread.freeBytes(call.call), POINT_READ_BYTES_MIN) : this.#maxResponseBytes;
-    const results =
-      revision === 0 ? this.#machine.read(reads, count, maxBytes) : this.#machine.readAt(reads, count, revision, maxBytes);
-    if (!(results instanceof Uint8Array)) return this.#fail(call.call, readRejectionError(results, revision));
-    this.unread.onSent(call.call, results.length);
+    const maxBytes = revision === 0 ? Math.max(unread.freeBytes(call), POINT_READ_BYTES_MIN) : maxResponseBytes;
+    const results = revision === 0 ? machine.read(reads, count, maxBytes) : machine.readAt(reads, count, revision, maxBytes);
+    if (!(results instanceof Uint8Array)) return this.#context.fail(call, readRejectionError(results, revision));
+    unread.onSent(call, results.length);
     // A read at a specific revision returns all of its keys or fails, so it never omits any.
     const omitted = revision === 0 && results.length >= maxBytes ? omittedReads(reads, count, results) : undefined;
-    this.#post({ kind: "read", call: call.call, results, ...(omitted === undefined ? {} : { omitted }) });
+    this.#context.post({ kind: "read", call, results, ...(omitted === undefined ? {} : { omitted }) });
   }
 
   /** Returns undefined if the call is invalid, in which case it has already been failed. */
   #createReader(call: SlicedCall): QueuedRead["reader"] {
+    const { machine, maxResponseBytes, clockMs } = this.#context;
     if (call.kind === "listing") {
       const query = parseListingQuery(call.query);
-      if (query !== undefined)
-        return new ListingReader({ machine: this.#machine, query, caller: call.caller, clockMs: this.#clockMs });
-      this.#fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
+      if (query !== undefined) return new ListingReader({ machine, query, caller: call.caller, clockMs });
+      this.#context.fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
       return undefined;
     }
     if (call.kind === "range") {
       const pinned = this.#scanPins.has(call.pinned);
       const { request, maxBytes, isCounted, skip } = call;
-      return this.#machine.range(
-        request,
-        maxBytes === 0 ? { maxResponseBytes: this.#maxResponseBytes, pinned } : { maxBytes, isCounted, skip, pinned },
-      );
+      return machine.range(request, maxBytes === 0 ? { maxResponseBytes, pinned } : { maxBytes, isCounted, skip, pinned });
     }
-    const reader = this.#machine.readTxn(call.txn, call.maxBytes === 0 ? undefined : call.maxBytes);
+    const reader = machine.readTxn(call.txn, call.maxBytes === 0 ? undefined : call.maxBytes);
     if (typeof reader !== "string") return reader;
-    this.#fail(
-      call.call,
-      new EngineError("UNSUPPORTED", `the node rejected the transaction: ${reader}`, { feature: reader, server: "member" }),
-    );
+    const message = `the node rejected the transaction: ${reader}`;
+    this.#context.fail(call.call, new EngineError("UNSUPPORTED", message, { feature: reader, server: "member" }));
     return undefined;
   }
 
   #finish(call: SlicedCall, reader: SlicedReader, storeRevision: number, now: number): void {
+    const { machine, unread, maxResponseBytes } = this.#context;
     const result = reader.result();
     if ("rejected" in result) {
-      this.#fail(
-        call.call,
-        readRejectionError(
-          result,
-          call.kind === "range" ? call.request.revision : undefined,
-          ("maxBytes" in call && call.maxBytes) || this.#maxResponseBytes,
-        ),
-      );
-      return;
+      const requested = call.kind === "range" ? call.request.revision : undefined;
+      const maxBytes = ("maxBytes" in call && call.maxBytes) || maxResponseBytes;
+      return this.#context.fail(call.call, readRejectionError(result, requested, maxBytes));
     }
-    this.unread.onSent(call.call, result instanceof Uint8Array ? result.length : result.kvs.length);
-    if (call.kind === "listing") return this.#post({ kind: "listing", call: call.call, result: result as Uint8Array });
-    if (call.kind === "readTxn" || result instanceof Uint8Array) {
-      this.#post({ kind: "written", call: call.call, results: result as Uint8Array });
-      return;
-    }
+    unread.onSent(call.call, result instanceof Uint8Array ? result.length : result.kvs.length);
+    if (call.kind === "listing") return this.#context.post({ kind: "listing", call: call.call, result: result as Uint8Array });
+    if (call.kind === "readTxn" || result instanceof Uint8Array)
+      return this.#context.post({ kind: "written", call: call.call, results: result as Uint8Array });
     const { kvs, returned, count, more, revision } = result;
     if (call.pin && isPageTruncated(call.request, result)) {
       try {
-        this.#expireAt = Math.min(
-          this.#expireAt,
-          this.#scanPins.acquire(call.call, () => this.#machine.pin(revision), now, call.quota),
-        );
+        this.#expireBy(this.#scanPins.acquire(call.call, () => machine.pin(revision), now, call.quota));
       } catch (error) {
-        this.#fail(call.call, error as EngineError);
-        return;
+        return this.#context.fail(call.call, error as EngineError);
       }
     }
-    this.#post({ kind: "range", call: call.call, kvs, returned, count, more, revision, storeRevision });
+    this.#context.post({ kind: "range", call: call.call, kvs, returned, count, more, revision, storeRevision });
   }
 
   /** Aborts the oldest scan (pinned-history.ts), which ends with COMPACTED. */
@@ -242,18 +204,14 @@ export class RangeReads {
     this.#valuePins.release(call);
   }
 
-  /**
-   * Called when a snapshot has replaced the state. All reads restart, and pins on the old state are
-   * dropped.
-   */
-  replace(machine: KvMachine): void {
+  /** All reads restart, and pins on the old state are dropped. */
+  onStateReplaced(): void {
     for (const queued of this.#queue) {
       queued.reader?.cancel();
       queued.reader = undefined;
     }
     this.#scanPins.releaseAll();
     this.#valuePins.releaseAll();
-    this.#machine = machine;
   }
 
   /** Fails calls that have timed out and releases idle pins. Returns the next deadline. */
@@ -263,14 +221,14 @@ export class RangeReads {
     this.#queue = this.#queue.filter((queued) => {
       // A range does not time out while waiting for its caller's thread to consume earlier
       // responses.
-      const isBlocked = this.unread.freeBytes(queued.call.call) <= 0;
+      const isBlocked = this.#context.unread.freeBytes(queued.call.call) <= 0;
       if (queued.deadline > now || isBlocked) {
         nextDeadline = Math.min(nextDeadline, isBlocked ? now + READ_BACKPRESSURE_RECHECK_MS : queued.deadline);
         return true;
       }
       queued.reader?.cancel();
       const { timeoutMs } = queued.call;
-      this.#fail(queued.call.call, queueTimeoutError(`read timed out after ${timeoutMs} ms`, timeoutMs));
+      this.#context.fail(queued.call.call, queueTimeoutError(`read timed out after ${timeoutMs} ms`, timeoutMs));
       return false;
     });
     this.#expireAt = Math.min(nextDeadline, this.#scanPins.expire(now), this.#valuePins.expire(now));
@@ -278,18 +236,12 @@ export class RangeReads {
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
-    const queue = this.#queue;
-    this.#queue = [];
-    for (const { call, reader } of queue) {
+    for (const { call, reader } of this.#queue.splice(0)) {
       reader?.cancel();
-      this.#fail(call.call, createError(false));
+      this.#context.fail(call.call, createError(false));
     }
     this.#scanPins.releaseAll();
     this.#valuePins.releaseAll();
-  }
-
-  #fail(call: CallId, error: EngineError): void {
-    this.#post({ kind: "failed", call, error: toWire(error) });
   }
 }
 
@@ -313,16 +265,13 @@ export function readRejectionError(
         currentRevision: revision,
       });
     case "tooLarge":
-      return new EngineError("OVERLOADED", "the result exceeds the maximum response size: set a limit, or use scan()", {
-        limit: "rangeBytes",
-        max: maxBytes,
-        retryAfterMs: 0,
-      });
+      return overLimitError(
+        "the result exceeds the maximum response size: set a limit, or use scan()",
+        "rangeBytes",
+        maxBytes,
+        0,
+      );
     case "pins":
-      return new EngineError("OVERLOADED", "too many long-running reads on this node", {
-        limit: "pins",
-        max: PINS_MAX,
-        retryAfterMs: RETRY_AFTER_QUEUE_MS,
-      });
+      return overLimitError("too many long-running reads on this node", "pins", PINS_MAX, RETRY_AFTER_QUEUE_MS);
   }
 }

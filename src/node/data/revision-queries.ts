@@ -19,7 +19,7 @@ function findAuthors(kv: KvMachine, revisions: readonly number[], keys: Uint8Arr
     const key = decoder.next();
     return key === undefined ? 0 : table.find(key);
   });
-  const authors = revisions.map((revision) => kv.authorOf(revision));
+  const authors = revisions.map((revision) => kv.data.authors.get(revision));
   // Revisions usually ascend, so going backwards walks each key's chain of versions only once.
   const positions = new Map<number, number>();
   for (let at = revisions.length - 1; at >= 0; at--) {

@@ -6,10 +6,11 @@ import { assert } from "../../core/assert.ts";
 import { SCANS_MAX } from "../../core/limits.ts";
 import type { UserQuota } from "../../core/kv/auth/user-quota.ts";
 import type { Pin } from "../../core/kv/machine/machine.ts";
-import { EngineError } from "../../errors.ts";
+import { overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { userQuotaError } from "../../protocol/user-quota-error.ts";
+import { expireDue } from "../context/node-component.ts";
 
 /**
  * Idle time after which a scan loses its pin, so that an abandoned scan does not retain history. It
@@ -20,7 +21,8 @@ const SCAN_PIN_IDLE_MS = 60_000;
 interface ScanPin {
   readonly pin: Pin;
   readonly principal: string | undefined;
-  usedAt: number;
+  /** When it is released, unless the scan requests another page. */
+  deadline: number;
 }
 
 /** One per node. A scan is identified by the call that started it. */
@@ -40,7 +42,7 @@ export class ScanPins {
   /** Records that the scan requested another page. */
   touch(scan: CallId, now: number): void {
     const entry = this.#pins.get(scan);
-    if (entry !== undefined) entry.usedAt = now;
+    if (entry !== undefined) entry.deadline = now + SCAN_PIN_IDLE_MS;
   }
 
   /**
@@ -51,17 +53,13 @@ export class ScanPins {
   acquire(scan: CallId, createPin: () => Pin | undefined, now: number, quota?: UserQuota): number {
     const count = quota === undefined ? 0 : (this.#countByPrincipal.get(quota.owner) ?? 0);
     if (quota !== undefined && count >= quota.max) throw userQuotaError("scans", quota.max);
-    if (this.#pins.size >= SCANS_MAX) {
-      throw new EngineError("OVERLOADED", `too many scans on this node (limit ${SCANS_MAX})`, {
-        limit: "scans",
-        max: SCANS_MAX,
-        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
-      });
-    }
+    if (this.#pins.size >= SCANS_MAX)
+      throw overLimitError(`too many scans on this node (limit ${SCANS_MAX})`, "scans", SCANS_MAX, RETRY_AFTER_RESOURCE_MS);
+    const deadline = now + SCAN_PIN_IDLE_MS;
     const acquired = createPin();
-    if (acquired !== undefined) this.#pins.set(scan, { pin: acquired, principal: quota?.owner, usedAt: now });
+    if (acquired !== undefined) this.#pins.set(scan, { pin: acquired, principal: quota?.owner, deadline });
     if (acquired !== undefined && quota !== undefined) this.#countByPrincipal.set(quota.owner, count + 1);
-    return now + SCAN_PIN_IDLE_MS;
+    return deadline;
   }
 
   release(scan: CallId): void {
@@ -81,21 +79,13 @@ export class ScanPins {
 
   /** Releases the oldest pin, so that its scan ends with COMPACTED. Returns false if there is none. */
   releaseOldest(): boolean {
-    for (const scan of this.#pins.keys()) {
-      this.release(scan);
-      return true;
-    }
-    return false;
+    const [oldest] = this.#pins.keys();
+    if (oldest !== undefined) this.release(oldest);
+    return oldest !== undefined;
   }
 
   /** Releases the pins of idle scans. Returns the next deadline. */
   expire(now: number): number {
-    let nextDeadline = Number.POSITIVE_INFINITY;
-    for (const [scan, { usedAt }] of this.#pins) {
-      const idleAt = usedAt + SCAN_PIN_IDLE_MS;
-      if (idleAt <= now) this.release(scan);
-      else nextDeadline = Math.min(nextDeadline, idleAt);
-    }
-    return nextDeadline;
+    return expireDue(this.#pins, now, (scan) => this.release(scan));
   }
 }

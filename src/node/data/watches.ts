@@ -3,9 +3,10 @@
  * progress notifications and delivers everything to the callers.
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import { REVISION_PART_EVENTS, WatchHub } from "../../core/kv/watches/hub.ts";
+import { WatchHub } from "../../core/kv/watches/hub.ts";
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { DeadlineHeap } from "../../core/deadline-heap.ts";
+import { REVISION_PART_EVENTS } from "../../core/limits.ts";
 
 /** Records that the watch hub may examine in one iteration. */
 const WATCH_ITERATION_RECORDS_MAX = 2_000;
@@ -21,33 +22,25 @@ interface ProgressTimer {
 }
 
 export class NodeWatches {
+  /** Watches must be added and removed through this class, which keeps their timers. */
+  readonly hub: WatchHub;
   readonly #post: (message: FromNode) => void;
   readonly #progressTimers = new Map<number, ProgressTimer>();
   readonly #deadlines = new DeadlineHeap<ProgressTimer>();
-  readonly #hub: WatchHub;
   #progressCheckedAt = Number.NEGATIVE_INFINITY;
 
   /** `fragmentEvents` lowers the event count above which a revision is fragmented. */
   constructor(machine: KvMachine, post: (message: FromNode) => void, fragmentEvents: number = REVISION_PART_EVENTS) {
-    this.#hub = new WatchHub(machine);
+    this.hub = new WatchHub(machine);
     this.#post = post;
-    const { partLimits } = this.#hub;
+    const { partLimits } = this.hub;
     partLimits.events = Math.min(partLimits.events, fragmentEvents);
-  }
-
-  get count(): number {
-    return this.#hub.count;
-  }
-
-  /** Total size of all watches' intervals. */
-  get keyBytes(): number {
-    return this.#hub.keyBytes;
   }
 
   add(message: ToNode & { readonly kind: "watch" }, now: number): void {
     const { call: id, interval, fromRevision, initial, prevKv, only, ifCompacted, progressMs, creditBytes } = message;
-    const { revision } = this.#hub.add({ id, interval, fromRevision, initial, prevKv, only, ifCompacted });
-    this.#hub.credit(id, creditBytes);
+    const { revision } = this.hub.add({ id, interval, fromRevision, initial, prevKv, only, ifCompacted });
+    this.hub.credit(id, creditBytes);
     this.#post({ kind: "watchCreated", call: id, revision });
     if (progressMs === 0 || progressMs === Number.POSITIVE_INFINITY) return;
     const progress = { id, intervalMs: progressMs, deadline: now + progressMs, heapIndex: -1 };
@@ -56,26 +49,17 @@ export class NodeWatches {
   }
 
   remove(id: number): void {
-    this.#hub.remove(id);
+    this.hub.remove(id);
     this.#cancelProgress(id);
   }
 
   credit(ids: ArrayLike<number>, bytes: ArrayLike<number>): void {
-    const hub = this.#hub;
-    for (let i = 0; i < ids.length; i++) hub.credit(ids[i]!, bytes[i]!);
-  }
-
-  requestProgress(id: number): void {
-    this.#hub.requestProgress(id);
-  }
-
-  replace(machine: KvMachine): void {
-    this.#hub.rebase(machine);
+    for (let i = 0; i < ids.length; i++) this.hub.credit(ids[i]!, bytes[i]!);
   }
 
   /** Sends pending output. Returns whether more may be available immediately. */
   pump(now: number): boolean {
-    const hub = this.#hub;
+    const { hub } = this;
     if (hub.count === 0) return false;
     if (now >= this.deadline) this.#requestDueProgress(now);
     for (const output of hub.pump(WATCH_ITERATION_RECORDS_MAX, now)) {
@@ -93,11 +77,11 @@ export class NodeWatches {
         more: output.more,
       });
     }
-    return this.#hub.hasPendingWork;
+    return this.hub.hasPendingWork;
   }
 
   #requestDueProgress(now: number): void {
-    const hub = this.#hub;
+    const { hub } = this;
     this.#progressCheckedAt = now;
     for (let timer = this.#deadlines.first; timer !== undefined && timer.deadline <= now; timer = this.#deadlines.first) {
       this.#deadlines.remove(timer);

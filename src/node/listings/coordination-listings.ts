@@ -51,10 +51,11 @@ export function firstRefs(leases: LeaseTable, id: string, limit: number): Record
 }
 
 export function* listReserved(
-  { keys, machine: { reservedPrefixes } }: ListingContext,
+  { keys, machine }: ListingContext,
   query: ListingQuery & ReservedQuery,
 ): Sliced<ListingPage<string>> {
   const { suffix, limit } = query;
+  const { reservedPrefixes } = machine.data;
   const found = new SmallestStrings(query);
   for (const prefix of reservedPrefixes.values()) {
     const walk = keys.walk(...prefixSpan(prefix + suffix));

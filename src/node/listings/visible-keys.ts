@@ -2,7 +2,7 @@
 import { mapKey } from "../../core/bytes.ts";
 import { AFTER_ALL_KEYS, clipSpan, type Span } from "../../core/key-spans.ts";
 import { spanToInterval } from "../../core/kv/auth/grants.ts";
-import type { RecordRef, Table, TableCursor } from "../../core/kv/table/table.ts";
+import { liveAsOf, type RecordRef, type Table, type TableCursor } from "../../core/kv/table/table.ts";
 
 /** A computation that yields its cost so far, in records, wherever it may be suspended. */
 export type Sliced<T> = Generator<number, T, void>;
@@ -86,7 +86,6 @@ export class KeyWalk {
       this.#cursor = undefined;
       return ABSENT;
     }
-    const ref = table.asOf(newest, revision);
-    return ref === 0 || table.version(ref) === 0 ? ABSENT : ref;
+    return liveAsOf(table, newest, revision) || ABSENT;
   }
 }

@@ -4,7 +4,7 @@
  * store must hold the complete state as of some entry, no earlier than the last one that the log
  * referenced.
  */
-import { readSnapshot, stateHash } from "../../core/kv/snapshots/snapshot-serializer.ts";
+import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -22,6 +22,7 @@ import { StateStream } from "./state-stream.ts";
 import { MachineRestorer, type NodeMachine } from "./node-machine.ts";
 import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
+import { stateHash } from "../../core/kv/test/state-hash.ts";
 
 const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
@@ -35,10 +36,17 @@ type Draw = (below: number) => number;
 
 /** Describes the state, including derived counts that are not in the store. */
 function describeState(kv: KvMachine): string {
-  const { usedBytes, historyBytes, readableFrom, leases, revision } = kv;
-  return [stateHash(kv), usedBytes, historyBytes, readableFrom, leases, revision, kv.revisionToFree(2_000), kv.nextDue()].join(
-    " ",
-  );
+  const { usedBytes, historyBytes, readableFrom, revision } = kv;
+  return [
+    stateHash(kv),
+    usedBytes,
+    historyBytes,
+    readableFrom,
+    kv.data.leases.count,
+    revision,
+    kv.data.history.revisionToFree(2_000),
+    kv.nextDue(),
+  ].join(" ");
 }
 
 /** Returns an entry with a few random commands. */

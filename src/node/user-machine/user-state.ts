@@ -17,14 +17,7 @@ import { EngineError, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { StateStore } from "../../storage/storage.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
-import type {
-  ReplicatedState,
-  StateHandlers,
-  StateEntry,
-  StateHost,
-  SnapshotSource,
-  StateRestorer,
-} from "../context/replicated-state.ts";
+import type { ReplicatedState, StateHandlers, StateHost, SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
 import { OPAQUE_COMMANDS_MAX } from "../limits.ts";
 import { OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
 import type { Command } from "../context/state-machine.ts";
@@ -32,6 +25,7 @@ import { describeThrown, type UserMachine } from "./user-machine.ts";
 import { UserRestorer } from "./user-snapshot.ts";
 import { queueTimeoutError } from "../shutdown.ts";
 import { encodeText } from "../../host/text.ts";
+import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 
 /** Maximum number of commands per apply() call, as documented on StateMachine. */
 const APPLY_COMMANDS_MAX = 256;
@@ -77,7 +71,7 @@ export class UserState implements ReplicatedState {
   #clockMs: number;
 
   /** The entry being applied. */
-  #entry: StateEntry | undefined;
+  #entry: MachineEntry | undefined;
   #commands: OpaqueReader = new OpaqueReader(EMPTY);
   #remainingCommands = 0;
   #wantResults = false;
@@ -112,7 +106,7 @@ export class UserState implements ReplicatedState {
     return this.#clockMs;
   }
 
-  begin(entry: StateEntry, call: CallId | undefined): void {
+  begin(entry: MachineEntry, call: CallId | undefined): void {
     assert(this.isReady, "nothing is applied while a snapshot is being restored");
     assert(this.#entry === undefined, "the previous entry must be finished before the next begins");
     this.#entry = entry;

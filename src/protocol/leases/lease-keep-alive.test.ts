@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { CommandReader } from "../../core/kv/commands/command.ts";
-import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/commands/lease-commands.ts";
 import { ResultWriter } from "../../core/kv/results/result.ts";
 import { EngineError } from "../../errors.ts";
 import { ManualClock } from "../../transport/test/manual-clock.ts";
@@ -11,6 +10,7 @@ import type { FromNode } from "../messages.ts";
 import { LeaseDeadline, leaseMarginMs, readClocks } from "./lease-deadline.ts";
 import { KeepAliveManager } from "./lease-keep-alive.ts";
 import type { InternalWrite } from "../internal-write.ts";
+import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/table/lease-id.ts";
 
 const leaseId = (number: number): string => number.toString(16).padStart(16, "0");
 

@@ -1,7 +1,6 @@
 /** Sends one command to etcd and packs its result. Requests are never retried here. */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import * as command from "../../core/kv/commands/command.ts";
-import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/commands/lease-commands.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCompare, TxnPut } from "../../core/kv/commands/txn-command.ts";
 import { ResultWriter } from "../../core/kv/results/result.ts";
@@ -39,6 +38,7 @@ import {
   FLAG_NO_END,
 } from "../../core/kv/commands/command-header.ts";
 import { familyOf } from "../../core/kv/commands/command-table.ts";
+import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/table/lease-id.ts";
 
 /** Returns the batch's only command. With etcd, each command gets its own batch. */
 export function readSingleCommand(record: Uint8Array): command.CommandReader {

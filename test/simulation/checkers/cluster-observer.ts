@@ -8,7 +8,7 @@ import type { Role } from "../../../src/core/raft/ready.ts";
 import type { NodeInternals } from "../../../src/node/context/environment.ts";
 import { decodeIdentity } from "../../../src/node/membership/identity.ts";
 import type { LogWrite, Recovered } from "../../../src/storage/storage.ts";
-import { decodeRaftMessage, MESSAGE_TYPE_MAX } from "../../../src/transport/message-codec.ts";
+import { decodeRaftMessage } from "../../../src/transport/message-codec.ts";
 import { DataModel } from "./history.ts";
 import { AddressOnlyChange } from "../invariants/address-only-change.ts";
 import { CommitOwnTerm } from "../invariants/commit-own-term.ts";
@@ -35,6 +35,7 @@ import { StoreBehindLog } from "../invariants/store-behind-log.ts";
 import { StateMachineSafety } from "../invariants/state-machine-safety.ts";
 import type { StorageObserver } from "./observed-storage.ts";
 import type { SimMachine } from "../../../src/testing/simulated/sim-process.ts";
+import { FRAME_FORWARD } from "../../../src/node/frames/peer-frames.ts";
 
 /** The member on one machine, across restarts. */
 class ObservedMember implements MemberView {
@@ -227,7 +228,7 @@ export class ClusterObserver {
     const member = this.#members.get(name);
     // Inspect only votes and acknowledgments. Other messages promise nothing, and appends are
     // large.
-    if (member === undefined || type === 0 || type > MESSAGE_TYPE_MAX || type === APPEND_ENTRIES_TYPE) return;
+    if (member === undefined || type === 0 || type >= FRAME_FORWARD || type === APPEND_ENTRIES_TYPE) return;
     const message = decodeRaftMessage(frame, { from: member.id, to });
     if (message === undefined) return;
     this.#check((invariant) => invariant.onSend?.(member, message));

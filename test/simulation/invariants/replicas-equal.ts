@@ -3,9 +3,9 @@
  * This also collects the changes from the members' own event logs into the model against which
  * client responses are checked.
  */
-import { stateHash } from "../../../src/core/kv/snapshots/snapshot-serializer.ts";
 import { CheckFailure, type DataChange, type DataEvent, type DataModel } from "../checkers/history.ts";
 import type { Invariant, MachineView, MemberView } from "./invariant.ts";
+import { stateHash } from "../../../src/core/kv/test/state-hash.ts";
 
 /** States are compared only at multiples of this index, because hashing is expensive. */
 const HASH_EVERY = 16;

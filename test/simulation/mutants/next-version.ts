@@ -17,10 +17,10 @@ export const NEXT_EDITS: readonly Edit[] = [
   },
   {
     file: "core/kv/commands/command.ts",
-    find: "this.#append(OP_PUT, flags,",
-    replace: `this.#append(this.#featureLevel >= ${NEXT_LEVEL} ? ${NEXT_PUT} : OP_PUT, flags,`,
+    find: "this.#append(header.OP_PUT, flags,",
+    replace: `this.#append(this.#featureLevel >= ${NEXT_LEVEL} ? ${NEXT_PUT} : header.OP_PUT, flags,`,
   },
-  { file: "core/kv/machine/entry-applier.ts", find: "case OP_PUT:", replace: `case OP_PUT: case ${NEXT_PUT}:` },
+  { file: "core/kv/machine/entry-applier.ts", find: "case header.OP_PUT:", replace: `case header.OP_PUT: case ${NEXT_PUT}:` },
   {
     file: "core/kv/machine/key-commands.ts",
     find: "const isPut = commands.op === OP_PUT",

@@ -253,13 +253,8 @@ export class AuthStore {
   #setUser({ name, passwordHash, since, revoked, roles: roleNames }: Omit<UserRecord, "text">): RejectionCode | undefined {
     const roles = [...new Set(roleNames)].toSorted();
     if (roles.length > USER_ROLES_MAX) return "authStoreFull";
-    const text = asciiJson({
-      user: name,
-      hash: passwordHash,
-      since,
-      roles,
-      revoked: revoked.size === 0 ? undefined : [...revoked],
-    });
+    const pairs = revoked.size === 0 ? undefined : [...revoked];
+    const text = asciiJson({ user: name, hash: passwordHash, since, roles, revoked: pairs });
     return this.#set(this.#users, USERS_MAX, { name, passwordHash, since, revoked, roles, text });
   }
 
@@ -300,34 +295,17 @@ export class AuthStore {
 
   /** Restores one parsed string from copy(). Returns false if it is invalid. */
   restore(parsed: unknown): boolean {
-    const {
-      user,
-      hash,
-      since,
-      roles,
-      role,
-      grants,
-      revision,
-      isEnabled,
-      tokensFrom,
-      of,
-      issuerUser,
-      secret,
-      revoked = [],
-    } = parsedFields(parsed);
+    const fields = parsedFields(parsed);
+    const { user, role, grants, revision, isEnabled, tokensFrom, of, issuerUser, secret } = fields;
     if (of !== undefined) return this.limits.restore(parsed);
     if (issuerUser !== undefined) return this.issuerRevocations.restore(parsed);
     if (isAuthName(role)) return isListOf(grants, ROLE_GRANTS_MAX, isGrant) && this.#setRole(role, grants) === undefined;
     if (isAuthName(user)) {
+      const { hash, since, roles, revoked: pairs = [] } = fields;
       if (!(hash === undefined || isPasswordHash(hash)) || !isCount(since)) return false;
-      if (!isListOf(roles, USER_ROLES_MAX, isAuthName) || !isListOf(revoked, USER_REVOCATIONS_MAX, isRevocation)) return false;
-      return !this.#setUser({
-        name: user,
-        passwordHash: hash,
-        since,
-        revoked: revoked.length === 0 ? NONE_REVOKED : new Map(revoked),
-        roles,
-      });
+      if (!isListOf(roles, USER_ROLES_MAX, isAuthName) || !isListOf(pairs, USER_REVOCATIONS_MAX, isRevocation)) return false;
+      const revoked = pairs.length === 0 ? NONE_REVOKED : new Map(pairs);
+      return this.#setUser({ name: user, passwordHash: hash, since, revoked, roles }) === undefined;
     }
     // A store at revision 1 serializes to nothing, so it would be missing from the next snapshot.
     if (!isCount(revision) || revision < 2 || typeof isEnabled !== "boolean" || !isCount(tokensFrom) || tokensFrom < 1)

@@ -5,7 +5,7 @@
  *
  *   u32 commands | u32 bytes | the caller as JSON, or no bytes for the application
  */
-import { ByteWriter, mapKeyToBytes, mapKey } from "../../bytes.ts";
+import { ByteWriter, mapKeyToBytes, mapKey, wordAt } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { AUTH_NAME_LENGTH_MAX, USER_ROLES_MAX } from "../../limits.ts";
 import { TOKEN_ID_LENGTH } from "../limit-checks.ts";
@@ -158,8 +158,7 @@ export class CallerRuns {
       this.#runOffset = writer.length;
       this.#runFirstCommand = this.#commands;
       writer.u32(0);
-      writer.u32(text.length);
-      writer.raw(mapKeyToBytes(text));
+      writer.bytes(mapKeyToBytes(text));
     }
     this.#commands = end;
     writer.setU32(this.#runOffset, end - this.#runFirstCommand);
@@ -212,8 +211,4 @@ export class CallerReader {
     if (caller.text === text && text.length <= 4 * AUTH_NAME_LENGTH_MAX) this.#cache.set(text, caller);
     return caller;
   }
-}
-
-function wordAt(bytes: Uint8Array, at: number): number {
-  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
 }

@@ -11,15 +11,11 @@ import { asciiJson, parsedFields } from "../../ascii-json.ts";
 import { isAuthName } from "./caller.ts";
 import { isKeyBound } from "./grants.ts";
 
+/** Both users and prefixes have these limits. */
+const SHARED_NAMES = ["maxBytes", "maxKeys", "maxWatches", "maxOperationsPerSecond"] as const;
 /** Only users have these limits, and they have defaults (user-quota.ts). */
 export const USER_LIMIT_NAMES = ["maxLeases", "maxSessions", "maxScans"] as const;
-export const LIMIT_NAMES: readonly ["maxBytes", "maxKeys", "maxWatches", "maxOperationsPerSecond", ...typeof USER_LIMIT_NAMES] = [
-  "maxBytes",
-  "maxKeys",
-  "maxWatches",
-  "maxOperationsPerSecond",
-  ...USER_LIMIT_NAMES,
-];
+export const LIMIT_NAMES: readonly [...typeof SHARED_NAMES, ...typeof USER_LIMIT_NAMES] = [...SHARED_NAMES, ...USER_LIMIT_NAMES];
 
 /** The value of each limit. An omitted name means unlimited. */
 export type LimitValues = { readonly [Name in (typeof LIMIT_NAMES)[number]]?: number | undefined };

@@ -20,6 +20,7 @@ export const OP_COMPARE_AND_SWAP = 4;
 export const OP_TXN = 5;
 /** `value` is the revision, as f64. */
 export const OP_COMPACT = 6;
+/** A grant has its ID and TTL, and a revocation its ID, in the same fields as a put. The value of a renewal is a list of IDs. */
 export const OP_LEASE_GRANT = 7;
 export const OP_LEASE_RENEW = 8;
 export const OP_LEASE_REVOKE = 9;

@@ -3,21 +3,8 @@
  * members with different settings would diverge. Their order is replicated too, because it decides the rejection.
  */
 import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, RECORD_PREFIX_BYTES_MAX } from "../../limits.ts";
-import {
-  OP_DELETE_RANGE,
-  FLAG_NO_END,
-  OP_DELETE_KEY,
-  OP_INCREMENT,
-  AMOUNT_BYTES,
-  FLAG_EXPECTED,
-  FLAG_TTL,
-  FLAG_COMMAND_LEASE,
-  FLAG_COUNT_SIBLINGS,
-  FLAG_IGNORE_VALUE,
-  FLAG_IGNORE_LEASE,
-  FLAG_PREV_KV,
-  type CommandShape,
-} from "./command-header.ts";
+import * as header from "./command-header.ts";
+import type { CommandShape } from "./command-header.ts";
 import { isTtl } from "../limit-checks.ts";
 import type { RejectionCode } from "../rejections.ts";
 
@@ -32,29 +19,31 @@ export function keyLayout(knownFlags: number): CommandLayout {
 function checkKeyCommand(shape: Readonly<CommandShape>): RejectionCode | undefined {
   const { op, flags, keyBytes } = shape;
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
-  if (op === OP_DELETE_RANGE) {
+  if (op === header.OP_DELETE_RANGE) {
     if (keyBytes > KEY_BYTES_MAX + 1 || shape.valueBytes > KEY_BYTES_MAX + 1) return "keyBytes";
-    if ((flags & FLAG_NO_END) !== 0 && shape.valueBytes > 0) return "malformed";
+    if ((flags & header.FLAG_NO_END) !== 0 && shape.valueBytes > 0) return "malformed";
   } else {
     if (keyBytes === 0 || keyBytes > KEY_BYTES_MAX) return "keyBytes";
-    if (op === OP_DELETE_KEY && !isValidDeletion(shape)) return "malformed";
-    if (op === OP_INCREMENT && shape.valueBytes !== AMOUNT_BYTES) return "malformed";
+    if (op === header.OP_DELETE_KEY && !isValidDeletion(shape)) return "malformed";
+    if (op === header.OP_INCREMENT && shape.valueBytes !== header.AMOUNT_BYTES) return "malformed";
   }
-  if ((flags & FLAG_EXPECTED) === 0 && shape.expectedBytes > 0) return "malformed";
-  if ((flags & FLAG_TTL) !== 0) {
-    if ((flags & FLAG_COMMAND_LEASE) !== 0) return "leaseAndTtl";
+  if ((flags & header.FLAG_EXPECTED) === 0 && shape.expectedBytes > 0) return "malformed";
+  if ((flags & header.FLAG_TTL) !== 0) {
+    if ((flags & header.FLAG_COMMAND_LEASE) !== 0) return "leaseAndTtl";
     if (!isTtl(shape.ttlMs)) return "ttlMs";
   }
-  if ((flags & FLAG_COMMAND_LEASE) !== 0 && shape.lease === undefined) return "leaseId";
-  if ((flags & FLAG_COUNT_SIBLINGS) !== 0 && flags !== (FLAG_COUNT_SIBLINGS | FLAG_COMMAND_LEASE)) return "malformed";
-  if ((flags & FLAG_IGNORE_VALUE) !== 0 && shape.valueBytes > 0) return "malformed";
-  if ((flags & FLAG_IGNORE_LEASE) !== 0 && (flags & (FLAG_TTL | FLAG_COMMAND_LEASE)) !== 0) return "leaseAndTtl";
+  if ((flags & header.FLAG_COMMAND_LEASE) !== 0 && shape.lease === undefined) return "leaseId";
+  if ((flags & header.FLAG_COUNT_SIBLINGS) !== 0 && flags !== (header.FLAG_COUNT_SIBLINGS | header.FLAG_COMMAND_LEASE))
+    return "malformed";
+  if ((flags & header.FLAG_IGNORE_VALUE) !== 0 && shape.valueBytes > 0) return "malformed";
+  if ((flags & header.FLAG_IGNORE_LEASE) !== 0 && (flags & (header.FLAG_TTL | header.FLAG_COMMAND_LEASE)) !== 0)
+    return "leaseAndTtl";
   return undefined;
 }
 
 function isValidDeletion({ flags, valueBytes, expectedBytes }: Readonly<CommandShape>): boolean {
-  const isConditional = flags === (FLAG_EXPECTED | FLAG_COMMAND_LEASE) && expectedBytes === 8;
-  return valueBytes === 0 && (isConditional || (flags & ~FLAG_PREV_KV) === 0);
+  const isConditional = flags === (header.FLAG_EXPECTED | header.FLAG_COMMAND_LEASE) && expectedBytes === 8;
+  return valueBytes === 0 && (isConditional || (flags & ~header.FLAG_PREV_KV) === 0);
 }
 
 /** A command that has only a value, of a size that `isValid` accepts. Its content is validated when it is decoded. */
@@ -78,12 +67,12 @@ export function leaseLayout(requiredFlags: number): CommandLayout {
     if (length > COMMAND_BYTES_MAX) return "requestBytes";
     if (flags !== requiredFlags || keyBytes + valueBytes + expectedBytes > 0) return "malformed";
     if (lease === undefined) return "leaseId";
-    return (flags & FLAG_TTL) !== 0 && !isTtl(ttlMs) ? "ttlMs" : undefined;
+    return (flags & header.FLAG_TTL) !== 0 && !isTtl(ttlMs) ? "ttlMs" : undefined;
   };
 }
 
 export const DRAIN_LAYOUT: CommandLayout = ({ flags, keyBytes, valueBytes, expectedBytes, lease }) => {
-  if ((flags & ~FLAG_COMMAND_LEASE) !== 0) return "unsupported";
+  if ((flags & ~header.FLAG_COMMAND_LEASE) !== 0) return "unsupported";
   if (flags === 0 || valueBytes !== 8 || expectedBytes > 0) return "malformed";
   if (keyBytes === 0 || keyBytes > KEY_BYTES_MAX) return "keyBytes";
   return lease === undefined ? "leaseId" : undefined;

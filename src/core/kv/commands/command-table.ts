@@ -23,12 +23,12 @@ import {
   isDeleteOnlyTxn,
   recordPermissions,
 } from "./command-permissions.ts";
-import { LEASE_ID_BYTES, leaseIdAt } from "./lease-commands.ts";
 import { readTxn } from "./txn-codec.ts";
 import type { CommandTraits, CommandFamily } from "../declarations/command-family.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { RENEWED_LEASES_MAX } from "../../limits.ts";
 import { FAMILIES } from "../../../features/commands.ts";
+import { LEASE_ID_BYTES, leaseIdAt } from "../table/lease-id.ts";
 
 export interface CommandDeclaration extends CommandTraits {
   /** Its name in the slow-request log. */

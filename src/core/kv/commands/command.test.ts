@@ -1,4 +1,3 @@
-import { stateHash } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
@@ -11,6 +10,7 @@ import { ResultReader } from "../results/result.ts";
 import { bytesOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { COMMAND_HEADER_BYTES, OP_PUT } from "./command-header.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 const a = bytesOf("a");
 

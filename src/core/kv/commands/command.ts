@@ -6,47 +6,15 @@
  */
 import { COMMAND_BYTES_MAX, REQUEST_BYTES_MAX } from "../../limits.ts";
 import { areValidSessionParams } from "../limit-checks.ts";
-import { type RejectionCode, limitForCode, CommandError } from "../rejections.ts";
+import { CommandError, type RejectionCode } from "../rejections.ts";
 import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";
 import { packAuthChange, type AuthChange } from "../auth/auth-change.ts";
 import { CallerRuns, type Caller } from "../auth/caller.ts";
-import { copyBytes, type KeyInterval } from "../../bytes.ts";
-import { packLeaseIds } from "./lease-commands.ts";
-import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
+import { copyBytes, EMPTY_BYTES, EMPTY_VIEW, ByteWriter, type KeyInterval } from "../../bytes.ts";
+import { packLeaseIds, canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { TxnCommand } from "./txn-command.ts";
-import {
-  AMOUNT_BYTES,
-  COMMAND_HEADER_BYTES,
-  FLAG_PREV_KV,
-  FLAG_IGNORE_VALUE,
-  FLAG_IGNORE_LEASE,
-  OP_PUT,
-  FLAG_COUNT_SIBLINGS,
-  FLAG_NO_END,
-  OP_DELETE_RANGE,
-  OP_DELETE_KEY,
-  FLAG_EXPECTED,
-  OP_COMPARE_AND_SWAP,
-  OP_INCREMENT,
-  OP_TXN,
-  OP_STORAGE_QUOTA,
-  OP_AUTH,
-  OP_FREE_HISTORY,
-  OP_COMPACT,
-  OP_HISTORY_LIMITS,
-  OP_LEASE_GRANT,
-  OP_LEASE_RENEW,
-  OP_LEASE_DRAIN,
-  OP_LEASE_REVOKE,
-  OP_SESSION_OPEN,
-  OP_SESSION_CLOSE,
-  FLAG_TTL,
-  FLAG_COMMAND_LEASE,
-  isWideWrite,
-  type CommandShape,
-  type KernelOpcode,
-  type CommandView,
-} from "./command-header.ts";
+import * as header from "./command-header.ts";
+import type { CommandShape, KernelOpcode, CommandView } from "./command-header.ts";
 import { checkCommand, declarationOf, type CommandDeclaration } from "./command-table.ts";
 import type { TxnReader } from "./txn-codec.ts";
 import type { RecordCommand, CommandFamily } from "../declarations/command-family.ts";
@@ -68,12 +36,9 @@ export interface PutCommandOptions {
   readonly ignoreLease?: boolean | undefined;
 }
 
-const EMPTY_BYTES = new Uint8Array(0);
-const EMPTY_BUFFER = EMPTY_BYTES.buffer;
-const EMPTY_VIEW = new DataView(EMPTY_BYTES.buffer);
 const NO_OPTIONS: PutCommandOptions = {};
 /** Scratch buffer for the amount of an increment, or an expected revision. */
-const amountBytes = new Uint8Array(AMOUNT_BYTES);
+const amountBytes = new Uint8Array(header.AMOUNT_BYTES);
 const amountView = new DataView(amountBytes.buffer);
 
 /**
@@ -86,8 +51,8 @@ export class CommandBatch {
   readonly #maxRequestBytes: number;
   readonly #featureLevel: number;
   #capacityBytes: number;
-  #buffer: Uint8Array<ArrayBuffer>;
-  #view: DataView;
+  #buffer: Uint8Array<ArrayBuffer> = EMPTY_BYTES;
+  #view: DataView = EMPTY_VIEW;
   #end: number = BATCH_PREFIX_BYTES;
   #commands = 0;
   #callers: CallerRuns | undefined = undefined;
@@ -110,9 +75,7 @@ export class CommandBatch {
   constructor(capacityBytes = 4_096, maxRequestBytes: number = REQUEST_BYTES_MAX, featureLevel = 1) {
     this.#maxRequestBytes = Math.min(maxRequestBytes, COMMAND_BYTES_MAX);
     this.#featureLevel = featureLevel;
-    this.#capacityBytes = Math.max(capacityBytes, BATCH_PREFIX_BYTES + COMMAND_HEADER_BYTES);
-    this.#buffer = EMPTY_BYTES;
-    this.#view = EMPTY_VIEW;
+    this.#capacityBytes = Math.max(capacityBytes, BATCH_PREFIX_BYTES + header.COMMAND_HEADER_BYTES);
   }
 
   /** The number of commands so far. The caller must keep it at or below COMMANDS_MAX. */
@@ -165,31 +128,31 @@ export class CommandBatch {
 
   put(key: Uint8Array, value: Uint8Array, options: PutCommandOptions = NO_OPTIONS): void {
     const flags =
-      (options.prevKv === true ? FLAG_PREV_KV : 0) |
-      (options.ignoreValue === true ? FLAG_IGNORE_VALUE : 0) |
-      (options.ignoreLease === true ? FLAG_IGNORE_LEASE : 0);
-    this.#append(OP_PUT, flags, key, value, EMPTY_BYTES, options.ttlMs, options.lease);
+      (options.prevKv === true ? header.FLAG_PREV_KV : 0) |
+      (options.ignoreValue === true ? header.FLAG_IGNORE_VALUE : 0) |
+      (options.ignoreLease === true ? header.FLAG_IGNORE_LEASE : 0);
+    this.#append(header.OP_PUT, flags, key, value, EMPTY_BYTES, options.ttlMs, options.lease);
   }
 
   /** Adds a put with FLAG_COUNT_SIBLINGS. */
   countingPut(key: Uint8Array, value: Uint8Array, lease: string): void {
-    this.#append(OP_PUT, FLAG_COUNT_SIBLINGS, key, value, EMPTY_BYTES, undefined, lease);
+    this.#append(header.OP_PUT, header.FLAG_COUNT_SIBLINGS, key, value, EMPTY_BYTES, undefined, lease);
   }
 
   /** Adds a range deletion. An interval whose end is not after its start is empty. */
   deleteRange(interval: KeyInterval, options: { readonly prevKv?: boolean | undefined } = NO_OPTIONS): void {
-    const flags = (options.prevKv === true ? FLAG_PREV_KV : 0) | (interval.end === undefined ? FLAG_NO_END : 0);
-    this.#append(OP_DELETE_RANGE, flags, interval.start, interval.end ?? EMPTY_BYTES, EMPTY_BYTES, undefined, undefined);
+    const flags = (options.prevKv === true ? header.FLAG_PREV_KV : 0) | (interval.end === undefined ? header.FLAG_NO_END : 0);
+    this.#append(header.OP_DELETE_RANGE, flags, interval.start, interval.end ?? EMPTY_BYTES, EMPTY_BYTES);
   }
 
   deleteKey(key: Uint8Array, options: { readonly prevKv?: boolean | undefined } = NO_OPTIONS): void {
-    this.#append(OP_DELETE_KEY, options.prevKv === true ? FLAG_PREV_KV : 0, key, EMPTY_BYTES, EMPTY_BYTES, undefined, undefined);
+    this.#append(header.OP_DELETE_KEY, options.prevKv === true ? header.FLAG_PREV_KV : 0, key, EMPTY_BYTES, EMPTY_BYTES);
   }
 
   /** Adds a deletion that applies only if the key still has this create revision and lease. */
   deleteIfHeld(key: Uint8Array, createRevision: number, lease: string): void {
     amountView.setFloat64(0, createRevision, true);
-    this.#append(OP_DELETE_KEY, FLAG_EXPECTED, key, EMPTY_BYTES, amountBytes, undefined, lease);
+    this.#append(header.OP_DELETE_KEY, header.FLAG_EXPECTED, key, EMPTY_BYTES, amountBytes, undefined, lease);
   }
 
   /** Adds a compare-and-swap. If `expected` is undefined, the key must be absent. */
@@ -199,76 +162,75 @@ export class CommandBatch {
     value: Uint8Array,
     options: Pick<PutCommandOptions, "ttlMs" | "lease"> = NO_OPTIONS,
   ): void {
-    const flags = expected === undefined ? 0 : FLAG_EXPECTED;
-    this.#append(OP_COMPARE_AND_SWAP, flags, key, value, expected ?? EMPTY_BYTES, options.ttlMs, options.lease);
+    const flags = expected === undefined ? 0 : header.FLAG_EXPECTED;
+    this.#append(header.OP_COMPARE_AND_SWAP, flags, key, value, expected ?? EMPTY_BYTES, options.ttlMs, options.lease);
   }
 
   /** Adds an increment. Members reject it unless `by` is a safe integer. */
   increment(key: Uint8Array, by: number, options: Pick<PutCommandOptions, "ttlMs" | "lease"> = NO_OPTIONS): void {
     amountView.setFloat64(0, by, true);
-    this.#append(OP_INCREMENT, 0, key, amountBytes, EMPTY_BYTES, options.ttlMs, options.lease);
+    this.#append(header.OP_INCREMENT, 0, key, amountBytes, EMPTY_BYTES, options.ttlMs, options.lease);
   }
 
   /** Adds a transaction that packTxn() has packed. `isWide` is the result of isWideTxn(). */
   txn(packed: Uint8Array, isWide = false): void {
-    this.#appendValue(OP_TXN, packed);
+    this.#appendValue(header.OP_TXN, packed);
     this.isWide ||= isWide;
   }
 
   /** Adds a feature's command for the records under `prefix`. */
   record<Command extends RecordCommand>(family: CommandFamily<Command>, prefix: Uint8Array, command: Command): void {
-    if (family.declarationOf(command.kind).featureLevel > this.#featureLevel)
-      throw new CommandError({ code: "unsupported", max: 0, lease: undefined });
+    if (family.declarationOf(command.kind).featureLevel > this.#featureLevel) throw new CommandError("unsupported");
     this.packedRecord(family, prefix, family.pack(command));
     this.isWide ||= family.isWide(command);
   }
 
   /** Like record(), for bytes that need not be a valid command. */
   packedRecord(family: Pick<CommandFamily, "opcode">, prefix: Uint8Array, packed: Uint8Array): void {
-    this.#append(family.opcode, 0, prefix, packed, EMPTY_BYTES, undefined, undefined);
+    this.#append(family.opcode, 0, prefix, packed, EMPTY_BYTES);
   }
 
   setStorageQuota(bytes: number): void {
-    this.#appendValue(OP_STORAGE_QUOTA, packNumbers(bytes));
+    this.#appendValue(header.OP_STORAGE_QUOTA, packNumbers(bytes));
   }
 
   changeAuth(change: AuthChange): void {
-    this.#appendValue(OP_AUTH, packAuthChange(change));
+    this.#appendValue(header.OP_AUTH, packAuthChange(change));
   }
 
   /** Adds a command that discards history through this revision. Leaders use it to reclaim space. */
   freeHistory(through: number): void {
-    this.#appendValue(OP_FREE_HISTORY, packNumbers(through));
+    this.#appendValue(header.OP_FREE_HISTORY, packNumbers(through));
   }
 
   /** Adds a compaction: revisions below this one can no longer be read or watched. */
   compact(revision: number): void {
-    this.#appendValue(OP_COMPACT, packNumbers(revision));
+    this.#appendValue(header.OP_COMPACT, packNumbers(revision));
   }
 
   /** Adds a change of the history limits. From then on, history beyond either limit is compacted. */
   limitHistory(limits: { readonly maxRevisions: number; readonly maxBytes: number }): void {
-    this.#appendValue(OP_HISTORY_LIMITS, packNumbers(limits.maxRevisions, limits.maxBytes));
+    this.#appendValue(header.OP_HISTORY_LIMITS, packNumbers(limits.maxRevisions, limits.maxBytes));
   }
 
   /** Adds a lease grant. The caller chooses the ID, and a collision is detected only at apply time. */
   grantLease(id: string, ttlMs: number): void {
-    this.#append(OP_LEASE_GRANT, 0, EMPTY_BYTES, EMPTY_BYTES, EMPTY_BYTES, ttlMs, id);
+    this.#append(header.OP_LEASE_GRANT, 0, EMPTY_BYTES, EMPTY_BYTES, EMPTY_BYTES, ttlMs, id);
   }
 
   /** Adds a renewal of 1 to RENEWED_LEASES_MAX leases. */
   renewLeases(ids: readonly string[]): void {
     const packed = packLeaseIds(ids);
-    if (packed === undefined) throw new CommandError({ code: "leaseId", max: 0, lease: undefined });
-    this.#appendValue(OP_LEASE_RENEW, packed);
+    if (packed === undefined) throw new CommandError("leaseId");
+    this.#appendValue(header.OP_LEASE_RENEW, packed);
   }
 
   drainLease(id: string, key: Uint8Array, createRevision: number): void {
-    this.#append(OP_LEASE_DRAIN, 0, key, packNumbers(createRevision), EMPTY_BYTES, undefined, id);
+    this.#append(header.OP_LEASE_DRAIN, 0, key, packNumbers(createRevision), EMPTY_BYTES, undefined, id);
   }
 
   revokeLease(id: string): void {
-    this.#append(OP_LEASE_REVOKE, 0, EMPTY_BYTES, EMPTY_BYTES, EMPTY_BYTES, undefined, id);
+    this.#append(header.OP_LEASE_REVOKE, 0, EMPTY_BYTES, EMPTY_BYTES, EMPTY_BYTES, undefined, id);
   }
 
   /**
@@ -276,16 +238,15 @@ export class CommandBatch {
    * to SESSION_WINDOW_MAX. `lifeMs` is how long the session survives without a write.
    */
   openSession({ window, lifeMs }: { readonly window: number; readonly lifeMs: number }): void {
-    if (!areValidSessionParams({ window, lifeMs })) throw new CommandError({ code: "malformed", max: 0, lease: undefined });
-    this.#appendValue(OP_SESSION_OPEN, packNumbers(window, lifeMs));
+    if (!areValidSessionParams({ window, lifeMs })) throw new CommandError("malformed");
+    this.#appendValue(header.OP_SESSION_OPEN, packNumbers(window, lifeMs));
   }
 
   closeSession({ high, low }: { readonly high: number; readonly low: number }): void {
-    const words = new Uint8Array(8);
-    const view = new DataView(words.buffer);
-    view.setUint32(0, high, true);
-    view.setUint32(4, low, true);
-    this.#appendValue(OP_SESSION_CLOSE, words);
+    const words = new ByteWriter(8);
+    words.u32(high);
+    words.u32(low);
+    this.#appendValue(header.OP_SESSION_CLOSE, words.written());
   }
 
   /**
@@ -315,7 +276,7 @@ export class CommandBatch {
   }
 
   #appendValue(op: KernelOpcode, value: Uint8Array): void {
-    this.#append(op, 0, EMPTY_BYTES, value, EMPTY_BYTES, undefined, undefined);
+    this.#append(op, 0, EMPTY_BYTES, value, EMPTY_BYTES);
   }
 
   #append(
@@ -324,18 +285,18 @@ export class CommandBatch {
     key: Uint8Array,
     value: Uint8Array,
     expected: Uint8Array,
-    ttlMs: number | undefined,
-    leaseId: string | undefined,
+    ttlMs?: number,
+    leaseId?: string,
   ): void {
     let flags = opFlags;
-    let length = COMMAND_HEADER_BYTES + key.length + value.length + expected.length;
+    let length = header.COMMAND_HEADER_BYTES + key.length + value.length + expected.length;
     if (ttlMs !== undefined) {
-      flags |= FLAG_TTL;
+      flags |= header.FLAG_TTL;
       length += 8;
     }
     const lease = leaseId === undefined ? undefined : canonicalLease(leaseId);
     if (leaseId !== undefined) {
-      flags |= FLAG_COMMAND_LEASE;
+      flags |= header.FLAG_COMMAND_LEASE;
       length += 8;
     }
     const shape = this.#shape;
@@ -348,9 +309,8 @@ export class CommandBatch {
     shape.ttlMs = ttlMs ?? 0;
     shape.lease = lease;
     const rejection = checkCommand(shape, this.#featureLevel);
-    if (rejection !== undefined) throw new CommandError({ code: rejection, max: limitForCode(rejection), lease: undefined });
-    if (length > this.#maxRequestBytes)
-      throw new CommandError({ code: "requestBytes", max: this.#maxRequestBytes, lease: undefined });
+    if (rejection !== undefined) throw new CommandError(rejection);
+    if (length > this.#maxRequestBytes) throw new CommandError("requestBytes", this.#maxRequestBytes);
     this.#reserve(length);
     const buffer = this.#buffer;
     const view = this.#view;
@@ -360,7 +320,7 @@ export class CommandBatch {
     view.setUint32(at + 8, key.length, true);
     view.setUint32(at + 12, value.length, true);
     view.setUint32(at + 16, expected.length, true);
-    at += COMMAND_HEADER_BYTES;
+    at += header.COMMAND_HEADER_BYTES;
     if (ttlMs !== undefined) {
       view.setFloat64(at, ttlMs, true);
       at += 8;
@@ -375,7 +335,7 @@ export class CommandBatch {
     copyBytes(expected, buffer, at + key.length + value.length);
     this.#end += length;
     this.#commands++;
-    this.isWide ||= isWideWrite(shape);
+    this.isWide ||= header.isWideWrite(shape);
   }
 
   #reserve(bytes: number): void {
@@ -431,7 +391,7 @@ export class CommandReader implements CommandView {
   #at = 0;
   #keyOffset = 0;
   /** Those of #bytes, whose getters are too slow to call for every command. */
-  #buffer: ArrayBufferLike = EMPTY_BUFFER;
+  #buffer: ArrayBufferLike = EMPTY_BYTES.buffer;
   #byteOffset = 0;
   /** The level whose rules apply to the commands. */
   featureLevel = 1;
@@ -449,7 +409,7 @@ export class CommandReader implements CommandView {
   /** Drops the reference to the batch. */
   close(): void {
     this.#bytes = EMPTY_BYTES;
-    this.#buffer = EMPTY_BUFFER;
+    this.#buffer = EMPTY_BYTES.buffer;
     this.#byteOffset = 0;
     this.#view = EMPTY_VIEW;
     this.#at = 0;
@@ -463,9 +423,9 @@ export class CommandReader implements CommandView {
     const view = this.#view;
     const at = this.#at;
     const remaining = this.#bytes.length - at;
-    if (remaining < COMMAND_HEADER_BYTES) return "end";
+    if (remaining < header.COMMAND_HEADER_BYTES) return "end";
     const length = view.getUint32(at, true);
-    if (length < COMMAND_HEADER_BYTES || length > remaining) return "end";
+    if (length < header.COMMAND_HEADER_BYTES || length > remaining) return "end";
     this.#at = at + length;
     this.length = length;
     const word = view.getUint32(at + 4, true);
@@ -475,14 +435,15 @@ export class CommandReader implements CommandView {
     this.keyBytes = view.getUint32(at + 8, true);
     this.valueBytes = view.getUint32(at + 12, true);
     this.expectedBytes = view.getUint32(at + 16, true);
-    let keyAt = at + COMMAND_HEADER_BYTES;
-    const optionalBytes = ((this.flags & FLAG_TTL) !== 0 ? 8 : 0) + ((this.flags & FLAG_COMMAND_LEASE) !== 0 ? 8 : 0);
+    let keyAt = at + header.COMMAND_HEADER_BYTES;
+    const optionalBytes =
+      ((this.flags & header.FLAG_TTL) !== 0 ? 8 : 0) + ((this.flags & header.FLAG_COMMAND_LEASE) !== 0 ? 8 : 0);
     if (keyAt - at + optionalBytes + this.keyBytes + this.valueBytes + this.expectedBytes !== length) return "malformed";
-    if ((this.flags & FLAG_TTL) !== 0) {
+    if ((this.flags & header.FLAG_TTL) !== 0) {
       this.ttlMs = view.getFloat64(keyAt, true);
       keyAt += 8;
     }
-    if ((this.flags & FLAG_COMMAND_LEASE) !== 0) {
+    if ((this.flags & header.FLAG_COMMAND_LEASE) !== 0) {
       this.lease = leaseFromWords(view.getUint32(keyAt, true), view.getUint32(keyAt + 4, true));
       keyAt += 8;
     }

@@ -8,7 +8,7 @@
  */
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { TXN_DEPTH_MAX } from "../../limits.ts";
-import { GROWTH_OVERHEAD_BYTES } from "./no-space.ts";
+import { GROWTH_OVERHEAD_BYTES, commandLengthAt } from "./no-space.ts";
 import {
   COMPARE_HEADER_BYTES,
   KIND_INCREMENT,
@@ -43,19 +43,15 @@ export function growthCost(record: Uint8Array, count: number, data: ValueSizeSou
   const context = { record, view, data };
   const cost = { bytes: record.byteLength + Math.min(count, record.byteLength) * GROWTH_OVERHEAD_BYTES, keys: 0 };
   let at = BATCH_PREFIX_BYTES;
-  for (let remaining = count; remaining > 0 && record.byteLength - at >= COMMAND_HEADER_BYTES; remaining--) {
-    const length = view.getUint32(at, true);
-    if (length < COMMAND_HEADER_BYTES || length > record.byteLength - at) break;
+  for (let remaining = count; remaining > 0; remaining--) {
+    const length = commandLengthAt(view, at);
+    if (length === 0) break;
     const op = view.getUint8(at + 4);
     const growth = declarationOf(op)?.growth;
     // An increment is charged its own length, which exceeds that of the counter's text.
     if (growth === "key") {
       cost.keys++;
-      const flags = view.getUint8(at + 5);
-      if ((flags & FLAG_IGNORE_VALUE) !== 0) {
-        const key = { at: at + COMMAND_HEADER_BYTES + optionBytes(flags), bytes: view.getUint32(at + 8, true) };
-        cost.bytes += keptValueBytes(context, key, at + length);
-      }
+      cost.bytes += keptValueBytes(context, at, COMMAND_HEADER_BYTES, at + length);
     } else if (growth === "operations") addTxn(context, at + COMMAND_HEADER_BYTES, at + length, 1, cost);
     else cost.bytes += familyOf(op)?.declaration.overheadBytes ?? 0;
     at += length;
@@ -69,21 +65,15 @@ interface ScanContext {
   readonly data: ValueSizeSource;
 }
 
-/** Returns the size of the optional TTL and lease fields that precede the key. */
-function optionBytes(flags: number): number {
-  return ((flags & FLAG_TTL) === 0 ? 0 : 8) + ((flags & FLAG_COMMAND_LEASE) === 0 ? 0 : 8);
-}
-
 /**
- * Returns the size of the value that a put keeps. The key is truncated at `end`, the end of the
- * put, if its declared length overruns it.
+ * Returns the size of the value that the put from `at` to `end` keeps, or 0. A command and an operation have their flags and
+ * the key's length at the same offsets. The key is truncated if its declared length overruns the put.
  */
-function keptValueBytes(
-  { record, data }: ScanContext,
-  key: { readonly at: number; readonly bytes: number },
-  end: number,
-): number {
-  return data.valueBytes(record.subarray(Math.min(key.at, end), Math.min(key.at + key.bytes, end)));
+function keptValueBytes({ record, view, data }: ScanContext, at: number, headerBytes: number, end: number): number {
+  const flags = view.getUint8(at + 5);
+  if ((flags & FLAG_IGNORE_VALUE) === 0) return 0;
+  const keyAt = at + headerBytes + ((flags & FLAG_TTL) === 0 ? 0 : 8) + ((flags & FLAG_COMMAND_LEASE) === 0 ? 0 : 8);
+  return data.valueBytes(record.subarray(Math.min(keyAt, end), Math.min(keyAt + view.getUint32(at + 8, true), end)));
 }
 
 /** Adds the cost of the more expensive branch. */
@@ -93,11 +83,8 @@ function addTxn(context: ScanContext, at: number, end: number, depth: number, co
   let offset = at + TXN_HEADER_BYTES;
   for (let remaining = view.getUint32(at, true); remaining > 0; remaining--) {
     if (end - offset < COMPARE_HEADER_BYTES) return;
-    offset +=
-      COMPARE_HEADER_BYTES +
-      view.getUint32(offset + 4, true) +
-      view.getUint32(offset + 8, true) +
-      view.getUint32(offset + 12, true);
+    const keyAndEndBytes = view.getUint32(offset + 4, true) + view.getUint32(offset + 8, true);
+    offset += COMPARE_HEADER_BYTES + keyAndEndBytes + view.getUint32(offset + 12, true);
   }
   const success = { bytes: 0, keys: 0 };
   offset = addOps(context, offset, end, view.getUint32(at + 4, true), depth, success);
@@ -118,12 +105,7 @@ function addOps(context: ScanContext, from: number, end: number, count: number, 
     const kind = view.getUint8(at + 4);
     if ((kind === KIND_PUT || kind === KIND_INCREMENT) && length >= OP_HEADER_BYTES + 8) {
       cost.keys++;
-      cost.bytes += GROWTH_OVERHEAD_BYTES;
-      const flags = view.getUint8(at + 5);
-      if ((flags & FLAG_IGNORE_VALUE) !== 0) {
-        const key = { at: at + OP_HEADER_BYTES + 8 + optionBytes(flags), bytes: view.getUint32(at + OP_HEADER_BYTES, true) };
-        cost.bytes += keptValueBytes(context, key, at + length);
-      }
+      cost.bytes += GROWTH_OVERHEAD_BYTES + keptValueBytes(context, at, OP_HEADER_BYTES + 8, at + length);
     } else if (kind === KIND_RECORD) {
       cost.bytes += TXN_FAMILY.declaration.overheadBytes;
     } else if (kind === KIND_TXN) addTxn(context, at + OP_HEADER_BYTES, at + length, depth + 1, cost);

@@ -116,7 +116,7 @@ test("a stub with an unknown code is rejected as malformed", () => {
 test("quota usage rises with puts and falls with compaction, and the tracker reports how far to compact", () => {
   const machine = newMachine();
   assert.equal(machine.usedBytes, 0);
-  assert.equal(machine.revisionToFree(1), 0);
+  assert.equal(machine.data.history.revisionToFree(1), 0);
   const put = packBatch((batch) => batch.put(bytes("key"), bytes("value")));
   apply(machine, put);
   const record = 64 + 3 + 5;
@@ -125,7 +125,7 @@ test("quota usage rises with puts and falls with compaction, and the tracker rep
   assert.equal(machine.usedBytes, 2 * (record + 16));
   // The first put's event is charged to revision 2. The second put's event and the record that it
   // superseded are charged to revision 3.
-  assert.equal(machine.revisionToFree(16), 2);
-  assert.equal(machine.revisionToFree(17), 3);
-  assert.equal(machine.revisionToFree(1_000_000), 3);
+  assert.equal(machine.data.history.revisionToFree(16), 2);
+  assert.equal(machine.data.history.revisionToFree(17), 3);
+  assert.equal(machine.data.history.revisionToFree(1_000_000), 3);
 });

@@ -15,7 +15,7 @@ import type { LimitExcess, LimitSubject, RejectionCode } from "../rejections.ts"
 import { readTxn } from "./txn-codec.ts";
 import { hasOp, type TxnCommandOp } from "./txn-command.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
-import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
+import { ByteWriter, mapKeyToBytes, EMPTY_BYTES } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
 import { COMMAND_HEADER_BYTES, NO_SPACE_BYTES, OP_NO_SPACE } from "./command-header.ts";
@@ -34,7 +34,6 @@ export interface SpaceRejection {
 
 const SHORTAGES: readonly Shortage[] = ["quota", "keys", "disk"];
 const CODES: readonly RejectionCode[] = ["quotaFull", "keysFull", "diskFull", "operationsLimit"];
-const STUB_BYTES: number = COMMAND_HEADER_BYTES + NO_SPACE_BYTES;
 
 /**
  * The most logical bytes that a command can add beyond its own length: the overhead of one history
@@ -58,7 +57,7 @@ export function classifyGrowth(record: Uint8Array, count: number): "none" | "som
   let others = 0;
   let at = BATCH_PREFIX_BYTES;
   for (let remaining = count; remaining > 0; remaining--) {
-    const length = lengthAt(view, at);
+    const length = commandLengthAt(view, at);
     if (length === 0) break;
     if (canGrow(view, at)) growing++;
     else others++;
@@ -72,32 +71,22 @@ export function classifyGrowth(record: Uint8Array, count: number): "none" | "som
  * Returns a copy of the batch with each growing command replaced by its rejection. The batch header
  * and the callers are unchanged.
  */
-export function rejectGrowth(record: Uint8Array, count: number, rejection: SpaceRejection): Uint8Array<ArrayBuffer> {
+export function rejectGrowth(record: Uint8Array, count: number, { of, used, max }: SpaceRejection): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
-  // A stub can be larger than the command that it replaces, so reserve one per command. `count`
-  // comes from the sender, so cap it at what the record can hold.
-  const maxStubs = Math.min(count, Math.floor(record.byteLength / COMMAND_HEADER_BYTES));
-  const callers = readBatchCallers(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
-  const out = new Uint8Array(record.byteLength + maxStubs * STUB_BYTES + (callers?.length ?? 0));
-  const outView = new DataView(out.buffer);
-  out.set(record.subarray(0, BATCH_PREFIX_BYTES));
-  let readOffset = BATCH_PREFIX_BYTES;
-  let writeOffset = BATCH_PREFIX_BYTES;
+  const stub = { code: CODES[SHORTAGES.indexOf(of)]!, used, max };
+  const out = new ByteWriter(record.length);
+  out.raw(record.subarray(0, BATCH_PREFIX_BYTES));
+  let at = BATCH_PREFIX_BYTES;
   for (let remaining = count; remaining > 0; remaining--) {
-    const length = lengthAt(view, readOffset);
+    const length = commandLengthAt(view, at);
     if (length === 0) break;
-    if (canGrow(view, readOffset)) {
-      writeStub(outView, writeOffset, rejection);
-      writeOffset += STUB_BYTES;
-    } else {
-      out.set(record.subarray(readOffset, readOffset + length), writeOffset);
-      writeOffset += length;
-    }
-    readOffset += length;
+    if (canGrow(view, at)) writeStub(out, stub);
+    else out.raw(record.subarray(at, at + length));
+    at += length;
   }
-  if (callers !== undefined) out.set(callers, writeOffset);
+  out.raw(readBatchCallers(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES)) ?? EMPTY_BYTES);
   // The log retains the record, so give it an exactly sized array.
-  return out.slice(0, writeOffset + (callers?.length ?? 0));
+  return out.written().slice();
 }
 
 /**
@@ -110,15 +99,9 @@ export function withRejections(record: Uint8Array, excesses: readonly (LimitExce
   out.raw(record.subarray(0, BATCH_PREFIX_BYTES));
   let at = BATCH_PREFIX_BYTES;
   for (const excess of excesses) {
-    const command = record.subarray(at, (at += lengthAt(view, at)));
-    if (excess === undefined) {
-      out.raw(command);
-      continue;
-    }
-    const subject = mapKeyToBytes(asciiJson(excess.of));
-    for (const word of [STUB_BYTES + subject.length, OP_NO_SPACE, 0, NO_SPACE_BYTES + subject.length, 0]) out.u32(word);
-    for (const number of [CODES.indexOf(excess.code) + 1, excess.used, excess.max]) out.f64(number);
-    out.raw(subject);
+    const command = record.subarray(at, (at += commandLengthAt(view, at)));
+    if (excess === undefined) out.raw(command);
+    else writeStub(out, excess);
   }
   return out.written().slice();
 }
@@ -142,18 +125,16 @@ export function readNoSpace(value: Uint8Array): NoSpaceResult | undefined {
   return of && { ...rejection, of };
 }
 
-function writeStub(view: DataView, at: number, { of, used, max }: SpaceRejection): void {
-  view.setUint32(at, STUB_BYTES, true);
-  view.setUint32(at + 4, OP_NO_SPACE, true);
-  view.setUint32(at + 12, NO_SPACE_BYTES, true);
-  const valueAt = at + COMMAND_HEADER_BYTES;
-  view.setFloat64(valueAt, SHORTAGES.indexOf(of) + 1, true);
-  view.setFloat64(valueAt + 8, used, true);
-  view.setFloat64(valueAt + 16, max, true);
+function writeStub(out: ByteWriter, { code, used, max, of }: NoSpaceResult): void {
+  const subject = of === undefined ? EMPTY_BYTES : mapKeyToBytes(asciiJson(of));
+  const valueBytes = NO_SPACE_BYTES + subject.length;
+  for (const word of [COMMAND_HEADER_BYTES + valueBytes, OP_NO_SPACE, 0, valueBytes, 0]) out.u32(word);
+  for (const number of [CODES.indexOf(code) + 1, used, max]) out.f64(number);
+  out.raw(subject);
 }
 
 /** Returns the length of the command at this offset, or 0 if there is none. */
-function lengthAt(view: DataView, at: number): number {
+export function commandLengthAt(view: DataView, at: number): number {
   const remaining = view.byteLength - at;
   if (remaining < COMMAND_HEADER_BYTES) return 0;
   const length = view.getUint32(at, true);

@@ -21,10 +21,10 @@
  * This file checks only that the bytes are well formed. checkTxn() decides whether the transaction
  * may be applied.
  */
-import { ByteWriter, type KeyInterval } from "../../bytes.ts";
-import { CommandError, limitForCode, type RejectionCode } from "../rejections.ts";
+import { ByteWriter, EMPTY_BYTES, EMPTY_VIEW, type KeyInterval } from "../../bytes.ts";
+import { CommandError, type RejectionCode } from "../rejections.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING, TXN_OPS_MAX } from "../../limits.ts";
-import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
+import { canonicalLease, leaseFromWords, writeLease } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-validation.ts";
 import {
@@ -75,8 +75,6 @@ export const COMPARE_HEADER_BYTES = 24;
 export const OP_HEADER_BYTES = 8;
 const RANGE_BODY_BYTES = 56;
 
-const EMPTY_BYTES = new Uint8Array(0);
-const EMPTY_VIEW = new DataView(EMPTY_BYTES.buffer);
 const NO_OPS: readonly TxnCommandOp[] = [];
 const NO_COMPARES: readonly TxnCompare[] = [];
 /** Reused for every transaction that is encoded. */
@@ -89,8 +87,7 @@ const scratch = new ByteWriter(1_024);
  */
 export function packTxn(txn: TxnCommand, maxOps: number = TXN_OPS_MAX): Uint8Array {
   const rejection = checkTxn(txn, maxOps);
-  if (rejection !== undefined)
-    throw new CommandError({ code: rejection, max: rejection === "txnOps" ? maxOps : limitForCode(rejection), lease: undefined });
+  if (rejection !== undefined) throw new CommandError(rejection, rejection === "txnOps" ? maxOps : undefined);
   scratch.length = 0;
   writeTxn(scratch, txn);
   return scratch.written();
@@ -108,27 +105,24 @@ export function writeTxn(writer: ByteWriter, txn: TxnCommand): void {
 
 function writeCompare(writer: ByteWriter, compare: TxnCompare): void {
   const { where, value, number } = compare;
-  const isSingle = isOneKey(where);
-  const key = isSingle ? where : where.start;
-  const end = isSingle ? undefined : where.end;
-  const flags = isSingle ? 0 : FLAG_INTERVAL | (end === undefined ? FLAG_NO_END : 0);
-  const lease = compare.lease === undefined ? undefined : canonicalLease(compare.lease);
+  const key = isOneKey(where) ? where : where.start;
+  const end = isOneKey(where) ? undefined : where.end;
   writer.u8(TARGETS.indexOf(compare.target));
   writer.u8(RESULTS.indexOf(compare.result));
-  writer.u8(flags);
+  writer.u8(flagsOf(where));
   writer.u8(0);
   writer.u32(key.length);
   writer.u32(end?.length ?? 0);
   writer.u32(value.length);
-  if (compare.target === "lease") {
-    writer.u32(lease === undefined ? 0 : leaseHigh(lease));
-    writer.u32(lease === undefined ? 0 : leaseLow(lease));
-  } else {
-    writer.f64(number);
-  }
+  if (compare.target === "lease") writeLease(writer, compare.lease === undefined ? undefined : canonicalLease(compare.lease));
+  else writer.f64(number);
   writer.raw(key);
   if (end !== undefined) writer.raw(end);
   writer.raw(value);
+}
+
+function flagsOf(where: Uint8Array | KeyInterval): number {
+  return isOneKey(where) ? 0 : FLAG_INTERVAL | (where.end === undefined ? FLAG_NO_END : 0);
 }
 
 function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
@@ -148,11 +142,9 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
       break;
     case "delete": {
       const { where } = op;
-      const isSingle = isOneKey(where);
-      const end = isSingle ? undefined : where.end;
-      const flags = (op.prevKv ? FLAG_PREV_KV : 0) | (isSingle ? 0 : FLAG_INTERVAL | (end === undefined ? FLAG_NO_END : 0));
-      writer.u32(KIND_DELETE | (flags << 8));
-      const key = isSingle ? where : where.start;
+      const key = isOneKey(where) ? where : where.start;
+      const end = isOneKey(where) ? undefined : where.end;
+      writer.u32(KIND_DELETE | (((op.prevKv ? FLAG_PREV_KV : 0) | flagsOf(where)) << 8));
       writer.u32(key.length);
       writer.u32(end?.length ?? 0);
       writer.raw(key);
@@ -161,8 +153,7 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
     }
     case "get":
       writer.u32(KIND_GET);
-      writer.u32(op.key.length);
-      writer.raw(op.key);
+      writer.bytes(op.key);
       break;
     case "range":
       writeRange(writer, op.request);
@@ -187,20 +178,13 @@ function writePutHeader(writer: ByteWriter, op: TxnPut | TxnIncrement, ownFlags:
   writer.u32(op.key.length);
   writer.u32(op.kind === "put" ? op.value.length : AMOUNT_BYTES);
   if (op.ttlMs !== undefined) writer.f64(op.ttlMs);
-  if (lease !== undefined) {
-    writer.u32(leaseHigh(lease));
-    writer.u32(leaseLow(lease));
-  }
+  if (lease !== undefined) writeLease(writer, lease);
   writer.raw(op.key);
 }
 
 function writeRange(writer: ByteWriter, request: RangeRequest): void {
   const { start, end } = request.interval;
-  const flags =
-    FLAG_INTERVAL |
-    (end === undefined ? FLAG_NO_END : 0) |
-    (request.keysOnly ? FLAG_KEYS_ONLY : 0) |
-    (request.countOnly ? FLAG_COUNT_ONLY : 0);
+  const flags = flagsOf(request.interval) | (request.keysOnly ? FLAG_KEYS_ONLY : 0) | (request.countOnly ? FLAG_COUNT_ONLY : 0);
   writer.u32(KIND_RANGE | (flags << 8) | (SORTS.indexOf(request.sortBy) << 16) | (ORDERS.indexOf(request.order) << 24));
   writer.u32(start.length);
   writer.u32(end?.length ?? 0);
@@ -437,10 +421,7 @@ export class TxnReader {
       const revision = view.getFloat64(bodyAt + 8 + index * 8, true);
       return revision === 0 ? undefined : revision;
     };
-    const readUpperBound = (index: number): number | undefined => {
-      const revision = readBound(index);
-      return revision === -1 ? 0 : revision;
-    };
+    const readUpperBound = (index: number): number | undefined => (readBound(index) === -1 ? 0 : readBound(index));
     const request: RangeRequest = {
       interval: where,
       limit: view.getFloat64(bodyAt + 8, true),

@@ -61,19 +61,6 @@ export interface TxnDelete {
   readonly prevKv: boolean;
 }
 
-/** Reads one key. */
-export interface TxnGet {
-  readonly kind: "get";
-  readonly key: Uint8Array;
-}
-
-/** Reads an interval. */
-export interface TxnRange {
-  readonly kind: "range";
-  /** If `revision` is undefined, the range sees the writes of the preceding operations. */
-  readonly request: RangeRequest;
-}
-
 /** A command of TXN_FAMILY (features/commands.ts). If it is rejected, so is the whole transaction. */
 export interface TxnRecordOp {
   readonly kind: "record";
@@ -82,13 +69,15 @@ export interface TxnRecordOp {
   readonly command: NonNullable<ReturnType<typeof TXN_FAMILY.read>>;
 }
 
-/** A nested transaction. */
-export interface TxnNested {
-  readonly kind: "txn";
-  readonly txn: TxnCommand;
-}
-
-export type TxnCommandOp = TxnPut | TxnIncrement | TxnDelete | TxnGet | TxnRange | TxnRecordOp | TxnNested;
+export type TxnCommandOp =
+  | TxnPut
+  | TxnIncrement
+  | TxnDelete
+  | TxnRecordOp
+  | { readonly kind: "get"; readonly key: Uint8Array }
+  /** If the request has no revision, the range sees the writes of the preceding operations. */
+  | { readonly kind: "range"; readonly request: RangeRequest }
+  | { readonly kind: "txn"; readonly txn: TxnCommand };
 
 /** Runs the operations of `success` if every comparison holds, else those of `failure`. */
 export interface TxnCommand {

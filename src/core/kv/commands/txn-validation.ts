@@ -91,20 +91,15 @@ function isValidKey(key: Uint8Array): boolean {
   return key.length > 0 && key.length <= KEY_BYTES_MAX;
 }
 
-function checkOps(
-  ops: readonly TxnCommandOp[],
-  opsRemaining: number,
-  depth: number,
-  counts: TxnCounts,
-): RejectionCode | undefined {
+function checkOps(ops: readonly TxnCommandOp[], maxOps: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
   for (const op of ops) {
-    const rejection = checkOp(op, opsRemaining, depth, counts);
+    const rejection = checkOp(op, maxOps, depth, counts);
     if (rejection !== undefined) return rejection;
   }
   return undefined;
 }
 
-function checkOp(op: TxnCommandOp, opsRemaining: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
+function checkOp(op: TxnCommandOp, maxOps: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
   switch (op.kind) {
     case "put":
       counts.puts++;
@@ -125,7 +120,7 @@ function checkOp(op: TxnCommandOp, opsRemaining: number, depth: number, counts: 
         ? undefined
         : "malformed";
     case "txn":
-      return checkBranches(op.txn, opsRemaining, depth + 1, counts);
+      return checkBranches(op.txn, maxOps, depth + 1, counts);
   }
 }
 
@@ -145,15 +140,8 @@ function checkLease(op: TxnPut | TxnIncrement, ignoreLease: boolean): RejectionC
 
 function isValidRange(request: RangeRequest): boolean {
   const { limit, revision, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = request;
-  const isValidBound = (bound: number | undefined): boolean => bound === undefined || isCount(bound);
-  if (!isCount(limit)) return false;
-  if (!isValidBound(revision) || revision === 0) return false;
-  return (
-    isValidBound(minModRevision) &&
-    isValidBound(maxModRevision) &&
-    isValidBound(minCreateRevision) &&
-    isValidBound(maxCreateRevision)
-  );
+  const bounds = [revision, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision];
+  return isCount(limit) && revision !== 0 && bounds.every((bound) => bound === undefined || isCount(bound));
 }
 
 interface BranchPut {
@@ -196,15 +184,8 @@ function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
       for (const interval of mergeIntervals([...success.deletions, ...failure.deletions])) deletions.push({ interval, opIndex });
     }
   }
-  if (puts.length > 1) {
-    puts.sort(byKey);
-    for (let i = 1; i < puts.length; i++) {
-      if (compareBytes(puts[i - 1]!.key, puts[i]!.key) === 0) return undefined;
-    }
-  }
-  for (const deletion of deletions) {
-    if (overlapsPut(deletion, puts)) return undefined;
-  }
+  if (puts.length > 1 && uniqueKeys(puts).length < puts.length) return undefined;
+  for (const deletion of deletions) if (overlapsPut(deletion, puts)) return undefined;
   return { puts, deletions };
 }
 
@@ -212,12 +193,9 @@ function isNonEmpty({ start, end }: KeyInterval): boolean {
   return end === undefined || compareBytes(start, end) < 0;
 }
 
-function byKey(left: BranchPut, right: BranchPut): number {
-  return compareBytes(left.key, right.key);
-}
-
+/** Also sorts `puts` by key. */
 function uniqueKeys(puts: BranchPut[]): Uint8Array[] {
-  puts.sort(byKey);
+  puts.sort((left, right) => compareBytes(left.key, right.key));
   return puts.filter(({ key }, at) => at === 0 || compareBytes(puts[at - 1]!.key, key) !== 0).map(({ key }) => key);
 }
 

@@ -4,7 +4,7 @@
  */
 import type { ByteReader } from "../../byte-reader.ts";
 import type { ByteWriter } from "../../bytes.ts";
-import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
+import { leaseFromWords, writeLease } from "../table/lease-id.ts";
 
 /** Writing does not validate. Reading never throws: an invalid value invalidates the reader. */
 export interface Codec<T> {
@@ -24,10 +24,7 @@ export const LEASE: Codec<string> = {
     reader.check(lease !== undefined);
     return lease ?? "";
   },
-  write(writer, lease) {
-    writer.u32(leaseHigh(lease));
-    writer.u32(leaseLow(lease));
-  },
+  write: writeLease,
 };
 
 /** A byte string with a length in this range. It is read as a view of the input. */

@@ -12,11 +12,12 @@ import { USER_REVOCATIONS_MAX, USER_SESSIONS_MAX } from "../../limits.ts";
 import { ResultReader } from "../results/result.ts";
 import { implicitLeaseId, commandIdWords } from "../table/lease-id.ts";
 import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
-import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
+import { readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { apply, packBatch, newMachine, type Build } from "../test/apply-helpers.ts";
 import type { KvMachine } from "./machine.ts";
 import { ISSUER_REVOCATIONS_MAX } from "../auth/issuer-revocations.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 const LEASE = "00000000000000aa";
 const ANN = createCaller({ user: "ann" });
@@ -122,9 +123,9 @@ test("a user cannot make puts fail by granting the IDs of future leases", () => 
     batch.put(bytes("x"), value, { ttlMs: 50 });
     batch.txn(packTxn({ compare: [], success: ["y", "z"].map((key) => ({ ...put, key: bytes(key) })), failure: [] }));
   });
-  assert.deepEqual([machine.table.keys, machine.leases], [3, ids.length + 3]);
+  assert.deepEqual([machine.table.keys, machine.data.leases.count], [3, ids.length + 3]);
   apply(machine, () => {}, 50);
-  assert.deepEqual([machine.table.keys, machine.leases], [0, ids.length]);
+  assert.deepEqual([machine.table.keys, machine.data.leases.count], [0, ids.length]);
 });
 
 function restoredCopy(machine: KvMachine): KvMachine {

@@ -53,12 +53,8 @@ export class CommandAuthorizer {
     if (caller === undefined || !requiresAuthorization(authStore, caller)) return;
     const required = command.declaration.permissions(command);
     this.denial = authorize(authStore, caller, required);
-    if (
-      this.denial !== undefined ||
-      !required.some(isLeasePermission) ||
-      authorize(authStore, caller, REQUIRES_ADMIN) === undefined
-    )
-      return;
+    if (this.denial !== undefined || !required.some(isLeasePermission)) return;
+    if (authorize(authStore, caller, REQUIRES_ADMIN) === undefined) return;
     this.#caller = caller;
     // Deduplicate, so that each lease is checked once.
     this.#leases = [...new Map(required.filter(isLeasePermission).map((permission) => [permission.id, permission])).values()];
@@ -69,37 +65,34 @@ export class CommandAuthorizer {
 
   /** Checks up to `budget` keys and returns the remaining budget. */
   step(budget: number): number {
-    const { authStore, leases, leaseWriters, table } = this.#data;
-    const caller = this.#caller!;
     let remaining = budget;
     for (; remaining > 0 && this.isInProgress; remaining--) {
       const permission = this.#leases[this.#leaseIndex]!;
-      if (this.#keys === undefined && permission.id !== "" && this.#areRecordsDenied(permission.id)) {
-        this.#deny(permission);
-        this.#leaseIndex++;
-        continue;
-      }
-      if (this.#keys === undefined && (permission.id === "" || leaseWriters.has(permission.id, caller))) {
-        this.#leaseIndex++;
-        continue;
-      }
-      if (this.#keys === undefined && this.#isStillDenied(permission.id)) {
-        this.#deny(permission);
-        this.#leaseIndex++;
-        continue;
-      }
-      this.#keys ??= leases.refs(permission.id).refs[Symbol.iterator]();
-      const next = this.#keys.next();
-      if (next.done === true) leaseWriters.add(permission.id, caller, leases.refs(permission.id).count);
-      else if (authorize(authStore, caller, [{ kind: "write", where: table.key(next.value) }]) === undefined) continue;
-      else {
-        leaseWriters.recordDenial(permission.id, table.key(next.value), leases.refs(permission.id).count);
-        this.#deny(permission);
-      }
+      const isPermitted = this.#checkNextKey(permission.id);
+      if (isPermitted === undefined) continue;
+      if (!isPermitted) this.#deny(permission);
       this.#keys = undefined;
       this.#leaseIndex++;
     }
     return remaining;
+  }
+
+  /** Returns whether the caller may use the lease, or undefined if more of its keys must be checked. */
+  #checkNextKey(lease: string): boolean | undefined {
+    const { authStore, leases, leaseWriters, table } = this.#data;
+    const caller = this.#caller!;
+    if (this.#keys === undefined) {
+      if (lease === "") return true;
+      if (this.#areRecordsDenied(lease)) return false;
+      if (leaseWriters.has(lease, caller)) return true;
+      if (this.#isStillDenied(lease)) return false;
+      this.#keys = leases.refs(lease).refs[Symbol.iterator]();
+    }
+    const next = this.#keys.next();
+    if (next.done === true) leaseWriters.add(lease, caller, leases.refs(lease).count);
+    else if (authorize(authStore, caller, [{ kind: "write", where: table.key(next.value) }]) === undefined) return undefined;
+    else leaseWriters.recordDenial(lease, table.key(next.value), leases.refs(lease).count);
+    return next.done === true;
   }
 
   #areRecordsDenied(lease: string): boolean {

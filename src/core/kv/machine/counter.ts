@@ -19,14 +19,6 @@ export function counterSum(table: Table, ref: RecordRef, by: number): number | "
   return Number.isSafeInteger(current) && Number.isSafeInteger(current + by) ? current + by : "counterRange";
 }
 
-/** Encodes a safe integer as a counter value. */
-export function encodeCounter(counter: number): Uint8Array {
-  const text = String(counter);
-  const bytes = new Uint8Array(text.length);
-  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
-  return bytes;
-}
-
 function parseCounter(value: Uint8Array): number | undefined {
   const signLength = value[0] === MINUS ? 1 : 0;
   if (value.length === signLength || value.length > signLength + DIGITS_MAX) return undefined;

@@ -10,57 +10,24 @@ import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
 import { CallerReader, type Caller } from "../auth/caller.ts";
 import { denialToRejectionCode } from "../auth/authorizer.ts";
-import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { TxnReader } from "../commands/txn-codec.ts";
 import { COMMANDS_MAX, KEPT_BYTES_MAX, TXN_OPS_CEILING, TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import type { Pins } from "../table/pins.ts";
 import type { CommandContext } from "./command-context.ts";
 import { CommandAuthorizer } from "./command-authorizer.ts";
-import {
-  applyAuthChange,
-  closeSession,
-  compact,
-  freeHistory,
-  applyLeaseDrain,
-  applyLeaseGrant,
-  isForeignSession,
-  limitHistory,
-  openSession,
-  rejectForSpace,
-  setStorageQuota,
-  type AuthChangeListener,
-} from "./control-commands.ts";
+import * as control from "./control-commands.ts";
+import type { AuthChangeListener } from "./control-commands.ts";
 import { beginDeleteRange, continueDeleteRange, deleteKey, increment, put } from "./key-commands.ts";
 import { LeaseChanges } from "./lease-changes.ts";
 import { TxnGrowth } from "./txn-growth.ts";
 import { TxnExecutor } from "./txn.ts";
-import {
-  FLAG_COUNT_SIBLINGS,
-  FLAG_PREV_KV,
-  OP_AUTH,
-  OP_COMPACT,
-  OP_DELETE_KEY,
-  OP_DELETE_RANGE,
-  OP_FREE_HISTORY,
-  OP_HISTORY_LIMITS,
-  OP_INCREMENT,
-  OP_LEASE_DRAIN,
-  OP_LEASE_GRANT,
-  OP_LEASE_RENEW,
-  OP_LEASE_REVOKE,
-  OP_NO_SPACE,
-  OP_PUT,
-  OP_SESSION_CLOSE,
-  OP_SESSION_OPEN,
-  OP_STORAGE_QUOTA,
-  OP_TXN,
-  OP_COMPARE_AND_SWAP,
-  type KernelOpcode,
-} from "../commands/command-header.ts";
+import * as header from "../commands/command-header.ts";
+import type { KernelOpcode } from "../commands/command-header.ts";
 import { familyOf } from "../commands/command-table.ts";
 import type { CommandFamily } from "../declarations/command-family.ts";
 import { txnMachineOf } from "../../../features/state.ts";
+import { LEASE_ID_BYTES } from "../table/lease-id.ts";
 
 /**
  * Once an entry has expired this many keys, it expires no more leases, which bounds the delay to
@@ -232,7 +199,7 @@ export class EntryApplier {
     const { cause, deleted } = leaseChanges;
     if (deleted > 0) context.revision++;
     if (cause === "expiry") this.#expiredKeys += Math.max(1, deleted);
-    else context.complete(OP_LEASE_REVOKE);
+    else context.complete(header.OP_LEASE_REVOKE);
     return budget;
   }
 
@@ -259,7 +226,7 @@ export class EntryApplier {
     if (this.#commandsDone === entry.count) results.beginLastCommand();
     context.caller = this.#callers.next();
     this.#revisionBeforeCommand = context.revision;
-    if (context.caller !== undefined && entry.session !== undefined && isForeignSession(context, entry.session))
+    if (context.caller !== undefined && entry.session !== undefined && control.isForeignSession(context, entry.session))
       rejection ??= "sessionNotFound";
     if (rejection !== undefined) {
       context.reject(rejection);
@@ -268,7 +235,8 @@ export class EntryApplier {
     if (entry.session !== undefined) {
       // Every member encodes the result for the session to cache, even if no local caller is
       // waiting. For a plain put, the revision is enough.
-      const isPlain = commands.op === OP_PUT && (commands.flags & (FLAG_PREV_KV | FLAG_COUNT_SIBLINGS)) === 0;
+      const isPlain =
+        commands.op === header.OP_PUT && (commands.flags & (header.FLAG_PREV_KV | header.FLAG_COUNT_SIBLINGS)) === 0;
       if (!sessions.begin(commands, context.command, isPlain, context.revision)) return true;
       if (!isPlain) context.wantsResult ||= sessions.isInProgress;
     }
@@ -295,41 +263,41 @@ export class EntryApplier {
     // Validation has rejected every other opcode.
     const op = context.commands.op as KernelOpcode;
     switch (op) {
-      case OP_PUT:
-      case OP_COMPARE_AND_SWAP:
+      case header.OP_PUT:
+      case header.OP_COMPARE_AND_SWAP:
         return put(context);
-      case OP_AUTH:
-        return applyAuthChange(context, this.#onAuthChanged);
-      case OP_DELETE_RANGE:
+      case header.OP_AUTH:
+        return control.applyAuthChange(context, this.#onAuthChanged);
+      case header.OP_DELETE_RANGE:
         return beginDeleteRange(context);
-      case OP_DELETE_KEY:
+      case header.OP_DELETE_KEY:
         return deleteKey(context);
-      case OP_TXN:
+      case header.OP_TXN:
         return this.#beginTxn();
-      case OP_STORAGE_QUOTA:
-        return setStorageQuota(context);
-      case OP_INCREMENT:
+      case header.OP_STORAGE_QUOTA:
+        return control.setStorageQuota(context);
+      case header.OP_INCREMENT:
         return increment(context);
-      case OP_COMPACT:
-        return compact(context);
-      case OP_FREE_HISTORY:
-        return freeHistory(context);
-      case OP_HISTORY_LIMITS:
-        return limitHistory(context);
-      case OP_LEASE_GRANT:
-        return applyLeaseGrant(context);
-      case OP_LEASE_DRAIN:
-        return applyLeaseDrain(context);
-      case OP_LEASE_RENEW:
+      case header.OP_COMPACT:
+        return control.compact(context);
+      case header.OP_FREE_HISTORY:
+        return control.freeHistory(context);
+      case header.OP_HISTORY_LIMITS:
+        return control.limitHistory(context);
+      case header.OP_LEASE_GRANT:
+        return control.applyLeaseGrant(context);
+      case header.OP_LEASE_DRAIN:
+        return control.applyLeaseDrain(context);
+      case header.OP_LEASE_RENEW:
         return this.#beginRenewal();
-      case OP_LEASE_REVOKE:
+      case header.OP_LEASE_REVOKE:
         return this.#beginRevocation();
-      case OP_NO_SPACE:
-        return rejectForSpace(context);
-      case OP_SESSION_OPEN:
-        return openSession(context);
-      case OP_SESSION_CLOSE:
-        return closeSession(context);
+      case header.OP_NO_SPACE:
+        return control.rejectForSpace(context);
+      case header.OP_SESSION_OPEN:
+        return control.openSession(context);
+      case header.OP_SESSION_CLOSE:
+        return control.closeSession(context);
       default:
         assert(false, `opcode ${op satisfies never} has no applier`);
     }
@@ -395,7 +363,7 @@ export class EntryApplier {
       const { code, lease, max, excess } = executor.rejection;
       results.discardTxn();
       if (excess !== undefined) results.rejectNoSpace(context.revision, excess);
-      else results.reject(OP_TXN, context.revision, code, lease, max);
+      else results.reject(header.OP_TXN, context.revision, code, lease, max);
     }
     return budget;
   }

@@ -30,7 +30,7 @@ export function put(context: CommandContext): void {
   const isPut = commands.op === OP_PUT;
   selectKey(context);
   if (!isPut && !expectationHolds(context)) {
-    if (context.wantsResult) results.compareAndSwap(commands.op, context.revision, false);
+    if (context.wantsResult) results.done(commands.op, context.revision, false);
     return;
   }
   const value = (flags & FLAG_IGNORE_VALUE) !== 0 ? undefined : commands.value();
@@ -51,7 +51,7 @@ export function put(context: CommandContext): void {
   if ((flags & FLAG_COUNT_SIBLINGS) !== 0)
     results.counter(OP_PUT, context.revision, context.data.table.count(siblingsOf(writer.key)) - 1);
   else if (isPut) results.put(context.revision, context.data.table, (flags & FLAG_PREV_KV) === 0 ? 0 : previous);
-  else results.compareAndSwap(commands.op, context.revision, true);
+  else results.done(commands.op, context.revision, true);
 }
 
 export function increment(context: CommandContext): void {
@@ -129,7 +129,8 @@ function admitWrite(context: CommandContext): boolean {
     context.reject(capacityRejection);
     return false;
   }
-  const excess = data.usageCounters.isActive ? data.checkUsageLimits(writer.key, writer.value.length, context.user) : undefined;
+  const growth = data.usageCounters.isActive ? data.growthOf(writer.key, writer.value.length) : undefined;
+  const excess = growth && data.checkUsageGrowth(writer.key, growth, context.user);
   if (excess !== undefined) {
     context.rejectExcess(excess);
     return false;

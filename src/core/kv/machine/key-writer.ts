@@ -8,19 +8,17 @@
  * put of the sum.
  */
 import { assert } from "../../assert.ts";
-import type { KeyInterval } from "../../bytes.ts";
+import { EMPTY_BYTES, mapKeyToBytes, type KeyInterval } from "../../bytes.ts";
 import type { Caller } from "../auth/caller.ts";
 import { getUserQuota, type UserQuota } from "../auth/user-quota.ts";
-import type { RejectionCode } from "../rejections.ts";
+import type { RejectionCode, CommandRejection } from "../rejections.ts";
 import { leaseDeadline, LEASE_IMPLICIT } from "../state/lease-table.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
-import { encodeCounter, counterSum } from "./counter.ts";
-import { checkNewLease, type LeaseRejection } from "./lease-changes.ts";
+import { counterSum } from "./counter.ts";
+import { checkNewLease } from "./lease-changes.ts";
 import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import { LEASE_ORDINAL_MAX } from "../table/lease-id.ts";
-
-const EMPTY_BYTES = new Uint8Array(0);
 
 /** The command that is writing. The leases of its puts take their IDs from its position in the log. */
 export interface WritePosition {
@@ -32,7 +30,7 @@ export interface WritePosition {
 
 /** Receives each record just before it is deleted, for a caller that wants the previous values. */
 export interface PreviousSink {
-  addPrevious(table: Table, ref: RecordRef): void;
+  addKv(table: Table, ref: RecordRef): void;
 }
 
 /** One per state machine. Its fields describe the current write, so a write allocates nothing here. */
@@ -103,7 +101,7 @@ export class KeyWriter {
     if (typeof sum === "string") return sum;
     if (previous !== 0) this.select(this.key, undefined, undefined);
     this.sum = sum;
-    this.value = encodeCounter(sum);
+    this.value = mapKeyToBytes(String(sum));
     this.ignoreValue = false;
     this.keptBytes = 0;
     this.#ignoreLease = previous !== 0;
@@ -112,12 +110,10 @@ export class KeyWriter {
   }
 
   /** Returns why the write cannot have its lease, or undefined. Counts the leases of earlier writes in this pass. */
-  checkLease(): LeaseRejection | undefined {
+  checkLease(): CommandRejection | undefined {
     const { lease } = this;
     if (lease !== undefined)
-      return this.#data.leases.isLive(lease, this.#position.clockMs)
-        ? undefined
-        : { code: "leaseNotFound", lease, max: undefined };
+      return this.#data.leases.isLive(lease, this.#position.clockMs) ? undefined : { code: "leaseNotFound", lease };
     if (this.#ttlMs === undefined) return undefined;
     const id = this.#newLeaseId ?? this.#chooseLease();
     return checkNewLease(this.#data, id, this.#quota, this.#newLeaseCount);
@@ -195,7 +191,7 @@ export class KeyWriter {
   }
 
   #deleteRecord(ref: RecordRef, revision: number, previous: PreviousSink | undefined): void {
-    previous?.addPrevious(this.#data.table, ref);
+    previous?.addKv(this.#data.table, ref);
     this.#data.delete(ref, revision, "request");
   }
 }

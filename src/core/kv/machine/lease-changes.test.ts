@@ -1,18 +1,19 @@
 import { apply as applyBatch, type Build } from "../test/apply-helpers.ts";
-import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
+import { readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { CommandError } from "../rejections.ts";
 import { TTL_MS_MAX, RENEWED_LEASES_MAX } from "../../limits.ts";
-import { LeaseReader, unpackLeaseKeys, type LeaseReadResult } from "../reads/lease-reads.ts";
+import { unpackLeaseKeys, type LeaseReadResult } from "../reads/lease-reads.ts";
 import { KvMachine } from "./machine.ts";
 import { ResultReader } from "../results/result.ts";
 import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { EXPIRED_KEYS_MAX } from "./entry-applier.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 const LEASE = "00000000000000ab";
 const OTHER = "8000000000000001";
@@ -56,11 +57,11 @@ test("a granted lease outlives its last key, and a duplicate grant is rejected",
   assert.deepEqual(attachedKeys(machine, LEASE), ["a", "b"]);
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
   assert.deepEqual(attachedKeys(machine, LEASE), []);
-  assert.equal(machine.leases, 1);
+  assert.equal(machine.data.leases.count, 1);
   apply(machine, () => undefined, 99);
-  assert.equal(machine.leases, 1);
+  assert.equal(machine.data.leases.count, 1);
   apply(machine, () => undefined, 100);
-  assert.equal(machine.leases, 0);
+  assert.equal(machine.data.leases.count, 0);
 });
 
 test("a second put with the same lease does not attach the key twice, and a put without a lease detaches it", () => {
@@ -132,7 +133,7 @@ test("a renewal is too late if its entry's clock expires the lease", () => {
   const results = apply(machine, (batch) => batch.renewLeases([LEASE]), 10);
   assert.equal(rejection(results), undefined);
   assert.equal(results.renewedTtlMs(0), 0);
-  assert.equal(machine.leases, 0);
+  assert.equal(machine.data.leases.count, 0);
 });
 
 test("an expired lease that still has keys can be revoked, but not renewed, used or read", () => {
@@ -155,7 +156,7 @@ test("an expired lease that still has keys can be revoked, but not renewed, used
   assert.equal(results.renewedTtlMs(0), 0);
   assert.equal(rejection(results), "leaseNotFound");
   assert.equal(rejection(results), "leaseExists");
-  assert.equal(machine.leases, 1, "the other entry's share of keys was used up");
+  assert.equal(machine.data.leases.count, 1, "the other entry's share of keys was used up");
   assert.equal(machine.lease(LEASE, false), undefined);
   assert.equal(machine.nextDue(), 10);
 });
@@ -169,7 +170,7 @@ test("a put skips a lease ID that a client already chose", () => {
   });
   assert.equal(rejection(results), undefined);
   assert.equal(rejection(results), undefined);
-  assert.deepEqual([machine.table.keys, machine.leases], [2, 2]);
+  assert.deepEqual([machine.table.keys, machine.data.leases.count], [2, 2]);
 });
 
 test("both the builder and the state machine reject a malformed lease command", () => {
@@ -241,7 +242,7 @@ test("a snapshot includes all leases, even empty ones and those with a reused ID
   assert.deepEqual([read(restored, LEASE).ttlMs, read(restored, LEASE).dueMs], [77, 82]);
   assert.deepEqual(attachedKeys(restored, "0000000000030000"), ["new"]);
   for (const member of [original, restored]) apply(member, (batch) => batch.deleteKey(bytesOf("new")));
-  assert.equal(restored.leases, 1, "the put's implicit lease was deleted with its key");
+  assert.equal(restored.data.leases.count, 1, "the put's implicit lease was deleted with its key");
   assert.equal(stateHash(restored), stateHash(original));
 });
 
@@ -263,10 +264,7 @@ test("a lease's keys are listed as of the request, and rejected above a limit", 
   const other = create();
   apply(other, (batch) => batch.grantLease(LEASE, 100));
   apply(other, attach(LEASE, "key/1", "key/2"));
-  const pin = other.pin();
-  assert(pin !== undefined);
-  const { leases } = (other as unknown as { data: { leases: ConstructorParameters<typeof LeaseReader>[0]["leases"] } }).data;
-  const limited = new LeaseReader({ table: other.table, leases, id: LEASE, withKeys: true, revision: 3, pin, maxBytes: 12 });
+  const limited = other.lease(LEASE, true, 12)!;
   while (!limited.step(10));
   assert.equal(limited.result(), "tooLarge");
 });

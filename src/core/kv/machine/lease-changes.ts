@@ -8,32 +8,27 @@
 import { assert } from "../../assert.ts";
 import type { UserQuota } from "../auth/user-quota.ts";
 import { LEASES_MAX } from "../../limits.ts";
-import type { RejectionCode } from "../rejections.ts";
-import { LEASE_ID_BYTES, leaseIdAt } from "../commands/lease-commands.ts";
+import type { CommandRejection } from "../rejections.ts";
 import { LeaseKeys } from "../state/lease-keys.ts";
 import type { ResultWriter } from "../results/result.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { DeletionCause } from "../table/table.ts";
-
-export interface LeaseRejection {
-  readonly code: RejectionCode;
-  readonly lease: string | undefined;
-  readonly max: number | undefined;
-}
+import { LEASE_ID_BYTES, leaseIdAt } from "../table/lease-id.ts";
 
 /**
  * Returns why a command cannot create this lease, which is its `count`th, or undefined. Even the
  * generated ID of a put's lease can collide, because a client may have chosen that ID earlier.
  */
 export function checkNewLease(
-  data: MvccStore,
+  { leases }: MvccStore,
   id: string,
   quota: UserQuota | undefined,
   count: number,
-): LeaseRejection | undefined {
-  if (data.leases.has(id)) return { code: "leaseExists", lease: id, max: undefined };
-  if (data.leases.count + count > LEASES_MAX) return { code: "maxLeases", lease: undefined, max: undefined };
-  return data.exceedsLeaseQuota(quota, count) ? { code: "maxUserLeases", lease: undefined, max: quota!.max } : undefined;
+): CommandRejection | undefined {
+  if (leases.has(id)) return { code: "leaseExists", lease: id };
+  if (leases.count + count > LEASES_MAX) return { code: "maxLeases" };
+  const isOverQuota = quota !== undefined && leases.countOf(quota.owner) + count > quota.max;
+  return isOverQuota ? { code: "maxUserLeases", max: quota.max } : undefined;
 }
 
 /** Expires, revokes and renews the leases of one state machine. */

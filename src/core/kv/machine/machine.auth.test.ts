@@ -11,12 +11,13 @@ import { rejectGrowth } from "../commands/no-space.ts";
 import { ResultReader } from "../results/result.ts";
 import { writeAuthRecord } from "../snapshots/auth-records.ts";
 import { SnapshotFault, SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
-import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
+import { readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { apply, packBatch, nextEntry, newMachine, type Build, type PackedBatch } from "../test/apply-helpers.ts";
 import { KvMachine } from "./machine.ts";
 import { AUTHORS_BYTES_MAX } from "../auth/revision-authors.ts";
 import { COMMAND_HEADER_BYTES, OP_AUTH } from "../commands/command-header.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 const HASH = `$2b$04$${"a".repeat(53)}`;
 const [ANN, BOB, ROOT] = ["ann", "bob", "root"].map((user) => createCaller({ user })) as [Caller, Caller, Caller];
@@ -234,7 +235,7 @@ test("users, roles, authors and owners survive a snapshot, however it is sliced"
     assert.ok(restored instanceof KvMachine);
     assert.equal(stateHash(restored), hash);
     assert.deepEqual(
-      [1, 2, 601, 602, 1_201, 1_202].map((at) => restored.authorOf(at)),
+      [1, 2, 601, 602, 1_201, 1_202].map((at) => restored.data.authors.get(at)),
       ["", "ann", "ann", "bob", "bob", ""],
     );
     assert.deepEqual(restored.authStore.copy(), machine.authStore.copy());
@@ -286,9 +287,9 @@ test("authors use bounded memory, and all members evict the same ones", () => {
   for (let round = 0; round < 6; round++) write(reference, 1_000_000);
   assert.equal(stateHash(restored), stateHash(reference));
   const known = Array.from({ length: reference.revision + 1 }, (_, revision) => revision).filter(
-    (at) => reference.authorOf(at) !== "",
+    (at) => reference.data.authors.get(at) !== "",
   );
   assert.ok(known.length * AUTH_NAME_LENGTH_MAX <= AUTHORS_BYTES_MAX && known.length > 3_000, `${known.length} authors`);
   assert.equal(known[0], reference.revision - known.length + 1, "the oldest authors are evicted");
-  for (const revision of known) assert.equal(restored.authorOf(revision), name(revision));
+  for (const revision of known) assert.equal(restored.data.authors.get(revision), name(revision));
 });

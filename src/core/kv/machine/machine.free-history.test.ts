@@ -1,11 +1,12 @@
 import { apply, newMachine } from "../test/apply-helpers.ts";
-import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
+import { readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { KvMachine } from "./machine.ts";
 import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
 import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 

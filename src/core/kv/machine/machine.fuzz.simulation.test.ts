@@ -6,7 +6,7 @@
  * slice sizes, collecting results or not, holding pins and reading between steps, restoring from a
  * snapshot midway, or freeing memory at a different pace.
  */
-import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
+import { readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
@@ -27,6 +27,7 @@ import { decodeFoundJobs, listJobs } from "../../../features/queues/state/queue-
 import type { RangeRequest } from "../commands/range-request.ts";
 import { COMMAND_HEADER_BYTES } from "../commands/command-header.ts";
 import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-family.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 const SEEDS = 150;
 const ENTRIES = 40;
@@ -260,10 +261,10 @@ function replicatedState(machine: KvMachine): unknown {
     compactRevision: machine.compactRevision,
     usedBytes: machine.usedBytes,
     historyBytes: machine.historyBytes,
-    freeing: [1, 500, 1e9].map((bytes) => machine.revisionToFree(bytes)),
+    freeing: [1, 500, 1e9].map((bytes) => machine.data.history.revisionToFree(bytes)),
     nextExpiry: machine.nextDue(),
     nextUpkeep: machine.nextUpkeepAt(),
-    leases: machine.leases,
+    leases: machine.data.leases.count,
     keys: machine.table.keys,
     clockMs: machine.clockMs,
   };

@@ -1,5 +1,5 @@
 import { apply, begin } from "../test/apply-helpers.ts";
-import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
+import { readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CommandBatch } from "../commands/command.ts";
@@ -11,6 +11,7 @@ import { ResultReader, ResultWriter } from "../results/result.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { EXPIRED_KEYS_MAX } from "./entry-applier.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 function create(history?: { maxRevisions: number; maxBytes: number }): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history });
@@ -97,7 +98,7 @@ test("one entry expires leases up to a key limit, and the next entry expires the
     });
   }
   apply(machine, put("second", "", { ttlMs: 10 }));
-  assert.equal(machine.leases, 2);
+  assert.equal(machine.data.leases.count, 2);
   assert.equal(machine.nextDue(), 10);
   const before = machine.revision;
   apply(machine, () => undefined, 10);
@@ -134,7 +135,7 @@ test("a put's lease ID is the put's position in the log", () => {
   });
   for (let i = 0; i < 3; i++) results.next();
   assert.equal(results.prevKv()?.lease, "0000000000010001");
-  assert.equal(machine.leases, 0, "overwriting without a TTL clears it");
+  assert.equal(machine.data.leases.count, 0, "overwriting without a TTL clears it");
 });
 
 test("a compacted revision can be read only by the holder of a pin", () => {
@@ -241,10 +242,10 @@ test("previous key-values beyond the result size limit are omitted, and the resu
   const ref = table.put({ key: bytesOf("a"), value: new Uint8Array(100), revision: 2, lease: undefined });
   const writer = new ResultWriter(150);
   writer.beginDelete(3);
-  writer.addPrevious(table, ref);
-  writer.addPrevious(table, ref);
+  writer.addKv(table, ref);
+  writer.addKv(table, ref);
   writer.endDelete(5, 2);
-  writer.compareAndSwap(4, 6, true);
+  writer.done(4, 6, true);
   const reader = new ResultReader(writer.take());
   assert.equal(reader.next(), true);
   assert.deepEqual([reader.deleted, reader.truncated, reader.prevKvs().length, reader.revision], [2, true, 1, 5]);

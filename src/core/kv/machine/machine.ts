@@ -16,9 +16,7 @@
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
-import type { UsageLimit } from "../auth/usage-limits.ts";
 import type { AuthStore } from "../auth/auth-store.ts";
-import { NO_PRINCIPAL, principalOf } from "../auth/caller.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { readTxn } from "../commands/txn-codec.ts";
@@ -31,8 +29,7 @@ import type { ReadRejection } from "../reads/point-reads.ts";
 import { RangeReader, type ReadView, type RangeReaderOptions } from "../reads/range-reader.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { withAllValues } from "../results/omitted-values.ts";
-import type { LeaseColumns, LeaseTable } from "../state/lease-table.ts";
-import type { StorageUsage } from "../state/usage-counters.ts";
+import type { LeaseColumns } from "../state/lease-table.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import { MvccStore } from "../state/mvcc-store.ts";
 import { combinePins, Pins, type Pin } from "../table/pins.ts";
@@ -42,7 +39,6 @@ import type { AuthChangeListener } from "./control-commands.ts";
 import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
 import { ReadOnlyTxn } from "./read-only-txn.ts";
 import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
-import type { ReservedPrefixes } from "../state/reserved-prefixes.ts";
 import type { FeatureMachines } from "../../../features/state.ts";
 
 /** The history limits until a command sets others. Replicated. */
@@ -79,7 +75,8 @@ export class KvMachine {
   onAuthChanged: AuthChangeListener | undefined = undefined;
   /** Called after each entry, before the next can start. */
   onApplied: (() => void) | undefined = undefined;
-  protected readonly data: MvccStore;
+  /** For reading only. While an entry is being applied, it holds a part of that entry's changes, and is ahead of `revision`. */
+  readonly data: MvccStore;
   readonly #context: CommandContext;
   readonly #applier: EntryApplier;
   readonly #pins: Pins = new Pins();
@@ -168,19 +165,6 @@ export class KvMachine {
     return ref === 0 ? 0 : this.table.valueBytes(ref);
   }
 
-  /** Returns how many bytes would be freed by compacting history through this revision, inclusive. */
-  bytesFreedBy(revision: number): number {
-    return this.data.history.bytesThrough(revision);
-  }
-
-  /**
-   * Returns the revision through which history must be compacted to free this many logical bytes,
-   * or to free all of it if history is smaller. Returns 0 if there is no history.
-   */
-  revisionToFree(bytes: number): number {
-    return this.data.history.revisionToFree(bytes);
-  }
-
   /**
    * Records superseded at or before this revision may have been freed from this member's memory.
    * Never exceeds the compact revision.
@@ -201,33 +185,9 @@ export class KvMachine {
     return this.#context.clockMs;
   }
 
-  /** Counts deleted keys that had a lease. Differs between members. */
-  get leasedKeysDeleted(): number {
-    return this.data.leasedKeysDeleted;
-  }
-
   /** Only the machine may modify the auth store. */
   get authStore(): AuthStore {
     return this.data.authStore;
-  }
-
-  /** Returns the current usage under a key or byte limit (state/usage-counters.ts). */
-  usageOf(limit: UsageLimit): Readonly<StorageUsage> | undefined {
-    return this.data.usageCounters.usageOf(limit);
-  }
-
-  /** Returns a user's leases and sessions, each only if the limit sets a maximum for it. */
-  ownedResourceCounts({ of, values }: UsageLimit): { readonly leases?: number; readonly sessions?: number } {
-    const principal = "user" in of ? principalOf(of) : NO_PRINCIPAL;
-    return {
-      ...(values.maxLeases === undefined ? {} : { leases: this.data.leases.countOf(principal) }),
-      ...(values.maxSessions === undefined ? {} : { sessions: this.data.sessions.countOf(principal) }),
-    };
-  }
-
-  /** Returns the user who wrote a revision, or "" (auth/revision-authors.ts). */
-  authorOf(revision: number): string {
-    return this.data.authors.get(revision);
   }
 
   /**
@@ -270,14 +230,6 @@ export class KvMachine {
   wallClockAt(clockMs: number): number | undefined {
     const { offsetMs } = this.data.times;
     return offsetMs === undefined ? undefined : clockMs + offsetMs;
-  }
-
-  get leases(): number {
-    return this.data.leases.count;
-  }
-
-  get leasesWithKeys(): number {
-    return this.data.leases.countWithKeys;
   }
 
   /** Whether an entry is partially applied. */
@@ -388,12 +340,8 @@ export class KvMachine {
 
   /** Starts a range read. The caller must finish or cancel it. */
   range(request: RangeRequest, options: RangeReaderOptions = {}): RangeReader {
-    return new RangeReader(
-      this.openView(request.revision ?? this.#context.revision, options.pinned),
-      this.table,
-      request,
-      options,
-    );
+    const view = this.openView(request.revision ?? this.#context.revision, options.pinned);
+    return new RangeReader(view, this.table, request, options);
   }
 
   /**
@@ -412,12 +360,8 @@ export class KvMachine {
     // Pin the past revisions that the transaction reads, in case they are compacted before it
     // reaches them.
     const pin = pins.tryAcquire(Math.min(revision, oldestReadRevision(txn, readableFrom)));
-    return new ReadOnlyTxn(
-      { data, pins, revision, readableFrom, writer: undefined, maxKeptBytes: 0, isNewest },
-      txn,
-      pin,
-      maxResponseBytes,
-    );
+    const context = { data, pins, revision, readableFrom, writer: undefined, maxKeptBytes: 0, isNewest };
+    return new ReadOnlyTxn(context, txn, pin, maxResponseBytes);
   }
 
   /**
@@ -426,19 +370,8 @@ export class KvMachine {
    */
   lease(id: string, withKeys: boolean, maxBytes: number = RESULT_BYTES_MAX): LeaseReader | undefined {
     assert(!this.applying, "leases must be read between entries");
-    const { leases } = this.data;
-    if (!leases.isLive(id, this.#context.clockMs)) return undefined;
-    const pin = this.#pins.acquire(this.#context.revision);
-    return new LeaseReader({ table: this.table, leases, id, withKeys, revision: this.#context.revision, pin, maxBytes });
-  }
-
-  /** For reading only. While an entry is being applied, it may be ahead of `revision`. */
-  get leaseTable(): LeaseTable {
-    return this.data.leases;
-  }
-
-  get reservedPrefixes(): ReservedPrefixes {
-    return this.data.reservedPrefixes;
+    if (!this.data.leases.isLive(id, this.#context.clockMs)) return undefined;
+    return new LeaseReader(this.data, id, withKeys, this.#pins.acquire(this.#context.revision), maxBytes);
   }
 
   /**

@@ -32,7 +32,6 @@ export class ReadOnlyTxn {
     this.#pin = pin;
     if (pin === undefined) {
       this.#rejection = { rejected: "pins", revision: context.revision };
-      this.#executor = undefined;
       this.#isDone = true;
       return;
     }

@@ -1,4 +1,4 @@
-import { readBootstrapSnapshot, readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
+import { readBootstrapSnapshot, readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
@@ -16,6 +16,7 @@ import { createTable } from "../table/packed-table.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import { OP_DELETE_KEY, OP_PUT } from "../commands/command-header.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 interface Id {
   readonly high: number;

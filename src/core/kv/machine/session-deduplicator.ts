@@ -18,12 +18,12 @@ import {
   type SessionTable,
 } from "../state/session-table.ts";
 import { OP_SESSION_CLOSE, OP_SESSION_OPEN, OP_TXN } from "../commands/command-header.ts";
+import { EMPTY_BYTES } from "../../bytes.ts";
 
 /** The result flag that carries the command's outcome. The other flags describe the result's body. */
 const OUTCOME_FLAGS = 2;
 /** The command belongs to no session. */
 const SESSION_NONE = -1;
-const NO_BODY = new Uint8Array(0);
 
 /** Handles session commands. One per state machine. */
 export class SessionDeduplicator {
@@ -87,10 +87,7 @@ export class SessionDeduplicator {
     const results = this.#results;
     this.isInProgress = false;
     // A rejection is larger than a plain result, so the length distinguishes them.
-    if (this.#isPlain && results.resultBytes <= RESULT_HEADER_BYTES) {
-      table.cacheRevision(op, revision);
-      return;
-    }
+    if (this.#isPlain && results.resultBytes <= RESULT_HEADER_BYTES) return table.cacheResult(op, 0, 0, revision);
     const result = results.currentResult();
     const flags = result[6]!;
     const bytes = result.length - RESULT_HEADER_BYTES;
@@ -121,19 +118,14 @@ export class SessionDeduplicator {
   }
 
   #replay(table: SessionTable): void {
-    const { cachedOp: op, cachedRejection: rejection, cachedFlags: flags, cachedRevision: revision, cachedBytes } = table;
-    const isLost = rejection === 0 && ((flags & FLAG_BODY_DROPPED) !== 0 || !this.#results.hasSpaceFor(cachedBytes.length));
+    const { op, rejection, flags, revision, bytes } = table.cachedResult();
+    const body = (flags & FLAG_BODY_CACHED) === 0 ? EMPTY_BYTES : bytes;
+    const isLost = rejection === 0 && ((flags & FLAG_BODY_DROPPED) !== 0 || !this.#results.hasSpaceFor(bytes.length));
     // The caller of a transaction must still learn which branch was taken, and so whether it has written.
-    if (isLost && op === OP_TXN) this.#results.replay(op, 0, (flags & OUTCOME_FLAGS) | FLAG_RESULT_TRUNCATED, revision, NO_BODY);
+    if (isLost && op === OP_TXN)
+      this.#results.replay(op, 0, (flags & OUTCOME_FLAGS) | FLAG_RESULT_TRUNCATED, revision, EMPTY_BYTES);
     else if (isLost) this.#results.reject(op, revision, "resultNotCached", undefined, revision);
-    else
-      this.#results.replay(
-        op,
-        rejection,
-        flags & ~(FLAG_BODY_CACHED | FLAG_BODY_DROPPED),
-        revision,
-        (flags & FLAG_BODY_CACHED) === 0 ? NO_BODY : cachedBytes,
-      );
+    else this.#results.replay(op, rejection, flags & ~(FLAG_BODY_CACHED | FLAG_BODY_DROPPED), revision, body);
   }
 }
 

@@ -12,16 +12,16 @@ import { KvHasher } from "../reads/kv-hasher.ts";
 /** Call step() until it returns true and then read `hash`, or cancel(). */
 export class StateHasher {
   readonly revision: number;
+  hash: number;
   /** The records come first, because their superseded versions pile up faster while they are pinned. */
   readonly #pending: KvHasher[] = [];
-  #crc: number;
 
   constructor(machine: KvMachine) {
     assert(!machine.applying, "a state is hashed between entries");
     const { unversioned, revision } = machine;
     const { table, sequence } = unversioned;
     this.revision = revision;
-    this.#crc = crc32(mapKeyToBytes(`${revision} ${scalarsText(unversioned) ?? ""}`));
+    this.hash = crc32(mapKeyToBytes(`${revision} ${scalarsText(unversioned) ?? ""}`));
     // A member that has loaded a snapshot without records has no table, whereas its peers may have an empty one.
     if (table !== undefined && unversioned.bytes > 0)
       this.#pending.push(new KvHasher({ table, revision: sequence, pin: unversioned.pin() }));
@@ -33,12 +33,8 @@ export class StateHasher {
   /** Hashes up to `maxRecords` records. Returns true when the hash is complete. */
   step(maxRecords: number): boolean {
     if (this.#pending[0]?.step(maxRecords) === true)
-      this.#crc = crc32(mapKeyToBytes(` ${this.#pending.shift()!.hash}`), this.#crc);
+      this.hash = crc32(mapKeyToBytes(` ${this.#pending.shift()!.hash}`), this.hash);
     return this.#pending.length === 0;
-  }
-
-  get hash(): number {
-    return this.#crc;
   }
 
   cancel(): void {

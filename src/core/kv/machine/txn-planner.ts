@@ -5,7 +5,7 @@
  */
 import { compareBytes, commonPrefixLength } from "../../bytes.ts";
 import { leaseHigh, leaseLow } from "../table/lease-id.ts";
-import type { RecordRef, Table, TableCursor } from "../table/table.ts";
+import { liveAsOf, type RecordRef, type Table, type TableCursor } from "../table/table.ts";
 import { isOneKey, type CompareResult, type TxnCommand, type TxnCompare, type TxnCommandOp } from "../commands/txn-command.ts";
 
 /**
@@ -100,7 +100,7 @@ export class TxnPlanner {
   /** Evaluates a comparison. Returns undefined if it checked one key of an interval and more may follow. */
   #evaluate(compare: TxnCompare): boolean | undefined {
     const table = this.#table;
-    if (isOneKey(compare.where)) return this.#holds(compare, this.#asOf(table.find(compare.where)));
+    if (isOneKey(compare.where)) return this.#holds(compare, liveAsOf(table, table.find(compare.where), this.#revision));
     if (this.#cursor === undefined) {
       this.#cursor = table.cursor(compare.where, "ascending", this.#revision);
       this.#hasMatchedKey = false;
@@ -108,16 +108,10 @@ export class TxnPlanner {
     const newest = this.#cursor.next();
     // An interval with no keys compares like a single missing key.
     if (newest === 0) return this.#hasMatchedKey || this.#holds(compare, 0);
-    const ref = this.#asOf(newest);
+    const ref = liveAsOf(table, newest, this.#revision);
     if (ref === 0) return undefined;
     this.#hasMatchedKey = true;
     return this.#holds(compare, ref) ? undefined : false;
-  }
-
-  /** Returns the live record as of the revision, or 0 if there is none. */
-  #asOf(newest: RecordRef): RecordRef {
-    const ref = newest === 0 ? 0 : this.#table.asOf(newest, this.#revision);
-    return ref === 0 || this.#table.version(ref) === 0 ? 0 : ref;
   }
 
   #holds(compare: TxnCompare, ref: RecordRef): boolean {

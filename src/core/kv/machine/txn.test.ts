@@ -1,6 +1,5 @@
 import { apply as applyBatch, type Build } from "../test/apply-helpers.ts";
 import { getHub } from "../test/hub-registry.ts";
-import { stateHash } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import fc from "fast-check";
@@ -17,6 +16,7 @@ import { createSimpleTable } from "../test/simple-table.ts";
 import { appendTxn, txn as anyTxn } from "../test/txn-arbitraries.ts";
 import { KIND_TXN, packTxn, readTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCompare, TxnCommandOp } from "../commands/txn-command.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 function create(history?: { maxRevisions: number; maxBytes: number }): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history });
@@ -300,10 +300,10 @@ test("a put's lease survives a transaction that removes its last key and attache
   apply(machine, (batch) => batch.put(bytesOf("a"), bytesOf("1"), { ttlMs: 50 }));
   const lease = machine.table.lease(machine.table.find(bytesOf("a")))!;
   run(machine, { success: [put("a", "2"), put("b", "3", { lease })] });
-  assert.equal(machine.leases, 1);
+  assert.equal(machine.data.leases.count, 1);
   assert.equal(machine.nextDue(), 50);
   run(machine, { success: [del("b")] });
-  assert.equal(machine.leases, 0);
+  assert.equal(machine.data.leases.count, 0);
 });
 
 describe("a key is written at most once on a path", () => {

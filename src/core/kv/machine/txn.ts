@@ -11,7 +11,7 @@
 import { assert } from "../../assert.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import { TXN_KEYS_MAX, TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
-import type { LimitExcess, RejectionCode } from "../rejections.ts";
+import type { LimitExcess, RejectionCode, CommandRejection } from "../rejections.ts";
 import { LEASE_IMPLICIT, type NewLease } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { isOmitted, writeResultKv, writeUnpackedKv } from "../table/packed-kv.ts";
@@ -19,7 +19,7 @@ import type { Pins } from "../table/pins.ts";
 import { RangeReader } from "../reads/range-reader.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
-import type { RecordRef, Table } from "../table/table.ts";
+import { liveAsOf, type RecordRef, type Table } from "../table/table.ts";
 import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_PUT, KIND_RANGE, KIND_TXN, KIND_RECORD } from "../commands/txn-codec.ts";
 import {
   isOneKey,
@@ -66,18 +66,6 @@ export interface TxnContext {
   readonly isNewest: (() => boolean) | undefined;
 }
 
-/** Why the transaction was rejected. A rejected transaction writes nothing. */
-export interface TxnRejection {
-  readonly code: RejectionCode;
-  /**
-   * For "compacted" the first readable revision, for "future" the current one, for "maxUserLeases"
-   * the user's limit, and a feature's limit for its codes. It is undefined for all other codes, which have a fixed limit.
-   */
-  readonly max: number | undefined;
-  readonly lease: string | undefined;
-  readonly excess?: LimitExcess;
-}
-
 /**
  * A stack frame: a transaction in progress, with the positions of its next operation and next
  * nested transaction.
@@ -96,7 +84,8 @@ const NO_FRAMES: TxnFrame[] = [];
 
 /** Call step() until `isDone` is true. */
 export class TxnExecutor implements PreviousSink {
-  rejection: TxnRejection | undefined = undefined;
+  /** A rejected transaction writes nothing. */
+  rejection: (CommandRejection & { readonly excess?: LimitExcess }) | undefined = undefined;
   /** Whether the transaction has written a key and therefore creates a revision. */
   changed = false;
   /** Whether the results exceeded the size limit, in which case all of them are omitted. */
@@ -137,8 +126,7 @@ export class TxnExecutor implements PreviousSink {
   constructor(context: TxnContext, txn: TxnCommand, growth?: TxnGrowth) {
     this.#growth = growth;
     this.#context = context;
-    const { data, revision } = context;
-    this.#planner = new TxnPlanner(data.table, txn, revision);
+    this.#planner = new TxnPlanner(context.data.table, txn, context.revision);
     this.#results = context.results;
     this.#resultsStart = context.results?.length ?? 0;
   }
@@ -212,13 +200,9 @@ export class TxnExecutor implements PreviousSink {
   /** Runs the path's next operation in the current phase, or starts the next phase. */
   #runNextOp(): void {
     const frame = this.#frames.at(-1)!;
-    const op = frame.plan.ops[frame.at];
-    if (op === undefined) {
-      this.#leave(frame);
-      return;
-    }
-    frame.at++;
-    if (op.kind === "txn") this.#enter(frame);
+    const op = frame.plan.ops[frame.at++];
+    if (op === undefined) this.#leave(frame);
+    else if (op.kind === "txn") this.#enter(frame);
     else if (this.#phase === "check") this.#check(op);
     else if (this.#phase === "measure") this.#measure(op);
     else this.#run(op);
@@ -391,7 +375,7 @@ export class TxnExecutor implements PreviousSink {
     this.keptBytes += writer.keptBytes;
     this.#extraCost += writer.keptBytes >>> TXN_COPY_BYTES_PER_RECORD_LOG2;
     this.#openResult(op.kind === "put" ? KIND_PUT : KIND_INCREMENT);
-    if (op.kind === "put" && op.prevKv && replaced !== 0) this.#addResultKv(replaced);
+    if (op.kind === "put" && op.prevKv && replaced !== 0) this.addKv(this.#context.data.table, replaced);
     this.#closeResult(0, op.kind === "put" ? 0 : writer.sum);
   }
 
@@ -426,19 +410,13 @@ export class TxnExecutor implements PreviousSink {
     return budget;
   }
 
-  addPrevious(_table: Table, ref: RecordRef): void {
-    this.#addResultKv(ref);
-  }
-
   #get(key: Uint8Array): void {
     if (this.#results === undefined || this.truncated) return;
     const { table } = this.#context.data;
-    const newest = table.find(key);
-    const ref = newest === 0 ? 0 : table.asOf(newest, this.revision);
-    const isLive = ref !== 0 && table.version(ref) > 0;
+    const ref = liveAsOf(table, table.find(key), this.revision);
     this.#openResult(KIND_GET);
-    if (isLive) this.#addResultKv(ref);
-    this.#closeResult(0, isLive ? 1 : 0);
+    if (ref !== 0) this.addKv(table, ref);
+    this.#closeResult(0, ref === 0 ? 0 : 1);
   }
 
   #beginRange(request: RangeRequest): void {
@@ -478,11 +456,11 @@ export class TxnExecutor implements PreviousSink {
     this.#resultItems = 0;
   }
 
-  #addResultKv(ref: RecordRef): void {
+  /** Adds a record to the current operation's result. */
+  addKv(table: Table, ref: RecordRef): void {
     const results = this.#results;
     const context = this.#context;
     if (results === undefined || this.truncated) return;
-    const { table } = context.data;
     const omitsValue = context.inlineEnd !== undefined && isOmitted(results, table, ref, context.inlineEnd);
     const valueBytes = omitsValue ? 0 : table.valueBytes(ref);
     if (results.length + valueBytes > context.resultsEnd) return this.#truncateResults();

@@ -10,7 +10,7 @@ import { ByteWriter } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import type { Pin } from "../table/pins.ts";
-import type { Table, TableCursor } from "../table/table.ts";
+import { liveAsOf, type Table, type TableCursor } from "../table/table.ts";
 
 /** The number of bytes buffered before each checksum update when the key-value data is hashed. */
 const KV_HASH_BUFFER_BYTES = 16_384;
@@ -18,11 +18,12 @@ const KV_HASH_BUFFER_BYTES = 16_384;
 /** Created by KvMachine.hash(). Call step() until it returns true and then read `hash`, or cancel(). */
 export class KvHasher {
   readonly revision: number;
+  /** 32 bits. */
+  hash = 0;
   readonly #table: Table;
   readonly #pin: Pin;
   readonly #cursor: TableCursor;
   readonly #writer: ByteWriter = new ByteWriter(2 * KV_HASH_BUFFER_BYTES);
-  #crc = 0;
 
   /** The pin is released on completion. */
   constructor(view: { readonly table: Table; readonly revision: number; readonly pin: Pin }) {
@@ -45,8 +46,8 @@ export class KvHasher {
         this.#pin.release();
         return true;
       }
-      const ref = table.asOf(newest, revision);
-      if (ref === 0 || table.version(ref) === 0) continue;
+      const ref = liveAsOf(table, newest, revision);
+      if (ref === 0) continue;
       const start = writer.length;
       writeKv(writer, table, ref, false);
       byteBudget -= writer.length - start;
@@ -55,17 +56,12 @@ export class KvHasher {
     return false;
   }
 
-  /** The 32-bit hash. */
-  get hash(): number {
-    return this.#crc;
-  }
-
   cancel(): void {
     this.#pin.release();
   }
 
   #digest(): void {
-    this.#crc = crc32(this.#writer.written(), this.#crc);
+    this.hash = crc32(this.#writer.written(), this.hash);
     this.#writer.length = 0;
   }
 }

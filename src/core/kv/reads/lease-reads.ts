@@ -8,11 +8,11 @@
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
 import { LeaseKeys } from "../state/lease-keys.ts";
-import type { LeaseColumns, LeaseTable } from "../state/lease-table.ts";
+import type { LeaseColumns } from "../state/lease-table.ts";
 import type { Pin } from "../table/pins.ts";
-import { RESULT_BYTES_MAX } from "../../limits.ts";
 import { IncrementalSort } from "../table/incremental-sort.ts";
-import type { RecordRef, Table } from "../table/table.ts";
+import type { Table } from "../table/table.ts";
+import type { MvccStore } from "../state/mvcc-store.ts";
 
 /** A lease's TTL and deadline, and its keys if they were requested. */
 export interface LeaseReadResult {
@@ -32,29 +32,17 @@ export class LeaseReader {
   readonly #dueMs: number;
   readonly #maxBytes: number;
   readonly #writer: ByteWriter = new ByteWriter();
-  #keyCount = 0;
   #tooLarge = false;
   #done = false;
 
-  constructor(options: {
-    readonly table: Table;
-    readonly leases: LeaseTable;
-    /** The ID of an existing lease. */
-    readonly id: string;
-    readonly withKeys: boolean;
-    readonly revision: number;
-    /** Pins the revision. */
-    readonly pin: Pin;
-    readonly maxBytes?: number;
-  }) {
-    const { table, leases, id, withKeys, pin } = options;
+  /** The lease must exist, and `pin` must hold the current revision. */
+  constructor({ table, leases }: MvccStore, id: string, withKeys: boolean, pin: Pin, maxBytes: number) {
     this.#table = table;
     this.#pin = pin;
     this.#ttlMs = leases.ttlOf(id)!;
     this.#dueMs = leases.dueOf(id)!;
-    this.#maxBytes = options.maxBytes ?? RESULT_BYTES_MAX;
-    const refs: readonly RecordRef[] = [];
-    this.#keys = new LeaseKeys(table, withKeys ? leases.refs(id) : { count: 0, refs });
+    this.#maxBytes = maxBytes;
+    this.#keys = new LeaseKeys(table, withKeys ? leases.refs(id) : { count: 0, refs: [] });
     this.#keys.collect();
   }
 
@@ -63,19 +51,9 @@ export class LeaseReader {
     let budget = this.#done ? 0 : this.#keys.prepare(Math.max(1, maxRecords));
     while (budget-- > 0 && !this.#done) {
       const ref = this.#keys.next();
-      if (ref === 0) {
-        this.cancel();
-        break;
-      }
-      const key = this.#table.key(ref);
-      if (this.#writer.length + key.length + 4 > this.#maxBytes) {
-        this.#tooLarge = true;
-        this.cancel();
-        break;
-      }
-      this.#writer.u32(key.length);
-      this.#writer.raw(key);
-      this.#keyCount++;
+      this.#tooLarge = ref !== 0 && this.#writer.length + this.#table.keyBytes(ref) + 4 > this.#maxBytes;
+      if (ref === 0 || this.#tooLarge) this.cancel();
+      else this.#writer.bytes(this.#table.key(ref));
     }
     return this.#done;
   }
@@ -84,7 +62,7 @@ export class LeaseReader {
   result(): LeaseReadResult | "tooLarge" {
     assert(this.#done, "step() must finish the lease read before result() is called");
     if (this.#tooLarge) return "tooLarge";
-    return { ttlMs: this.#ttlMs, dueMs: this.#dueMs, keys: this.#writer.take(), count: this.#keyCount };
+    return { ttlMs: this.#ttlMs, dueMs: this.#dueMs, keys: this.#writer.take(), count: this.#keys.count };
   }
 
   cancel(): void {

@@ -22,13 +22,9 @@ export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWrit
   const reader = new PointReadDecoder(lookup.reads);
   for (let remaining = Math.min(count, POINT_READS_MAX); remaining > 0; remaining--) {
     const key = reader.next();
-    const newest = key === undefined || key.length === 0 ? 0 : table.find(key);
-    const ref =
-      newest === 0
-        ? 0
-        : modRevisions === undefined
-          ? table.asOf(newest, revision)
-          : recordAt(table, key!, modRevisions[count - remaining]!, revision);
+    let ref = key === undefined || key.length === 0 ? 0 : table.find(key);
+    const wanted = modRevisions?.[count - remaining];
+    if (ref !== 0) ref = wanted === undefined ? table.asOf(ref, revision) : recordAt(table, key!, wanted, revision);
     if (ref === 0 || table.version(ref) === 0) {
       writer.u8(READ_ABSENT);
     } else if (writer.length >= maxBytes) {

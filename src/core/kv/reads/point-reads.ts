@@ -56,8 +56,7 @@ export class ReadBatch {
   }
 
   get(key: Uint8Array): void {
-    this.#writer.u32(key.length);
-    this.#writer.raw(key);
+    this.#writer.bytes(key);
     this.#reads++;
   }
 
@@ -115,16 +114,10 @@ export class PointResultReader {
    * request the key again.
    */
   next(): UnpackedKv | "omitted" | undefined {
-    const flag = this.#bytes[this.#at];
-    if (flag === undefined || flag === READ_OMITTED) {
-      this.#at++;
-      return "omitted";
-    }
-    if (flag === READ_ABSENT) {
-      this.#at++;
-      return undefined;
-    }
-    const kv = decodeKv(this.#bytes, this.#at + 1);
+    const flag = this.#bytes[this.#at++];
+    if (flag === undefined || flag === READ_OMITTED) return "omitted";
+    if (flag === READ_ABSENT) return undefined;
+    const kv = decodeKv(this.#bytes, this.#at);
     this.#at = kv.next;
     return kv;
   }

@@ -16,7 +16,7 @@ import { RESULT_BYTES_MAX } from "../../limits.ts";
 import type { PackedRangeResult, ReadRejection } from "./point-reads.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { SortedRecords } from "./sorted-records.ts";
-import type { RecordRef, Table, TableCursor } from "../table/table.ts";
+import { liveAsOf, type RecordRef, type Table, type TableCursor } from "../table/table.ts";
 
 /** In a range read, copying this many bytes (2 ** 12) costs about as much as handling one record. */
 const RANGE_COPY_BYTES_PER_RECORD_LOG2 = 12;
@@ -61,8 +61,8 @@ export class RangeReader {
   readonly #isPage: boolean;
   readonly #cursor: TableCursor;
   /** Whether keys are counted during the scan, because the table has no count for this revision. */
-  readonly #countsDuringScan: boolean;
-  readonly #hasCount: boolean;
+  readonly #countsDuringScan: boolean = false;
+  readonly #hasCount: boolean = false;
   readonly #hasFilters: boolean;
   readonly #writer: ByteWriter = new ByteWriter();
   #phase: RangePhase = "scan";
@@ -85,10 +85,7 @@ export class RangeReader {
     this.#hasFilters = isFiltered(request);
     if ("rejected" in view) {
       this.#rejection = view;
-      this.#pin = undefined;
       this.#phase = "done";
-      this.#countsDuringScan = false;
-      this.#hasCount = false;
       return;
     }
     // Keep one extra record to detect whether there are more.
@@ -118,10 +115,8 @@ export class RangeReader {
   result(): PackedRangeResult | ReadRejection {
     assert(this.#phase === "done", "step() must finish the range read before result() is called");
     if (this.#rejection !== undefined) return this.#rejection;
-    const returned = this.#returned;
-    const more = this.#more;
-    const revision = this.#revision;
-    return { kvs: this.#writer.take(), returned, count: this.#hasCount ? this.#count : -1, more, revision };
+    const count = this.#hasCount ? this.#count : -1;
+    return { kvs: this.#writer.take(), returned: this.#returned, count, more: this.#more, revision: this.#revision };
   }
 
   cancel(): void {
@@ -137,11 +132,12 @@ export class RangeReader {
       budget--;
       const newest = this.#cursor.next();
       if (newest === 0) {
-        this.#finishScan();
+        if (this.#sorted === undefined) this.#finish();
+        else this.#phase = "sort";
         return budget;
       }
-      const ref = table.asOf(newest, revision);
-      if (ref === 0 || table.version(ref) === 0) continue;
+      const ref = liveAsOf(table, newest, revision);
+      if (ref === 0) continue;
       if (this.#countsDuringScan) this.#count++;
       if (request.countOnly || (this.#more && this.#countsDuringScan)) continue;
       if (this.#hasFilters && !this.#matchesFilters(ref)) continue;
@@ -160,11 +156,6 @@ export class RangeReader {
       }
     }
     return budget;
-  }
-
-  #finishScan(): void {
-    if (this.#sorted === undefined) this.#finish();
-    else this.#phase = "sort";
   }
 
   #pack(initialBudget: number): void {

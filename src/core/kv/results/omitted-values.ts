@@ -5,7 +5,7 @@
  * so the values can be fetched later, at the caller's pace. This also works for a result replayed
  * from a session.
  */
-import { ByteWriter } from "../../bytes.ts";
+import { ByteWriter, wordAt } from "../../bytes.ts";
 import { KIND_TXN } from "../commands/txn-codec.ts";
 import { decodeKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import { DELETION_BYTES, FLAG_RESULT_OMITS, RESULT_HEADER_BYTES, withoutKvs } from "./result.ts";
@@ -20,10 +20,9 @@ export interface OmittedValue {
 
 /** Returns a view of each result of a batch. */
 export function splitResults(results: Uint8Array): Uint8Array[] {
-  const view = viewOf(results);
   const views: Uint8Array[] = [];
   for (let at = 0; at + RESULT_HEADER_BYTES <= results.length; at += views.at(-1)!.length)
-    views.push(results.subarray(at, at + Math.max(RESULT_HEADER_BYTES, view.getUint32(at, true))));
+    views.push(results.subarray(at, at + Math.max(RESULT_HEADER_BYTES, wordAt(results, at))));
   return views;
 }
 
@@ -39,7 +38,7 @@ export function listOmittedValues(result: Uint8Array): OmittedValue[] {
   while (at < result.length) {
     let kvs = 1;
     if (op === OP_TXN) {
-      kvs = result[at] === KIND_TXN ? 0 : viewOf(result).getUint32(at + 4, true);
+      kvs = result[at] === KIND_TXN ? 0 : wordAt(result, at + 4);
       at += OP_RESULT_HEADER_BYTES;
     }
     for (; kvs > 0; kvs--) {
@@ -87,8 +86,4 @@ export function withAllValues(
     else writer.raw(omitted.length === 0 ? result : withValues(result, omitted, values));
   }
   return writer.take();
-}
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

@@ -28,7 +28,7 @@ import { RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES } from "
 import { isLimitRejection, limitForCode, REJECTION_CODES, type Rejection, type RejectionCode } from "../rejections.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import { shortageOf, type NoSpaceResult } from "../commands/no-space.ts";
-import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
+import { leaseFromWords, writeLease } from "../table/lease-id.ts";
 import { decodeKv, decodeKvs, isOmitted, writeResultKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { OpResultReader } from "./txn-result.ts";
@@ -192,8 +192,7 @@ export class ResultWriter {
   reject(op: number, revision: number, code: RejectionCode, lease: string | undefined, max: number = limitForCode(code)): void {
     this.#open(op, REJECTION_CODES.indexOf(code) + 1);
     this.#writer.f64(max);
-    this.#writer.u32(lease === undefined ? 0 : leaseHigh(lease));
-    this.#writer.u32(lease === undefined ? 0 : leaseLow(lease));
+    writeLease(this.#writer, lease);
     this.#close(revision, 0);
   }
 
@@ -211,7 +210,7 @@ export class ResultWriter {
    */
   put(revision: number, table: Table, previous: RecordRef): void {
     this.#open(OP_PUT, 0);
-    if (previous !== 0) this.addPrevious(table, previous);
+    if (previous !== 0) this.addKv(table, previous);
     this.#close(revision, this.#kvCount > 0 ? FLAG_RESULT_PREV_KV : 0);
   }
 
@@ -229,19 +228,14 @@ export class ResultWriter {
     this.#close(revision, previous === undefined ? 0 : FLAG_RESULT_PREV_KV);
   }
 
-  /** Like addPrevious(), for a key-value pair that is not in a table. Ignores the size limit. */
+  /** Like addKv(), for a key-value pair that is not in a table. Ignores the size limit. */
   addUnpacked(previous: Omit<UnpackedKv, "next">): void {
     writeUnpackedKv(this.#writer, previous);
     this.#kvCount++;
   }
 
-  compareAndSwap(op: number, revision: number, succeeded: boolean): void {
-    this.#open(op, 0);
-    this.#close(revision, succeeded ? FLAG_SUCCEEDED : 0);
-  }
-
   /**
-   * Starts the result of a deletion, which may span several slices. Call addPrevious() for each key
+   * Starts the result of a deletion, which may span several slices. Call addKv() for each key
    * if requested, then endDelete().
    */
   beginDelete(op: number): void {
@@ -250,7 +244,7 @@ export class ResultWriter {
     this.#writer.u32(0);
   }
 
-  addPrevious(table: Table, previous: RecordRef): void {
+  addKv(table: Table, previous: RecordRef): void {
     const omitsValue = this.#mayOmit && isOmitted(this.#writer, table, previous, this.inlineEnd!);
     if (this.#truncated || this.#writer.length + (omitsValue ? 0 : table.valueBytes(previous)) > this.maxBytes) {
       this.#truncated = true;
@@ -293,10 +287,10 @@ export class ResultWriter {
     this.#close(revision, succeeded ? FLAG_SUCCEEDED : 0);
   }
 
-  /** Writes a success result with no body. */
-  done(op: number, revision: number): void {
+  /** Writes a result with no body. `succeeded` is whether the comparison of a compare-and-swap held. */
+  done(op: number, revision: number, succeeded = false): void {
     this.#open(op, 0);
-    this.#close(revision, 0);
+    this.#close(revision, succeeded ? FLAG_SUCCEEDED : 0);
   }
 
   /**
@@ -413,29 +407,24 @@ export class ResultReader {
     const code = view.getUint8(at + 4);
     // V8 treats index -1 as a named property lookup, which takes several microseconds.
     const rejection = code === 0 ? undefined : REJECTION_CODES[code - 1];
-    if (rejection !== undefined) {
-      const bodyAt = at + RESULT_HEADER_BYTES;
-      const max = view.getFloat64(bodyAt, true);
-      if (isLimitRejection(rejection)) {
-        const of = readLimitSubject(parseAsciiJson(this.#bytes.subarray(bodyAt + 16, this.#at)));
-        this.rejection = { code: rejection, max, lease: undefined, used: view.getFloat64(bodyAt + 8, true), of };
-        return true;
-      }
-      if (shortageOf(rejection) !== undefined) {
-        this.rejection = { code: rejection, max, lease: undefined, used: view.getFloat64(bodyAt + 8, true) };
-        return true;
-      }
-      const lease = leaseFromWords(view.getUint32(bodyAt + 8, true), view.getUint32(bodyAt + 12, true));
-      this.rejection = { code: rejection, max, lease };
-      return true;
-    }
-    this.rejection = undefined;
+    this.rejection = rejection === undefined ? undefined : this.#readRejection(rejection);
     if (this.#has("deletion")) {
       this.deleted = view.getFloat64(at + RESULT_HEADER_BYTES, true);
       this.#kvCount = view.getUint32(at + RESULT_HEADER_BYTES + 8, true);
       this.#bodyOffset += 12;
     }
     return true;
+  }
+
+  #readRejection(code: RejectionCode): Rejection {
+    const view = this.#view;
+    const at = this.#bodyOffset;
+    const max = view.getFloat64(at, true);
+    if (!isLimitRejection(code) && shortageOf(code) === undefined)
+      return { code, max, lease: leaseFromWords(view.getUint32(at + 8, true), view.getUint32(at + 12, true)) };
+    const excess = { code, max, lease: undefined, used: view.getFloat64(at + 8, true) };
+    if (!isLimitRejection(code)) return excess;
+    return { ...excess, of: readLimitSubject(parseAsciiJson(this.#bytes.subarray(at + 16, this.#at))) };
   }
 
   #has(body: CommandDeclaration["result"]): boolean {

@@ -12,13 +12,8 @@ import { scalarsText } from "../unversioned/unversioned-store.ts";
 import { TAG_AUTH } from "./format.ts";
 
 /** Yields the JSON of every such record. */
-export function* authRecordTexts({
-  authStore,
-  authors,
-  times,
-  sessions,
-  unversioned,
-}: SnapshotView): Generator<string, undefined> {
+export function* authRecordTexts(view: SnapshotView): Generator<string, undefined> {
+  const { authStore, authors, times, sessions, unversioned } = view;
   yield* authStore;
   for (const page of authors) yield page();
   yield* times;
@@ -30,8 +25,7 @@ export function* authRecordTexts({
 
 export function writeAuthRecord(writer: ByteWriter, text: string): void {
   writer.u32(TAG_AUTH);
-  writer.u32(text.length);
-  writer.raw(mapKeyToBytes(text));
+  writer.bytes(mapKeyToBytes(text));
 }
 
 /** Restores one JSON record. Returns false if it is invalid. */

@@ -15,6 +15,7 @@ import {
   type SessionTable,
 } from "../state/session-table.ts";
 import { CACHED_RESULT_HEADER_BYTES, SESSION_HEADER_BYTES, SESSION_SLOT_BYTES, TAG_RESULT, TAG_SESSION } from "./format.ts";
+import { isCount } from "../../count.ts";
 
 /** Writes a session and its cached outcomes, but not the result bodies. */
 export function writeSession(writer: ByteWriter, session: Readonly<Session>): void {
@@ -47,8 +48,7 @@ export function writeCachedResult(writer: ByteWriter, { session, sequence, bytes
   writer.u32(session.high);
   writer.u32(session.low);
   writer.f64(sequence);
-  writer.u32(bytes.length);
-  writer.raw(bytes);
+  writer.bytes(bytes);
 }
 
 /** Restores the session at this offset, whose record must be complete. Returns false if it is invalid. */
@@ -60,11 +60,7 @@ export function restoreSession(table: SessionTable, view: DataView, at: number):
   const dueMs = view.getFloat64(at + 24, true);
   const acked = view.getFloat64(at + 32, true);
   if (view.getUint32(at, true) !== TAG_SESSION || !areValidSessionParams({ window, lifeMs })) return false;
-  if (
-    !(dueMs >= 0 && dueMs <= Number.MAX_SAFE_INTEGER) ||
-    !(Number.isSafeInteger(acked) && acked >= 0 && acked < SESSION_SEQUENCE_MAX)
-  )
-    return false;
+  if (!(dueMs >= 0 && dueMs <= Number.MAX_SAFE_INTEGER) || !isCount(acked) || acked >= SESSION_SEQUENCE_MAX) return false;
   const session = table.restore({ high, low, window, lifeMs, dueMs, acked });
   if (session === undefined) return false;
   const end = at + SESSION_HEADER_BYTES + view.getUint32(at + 40, true) * SESSION_SLOT_BYTES;

@@ -1,5 +1,5 @@
 import { apply } from "../test/apply-helpers.ts";
-import { readSnapshot, stateHash } from "./snapshot-serializer.ts";
+import { readSnapshot } from "./snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
@@ -7,6 +7,7 @@ import { KvMachine } from "../machine/machine.ts";
 import { SnapshotFault, SnapshotRestorer } from "./snapshot-restorer.ts";
 import { bytesOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 /** Creates a state machine with base records, every kind of event, and leases. */
 function createFilled(): KvMachine {
@@ -51,7 +52,10 @@ test("a stream restores to an identical state regardless of slicing", () => {
       [restored.revision, restored.compactRevision, restored.clockMs],
       [machine.revision, machine.compactRevision, machine.clockMs],
     );
-    assert.deepEqual([restored.appliedIndex, restored.appliedTerm, restored.leases], [9, 2, machine.leases]);
+    assert.deepEqual(
+      [restored.appliedIndex, restored.appliedTerm, restored.data.leases.count],
+      [9, 2, machine.data.leases.count],
+    );
     assert.deepEqual(restored.history, machine.history);
     assert.equal(restored.historyBytes, machine.historyBytes);
     assert.equal(restored.nextDue(), machine.nextDue());

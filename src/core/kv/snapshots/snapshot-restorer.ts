@@ -5,7 +5,7 @@
  * must discard the table.
  */
 import { isCount } from "../../count.ts";
-import { ByteWriter, compareBytes } from "../../bytes.ts";
+import { ByteWriter, compareBytes, EMPTY_BYTES, EMPTY_VIEW } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
 import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, LEASES_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../../limits.ts";
 import { leaseFromWords } from "../table/lease-id.ts";
@@ -14,35 +14,14 @@ import { KvMachine } from "../machine/machine.ts";
 import { decodeKv, KV_HEADER_BYTES, packedKvBytes, type UnpackedKv } from "../table/packed-kv.ts";
 import { MvccStore } from "../state/mvcc-store.ts";
 import { restoreCachedResult, restoreSession } from "./session-records.ts";
-import {
-  AUTH_HEADER_BYTES,
-  CACHED_RESULT_HEADER_BYTES,
-  DELETE_HEADER_BYTES,
-  END_BYTES,
-  LEASE_RECORD_BYTES,
-  SESSION_HEADER_BYTES,
-  SESSION_SLOT_BYTES,
-  SNAPSHOT_HEADER_BYTES,
-  SNAPSHOT_MAGIC,
-  SNAPSHOT_VERSION,
-  TAG_AUTH,
-  TAG_RESULT,
-  TAG_BASE,
-  TAG_DELETE,
-  TAG_END,
-  TAG_LEASE,
-  TAG_PUT,
-  TAG_SESSION,
-  TAG_UNVERSIONED,
-} from "./format.ts";
+import * as format from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, Table } from "../table/table.ts";
 import { HEADER_BYTES, isRecordPrefix, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
 import { readLeasePrincipal, restoreAuthRecord } from "./auth-records.ts";
 import type { RecordValidator } from "../state/feature-machine.ts";
 import { createRecordValidators } from "../../../features/state.ts";
-
-export { SnapshotSerializer } from "./snapshot-serializer.ts";
+import { areValidHistoryLimits } from "../table/history-tracker.ts";
 
 /**
  * Why a stream was rejected. "version" means that a newer release wrote it. Every other reason
@@ -73,7 +52,6 @@ export class SnapshotFault {
 }
 
 const RECORD_BYTES_MAX: number = COMMAND_BYTES_MAX + KV_HEADER_BYTES + 1;
-const EMPTY_BYTES = new Uint8Array(0);
 
 /** Call write() for each slice, then finish(). */
 export class SnapshotRestorer {
@@ -100,7 +78,7 @@ export class SnapshotRestorer {
   #lastKey: Uint8Array = EMPTY_BYTES;
   #lastRevision = 0;
   #bytes: Uint8Array = EMPTY_BYTES;
-  #view: DataView = new DataView(EMPTY_BYTES.buffer);
+  #view: DataView = EMPTY_VIEW;
 
   /**
    * Takes an empty table, which will belong to the restored state machine.
@@ -143,11 +121,7 @@ export class SnapshotRestorer {
   finish(applied: { readonly index: number; readonly term: number }): KvMachine | SnapshotFault {
     const data = this.#data;
     if (this.#isFromRecordStore)
-      this.#ended =
-        this.#pending.length === 0 &&
-        this.#leasesRemaining === 0 &&
-        this.#sessionsRemaining === 0 &&
-        this.#lastRevision === this.#revision;
+      this.#ended = this.#pending.length === 0 && !this.#lacksPreamble() && this.#lastRevision === this.#revision;
     if (this.#fault === undefined && (!this.#ended || data === undefined)) this.#fail("truncated");
     if (this.#fault === undefined && !data!.leases.finishRestore()) this.#fail("lease");
     if (this.#fault === undefined && !data!.sessions.isComplete) this.#fail("session");
@@ -173,7 +147,7 @@ export class SnapshotRestorer {
         if (length > RECORD_BYTES_MAX) this.#fail("malformed");
         break;
       }
-      if (this.#data !== undefined && bytes[at] === TAG_END) {
+      if (this.#data !== undefined && bytes[at] === format.TAG_END) {
         this.#crc = crc32(bytes.subarray(digested, at), this.#crc);
         digested = at + length;
       }
@@ -190,29 +164,33 @@ export class SnapshotRestorer {
   /** Returns the length of the record at `at`, or 0 if too little of it has arrived to know. */
   #recordBytes(at: number): number {
     const remaining = this.#bytes.length - at;
-    if (this.#data === undefined) return SNAPSHOT_HEADER_BYTES;
+    if (this.#data === undefined) return format.SNAPSHOT_HEADER_BYTES;
     switch (this.#bytes[at]) {
-      case TAG_LEASE:
-        return LEASE_RECORD_BYTES;
-      case TAG_BASE:
-      case TAG_PUT:
-      case TAG_UNVERSIONED: {
+      case format.TAG_LEASE:
+        return format.LEASE_RECORD_BYTES;
+      case format.TAG_BASE:
+      case format.TAG_PUT:
+      case format.TAG_UNVERSIONED: {
         const kvBytes = packedKvBytes(this.#bytes, at + 1);
         return kvBytes === 0 ? 0 : kvBytes + 1;
       }
-      case TAG_DELETE:
-        return remaining < DELETE_HEADER_BYTES ? 0 : DELETE_HEADER_BYTES + this.#view.getUint32(at + 12, true);
-      case TAG_SESSION: {
-        if (remaining < SESSION_HEADER_BYTES) return 0;
+      case format.TAG_DELETE:
+        return remaining < format.DELETE_HEADER_BYTES ? 0 : format.DELETE_HEADER_BYTES + this.#view.getUint32(at + 12, true);
+      case format.TAG_SESSION: {
+        if (remaining < format.SESSION_HEADER_BYTES) return 0;
         const resultCount = this.#view.getUint32(at + 40, true);
-        return resultCount > SESSION_WINDOW_MAX ? RECORD_BYTES_MAX + 1 : SESSION_HEADER_BYTES + resultCount * SESSION_SLOT_BYTES;
+        return resultCount > SESSION_WINDOW_MAX
+          ? RECORD_BYTES_MAX + 1
+          : format.SESSION_HEADER_BYTES + resultCount * format.SESSION_SLOT_BYTES;
       }
-      case TAG_RESULT:
-        return remaining < CACHED_RESULT_HEADER_BYTES ? 0 : CACHED_RESULT_HEADER_BYTES + this.#view.getUint32(at + 20, true);
-      case TAG_AUTH:
-        return remaining < AUTH_HEADER_BYTES ? 0 : AUTH_HEADER_BYTES + this.#view.getUint32(at + 4, true);
-      case TAG_END:
-        return END_BYTES;
+      case format.TAG_RESULT:
+        return remaining < format.CACHED_RESULT_HEADER_BYTES
+          ? 0
+          : format.CACHED_RESULT_HEADER_BYTES + this.#view.getUint32(at + 20, true);
+      case format.TAG_AUTH:
+        return remaining < format.AUTH_HEADER_BYTES ? 0 : format.AUTH_HEADER_BYTES + this.#view.getUint32(at + 4, true);
+      case format.TAG_END:
+        return format.END_BYTES;
       default:
         this.#fail("malformed");
         return 0;
@@ -221,8 +199,8 @@ export class SnapshotRestorer {
 
   #readHeader(at: number): SnapshotFaultReason | undefined {
     const view = this.#view;
-    if (view.getUint32(at, true) !== SNAPSHOT_MAGIC) return "magic";
-    if (view.getUint32(at + 4, true) !== SNAPSHOT_VERSION) return "version";
+    if (view.getUint32(at, true) !== format.SNAPSHOT_MAGIC) return "magic";
+    if (view.getUint32(at + 4, true) !== format.SNAPSHOT_VERSION) return "version";
     const revision = view.getFloat64(at + 8, true);
     const compactRevision = view.getFloat64(at + 16, true);
     const clockMs = view.getFloat64(at + 24, true);
@@ -232,9 +210,7 @@ export class SnapshotRestorer {
     const sessions = view.getFloat64(at + 56, true);
     if (!Number.isSafeInteger(revision) || revision < 1) return "malformed";
     if (!isCount(compactRevision) || compactRevision > revision) return "malformed";
-    if (!(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return "malformed";
-    if (!Number.isSafeInteger(maxRevisions) || maxRevisions < 1) return "malformed";
-    if (!isCount(maxBytes)) return "malformed";
+    if (!isValidTime(clockMs) || !areValidHistoryLimits({ maxRevisions, maxBytes })) return "malformed";
     if (!isCount(leases) || leases > LEASES_MAX) return "malformed";
     if (!isCount(sessions) || sessions > SESSIONS_MAX) return "malformed";
     this.#revision = revision;
@@ -251,20 +227,19 @@ export class SnapshotRestorer {
 
   #readRecord(at: number): SnapshotFaultReason | undefined {
     if (this.#ended) return "trailing";
-    if (this.#hasAuthChanges && this.#bytes[at] !== TAG_AUTH) this.#syncUsageCounters();
+    if (this.#hasAuthChanges && this.#bytes[at] !== format.TAG_AUTH) this.#syncUsageCounters();
     switch (this.#bytes[at]) {
-      case TAG_LEASE:
+      case format.TAG_LEASE:
         return this.#readLease(at);
-      case TAG_SESSION:
-        if (this.#sessionsRemaining-- === 0 || this.#leasesRemaining > 0 || this.#baseCount > 0 || this.#events > 0)
-          return "order";
+      case format.TAG_SESSION:
+        if (this.#sessionsRemaining-- === 0 || this.#leasesRemaining > 0 || this.#hasKeys()) return "order";
         return restoreSession(this.#data!.sessions, this.#view, at) ? undefined : "session";
-      case TAG_RESULT:
-        if (this.#sessionsRemaining > 0 || this.#baseCount > 0 || this.#events > 0) return "order";
+      case format.TAG_RESULT:
+        if (this.#sessionsRemaining > 0 || this.#hasKeys()) return "order";
         return restoreCachedResult(this.#data!.sessions, this.#bytes, this.#view, at) ? undefined : "session";
-      case TAG_AUTH: {
-        if (this.#baseCount > 0 || this.#events > 0 || this.#data!.unversioned.table !== undefined) return "order";
-        const json = this.#bytes.subarray(at + AUTH_HEADER_BYTES, at + this.#recordBytes(at));
+      case format.TAG_AUTH: {
+        if (this.#hasKeys() || this.#data!.unversioned.table !== undefined) return "order";
+        const json = this.#bytes.subarray(at + format.AUTH_HEADER_BYTES, at + this.#recordBytes(at));
         if (this.#leasesRemaining > 0) {
           const principal = readLeasePrincipal(json);
           if (principal === false) return "lease";
@@ -274,17 +249,26 @@ export class SnapshotRestorer {
         this.#hasAuthChanges = true;
         return restoreAuthRecord(this.#data!, json) ? undefined : "account";
       }
-      case TAG_BASE:
+      case format.TAG_BASE:
         return this.addBase(decodeKv(this.#bytes, at + 1));
-      case TAG_PUT:
+      case format.TAG_PUT:
         return this.addPut(decodeKv(this.#bytes, at + 1));
-      case TAG_DELETE:
+      case format.TAG_DELETE:
         return this.#readDelete(at);
-      case TAG_UNVERSIONED:
+      case format.TAG_UNVERSIONED:
         return this.addUnversioned(decodeKv(this.#bytes, at + 1));
       default:
         return this.#readEnd(at);
     }
+  }
+
+  /** Returns whether some of the leases and sessions that the header announces have not been read. */
+  #lacksPreamble(): boolean {
+    return this.#leasesRemaining > 0 || this.#sessionsRemaining > 0;
+  }
+
+  #hasKeys(): boolean {
+    return this.#baseCount > 0 || this.#events > 0;
   }
 
   /** Auth records precede all keys, so the usage counters start empty and count each key as it arrives. */
@@ -303,7 +287,7 @@ export class SnapshotRestorer {
     const id = leaseFromWords(view.getUint32(at + 2, true), view.getUint32(at + 6, true));
     const ttlMs = view.getFloat64(at + 10, true);
     const dueMs = view.getFloat64(at + 18, true);
-    if (this.#leasesRemaining-- === 0 || this.#baseCount > 0 || this.#events > 0) return "order";
+    if (this.#leasesRemaining-- === 0 || this.#hasKeys()) return "order";
     if (id === undefined || leases.has(id) || !isValidTime(ttlMs) || !isValidTime(dueMs)) return "lease";
     if (kind !== LEASE_GRANTED && kind !== LEASE_IMPLICIT && kind !== LEASE_DRAINING) return "lease";
     leases.add({ id, ttlMs, dueMs, kind, principal: this.#leasePrincipal });
@@ -319,16 +303,15 @@ export class SnapshotRestorer {
   addBase(kv: UnpackedKv): SnapshotFaultReason | undefined {
     this.#syncUsageCounters();
     if (!isValidKv(kv)) return "malformed";
-    if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0 || this.#events > 0 || kv.modRevision > this.#compactRevision)
-      return "order";
+    if (this.#lacksPreamble() || this.#events > 0 || kv.modRevision > this.#compactRevision) return "order";
     if (this.#isFromRecordStore ? this.#table.find(kv.key) !== 0 : compareBytes(kv.key, this.#lastKey) <= 0) return "order";
     if (kv.version > kv.modRevision - kv.createRevision + 1) return "malformed";
-    const data = this.#data;
-    const table = this.#table;
+    const data = this.#data!;
+    const { table } = data;
     const { key, value, createRevision, version, lease } = kv;
     const ref = table.restore({ key, value, revision: kv.modRevision, createRevision, version, lease });
-    data!.onRestored(key, value);
-    if (lease !== undefined) data!.leases.attach(lease, ref);
+    data.onRestored(key, value);
+    if (lease !== undefined) data.leases.attach(lease, ref);
     if (!this.#isFromRecordStore) this.#lastKey = kv.key.slice();
     this.#baseCount++;
     return undefined;
@@ -337,15 +320,15 @@ export class SnapshotRestorer {
   addPut(kv: UnpackedKv): SnapshotFaultReason | undefined {
     this.#syncUsageCounters();
     if (!isValidKv(kv)) return "malformed";
-    const data = this.#data;
-    const table = this.#table;
+    const data = this.#data!;
+    const { table } = data;
     const newest = table.find(kv.key);
     if (!this.#acceptRevision(kv.modRevision, newest)) return "order";
     const isLive = newest !== 0 && table.version(newest) > 0;
     const version = isLive ? table.version(newest) + 1 : 1;
     const createRevision = isLive ? table.createRevision(newest) : kv.modRevision;
     if (kv.version !== version || kv.createRevision !== createRevision) return "malformed";
-    data!.put(kv.key, kv.value, kv.modRevision, kv.lease);
+    data.put(kv.key, kv.value, kv.modRevision, kv.lease);
     this.#events++;
     return undefined;
   }
@@ -364,19 +347,19 @@ export class SnapshotRestorer {
     const view = this.#view;
     const cause = CAUSES[this.#bytes[at + 1]!];
     const revision = view.getFloat64(at + 4, true);
-    const keyAt = at + DELETE_HEADER_BYTES;
+    const keyAt = at + format.DELETE_HEADER_BYTES;
     const key = this.#bytes.subarray(keyAt, keyAt + view.getUint32(at + 12, true));
     return this.addDeletion(key, revision, cause);
   }
 
   addDeletion(key: Uint8Array, revision: number, cause: DeletionCause | undefined): SnapshotFaultReason | undefined {
-    const data = this.#data;
-    const table = this.#table;
+    const data = this.#data!;
+    const { table } = data;
     if (cause === undefined || key.length === 0 || key.length > KEY_BYTES_MAX) return "malformed";
     const newest = table.find(key);
     if (!this.#acceptRevision(revision, newest)) return "order";
     if (newest === 0 || table.version(newest) === 0) return "malformed";
-    data!.delete(newest, revision, cause);
+    data.delete(newest, revision, cause);
     this.#events++;
     return undefined;
   }
@@ -386,13 +369,7 @@ export class SnapshotRestorer {
    * most one event per revision.
    */
   #acceptRevision(revision: number, newest: number): boolean {
-    if (
-      this.#leasesRemaining > 0 ||
-      this.#sessionsRemaining > 0 ||
-      revision > this.#revision ||
-      revision <= this.#compactRevision
-    )
-      return false;
+    if (this.#lacksPreamble() || revision > this.#revision || revision <= this.#compactRevision) return false;
     // The oldest readable revision has no events if etcd compacted them before an import.
     const skipsOldest = this.#events === 0 && this.#compactRevision > 0 && revision === this.#compactRevision + 2;
     if (!skipsOldest && revision !== this.#lastRevision && revision !== this.#lastRevision + 1) return false;
@@ -404,9 +381,9 @@ export class SnapshotRestorer {
   #readEnd(at: number): SnapshotFaultReason | undefined {
     const view = this.#view;
     if (view.getUint32(at + 20, true) !== this.#crc) return "checksum";
-    if (view.getUint32(at, true) !== TAG_END) return "malformed";
+    if (view.getUint32(at, true) !== format.TAG_END) return "malformed";
     if (view.getFloat64(at + 4, true) !== this.#baseCount || view.getFloat64(at + 12, true) !== this.#events) return "count";
-    if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0 || this.#lastRevision !== this.#revision) return "count";
+    if (this.#lacksPreamble() || this.#lastRevision !== this.#revision) return "count";
     this.#ended = true;
     return undefined;
   }

@@ -2,7 +2,7 @@
 import type { MvccStore } from "./mvcc-store.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import type { RecordCommand } from "../declarations/command-family.ts";
-import type { RejectionCode, LimitExcess } from "../rejections.ts";
+import type { RejectionCode, LimitExcess, CommandRejection } from "../rejections.ts";
 import type { StorageUsage } from "./usage-counters.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef } from "../table/table.ts";
@@ -12,13 +12,6 @@ import type { RecordRef } from "../table/table.ts";
  * ends. Otherwise, short commands that rewrite the same large records could exhaust the memory. Replicated.
  */
 export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
-
-/** Why a command must not run. `max` is the limit that it would exceed. */
-export interface RecordRejection {
-  readonly code: RejectionCode;
-  readonly max?: number | undefined;
-  readonly lease?: string | undefined;
-}
 
 /** The state at the current entry and command. */
 export interface RecordContext {
@@ -60,7 +53,7 @@ export interface FeatureMachine<Command extends RecordCommand = RecordCommand> {
 
 /** The machine of the feature whose commands a transaction may contain. All of them are checked before any runs. */
 export interface TxnMachine<Command extends RecordCommand = RecordCommand> {
-  checkInTxn(prefix: Uint8Array, command: Command): RecordRejection | undefined;
+  checkInTxn(prefix: Uint8Array, command: Command): CommandRejection | undefined;
   /** Returns what the command counts toward user and prefix limits, and a key that they apply to. */
   growthInTxn(prefix: Uint8Array, command: Command): (StorageUsage & { readonly key: Uint8Array }) | undefined;
   /** Returns whether the command had an effect, or the ID of the existing record that has absorbed it. */

@@ -14,14 +14,12 @@ import { AuthStore } from "../auth/auth-store.ts";
 import { RevisionAuthors } from "../auth/revision-authors.ts";
 import { leaseFromWords, leaseHigh, leaseLow, implicitLeaseId } from "../table/lease-id.ts";
 import { LeaseWriterCache } from "../auth/lease-writer-cache.ts";
-import type { UserQuota } from "../auth/user-quota.ts";
 import type { LimitExcess } from "../rejections.ts";
 import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } from "./usage-counters.ts";
 import { ReservedPrefixes } from "./reserved-prefixes.ts";
 import { SpaceBudget } from "../unversioned/space-budget.ts";
 import { UnversionedStore } from "../unversioned/unversioned-store.ts";
-
-const EMPTY_BYTES = new Uint8Array(0);
+import { EMPTY_BYTES } from "../../bytes.ts";
 
 /** The replicated data, without the state machine's position in the log. */
 export class MvccStore {
@@ -38,7 +36,7 @@ export class MvccStore {
   readonly unversioned: UnversionedStore;
   readonly budget: SpaceBudget;
   /** Logical size of the live keys (docs/formats.md). */
-  #liveByteCount: number = 0;
+  liveBytes = 0;
   /** Reused for every record. The table copies what it needs from them. */
   readonly #putRecord: { key: Uint8Array; value: Uint8Array; revision: number; lease: string | undefined };
   /** The number of leased keys that this object has deleted. Not replicated state. */
@@ -72,27 +70,23 @@ export class MvccStore {
     return Math.floor(clockMs) + this.unversioned.windowOffsetMs;
   }
 
-  get liveBytes(): number {
-    return this.#liveByteCount;
-  }
-
   /**
    * Returns the reason for rejecting a put, or undefined. The limits are part of the replicated
    * state, so every member rejects the same puts.
    */
   checkPutCapacity(key: Uint8Array, valueBytes: number): "maxKeys" | "maxDataBytes" | undefined {
     const bytes = RECORD_OVERHEAD_BYTES + key.length + valueBytes;
-    if (this.table.keys < KEYS_MAX && this.#liveByteCount + bytes <= DATA_BYTES_MAX) return undefined;
+    if (this.table.keys < KEYS_MAX && this.liveBytes + bytes <= DATA_BYTES_MAX) return undefined;
     const previous = this.live(key);
     if (previous === 0) return this.table.keys >= KEYS_MAX ? "maxKeys" : "maxDataBytes";
     const addedBytes = valueBytes - this.table.valueBytes(previous);
-    return addedBytes > 0 && this.#liveByteCount + addedBytes > DATA_BYTES_MAX ? "maxDataBytes" : undefined;
+    return addedBytes > 0 && this.liveBytes + addedBytes > DATA_BYTES_MAX ? "maxDataBytes" : undefined;
   }
 
   /** Returns the limit that this many more keys and logical bytes would exceed, or undefined. */
   checkCapacity(keys: number, bytes: number): "maxKeys" | "maxDataBytes" | undefined {
     if (this.table.keys + keys > KEYS_MAX && keys > 0) return "maxKeys";
-    return this.#liveByteCount + bytes > DATA_BYTES_MAX && bytes > 0 ? "maxDataBytes" : undefined;
+    return this.liveBytes + bytes > DATA_BYTES_MAX && bytes > 0 ? "maxDataBytes" : undefined;
   }
 
   /** Returns how much a put would add to the key count and to the total size of keys and values. */
@@ -103,15 +97,7 @@ export class MvccStore {
       : { keys: 0, bytes: valueBytes - this.table.valueBytes(previous) };
   }
 
-  /**
-   * Returns the limit that a put would exceed, or undefined. `user` is undefined unless the writer
-   * is a user in the auth store.
-   */
-  checkUsageLimits(key: Uint8Array, valueBytes: number, user: string | undefined): LimitExcess | undefined {
-    return this.checkUsageGrowth(key, this.growthOf(key, valueBytes), user);
-  }
-
-  /** Like checkUsageLimits(), for any growth that is charged to this key. */
+  /** Returns the limit that growth under this key would exceed, if any. `user` is set only for a user of the auth store. */
   checkUsageGrowth(key: Uint8Array, growth: StorageUsage, user: string | undefined): LimitExcess | undefined {
     const counters = this.usageCounters.forKey(key).filter((counter) => limitAppliesTo(counter, user));
     // Sort by slot. The index's order differs between members, but all must cache the same rejection.
@@ -132,15 +118,10 @@ export class MvccStore {
     return (encrypted && leaseFromWords(encrypted.high & 0x7fff_ffff, encrypted.low)) ?? plainId;
   }
 
-  /** Returns whether `count` more leases would exceed the user's quota. */
-  exceedsLeaseQuota(quota: UserQuota | undefined, count: number): boolean {
-    return quota !== undefined && this.leases.countOf(quota.owner) + count > quota.max;
-  }
-
   /** Accounts for a record that was restored into the table. */
   onRestored(key: Uint8Array, value: Uint8Array): void {
     this.reservedPrefixes.onKeyCreated(key);
-    this.#liveByteCount += RECORD_OVERHEAD_BYTES + key.length + value.length;
+    this.liveBytes += RECORD_OVERHEAD_BYTES + key.length + value.length;
     if (this.usageCounters.isActive) this.usageCounters.record(key, 1, key.length + value.length);
   }
 
@@ -158,19 +139,17 @@ export class MvccStore {
     let previous = table.previous(ref);
     if (previous !== 0 && table.version(previous) === 0) previous = 0;
     let bytes = EVENT_BYTES;
-    this.#liveByteCount += RECORD_OVERHEAD_BYTES + key.length + value.length;
+    this.liveBytes += RECORD_OVERHEAD_BYTES + key.length + value.length;
     if (previous !== 0) {
       const superseded = RECORD_OVERHEAD_BYTES + key.length + table.valueBytes(previous);
       bytes += superseded;
-      this.#liveByteCount -= superseded;
+      this.liveBytes -= superseded;
     } else this.reservedPrefixes.onKeyCreated(key);
     this.history.add(revision, bytes);
-    if (this.usageCounters.isActive)
-      this.usageCounters.record(
-        key,
-        previous === 0 ? 1 : 0,
-        value.length + (previous === 0 ? key.length : -table.valueBytes(previous)),
-      );
+    if (this.usageCounters.isActive) {
+      if (previous === 0) this.usageCounters.record(key, 1, key.length + value.length);
+      else this.usageCounters.record(key, 0, value.length - table.valueBytes(previous));
+    }
     // Attach before detaching, because the old and new lease may be the same and must not be
     // removed in between.
     if (lease !== undefined) this.leases.attach(lease, ref);
@@ -190,7 +169,7 @@ export class MvccStore {
     deletedRecord.cause = cause;
     const valueBytes = table.valueBytes(previous);
     this.history.add(revision, EVENT_BYTES + 2 * (RECORD_OVERHEAD_BYTES + keyBytes) + valueBytes);
-    this.#liveByteCount -= RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
+    this.liveBytes -= RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
     if (this.usageCounters.isActive) this.usageCounters.record(key, -1, -keyBytes - valueBytes);
     table.delete(deletedRecord);
     deletedRecord.key = EMPTY_BYTES;

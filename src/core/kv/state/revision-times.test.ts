@@ -2,10 +2,11 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { KvMachine } from "../machine/machine.ts";
 import { SnapshotFault, SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
-import { SnapshotSerializer, readBootstrapSnapshot, readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
+import { SnapshotSerializer, readBootstrapSnapshot, readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { apply, begin, newMachine, nextEntry } from "../test/apply-helpers.ts";
 import { TIME_PAGE_RUNS, TIME_PAGES_MAX, TIMESTAMP_AHEAD_MS_MAX, RevisionTimes } from "./revision-times.ts";
+import { stateHash } from "../test/state-hash.ts";
 
 const KEY = Uint8Array.of(107);
 const T0 = 1_800_000_000_000;

@@ -36,9 +36,9 @@ test("a command is applied once, and a retry gets the same response", () => {
   assert.equal(begin(table, 3), SESSION_APPLY);
   table.cacheResult(2, 5, 3, 77, Uint8Array.of(1, 2));
   assert.equal(begin(table, 3), SESSION_DUPLICATE);
-  const { cachedOp, cachedRejection, cachedFlags, cachedRevision, cachedBytes } = table;
-  assert.deepEqual([cachedOp, cachedRejection, cachedFlags, cachedRevision], [2, 5, 3 | FLAG_BODY_CACHED, 77]);
-  assert.deepEqual(cachedBytes, Uint8Array.of(1, 2));
+  const { op, rejection, flags, revision, bytes } = table.cachedResult();
+  assert.deepEqual([op, rejection, flags, revision], [2, 5, 3 | FLAG_BODY_CACHED, 77]);
+  assert.deepEqual(bytes, Uint8Array.of(1, 2));
   assert.equal(begin(table, 2), SESSION_APPLY, "a command with a lower number may still arrive");
 });
 
@@ -138,12 +138,19 @@ test("the oldest responses across all sessions are evicted first and marked as d
     table.cacheResult(1, 0, 0, sequence, bytes);
   }
   assert.equal(begin(table, 1), SESSION_DUPLICATE);
-  assert.equal(table.cachedFlags, FLAG_BODY_CACHED, "the first response is still cached, because all responses fit exactly");
+  assert.equal(
+    table.cachedResult().flags,
+    FLAG_BODY_CACHED,
+    "the first response is still cached, because all responses fit exactly",
+  );
   applyCommand(table, 2, 0, bytes);
   assert.equal(begin(table, 1), SESSION_DUPLICATE);
-  assert.deepEqual([table.cachedFlags, table.cachedBytes.length, table.cachedRevision], [FLAG_BODY_DROPPED, 0, 101]);
+  assert.deepEqual(
+    [table.cachedResult().flags, table.cachedResult().bytes.length, table.cachedResult().revision],
+    [FLAG_BODY_DROPPED, 0, 101],
+  );
   assert.equal(begin(table, 1, 0, 0, 2), SESSION_DUPLICATE);
-  assert.equal(table.cachedFlags, FLAG_BODY_CACHED);
+  assert.equal(table.cachedResult().flags, FLAG_BODY_CACHED);
   assert(table.resultBytes <= RESULT_CACHE_BYTES_MAX);
 });
 
@@ -153,8 +160,8 @@ test("each command keeps its response while the window fills in any order", () =
   for (const sequence of order) applyCommand(table, sequence, 0, Uint8Array.of(sequence & 0xff, sequence >> 8));
   for (const sequence of order) {
     assert.equal(begin(table, sequence), SESSION_DUPLICATE);
-    assert.equal(table.cachedRevision, 100 + sequence);
-    assert.deepEqual(table.cachedBytes, Uint8Array.of(sequence & 0xff, sequence >> 8));
+    assert.equal(table.cachedResult().revision, 100 + sequence);
+    assert.deepEqual(table.cachedResult().bytes, Uint8Array.of(sequence & 0xff, sequence >> 8));
   }
   assert.equal(begin(table, 4), SESSION_APPLY);
 });

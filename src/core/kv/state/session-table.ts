@@ -22,6 +22,7 @@ import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
 import { leaseDeadline } from "./lease-table.ts";
 import { SESSION_SLOTS_MAX, SESSIONS_MAX, COMMANDS_MAX } from "../../limits.ts";
+import { EMPTY_BYTES } from "../../bytes.ts";
 
 /** The overhead that each cached result is charged against RESULT_CACHE_BYTES_MAX, in addition to its size. Replicated. */
 export const CACHED_RESULT_OVERHEAD_BYTES = 256;
@@ -49,7 +50,6 @@ export const FLAG_BODY_DROPPED = 128;
  * batch are still safe integers.
  */
 export const SESSION_SEQUENCE_MAX: number = Number.MAX_SAFE_INTEGER - COMMANDS_MAX;
-const NO_BYTES = new Uint8Array(0);
 
 /** The immutable body of a cached result, as a node in the list of all such bodies. */
 export interface CachedResult {
@@ -220,9 +220,9 @@ export class SessionTable {
 
   /**
    * Caches the result of the last command that begin() checked. The table takes ownership of
-   * `bytes`, which is empty if the other arguments describe the whole result.
+   * `bytes`, which is omitted if the other arguments describe the whole result.
    */
-  cacheResult(op: number, rejection: number, flags: number, revision: number, bytes: Uint8Array = NO_BYTES): void {
+  cacheResult(op: number, rejection: number, flags: number, revision: number, bytes?: Uint8Array): void {
     const session = this.#last;
     assert(session !== undefined, "begin() must be called before cacheResult()");
     const at = this.#at;
@@ -230,39 +230,15 @@ export class SessionTable {
     session.outcomes[at] = op | (rejection << 8) | (flags << 16);
     session.revision[at] = revision;
     if (sequence > session.highest) session.highest = sequence;
-    if (bytes.length > 0) this.#cacheBody(session, sequence, bytes);
+    if (bytes !== undefined && bytes.length > 0) this.#cacheBody(session, sequence, bytes);
   }
 
-  /** Caches the result of an applied command that consists of only a revision. */
-  cacheRevision(op: number, revision: number): void {
-    const session = this.#last!;
-    const at = this.#at;
-    const sequence = this.#sequence;
-    session.outcomes[at] = op;
-    session.revision[at] = revision;
-    if (sequence > session.highest) session.highest = sequence;
-  }
-
-  get cachedOp(): number {
-    return this.#last!.outcomes[this.#at]! & 0xff;
-  }
-
-  /** The numeric rejection code, or 0 if the command was applied. */
-  get cachedRejection(): number {
-    return (this.#last!.outcomes[this.#at]! >>> 8) & 0xff;
-  }
-
-  /** The cached flags, including FLAG_BODY_CACHED or FLAG_BODY_DROPPED. */
-  get cachedFlags(): number {
-    return this.#last!.outcomes[this.#at]! >>> 16;
-  }
-
-  get cachedRevision(): number {
-    return this.#last!.revision[this.#at]!;
-  }
-
-  get cachedBytes(): Uint8Array {
-    return this.#last!.results[this.#at]?.bytes ?? NO_BYTES;
+  /** Returns what cacheResult() got for a duplicate. The flags also have FLAG_BODY_CACHED or FLAG_BODY_DROPPED. */
+  cachedResult(): Readonly<Record<"op" | "rejection" | "flags" | "revision", number>> & { readonly bytes: Uint8Array } {
+    const { outcomes, revision, results } = this.#last!;
+    const outcome = outcomes[this.#at]!;
+    const bytes = results[this.#at]?.bytes ?? EMPTY_BYTES;
+    return { op: outcome & 0xff, rejection: (outcome >>> 8) & 0xff, flags: outcome >>> 16, revision: revision[this.#at]!, bytes };
   }
 
   /** Returns a copy of the current state that is unaffected by later changes. */
@@ -287,12 +263,8 @@ export class SessionTable {
 
   /** Restores a result slot. Slots must be restored in ascending order. Returns false if it is invalid. */
   restoreSlot(session: Session, sequence: number, outcome: number, revision: number): boolean {
-    if (
-      sequence <= Math.max(session.acked, session.highest) ||
-      sequence > session.acked + session.window ||
-      (outcome & 0xff) === 0
-    )
-      return false;
+    const isInWindow = sequence > Math.max(session.acked, session.highest) && sequence <= session.acked + session.window;
+    if (!isInWindow || (outcome & 0xff) === 0) return false;
     if (sequence - session.acked > session.outcomes.length) grow(session, sequence - session.acked);
     const at = sequence & (session.outcomes.length - 1);
     session.outcomes[at] = outcome;
@@ -346,8 +318,7 @@ export class SessionTable {
   }
 
   #find(high: number, low: number): Session | undefined {
-    const last = this.#last;
-    if (last !== undefined && last.low === low && last.high === high) return last;
+    if (this.isLast(high, low)) return this.#last;
     let session = this.#byLow.get(low);
     while (session !== undefined && session.high !== high) session = session.next;
     if (session !== undefined) this.#last = session;

@@ -15,10 +15,11 @@ import { USAGE_LIMITS_MAX } from "../../limits.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import { isLimitRejection, type Rejection } from "../rejections.ts";
 import { ResultReader } from "../results/result.ts";
-import { SnapshotFault, SnapshotSerializer, SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
+import { SnapshotFault, SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { apply, packBatch, begin, newMachine, type Build } from "../test/apply-helpers.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
+import { SnapshotSerializer } from "../snapshots/snapshot-serializer.ts";
 
 const USERS = ["u", "v"];
 const ROLES = ["p", "q"];
@@ -198,14 +199,14 @@ test("usage matches a full recount, and exactly the writes that would exceed a l
       else if ("change" in next) run(machine, authCommand(next.change));
       else {
         const expected = expectedRejection(machine, next.write, next.user);
-        const { revision, leases } = machine;
+        const [revision, leases] = [machine.revision, machine.data.leases.count];
         const rejection = run(machine, next.write, next.user);
         assert.deepEqual(rejection && isLimitRejection(rejection.code) ? rejection : undefined, expected);
-        if (expected !== undefined) assert.deepEqual([machine.revision, machine.leases], [revision, leases]);
+        if (expected !== undefined) assert.deepEqual([machine.revision, machine.data.leases.count], [revision, leases]);
         if (expected !== undefined) rejected.add(`${expected.code} ${Object.keys(expected.of!)[0]}`);
       }
       for (const limit of machine.authStore.limits.all()) {
-        const usage = machine.usageOf(limit);
+        const usage = machine.data.usageCounters.usageOf(limit);
         const isCounted = (limit.values.maxKeys ?? limit.values.maxBytes) !== undefined;
         assert.deepEqual(
           usage && { keys: usage.keys, bytes: usage.bytes },
@@ -250,7 +251,7 @@ test("existing keys under a new limit are counted in slices before the next comm
   });
   let steps = 0;
   for (; !machine.step(100); steps++)
-    if (steps < 40) assert.equal(machine.usageOf(machine.authStore.limits.get({ prefix: "a" })!), undefined);
+    if (steps < 40) assert.equal(machine.data.usageCounters.usageOf(machine.authStore.limits.get({ prefix: "a" })!), undefined);
   assert.ok(steps >= 50);
   const reader = new ResultReader(machine.results());
   assert.ok(reader.next() && reader.next());

@@ -7,7 +7,7 @@
  * search costs O(log n + k) for n intervals and k results. Intervals with equal bounds are the same
  * interval and share one value.
  */
-import { compareBytes, mapKey, type KeyInterval } from "../../bytes.ts";
+import { compareBytes, mapKey, mapKeyToBytes, type KeyInterval } from "../../bytes.ts";
 
 /**
  * The number of single-key intervals at which an interval index enables its counting filter, which
@@ -90,13 +90,7 @@ export class IntervalIndex<T> {
 
   #buildFilter(): Uint16Array {
     const filter = new Uint16Array(FILTER_SLOTS);
-    for (const key of this.#singleKeys.keys()) {
-      adjustFilter(
-        filter,
-        Uint8Array.from(key, (char) => char.charCodeAt(0)),
-        1,
-      );
-    }
+    for (const key of this.#singleKeys.keys()) adjustFilter(filter, mapKeyToBytes(key), 1);
     return filter;
   }
 }

@@ -205,17 +205,11 @@ export class KeyIndex {
   }
 
   #allocateSegment(depth: number): number {
-    let segment = this.#free.pop();
-    if (segment === undefined) {
-      segment = this.#localDepths.length;
-      if ((segment & SEGMENTS_MASK) === 0) this.#addBuffer();
-      this.#localDepths.push(depth);
-      this.#usedSlots.push(0);
-      this.#deleted.push(0);
-      return segment;
-    }
+    const reused = this.#free.pop();
+    const segment = reused ?? this.#localDepths.length;
     const base = (segment & SEGMENTS_MASK) * SEGMENT_WORDS;
-    this.#buffers[segment >>> SEGMENTS_LOG2]!.fill(0, base, base + SEGMENT_WORDS);
+    if (reused !== undefined) this.#buffers[segment >>> SEGMENTS_LOG2]!.fill(0, base, base + SEGMENT_WORDS);
+    else if (base === 0) this.#addBuffer();
     this.#localDepths[segment] = depth;
     this.#usedSlots[segment] = 0;
     this.#deleted[segment] = 0;

@@ -78,7 +78,7 @@ class NumberTree {
       return { first: nodes.key(node, 0), live };
     };
     if (order.root !== NONE) {
-      assert.equal(walk(order.root, order.height - 1).live, order.total);
+      assert.equal(walk(order.root, order.height - 1).live, (order.height === 0 ? order.leaves : order.inner).total(order.root));
     }
     for (let i = 1; i < numbers.length; i++) assert.ok(numbers[i - 1]! < numbers[i]!, "keys ascend");
     return numbers;

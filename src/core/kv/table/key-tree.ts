@@ -70,12 +70,6 @@ export class KeyTree {
     return this.leaves.memoryBytes + this.inner.memoryBytes;
   }
 
-  /** The number of live keys. */
-  get total(): number {
-    if (this.root === NONE) return 0;
-    return this.height === 0 ? this.leaves.total(this.root) : this.inner.total(this.root);
-  }
-
   /** Inserts a new key and marks it live. */
   insert(ref: number): void {
     this.generation++;
@@ -98,7 +92,7 @@ export class KeyTree {
       node = this.inner.child(node, slot);
     }
 
-    let right = this.#insertIntoLeaf(node, ref, isLast);
+    let right = this.#insertSlot(node, this.#lowerBound(this.leaves, node, false), undefined, ref, isLast);
     for (let level = 0; level < this.height; level++) {
       const parent = this.#path[level]!;
       const slot = this.#pathSlots[level]!;
@@ -107,7 +101,7 @@ export class KeyTree {
         this.inner.setCount(parent, slot, this.inner.count(parent, slot) + 1);
       } else {
         this.inner.setCount(parent, slot, childNodes.total(this.inner.child(parent, slot)));
-        right = this.#insertChild(parent, slot + 1, childNodes, right, isLast);
+        right = this.#insertSlot(parent, slot + 1, childNodes, right, isLast);
       }
     }
     if (right !== NONE) this.#growRoot(right);
@@ -344,11 +338,8 @@ export class KeyTree {
   #recomputeShared(nodes: TreeNodes, node: number): void {
     const size = nodes.size(node);
     if (size === 0) return;
-    this.#setShared(
-      nodes,
-      node,
-      this.#commonPrefixLength(nodes.key(node, 0), nodes.key(node, size - 1), COMMON_PREFIX_BYTES_MAX),
-    );
+    const shared = this.#commonPrefixLength(nodes.key(node, 0), nodes.key(node, size - 1), COMMON_PREFIX_BYTES_MAX);
+    this.#setShared(nodes, node, shared);
   }
 
   #setShared(nodes: TreeNodes, node: number, shared: number): void {
@@ -371,55 +362,35 @@ export class KeyTree {
     words[at + LOW] = readPrefixWord(bytes, from + 4, rest - 4);
   }
 
-  /** Inserts a key into a leaf. Returns the new right sibling if the leaf split, otherwise NONE. */
-  #insertIntoLeaf(leaf: number, ref: number, isLast: boolean): number {
-    let slot = this.#lowerBound(this.leaves, leaf, false);
-    let target = leaf;
-    let right = NONE;
-    if (this.leaves.size(leaf) === NODE_SLOTS) {
-      right = this.leaves.allocate();
-      // If the new key is the greatest in the tree, leave this leaf full and start a new one, so
-      // that sequential inserts fill their leaves.
-      const splitAt = isLast && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
-      this.leaves.move(leaf, splitAt, right);
-      if (slot > splitAt || splitAt === NODE_SLOTS) {
-        target = right;
-        slot -= splitAt;
-      }
-      if (splitAt < NODE_SLOTS) {
-        this.#recomputeShared(this.leaves, leaf);
-        this.#recomputeShared(this.leaves, right);
-      }
-    }
-    this.leaves.insertSlot(target, slot);
-    this.#setKey(this.leaves, target, slot, ref);
-    this.leaves.setCount(target, slot, 1);
-    return right;
-  }
-
   /**
-   * Inserts `child`, a node of `childNodes`, into an inner node. Returns the new right sibling if the
-   * node split, otherwise NONE.
+   * Inserts a slot. In an inner node, `item` is a node of `childNodes`. In a leaf, it is a key, and `childNodes` is undefined.
+   * Returns the new right sibling if the node split, otherwise NONE.
    */
-  #insertChild(node: number, slot: number, childNodes: TreeNodes, child: number, isLast: boolean): number {
+  #insertSlot(node: number, slot: number, childNodes: TreeNodes | undefined, item: number, isLast: boolean): number {
+    const nodes = childNodes === undefined ? this.leaves : this.inner;
     let target = node;
     let at = slot;
     let right = NONE;
-    if (this.inner.size(node) === NODE_SLOTS) {
-      right = this.inner.allocate();
+    if (nodes.size(node) === NODE_SLOTS) {
+      right = nodes.allocate();
+      // If the new key is the greatest in the tree, leave this node full and start a new one, so
+      // that sequential inserts fill their nodes.
       const splitAt = isLast && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
-      this.inner.move(node, splitAt, right);
+      nodes.move(node, splitAt, right);
       if (slot > splitAt || splitAt === NODE_SLOTS) {
         target = right;
         at -= splitAt;
       }
       if (splitAt < NODE_SLOTS) {
-        this.#recomputeShared(this.inner, node);
-        this.#recomputeShared(this.inner, right);
+        this.#recomputeShared(nodes, node);
+        this.#recomputeShared(nodes, right);
       }
     }
-    this.inner.insertSlot(target, at);
-    this.#setChild(target, at, childNodes, child);
+    nodes.insertSlot(target, at);
+    if (childNodes === undefined) {
+      this.#setKey(nodes, target, at, item);
+      nodes.setCount(target, at, 1);
+    } else this.#setChild(target, at, childNodes, item);
     return right;
   }
 

@@ -2,7 +2,7 @@
  * Lease IDs. An ID has 64 bits, is formatted as 16 lowercase hex digits, and is encoded as two
  * words, high word first. ID 0 means no lease.
  */
-import { wordsToHex } from "../../bytes.ts";
+import { wordsToHex, ByteWriter, wordAt } from "../../bytes.ts";
 
 /** Pads an ID to 16 digits. Returns undefined if the string is not 1 to 16 hex digits or the ID is zero. */
 export function canonicalLease(id: string): string | undefined {
@@ -40,6 +40,30 @@ function parseWord(id: string, start: number): number {
 export function leaseFromWords(high: number, low: number): string | undefined {
   if (high === 0 && low === 0) return undefined;
   return wordsToHex(high, low);
+}
+
+/** Writes the two words of a 16-digit ID, or zeros for no lease. */
+export function writeLease(writer: ByteWriter, id: string | undefined): void {
+  writer.u32(id === undefined ? 0 : leaseHigh(id));
+  writer.u32(id === undefined ? 0 : leaseLow(id));
+}
+
+export const LEASE_ID_BYTES = 8;
+
+/** Encodes the IDs of a renewal, so that one small command renews many leases. Returns undefined if any is invalid. */
+export function packLeaseIds(ids: readonly string[]): Uint8Array | undefined {
+  const writer = new ByteWriter(ids.length * LEASE_ID_BYTES);
+  for (const id of ids) {
+    const canonical = canonicalLease(id);
+    if (canonical === undefined) return undefined;
+    writeLease(writer, canonical);
+  }
+  return writer.take();
+}
+
+/** Returns the ID at 0-based position `at` of a renewal, or undefined if the ID is 0. */
+export function leaseIdAt(ids: Uint8Array, at: number): string | undefined {
+  return leaseFromWords(wordAt(ids, at * LEASE_ID_BYTES), wordAt(ids, at * LEASE_ID_BYTES + 4));
 }
 
 /**

@@ -8,7 +8,7 @@
  * deletion. In the result of a write, a negative version marks a value that was omitted.
  */
 import type { ByteWriter } from "../../bytes.ts";
-import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "./lease-id.ts";
+import { canonicalLease, leaseFromWords, leaseHigh, leaseLow, writeLease } from "./lease-id.ts";
 import type { RecordRef, Table } from "./table.ts";
 import { VALUE_INLINE_BYTES } from "../../limits.ts";
 
@@ -52,8 +52,7 @@ export function writeUnpackedKv(writer: ByteWriter, kv: Omit<UnpackedKv, "next">
   writer.f64(kv.createRevision);
   writer.f64(kv.modRevision);
   writer.f64(kv.version);
-  writer.u32(kv.lease === undefined ? 0 : leaseHigh(kv.lease));
-  writer.u32(kv.lease === undefined ? 0 : leaseLow(kv.lease));
+  writeLease(writer, kv.lease);
   writer.u32(kv.key.length);
   writer.u32(kv.value.length);
   writer.raw(kv.key);

@@ -123,3 +123,9 @@ export interface Table {
   /** Makes everything up to this revision visible to readers in other threads. */
   publish(revision: number): void;
 }
+
+/** Like asOf(), but also returns 0 if the key was deleted at that revision. `newest` may be 0. */
+export function liveAsOf(table: Table, newest: RecordRef, revision: number): RecordRef {
+  const ref = newest === 0 ? 0 : table.asOf(newest, revision);
+  return ref !== 0 && table.version(ref) > 0 ? ref : 0;
+}

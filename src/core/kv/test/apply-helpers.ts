@@ -4,8 +4,9 @@ import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { KvMachine, type KvMachineOptions, type MachineEntry } from "../machine/machine.ts";
 import { ResultReader } from "../results/result.ts";
-import { SnapshotRestorer, SnapshotSerializer } from "../snapshots/snapshot-restorer.ts";
+import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
+import { SnapshotSerializer } from "../snapshots/snapshot-serializer.ts";
 
 /** Adds commands to a batch. */
 export type Build = (batch: CommandBatch) => void;

@@ -1,6 +1,6 @@
 /** Applies random actions to a state machine and the model side by side, and throws if any result differs. */
 import { getHub, rebaseHub } from "./hub-registry.ts";
-import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
+import { readSnapshot, type SnapshotSerializer } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
@@ -15,7 +15,7 @@ import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { ResultReader } from "../results/result.ts";
-import { SnapshotRestorer, type SnapshotSerializer } from "../snapshots/snapshot-restorer.ts";
+import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import type { Table } from "../table/table.ts";
 import { decodeWatchEvent } from "../watches/event.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES, type PartLimits } from "../../limits.ts";
@@ -25,6 +25,7 @@ import { runTxn, type ModelTxn } from "./model-txn.ts";
 import { bytesOf, intervalOf, Model, textOf, type ModelCommand, type ModelEvent, type ModelKv } from "./model.ts";
 import { toModelResults, appendTxn, increment, readOnlyTxn, toTxnCommand, txn } from "./txn-arbitraries.ts";
 import { OP_TXN } from "../commands/command-header.ts";
+import { stateHash } from "./state-hash.ts";
 
 export interface ModelHarnessOptions {
   readonly createTable: () => Table;

@@ -14,7 +14,7 @@ import { DATA_BYTES_MAX, WALL_MS_MAX } from "../../limits.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
 import { createTable, type PackedTable, type TableOptions } from "../table/packed-table.ts";
 import { Pins, type Pin } from "../table/pins.ts";
-import type { RecordRef, Table } from "../table/table.ts";
+import { liveAsOf, type RecordRef, type Table } from "../table/table.ts";
 import { ListIndex } from "./list-index.ts";
 import {
   LISTS_PER_PREFIX,
@@ -181,7 +181,9 @@ export class UnversionedStore implements UnversionedScalars {
   }
 
   delete(ref: RecordRef): void {
-    this.#unlink(ref);
+    const header = this.header(ref);
+    this.#account(ref, header, -1);
+    if (header.list !== NO_LIST) this.#index.remove(header);
     this.table!.remove(ref, ++this.sequence, "request");
   }
 
@@ -196,9 +198,12 @@ export class UnversionedStore implements UnversionedScalars {
     const table = (this.table ??= createTable(this.#options));
     if (revision > this.sequence || table.find(key) !== 0) return false;
     // Later writes take their tiebreaks and list IDs from the sequence, and must not collide with this record's.
-    const { list, tiebreak } = headerOf(value);
+    const header = headerOf(value);
+    const { list, tiebreak } = header;
     if (list !== LEASED_RECORDS && Math.max(prefixIdOf(list), tiebreak) > this.sequence) return false;
-    return this.#link(table.restore({ key, value, revision, createRevision, version, lease: undefined }));
+    const ref = table.restore({ key, value, revision, createRevision, version, lease: undefined });
+    this.#account(ref, header, 1);
+    return list === NO_LIST || this.#index.insert(header, ref);
   }
 
   /** Restores the parsed result of scalarsText(). Returns false if it is invalid. */
@@ -252,18 +257,6 @@ export class UnversionedStore implements UnversionedScalars {
     assert(isLinked, "no two records have the same position");
   }
 
-  #link(ref: RecordRef): boolean {
-    const header = this.header(ref);
-    this.#account(ref, header, 1);
-    return header.list === NO_LIST || this.#index.insert(header, ref);
-  }
-
-  #unlink(ref: RecordRef): void {
-    const header = this.header(ref);
-    this.#account(ref, header, -1);
-    if (header.list !== NO_LIST) this.#index.remove(header);
-  }
-
   #account(ref: RecordRef, { type, list, extraBytes }: RecordHeader, sign: 1 | -1): void {
     const keyBytes = this.table!.keyBytes(ref);
     const valueBytes = this.table!.valueBytes(ref);
@@ -289,10 +282,7 @@ export class UnversionedStore implements UnversionedScalars {
 export function* recordsOf({ table, sequence }: Pick<UnversionedView, "table" | "sequence">): Generator<RecordRef, undefined> {
   if (table === undefined) return;
   const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", sequence);
-  for (let newest = cursor.next(); newest !== 0; newest = cursor.next()) {
-    const ref = table.asOf(newest, sequence);
-    yield ref !== 0 && table.version(ref) > 0 ? ref : 0;
-  }
+  for (let newest = cursor.next(); newest !== 0; newest = cursor.next()) yield liveAsOf(table, newest, sequence);
 }
 
 function prefixIdOf(list: number): number {

@@ -56,17 +56,10 @@ export class WatchCohort {
   readonly #packedParts: RevisionPart[] = [];
 
   /** Starts at a revision, after its first `skip` events. */
-  constructor(options: {
-    readonly machine: KvMachine;
-    readonly sink: CohortSink;
-    readonly limits: PartLimits;
-    readonly revision: number;
-    readonly skip: number;
-  }) {
-    const { machine, revision, skip } = options;
+  constructor(machine: KvMachine, sink: CohortSink, limits: PartLimits, revision: number, skip: number) {
     this.#machine = machine;
-    this.#sink = options.sink;
-    this.#limits = options.limits;
+    this.#sink = sink;
+    this.#limits = limits;
     this.#nextRevision = revision;
     this.#position = machine.table.seekEvent(revision);
     if (skip === 0) return;
@@ -264,16 +257,7 @@ export class WatchCohort {
     const cost = part.packed === undefined ? count : 1;
     const revision = this.#activeRevision;
     const bytes = this.#pack(part, prevKv);
-    this.#sink.send(member, {
-      id,
-      kind: "events",
-      revision,
-      bytes,
-      count,
-      reason: undefined,
-      compactRevision: undefined,
-      more,
-    });
+    this.#sink.send(member, { id, kind: "events", revision, bytes, count, reason: undefined, compactRevision: undefined, more });
     this.#setPart(member, more ? this.#getEmptyPart(prevKv) : undefined);
     if (more) {
       member.startPosition = this.#position;

@@ -67,8 +67,6 @@ const RESET_BYTES_MIN = 4_096;
 /** Keeps each part of a large revision, and all buffered parts together, to a bounded amount of memory. */
 const PART_LIMITS: PartLimits = { events: REVISION_PART_EVENTS, bytes: 2 << 20, totalBytes: 32 << 20, minBytes: 4_096 };
 
-export { REVISION_PART_EVENTS } from "../../limits.ts";
-export { RESET_BYTES_MAX } from "../../limits.ts";
 export type { WatchOutput, WatchRequest } from "./watcher.ts";
 
 const EMPTY = { bytes: new Uint8Array(0), count: 0, reason: undefined, compactRevision: undefined, more: false } as const;
@@ -478,7 +476,7 @@ export class WatchHub {
   }
 
   #cohortAt(revision: number, skip: number): WatchCohort {
-    return new WatchCohort({ machine: this.#machine, sink: this.#sink, limits: this.partLimits, revision, skip });
+    return new WatchCohort(this.#machine, this.#sink, this.partLimits, revision, skip);
   }
 
   #serveReset(watcher: Watcher, budget: number): number {
@@ -508,13 +506,8 @@ export class WatchHub {
       return;
     }
     const { id } = watcher.request;
-    this.#send(watcher, {
-      ...EMPTY,
-      id,
-      kind: "ended",
-      revision: watcher.nextRevision - 1,
-      compactRevision: this.#machine.compactRevision,
-    });
+    const { compactRevision } = this.#machine;
+    this.#send(watcher, { ...EMPTY, id, kind: "ended", revision: watcher.nextRevision - 1, compactRevision });
     this.remove(id);
   }
 

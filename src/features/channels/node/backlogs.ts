@@ -1,6 +1,7 @@
 /** The batches that wait for this member's subscribers. A backlog that exceeds a limit is replaced by a gap. */
 import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../core/limits.ts";
 import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_BATCH_OVERHEAD_BYTES } from "../limits.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** Limit on the backlogs of all subscribers, in which a shared batch counts once. The longest are dropped first. */
 export const CHANNEL_BACKLOGS_BYTES_MAX: number = 64 << 20;
@@ -70,6 +71,7 @@ export class Backlogs {
     }
     backlog.offset = 0;
     if (backlog.batches.length === 0) this.#nonEmpty.delete(backlog);
+    assert(this.#nonEmpty.size > 0 || this.bytes === 0, "a batch releases as much memory as it was charged");
   }
 
   #push(backlog: Backlog, batch: SharedBatch): void {

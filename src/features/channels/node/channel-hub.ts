@@ -35,6 +35,7 @@ import { PeerStream } from "./peer-stream.ts";
 import { SubscriptionIndex } from "./subscription-index.ts";
 import { CHANNEL_POLL_MS, CHANNEL_BATCH_OVERHEAD_BYTES, CHANNEL_WAIT_TICKS } from "../limits.ts";
 import type { MessageRouter } from "../../../node/feature-hooks.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** Maximum number of subscriptions on one member. Their announcements together fit into CHANNEL_BACKLOG_BYTES_MAX. */
 export const CHANNEL_SUBSCRIPTIONS_MAX = 16_384;
@@ -223,7 +224,8 @@ export class ChannelHub implements MessageRouter {
 
   /** Completes the pending poll, and returns the cost of the response in bytes. */
   #respond(subscription: LocalSubscription): number {
-    const { call, maxBytes } = subscription.poll!;
+    assert(subscription.poll !== undefined, "nothing is pushed to a subscriber that is not polling");
+    const { call, maxBytes } = subscription.poll;
     subscription.poll = undefined;
     const response = { kind: "receive", call, ...this.#backlogs.take(subscription, maxBytes) } as const;
     const bytes = getUnreadBytes(response);

@@ -3,6 +3,7 @@
  * and Raft shares the thread.
  */
 import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_BATCH_OVERHEAD_BYTES } from "../limits.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** Limit on the batches added to backlogs in one iteration, which then takes milliseconds. */
 const CHANNEL_FLUSH_DELIVERIES_MAX = 65_536;
@@ -38,6 +39,7 @@ export class FanOutQueue {
       this.#deliveries += deliver();
     }
     if (count > 0) this.#queued.splice(0, count);
+    assert(this.#queued.length > 0 || this.#bytes === 0, "only queued deliveries are charged");
     this.#deliveries = 0;
     return this.#queued.length > 0;
   }

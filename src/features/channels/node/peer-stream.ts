@@ -18,6 +18,7 @@ import {
   type StreamRecord,
 } from "./channel-frames.ts";
 import { FLOW_WINDOW_BYTES_MIN, CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_WAIT_TICKS } from "../limits.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** The most that is in flight to a peer, and so the most that a heartbeat waits for if the link suddenly slows down. */
 const CHANNEL_WINDOW_BYTES_MAX = 256 << 10;
@@ -165,6 +166,7 @@ export class PeerStream {
   /** Sends at most one frame. An acknowledgment costs as much as a message, so only a closing member requests one for each. */
   flush(now: number, isClosing = false): void {
     const end = this.#end;
+    assert(end.acknowledged <= end.sent, "an acknowledgment of unsent bytes resets the stream");
     const freeBytes = Math.max(0, this.#window.bytes - (end.sent - end.acknowledged));
     const payloadBytes = this.#isBlocked ? 0 : Math.min(end.unsentBytes, freeBytes);
     const wantsAck = !this.#isBlocked && end.sent + payloadBytes - end.requested > (isClosing ? 0 : this.#window.bytes / 2);

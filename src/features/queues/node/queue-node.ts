@@ -41,12 +41,8 @@ function read(queues: QueueMachine, waits: QueueWaits, { key, waitMs }: Call<"lo
       const id = mapKeyToBytes(query.id);
       const ref = queue === undefined ? 0 : store.findJob(key, id);
       const job = ref === 0 ? undefined : store.job(ref);
-      return encodeFoundJob(
-        id,
-        job,
-        ref && store.records.sequenceOf(ref),
-        job?.extraBytes && waitMs === 0 ? store.payload(queue!, id, job) : undefined,
-      );
+      const payload = job?.extraBytes && waitMs === 0 ? store.payload(queue!, id, job) : undefined;
+      return encodeFoundJob(id, job, ref && store.records.sequenceOf(ref), payload);
     }
     case "jobs":
       return listJobs(store, queue, query);

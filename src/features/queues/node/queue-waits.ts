@@ -14,6 +14,7 @@ import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
 import { ActivityLog } from "./activity-log.ts";
 import type { LookupWait, LookupWaits, LookupContext } from "../../../node/feature-hooks.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** Minimum interval between two scans for waits that have ended. */
 const LOOKUP_WAIT_SCAN_MS = 250;
@@ -73,11 +74,8 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     const { call, query } = wait;
     const prefixText = mapKey(call.key);
     let queue = this.#queues.get(prefixText);
-    if (queue === undefined)
-      this.#queues.set(
-        prefixText,
-        (queue = { prefix: call.key, claimers: new Set(), jobs: new Map(), workers: new Map(), woken: new Map() }),
-      );
+    queue ??= { prefix: call.key, claimers: new Set(), jobs: new Map(), workers: new Map(), woken: new Map() };
+    this.#queues.set(prefixText, queue);
     this.#waits.set(call.call, wait);
     this.#scanAt = Math.min(this.#scanAt, wait.waitUntil);
     if (query.kind === "claimable") {
@@ -199,7 +197,8 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
 
   #remove(wait: QueueWait): void {
     const { call, query } = wait;
-    const queue = this.#queues.get(mapKey(call.key))!;
+    const queue = this.#queues.get(mapKey(call.key));
+    assert(queue !== undefined, "a queue is kept for as long as a lookup waits for it");
     this.#waits.delete(call.call);
     this.#changedWorkers.delete(wait);
     if (query.kind === "claimable") queue.claimers.delete(wait as ClaimWait);

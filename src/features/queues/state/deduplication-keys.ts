@@ -9,7 +9,7 @@
  *              so that the job can be retried only as long as no newer one has been added.
  */
 import type { ByteReader } from "../../../core/byte-reader.ts";
-import { equalBytes } from "../../../core/bytes.ts";
+import { equalBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { HEADER_BYTES, openRecord, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { KEY_MODES, type KeyMode } from "../commands/queue-command.ts";
@@ -19,8 +19,6 @@ import { JOB_ID_BYTES_MAX, QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
 
 /** The size of a key's value without its IDs. */
 export const DEDUPLICATION_KEY_BYTES: number = HEADER_BYTES + 2 * 4;
-
-const EMPTY = new Uint8Array(0);
 
 export interface DeduplicationKey {
   readonly expiresAt: number;
@@ -60,7 +58,7 @@ export class DeduplicationKeys {
     { id, prefix }: StoredQueue,
     name: Uint8Array,
     job: Uint8Array,
-    successor: Uint8Array = EMPTY,
+    successor: Uint8Array = EMPTY_BYTES,
     expiresAt: number = Infinity,
   ): void {
     const { records } = this.#store;

@@ -2,7 +2,7 @@
  * Moves jobs between states. Every change of a job's list goes through here, and updates the job's group and deduplication key
  * in the same step, so that neither a slot nor a key can leak.
  */
-import { equalBytes } from "../../../core/bytes.ts";
+import { equalBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { DeduplicationKeys, modeOf } from "./deduplication-keys.ts";
@@ -12,8 +12,7 @@ import * as records from "./queue-records.ts";
 import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
-
-const EMPTY = new Uint8Array(0);
+import { assert } from "../../../core/assert.ts";
 
 /** Returns how many finished jobs a list retains. Canceled jobs are retained like failed ones. */
 export function maxRetained(queue: StoredQueue, list: number): number {
@@ -68,7 +67,7 @@ export class JobTransitions {
     const mode = modeOf(key);
     if (mode !== "debounce") {
       this.#enqueue(queue, id, this.#create(queue, id, added, store.wallMs), delayMs);
-      if (mode !== undefined) this.keys.put(queue, key, id, EMPTY, mode === "throttle" ? store.wallMs + keyMs : Infinity);
+      if (mode !== undefined) this.keys.put(queue, key, id, EMPTY_BYTES, mode === "throttle" ? store.wallMs + keyMs : Infinity);
       return undefined;
     }
     const replaced = this.findReplaced(queue, added);
@@ -78,7 +77,7 @@ export class JobTransitions {
     const isBlocked = current !== undefined && store.isUnfinished(queue, current);
     if (isBlocked) this.block(queue, id, job, Math.min(delayMs, keyMs));
     else this.#enqueue(queue, id, job, Math.min(delayMs, keyMs));
-    this.keys.put(queue, key, isBlocked ? current : id, isBlocked ? id : EMPTY);
+    this.keys.put(queue, key, isBlocked ? current : id, isBlocked ? id : EMPTY_BYTES);
     return undefined;
   }
 
@@ -96,6 +95,7 @@ export class JobTransitions {
 
   /** `group` must be the job's, and allow it to start. */
   claim(queue: StoredQueue, ref: RecordRef, job: JobRecord, workerId: number, group: Group | undefined): void {
+    assert(records.listOf(job) <= records.GROUPED, "only a waiting job is claimed");
     this.#setPosition(job, queue.id + records.ACTIVE, workerId);
     job.startedAt = this.#store.wallMs;
     job.holdsSlot = group !== undefined;
@@ -106,6 +106,7 @@ export class JobTransitions {
   /** Moves an unfinished job to a final list, or deletes it if it is not retained or does not fit. */
   finish(queue: StoredQueue, ref: RecordRef, job: JobRecord, list: number, fits = true): void {
     const store = this.#store;
+    assert(records.listOf(job) < records.COMPLETED && list >= records.COMPLETED, "a job finishes once, until it is retried");
     const { holdsSlot } = job;
     const isRetained = fits && maxRetained(queue, list) > 0;
     if (list === records.COMPLETED && job.extraBytes > 0 && isRetained) {
@@ -143,18 +144,9 @@ export class JobTransitions {
 
   /** Moves a failed or canceled job to the back, with all of its attempts. It keeps its progress. */
   retry(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
-    const reset = {
-      order: 0,
-      startedAt: 0,
-      finishedAt: 0,
-      attemptsMade: 0,
-      stalls: 0,
-      deferrals: 0,
-      errors: EMPTY,
-      stack: EMPTY,
-    };
+    const reset = { order: 0, startedAt: 0, finishedAt: 0, attemptsMade: 0, stalls: 0, deferrals: 0, wasStalled: false };
     if (modeOf(job.key) === "unique") this.keys.put(queue, job.key, this.#store.nameOf(queue, ref));
-    this.#enqueue(queue, ref, { ...job, ...reset, wasStalled: false }, 0);
+    this.#enqueue(queue, ref, { ...job, ...reset, errors: EMPTY_BYTES, stack: EMPTY_BYTES }, 0);
   }
 
   /** Stores a large payload, and returns a job without a position. */
@@ -171,7 +163,7 @@ export class JobTransitions {
     return {
       list: 0, rank: 0, tiebreak: 0, extraBytes, wasStalled: false, holdsSlot: false, order: 0, addedAt, readyAt: 0, startedAt: 0,
       finishedAt: 0, priority, attemptsMade: 0, maxAttempts, stalls: 0, maxStalls, deferrals: 0, group, key, options,
-      payload: isInline ? payload : EMPTY, progress: EMPTY, errors: EMPTY, stack: EMPTY, result: EMPTY,
+      payload: isInline ? payload : EMPTY_BYTES, progress: EMPTY_BYTES, errors: EMPTY_BYTES, stack: EMPTY_BYTES, result: EMPTY_BYTES,
     };
   }
 

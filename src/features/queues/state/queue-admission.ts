@@ -4,19 +4,25 @@
  * Only what creates a record can be rejected for lack of space. Claims and settlements are always admitted, so that a full
  * store can be drained. They drop what does not fit instead.
  */
-import type { LimitExcess } from "../../../core/kv/rejections.ts";
+import type { LimitExcess, CommandRejection } from "../../../core/kv/rejections.ts";
 import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
 import { HEADER_BYTES, recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { DEDUPLICATION_KEY_BYTES } from "./deduplication-keys.ts";
 import { GROUP_BYTES } from "./job-groups.ts";
 import type { JobTransitions } from "./job-transitions.ts";
-import { createsQueue, type NewJob, type QueueCommand, type WorkerRegistration } from "../commands/queue-command.ts";
+import {
+  createsQueue,
+  type NewJob,
+  type QueueCommand,
+  type WorkerRegistration,
+  type AddCommand,
+} from "../commands/queue-command.ts";
 import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
-import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import type { QueueStore, StoredQueue, RunId } from "./queue-store.ts";
 import { SCHEDULE_BYTES, type StoredSchedules } from "./stored-schedules.ts";
 import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
-import { ENTRY_SUPERSEDED_BYTES_MAX, type RecordRejection } from "../../../core/kv/state/feature-machine.ts";
+import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
 import { maxQueueBytes, isCrowded, admitsWorker } from "./queue-budget.ts";
 
 /** An existing queue admits this many workers even if the store is full, so that it can be drained. Replicated. */
@@ -40,7 +46,7 @@ export class QueueAdmission {
   }
 
   /** Returns why the command must not run, apart from user and prefix limits. */
-  check(prefix: Uint8Array, command: QueueCommand): RecordRejection | undefined {
+  check(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
     const store = this.#store;
     const queue = store.findQueue(prefix);
     if (store.context.writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && REWRITES.includes(command.kind))
@@ -78,7 +84,7 @@ export class QueueAdmission {
   }
 
   /** Like check(), for a transaction, whose other writes must not be applied unless its settlement is. */
-  checkInTxn(prefix: Uint8Array, command: QueueCommand): RecordRejection | undefined {
+  checkInTxn(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
     if (command.kind === "add") return this.#checkAdd(prefix, this.#store.findQueue(prefix), command, true);
     return command.kind === "exchange"
       ? this.#checkClaim(prefix, command.lease, command.settlements[0]!)
@@ -114,7 +120,7 @@ export class QueueAdmission {
     queue: StoredQueue | undefined,
     growthBytes: number,
     usedBytes: number = queue ? this.#store.usedBytes(queue) : 0,
-  ): RecordRejection | undefined {
+  ): CommandRejection | undefined {
     const { budget } = this.#store.data;
     const max = maxQueueBytes(budget, growthBytes);
     if (usedBytes + growthBytes <= max) return undefined;
@@ -124,12 +130,12 @@ export class QueueAdmission {
   #checkAdd(
     prefix: Uint8Array,
     queue: StoredQueue | undefined,
-    command: QueueCommand & NewJob,
+    command: AddCommand,
     isInTxn: boolean,
-  ): RecordRejection | undefined {
+  ): CommandRejection | undefined {
     const maxBacklog = command.settings?.maxBacklog ?? (queue?.settings ?? DEFAULT_SETTINGS).maxBacklog;
     const backlog = queue === undefined ? 0 : this.#store.count(queue, records.READY, records.DELAYED);
-    const found: RecordRejection | undefined =
+    const found: CommandRejection | undefined =
       backlog >= maxBacklog && (queue === undefined || this.#jobs.findReplaced(queue, command) === 0)
         ? { code: "maxBacklog", max: maxBacklog }
         : this.checkSpace(queue, logicalBytes(growthOfJob(prefix, command)));
@@ -138,7 +144,7 @@ export class QueueAdmission {
   }
 
   /** Returns whether the add is certain to have no effect. A transaction's earlier operations may remove any job that has been claimed. */
-  #isDuplicate(queue: StoredQueue | undefined, command: QueueCommand & NewJob, isInTxn: boolean): boolean {
+  #isDuplicate(queue: StoredQueue | undefined, command: AddCommand, isInTxn: boolean): boolean {
     const id = queue && this.#jobs.findDuplicate({ ...queue, settings: { ...queue.settings, ...command.settings } }, command);
     if (id === undefined || !isInTxn) return id !== undefined;
     const ref = this.#store.findJob(queue!.prefix, id);
@@ -149,7 +155,7 @@ export class QueueAdmission {
     prefix: Uint8Array,
     queue: StoredQueue | undefined,
     { lease, info }: WorkerRegistration,
-  ): RecordRejection | undefined {
+  ): CommandRejection | undefined {
     const store = this.#store;
     if (store.findLiveWorker(prefix, lease) !== undefined) return undefined;
     const key = store.workerKey(prefix, lease);
@@ -163,11 +169,7 @@ export class QueueAdmission {
   }
 
   /** Fences what a run writes besides its outcome. */
-  #checkClaim(
-    prefix: Uint8Array,
-    lease: string,
-    run: { readonly id: Uint8Array; readonly token: number },
-  ): RecordRejection | undefined {
+  #checkClaim(prefix: Uint8Array, lease: string, run: RunId): CommandRejection | undefined {
     const store = this.#store;
     const [queue, worker] = [store.findQueue(prefix), store.findLiveWorker(prefix, lease)];
     const ref = queue && worker ? store.findClaimed(queue, worker, run) : 0;

@@ -6,7 +6,7 @@
  * Only the current state can be read, and only between entries, because the lists have no versions.
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
-import { ByteWriter } from "../../../core/bytes.ts";
+import { ByteWriter, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
@@ -76,8 +76,6 @@ export interface WorkerState {
   readonly canceled: readonly number[];
   readonly version: number;
 }
-
-const EMPTY = new Uint8Array(0);
 
 /** Returns whether a parsed query, which may come from any client, is valid. */
 export function isQueueLookup(parsed: object): boolean {
@@ -153,7 +151,12 @@ export function readWorkerState(store: QueueStore, prefix: Uint8Array, lease: st
 }
 
 /** Encodes the result of a lookup that has found this job, or none. */
-export function encodeFoundJob(id: Uint8Array, job: JobRecord | undefined, version = 0, payload: Uint8Array = EMPTY): Uint8Array {
+export function encodeFoundJob(
+  id: Uint8Array,
+  job: JobRecord | undefined,
+  version = 0,
+  payload: Uint8Array = EMPTY_BYTES,
+): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(0);
   if (job !== undefined) writeFoundJob(writer, id, version, records.encodeJob(job), payload);
@@ -182,13 +185,8 @@ export function listJobs(store: QueueStore, queue: StoredQueue | undefined, quer
         return writer.take();
       }
       const [id, job] = [store.nameOf(queue!, ref), store.job(ref)];
-      writeFoundJob(
-        writer,
-        id,
-        all.sequenceOf(ref),
-        all.value(ref),
-        job.extraBytes === 0 ? EMPTY : store.payload(queue!, id, job),
-      );
+      const payload = job.extraBytes === 0 ? EMPTY_BYTES : store.payload(queue!, id, job);
+      writeFoundJob(writer, id, all.sequenceOf(ref), all.value(ref), payload);
       ({ rank, tiebreak } = job);
     }
   }

@@ -1,5 +1,5 @@
 /** Applies the commands of queues (queue-command.ts). One that has passed its checks (queue-admission.ts) cannot fail. */
-import { ByteWriter } from "../../../core/bytes.ts";
+import { ByteWriter, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { LEASED_RECORDS, splitRecordKey, recordKey } from "../../../core/kv/unversioned/record-format.ts";
@@ -27,7 +27,7 @@ import {
   type WorkerRegistration,
 } from "../commands/queue-command.ts";
 import * as records from "./queue-records.ts";
-import type { JobRecord, WorkerRecord } from "./queue-records.ts";
+import type { WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "../commands/queue-settings.ts";
 import { QueueStore, type RunCounts, type StoredQueue } from "./queue-store.ts";
 import { QueueUpkeep } from "./queue-upkeep.ts";
@@ -38,11 +38,10 @@ import {
   type FeatureMachine,
   type TxnMachine,
   type RecordContext,
-  type RecordRejection,
 } from "../../../core/kv/state/feature-machine.ts";
 import { admitsResult } from "./queue-budget.ts";
-
-const EMPTY = new Uint8Array(0);
+import { assert } from "../../../core/assert.ts";
+import type { CommandRejection } from "../../../core/kv/rejections.ts";
 
 /** One per state machine. */
 export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<QueueCommand> {
@@ -72,7 +71,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     else context.respond(this.#run(prefix, command), this.result);
   }
 
-  checkInTxn(prefix: Uint8Array, command: QueueCommand): RecordRejection | undefined {
+  checkInTxn(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
     return this.admission.checkInTxn(prefix, command);
   }
 
@@ -175,7 +174,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     queue.settings = { ...queue.settings, ...settings };
     const hasGroups = this.store.count(queue, records.READY_GROUPS, records.IDLE_GROUPS) > 0;
     if (hasGroups && !includesSettings(queue.settings, { groupConcurrency, groupRateMax, groupRateWindowMs }))
-      queue.refreshFrom = EMPTY;
+      queue.refreshFrom = EMPTY_BYTES;
     this.store.saveQueue(queue);
     adaptClaimLog(this.store, queue, rateWindowMs);
   }
@@ -213,16 +212,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const previous = store.findLiveWorker(queue.prefix, lease);
     if (previous !== undefined && serial <= previous.serial) return;
     const { id, startedAt } = previous ?? { id: store.records.sequence + 1, startedAt: store.wallMs };
-    const worker = {
-      list: LEASED_RECORDS,
-      rank: leaseHigh(lease),
-      tiebreak: leaseLow(lease),
-      id,
-      serial,
-      isClosing,
-      startedAt,
-      info,
-    };
+    const [rank, tiebreak] = [leaseHigh(lease), leaseLow(lease)];
+    const worker = { list: LEASED_RECORDS, rank, tiebreak, id, serial, isClosing, startedAt, info };
     store.records.put(store.workerKey(queue.prefix, lease), records.encodeWorker(worker));
     for (let i = 0; i < QUEUE_EXCHANGES_IN_FLIGHT_MAX * QUEUE_EXCHANGE_JOBS_MAX; i++) {
       const ref = store.anyJobOf(queue, worker, lastToken + 1);
@@ -235,6 +226,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const { store, result } = this;
     const { settlements } = exchange;
     const workerRef = store.records.find(store.workerKey(queue.prefix, exchange.lease));
+    assert(workerRef !== 0, "an exchange is admitted only for a live worker");
     const worker = store.worker(workerRef);
     const activity = { started: 0, waitedMs: 0, completed: 0, failed: 0 };
     const settled = settlements.map((settlement) => this.#settle(queue, worker, settlement));
@@ -342,7 +334,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   /** Returns false if the progress does not fit. A full queue must not fail the jobs that drain it. */
   #setProgress(queue: StoredQueue, { id, value }: ProgressReport): boolean {
     const ref = this.store.findJob(queue.prefix, id);
-    const job: JobRecord = this.store.job(ref);
+    assert(ref !== 0, "progress is admitted only for a claimed job");
+    const job = this.store.job(ref);
     const bytes = value.length - job.progress.length;
     if (bytes > 0 && (this.admission.checkSpace(queue, bytes) || !this.#isWithinUsageLimits(ref, bytes))) return false;
     job.progress = value;
@@ -351,11 +344,9 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   }
 
   #isWithinUsageLimits(ref: RecordRef, growthBytes: number): boolean {
-    const { data, records: all } = this.store;
-    return (
-      !data.usageCounters.isActive ||
-      !data.checkUsageGrowth(all.key(ref), { keys: 0, bytes: growthBytes }, this.store.context.user)
-    );
+    const { data, records: all, context } = this.store;
+    if (!data.usageCounters.isActive) return true;
+    return data.checkUsageGrowth(all.key(ref), { keys: 0, bytes: growthBytes }, context.user) === undefined;
   }
 
   #advanceSchedule(queue: StoredQueue, step: ScheduleStep): boolean {
@@ -363,7 +354,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const schedule = this.#schedules.find(queue.prefix, step.name);
     if (schedule?.version !== step.version || step.handledUntil < schedule.handledUntil) return false;
     const { allowsOverlap, job } = decodeDefinition(schedule.definition)!;
-    const add = { ...job, kind: "add", id: step.jobId, key: EMPTY, keyMs: 0, delayMs: 0 } as const;
+    const add = { ...job, kind: "add", id: step.jobId, key: EMPTY_BYTES, keyMs: 0, delayMs: 0 } as const;
     let skipReason: SkipReason;
     if (step.jobId.length > 0) {
       // An occurrence that was already due when the last job was added has been missed. It does not overlap that job.

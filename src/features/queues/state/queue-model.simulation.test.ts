@@ -67,7 +67,7 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a later job overtakes one that backs off at concurrency 1", "job-transitions.ts", "concurrency !== 1", "concurrency !== 0"],
   ["a group's concurrency is off by one", "job-groups.ts", "first !== 0 && group.running < limits", "first !== 0 && group.running <= limits"],
   ["a group's rate limit is off by one", "job-groups.ts", "countClaims(buckets) < rateMax", "countClaims(buckets) <= rateMax"],
-  ["new default limits do not reach the groups", "queue-machine.ts", "queue.refreshFrom = EMPTY;", "{}"],
+  ["new default limits do not reach the groups", "queue-machine.ts", "queue.refreshFrom = EMPTY_BYTES;", "{}"],
   ["a removed job keeps its group's slot", "job-transitions.ts", "(queue, job, job.holdsSlot)", "(queue, job, false)"],
   ["a debounced job overlaps its predecessor", "job-transitions.ts", "if (isBlocked) this.block", "if (false) this.block"],
   ["a debounced job waits beyond its maximum", "job-transitions.ts", "old.addedAt + added.keyMs - store.wallMs", "added.keyMs"],

@@ -9,12 +9,17 @@ import * as records from "./queue-records.ts";
 import type { JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
+import { assert } from "../../../core/assert.ts";
+import type { Settlement } from "../commands/queue-command.ts";
 
 export interface StoredQueue extends QueueRecord {
   readonly prefix: Uint8Array;
   /** `prefix`, with one character per byte. */
   readonly prefixText: string;
 }
+
+/** Identifies one run of a job. */
+export type RunId = Pick<Settlement, "id" | "token">;
 
 /** Counts of runs. `failed` includes the attempts that are retried, and `waitedMs` is the total wait of those that started. */
 export interface RunCounts {
@@ -79,13 +84,7 @@ export class QueueStore {
     const found = this.findQueue(prefix);
     if (found !== undefined) return found;
     const id = this.records.createPrefixId();
-    const queue = this.#remember(prefix, {
-      id,
-      dueAt: Number.POSITIVE_INFINITY,
-      settings: DEFAULT_SETTINGS,
-      turn: 0,
-      refreshFrom: undefined,
-    });
+    const queue = this.#remember(prefix, { id, dueAt: Infinity, settings: DEFAULT_SETTINGS, turn: 0, refreshFrom: undefined });
     this.saveQueue(queue);
     return queue;
   }
@@ -133,7 +132,9 @@ export class QueueStore {
   }
 
   job(ref: RecordRef): JobRecord {
-    return records.decodeJob(this.records.read(ref))!;
+    const job = records.decodeJob(this.records.read(ref));
+    assert(job !== undefined, "a record with a job's key, or in a list of jobs, is a well-formed job");
+    return job;
   }
 
   /** Returns a job's ID, or the name of another of the queue's records. */
@@ -221,11 +222,7 @@ export class QueueStore {
   }
 
   /** Returns the job if this claim of the worker is still valid, or 0. */
-  findClaimed(
-    queue: StoredQueue,
-    worker: WorkerRecord,
-    { id, token }: { readonly id: Uint8Array; readonly token: number },
-  ): RecordRef {
+  findClaimed(queue: StoredQueue, worker: WorkerRecord, { id, token }: RunId): RecordRef {
     const ref = this.findJob(queue.prefix, id);
     if (ref === 0) return 0;
     const { list, rank, tiebreak } = this.records.header(ref);
@@ -244,14 +241,7 @@ export class QueueStore {
   }
 
   #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom }: QueueRecord): StoredQueue {
-    return (this.#lastQueue = {
-      id,
-      dueAt,
-      settings,
-      turn,
-      refreshFrom,
-      prefix: new Uint8Array(prefix),
-      prefixText: mapKey(prefix),
-    });
+    const copy = new Uint8Array(prefix);
+    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, prefix: copy, prefixText: mapKey(prefix) });
   }
 }

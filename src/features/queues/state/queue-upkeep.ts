@@ -2,7 +2,7 @@
  * The work on queues that no command asks for: promoting delayed jobs, ending pauses and windows, enforcing retention, and requeuing the jobs of
  * dead workers. Each step is bounded by a replicated count, so all members do the same work at the same entry.
  */
-import { mapKey } from "../../../core/bytes.ts";
+import { mapKey, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { limitAppliesTo } from "../../../core/kv/state/usage-counters.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
@@ -13,8 +13,6 @@ import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 import { JOB_SHARES, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
 import { DEAD_WORKERS, COMPLETED_SIZES, FAILED_SIZES } from "./queue-records.ts";
-
-const EMPTY = new Uint8Array(0);
 
 export class QueueUpkeep {
   readonly #store: QueueStore;
@@ -124,18 +122,10 @@ export class QueueUpkeep {
   afterChange(queue: StoredQueue, lease: string | undefined): void {
     const store = this.#store;
     const { id } = queue;
-    store.setRanking(
-      queue,
-      records.TAG_COMPLETED_SIZE,
-      COMPLETED_SIZES,
-      sizeClass(store.records.bytesOf(id + records.COMPLETED)),
-    );
-    store.setRanking(
-      queue,
-      records.TAG_FAILED_SIZE,
-      FAILED_SIZES,
-      sizeClass(store.records.bytesOf(id + records.FAILED, id + records.CANCELED)),
-    );
+    const completedSize = sizeClass(store.records.bytesOf(id + records.COMPLETED));
+    const failedSize = sizeClass(store.records.bytesOf(id + records.FAILED, id + records.CANCELED));
+    store.setRanking(queue, records.TAG_COMPLETED_SIZE, COMPLETED_SIZES, completedSize);
+    store.setRanking(queue, records.TAG_FAILED_SIZE, FAILED_SIZES, failedSize);
     const isEmpty = store.count(queue, records.READY, records.SCHEDULES) === 0;
     if (isEmpty && includesSettings(queue.settings, DEFAULT_SETTINGS) && store.countWorkers(queue) === 0)
       store.deleteQueue(queue);
@@ -201,8 +191,8 @@ export class QueueUpkeep {
       if (!worker.isClosing) {
         job.stalls = records.incremented(job.stalls);
         job.wasStalled = true;
-        job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, error: EMPTY });
-        job.stack = EMPTY;
+        job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, error: EMPTY_BYTES });
+        job.stack = EMPTY_BYTES;
       }
       this.#jobs.requeue(queue, ref, job, 0);
     }

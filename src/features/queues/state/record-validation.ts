@@ -11,19 +11,6 @@ import * as records from "./queue-records.ts";
 import { decodeSchedule } from "./stored-schedules.ts";
 import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX } from "../limits.ts";
 import type { RecordValidator } from "../../../core/kv/state/feature-machine.ts";
-import {
-  TYPE_RANKING,
-  TYPE_QUEUE_METADATA,
-  TYPE_QUEUE,
-  TYPE_PAYLOAD,
-  DEAD_WORKERS,
-  TYPE_WORKER,
-  TYPE_CLAIM_LOG,
-  COMPLETED_SIZES,
-  FAILED_SIZES,
-  SCHEDULE_TIMERS,
-  TYPE_UNFINISHED_JOB,
-} from "./queue-records.ts";
 
 /** Returns whether the record is a queue's, and has the type, the list and the body that its tag calls for. */
 function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
@@ -33,11 +20,14 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
   const isSingleton = name.length === 0 && tiebreak > 0 && tiebreak % format.LISTS_PER_PREFIX === 0;
   const hasName = name.length > 0 && name.length <= (tag === records.TAG_KEY ? JOB_KEY_BYTES_MAX : JOB_ID_BYTES_MAX);
   const own = hasName && list >= format.LISTS_PER_PREFIX ? records.listOf(header) : -1;
-  const isRanking = (shared: number): boolean => isSingleton && type === TYPE_RANKING && list === shared;
-  const isMetadata = (first: number, last = first): boolean => type === TYPE_QUEUE_METADATA && own >= first && own <= last;
+  const isRanking = (shared: number): boolean => isSingleton && type === records.TYPE_RANKING && list === shared;
+  const isMetadata = (first: number, last = first): boolean =>
+    type === records.TYPE_QUEUE_METADATA && own >= first && own <= last;
   switch (tag) {
     case records.TAG_QUEUE:
-      return isSingleton && type === TYPE_QUEUE && list === format.WALL_TIMERS && records.decodeQueue(reader) !== undefined;
+      return (
+        isSingleton && type === records.TYPE_QUEUE && list === format.WALL_TIMERS && records.decodeQueue(reader) !== undefined
+      );
     case records.TAG_JOB: {
       const job = records.decodeJob(reader);
       if (job === undefined || own < 0 || own > records.CANCELED || type !== records.typeOfJob(job)) return false;
@@ -46,23 +36,23 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
       return [job.order, job.addedAt, job.readyAt, job.startedAt, job.finishedAt, Math.abs(job.priority)].every(isCount);
     }
     case records.TAG_PAYLOAD:
-      return hasName && type === TYPE_PAYLOAD && list === format.NO_LIST;
+      return hasName && type === records.TYPE_PAYLOAD && list === format.NO_LIST;
     case records.TAG_WORKER: {
-      const isListed = list === format.LEASED_RECORDS || list === DEAD_WORKERS;
-      return hasName && type === TYPE_WORKER && isListed && isCount(records.decodeWorker(reader)?.id);
+      const isListed = list === format.LEASED_RECORDS || list === records.DEAD_WORKERS;
+      return hasName && type === records.TYPE_WORKER && isListed && isCount(records.decodeWorker(reader)?.id);
     }
     case records.TAG_CLAIM_LOG:
-      return isSingleton && type === TYPE_CLAIM_LOG && list === format.WINDOW_TIMERS && !!records.decodeClaimLog(reader);
+      return isSingleton && type === records.TYPE_CLAIM_LOG && list === format.WINDOW_TIMERS && !!records.decodeClaimLog(reader);
     case records.TAG_COMPLETED_SIZE:
-      return isRanking(COMPLETED_SIZES);
+      return isRanking(records.COMPLETED_SIZES);
     case records.TAG_FAILED_SIZE:
-      return isRanking(FAILED_SIZES);
+      return isRanking(records.FAILED_SIZES);
     case records.TAG_SCHEDULE_TIMER:
-      return isRanking(SCHEDULE_TIMERS);
+      return isRanking(records.SCHEDULE_TIMERS);
     case records.TAG_GROUP_TIMER:
       return (
         name.length === 0 &&
-        type === TYPE_RANKING &&
+        type === records.TYPE_RANKING &&
         list === format.WINDOW_TIMERS &&
         (tiebreak + 1) % format.LISTS_PER_PREFIX === 0
       );
@@ -86,19 +76,19 @@ export class QueueRecordValidator implements RecordValidator {
   accepts({ key, value, modRevision }: UnpackedKv): boolean {
     const { type, list, rank, tiebreak } = format.headerOf(value);
     switch (type) {
-      case TYPE_UNFINISHED_JOB:
+      case records.TYPE_UNFINISHED_JOB:
         // The job's order.
         return new DataView(value.buffer, value.byteOffset).getFloat64(format.HEADER_BYTES, true) <= modRevision;
-      case TYPE_WORKER: {
+      case records.TYPE_WORKER: {
         const lease = mapKey(format.splitRecordKey(key).name);
         if (canonicalLease(lease) !== lease) return false;
         return list !== format.LEASED_RECORDS || (rank === leaseHigh(lease) && tiebreak === leaseLow(lease));
       }
-      case TYPE_QUEUE:
-      case TYPE_CLAIM_LOG:
-      case TYPE_RANKING: {
+      case records.TYPE_QUEUE:
+      case records.TYPE_CLAIM_LOG:
+      case records.TYPE_RANKING: {
         const prefix = mapKey(format.splitRecordKey(key).prefix);
-        const id = type === TYPE_RANKING && list === format.WINDOW_TIMERS ? tiebreak + 1 : tiebreak;
+        const id = type === records.TYPE_RANKING && list === format.WINDOW_TIMERS ? tiebreak + 1 : tiebreak;
         if (!this.#prefixes.has(id)) this.#prefixes.set(id, prefix);
         return id <= modRevision && this.#prefixes.get(id) === prefix;
       }

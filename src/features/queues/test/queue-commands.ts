@@ -4,7 +4,7 @@ import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { SnapshotRestorer } from "../../../core/kv/snapshots/snapshot-restorer.ts";
-import { readSnapshot, stateHash, type SnapshotSerializer } from "../../../core/kv/snapshots/snapshot-serializer.ts";
+import { readSnapshot, type SnapshotSerializer } from "../../../core/kv/snapshots/snapshot-serializer.ts";
 import { createTable } from "../../../core/kv/table/packed-table.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { NO_LIST } from "../../../core/kv/unversioned/record-format.ts";
@@ -22,6 +22,7 @@ import {
 import { SCHEDULES } from "../state/queue-records.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import { QUEUE_CLAIM_BYTES_MAX, QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
+import { stateHash } from "../../../core/kv/test/state-hash.ts";
 
 const EMPTY = new Uint8Array(0);
 const NONE = Number.POSITIVE_INFINITY;

@@ -383,7 +383,7 @@ class QueueSimulation {
     }
     for (const member of [machine, this.#replica]) {
       for (const limit of member.authStore.limits.all()) {
-        const { keys, bytes } = member.usageOf(limit)!;
+        const { keys, bytes } = member.data.usageCounters.usageOf(limit)!;
         assert.deepEqual({ keys, bytes }, usage, "a usage counter equals a recount");
       }
     }

@@ -22,6 +22,7 @@ import type { CounterCommand, LimiterCommand } from "../commands/limiter-command
 import { packLimiterResult, type LimiterOutcome, type LimiterResult } from "../commands/limiter-result.ts";
 import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
 import type { FeatureMachine, RecordContext } from "../../../core/kv/state/feature-machine.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** When a new key should be retried if other data, and not its limiter's own keys, has taken the space. Replicated. */
 const RATE_LIMIT_FULL_RETRY_MS = 1_000;
@@ -96,8 +97,10 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const deadline = deadlineOf(counter);
     const header = ref === 0 ? undefined : records.header(ref);
     const scheduled = header === undefined || deadline < header.rank ? this.counters.schedule(prefix, deadline) : NO_LIST;
+    const list = header?.list ?? scheduled;
+    assert(list !== NO_LIST, "every counter is in its limiter's list, or it would never expire");
     const id = counter.id || records.sequence + 1;
-    const value = encodeCounterRecord(counter, header?.list ?? scheduled, id);
+    const value = encodeCounterRecord(counter, list, id);
     if (ref === 0) records.put(recordKey(prefix, COUNTERS.entryTag, key), value);
     else records.replace(ref, value);
     return id;

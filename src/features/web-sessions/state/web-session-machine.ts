@@ -154,11 +154,8 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
       (ref === 0 ? command.id.length : format.HEADER_BYTES - records.value(ref).length);
     if (bytes > 0) {
       if (usage.bytes + keys * format.recordBytes(0, 0) + bytes > usage.maxBytes) return "full";
-      const excess = this.#data.checkUsageGrowth(
-        format.recordKey(prefix, WEB_SESSIONS.headTag),
-        { keys, bytes },
-        this.#context.user,
-      );
+      const headKey = format.recordKey(prefix, WEB_SESSIONS.headTag);
+      const excess = this.#data.checkUsageGrowth(headKey, { keys, bytes }, this.#context.user);
       if (excess !== undefined) return excess;
     }
     const rank = nowMs + command.ttlMs;
