@@ -1,7 +1,7 @@
 /** Creates a node's components, connects them, and defines the order in which each iteration runs them. */
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { EngineError } from "../errors.ts";
-import { CallRouter, type CallRouterParts } from "./call-router.ts";
+import { CallRouter } from "./call-router.ts";
 import { FRAME_RELAY, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK, snapshotRequestFrame } from "./frames/member-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
@@ -39,6 +39,7 @@ import { Quota } from "./persistence/quota.ts";
 import { RaftSnapshots } from "./persistence/raft-snapshots.ts";
 import type { StoreProgress } from "./persistence/stored-state.ts";
 import { createMessageRouter } from "../features/node.ts";
+import type { MessageRouter } from "./feature-hooks.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
@@ -53,21 +54,28 @@ export interface ComponentHost {
 }
 
 /** The components that the node's loop calls directly. */
-export interface Components extends CallRouterParts {
+export interface Components {
   readonly calls: CallRouter;
+  readonly proposals: Proposals;
+  readonly reads: Reads;
   readonly output: RaftOutput;
   readonly snapshots: RaftSnapshots;
   readonly fullDisk: FullDisk;
   readonly spaceAlarms: SpaceAlarms;
+  readonly status: StatusReporter;
+  readonly monitor: Monitor;
+  readonly channels: MessageRouter;
   /** Unknown frames are ignored, because a newer member may send them. */
   readonly frameHandlers: FrameHandlers;
+  /** All components except the applier, which exists only once Raft has started. */
+  readonly parts: readonly NodeComponent[];
   /** Returns the components that run in every iteration, in order. */
   getPolledComponents(applier: PolledComponent): readonly PolledComponent[];
 }
 
 export function createComponents(context: NodeContext, host: ComponentHost): Components {
   const { environment, options, state, bootId, send } = context;
-  const { membership, now } = host;
+  const { membership, now, close } = host;
   const fail = (call: CallId, error: EngineError): void => calls.fail(call, error);
   const write = (internalWrite: InternalWrite): void => calls.writeInternal(internalWrite);
   const isHeld = (): boolean => state.holdsCalls === true;
@@ -153,14 +161,14 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     state,
   ];
   const parts = [...beforeApplying, ...afterApplying, channels];
-  const routed = { membership, proposals, reads, transfers, quota, backup, status, monitor, diagnostics, channels, parts };
-  const calls: CallRouter = new CallRouter(context, { ...routed, now, close: host.close });
+  const shared = { proposals, reads, status, monitor, channels, parts };
+  const calls: CallRouter = new CallRouter(context, { ...shared, membership, transfers, quota, backup, diagnostics, now, close });
 
   const frameHandlers: FrameHandlers = {
     ...membership.frameHandlers,
-    [FRAME_FORWARD]: (from, bytes, raft) => proposals.onForward(from, bytes, raft),
+    [FRAME_FORWARD]: (from, bytes, raft) => proposals.forwarded.receive(from, bytes, raft),
     [FRAME_FORWARD_ACK]: (_from, bytes) => proposals.onForwardAck(bytes),
-    [FRAME_FORWARD_PROBE]: (from, bytes, raft) => proposals.onForwardProbe(from, bytes, raft),
+    [FRAME_FORWARD_PROBE]: (from, bytes, raft) => proposals.forwarded.onProbe(from, bytes, raft),
     [FRAME_SNAPSHOT_BEGIN]: (from, bytes, raft) => snapshots.onBegin(from, bytes, raft),
     [FRAME_SNAPSHOT_CHUNK]: (from, bytes) => snapshots.onChunk(from, bytes),
     [FRAME_SNAPSHOT_ACK]: (from, bytes, _raft, at) => snapshots.onAck(from, bytes, at),
@@ -186,5 +194,5 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);
-  return { ...routed, calls, output, snapshots, fullDisk, spaceAlarms, frameHandlers, getPolledComponents };
+  return { ...shared, calls, output, snapshots, fullDisk, spaceAlarms, frameHandlers, getPolledComponents };
 }

@@ -55,22 +55,10 @@ const BYPASS_MS_MAX = 5;
 
 const isChannelCall = ({ kind }: ToNode): boolean => kind === "publish" || kind === "receive";
 
-type Deliver = (messages: readonly FromNode[]) => void;
-
-interface NodeParts {
-  readonly environment: Environment;
-  readonly options: NodeOptions;
-  readonly storage: Storage;
-  readonly identity: Identity;
-  readonly corruption: Corruption | undefined;
-  readonly createState: (host: StateHost) => OpenedState;
-  readonly deliver: Deliver;
-}
-
 /** A node, independent of any thread. The worker, the inline engine and the simulator all run it. */
 export class Node {
   readonly #environment: Environment;
-  readonly #deliver: Deliver;
+  readonly #deliver: (messages: readonly FromNode[]) => void;
   readonly #context: NodeContext;
   readonly #membership: Membership;
   readonly #state: ReplicatedState;
@@ -98,7 +86,15 @@ export class Node {
   #failure: EngineError | undefined;
   #shutdown: GracefulShutdown | undefined;
 
-  private constructor(parts: NodeParts) {
+  private constructor(parts: {
+    readonly environment: Environment;
+    readonly options: NodeOptions;
+    readonly storage: Storage;
+    readonly identity: Identity;
+    readonly corruption: Corruption | undefined;
+    readonly createState: (host: StateHost) => OpenedState;
+    readonly deliver: (messages: readonly FromNode[]) => void;
+  }) {
     const { environment, options, storage, identity, corruption } = parts;
     this.#environment = environment;
     this.#deliver = parts.deliver;
@@ -149,6 +145,7 @@ export class Node {
     // oxlint-disable-next-line no-this-alias, typescript/no-this-alias -- the getters below have a `this` of their own
     const node = this;
     const post = (message: FromNode): void => this.#post(message);
+    const defer = (callback: () => void): void => this.#defer(callback);
     // V8 would put an object literal with getters in dictionary mode, and this object is on the hot
     // path.
     return new (class implements NodeContext {
@@ -160,7 +157,7 @@ export class Node {
       readonly log: NodeContext["log"] = (level, message, fields) => post({ kind: "log", level, message, fields });
       readonly send: NodeContext["send"] = (to, lane, frame) => node.#membership.relay.send(to, lane, frame);
       readonly wake = () => node.#wake();
-      readonly defer = (callback: () => void) => node.#defer(callback);
+      readonly defer = defer;
       readonly fail = (error: EngineError) => node.#fail(error);
       get state() {
         return node.#state;
@@ -187,8 +184,8 @@ export class Node {
    * Recovers the data directory and starts participating in the cluster. Rejects with the errors
    * that are documented for Engine.open.
    */
-  static open(environment: Environment, options: NodeOptions, deliver: Deliver): Promise<Node> {
-    return Node.#open(environment, options, deliver)
+  static open(environment: Environment, options: NodeOptions, deliver: (messages: readonly FromNode[]) => void): Promise<Node> {
+    return Node.#open(environment, options, deliver, undefined)
       .catch((error: unknown) => {
         if (!isReplaceable(error, options)) throw error;
         return Node.#open(environment, options, deliver, error);
@@ -199,7 +196,12 @@ export class Node {
   }
 
   /** Given `corruption`, the error from a first attempt, the node replaces the directory's member. */
-  static async #open(environment: Environment, options: NodeOptions, deliver: Deliver, corruption?: Corruption): Promise<Node> {
+  static async #open(
+    environment: Environment,
+    options: NodeOptions,
+    deliver: (messages: readonly FromNode[]) => void,
+    corruption: Corruption | undefined,
+  ): Promise<Node> {
     const reportProgress = createOpenProgressLogger(environment.clock, deliver);
     const onProgress = ({ bytes, maxBytes }: DiskProgress): void =>
       reportProgress("replaying", maxBytes === 0 ? 1 : bytes / maxBytes);
@@ -251,7 +253,7 @@ export class Node {
       this.#startRaft(log, clockMark, await this.#membership.timeoutRecord.recover());
     }
     if (options.peer !== undefined) {
-      const enqueue = (peers: MemberId[], peer: MemberId): void => {
+      const reportTo = (peers: MemberId[]) => (peer: MemberId) => {
         peers.push(peer);
         this.#wake();
       };
@@ -262,9 +264,9 @@ export class Node {
           this.#inbox.addFrame({ from, lane, bytes });
           this.#wake();
         },
-        onUp: (peer) => enqueue(this.#inbox.connected, peer),
-        onDown: (peer) => enqueue(this.#inbox.disconnected, peer),
-        onRedialFailed: (peer) => enqueue(this.#inbox.redialFailed, peer),
+        onUp: reportTo(this.#inbox.connected),
+        onDown: reportTo(this.#inbox.disconnected),
+        onRedialFailed: reportTo(this.#inbox.redialFailed),
       });
     }
     this.#membership.start({ hasLog: log !== undefined });

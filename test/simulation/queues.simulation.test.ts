@@ -40,8 +40,8 @@ for (const [name, profile, violation, file, find, replace] of [
     QUEUES,
     /a snapshot rebuilds|was lost|diverged|replicas equal/,
     "core/kv/snapshots/snapshot-serializer.ts",
-    "() => this.#writeUnversioned(unversioned.next().value),",
-"",
+    "recordsOf(unversioned)",
+    "[]",
   ],
   [
     "a list keeps the size of its removed records",

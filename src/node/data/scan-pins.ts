@@ -10,6 +10,7 @@ import { overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { userQuotaError } from "../../protocol/user-quota-error.ts";
+import { expireDue } from "../context/node-component.ts";
 
 /**
  * Idle time after which a scan loses its pin, so that an abandoned scan does not retain history. It
@@ -19,15 +20,16 @@ const SCAN_PIN_IDLE_MS = 60_000;
 
 interface ScanPin {
   readonly pin: Pin;
-  readonly owner: string | undefined;
-  usedAt: number;
+  readonly principal: string | undefined;
+  /** When it is released, unless the scan requests another page. */
+  deadline: number;
 }
 
 /** One per node. A scan is identified by the call that started it. */
 export class ScanPins {
   /** Oldest first. */
   readonly #pins = new Map<CallId, ScanPin>();
-  readonly #countByOwner = new Map<string, number>();
+  readonly #countByPrincipal = new Map<string, number>();
 
   get count(): number {
     return this.#pins.size;
@@ -40,7 +42,7 @@ export class ScanPins {
   /** Records that the scan requested another page. */
   touch(scan: CallId, now: number): void {
     const entry = this.#pins.get(scan);
-    if (entry !== undefined) entry.usedAt = now;
+    if (entry !== undefined) entry.deadline = now + SCAN_PIN_IDLE_MS;
   }
 
   /**
@@ -49,25 +51,26 @@ export class ScanPins {
    * `createPin` returns undefined if the revision cannot be pinned.
    */
   acquire(scan: CallId, createPin: () => Pin | undefined, now: number, quota?: UserQuota): number {
-    const count = quota === undefined ? 0 : (this.#countByOwner.get(quota.owner) ?? 0);
+    const count = quota === undefined ? 0 : (this.#countByPrincipal.get(quota.owner) ?? 0);
     if (quota !== undefined && count >= quota.max) throw userQuotaError("scans", quota.max);
     if (this.#pins.size >= SCANS_MAX)
       throw overLimitError(`too many scans on this node (limit ${SCANS_MAX})`, "scans", SCANS_MAX, RETRY_AFTER_RESOURCE_MS);
+    const deadline = now + SCAN_PIN_IDLE_MS;
     const acquired = createPin();
-    if (acquired !== undefined) this.#pins.set(scan, { pin: acquired, owner: quota?.owner, usedAt: now });
-    if (acquired !== undefined && quota !== undefined) this.#countByOwner.set(quota.owner, count + 1);
-    return now + SCAN_PIN_IDLE_MS;
+    if (acquired !== undefined) this.#pins.set(scan, { pin: acquired, principal: quota?.owner, deadline });
+    if (acquired !== undefined && quota !== undefined) this.#countByPrincipal.set(quota.owner, count + 1);
+    return deadline;
   }
 
   release(scan: CallId): void {
     const entry = this.#pins.get(scan);
     entry?.pin.release();
     this.#pins.delete(scan);
-    if (entry?.owner === undefined) return;
-    const remaining = this.#countByOwner.get(entry.owner)! - 1;
+    if (entry?.principal === undefined) return;
+    const remaining = this.#countByPrincipal.get(entry.principal)! - 1;
     assert(remaining >= 0, "each of a user's scans is counted");
-    if (remaining === 0) this.#countByOwner.delete(entry.owner);
-    else this.#countByOwner.set(entry.owner, remaining);
+    if (remaining === 0) this.#countByPrincipal.delete(entry.principal);
+    else this.#countByPrincipal.set(entry.principal, remaining);
   }
 
   releaseAll(): void {
@@ -83,12 +86,6 @@ export class ScanPins {
 
   /** Releases the pins of idle scans. Returns the next deadline. */
   expire(now: number): number {
-    let nextDeadline = Number.POSITIVE_INFINITY;
-    for (const [scan, { usedAt }] of this.#pins) {
-      const idleAt = usedAt + SCAN_PIN_IDLE_MS;
-      if (idleAt <= now) this.release(scan);
-      else nextDeadline = Math.min(nextDeadline, idleAt);
-    }
-    return nextDeadline;
+    return expireDue(this.#pins, now, (scan) => this.release(scan));
   }
 }

@@ -51,10 +51,11 @@ export function firstRefs(leases: LeaseTable, id: string, limit: number): Record
 }
 
 export function* listReserved(
-  { keys, machine: { reservedPrefixes } }: ListingContext,
+  { keys, machine }: ListingContext,
   query: ListingQuery & ReservedQuery,
 ): Sliced<ListingPage<string>> {
   const { suffix, limit } = query;
+  const { reservedPrefixes } = machine.data;
   const found = new SmallestStrings(query);
   for (const prefix of reservedPrefixes.values()) {
     const walk = keys.walk(...prefixSpan(prefix + suffix));
@@ -64,7 +65,7 @@ export function* listReserved(
     yield SEEK_COST;
   }
   const page = new ListingPage<string>(limit);
-  for (const prefix of found.sorted) if (!page.add(prefix, prefix + RESERVED_SEGMENT + suffix, prefix.length)) break;
+  for (const start of found.sorted) if (!page.add(start, start + RESERVED_SEGMENT + suffix, start.length)) break;
   page.isIncomplete = reservedPrefixes.isIncomplete;
   return page;
 }

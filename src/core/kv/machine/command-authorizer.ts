@@ -65,39 +65,34 @@ export class CommandAuthorizer {
 
   /** Checks up to `budget` keys and returns the remaining budget. */
   step(budget: number): number {
-    const { authStore, leases, leaseWriters, table } = this.#data;
-    const caller = this.#caller!;
     let remaining = budget;
     for (; remaining > 0 && this.isInProgress; remaining--) {
       const permission = this.#leases[this.#leaseIndex]!;
-      if (this.#keys === undefined && this.#decideWithoutKeys(permission)) {
-        this.#leaseIndex++;
-        continue;
-      }
-      this.#keys ??= leases.refs(permission.id).refs[Symbol.iterator]();
-      const next = this.#keys.next();
-      if (next.done === true) leaseWriters.add(permission.id, caller, leases.refs(permission.id).count);
-      else if (authorize(authStore, caller, [{ kind: "write", where: table.key(next.value) }]) === undefined) continue;
-      else {
-        leaseWriters.recordDenial(permission.id, table.key(next.value), leases.refs(permission.id).count);
-        this.#deny(permission);
-      }
+      const isPermitted = this.#checkNextKey(permission.id);
+      if (isPermitted === undefined) continue;
+      if (!isPermitted) this.#deny(permission);
       this.#keys = undefined;
       this.#leaseIndex++;
     }
     return remaining;
   }
 
-  /** Returns false if the lease's keys must be checked. */
-  #decideWithoutKeys(permission: LeasePermission): boolean {
-    const { id } = permission;
-    if (id === "") return true;
-    if (!this.#areRecordsDenied(id)) {
-      if (this.#data.leaseWriters.has(id, this.#caller!)) return true;
-      if (!this.#isStillDenied(id)) return false;
+  /** Returns whether the caller may use the lease, or undefined if more of its keys must be checked. */
+  #checkNextKey(lease: string): boolean | undefined {
+    const { authStore, leases, leaseWriters, table } = this.#data;
+    const caller = this.#caller!;
+    if (this.#keys === undefined) {
+      if (lease === "") return true;
+      if (this.#areRecordsDenied(lease)) return false;
+      if (leaseWriters.has(lease, caller)) return true;
+      if (this.#isStillDenied(lease)) return false;
+      this.#keys = leases.refs(lease).refs[Symbol.iterator]();
     }
-    this.#deny(permission);
-    return true;
+    const next = this.#keys.next();
+    if (next.done === true) leaseWriters.add(lease, caller, leases.refs(lease).count);
+    else if (authorize(authStore, caller, [{ kind: "write", where: table.key(next.value) }]) === undefined) return undefined;
+    else leaseWriters.recordDenial(lease, table.key(next.value), leases.refs(lease).count);
+    return next.done === true;
   }
 
   #areRecordsDenied(lease: string): boolean {

@@ -3,7 +3,6 @@
  * and set them. They are restricted to safe integers, for which addition is exact.
  */
 import type { RecordRef, Table } from "../table/table.ts";
-import { mapKeyToBytes } from "../../bytes.ts";
 
 const MINUS = 0x2d;
 const ZERO = 0x30;
@@ -18,11 +17,6 @@ export function counterSum(table: Table, ref: RecordRef, by: number): number | "
   const current = ref === 0 ? 0 : parseCounter(table.value(ref));
   if (current === undefined) return "notCounter";
   return Number.isSafeInteger(current) && Number.isSafeInteger(current + by) ? current + by : "counterRange";
-}
-
-/** Encodes a safe integer as a counter value. */
-export function encodeCounter(counter: number): Uint8Array {
-  return mapKeyToBytes(String(counter));
 }
 
 function parseCounter(value: Uint8Array): number | undefined {

@@ -16,10 +16,7 @@
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
-import type { UsageLimit } from "../auth/usage-limits.ts";
 import type { AuthStore } from "../auth/auth-store.ts";
-import type { HistoryTracker } from "../table/history-tracker.ts";
-import { NO_OWNER, sessionOwnerOf } from "../auth/caller.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { readTxn } from "../commands/txn-codec.ts";
@@ -32,8 +29,7 @@ import type { ReadRejection } from "../reads/point-reads.ts";
 import { RangeReader, type ReadView, type RangeReaderOptions } from "../reads/range-reader.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { withAllValues } from "../results/omitted-values.ts";
-import type { LeaseColumns, LeaseTable } from "../state/lease-table.ts";
-import type { StorageUsage } from "../state/usage-counters.ts";
+import type { LeaseColumns } from "../state/lease-table.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import { MvccStore } from "../state/mvcc-store.ts";
 import { combinePins, Pins, type Pin } from "../table/pins.ts";
@@ -43,7 +39,6 @@ import type { AuthChangeListener } from "./control-commands.ts";
 import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
 import { ReadOnlyTxn } from "./read-only-txn.ts";
 import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
-import type { ReservedPrefixes } from "../state/reserved-prefixes.ts";
 import type { FeatureMachines } from "../../../features/state.ts";
 
 /** The history limits until a command sets others. Replicated. */
@@ -80,7 +75,8 @@ export class KvMachine {
   onAuthChanged: AuthChangeListener | undefined = undefined;
   /** Called after each entry, before the next can start. */
   onApplied: (() => void) | undefined = undefined;
-  protected readonly data: MvccStore;
+  /** For reading only. While an entry is being applied, it holds a part of that entry's changes, and is ahead of `revision`. */
+  readonly data: MvccStore;
   readonly #context: CommandContext;
   readonly #applier: EntryApplier;
   readonly #pins: Pins = new Pins();
@@ -169,11 +165,6 @@ export class KvMachine {
     return ref === 0 ? 0 : this.table.valueBytes(ref);
   }
 
-  /** For reading only. */
-  get historyTracker(): HistoryTracker {
-    return this.data.history;
-  }
-
   /**
    * Records superseded at or before this revision may have been freed from this member's memory.
    * Never exceeds the compact revision.
@@ -194,33 +185,9 @@ export class KvMachine {
     return this.#context.clockMs;
   }
 
-  /** Counts deleted keys that had a lease. Differs between members. */
-  get leasedKeysDeleted(): number {
-    return this.data.leasedKeysDeleted;
-  }
-
   /** Only the machine may modify the auth store. */
   get authStore(): AuthStore {
     return this.data.authStore;
-  }
-
-  /** Returns the current usage under a key or byte limit (state/usage-counters.ts). */
-  usageOf(limit: UsageLimit): Readonly<StorageUsage> | undefined {
-    return this.data.usageCounters.usageOf(limit);
-  }
-
-  /** Returns a user's leases and sessions, each only if the limit sets a maximum for it. */
-  ownedResourceCounts({ of, values }: UsageLimit): { readonly leases?: number; readonly sessions?: number } {
-    const owner = "user" in of ? sessionOwnerOf(of) : NO_OWNER;
-    return {
-      ...(values.maxLeases === undefined ? {} : { leases: this.data.leases.countOf(owner) }),
-      ...(values.maxSessions === undefined ? {} : { sessions: this.data.sessions.countOf(owner) }),
-    };
-  }
-
-  /** Returns the user who wrote a revision, or "" (auth/revision-authors.ts). */
-  authorOf(revision: number): string {
-    return this.data.authors.get(revision);
   }
 
   /**
@@ -263,10 +230,6 @@ export class KvMachine {
   wallClockAt(clockMs: number): number | undefined {
     const { offsetMs } = this.data.times;
     return offsetMs === undefined ? undefined : clockMs + offsetMs;
-  }
-
-  get leases(): number {
-    return this.data.leases.count;
   }
 
   /** Whether an entry is partially applied. */
@@ -370,8 +333,9 @@ export class KvMachine {
     revision: number,
     maxBytes: number = RESULT_BYTES_MAX,
   ): Uint8Array<ArrayBuffer> | ReadRejection {
-    const lookup = { reads, count, revision, maxBytes };
-    return this.#checkRevision(revision) ?? lookUpPoints(this.table, lookup, this.#readResultWriter);
+    return (
+      this.#checkRevision(revision) ?? lookUpPoints(this.table, { reads, count, revision, maxBytes }, this.#readResultWriter)
+    );
   }
 
   /** Starts a range read. The caller must finish or cancel it. */
@@ -406,19 +370,8 @@ export class KvMachine {
    */
   lease(id: string, withKeys: boolean, maxBytes: number = RESULT_BYTES_MAX): LeaseReader | undefined {
     assert(!this.applying, "leases must be read between entries");
-    const { leases } = this.data;
-    if (!leases.isLive(id, this.#context.clockMs)) return undefined;
-    const pin = this.#pins.acquire(this.#context.revision);
-    return new LeaseReader({ table: this.table, leases, id, withKeys, pin, maxBytes });
-  }
-
-  /** For reading only. While an entry is being applied, it may be ahead of `revision`. */
-  get leaseTable(): LeaseTable {
-    return this.data.leases;
-  }
-
-  get reservedPrefixes(): ReservedPrefixes {
-    return this.data.reservedPrefixes;
+    if (!this.data.leases.isLive(id, this.#context.clockMs)) return undefined;
+    return new LeaseReader(this.data, id, withKeys, this.#pins.acquire(this.#context.revision), maxBytes);
   }
 
   /**

@@ -49,8 +49,10 @@ export class ReadOnlyTxn {
     this.#pin?.release();
     if (executor.truncated) this.#rejection = { rejected: "tooLarge", revision: executor.revision };
     else if (executor.rejection !== undefined) {
-      const { code, max = executor.revision } = executor.rejection;
-      this.#rejection = { rejected: code === "future" ? "future" : "compacted", revision: max };
+      this.#rejection = {
+        rejected: executor.rejection.code === "future" ? "future" : "compacted",
+        revision: executor.rejection.max ?? executor.revision,
+      };
     } else this.#results.endTxn(executor.revision, executor.succeeded, false);
     return true;
   }

@@ -23,8 +23,9 @@ export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWrit
   for (let remaining = Math.min(count, POINT_READS_MAX); remaining > 0; remaining--) {
     const key = reader.next();
     let ref = key === undefined || key.length === 0 ? 0 : table.find(key);
-if (ref !== 0) ref = modRevisions ? recordAt(table, key!, modRevisions[count - remaining]!, revision) : table.asOf(ref, revision);
-if (ref === 0 || table.version(ref) === 0) {
+    const wanted = modRevisions?.[count - remaining];
+    if (ref !== 0) ref = wanted === undefined ? table.asOf(ref, revision) : recordAt(table, key!, wanted, revision);
+    if (ref === 0 || table.version(ref) === 0) {
       writer.u8(READ_ABSENT);
     } else if (writer.length >= maxBytes) {
       writer.u8(READ_OMITTED);

@@ -16,7 +16,7 @@ import { RESULT_BYTES_MAX } from "../../limits.ts";
 import type { PackedRangeResult, ReadRejection } from "./point-reads.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { SortedRecords } from "./sorted-records.ts";
-import type { RecordRef, Table, TableCursor } from "../table/table.ts";
+import { liveAsOf, type RecordRef, type Table, type TableCursor } from "../table/table.ts";
 
 /** In a range read, copying this many bytes (2 ** 12) costs about as much as handling one record. */
 const RANGE_COPY_BYTES_PER_RECORD_LOG2 = 12;
@@ -136,8 +136,8 @@ export class RangeReader {
         else this.#phase = "sort";
         return budget;
       }
-      const ref = table.asOf(newest, revision);
-      if (ref === 0 || table.version(ref) === 0) continue;
+      const ref = liveAsOf(table, newest, revision);
+      if (ref === 0) continue;
       if (this.#countsDuringScan) this.#count++;
       if (request.countOnly || (this.#more && this.#countsDuringScan)) continue;
       if (this.#hasFilters && !this.#matchesFilters(ref)) continue;

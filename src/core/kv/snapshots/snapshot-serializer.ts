@@ -11,20 +11,10 @@ import { crc32 } from "../../checksum.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import { writeCachedResult, writeSession } from "./session-records.ts";
 import { CAUSES } from "../table/event-queue.ts";
-import {
-  SNAPSHOT_HEADER_BYTES,
-  SNAPSHOT_MAGIC,
-  SNAPSHOT_VERSION,
-  TAG_BASE,
-  TAG_DELETE,
-  TAG_END,
-  TAG_LEASE,
-  TAG_PUT,
-  TAG_UNVERSIONED,
-} from "./format.ts";
+import * as format from "./format.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { recordsOf } from "../unversioned/unversioned-store.ts";
-import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./auth-records.ts";
+import { authRecordTexts, leasePrincipalText, writeAuthRecord } from "./auth-records.ts";
 
 /**
  * Maximum number of records visited per slice of a snapshot stream, which bounds the pause. A slice
@@ -32,22 +22,21 @@ import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./auth-records
  */
 const SNAPSHOT_SLICE_RECORDS_MAX = 1_024;
 
-/** The number of sections before the base records. */
-const PREAMBLE_SECTIONS = 5;
+/** Writes a part of the stream, and yields after each record that it has visited. */
+type Section = Iterator<void, void>;
 
 /** Created by readSnapshot(). Call read() until it returns undefined, or cancel(). */
 export class SnapshotSerializer {
   readonly #source: SnapshotView;
   readonly #isHashed: boolean;
   readonly #writer: ByteWriter = new ByteWriter(65_536);
-  /** The sections that remain, in order. Each call writes at most one record, and returns false once its section is complete. */
-  #sections: (() => boolean)[];
+  /** The sections that remain to be written. */
+  #sections: Section[];
+  readonly #preamble: readonly Section[];
   #sent = 0;
+  /** The checksum of the stream before the writer's contents. */
   #crc = 0;
-  /**
-   * The checksum of all records except leases, and the sum of the checksums of the leases. See
-   * `hash`.
-   */
+  /** The checksum of all records except leases, and the sum of the checksums of the leases. See `hash`. */
   #recordsCrc = 0;
   #leasesSum = 0;
   #baseCount = 0;
@@ -57,23 +46,13 @@ export class SnapshotSerializer {
   constructor(source: SnapshotView, isHashed = true) {
     this.#isHashed = isHashed;
     this.#source = source;
-    const { table, compactRevision, sessions } = source;
-    const authTexts = authRecordTexts(source);
-    const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", compactRevision);
-    const unversioned = recordsOf(source.unversioned);
-    let [lease, session, result, event] = [0, 0, 0, table.seekEvent(compactRevision + 1)];
-    this.#sections = [
-      () => this.#writeHeader(),
-      () => this.#writeLease(lease++),
-      () => this.#writeHashed(sessions.sessions[session++], writeSession),
-      () => this.#writeHashed(sessions.results[result++], writeCachedResult),
-      () => this.#writeHashed(authTexts.next().value, writeAuthRecord),
-      // The first change has revision 2, so an uncompacted state has no base.
-      () => this.#writeBase(compactRevision < 2 ? 0 : cursor.next()),
-      () => this.#writeEvent(event < table.endEvent ? table.event(event++) : 0),
-      () => this.#writeUnversioned(unversioned.next().value),
-      () => this.#writeEnd(),
+    this.#preamble = [
+      this.#writeHeaderAndLeases(),
+      this.#writeEach(source.sessions.sessions, writeSession),
+      this.#writeEach(source.sessions.results, writeCachedResult),
+      this.#writeEach(authRecordTexts(source), writeAuthRecord),
     ];
+    this.#sections = [...this.#preamble, this.#writeBase(), this.#writeEvents(), this.#writeUnversionedAndEnd()];
   }
 
   /**
@@ -89,7 +68,10 @@ export class SnapshotSerializer {
       if (this.#sections.length === 0) return undefined;
       this.#sent = 0;
       writer.length = 0;
-      this.#fill(targetBytes);
+      const sections = this.#sections;
+      for (let budget = SNAPSHOT_SLICE_RECORDS_MAX; budget > 0 && writer.length < targetBytes && sections.length > 0; budget--)
+        if (sections[0]!.next().done === true) sections.shift();
+      this.#crc = crc32(writer.written(), this.#crc);
     }
     const slice = writer.written(this.#sent).slice(0, maxBytes);
     this.#sent += slice.length;
@@ -97,11 +79,11 @@ export class SnapshotSerializer {
   }
 
   /**
-   * Ends the stream before the first base record, leaving only the unversioned state: leases,
-   * sessions, cached results and the auth store. The caller must not have read yet, and must call cancel() afterward.
+   * Ends the stream before the first base record, leaving only the leases, sessions, cached results
+   * and the auth store. The caller must call it before read(), and cancel() afterward.
    */
   onlyPreamble(): this {
-    this.#sections.length = PREAMBLE_SECTIONS;
+    this.#sections = [...this.#preamble];
     return this;
   }
 
@@ -121,90 +103,92 @@ export class SnapshotSerializer {
     return (this.#recordsCrc ^ Math.imul(this.#leasesSum, 0x9e37_79b1)) >>> 0;
   }
 
-  #fill(maxBytes: number): void {
-    const [writer, sections] = [this.#writer, this.#sections];
-    for (let budget = SNAPSHOT_SLICE_RECORDS_MAX; budget > 0 && writer.length < maxBytes && sections.length > 0; budget--)
-      if (!sections[0]!()) sections.shift();
-    // After the end record, nothing reads this checksum any more.
-    this.#crc = crc32(writer.written(), this.#crc);
-  }
-
-  #writeHeader(): false {
+  *#writeHeaderAndLeases(): Section {
     const writer = this.#writer;
-    const source = this.#source;
-    writer.reserve(SNAPSHOT_HEADER_BYTES);
-    writer.u32(SNAPSHOT_MAGIC);
-    writer.u32(SNAPSHOT_VERSION);
-    writer.f64(source.revision);
-    writer.f64(source.compactRevision);
-    writer.f64(source.clockMs);
-    writer.f64(source.limits.maxRevisions);
-    writer.f64(source.limits.maxBytes);
-    writer.f64(source.leases.count);
-    writer.f64(source.sessions.sessions.length);
-    this.#recordsCrc = crc32(writer.written());
-    return false;
-  }
-
-  #writeLease(at: number): boolean {
-    const writer = this.#writer;
-    const { leases } = this.#source;
-    if (at >= leases.count) return false;
-    const owner = leases.owners[at];
-    if (owner !== leases.owners[at - 1]) writeAuthRecord(writer, leaseOwnerText(owner));
-    const start = writer.length;
-    writer.u8(TAG_LEASE);
-    writer.u8(leases.kind[at]!);
-    writer.u32(leases.idHigh[at]!);
-    writer.u32(leases.idLow[at]!);
-    writer.f64(leases.ttlMs[at]!);
-    writer.f64(leases.dueMs[at]!);
-    const crc = crc32(writer.written(start));
-    this.#leasesSum = (this.#leasesSum + (owner === undefined ? crc : crc32(mapKeyToBytes(owner), crc))) >>> 0;
-    return true;
-  }
-
-  #writeHashed<T>(record: T | undefined, write: (writer: ByteWriter, record: T) => void): boolean {
-    if (record === undefined) return false;
-    const start = this.#writer.length;
-    write(this.#writer, record);
-    this.#recordsCrc = crc32(this.#writer.written(start), this.#recordsCrc);
-    return true;
-  }
-
-  #writeBase(newest: RecordRef): boolean {
-    const { table, compactRevision } = this.#source;
-    if (newest === 0) return false;
-    const ref = table.asOf(newest, compactRevision);
-    if (ref === 0 || table.version(ref) === 0) return true;
-    this.#writeKv(TAG_BASE, table, ref);
-    this.#baseCount++;
-    return true;
-  }
-
-  #writeEvent(ref: RecordRef): boolean {
-    const writer = this.#writer;
-    const { table, revision } = this.#source;
-    if (ref === 0 || table.revision(ref) > revision) return false;
-    const start = writer.length;
-    const cause = table.deletionCause(ref);
-    if (cause === undefined) this.#writeKv(TAG_PUT, table, ref);
-    else {
-      writer.u32(TAG_DELETE | (CAUSES.indexOf(cause) << 8));
-      writer.f64(table.revision(ref));
-      writer.bytes(table.key(ref));
-      this.#hashFrom(start);
+    const { revision, compactRevision, clockMs, limits, leases, sessions } = this.#source;
+    writer.u32(format.SNAPSHOT_MAGIC);
+    writer.u32(format.SNAPSHOT_VERSION);
+    for (const number of [revision, compactRevision, clockMs, limits.maxRevisions, limits.maxBytes]) writer.f64(number);
+    writer.f64(leases.count);
+    writer.f64(sessions.sessions.length);
+    this.#hashFrom(0);
+    yield;
+    for (let at = 0; at < leases.count; at++) {
+      const principal = leases.principals[at];
+      if (principal !== leases.principals[at - 1]) writeAuthRecord(writer, leasePrincipalText(principal));
+      const start = writer.length;
+      writer.u8(format.TAG_LEASE);
+      writer.u8(leases.kind[at]!);
+      writer.u32(leases.idHigh[at]!);
+      writer.u32(leases.idLow[at]!);
+      writer.f64(leases.ttlMs[at]!);
+      writer.f64(leases.dueMs[at]!);
+      const crc = crc32(writer.written(start));
+      this.#leasesSum = (this.#leasesSum + (principal === undefined ? crc : crc32(mapKeyToBytes(principal), crc))) >>> 0;
+      yield;
     }
-    this.#events++;
-    return true;
   }
 
-  #writeUnversioned(ref: RecordRef | undefined): boolean {
-    if (ref !== undefined && ref !== 0) this.#writeKv(TAG_UNVERSIONED, this.#source.unversioned.table!, ref);
-    return ref !== undefined;
+  *#writeEach<T>(records: Iterable<T>, write: (writer: ByteWriter, record: T) => void): Section {
+    for (const record of records) {
+      const start = this.#writer.length;
+      write(this.#writer, record);
+      this.#hashFrom(start);
+      yield;
+    }
   }
 
+  *#writeBase(): Section {
+    const { table, compactRevision } = this.#source;
+    // The first change has revision 2, so an uncompacted state has no base.
+    if (compactRevision < 2) return;
+    for (const ref of recordsOf({ table, sequence: compactRevision })) {
+      if (ref !== 0) this.#baseCount++;
+      this.#writeKv(format.TAG_BASE, table, ref);
+      yield;
+    }
+  }
+
+  *#writeEvents(): Section {
+    const writer = this.#writer;
+    const { table, revision, compactRevision } = this.#source;
+    for (let position = table.seekEvent(compactRevision + 1); position < table.endEvent; position++) {
+      const ref = table.event(position);
+      if (table.revision(ref) > revision) return;
+      const cause = table.deletionCause(ref);
+      if (cause === undefined) this.#writeKv(format.TAG_PUT, table, ref);
+      else {
+        const start = writer.length;
+        writer.u32(format.TAG_DELETE | (CAUSES.indexOf(cause) << 8));
+        writer.f64(table.revision(ref));
+        writer.bytes(table.key(ref));
+        this.#hashFrom(start);
+      }
+      this.#events++;
+      yield;
+    }
+  }
+
+  *#writeUnversionedAndEnd(): Section {
+    const writer = this.#writer;
+    const { unversioned, pin } = this.#source;
+    for (const ref of recordsOf(unversioned)) {
+      this.#writeKv(format.TAG_UNVERSIONED, unversioned.table!, ref);
+      yield;
+    }
+    // Like the end of any other section, this takes a step, so that the end record can start a new slice.
+    yield;
+    const crc = crc32(writer.written(), this.#crc);
+    writer.u32(format.TAG_END);
+    writer.f64(this.#baseCount);
+    writer.f64(this.#events);
+    writer.u32(crc);
+    pin.release();
+  }
+
+  /** Writes nothing if `ref` is 0. */
   #writeKv(tag: number, table: Table, ref: RecordRef): void {
+    if (ref === 0) return;
     const start = this.#writer.length;
     this.#writer.u8(tag);
     writeKv(this.#writer, table, ref, false);
@@ -213,17 +197,6 @@ export class SnapshotSerializer {
 
   #hashFrom(start: number): void {
     if (this.#isHashed) this.#recordsCrc = crc32(this.#writer.written(start), this.#recordsCrc);
-  }
-
-  #writeEnd(): false {
-    const writer = this.#writer;
-    const crc = crc32(writer.written(), this.#crc);
-    writer.u32(TAG_END);
-    writer.f64(this.#baseCount);
-    writer.f64(this.#events);
-    writer.u32(crc);
-    this.#source.pin.release();
-    return false;
   }
 }
 
@@ -243,14 +216,4 @@ export function readBootstrapSnapshot(machine: KvMachine, bumpRevision: number, 
 /** Starts reading a bootstrap state, to which no entry has been applied, as of a higher start revision. */
 export function readRaisedSnapshot(machine: KvMachine, revision: number): SnapshotSerializer {
   return new SnapshotSerializer(raiseBootstrapState(machine.copy(), revision), false);
-}
-
-/**
- * Returns a hash that is identical on members that have applied the same entries. It reads the
- * whole state synchronously, so use it only in tests and checks. Must be called between entries.
- */
-export function stateHash(machine: Pick<KvMachine, "copy">): number {
-  const serializer = readSnapshot(machine);
-  while (serializer.read(65_536) !== undefined);
-  return serializer.hash;
 }

@@ -19,8 +19,7 @@ import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } fro
 import { ReservedPrefixes } from "./reserved-prefixes.ts";
 import { SpaceBudget } from "../unversioned/space-budget.ts";
 import { UnversionedStore } from "../unversioned/unversioned-store.ts";
-
-const EMPTY_BYTES = new Uint8Array(0);
+import { EMPTY_BYTES } from "../../bytes.ts";
 
 /** The replicated data, without the state machine's position in the log. */
 export class MvccStore {
@@ -36,7 +35,7 @@ export class MvccStore {
   readonly reservedPrefixes: ReservedPrefixes;
   readonly unversioned: UnversionedStore;
   readonly budget: SpaceBudget;
-  /** Logical size of the live keys (docs/formats.md). Only this class may modify it. */
+  /** Logical size of the live keys (docs/formats.md). */
   liveBytes = 0;
   /** Reused for every record. The table copies what it needs from them. */
   readonly #putRecord: { key: Uint8Array; value: Uint8Array; revision: number; lease: string | undefined };
@@ -98,15 +97,7 @@ export class MvccStore {
       : { keys: 0, bytes: valueBytes - this.table.valueBytes(previous) };
   }
 
-  /**
-   * Returns the limit that a put would exceed, or undefined. `user` is undefined unless the writer
-   * is a user in the auth store.
-   */
-  checkUsageLimits(key: Uint8Array, valueBytes: number, user: string | undefined): LimitExcess | undefined {
-    return this.checkUsageGrowth(key, this.growthOf(key, valueBytes), user);
-  }
-
-  /** Like checkUsageLimits(), for any growth that is charged to this key. */
+  /** Returns the limit that growth under this key would exceed, if any. `user` is set only for a user of the auth store. */
   checkUsageGrowth(key: Uint8Array, growth: StorageUsage, user: string | undefined): LimitExcess | undefined {
     const counters = this.usageCounters.forKey(key).filter((counter) => limitAppliesTo(counter, user));
     // Sort by slot. The index's order differs between members, but all must cache the same rejection.
@@ -155,12 +146,10 @@ export class MvccStore {
       this.liveBytes -= superseded;
     } else this.reservedPrefixes.onKeyCreated(key);
     this.history.add(revision, bytes);
-    if (this.usageCounters.isActive)
-      this.usageCounters.record(
-        key,
-        previous === 0 ? 1 : 0,
-        value.length + (previous === 0 ? key.length : -table.valueBytes(previous)),
-      );
+    if (this.usageCounters.isActive) {
+      if (previous === 0) this.usageCounters.record(key, 1, key.length + value.length);
+      else this.usageCounters.record(key, 0, value.length - table.valueBytes(previous));
+    }
     // Attach before detaching, because the old and new lease may be the same and must not be
     // removed in between.
     if (lease !== undefined) this.leases.attach(lease, ref);

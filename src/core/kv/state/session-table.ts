@@ -22,6 +22,7 @@ import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
 import { leaseDeadline } from "./lease-table.ts";
 import { SESSION_SLOTS_MAX, SESSIONS_MAX, COMMANDS_MAX } from "../../limits.ts";
+import { EMPTY_BYTES } from "../../bytes.ts";
 
 /** The overhead that each cached result is charged against RESULT_CACHE_BYTES_MAX, in addition to its size. Replicated. */
 export const CACHED_RESULT_OVERHEAD_BYTES = 256;
@@ -49,7 +50,6 @@ export const FLAG_BODY_DROPPED = 128;
  * batch are still safe integers.
  */
 export const SESSION_SEQUENCE_MAX: number = Number.MAX_SAFE_INTEGER - COMMANDS_MAX;
-const NO_BYTES = new Uint8Array(0);
 
 /** The immutable body of a cached result, as a node in the list of all such bodies. */
 export interface CachedResult {
@@ -66,8 +66,8 @@ export interface Session {
   readonly low: number;
   readonly window: number;
   readonly lifeMs: number;
-  /** The caller that opened this client session (sessionOwnerOf). No other caller can read its results. */
-  owner: string;
+  /** The caller that opened this client session (principalOf). No other caller can read its results. */
+  principal: string;
   dueMs: number;
   acked: number;
   /** The highest sequence number that has a result. */
@@ -149,26 +149,26 @@ export class SessionTable {
   }
 
   /** Returns undefined if there is no such session. */
-  ownerOf(high: number, low: number): string | undefined {
-    return this.#find(high, low)?.owner;
+  principalOf(high: number, low: number): string | undefined {
+    return this.#find(high, low)?.principal;
   }
 
   /** Returns false if there is no such session. */
-  setOwner(high: number, low: number, owner: string): boolean {
+  setPrincipal(high: number, low: number, principal: string): boolean {
     const session = this.#find(high, low);
-    if (session !== undefined) session.owner = owner;
+    if (session !== undefined) session.principal = principal;
     return session !== undefined;
   }
 
-  countOf(owner: string): number {
+  countOf(principal: string): number {
     let count = 0;
-    for (const session of this.#sessions) if (session.owner === owner) count++;
+    for (const session of this.#sessions) if (session.principal === principal) count++;
     return count;
   }
 
-  /** Transfers all of one owner's sessions to another owner. */
-  replaceOwner(owner: string, newOwner: string): void {
-    for (const session of this.#sessions) if (session.owner === owner) session.owner = newOwner;
+  /** Transfers all of one principal's sessions to another principal. */
+  replacePrincipal(principal: string, newPrincipal: string): void {
+    for (const session of this.#sessions) if (session.principal === principal) session.principal = newPrincipal;
   }
 
   /** Expires the sessions that are due. */
@@ -220,44 +220,25 @@ export class SessionTable {
 
   /**
    * Caches the result of the last command that begin() checked. The table takes ownership of
-   * `bytes`, which is empty if the other arguments describe the whole result.
+   * `bytes`, which is omitted if the other arguments describe the whole result.
    */
-  cacheResult(op: number, rejection: number, flags: number, revision: number, bytes: Uint8Array = NO_BYTES): void {
-    assert(this.#last !== undefined, "begin() must be called before cacheResult()");
-    this.cacheRevision(op | (rejection << 8) | (flags << 16), revision);
-    if (bytes.length > 0) this.#cacheBody(this.#last, this.#sequence, bytes);
-  }
-
-  /** Caches the result of an applied command that consists of only a revision. */
-  cacheRevision(op: number, revision: number): void {
-    const session = this.#last!;
+  cacheResult(op: number, rejection: number, flags: number, revision: number, bytes?: Uint8Array): void {
+    const session = this.#last;
+    assert(session !== undefined, "begin() must be called before cacheResult()");
     const at = this.#at;
     const sequence = this.#sequence;
-    session.outcomes[at] = op;
+    session.outcomes[at] = op | (rejection << 8) | (flags << 16);
     session.revision[at] = revision;
     if (sequence > session.highest) session.highest = sequence;
+    if (bytes !== undefined && bytes.length > 0) this.#cacheBody(session, sequence, bytes);
   }
 
-  get cachedOp(): number {
-    return this.#last!.outcomes[this.#at]! & 0xff;
-  }
-
-  /** The numeric rejection code, or 0 if the command was applied. */
-  get cachedRejection(): number {
-    return (this.#last!.outcomes[this.#at]! >>> 8) & 0xff;
-  }
-
-  /** The cached flags, including FLAG_BODY_CACHED or FLAG_BODY_DROPPED. */
-  get cachedFlags(): number {
-    return this.#last!.outcomes[this.#at]! >>> 16;
-  }
-
-  get cachedRevision(): number {
-    return this.#last!.revision[this.#at]!;
-  }
-
-  get cachedBytes(): Uint8Array {
-    return this.#last!.results[this.#at]?.bytes ?? NO_BYTES;
+  /** Returns what cacheResult() got for a duplicate. The flags also have FLAG_BODY_CACHED or FLAG_BODY_DROPPED. */
+  cachedResult(): Readonly<Record<"op" | "rejection" | "flags" | "revision", number>> & { readonly bytes: Uint8Array } {
+    const { outcomes, revision, results } = this.#last!;
+    const outcome = outcomes[this.#at]!;
+    const bytes = results[this.#at]?.bytes ?? EMPTY_BYTES;
+    return { op: outcome & 0xff, rejection: (outcome >>> 8) & 0xff, flags: outcome >>> 16, revision: revision[this.#at]!, bytes };
   }
 
   /** Returns a copy of the current state that is unaffected by later changes. */
@@ -282,8 +263,8 @@ export class SessionTable {
 
   /** Restores a result slot. Slots must be restored in ascending order. Returns false if it is invalid. */
   restoreSlot(session: Session, sequence: number, outcome: number, revision: number): boolean {
-    if (sequence <= Math.max(session.acked, session.highest) || sequence > session.acked + session.window) return false;
-    if ((outcome & 0xff) === 0) return false;
+    const isInWindow = sequence > Math.max(session.acked, session.highest) && sequence <= session.acked + session.window;
+    if (!isInWindow || (outcome & 0xff) === 0) return false;
     if (sequence - session.acked > session.outcomes.length) grow(session, sequence - session.acked);
     const at = sequence & (session.outcomes.length - 1);
     session.outcomes[at] = outcome;
@@ -320,7 +301,7 @@ export class SessionTable {
       low,
       window,
       lifeMs,
-      owner: "",
+      principal: "",
       dueMs,
       acked,
       highest: acked,

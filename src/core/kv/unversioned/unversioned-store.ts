@@ -14,7 +14,7 @@ import { DATA_BYTES_MAX, WALL_MS_MAX } from "../../limits.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
 import { createTable, type PackedTable, type TableOptions } from "../table/packed-table.ts";
 import { Pins, type Pin } from "../table/pins.ts";
-import type { RecordRef, Table } from "../table/table.ts";
+import { liveAsOf, type RecordRef, type Table } from "../table/table.ts";
 import { ListIndex } from "./list-index.ts";
 import {
   LISTS_PER_PREFIX,
@@ -282,10 +282,7 @@ export class UnversionedStore implements UnversionedScalars {
 export function* recordsOf({ table, sequence }: Pick<UnversionedView, "table" | "sequence">): Generator<RecordRef, undefined> {
   if (table === undefined) return;
   const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", sequence);
-  for (let newest = cursor.next(); newest !== 0; newest = cursor.next()) {
-    const ref = table.asOf(newest, sequence);
-    yield ref !== 0 && table.version(ref) > 0 ? ref : 0;
-  }
+  for (let newest = cursor.next(); newest !== 0; newest = cursor.next()) yield liveAsOf(table, newest, sequence);
 }
 
 function prefixIdOf(list: number): number {

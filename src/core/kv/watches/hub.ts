@@ -67,8 +67,6 @@ const RESET_BYTES_MIN = 4_096;
 /** Keeps each part of a large revision, and all buffered parts together, to a bounded amount of memory. */
 const PART_LIMITS: PartLimits = { events: REVISION_PART_EVENTS, bytes: 2 << 20, totalBytes: 32 << 20, minBytes: 4_096 };
 
-export { REVISION_PART_EVENTS } from "../../limits.ts";
-export { RESET_BYTES_MAX } from "../../limits.ts";
 export type { WatchOutput, WatchRequest } from "./watcher.ts";
 
 const EMPTY = { bytes: new Uint8Array(0), count: 0, reason: undefined, compactRevision: undefined, more: false } as const;
@@ -348,7 +346,7 @@ export class WatchHub {
       distance = events;
     }
     if (distance > COHORT_JOIN_EVENTS_MAX && this.#cohorts.length < COHORTS_MAX)
-      this.#cohorts.push((nearest = this.#cohortAt(watcher.nextRevision, watcher.eventOffset)));
+      nearest = this.#startCohort(watcher.nextRevision, watcher.eventOffset);
     if (nearest === undefined) this.#awaitingCohort.add(watcher);
     else this.#join(nearest, watcher);
   }
@@ -469,6 +467,12 @@ export class WatchHub {
   #join(cohort: WatchCohort, watcher: Watcher): void {
     if (watcher.eventOffset === 0) this.#midRevision.delete(watcher);
     cohort.join(watcher);
+  }
+
+  #startCohort(revision: number, skip = 0): WatchCohort {
+    const cohort = this.#cohortAt(revision, skip);
+    this.#cohorts.push(cohort);
+    return cohort;
   }
 
   #cohortAt(revision: number, skip: number): WatchCohort {

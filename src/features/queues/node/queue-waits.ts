@@ -198,7 +198,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   #remove(wait: QueueWait): void {
     const { call, query } = wait;
     const queue = this.#queues.get(mapKey(call.key));
-    assert(queue !== undefined, "a queue is tracked for as long as it has waits");
+    assert(queue !== undefined, "a queue is kept for as long as a lookup waits for it");
     this.#waits.delete(call.call);
     this.#changedWorkers.delete(wait);
     if (query.kind === "claimable") queue.claimers.delete(wait as ClaimWait);

@@ -9,6 +9,7 @@ import * as records from "./queue-records.ts";
 import type { JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
+import { assert } from "../../../core/assert.ts";
 import type { Settlement } from "../commands/queue-command.ts";
 
 export interface StoredQueue extends QueueRecord {
@@ -16,6 +17,9 @@ export interface StoredQueue extends QueueRecord {
   /** `prefix`, with one character per byte. */
   readonly prefixText: string;
 }
+
+/** Identifies one run of a job. */
+export type RunId = Pick<Settlement, "id" | "token">;
 
 /** Counts of runs. `failed` includes the attempts that are retried, and `waitedMs` is the total wait of those that started. */
 export interface RunCounts {
@@ -128,7 +132,9 @@ export class QueueStore {
   }
 
   job(ref: RecordRef): JobRecord {
-    return records.decodeJob(this.records.read(ref))!;
+    const job = records.decodeJob(this.records.read(ref));
+    assert(job !== undefined, "a record with a job's key, or in a list of jobs, is a well-formed job");
+    return job;
   }
 
   /** Returns a job's ID, or the name of another of the queue's records. */
@@ -216,7 +222,7 @@ export class QueueStore {
   }
 
   /** Returns the job if this claim of the worker is still valid, or 0. */
-  findClaimed(queue: StoredQueue, worker: WorkerRecord, { id, token }: Pick<Settlement, "id" | "token">): RecordRef {
+  findClaimed(queue: StoredQueue, worker: WorkerRecord, { id, token }: RunId): RecordRef {
     const ref = this.findJob(queue.prefix, id);
     if (ref === 0) return 0;
     const { list, rank, tiebreak } = this.records.header(ref);
@@ -235,7 +241,7 @@ export class QueueStore {
   }
 
   #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom }: QueueRecord): StoredQueue {
-    const prefixText = mapKey(prefix);
-    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, prefix: new Uint8Array(prefix), prefixText });
+    const copy = new Uint8Array(prefix);
+    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, prefix: copy, prefixText: mapKey(prefix) });
   }
 }
