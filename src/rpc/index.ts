@@ -44,6 +44,5 @@ export type { ClientCall } from "./grpc/client-call.ts";
 export { MessageQueue, type MessageListener } from "./grpc/message-queue.ts";
 export { parseTimeout } from "./grpc/timeout.ts";
 export { RpcError, GrpcStatus } from "./grpc/status.ts";
-export { UNAUTHENTICATED_MESSAGES_MAX, TICKET_ITEM_BYTES, TICKET_REQUEST_BYTES } from "./limits.ts";
+export { HTTP2_LIMITS, UNAUTHENTICATED_MESSAGES_MAX, TICKET_ITEM_BYTES, TICKET_REQUEST_BYTES } from "./limits.ts";
 export type { AdmissionControl, RequestHeaders, Ticket, Verdict } from "./grpc/admission.ts";
-export { HTTP2_LIMITS } from "./limits.ts";

@@ -18,7 +18,7 @@ export const TICKET_REQUEST_BYTES = 4_096;
  */
 export const TICKET_ITEM_BYTES = 512;
 
-// gRPC defaults
+// gRPC
 
 /** Default maximum size of a received message, as in other gRPC implementations. */
 export const GRPC_MESSAGE_BYTES_DEFAULT: number = 4 << 20;
@@ -26,6 +26,8 @@ export const GRPC_MESSAGE_BYTES_DEFAULT: number = 4 << 20;
 export const GRPC_SEND_MEMORY_BYTES_DEFAULT: number = 512 << 20;
 /** Default budget for incomplete or unread messages, across all connections. */
 export const GRPC_RECEIVE_MEMORY_BYTES_DEFAULT: number = 256 << 20;
+/** Approximate memory overhead charged per queued message, so that empty messages count too. */
+export const QUEUED_MESSAGE_OVERHEAD_BYTES = 128;
 
 // HTTP/2 output
 
@@ -45,11 +47,6 @@ export const HTTP2_COPIED_PAYLOAD_BYTES_MAX = 8192;
  */
 export const STREAM_WRITABLE_BYTES = 32_768;
 
-// gRPC messages
-
-/** Approximate memory overhead charged per queued message, so that empty messages count too. */
-export const QUEUED_MESSAGE_OVERHEAD_BYTES = 128;
-
 // HTTP/2 connections
 
 /**
@@ -57,48 +54,45 @@ export const QUEUED_MESSAGE_OVERHEAD_BYTES = 128;
  * TCP reset could discard the GOAWAY before the peer has read it.
  */
 export const HTTP2_LINGER_MS = 500;
-
-// HTTP/2 abuse protection
-
 /** Maximum length of the debug data sent or read in a GOAWAY, which ends up in error messages. */
 export const GOAWAY_REASON_BYTES_MAX = 256;
 
-// HTTP/2 connections
+export type Http2Limits = Readonly<typeof HTTP2_LIMITS>;
 
-/** The limits of one HTTP/2 connection and its streams. */
-export interface Http2Limits {
+/** The default limits of one HTTP/2 connection and its streams, for servers and clients. */
+export const HTTP2_LIMITS = {
   /**
    * Maximum number of streams that the peer may have open (SETTINGS_MAX_CONCURRENT_STREAMS).
    * Further ones are refused with REFUSED_STREAM.
    */
-  readonly maxConcurrentStreams: number;
+  maxConcurrentStreams: 1000,
   /** The stream flow-control window: how many unread bytes the peer may send. */
-  readonly streamWindowBytes: number;
+  streamWindowBytes: 262_144,
   /**
    * The connection flow-control window. It is replenished when bytes arrive rather than when they
    * are read, so that one unread stream does not block the others.
    */
-  readonly connectionWindowBytes: number;
+  connectionWindowBytes: 1_048_576,
   /**
    * Number of unread bytes above which the connection's window shrinks. Together with
    * connectionWindowBytes, this bounds a connection's unread bytes.
    */
-  readonly maxUnreadBytes: number;
+  maxUnreadBytes: 8_388_608,
   /**
    * Maximum decoded header list size (SETTINGS_MAX_HEADER_LIST_SIZE). A call that exceeds it fails,
    * and the excess is not stored.
    */
-  readonly maxHeaderListBytes: number;
+  maxHeaderListBytes: 16_384,
   /**
    * Maximum encoded header block size: HEADERS plus its CONTINUATION frames. Exceeding it closes
    * the connection with ENHANCE_YOUR_CALM.
    */
-  readonly maxHeaderBlockBytes: number;
+  maxHeaderBlockBytes: 32_768,
   /**
    * Maximum number of CONTINUATION frames per block. Exceeding it closes the connection with
    * ENHANCE_YOUR_CALM.
    */
-  readonly maxContinuationFrames: number;
+  maxContinuationFrames: 16,
   /**
    * Burst size and per-second rate for overhead frames from the peer: PING, SETTINGS, PRIORITY,
    * WINDOW_UPDATE, empty DATA, unknown frames, and frames for closed streams. Each frame that does
@@ -107,8 +101,8 @@ export interface Http2Limits {
    * Compressed messages count too: expansion up to 64 times is free, and each further 256 KiB
    * counts as one frame. Exceeding the limit closes the connection with ENHANCE_YOUR_CALM.
    */
-  readonly controlFramesBurst: number;
-  readonly controlFramesPerSecond: number;
+  controlFramesBurst: 2000,
+  controlFramesPerSecond: 200,
   /**
    * Burst size and per-second rate for stream resets that the peer sends or provokes. Each call
    * that ends normally earns one more. Exceeding the limit closes the connection with
@@ -117,60 +111,36 @@ export interface Http2Limits {
    * The burst should be at least maxConcurrentStreams, or a client that cancels all its calls
    * together looks like an attacker.
    */
-  readonly resetsBurst: number;
-  readonly resetsPerSecond: number;
+  resetsBurst: 1000,
+  resetsPerSecond: 100,
   /**
    * Thresholds for bytes waiting to be written to the socket. Above the first, data is held in its
    * stream. Above the second, a server stops reading and a client closes the connection. This is
    * checked after each read, so the responses to one read may overshoot it.
    */
-  readonly outputBytesHigh: number;
-  readonly maxOutputBytes: number;
+  outputBytesHigh: 131_072,
+  maxOutputBytes: 1_048_576,
   /**
    * Maximum bytes queued across a connection's streams, waiting for a window or the socket. Above
    * this, a stream that sends more is reset with ENHANCE_YOUR_CALM.
    */
-  readonly maxSendQueueBytes: number;
+  maxSendQueueBytes: 67_108_864,
   /** Timeout from the first byte to the peer's SETTINGS, and from our SETTINGS to their acknowledgment. */
-  readonly handshakeTimeoutMs: number;
+  handshakeTimeoutMs: 10_000,
   /**
    * Timeout from HEADERS without END_HEADERS to the last CONTINUATION, and from a frame's first
    * byte to its last.
    */
-  readonly frameTimeoutMs: number;
+  frameTimeoutMs: 10_000,
   /**
    * The connection is destroyed if the socket completes no write for this long. A gracefully closed
    * connection gets the same time to deliver its last bytes.
    */
-  readonly writeTimeoutMs: number;
-  /** A stream with queued data is reset with CANCEL if the peer grants it no window for this long. */
-  readonly windowTimeoutMs: number;
-  /** Time without any received bytes after which a PING is sent. 0 disables keepalive. */
-  readonly keepaliveTimeMs: number;
-  /** How long to wait for the PING's acknowledgment, or any other byte, before destroying the connection. */
-  readonly keepAliveTimeoutMs: number;
-}
-
-/** The defaults for servers and clients. */
-export const HTTP2_LIMITS: Http2Limits = {
-  maxConcurrentStreams: 1000,
-  streamWindowBytes: 262_144,
-  connectionWindowBytes: 1_048_576,
-  maxUnreadBytes: 8_388_608,
-  maxHeaderListBytes: 16_384,
-  maxHeaderBlockBytes: 32_768,
-  maxContinuationFrames: 16,
-  controlFramesBurst: 2000,
-  controlFramesPerSecond: 200,
-  resetsBurst: 1000,
-  resetsPerSecond: 100,
-  outputBytesHigh: 131_072,
-  maxOutputBytes: 1_048_576,
-  maxSendQueueBytes: 67_108_864,
-  handshakeTimeoutMs: 10_000,
-  frameTimeoutMs: 10_000,
   writeTimeoutMs: 30_000,
+  /** A stream with queued data is reset with CANCEL if the peer grants it no window for this long. */
   windowTimeoutMs: 300_000,
+  /** Time without any received bytes after which a PING is sent. 0 disables keepalive. */
   keepaliveTimeMs: 60_000,
+  /** How long to wait for the PING's acknowledgment, or any other byte, before destroying the connection. */
   keepAliveTimeoutMs: 20_000,
 };

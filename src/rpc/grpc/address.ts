@@ -1,6 +1,5 @@
 /** Parses endpoint addresses such as "https://db-1:2379". */
 
-/** The address to connect to. */
 export interface EndpointAddress {
   readonly host: string;
   readonly port: number;

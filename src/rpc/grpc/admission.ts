@@ -1,5 +1,5 @@
 /**
- * Admission control for requests whose client is not known to be authenticated. The server's owner
+ * Admission control for requests whose client is not known to be authenticated. The server's user
  * inspects the headers and may issue a ticket. Nothing of such a request is decoded before the ticket's
  * verdict, and its memory is charged to the ticket instead of the budgets of authenticated clients.
  */

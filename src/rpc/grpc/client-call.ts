@@ -14,9 +14,9 @@ import type { Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./message-queue.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
-import { errorFromHead, parseResponseHead } from "./response-head.ts";
-import { errorFromReset, RpcError, GrpcStatus, statusFromHttp } from "./status.ts";
+import { errorFromReset, RpcError, GrpcStatus, errorFromDecodeFailure, errorFromHttpStatus } from "./status.ts";
 import { formatTimeout } from "./timeout.ts";
+import { errorFromHead, parseGrpcHead } from "./grpc-head.ts";
 
 /**
  * Maximum number of attempts per call. A call is retried only if the server guarantees that it did
@@ -25,13 +25,12 @@ import { formatTimeout } from "./timeout.ts";
 const GRPC_CALL_ATTEMPTS_MAX = 4;
 
 /** A call's interface to its client. */
-export interface CallOwner {
+export interface CallDispatcher {
   readonly maxMessageBytes: number;
   /** Budget for requests that are waiting for a connection. */
   readonly sendMemory: ByteBudget;
   /** Assigns the call to a connection, now or later. */
   dispatch(call: AnyClientCall): void;
-  /** Notifies the client that the call has settled. */
   onSettled(call: AnyClientCall): void;
 }
 
@@ -47,7 +46,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   heapIndex = -1;
   readonly method: Method<Request, Response>;
   readonly options: RpcCallOptions | undefined;
-  readonly #owner: CallOwner;
+  readonly #client: CallDispatcher;
   #stream: Stream | undefined = undefined;
   #reader: MessageReader | undefined = undefined;
   #headersReceived = false;
@@ -77,9 +76,9 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   #onAbort: (() => void) | undefined = undefined;
 
   /** Created by the client. Throws RangeError if the timeout is NaN. */
-  constructor(owner: CallOwner, method: Method<Request, Response>, options: RpcCallOptions | undefined) {
+  constructor(client: CallDispatcher, method: Method<Request, Response>, options: RpcCallOptions | undefined) {
     if (Number.isNaN(options?.timeoutMs)) throw new RangeError("timeoutMs must be a number");
-    this.#owner = owner;
+    this.#client = client;
     this.method = method;
     this.options = options;
     if (method.kind !== "unary") {
@@ -97,19 +96,12 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     }
     const signal = options?.signal;
     if (signal !== undefined) {
-      this.#onAbort = () =>
-        this.settle(
-          new RpcError(GrpcStatus.CANCELLED, "call aborted", {
-            cause: signal.reason,
-            mayHaveRun: this.#stream !== undefined,
-          }),
-        );
+      this.#onAbort = () => this.#cancel("call aborted", { cause: signal.reason });
       if (signal.aborted) this.#onAbort();
       else signal.addEventListener("abort", this.#onAbort, { once: true });
     }
   }
 
-  /** Whether the call has settled, successfully or not. */
   get isSettled(): boolean {
     return this.#isSettled;
   }
@@ -119,7 +111,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
    * thrown.
    */
   send(message: Request): void {
-    if (!this.#isSettled && !this.#requestEnded) this.#write(this.method.encodeRequest(message), false);
+    if (!this.#isSettled && !this.#requestEnded) this.#write(this.method.encodeRequest(message));
   }
 
   /** Writes the pending requests to the socket now, instead of at the end of the event-loop iteration. */
@@ -136,18 +128,24 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   /** Cancels the call, which fails with CANCELLED, and notifies the server. */
   cancel(): void {
-    this.settle(new RpcError(GrpcStatus.CANCELLED, "call cancelled", { mayHaveRun: this.#stream !== undefined }));
+    this.#cancel("call cancelled");
   }
 
-  /** Returns the response of a unary method. Rejects with an RpcError. Must be called once, before the call starts. */
+  #cancel(message: string, options?: ErrorOptions): void {
+    this.#settle(new RpcError(GrpcStatus.CANCELLED, message, { ...options, mayHaveRun: this.#stream !== undefined }));
+  }
+
+  /** Fails a call that no server has processed. */
+  failUnsent(code: number, message: string, options?: ErrorOptions): void {
+    this.#settle(new RpcError(code, message, { ...options, mayHaveRun: false }));
+  }
+
+  /** Returns the response of a unary method. Rejects with an RpcError. Must be called once, before it can have arrived. */
   response(): Promise<Response> {
+    if (this.#error !== undefined) return Promise.reject(this.#error);
     return new Promise((resolve, reject) => {
-      if (this.#error !== undefined) {
-        reject(this.#error);
-      } else {
-        this.#resolve = resolve;
-        this.#reject = reject;
-      }
+      this.#resolve = resolve;
+      this.#reject = reject;
     });
   }
 
@@ -160,9 +158,15 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     return this.#inbox;
   }
 
-  /** Sends the request of a single-request method. */
-  sendSingle(message: Request): void {
-    this.#write(this.method.encodeRequest(message), true);
+  /** Buffers the request of a single-request method. Returns false if that has failed the call. */
+  sendSingle(message: Request): boolean {
+    try {
+      this.#write(this.method.encodeRequest(message));
+    } catch (cause) {
+      this.failUnsent(GrpcStatus.INTERNAL, "failed to encode request message", { cause });
+    }
+    this.#requestEnded = true;
+    return !this.#isSettled;
   }
 
   /** Opens the stream on a connection that has capacity. */
@@ -175,7 +179,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     this.#memory = connection.memory;
     const stream = connection.http2.openStream(this);
     this.#stream = stream;
-    this.#reader = new MessageReader(this, this.#owner.maxMessageBytes, connection.memory, undefined);
+    this.#reader = new MessageReader(this, this.#client.maxMessageBytes, connection.memory, undefined);
     stream.sendHeaders(connection.getHeaderTemplate(this.method.path), fields, false);
     const messages = this.#buffered;
     for (let i = 0; i < messages.length; i++) writeMessage(stream, messages[i]!, this.#requestEnded && i === messages.length - 1);
@@ -188,23 +192,10 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   onHeaders(block: HeaderBlock, end: boolean): void {
     if (this.#isSettled) return;
-    const head = parseResponseHead(block);
-    if (end) {
-      this.settle(this.#checkTrailers(block));
-    } else if (head.httpStatus !== 200) {
-      this.settle(new RpcError(statusFromHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`));
-    } else if (!head.isGrpc) {
-      this.settle(new RpcError(GrpcStatus.UNKNOWN, "response does not have a gRPC content type"));
-    } else if (block.oversized) {
-      this.settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "response headers exceed the size limit"));
-    } else if (head.encoding !== "identity") {
-      this.settle(
-        new RpcError(GrpcStatus.INTERNAL, `server used an encoding that was not offered: ${head.encoding.slice(0, 64)}`),
-      );
-    } else {
-      this.#headersReceived = true;
-      this.#discardRequest();
-    }
+    const error = end ? this.#checkTrailers(block) : checkHeaders(block);
+    if (end || error !== undefined) return this.#settle(error);
+    this.#headersReceived = true;
+    this.#discardRequest();
   }
 
   onData(source: Buffer, start: number, end: number, last: boolean): void {
@@ -213,8 +204,8 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (this.#isSettled) return;
     const error = this.#reader!.push(source, start, end);
     stream!.consumed(end - start - this.#deferredWindowBytes);
-    if (error !== undefined) this.settle(error);
-    else if (last) this.settle(new RpcError(GrpcStatus.INTERNAL, "response ended without trailers"));
+    if (error !== undefined) this.#settle(error);
+    else if (last) this.#settle(new RpcError(GrpcStatus.INTERNAL, "response ended without trailers"));
   }
 
   onMessage(bytes: Uint8Array, frameBytes: number): boolean {
@@ -222,9 +213,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     try {
       message = this.method.decodeResponse(bytes);
     } catch (error) {
-      this.settle(
-        RpcError.is(error) ? error : new RpcError(GrpcStatus.INTERNAL, "failed to decode response message", { cause: error }),
-      );
+      this.#settle(errorFromDecodeFailure(error, "response"));
       return false;
     }
     if (this.#inbox !== undefined) {
@@ -233,7 +222,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       return this.#charge(bytes.length + QUEUED_MESSAGE_OVERHEAD_BYTES);
     }
     if (this.#hasResponse) {
-      this.settle(new RpcError(GrpcStatus.INTERNAL, "received more than one message in a unary response"));
+      this.#settle(new RpcError(GrpcStatus.INTERNAL, "received more than one message in a unary response"));
       return false;
     }
     this.#hasResponse = true;
@@ -247,7 +236,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       this.#chargedBytes += bytes;
       return true;
     }
-    this.settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for unread messages exceeded"));
+    this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for unread messages exceeded"));
     return false;
   }
 
@@ -261,19 +250,18 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (reset.unprocessed && !this.#headersReceived && this.#hasOneRequest && this.#attempts < GRPC_CALL_ATTEMPTS_MAX) {
       this.#stream = undefined;
       this.#bufferedChargedBytes = this.#buffered[0]?.length ?? 0;
-      this.#owner.sendMemory.forceReserve(this.#bufferedChargedBytes);
-      this.#owner.dispatch(this);
-      return;
+      this.#client.sendMemory.forceReserve(this.#bufferedChargedBytes);
+      return this.#client.dispatch(this);
     }
-    this.settle(errorFromReset(reset, this.#headersReceived));
+    this.#settle(errorFromReset(reset, this.#headersReceived));
   }
 
   onDeadline(): void {
-    this.settle(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "deadline exceeded", { mayHaveRun: this.#attempts > 0 }));
+    this.#settle(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "deadline exceeded", { mayHaveRun: this.#attempts > 0 }));
   }
 
   #checkTrailers(block: HeaderBlock): RpcError | undefined {
-    const head = parseResponseHead(block);
+    const head = parseGrpcHead(block);
     // An error status stands even if its trailers are truncated, but an OK with truncated
     // trailers becomes an error.
     if (block.oversized && head.status <= 0)
@@ -290,7 +278,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   #releaseBufferedCharge(): void {
     if (this.#bufferedChargedBytes === 0) return;
-    this.#owner.sendMemory.release(this.#bufferedChargedBytes);
+    this.#client.sendMemory.release(this.#bufferedChargedBytes);
     this.#bufferedChargedBytes = 0;
   }
 
@@ -299,27 +287,17 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (this.#buffered.length > 0) this.#buffered = [];
   }
 
-  #write(encoded: Uint8Array, end: boolean): void {
+  #write(encoded: Uint8Array): void {
     const bytes = checkEncodedMessage(encoded);
-    if (end) this.#requestEnded = true;
-    if (this.#stream === undefined) {
-      if (!this.#owner.sendMemory.reserve(bytes.length)) {
-        this.settle(
-          new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for requests waiting for a connection exceeded", {
-            mayHaveRun: false,
-          }),
-        );
-        return;
-      }
-      this.#bufferedChargedBytes += bytes.length;
-      this.#buffered.push(bytes);
-    } else {
-      writeMessage(this.#stream, bytes, end);
-    }
+    if (this.#stream !== undefined) return writeMessage(this.#stream, bytes, false);
+    if (!this.#client.sendMemory.reserve(bytes.length))
+      return this.failUnsent(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for requests waiting for a connection exceeded");
+    this.#bufferedChargedBytes += bytes.length;
+    this.#buffered.push(bytes);
   }
 
   /** Ends the call, successfully if there is no error. Only the first outcome counts. */
-  settle(error: RpcError | undefined): void {
+  #settle(error: RpcError | undefined): void {
     if (this.#isSettled) return;
     this.#isSettled = true;
     this.#error = error;
@@ -339,9 +317,18 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       stream?.connection.abort(failure);
     }
     this.#chargedBytes = 0;
-    this.#owner.onSettled(this);
+    this.#client.onSettled(this);
     this.#inbox?.end(error);
     if (error === undefined) this.#resolve?.(this.#response as Response);
     else this.#reject?.(error);
   }
+}
+
+function checkHeaders(block: HeaderBlock): RpcError | undefined {
+  const { httpStatus, isGrpc, encoding } = parseGrpcHead(block);
+  if (httpStatus !== 200) return errorFromHttpStatus(httpStatus);
+  if (!isGrpc) return new RpcError(GrpcStatus.UNKNOWN, "response does not have a gRPC content type");
+  if (block.oversized) return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "response headers exceed the size limit");
+  if (encoding === "identity") return undefined;
+  return new RpcError(GrpcStatus.INTERNAL, `server used an encoding that was not offered: ${encoding.slice(0, 64)}`);
 }

@@ -30,7 +30,6 @@ export interface ConnectionSettings {
   readonly maxConnectionMemoryBytes: number;
 }
 
-/** The events that a connection reports to its endpoint. */
 export interface ClientConnectionEvents {
   /** Called once, when the server's SETTINGS have arrived and calls may start. */
   onReady(): void;
@@ -42,9 +41,9 @@ export interface ClientConnectionEvents {
   onEnd(error: Error | undefined): void;
 }
 
-/** A client connection, from dialing to close. */
 export class ClientConnection {
   readonly memory: ByteBudget;
+  timeouts: ConnectionTimeouts | undefined;
   readonly #address: EndpointAddress;
   readonly #settings: ConnectionSettings;
   readonly #events: ClientConnectionEvents;
@@ -52,7 +51,6 @@ export class ClientConnection {
   readonly #socket: Socket;
   readonly #timer: NodeJS.Timeout;
   #connection: Http2Connection | undefined;
-  #timeouts: ConnectionTimeouts | undefined;
   #isReady = false;
   #isEnded = false;
 
@@ -65,16 +63,12 @@ export class ClientConnection {
     this.#socket = openSocket(address, settings);
     const onFailure = (error: Error): void => this.#onEnd(error);
     const onClose = (): void => this.#onEnd(new Error("connection closed"));
-    this.#socket.once("error", onFailure);
-    this.#socket.once("close", onClose);
+    this.#socket.once("error", onFailure).once("close", onClose);
     const onConnected = (): void => {
       if (this.#isEnded) return;
-      if (address.isTls && (this.#socket as TLSSocket).alpnProtocol !== "h2") {
-        this.#onEnd(new Error("server did not negotiate HTTP/2"));
-        return;
-      }
-      this.#socket.removeListener("error", onFailure);
-      this.#socket.removeListener("close", onClose);
+      if (address.isTls && (this.#socket as TLSSocket).alpnProtocol !== "h2")
+        return this.#onEnd(new Error("server did not negotiate HTTP/2"));
+      this.#socket.off("error", onFailure).off("close", onClose);
       this.#startHttp2();
     };
     if (address.isTls) this.#socket.once("secureConnect", onConnected);
@@ -90,11 +84,6 @@ export class ClientConnection {
   /** The HTTP/2 connection. Available only after onReady. */
   get http2(): Http2Connection {
     return this.#connection!;
-  }
-
-  /** Whether the server has responded to any call. */
-  get hasResponded(): boolean {
-    return this.#connection !== undefined && this.#connection.hasResponded;
   }
 
   get bytesRead(): number {
@@ -123,11 +112,6 @@ export class ClientConnection {
     return template;
   }
 
-  /** Checks the timeouts. */
-  checkTimeouts(nowMs: number): void {
-    this.#timeouts?.check(nowMs);
-  }
-
   /** Closes the connection and ends all its calls immediately. */
   close(reason: string): void {
     if (this.#connection === undefined) this.#onEnd(undefined);
@@ -146,9 +130,6 @@ export class ClientConnection {
       limits,
       batcher,
       events: {
-        onRequest: () => {
-          throw new Error("unexpected stream opened by the server");
-        },
         onReady: () => this.#onSettings(),
         onGoaway: (code, reason) => this.#events.onGoaway(code, reason),
         onStreamEnd: onCapacity,
@@ -156,17 +137,14 @@ export class ClientConnection {
       },
     });
     this.#connection = connection;
-    this.#timeouts = new ConnectionTimeouts(connection, performance.now());
+    this.timeouts = new ConnectionTimeouts(connection, performance.now());
     this.#socket.on("drain", onCapacity);
     connection.flush();
   }
 
   #onSettings(): void {
     if (this.#isEnded) return;
-    if (this.#isReady) {
-      this.#events.onCapacity();
-      return;
-    }
+    if (this.#isReady) return this.#events.onCapacity();
     this.#isReady = true;
     clearTimeout(this.#timer);
     this.#events.onReady();

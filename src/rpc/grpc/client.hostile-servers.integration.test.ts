@@ -16,6 +16,7 @@ import { frame, grpcMessage, number32, type RawPeer } from "../test/raw-peer.ts"
 import { listen, startRawServer } from "../test/raw-server.ts";
 import { Chat, Echo, startClient, startServer } from "../test/server.ts";
 import { until } from "../../host/test/until.ts";
+import { ClientConnection } from "./client-connection.ts";
 
 const EMPTY = new Uint8Array(0);
 const { data, headers, rstStream, ping, goaway, pushPromise } = FrameType;
@@ -267,18 +268,15 @@ test("a connection that runs out of stream IDs is replaced, and closes after its
       memory: new ByteBudget(1_000_000),
       maxConnectionMemoryBytes: 1_000_000,
     },
-    {
-      onReady,
-      onFailed: (_endpoint, error) => assert.fail(error),
-      onLost: () => lost++,
-      onCapacity() {},
-      onConnection() {},
-      onConnectionEnd: () => ended++,
-    },
   );
-  endpoint.connect();
+  const connection: ClientConnection = new ClientConnection(endpoint.address, endpoint.settings, {
+    onReady,
+    onGoaway: () => endpoint.detach(connection) && lost++,
+    onCapacity() {},
+    onEnd: (error) => (error === undefined ? ended++ : assert.fail(error)),
+  });
   await ready;
-  const connection = endpoint.connection!;
+  endpoint.attach(connection);
   connection.http2.lastStreamId = STREAM_ID_MAX - 6;
   let responses = 0;
   const listener = { ...IGNORING_LISTENER, onHeaders: (_block: unknown, end: boolean) => void (responses += end ? 1 : 0) };

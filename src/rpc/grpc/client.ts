@@ -14,13 +14,14 @@ import {
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { parseEndpoint } from "./address.ts";
 import type { RpcCallOptions } from "./call-options.ts";
-import { ClientCall, type AnyClientCall, type CallOwner } from "./client-call.ts";
-import type { ClientConnection, ConnectionSettings } from "./client-connection.ts";
+import { ClientCall, type AnyClientCall, type CallDispatcher } from "./client-call.ts";
+import { ClientConnection, type ConnectionSettings } from "./client-connection.ts";
 import { Deadlines } from "./deadlines.ts";
 import { Endpoint } from "./endpoint.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
-import { RpcError, GrpcStatus } from "./status.ts";
+import { GrpcStatus } from "./status.ts";
+import { Http2ErrorCode } from "../http2/protocol.ts";
 
 /**
  * Maximum number of calls waiting for a connection with capacity. It bounds the queue when requests
@@ -77,21 +78,22 @@ export interface RpcClientOptions {
  * A gRPC client for one or more endpoints, which connects on demand. Call `close` when done,
  * because open connections keep the process alive.
  */
-export class RpcClient implements CallOwner {
+export class RpcClient implements CallDispatcher {
   readonly maxMessageBytes: number;
   readonly sendMemory: ByteBudget;
+  /** Number of calls in progress or queued. */
+  calls = 0;
   readonly #endpoints: readonly Endpoint[];
-  readonly #limits: Http2Limits;
+  readonly #onConnectionLost: RpcClientOptions["onConnectionLost"];
   readonly #deadlines: Deadlines;
   readonly #connections = new Set<ClientConnection>();
-  /** Number of calls in progress or queued. */
-  #callCount = 0;
   /** Calls that are waiting for a connection, oldest first. */
   readonly #waiting = new Set<AnyClientCall>();
   /** A new iterator would skip all deleted entries again, which makes draining quadratic. */
   #oldestWaiting: Iterator<AnyClientCall, undefined> | undefined;
   #lastError: Error | undefined;
   #staggerTimer: NodeJS.Timeout | undefined;
+  readonly #sweepIntervalMs: number;
   #sweepTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
@@ -99,13 +101,13 @@ export class RpcClient implements CallOwner {
   constructor(options: RpcClientOptions) {
     if (options.endpoints.length === 0) throw new TypeError("at least one endpoint is required");
     this.maxMessageBytes = options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT;
-    this.#limits = { ...HTTP2_LIMITS, ...options.limits };
+    this.#onConnectionLost = options.onConnectionLost;
     const { keepsAlive = true } = options;
     this.#deadlines = new Deadlines({ keepsAlive });
     const batcher = new WriteBatcher(options.maxSendMemoryBytes ?? GRPC_SEND_MEMORY_BYTES_DEFAULT);
     this.sendMemory = batcher.sendMemory;
     const settings: ConnectionSettings = {
-      limits: this.#limits,
+      limits: { ...HTTP2_LIMITS, ...options.limits },
       batcher,
       tls: options.tls,
       keepsAlive,
@@ -113,51 +115,31 @@ export class RpcClient implements CallOwner {
       memory: new ByteBudget(options.maxMemoryBytes ?? GRPC_RECEIVE_MEMORY_BYTES_DEFAULT),
       maxConnectionMemoryBytes: options.maxConnectionMemoryBytes ?? GRPC_CLIENT_CONNECTION_BYTES_DEFAULT,
     };
+    this.#sweepIntervalMs = sweepIntervalMs(settings.limits);
     const addresses = options.endpoints.map((text) => parseEndpoint(text, options.tls !== undefined));
-    this.#endpoints = (options.ipAddresses?.map((ip) => ({ ...addresses[0]!, ip })) ?? addresses).map(
-      (address) =>
-        new Endpoint(address, settings, {
-          onReady: (endpoint) => this.#onReady(endpoint),
-          onFailed: (_endpoint, error) => this.#onFailed(error),
-          onLost: (_endpoint, isDraining) => {
-            options.onConnectionLost?.(isDraining);
-            this.#onLost();
-          },
-          onCapacity: () => this.#drainWaiting(),
-          onConnection: (connection) => this.#onConnection(connection),
-          onConnectionEnd: (connection) => this.#onConnectionEnd(connection),
-        }),
-    );
+    const targets = options.ipAddresses?.map((ip) => ({ ...addresses[0]!, ip })) ?? addresses;
+    this.#endpoints = targets.map((address) => new Endpoint(address, settings));
   }
 
-  /** Makes a unary call. Rejects with an RpcError. */
+  /** Rejects with an RpcError. */
   unary<Request, Response>(
     method: Method<Request, Response, "unary">,
     request: Request,
     options?: RpcCallOptions,
   ): Promise<Response> {
-    const call = new ClientCall(this, method, options);
-    const response = call.response();
-    this.#startCall(call, request);
-    return response;
+    return this.#start(method, request, options).response();
   }
 
-  /** Starts a server-streaming call. */
   serverStream<Request, Response>(
     method: Method<Request, Response, "serverStream">,
     request: Request,
     options?: RpcCallOptions,
   ): ClientCall<Request, Response> {
-    const call = new ClientCall(this, method, options);
-    this.#startCall(call, request);
-    return call;
+    return this.#start(method, request, options);
   }
 
-  /** Starts a bidirectional streaming call. */
   stream<Request, Response>(method: Method<Request, Response, "bidi">, options?: RpcCallOptions): ClientCall<Request, Response> {
-    const call = new ClientCall(this, method, options);
-    this.#startCall(call, undefined);
-    return call;
+    return this.#start(method, undefined, options);
   }
 
   /** The number of connections that are open or being opened. */
@@ -170,11 +152,6 @@ export class RpcClient implements CallOwner {
     return [...this.#connections].reduce((sum, connection) => sum + connection.bytesRead, 0);
   }
 
-  /** Number of unsettled calls. */
-  get calls(): number {
-    return this.#callCount;
-  }
-
   /**
    * Closes the client. Open and queued calls fail, and new ones are rejected. Sockets that the
    * server does not close are closed half a second later.
@@ -182,63 +159,46 @@ export class RpcClient implements CallOwner {
   async close(): Promise<void> {
     this.#isClosed = true;
     clearTimeout(this.#staggerTimer);
-    this.#failWaiting(() => new RpcError(GrpcStatus.CANCELLED, "the client is closed", { mayHaveRun: false }));
+    for (const call of this.#waiting) call.failUnsent(GrpcStatus.CANCELLED, "the client is closed");
     for (const connection of [...this.#connections]) connection.close("the client is closed");
     clearInterval(this.#sweepTimer);
     this.#deadlines.clear();
   }
 
-  /** Assigns the call to a connection, now or later. */
   dispatch(call: AnyClientCall): void {
     // Do not overtake queued calls.
     const connection = this.#waiting.size > 0 ? undefined : this.#pickConnection();
-    if (connection !== undefined) {
-      call.start(connection);
-      return;
-    }
-    if (this.#waiting.size >= GRPC_QUEUED_CALLS_MAX) {
-      call.settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many calls waiting for a connection", { mayHaveRun: false }));
-      return;
-    }
+    if (connection !== undefined) return call.start(connection);
+    if (this.#waiting.size >= GRPC_QUEUED_CALLS_MAX)
+      return call.failUnsent(GrpcStatus.RESOURCE_EXHAUSTED, "too many calls waiting for a connection");
     this.#waiting.add(call);
     this.#connectForWaiting();
   }
 
-  /** Removes a settled call. */
   onSettled(call: AnyClientCall): void {
-    this.#callCount--;
+    this.calls--;
     this.#deadlines.remove(call);
     this.#stopWaiting(call);
   }
 
-  #startCall<Request, Response>(call: ClientCall<Request, Response>, request: Request | undefined): void {
-    this.#callCount++;
-    // The call was aborted before it started, and onSettled() has already accounted for it.
-    if (call.isSettled) return;
-    if (this.#isClosed) {
-      call.settle(new RpcError(GrpcStatus.CANCELLED, "the client is closed", { mayHaveRun: false }));
-      return;
-    }
-    const timeoutMs = call.options?.timeoutMs;
-    if (timeoutMs !== undefined && timeoutMs <= 0) {
-      call.onDeadline();
-      return;
-    }
+  #start<Request, Response>(
+    method: Method<Request, Response>,
+    request: Request | undefined,
+    options: RpcCallOptions | undefined,
+  ): ClientCall<Request, Response> {
+    const call = new ClientCall(this, method, options);
+    this.calls++;
+    const timeoutMs = options?.timeoutMs;
+    if (this.#isClosed) call.failUnsent(GrpcStatus.CANCELLED, "the client is closed");
+    else if (timeoutMs !== undefined && timeoutMs <= 0) call.onDeadline();
+    // Its signal may also have been aborted already.
+    if (call.isSettled) return call;
     if (timeoutMs !== undefined) {
       call.deadline = performance.now() + timeoutMs;
       this.#deadlines.add(call);
     }
-    if (call.method.kind !== "bidi") {
-      try {
-        call.sendSingle(request as Request);
-      } catch (error) {
-        call.settle(new RpcError(GrpcStatus.INTERNAL, "failed to encode request message", { cause: error, mayHaveRun: false }));
-        return;
-      }
-      // The call failed because its request exceeds the budget for queued requests.
-      if (call.isSettled) return;
-    }
-    this.dispatch(call);
+    if (method.kind === "bidi" || call.sendSingle(request as Request)) this.dispatch(call);
+    return call;
   }
 
   #pickConnection(): ClientConnection | undefined {
@@ -264,20 +224,28 @@ export class RpcClient implements CallOwner {
 
   /**
    * Opens a connection for the queued calls, if there is none and some endpoint is not in backoff.
-   * Endpoints are tried in order.
+   * Endpoints are tried in order. Once all are in backoff, the calls fail.
    */
   #connectForWaiting(): void {
     if (this.#isClosed || this.#waiting.size === 0) return;
-    if (this.#endpoints.some((endpoint) => endpoint.connection !== undefined || endpoint.isConnecting)) return;
-    if (!this.#dialNext()) this.#onUnreachable();
+    if (this.#endpoints.some((endpoint) => endpoint.connection !== undefined || endpoint.attempt !== undefined)) return;
+    if (this.#dialNext()) return;
+    const cause = this.#lastError;
+    const message = `no endpoint is reachable: ${cause?.message ?? ""}`;
+    for (const call of this.#waiting) call.failUnsent(GrpcStatus.UNAVAILABLE, message, { cause });
   }
 
   /** Returns false if every endpoint is connecting or in backoff. */
   #dialNext(): boolean {
     const nowMs = performance.now();
-    const nextEndpoint = this.#endpoints.find((endpoint) => !endpoint.isConnecting && endpoint.retryAtMs <= nowMs);
+    const nextEndpoint = this.#endpoints.find((endpoint) => endpoint.attempt === undefined && endpoint.retryAtMs <= nowMs);
     if (nextEndpoint === undefined) return false;
-    nextEndpoint.connect();
+    try {
+      this.#dial(nextEndpoint);
+    } catch (error) {
+      // Invalid TLS options count as a failed attempt.
+      this.#onFailed(nextEndpoint, error as Error);
+    }
     this.#scheduleStaggeredDial();
     return true;
   }
@@ -292,47 +260,49 @@ export class RpcClient implements CallOwner {
     }, GRPC_DIAL_STAGGER_MS).unref();
   }
 
-  #onReady(readyEndpoint: Endpoint): void {
-    for (const endpoint of this.#endpoints) if (endpoint !== readyEndpoint && endpoint.isConnecting) endpoint.cancelConnect();
-    this.#drainWaiting();
+  #dial(endpoint: Endpoint): void {
+    const connection: ClientConnection = new ClientConnection(endpoint.address, endpoint.settings, {
+      onReady: () => {
+        endpoint.attach(connection);
+        for (const other of this.#endpoints) other.cancelAttempt();
+        this.#drainWaiting();
+      },
+      onGoaway: (code, reason) => {
+        const { limits } = endpoint.settings;
+        // Double the keepalive interval when the server reports too many pings (gRFC A8).
+        if (code === Http2ErrorCode.ENHANCE_YOUR_CALM && reason === "too_many_pings")
+          endpoint.settings = { ...endpoint.settings, limits: { ...limits, keepaliveTimeMs: limits.keepaliveTimeMs * 2 } };
+        if (endpoint.detach(connection)) this.#onLost(code === Http2ErrorCode.NO_ERROR);
+      },
+      onCapacity: () => this.#drainWaiting(),
+      onEnd: (error) => {
+        this.#connections.delete(connection);
+        if (this.#connections.size === 0) clearInterval(this.#sweepTimer);
+        if (endpoint.detach(connection)) this.#onLost(false);
+        else if (endpoint.attempt === connection) this.#onFailed(endpoint, error ?? new Error("connection closed"));
+      },
+    });
+    endpoint.attempt = connection;
+    if (this.#connections.add(connection).size === 1)
+      this.#sweepTimer = setInterval(() => this.#checkTimeouts(), this.#sweepIntervalMs).unref();
   }
 
-  /** Fails the queued calls once all endpoints have failed and are in backoff. */
-  #onUnreachable(): void {
-    const cause = this.#lastError;
-    const message = `no endpoint is reachable: ${cause?.message ?? ""}`;
-    this.#failWaiting(() => new RpcError(GrpcStatus.UNAVAILABLE, message, { cause, mayHaveRun: false }));
-  }
-
-  #failWaiting(createError: () => RpcError): void {
-    for (const call of this.#waiting) call.settle(createError());
-  }
-
-  #onFailed(error: Error): void {
+  #onFailed(endpoint: Endpoint, error: Error): void {
+    endpoint.attempt = undefined;
+    endpoint.backOff();
     this.#lastError = error;
     this.#connectForWaiting();
   }
 
-  #onLost(): void {
+  #onLost(isDraining: boolean): void {
+    this.#onConnectionLost?.(isDraining);
     this.#lastError = new Error("connection closed before any response was received");
     // Retryable calls from the lost connection come back through dispatch().
     this.#connectForWaiting();
   }
 
-  #onConnection(connection: ClientConnection): void {
-    this.#connections.add(connection);
-    this.#sweepTimer ??= setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits)).unref();
-  }
-
-  #onConnectionEnd(connection: ClientConnection): void {
-    this.#connections.delete(connection);
-    if (this.#connections.size > 0) return;
-    clearInterval(this.#sweepTimer);
-    this.#sweepTimer = undefined;
-  }
-
   #checkTimeouts(): void {
     const nowMs = performance.now();
-    for (const connection of this.#connections) connection.checkTimeouts(nowMs);
+    for (const connection of this.#connections) connection.timeouts?.check(nowMs);
   }
 }

@@ -10,7 +10,6 @@ export interface Expiring extends DeadlineItem {
   onDeadline(): void;
 }
 
-/** A heap of deadlines with one timer. */
 export class Deadlines {
   readonly #heap = new DeadlineHeap<Expiring>();
   #timer: NodeJS.Timeout | undefined;
@@ -37,7 +36,6 @@ export class Deadlines {
     if (this.#heap.size === 0 && this.#keepsAlive) this.#disarm();
   }
 
-  /** Removes all deadlines. */
   clear(): void {
     while (this.#heap.first !== undefined) this.#heap.remove(this.#heap.first);
     this.#disarm();

@@ -4,7 +4,6 @@
  * allocates nothing.
  */
 
-/** Receives the response or the error. */
 export interface DeferredResponseListener {
   onResponse(response: unknown): void;
   onError(error: unknown): void;

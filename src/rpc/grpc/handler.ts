@@ -16,7 +16,6 @@ export interface Handlers<Request, Response> {
   bidi: (call: DuplexStream<Request, Response>) => void | Promise<void>;
 }
 
-/** A registered method with its handler. */
 export interface Registration {
   // Request and response types agree within a registration, which a table of all registrations
   // cannot express.
@@ -79,7 +78,6 @@ export interface ResponseStream<Response> extends CallContext {
   drained(): Promise<void>;
   /** Ends the call with OK. Not needed in a handler that returns a promise. */
   end(): void;
-  /** Ends the call with an error. */
   fail(error: unknown): void;
 }
 

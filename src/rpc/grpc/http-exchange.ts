@@ -40,12 +40,10 @@ export function getHttpHeader(block: HeaderBlock, name: string): string | undefi
   return cookies.length === 0 ? undefined : cookies.map(({ value }) => value).join("; ");
 }
 
-/** One plain request and its response. */
 export class HttpExchange implements StreamListener {
   readonly method: string;
   readonly path: string;
   readonly authority: string;
-  /** Whether the connection uses TLS. */
   readonly isSecure: boolean;
   readonly peer: CallPeer;
   /** Set if the request is unauthenticated. */
@@ -128,11 +126,9 @@ export class HttpExchange implements StreamListener {
     this.ticket?.charge(body?.length ?? 0);
     this.#stream.sendHeaders(undefined, fields, body !== undefined && body.length === 0);
     if (body === undefined) return;
-    if (body.length > 0) {
-      this.#stream.write(body);
-      this.#stream.end();
-    }
-    this.#finish();
+    // Both do nothing if the headers have ended the stream.
+    this.#stream.write(body);
+    this.end();
   }
 
   /**
@@ -149,7 +145,6 @@ export class HttpExchange implements StreamListener {
     return false;
   }
 
-  /** Ends the response. */
   end(): void {
     this.#stream.end();
     this.#finish();
@@ -169,7 +164,7 @@ export class HttpExchange implements StreamListener {
   }
 
   onHeaders(): void {
-    this.#deliver();
+    this.deliver();
   }
 
   onData(source: Buffer, start: number, end: number, last: boolean): void {
@@ -177,7 +172,7 @@ export class HttpExchange implements StreamListener {
     if (this.#isDelivered) return;
     this.ticket?.charge(end - start);
     if (this.#appendBody(source, start, end)) {
-      if (last) this.#deliver();
+      if (last) this.deliver();
     } else if (this.ticket === undefined) this.#respondWithStatus(413);
     else this.deny();
   }
@@ -185,7 +180,7 @@ export class HttpExchange implements StreamListener {
   /** Delivers an unauthenticated request without its body. */
   deny(): void {
     this.isDenied = true;
-    this.#deliver();
+    this.deliver();
   }
 
   onWritable(): void {
@@ -198,7 +193,8 @@ export class HttpExchange implements StreamListener {
     this.#runCallback(this.onCancel);
   }
 
-  #deliver(): void {
+  /** Passes the request to the listener, once. */
+  deliver(): void {
     if (this.#isDelivered) return;
     this.#isDelivered = true;
     this.#runCallback(() => this.#onRequest(this));

@@ -6,12 +6,13 @@
  * buffer that grows with the bytes actually received, not with the declared length, and is charged
  * to a memory budget.
  */
+import { gunzipSync } from "node:zlib";
 import type { Stream } from "../http2/stream.ts";
 import { HTTP2_COPIED_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { FRAME_BYTES_DEFAULT } from "../http2/protocol.ts";
-import { decompress } from "./compression.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
+import { systemErrorCode } from "../../host/best-effort.ts";
 
 /**
  * From this size, a message sent to many clients is referenced rather than copied for each, so that
@@ -29,7 +30,6 @@ export const GRPC_PREFIX_LENGTH_MAX = 4_294_967_295;
 /** Size of the prefix: the compression flag and the message length. */
 export const PREFIX_BYTES = 5;
 
-/** Receives the messages of a stream. */
 export interface MessageSink {
   /**
    * Receives a message. `frameBytes` is how many of its bytes, including the prefix, were in the
@@ -47,9 +47,7 @@ export interface InflationMeter {
   chargeInflation(compressedBytes: number, inflatedBytes: number): boolean;
 }
 
-/** Reads the messages of one stream. */
 export class MessageReader {
-  /** Number of messages read. */
   messagesRead = 0;
   readonly #sink: MessageSink;
   readonly #maxMessageBytes: number;
@@ -92,31 +90,28 @@ export class MessageReader {
       }
       if (this.#prefixBytes < PREFIX_BYTES) return undefined;
       const length = this.#prefixLength;
-      if (this.#partial === undefined) {
-        const error = this.#checkPrefix();
-        if (error !== undefined) return error;
-        if (end - start >= length) {
-          this.#prefixBytes = 0;
-          const view = new Uint8Array(source.buffer, source.byteOffset + start, length);
-          start += length;
-          const failure = this.#emit(view, start - messageStart);
-          if (failure !== undefined) return failure === STOPPED ? undefined : failure;
-          continue;
-        }
-      }
-      const count = Math.min(end - start, length - this.#partialBytes);
-      const failure = this.#appendPartial(source, start, count);
-      if (failure !== undefined) return failure;
-      start += count;
-      if (this.#partialBytes === length) {
-        const message = this.#partial!.subarray(0, length);
-        this.#budget.release(this.#partial!.length);
-        this.#partial = undefined;
+      let error = this.#partial === undefined ? this.#checkPrefix() : undefined;
+      if (error !== undefined) return error;
+      let message: Uint8Array | RpcError | undefined;
+      if (this.#partial === undefined && end - start >= length) {
+        message = new Uint8Array(source.buffer, source.byteOffset + start, length);
+        start += length;
+      } else {
+        const count = Math.min(end - start, length - this.#partialBytes);
+        error = this.#appendPartial(source, start, count);
+        if (error !== undefined || this.#partialBytes < length) return error;
+        start += count;
+        message = this.#partial!.subarray(0, length);
+        this.release();
         this.#partialBytes = 0;
-        this.#prefixBytes = 0;
-        const outcome = this.#emit(message, start - messageStart);
-        if (outcome !== undefined) return outcome === STOPPED ? undefined : outcome;
       }
+      this.#prefixBytes = 0;
+      this.messagesRead++;
+      if (this.#prefixFlag === 1) {
+        message = this.#decompress(message);
+        if (!(message instanceof Uint8Array)) return message;
+      }
+      if (!this.#sink.onMessage(message, start - messageStart)) break;
     }
     return undefined;
   }
@@ -142,9 +137,8 @@ export class MessageReader {
     if (buffer === undefined || buffer.length < requiredBytes) {
       const capacity = buffer === undefined ? 0 : buffer.length;
       const size = Math.min(this.#prefixLength, Math.max(requiredBytes, capacity * 2, REASSEMBLY_BUFFER_BYTES_MIN));
-      if (!this.#budget.reserve(size - capacity)) {
+      if (!this.#budget.reserve(size - capacity))
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for incomplete messages exceeded");
-      }
       const grown = new Uint8Array(new ArrayBuffer(size));
       if (buffer !== undefined) grown.set(buffer.subarray(0, this.#partialBytes));
       this.#partial = grown;
@@ -154,22 +148,25 @@ export class MessageReader {
     return undefined;
   }
 
-  #emit(bytes: Uint8Array, frameBytes: number): RpcError | typeof STOPPED | undefined {
-    this.messagesRead++;
-    if (this.#prefixFlag === 1) {
-      const inflated = decompress(bytes, this.#maxMessageBytes);
-      // Charge a failed decompression as a maximum-size message, because it may have taken as long.
-      const inflatedBytes = typeof inflated === "string" ? this.#maxMessageBytes : inflated.length;
-      if (!this.#meter!.chargeInflation(bytes.length, inflatedBytes)) return STOPPED;
-      if (inflated === "malformed") return new RpcError(GrpcStatus.INTERNAL, "failed to decompress message");
-      if (inflated === "tooLarge") return createTooLargeError("more", this.#maxMessageBytes);
-      bytes = inflated;
+  /**
+   * Returns undefined if the meter stops the reader. It is synchronous, which preserves message order and avoids the thread
+   * pool. The size limit applies to the output, so a decompression bomb costs no more than a large message.
+   */
+  #decompress(bytes: Uint8Array): Uint8Array | RpcError | undefined {
+    const maxBytes = this.#maxMessageBytes;
+    let result: Uint8Array | RpcError;
+    try {
+      result = gunzipSync(bytes, { maxOutputLength: Math.max(1, maxBytes) });
+    } catch (error) {
+      const isTooLarge = systemErrorCode(error) === "ERR_BUFFER_TOO_LARGE";
+      result = isTooLarge
+        ? createTooLargeError("more", maxBytes)
+        : new RpcError(GrpcStatus.INTERNAL, "failed to decompress message");
     }
-    return this.#sink.onMessage(bytes, frameBytes) ? undefined : STOPPED;
+    // Charge a failed decompression as a maximum-size message, because it may have taken as long.
+    return this.#meter!.chargeInflation(bytes.length, result instanceof RpcError ? maxBytes : result.length) ? result : undefined;
   }
 }
-
-const STOPPED = Symbol("stopped");
 
 function createTooLargeError(bytes: number | "more", maxBytes: number): RpcError {
   return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: received message larger than max (${bytes} vs. ${maxBytes})`);

@@ -4,16 +4,10 @@
  * backpressure to the peer and the window bounds the queue's size.
  */
 
-/** Receives messages as they arrive. */
 export interface MessageListener<Message> {
   onMessage(message: Message): void;
   /** Called when no more messages will arrive. `error` is an RpcError if the call has failed. */
   onEnd(error: Error | undefined): void;
-}
-
-interface PendingRead<Message> {
-  resolve(result: IteratorResult<Message, undefined>): void;
-  reject(error: Error): void;
 }
 
 export class MessageQueue<Message> implements AsyncIterator<Message, undefined> {
@@ -22,7 +16,7 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
   /** `windowBytes` have not been returned to the window yet. */
   #messages: { readonly message: Message; readonly windowBytes: number; readonly messageBytes: number }[] = [];
   #head = 0;
-  #waiters: PendingRead<Message>[] | undefined;
+  #waiters: { resolve(result: IteratorResult<Message, undefined>): void; reject(error: Error): void }[] | undefined;
   #listener: MessageListener<Message> | undefined;
   #isEnded = false;
   #error: Error | undefined;

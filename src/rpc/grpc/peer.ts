@@ -12,7 +12,6 @@ export interface PeerCertificate {
   readonly altNames: readonly string[];
 }
 
-/** The remote end of a connection. */
 export interface CallPeer {
   /** The IP address without the port, or "local" for a Unix domain socket. */
   readonly address: string;

@@ -21,13 +21,9 @@ export function sniffProtocol(socket: Socket, onDetected: (isHttp2: boolean, rec
       buffered = received;
       return;
     }
-    socket.removeListener("data", onData);
-    socket.removeListener("error", onError);
+    socket.off("data", onData).off("error", onError);
     onDetected(matches, matches ? received.subarray(CLIENT_PREFACE.length) : received);
   };
-  const onError = (): void => {
-    socket.destroy();
-  };
-  socket.on("data", onData);
-  socket.on("error", onError);
+  const onError = (): void => void socket.destroy();
+  socket.on("data", onData).on("error", onError);
 }

@@ -20,16 +20,18 @@ import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
-import type { RequestBudget, Ticket } from "./admission.ts";
+import type { RequestBudget, Ticket, AdmissionControl } from "./admission.ts";
 import type { Expiring, Deadlines } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./message-queue.ts";
 import { DeferredResponse, type DeferredResponseListener } from "./deferred-response.ts";
 import { LongMessage, writeLongMessage } from "./long-message.ts";
 import type { DuplexStream, Registration } from "./handler.ts";
 import type { CallPeer } from "./peer.ts";
-import { parseRequestHead } from "./request-head.ts";
-import { errorFromReset, RpcError, GrpcStatus, errorFromHandlerFailure } from "./status.ts";
+import { errorFromReset, RpcError, GrpcStatus, errorFromHandlerFailure, errorFromDecodeFailure } from "./status.ts";
 import { statusFields } from "./status-fields.ts";
+import { parseGrpcHead } from "./grpc-head.ts";
+import type { HttpRequestListener } from "./http-exchange.ts";
+import { Stall } from "../http2/connection-timeouts.ts";
 
 /**
  * Queued bytes on a connection above which long responses should wait. Far below
@@ -38,16 +40,31 @@ import { statusFields } from "./status-fields.ts";
 const GRPC_CONGESTED_BYTES = 1 << 20;
 const UNDECODABLE = Symbol("undecodable");
 
+/** What the connections and calls of a server share. `RpcServerOptions` documents the settings. */
+export interface ServerContext {
+  readonly registrations: Map<string, Registration>;
+  readonly deadlines: Deadlines;
+  readonly maxMessageBytes: number;
+  readonly maxBodyBytes: number;
+  readonly maxConnectionMemoryBytes: number;
+  readonly memory: ByteBudget;
+  readonly maxCalls: number;
+  readonly requestTimeoutMs: number;
+  readonly onHttpRequest: HttpRequestListener | undefined;
+  readonly admission: AdmissionControl | undefined;
+  /** Number of running handlers across all connections. */
+  running: number;
+  readonly onHandlerFailure: (error: unknown, path: string) => void;
+}
+
 /** A call's interface to the session of its connection. */
 export interface CallSession {
   readonly head: HeaderTemplate;
   readonly okTrailers: HeaderTemplate;
-  readonly maxMessageBytes: number;
-  readonly deadlines: Deadlines;
+  readonly server: ServerContext;
   readonly peer: CallPeer;
   onHandlerStart(): void;
   onHandlerEnd(): void;
-  onHandlerFailure(error: unknown, path: string): void;
 }
 
 /** A call of any kind. Handlers see it through the interface for their kind. */
@@ -87,9 +104,7 @@ export class ServerCall
   #inbox: MessageQueue<unknown> | undefined = undefined;
   /** Bytes of the current frame whose messages are queued in the inbox. */
   #deferredWindowBytes = 0;
-  /** When a check first found the request incomplete, and its message count at that time. */
-  #incompleteSinceMs = 0;
-  #incompleteMessages = 0;
+  #requestStall: Stall | undefined = undefined;
   #cancelCallbacks: ((reason: RpcError) => void)[] | undefined = undefined;
   #writableWaiters: { resolve: () => void; reject: (error: RpcError) => void }[] | undefined = undefined;
 
@@ -107,8 +122,8 @@ export class ServerCall
     this.#session = session;
     this.#registration = registration;
     this.#block = block;
-    const isCompressed = parseRequestHead(block).encoding === "gzip";
-    const maxBytes = ticket?.maxBytes ?? session.maxMessageBytes;
+    const isCompressed = parseGrpcHead(block).encoding === "gzip";
+    const maxBytes = ticket?.maxBytes ?? session.server.maxMessageBytes;
     this.#reader = new MessageReader(this, maxBytes, memory, isCompressed ? stream.connection : undefined);
   }
 
@@ -134,16 +149,10 @@ export class ServerCall
 
   /** Fails the call if its request, or one message of a request stream, has been incomplete for too long. */
   checkRequestTimeout(nowMs: number, timeoutMs: number): void {
-    const isStreaming = this.#inbox !== undefined;
-    const isIncomplete = isStreaming ? !this.#reader.isBetweenMessages : !this.#isHandling;
-    if (!isIncomplete || this.#isSettled) {
-      this.#incompleteSinceMs = 0;
-    } else if (this.#incompleteSinceMs === 0 || this.#incompleteMessages !== this.#reader.messagesRead) {
-      this.#incompleteSinceMs = nowMs;
-      this.#incompleteMessages = this.#reader.messagesRead;
-    } else if (nowMs - this.#incompleteSinceMs >= timeoutMs) {
+    const isIncomplete = !this.#isSettled && (this.#inbox === undefined ? !this.#isHandling : !this.#reader.isBetweenMessages);
+    if (!isIncomplete) this.#requestStall = undefined;
+    else if ((this.#requestStall ??= new Stall()).measure(nowMs, true, this.#reader.messagesRead) >= timeoutMs)
       this.#reject(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "timed out receiving the request"));
-    }
   }
 
   onHeaders(_block: HeaderBlock, _end: boolean): void {
@@ -154,10 +163,7 @@ export class ServerCall
   onData(source: Buffer, start: number, end: number, last: boolean): void {
     this.#deferredWindowBytes = 0;
     this.#ticket?.charge(end - start);
-    if (this.#isSettled) {
-      this.#stream.consumed(end - start);
-      return;
-    }
+    if (this.#isSettled) return this.#stream.consumed(end - start);
     const error = this.#reader.push(source, start, end);
     this.#stream.consumed(end - start - this.#deferredWindowBytes);
     if (error !== undefined) this.#reject(error.code === GrpcStatus.RESOURCE_EXHAUSTED ? (this.#ticket?.deny() ?? error) : error);
@@ -171,15 +177,12 @@ export class ServerCall
     try {
       return this.#registration.method.decodeRequest(bytes);
     } catch (error) {
-      this.#reject(
-        RpcError.is(error) ? error : new RpcError(GrpcStatus.INTERNAL, "failed to decode request message", { cause: error }),
-      );
+      this.#reject(errorFromDecodeFailure(error, "request"));
       return UNDECODABLE;
     }
   }
 
-  onMessage(received: Uint8Array, frameBytes: number): boolean {
-    let bytes = received;
+  onMessage(bytes: Uint8Array, frameBytes: number): boolean {
     if (this.#ticket !== undefined) {
       if (this.#reader.messagesRead > UNAUTHENTICATED_MESSAGES_MAX) this.#reject(this.#ticket.deny());
       else this.#ticket.charge(TICKET_ITEM_BYTES + bytes.length);
@@ -221,8 +224,12 @@ export class ServerCall
     try {
       this.#inbox?.end(error);
     } catch (failure) {
-      this.#session.onHandlerFailure(failure, this.#registration.method.path);
+      this.#report(failure);
     }
+  }
+
+  #report(error: unknown): void {
+    this.#session.server.onHandlerFailure(error, this.#registration.method.path);
   }
 
   #releaseRequest(): void {
@@ -232,16 +239,13 @@ export class ServerCall
   }
 
   onWritable(): void {
-    const waiters = this.#writableWaiters;
+    if (this.#writableWaiters !== undefined) for (const waiter of this.#writableWaiters) waiter.resolve();
     this.#writableWaiters = undefined;
-    if (waiters !== undefined) for (const waiter of waiters) waiter.resolve();
   }
 
   onReset(reset: StreamReset): void {
-    const error = errorFromReset(reset);
-    this.#cancel(
-      reset.by === "network" || reset.code === Http2ErrorCode.NO_ERROR ? new RpcError(GrpcStatus.CANCELLED, reset.reason) : error,
-    );
+    const isCancelled = reset.by === "network" || reset.code === Http2ErrorCode.NO_ERROR;
+    this.#cancel(isCancelled ? new RpcError(GrpcStatus.CANCELLED, reset.reason) : errorFromReset(reset));
   }
 
   onDeadline(): void {
@@ -287,8 +291,7 @@ export class ServerCall
     try {
       result = this.#registration.handler(input, this);
     } catch (error) {
-      this.onError(error);
-      return;
+      return this.onError(error);
     }
     if (result instanceof DeferredResponse) {
       this.#returnedPromise = true;
@@ -296,29 +299,22 @@ export class ServerCall
     } else if (typeof result === "object" && result !== null && typeof (result as PromiseLike<unknown>).then === "function") {
       this.#returnedPromise = true;
       (result as PromiseLike<unknown>).then(
-        (value) => this.#onHandlerResult(value, true),
+        (value) => this.onResponse(value),
         (error: unknown) => this.onError(error),
       );
     } else {
-      this.#onHandlerResult(result, false);
+      this.onResponse(result);
     }
   }
 
-  /** Receives the result of a DeferredResponse. */
-  onResponse(response: unknown): void {
-    this.#onHandlerResult(response, true);
-  }
-
-  #onHandlerResult(value: unknown, wasPromise: boolean): void {
+  /** Receives the result of a handler, its promise or its DeferredResponse. */
+  onResponse(value: unknown): void {
     if (this.#registration.method.kind === "unary") {
-      if (value instanceof LongMessage) {
-        this.#respondLong(value);
-        return;
-      }
+      if (value instanceof LongMessage) return this.#respondLong(value);
       this.#onHandlerEnd();
       this.send(value);
       this.end();
-    } else if (wasPromise) {
+    } else if (this.#returnedPromise) {
       this.#onHandlerEnd();
       this.end();
     } else if (this.#isSettled) {
@@ -387,7 +383,7 @@ export class ServerCall
    * would crash the process.
    */
   #abort(error: unknown): void {
-    this.#session.onHandlerFailure(error, this.#registration.method.path);
+    this.#report(error);
     this.#stream.reset(Http2ErrorCode.INTERNAL_ERROR);
     this.#cancel(new RpcError(GrpcStatus.INTERNAL, "failed to write response", { cause: error }));
   }
@@ -490,7 +486,7 @@ export class ServerCall
 
   fail(error: unknown): void {
     if (this.#isSettled) return;
-    if (!RpcError.is(error)) this.#session.onHandlerFailure(error, this.#registration.method.path);
+    if (!RpcError.is(error)) this.#report(error);
     const failure = errorFromHandlerFailure(error);
     this.#failure = failure;
     this.#sendStatus(failure);
@@ -529,12 +525,11 @@ export class ServerCall
     this.#writableWaiters = undefined;
     this.#settle(reason);
     if (waiters !== undefined) for (const waiter of waiters) waiter.reject(reason);
-    if (callbacks === undefined) return;
-    for (const callback of callbacks) {
+    for (const callback of callbacks ?? []) {
       try {
         callback(reason);
       } catch (error) {
-        this.#session.onHandlerFailure(error, this.#registration.method.path);
+        this.#report(error);
       }
     }
   }
@@ -545,7 +540,7 @@ export class ServerCall
    */
   #settle(error: RpcError | undefined): void {
     this.#isSettled = true;
-    if (this.heapIndex >= 0) this.#session.deadlines.remove(this);
+    if (this.heapIndex >= 0) this.#session.server.deadlines.remove(this);
     this.#cancelCallbacks = undefined;
     this.onWritable();
     this.#endInbox(error);

@@ -15,14 +15,14 @@ import { Echo, Hang, startClient, startServer } from "../test/server.ts";
 import { Deadlines } from "./deadlines.ts";
 import type { Registration } from "./handler.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
-import { ServerSession, type SessionOwner } from "./server-session.ts";
-import { ServerCall } from "./server-call.ts";
+import { ServerSession } from "./server-session.ts";
+import { ServerCall, type ServerContext } from "./server-call.ts";
 
 const REQUEST = Uint8Array.of(1);
 
 /** The internals of a server with one pending call, which a test may corrupt. */
 interface Exposed {
-  readonly owner: SessionOwner;
+  readonly shared: ServerContext;
   readonly turn: WriteBatcher;
   readonly stream: Stream;
   readonly call: ServerCall;
@@ -39,9 +39,9 @@ async function startExposedServer(context: TestContext): Promise<{ port: number;
   const hang: Registration["handler"] = (_request, call) =>
     new Promise((resolve) => {
       assert.ok(call instanceof ServerCall);
-      pending.push({ owner, turn: batcher, stream, call, respond: () => resolve(REQUEST) });
+      pending.push({ shared, turn: batcher, stream, call, respond: () => resolve(REQUEST) });
     });
-  const owner: SessionOwner = {
+  const shared: ServerContext = {
     registrations: new Map<string, Registration>([
       [Echo.path, { method: Echo, handler: (request) => request }],
       [Hang.path, { method: Hang, handler: hang }],
@@ -76,7 +76,7 @@ async function startExposedServer(context: TestContext): Promise<{ port: number;
           onInternalError: (error) => failures.push(error),
         },
       });
-      const session: ServerSession = new ServerSession(connection, owner);
+      const session: ServerSession = new ServerSession(connection, shared);
       connection.receive(rest);
     };
     sniffProtocol(socket, (_isHttp2, received) => serve(received));
@@ -89,12 +89,12 @@ async function startExposedServer(context: TestContext): Promise<{ port: number;
 const drain = (budget: ByteBudget): void => budget.release(budget.bytes);
 
 const BUGS: Readonly<Record<string, (exposed: Exposed) => void>> = {
-  "in a promise callback": ({ owner, respond }) => {
-    drain(owner.memory);
+  "in a promise callback": ({ shared, respond }) => {
+    drain(shared.memory);
     respond();
   },
-  "after the call's deadline": ({ owner, call, respond }) => {
-    drain(owner.memory);
+  "after the call's deadline": ({ shared, call, respond }) => {
+    drain(shared.memory);
     call.onDeadline();
     respond();
   },

@@ -1,5 +1,5 @@
 /**
- * The gRPC server: its connections and its method table. The owner listens and passes in accepted
+ * The gRPC server: its connections and its method table. The caller listens and passes in accepted
  * sockets. HTTP/1.1 connections go to a node:http server, and plain HTTP/2 requests go to a
  * callback. The server does no logging, handles no process signals and has no global state.
  */
@@ -17,7 +17,7 @@ import {
   type Http2Limits,
 } from "../limits.ts";
 import type { Http2ConnectionEvents } from "../http2/connection-events.ts";
-import { ConnectionTimeouts, sweepIntervalMs } from "../http2/connection-timeouts.ts";
+import { sweepIntervalMs } from "../http2/connection-timeouts.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
@@ -29,7 +29,8 @@ import type { Method, MethodKind } from "./method.ts";
 import { getCallPeer } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
-import { ServerSession, type SessionOwner } from "./server-session.ts";
+import { ServerSession } from "./server-session.ts";
+import type { ServerContext } from "./server-call.ts";
 
 /** Default receive budget of one server connection, so that one client cannot exhaust the server's. */
 const GRPC_SERVER_CONNECTION_BYTES_DEFAULT = 32 << 20;
@@ -87,30 +88,28 @@ export interface RpcServerOptions {
 
 /** A gRPC server. Call `add` for each method, then `accept` for each connection. */
 export class RpcServer {
+  protected readonly context: ServerContext;
+  /** The open HTTP/2 connections. */
+  protected readonly sessions: Map<Socket, ServerSession> = new Map();
   readonly #limits: Http2Limits;
-  readonly #options: RpcServerOptions;
-  readonly #registrations = new Map<string, Registration>();
-  readonly #owner: SessionOwner;
+  readonly #http1: HttpServer | undefined;
   readonly #batcher: WriteBatcher;
-  readonly #connections = new Map<Http2Connection, { readonly timeouts: ConnectionTimeouts; readonly session: ServerSession }>();
   /** Sockets whose protocol is not known yet, with their accept times. */
   readonly #sniffingSockets = new Map<Socket, number>();
   readonly #http1Sockets = new Set<Socket>();
   /** Sockets of gracefully closed connections whose clients have not read everything yet. */
   readonly #lingeringSockets = new Set<Socket>();
-  readonly #connectionsBySocket = new WeakMap<Socket, Http2Connection>();
   #sweepTimer: NodeJS.Timeout | undefined;
   #isClosing = false;
   readonly #emptyCallbacks: (() => void)[] = [];
 
   /** The caller validates the limits that come from users. */
   constructor(options: RpcServerOptions = {}) {
-    this.#options = options;
+    this.#http1 = options.http1;
     this.#limits = { ...HTTP2_LIMITS, ...options.limits };
     this.#batcher = new WriteBatcher(options.maxSendMemoryBytes ?? GRPC_SEND_MEMORY_BYTES_DEFAULT);
-    const { onHandlerFailure } = options;
-    this.#owner = {
-      registrations: this.#registrations,
+    this.context = {
+      registrations: new Map(),
       deadlines: new Deadlines({ keepsAlive: false }),
       maxMessageBytes: options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT,
       maxBodyBytes: options.maxBodyBytes ?? options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT,
@@ -123,7 +122,7 @@ export class RpcServer {
       running: 0,
       onHandlerFailure: (error, path) => {
         try {
-          onHandlerFailure?.(error, path);
+          options.onHandlerFailure?.(error, path);
         } catch (failure) {
           // Throwing here would interrupt the read loop of a connection that other calls share.
           queueMicrotask(() => {
@@ -140,50 +139,27 @@ export class RpcServer {
     handler: Handlers<Request, Response>[Kind],
   ): this {
     if (!/^\/[^/]+\/[^/]+$/.test(method.path)) throw new TypeError(`invalid method path: ${method.path}`);
-    if (this.#registrations.has(method.path)) throw new TypeError(`method already registered: ${method.path}`);
-    this.#registrations.set(method.path, { method, handler: handler as Registration["handler"] });
+    if (this.context.registrations.has(method.path)) throw new TypeError(`method already registered: ${method.path}`);
+    this.context.registrations.set(method.path, { method, handler: handler as Registration["handler"] });
     return this;
-  }
-
-  /** The number of open HTTP/2 connections. */
-  get connections(): number {
-    return this.#connections.size;
-  }
-
-  /** The number of running handlers. */
-  get runningCalls(): number {
-    return this.#owner.running;
-  }
-
-  /** Bytes held for incomplete or unread requests. */
-  get memoryBytes(): number {
-    return this.#owner.memory.bytes;
   }
 
   /** Serves a connection. Any TLS handshake must already be complete. */
   accept(socket: Socket): void {
-    if (this.#isClosing) {
-      socket.destroy();
-      return;
-    }
+    if (this.#isClosing) return void socket.destroy();
     // Capture the peer now, while its address is known and its certificate is the verified one.
     getCallPeer(socket);
-    if (this.#sweepTimer === undefined) {
-      this.#sweepTimer = setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits, this.#owner.requestTimeoutMs));
-      this.#sweepTimer.unref();
-    }
-    if (socket instanceof TLSSocket && socket.alpnProtocol === "http/1.1") {
-      this.#serveHttp1(socket, undefined);
-      return;
-    }
+    this.#sweepTimer ??= setInterval(
+      () => this.#checkTimeouts(),
+      sweepIntervalMs(this.#limits, this.context.requestTimeoutMs),
+    ).unref();
+    if (socket instanceof TLSSocket && socket.alpnProtocol === "http/1.1") return this.#serveHttp1(socket, undefined);
     this.#sniffingSockets.set(socket, performance.now());
-    const onClose = (): void => {
-      this.#sniffingSockets.delete(socket);
-    };
-    socket.once("close", onClose);
+    const forget = (): void => void this.#sniffingSockets.delete(socket);
+    socket.once("close", forget);
     sniffProtocol(socket, (isHttp2, received) => {
-      this.#sniffingSockets.delete(socket);
-      socket.removeListener("close", onClose);
+      forget();
+      socket.off("close", forget);
       if (isHttp2) this.#serveHttp2(socket, received);
       else this.#serveHttp1(socket, received);
     });
@@ -191,7 +167,7 @@ export class RpcServer {
 
   /** Asks an HTTP/2 client to use another connection for new calls. Open calls continue. */
   drain(socket: Socket): void {
-    this.#connectionsBySocket.get(socket)?.drain();
+    this.sessions.get(socket)?.connection.drain();
   }
 
   /**
@@ -207,10 +183,8 @@ export class RpcServer {
     for (const socket of this.#sniffingSockets.keys()) socket.destroy();
     const graceMs = Math.min(options.graceMs ?? 0, TIMER_MS_MAX);
     if (graceMs > 0 && !this.#isEmpty) {
-      const idle = [...this.#connections.keys()]
-        .filter(isIdle)
-        .map((connection) => ({ connection, lastStreamId: connection.lastStreamId }));
-      for (const connection of [...this.#connections.keys()]) connection.drain();
+      const idle = this.#connections.filter(isIdle).map((connection) => ({ connection, lastStreamId: connection.lastStreamId }));
+      for (const connection of this.#connections) connection.drain();
       // Idle clients have nothing pending, so do not spend the whole grace period on those that do
       // not react.
       const timer = setTimeout(() => {
@@ -220,14 +194,18 @@ export class RpcServer {
       clearTimeout(timer);
     }
     for (const socket of this.#lingeringSockets) socket.destroy();
-    for (const connection of [...this.#connections.keys()]) connection.close(Http2ErrorCode.NO_ERROR, "server is shutting down");
+    for (const connection of this.#connections) connection.close(Http2ErrorCode.NO_ERROR, "server is shutting down");
     for (const socket of this.#http1Sockets) socket.destroy();
-    this.#owner.deadlines.clear();
+    this.context.deadlines.clear();
     clearInterval(this.#sweepTimer);
   }
 
+  get #connections(): Http2Connection[] {
+    return Array.from(this.sessions.values(), ({ connection }) => connection);
+  }
+
   get #isEmpty(): boolean {
-    return this.#connections.size === 0 && this.#lingeringSockets.size === 0;
+    return this.sessions.size === 0 && this.#lingeringSockets.size === 0;
   }
 
   #waitUntilEmpty(graceMs: number): Promise<void> {
@@ -247,30 +225,23 @@ export class RpcServer {
 
   /** `received` holds the bytes already read from the socket. */
   #serveHttp1(socket: Socket, received: Buffer | undefined): void {
-    const { http1 } = this.#options;
-    if (http1 === undefined) {
-      socket.destroy();
-      return;
-    }
+    if (this.#http1 === undefined) return void socket.destroy();
     // Let the node:http server handle a half-close by the client.
     socket.allowHalfOpen = true;
     this.#http1Sockets.add(socket);
     socket.once("close", () => this.#http1Sockets.delete(socket));
-    if (received !== undefined) {
-      socket.pause();
-      socket.unshift(received);
-    }
-    http1.emit("connection", socket);
+    if (received !== undefined) socket.pause().unshift(received);
+    this.#http1.emit("connection", socket);
     if (received !== undefined) socket.resume();
   }
 
   #serveHttp2(socket: Socket, rest: Buffer): void {
     const events: Http2ConnectionEvents = {
       onRequest: (stream, block, end) => session.onRequest(stream, block, end),
-      onInternalError: (error) => this.#owner.onHandlerFailure(error, ""),
+      onInternalError: (error) => this.context.onHandlerFailure(error, ""),
       onStreamEnd: (stream) => session.onStreamEnd(stream),
       onEnd: (error) => {
-        this.#connections.delete(connection);
+        this.sessions.delete(socket);
         if (error === undefined && !socket.destroyed) {
           this.#lingeringSockets.add(socket);
           socket.once("close", () => {
@@ -289,9 +260,8 @@ export class RpcServer {
       batcher: this.#batcher,
       events,
     });
-    const session = new ServerSession(connection, this.#owner);
-    this.#connections.set(connection, { timeouts: new ConnectionTimeouts(connection, performance.now()), session });
-    this.#connectionsBySocket.set(socket, connection);
+    const session = new ServerSession(connection, this.context);
+    this.sessions.set(socket, session);
     if (rest.length > 0) connection.receive(rest);
     if (this.#isClosing) connection.drain();
   }
@@ -302,9 +272,9 @@ export class RpcServer {
       if (nowMs - sinceMs >= this.#limits.handshakeTimeoutMs) socket.destroy();
     }
     let unsentBytes = 0;
-    for (const [connection, { timeouts, session }] of this.#connections) {
+    for (const session of this.sessions.values()) {
+      const { connection } = session;
       try {
-        timeouts.check(nowMs);
         session.checkTimeouts(nowMs);
       } catch (error) {
         connection.abort(error);
@@ -319,8 +289,8 @@ export class RpcServer {
    * its limit. Congested connections are destroyed, unauthenticated ones first.
    */
   #shedConnections(excessBytes: number): void {
-    const ordered = [...this.#connections].toSorted(([, a], [, b]) => Number(a.session.isTrusted) - Number(b.session.isTrusted));
-    for (const [connection] of ordered) {
+    const ordered = [...this.sessions.values()].sort((a, b) => Number(a.isTrusted) - Number(b.isTrusted));
+    for (const { connection } of ordered) {
       if (excessBytes <= 0) return;
       if (!connection.sender.isCongested) continue;
       excessBytes -= connection.sender.output.unsentBytes;

@@ -4,11 +4,10 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { HeaderBlock, HeaderField, classifyHeaderName } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import { isGrpcContentType, parseRequestHead } from "./request-head.ts";
-import { errorFromHead, parseResponseHead } from "./response-head.ts";
-import { decodeStatusMessage, encodeStatusMessage, errorFromReset, RpcError, GrpcStatus, statusFromHttp } from "./status.ts";
+import { decodeStatusMessage, encodeStatusMessage, errorFromReset, RpcError, GrpcStatus, errorFromHttpStatus } from "./status.ts";
 import { formatTimeout, parseTimeout } from "./timeout.ts";
 import { statusFields, GRPC_STATUS_ENCODED_LENGTH_MAX } from "./status-fields.ts";
+import { isGrpcContentType, parseGrpcHead, errorFromHead } from "./grpc-head.ts";
 
 function block(...fields: [string, string][]): HeaderBlock {
   const headerBlock = new HeaderBlock();
@@ -73,18 +72,19 @@ test("request headers are parsed once per header block", () => {
     ["grpc-timeout", "x"],
     ["grpc-encoding", "gzip"],
   );
-  const head = parseRequestHead(headerBlock);
-  assert.deepEqual(head, { path: "/a/b", method: "POST", isGrpc: true, timeoutMs: Number.NaN, encoding: "gzip" });
-  assert.equal(parseRequestHead(headerBlock), head);
+  const head = parseGrpcHead(headerBlock);
+  const absent = { httpStatus: 0, status: -1, message: "" };
+  assert.deepEqual(head, { path: "/a/b", method: "POST", isGrpc: true, timeoutMs: Number.NaN, encoding: "gzip", ...absent });
+  assert.equal(parseGrpcHead(headerBlock), head);
 });
 
 test("a response's headers and trailers yield a status", () => {
   const failed = block([":status", "200"], ["grpc-status", "5"], ["grpc-message", "not%20here"], ["x-a", "1"]);
-  const error = errorFromHead(parseResponseHead(failed));
+  const error = errorFromHead(parseGrpcHead(failed));
   assert.ok(RpcError.is(error));
   assert.deepEqual([error.code, error.message], [5, "not here"]);
   const succeeded = block(["grpc-status", "0"]);
-  assert.equal(parseResponseHead(succeeded).status, GrpcStatus.OK);
+  assert.equal(parseGrpcHead(succeeded).status, GrpcStatus.OK);
   for (const [fields, code] of [
     [[[":status", "404"]], GrpcStatus.UNIMPLEMENTED],
     [[[":status", "503"]], GrpcStatus.UNAVAILABLE],
@@ -93,7 +93,7 @@ test("a response's headers and trailers yield a status", () => {
     [[["grpc-status", "-0"]], GrpcStatus.UNKNOWN],
   ] as const) {
     const headerBlock = block(...(fields as unknown as [string, string][]));
-    assert.equal(errorFromHead(parseResponseHead(headerBlock)).code, code);
+    assert.equal(errorFromHead(parseGrpcHead(headerBlock)).code, code);
   }
 });
 
@@ -109,7 +109,7 @@ test("HTTP statuses and resets map to the statuses that gRPC specifies", () => {
     [504, 14],
     [500, 2],
   ] as const)
-    assert.equal(statusFromHttp(http), code);
+    assert.equal(errorFromHttpStatus(http).code, code);
   const reset = (code: number, by: "us" | "peer" | "network" = "peer", unprocessed = false): [number, boolean] => {
     const error = errorFromReset({ code, by, unprocessed, reason: "x" });
     return [error.code, error.mayHaveRun];

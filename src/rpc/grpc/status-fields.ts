@@ -10,7 +10,7 @@ const GRPC_STATUS_MESSAGE_LENGTH_MAX = 2048;
 export const GRPC_STATUS_ENCODED_LENGTH_MAX = 4096;
 
 /** Returns alternating names and values. */
-export function statusFields(error: RpcError): string[] {
+export function statusFields(error: Pick<RpcError, "code" | "message">): string[] {
   // An error with code OK or an invalid code would confuse the client, so send UNKNOWN instead.
   const code = Number.isInteger(error.code) && error.code > 0 ? error.code : GrpcStatus.UNKNOWN;
   let message = encodeStatusMessage(error.message.slice(0, GRPC_STATUS_MESSAGE_LENGTH_MAX));

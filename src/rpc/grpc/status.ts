@@ -53,28 +53,21 @@ export class RpcError extends Error {
   }
 }
 
-/**
- * Returns the error for a call whose stream was reset. `hasResponseStarted` means that a response had
- * started, so the call may have run regardless of the reset's code.
- */
-export function errorFromReset(reset: StreamReset, hasResponseStarted = false): RpcError {
-  return new RpcError(statusFromReset(reset), reset.reason, { mayHaveRun: hasResponseStarted || !reset.unprocessed });
+const STATUS_BY_RESET: Readonly<Record<number, StatusCode>> = {
+  [Http2ErrorCode.REFUSED_STREAM]: GrpcStatus.UNAVAILABLE,
+  [Http2ErrorCode.CANCEL]: GrpcStatus.CANCELLED,
+  [Http2ErrorCode.ENHANCE_YOUR_CALM]: GrpcStatus.RESOURCE_EXHAUSTED,
+  [Http2ErrorCode.INADEQUATE_SECURITY]: GrpcStatus.PERMISSION_DENIED,
+};
+
+/** If a response has started, the call may have run regardless of the reset's code. */
+export function errorFromReset({ code, by, unprocessed, reason }: StreamReset, hasResponseStarted = false): RpcError {
+  const status = unprocessed || by === "network" ? GrpcStatus.UNAVAILABLE : (STATUS_BY_RESET[code] ?? GrpcStatus.INTERNAL);
+  return new RpcError(status, reason, { mayHaveRun: hasResponseStarted || !unprocessed });
 }
 
-function statusFromReset(reset: StreamReset): StatusCode {
-  if (reset.unprocessed || reset.by === "network") return GrpcStatus.UNAVAILABLE;
-  switch (reset.code) {
-    case Http2ErrorCode.REFUSED_STREAM:
-      return GrpcStatus.UNAVAILABLE;
-    case Http2ErrorCode.CANCEL:
-      return GrpcStatus.CANCELLED;
-    case Http2ErrorCode.ENHANCE_YOUR_CALM:
-      return GrpcStatus.RESOURCE_EXHAUSTED;
-    case Http2ErrorCode.INADEQUATE_SECURITY:
-      return GrpcStatus.PERMISSION_DENIED;
-    default:
-      return GrpcStatus.INTERNAL;
-  }
+export function errorFromDecodeFailure(cause: unknown, kind: "request" | "response"): RpcError {
+  return RpcError.is(cause) ? cause : new RpcError(GrpcStatus.INTERNAL, `failed to decode ${kind} message`, { cause });
 }
 
 /** Returns the status of a call whose handler threw `error`. */
@@ -100,9 +93,9 @@ const STATUS_BY_HTTP: Readonly<Record<number, StatusCode>> = {
   504: GrpcStatus.UNAVAILABLE,
 };
 
-/** Maps a non-200 HTTP status to a gRPC status, for a response without grpc-status. */
-export function statusFromHttp(httpStatus: number): StatusCode {
-  return STATUS_BY_HTTP[httpStatus] ?? GrpcStatus.UNKNOWN;
+/** For a response that has neither HTTP status 200 nor grpc-status. */
+export function errorFromHttpStatus(httpStatus: number): RpcError {
+  return new RpcError(STATUS_BY_HTTP[httpStatus] ?? GrpcStatus.UNKNOWN, `unexpected HTTP status ${httpStatus} from server`);
 }
 
 /** Percent-encodes `grpc-message` as UTF-8. Percent signs and everything but printable ASCII become %XX. */

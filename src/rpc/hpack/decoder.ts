@@ -33,15 +33,9 @@ const HPACK_CACHED_CREDENTIAL_BYTES_MIN = 48;
 /** Maximum encoded size of the cached credential, which bounds the memory that each connection retains for it. */
 const HPACK_CACHED_CREDENTIAL_BYTES_MAX = 4_096;
 
-interface CachedBlock {
-  readonly bytes: Uint8Array;
-  readonly block: HeaderBlock;
-}
-
 /** Scratch space for Huffman decoding. Its contents are not retained between calls. */
 let scratch: Buffer = Buffer.allocUnsafeSlow(1024);
 
-/** Decodes the header blocks of one connection. */
 export class HpackDecoder {
   /** Why the last call to `decode` returned undefined. */
   error = "";
@@ -54,7 +48,7 @@ export class HpackDecoder {
   readonly #entries: HeaderField[] = [];
   /** Incremented on every table change, which invalidates the cached blocks. */
   #tableVersion = 0;
-  readonly #cache: CachedBlock[] = [];
+  readonly #cache: { readonly bytes: Uint8Array; readonly block: HeaderBlock }[] = [];
   #cacheVersion = -1;
   #nextCacheSlot = 0;
   /** The last long credential, with its encoded value including the length prefix. */
@@ -194,21 +188,9 @@ export class HpackDecoder {
   #readLiteral(source: Buffer, end: number, prefixBits: number): HeaderField | undefined {
     const index = this.#readInteger(source, end, prefixBits);
     if (index < 0) return undefined;
-    let name: string | undefined;
-    let kind: number;
-    let nameValid: boolean;
-    if (index === 0) {
-      name = this.#readString(source, end);
-      if (name === undefined) return undefined;
-      kind = classifyHeaderName(name);
-      nameValid = isHeaderNameValid(name);
-    } else {
-      const entry = this.#getEntry(index);
-      if (entry === undefined) return undefined;
-      name = entry.name;
-      kind = entry.kind;
-      nameValid = index <= STATIC_TABLE_LENGTH || isHeaderNameValid(name);
-    }
+    const entry = index === 0 ? undefined : this.#getEntry(index);
+    const name = index === 0 ? this.#readString(source, end) : entry?.name;
+    if (name === undefined) return undefined;
     const start = this.#position;
     const credential = this.#lastCredential;
     if (credential?.field.name === name) {
@@ -220,7 +202,8 @@ export class HpackDecoder {
     }
     const value = this.#readString(source, end);
     if (value === undefined) return undefined;
-    const field = new HeaderField(name, value, kind, nameValid && isHeaderValueValid(value));
+    const isValid = ((index > 0 && index <= STATIC_TABLE_LENGTH) || isHeaderNameValid(name)) && isHeaderValueValid(value);
+    const field = new HeaderField(name, value, entry?.kind ?? classifyHeaderName(name), isValid);
     const length = this.#position - start;
     if (
       length >= HPACK_CACHED_CREDENTIAL_BYTES_MIN &&
@@ -236,10 +219,8 @@ export class HpackDecoder {
   }
 
   #getEntry(index: number): HeaderField | undefined {
-    if (index <= STATIC_TABLE_LENGTH) {
-      if (index === 0) return this.#fail("index 0");
-      return STATIC_TABLE[index];
-    }
+    if (index === 0) return this.#fail("index 0");
+    if (index <= STATIC_TABLE_LENGTH) return STATIC_TABLE[index];
     const age = index - STATIC_TABLE_LENGTH - 1;
     if (age >= this.#entries.length) return this.#fail("table index out of range");
     return this.#entries[this.#entries.length - 1 - age];

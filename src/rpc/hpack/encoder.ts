@@ -53,7 +53,6 @@ export function maxEncodedBytes(fields: readonly string[]): number {
   return bytes;
 }
 
-/** Encodes the header blocks of one connection. */
 export class HpackEncoder {
   /** Incremented on every table change. */
   version = 0;
@@ -87,7 +86,6 @@ export class HpackEncoder {
     this.version++;
   }
 
-  /** Size of the dynamic table in bytes. */
   get tableBytes(): number {
     return this.#bytes;
   }

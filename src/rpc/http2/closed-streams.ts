@@ -7,7 +7,6 @@ const HTTP2_CLOSED_STREAMS_MAX = 256;
 /** The state of a stream that is not open. */
 export type ClosedStream = "ended" | "reset" | "skipped" | "forgotten";
 
-/** The recently closed streams of one connection. */
 export class ClosedStreams {
   /**
    * Each element is the stream ID times two, plus 1 if this side reset the stream. Its slot is

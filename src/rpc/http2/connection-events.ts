@@ -1,12 +1,29 @@
 /** The events that a connection reports to the layer above it. */
 import type { HeaderBlock } from "../hpack/header-field.ts";
-import type { Http2Error } from "./errors.ts";
 import type { Stream, StreamListener } from "./stream.ts";
+import { errorCodeName } from "./protocol.ts";
 
-/** The events that a connection reports to its server or client. */
+/** Reports that a connection ended unexpectedly. Streams report only an error code. */
+export class Http2Error extends Error {
+  override readonly name = "Http2Error";
+  /** An error code from RFC 9113, section 7. */
+  readonly code: number;
+  /** Who ended the connection: this side in response to the peer, the peer with a GOAWAY, or the network. */
+  readonly by: "us" | "peer" | "network";
+  /** The message without the code, which is meaningless for network failures. */
+  readonly reason: string;
+
+  constructor(code: number, by: "us" | "peer" | "network", reason: string, options?: ErrorOptions) {
+    super(`${errorCodeName(code)}: ${reason}`, options);
+    this.code = code;
+    this.by = by;
+    this.reason = reason;
+  }
+}
+
 export interface Http2ConnectionEvents {
   /** Server: called when valid request headers have opened a stream. Returns the stream's listener. */
-  onRequest(stream: Stream, block: HeaderBlock, end: boolean): StreamListener;
+  onRequest?(stream: Stream, block: HeaderBlock, end: boolean): StreamListener;
   /** Client: called when the peer's settings have arrived or changed. Calls may start. */
   onReady?(): void;
   /** Client: called when the peer accepts no further streams on this connection. */

@@ -13,17 +13,28 @@ import type { Http2Limits } from "../limits.ts";
  */
 const HTTP2_DRAIN_PING_TIMEOUT_MS = 2000;
 
-/** Checks the timeouts of one connection. */
+/** Notices, in periodic checks, that something pending makes no progress. */
+export class Stall {
+  #progress = 0;
+  #sinceMs = 0;
+
+  /** Returns the time since a check first found it pending with this count of progress, or -1 if this is that check. */
+  measure(nowMs: number, isPending: boolean, progress = 0): number {
+    if (isPending && this.#sinceMs > 0 && progress === this.#progress) return nowMs - this.#sinceMs;
+    this.#progress = progress;
+    this.#sinceMs = isPending ? nowMs : 0;
+    return -1;
+  }
+}
+
 export class ConnectionTimeouts {
   readonly #connection: Http2Connection;
   readonly #startedAtMs: number;
   #activeAtMs: number;
   #pingSentAtMs = 0;
-  #frameSinceMs = 0;
-  #framesReceived = 0;
-  #writeSinceMs = 0;
-  #writesCompleted = 0;
-  #drainingSinceMs = 0;
+  readonly #frameStall = new Stall();
+  readonly #writeStall = new Stall();
+  readonly #drainStall = new Stall();
 
   constructor(connection: Http2Connection, nowMs: number) {
     this.#connection = connection;
@@ -39,7 +50,7 @@ export class ConnectionTimeouts {
     if (!connection.isClosed) this.#checkWrite(nowMs);
     if (!connection.isClosed) this.#checkWindows(nowMs);
     if (!connection.isClosed) this.#checkKeepalive(nowMs);
-    if (!connection.isClosed) this.#checkDrain(nowMs);
+    if (this.#drainStall.measure(nowMs, connection.isDraining) >= HTTP2_DRAIN_PING_TIMEOUT_MS) connection.finishDrain();
   }
 
   #checkHandshake(nowMs: number): void {
@@ -51,27 +62,15 @@ export class ConnectionTimeouts {
 
   #checkFrame(nowMs: number): void {
     const connection = this.#connection;
-    if (!connection.isInFrame || connection.framesReceived !== this.#framesReceived) {
-      this.#framesReceived = connection.framesReceived;
-      this.#frameSinceMs = connection.isInFrame ? nowMs : 0;
-    } else if (this.#frameSinceMs === 0) {
-      this.#frameSinceMs = nowMs;
-    } else if (nowMs - this.#frameSinceMs >= connection.limits.frameTimeoutMs) {
+    if (this.#frameStall.measure(nowMs, connection.isInFrame, connection.framesReceived) >= connection.limits.frameTimeoutMs)
       connection.close(Http2ErrorCode.ENHANCE_YOUR_CALM, "timed out receiving a frame or header block");
-    }
   }
 
   #checkWrite(nowMs: number): void {
     const connection = this.#connection;
-    const { output } = connection.sender;
-    if (!output.isWriting || output.writesCompleted !== this.#writesCompleted) {
-      this.#writesCompleted = output.writesCompleted;
-      this.#writeSinceMs = output.isWriting ? nowMs : 0;
-    } else if (this.#writeSinceMs === 0) {
-      this.#writeSinceMs = nowMs;
-    } else if (nowMs - this.#writeSinceMs >= connection.limits.writeTimeoutMs) {
+    const { isWriting, writesCompleted } = connection.sender.output;
+    if (this.#writeStall.measure(nowMs, isWriting, writesCompleted) >= connection.limits.writeTimeoutMs)
       connection.destroy(Http2ErrorCode.ENHANCE_YOUR_CALM, "us", "write timed out: peer is not reading");
-    }
   }
 
   #checkWindows(nowMs: number): void {
@@ -106,12 +105,6 @@ export class ConnectionTimeouts {
     if (!connection.isServer && connection.streams.size === 0) return;
     this.#pingSentAtMs = nowMs;
     connection.ping(() => {});
-  }
-
-  #checkDrain(nowMs: number): void {
-    if (!this.#connection.isDraining) return;
-    if (this.#drainingSinceMs === 0) this.#drainingSinceMs = nowMs;
-    else if (nowMs - this.#drainingSinceMs >= HTTP2_DRAIN_PING_TIMEOUT_MS) this.#connection.finishDrain();
   }
 }
 

@@ -13,7 +13,6 @@ import { HpackDecoder } from "../hpack/decoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { TokenBucket } from "./token-bucket.ts";
 import { ClosedStreams } from "./closed-streams.ts";
-import { Http2Error } from "./errors.ts";
 import { Http2FrameReader, type FrameSink } from "./frame-reader.ts";
 import { HTTP2_LINGER_MS, type Http2Limits } from "../limits.ts";
 import {
@@ -27,7 +26,7 @@ import {
 } from "./protocol.ts";
 import { ReceiveWindow } from "./receive-window.ts";
 import { Sender } from "./sender.ts";
-import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-events.ts";
+import { Http2Error, IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-events.ts";
 import { Stream, type StreamListener, type StreamConnection } from "./stream.ts";
 import type { WriteBatcher } from "./write-batcher.ts";
 import { StreamTable } from "./stream-table.ts";
@@ -101,11 +100,7 @@ export class Http2Connection implements StreamConnection {
     this.controlBudget = new TokenBucket(limits.controlFramesBurst, limits.controlFramesPerSecond);
     this.resetBudget = new TokenBucket(limits.resetsBurst, limits.resetsPerSecond);
     this.decoder = new HpackDecoder({ maxTableBytes: HEADER_TABLE_BYTES_DEFAULT, maxListBytes: limits.maxHeaderListBytes });
-    this.sender = new Sender(socket, this.#batcher, limits, this.controlBudget, {
-      onDirty: () => this.#onDirty(),
-      onLocalEnd: (stream) => this.onLocalEnd(stream),
-      onQueueFull: (stream) => this.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "send queue limit exceeded"),
-    });
+    this.sender = new Sender(socket, this.#batcher, limits, this.controlBudget, () => this.#onDirty());
     this.receiveWindow = new ReceiveWindow(limits);
     this.#reader = new Http2FrameReader(options.createFrameSink(this));
     socket.setNoDelay(true);
@@ -263,13 +258,9 @@ export class Http2Connection implements StreamConnection {
    * if the budget ran out and the connection was closed.
    */
   chargeInflation(compressedBytes: number, inflatedBytes: number): boolean {
-    for (
-      let bytes = inflatedBytes - compressedBytes * INFLATION_FREE_RATIO;
-      bytes >= INFLATION_BYTES_PER_CHARGE;
-      bytes -= INFLATION_BYTES_PER_CHARGE
-    ) {
+    const charges = Math.floor((inflatedBytes - compressedBytes * INFLATION_FREE_RATIO) / INFLATION_BYTES_PER_CHARGE);
+    for (let i = 0; i < charges; i++)
       if (!this.controlBudget.spend()) return this.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "excessive compression ratio");
-    }
     return true;
   }
 
@@ -328,7 +319,7 @@ export class Http2Connection implements StreamConnection {
     stream.remoteEnded = end;
     this.streams.add(stream);
     this.controlBudget.earn();
-    stream.listener = this.#events.onRequest(stream, block, end);
+    stream.listener = this.#events.onRequest!(stream, block, end);
     return stream;
   }
 
@@ -337,7 +328,6 @@ export class Http2Connection implements StreamConnection {
     return this.streams.size < this.limits.maxConcurrentStreams && id <= this.#finalStreamId;
   }
 
-  /** Records that the peer has sent END_STREAM. */
   onRemoteEnd(stream: Stream): void {
     stream.remoteEnded = true;
     if (!stream.localEnded || stream.isClosed) return;
@@ -388,15 +378,10 @@ export class Http2Connection implements StreamConnection {
   }
 
   closeIfDrained(): void {
-    if (
-      this.isDraining &&
-      this.streams.size === 0 &&
-      (!this.isServer || this.#finalStreamId !== STREAM_ID_MAX || this.#pingCallbacks.length === 0)
-    ) {
-      // The last responses may still be in our buffers or the kernel's, so give a slow reader time
-      // to receive them.
-      this.#shutdown(Http2ErrorCode.NO_ERROR, "", undefined, this.isServer ? this.limits.writeTimeoutMs : HTTP2_LINGER_MS);
-    }
+    const awaitsFinalGoaway = this.isServer && this.#finalStreamId === STREAM_ID_MAX && this.#pingCallbacks.length > 0;
+    if (!this.isDraining || this.streams.size > 0 || awaitsFinalGoaway) return;
+    // The last responses may still be in our buffers or the kernel's, so give a slow reader time to receive them.
+    this.#shutdown(Http2ErrorCode.NO_ERROR, "", undefined, this.isServer ? this.limits.writeTimeoutMs : HTTP2_LINGER_MS);
   }
 
   #sendPreface(): void {
@@ -454,7 +439,7 @@ export class Http2Connection implements StreamConnection {
       // RST_STREAM, so the peer knows of the reset by then.
       this.lateBytes = Math.min(this.lateBytes + stream.receiveWindow, this.limits.connectionWindowBytes);
     }
-    if (stream.queue !== undefined) this.sender.discardQueue(stream);
+    this.sender.discardQueue(stream);
     if (stream.unconsumed > 0) {
       this.onRead(stream.unconsumed);
       stream.unconsumed = 0;
@@ -465,13 +450,9 @@ export class Http2Connection implements StreamConnection {
 
   #onSocketEnd(): void {
     // The peer has closed its side, and HTTP/2 cannot use a half-closed connection.
-    if (this.isClosed) this.socket.destroy();
-    else
-      this.#shutdown(
-        Http2ErrorCode.NO_ERROR,
-        "",
-        new Http2Error(Http2ErrorCode.NO_ERROR, "network", this.#goawayReason || "connection closed by peer"),
-      );
+    if (this.isClosed) return void this.socket.destroy();
+    const reason = this.#goawayReason || "connection closed by peer";
+    this.#shutdown(Http2ErrorCode.NO_ERROR, "", new Http2Error(Http2ErrorCode.NO_ERROR, "network", reason));
   }
 
   #onSocketLost(cause: Error | undefined): void {
@@ -490,8 +471,7 @@ export class Http2Connection implements StreamConnection {
     const { socket } = this;
     socket.end();
     socket.resume();
-    const timer = setTimeout(() => socket.destroy(), lingerMs);
-    timer.unref();
+    const timer = setTimeout(() => socket.destroy(), lingerMs).unref();
     socket.once("close", () => clearTimeout(timer));
   }
 

@@ -23,7 +23,8 @@ import {
 import type { Stream } from "./stream.ts";
 import { GOAWAY_REASON_BYTES_MAX } from "../limits.ts";
 
-/** Applies the rules to the frames of one connection. */
+const { ENHANCE_YOUR_CALM, FLOW_CONTROL_ERROR, FRAME_SIZE_ERROR, PROTOCOL_ERROR, STREAM_CLOSED } = Http2ErrorCode;
+
 export class FrameHandler implements FrameSink {
   readonly #connection: Http2Connection;
   /** The header block that is awaiting END_HEADERS: its stream (0 if none), flags and fragments. */
@@ -38,13 +39,11 @@ export class FrameHandler implements FrameSink {
 
   onFrame(type: number, flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (!connection.settingsReceived && type !== FrameType.settings) {
-      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "first frame is not SETTINGS");
-    }
+    if (!connection.settingsReceived && type !== FrameType.settings)
+      return connection.fail(PROTOCOL_ERROR, "first frame is not SETTINGS");
     if (this.#blockStreamId === 0) connection.framesReceived++;
-    else if (type !== FrameType.continuation || streamId !== this.#blockStreamId) {
-      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "header block interrupted by another frame");
-    }
+    else if (type !== FrameType.continuation || streamId !== this.#blockStreamId)
+      return connection.fail(PROTOCOL_ERROR, "header block interrupted by another frame");
     switch (type) {
       case FrameType.data:
         return this.#onData(flags, streamId, source, start, end);
@@ -63,7 +62,7 @@ export class FrameHandler implements FrameSink {
       case FrameType.continuation:
         return this.#onContinuation(flags, source, start, end);
       case FrameType.pushPromise:
-        return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "PUSH_PROMISE is not enabled");
+        return connection.fail(PROTOCOL_ERROR, "PUSH_PROMISE is not enabled");
       case FrameType.priority:
         return this.#onPriority(streamId, end - start);
       default:
@@ -72,21 +71,18 @@ export class FrameHandler implements FrameSink {
   }
 
   onFrameTooLarge(length: number): void {
-    this.#connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, `frame of ${length} bytes exceeds the maximum frame size`);
+    this.#connection.fail(FRAME_SIZE_ERROR, `frame of ${length} bytes exceeds the maximum frame size`);
   }
 
   /** Takes one token from the overhead frame budget, and closes the connection if it is exhausted. */
   #chargeOverhead(): boolean {
-    return (
-      this.#connection.controlBudget.spend() ||
-      this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many overhead frames")
-    );
+    return this.#connection.controlBudget.spend() || this.#connection.fail(ENHANCE_YOUR_CALM, "too many overhead frames");
   }
 
   /** Returns whether the stream was never opened. */
   #isIdle(streamId: number): boolean {
     const isClientInitiated = (streamId & 1) === 1;
-    // Servers never open streams here, so an even ID is always idle.
+    // Servers never open streams here, so an even ID, including 0, is always idle.
     return !isClientInitiated || streamId > this.#connection.lastStreamId;
   }
 
@@ -100,10 +96,10 @@ export class FrameHandler implements FrameSink {
     const length = end - start;
     const stream = connection.streams.get(streamId);
     if (!connection.receiveWindow.onReceived(length))
-      return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "connection flow-control window exceeded");
+      return connection.fail(FLOW_CONTROL_ERROR, "connection flow-control window exceeded");
     if ((flags & FLAG_PADDED) !== 0) {
       const padding = length === 0 ? 1 : source[start]! + 1;
-      if (padding > length) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "padding exceeds frame length");
+      if (padding > length) return connection.fail(PROTOCOL_ERROR, "padding exceeds frame length");
       end -= padding - 1;
       start++;
     }
@@ -115,11 +111,11 @@ export class FrameHandler implements FrameSink {
     stream.receiveWindow -= length;
     if (stream.receiveWindow < 0) {
       connection.onRead(length);
-      return this.#resetForError(stream, Http2ErrorCode.FLOW_CONTROL_ERROR, "stream flow-control window exceeded");
+      return this.#resetForError(stream, FLOW_CONTROL_ERROR, "stream flow-control window exceeded");
     }
     if (stream.remoteEnded || !stream.headersReceived) {
       connection.onRead(length);
-      const code = stream.remoteEnded ? Http2ErrorCode.STREAM_CLOSED : Http2ErrorCode.PROTOCOL_ERROR;
+      const code = stream.remoteEnded ? STREAM_CLOSED : PROTOCOL_ERROR;
       return this.#resetForError(stream, code, "DATA before HEADERS or after END_STREAM");
     }
     stream.unconsumed += length;
@@ -130,9 +126,8 @@ export class FrameHandler implements FrameSink {
     if (end > start) connection.controlBudget.earn();
     if (stream.contentRemaining >= 0) {
       stream.contentRemaining -= end - start;
-      if (stream.contentRemaining < 0 || (last && stream.contentRemaining > 0)) {
-        return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "body length does not match content-length");
-      }
+      if (stream.contentRemaining < 0 || (last && stream.contentRemaining > 0))
+        return this.#resetForError(stream, PROTOCOL_ERROR, "body length does not match content-length");
     }
     if (last) stream.remoteEnded = true;
     stream.listener.onData(source, start, end, last);
@@ -154,17 +149,16 @@ export class FrameHandler implements FrameSink {
   /** Handles a frame for a stream that is not open: DATA with this many bytes, or HEADERS. */
   #onClosedStream(streamId: number, bytes: number): boolean {
     const connection = this.#connection;
-    if (streamId === 0 || this.#isIdle(streamId))
-      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "frame on an idle stream");
+    if (this.#isIdle(streamId)) return connection.fail(PROTOCOL_ERROR, "frame on an idle stream");
     // A client may reset streams at any time, so it discards frames that were in flight.
     if (!connection.isServer) return this.#chargeLateData(bytes);
     switch (connection.closedStreams.lookUp(streamId)) {
       case "ended":
-        return connection.fail(Http2ErrorCode.STREAM_CLOSED, "frame on a closed stream");
+        return connection.fail(STREAM_CLOSED, "frame on a closed stream");
       case "skipped":
-        return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "frame on a stream that was never opened");
+        return connection.fail(PROTOCOL_ERROR, "frame on a stream that was never opened");
       case "forgotten":
-        connection.sender.rstStream(streamId, Http2ErrorCode.STREAM_CLOSED);
+        connection.sender.rstStream(streamId, STREAM_CLOSED);
         return this.#chargeOverhead();
       case "reset":
         return this.#chargeLateData(bytes);
@@ -173,13 +167,13 @@ export class FrameHandler implements FrameSink {
 
   #onHeaders(flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (streamId === 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "HEADERS on stream 0");
+    if (streamId === 0) return connection.fail(PROTOCOL_ERROR, "HEADERS on stream 0");
     if ((flags & (FLAG_PADDED | FLAG_PRIORITY)) !== 0) {
       const length = end - start;
       const fixedBytes = ((flags & FLAG_PADDED) !== 0 ? 1 : 0) + ((flags & FLAG_PRIORITY) !== 0 ? 5 : 0);
       const padding = (flags & FLAG_PADDED) !== 0 && length > 0 ? source[start]! : 0;
-      if (fixedBytes > length) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "HEADERS too short for its flags");
-      if (fixedBytes + padding > length) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "padding exceeds frame length");
+      if (fixedBytes > length) return connection.fail(FRAME_SIZE_ERROR, "HEADERS too short for its flags");
+      if (fixedBytes + padding > length) return connection.fail(PROTOCOL_ERROR, "padding exceeds frame length");
       start += fixedBytes;
       end -= padding;
     }
@@ -190,7 +184,7 @@ export class FrameHandler implements FrameSink {
   }
 
   #onContinuation(flags: number, source: Buffer, start: number, end: number): boolean {
-    if (this.#blockStreamId === 0) return this.#connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "CONTINUATION without HEADERS");
+    if (this.#blockStreamId === 0) return this.#connection.fail(PROTOCOL_ERROR, "CONTINUATION without HEADERS");
     if (!this.#addFragment(source, start, end)) return false;
     if ((flags & FLAG_END_HEADERS) === 0) return true;
     const block = Buffer.concat(this.#fragments, this.#fragmentBytes);
@@ -208,16 +202,14 @@ export class FrameHandler implements FrameSink {
     // Copy, because a view would pin the socket's entire buffer until the block is complete.
     this.#fragments.push(Buffer.from(source.subarray(start, end)));
     this.#fragmentBytes += end - start;
-    if (this.#fragmentBytes > limits.maxHeaderBlockBytes || this.#fragments.length > limits.maxContinuationFrames + 1) {
-      return this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "header block too large");
-    }
+    if (this.#fragmentBytes > limits.maxHeaderBlockBytes || this.#fragments.length > limits.maxContinuationFrames + 1)
+      return this.#connection.fail(ENHANCE_YOUR_CALM, "header block too large");
     return true;
   }
 
   #onBlock(streamId: number, flags: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (end - start > connection.limits.maxHeaderBlockBytes)
-      return connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "header block too large");
+    if (end - start > connection.limits.maxHeaderBlockBytes) return connection.fail(ENHANCE_YOUR_CALM, "header block too large");
     // Decode every block, even for a closed stream, to keep both sides' HPACK tables in sync.
     const block = connection.decoder.decode(source, start, end);
     if (block === undefined) return connection.fail(Http2ErrorCode.COMPRESSION_ERROR, connection.decoder.error);
@@ -228,20 +220,19 @@ export class FrameHandler implements FrameSink {
         return this.#onRequest(streamId, block, last);
       return this.#onClosedStream(streamId, 0);
     }
-    if (stream.remoteEnded) return this.#resetForError(stream, Http2ErrorCode.STREAM_CLOSED, "HEADERS after END_STREAM");
+    if (stream.remoteEnded) return this.#resetForError(stream, STREAM_CLOSED, "HEADERS after END_STREAM");
     const head = parseMessageHead(block);
     if (stream.headersReceived) {
       const violation = !last ? "trailers without END_STREAM" : validateTrailers(head);
-      if (violation !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, violation);
-      if (stream.contentRemaining > 0)
-        return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "body is shorter than content-length");
+      if (violation !== "") return this.#resetForError(stream, PROTOCOL_ERROR, violation);
+      if (stream.contentRemaining > 0) return this.#resetForError(stream, PROTOCOL_ERROR, "body is shorter than content-length");
     } else {
       const violation = validateResponseHead(head);
-      if (violation !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, violation);
+      if (violation !== "") return this.#resetForError(stream, PROTOCOL_ERROR, violation);
       // An informational (1xx) response is not the final response.
       if (head.status < 200)
         return last
-          ? this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "stream ended before the final response")
+          ? this.#resetForError(stream, PROTOCOL_ERROR, "stream ended before the final response")
           : this.#chargeOverhead();
       stream.headersReceived = true;
       connection.hasResponded = true;
@@ -262,8 +253,8 @@ export class FrameHandler implements FrameSink {
     // been among them.
     const violation = validateRequestHead(head);
     let rejectionCode = -1;
-    if (violation !== "") rejectionCode = block.oversized ? Http2ErrorCode.ENHANCE_YOUR_CALM : Http2ErrorCode.PROTOCOL_ERROR;
-    else if (last && head.contentLength > 0) rejectionCode = Http2ErrorCode.PROTOCOL_ERROR;
+    if (violation !== "") rejectionCode = block.oversized ? ENHANCE_YOUR_CALM : PROTOCOL_ERROR;
+    else if (last && head.contentLength > 0) rejectionCode = PROTOCOL_ERROR;
     else if (!connection.canOpen(streamId)) rejectionCode = Http2ErrorCode.REFUSED_STREAM;
     if (rejectionCode >= 0) {
       connection.closedStreams.add(streamId, true);
@@ -277,9 +268,8 @@ export class FrameHandler implements FrameSink {
 
   #onRstStream(streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (end - start !== 4) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid RST_STREAM length");
-    if (streamId === 0 || this.#isIdle(streamId))
-      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "RST_STREAM for an idle stream");
+    if (end - start !== 4) return connection.fail(FRAME_SIZE_ERROR, "invalid RST_STREAM length");
+    if (this.#isIdle(streamId)) return connection.fail(PROTOCOL_ERROR, "RST_STREAM for an idle stream");
     const stream = connection.streams.get(streamId);
     if (stream === undefined) return this.#chargeOverhead();
     const code = source.readUInt32BE(start);
@@ -291,39 +281,35 @@ export class FrameHandler implements FrameSink {
 
   #onWindowUpdate(streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (end - start !== 4) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid WINDOW_UPDATE length");
+    if (end - start !== 4) return connection.fail(FRAME_SIZE_ERROR, "invalid WINDOW_UPDATE length");
     if (!this.#chargeOverhead()) return false;
     const increment = source.readUInt32BE(start) & 0x7fff_ffff;
     if (streamId === 0) {
-      if (increment === 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE with zero increment");
-      return (
-        connection.sender.grantConnection(increment) ||
-        connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "connection flow-control window overflow")
-      );
+      if (increment === 0) return connection.fail(PROTOCOL_ERROR, "WINDOW_UPDATE with zero increment");
+      if (connection.sender.grantConnection(increment)) return true;
+      return connection.fail(FLOW_CONTROL_ERROR, "connection flow-control window overflow");
     }
     const stream = connection.streams.get(streamId);
-    if (stream === undefined) {
-      return this.#isIdle(streamId) ? connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE for an idle stream") : true;
-    }
-    if (increment === 0) return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE with zero increment");
-    if (!connection.sender.grantStream(stream, increment)) {
-      return this.#resetForError(stream, Http2ErrorCode.FLOW_CONTROL_ERROR, "stream flow-control window overflow");
-    }
+    if (stream === undefined)
+      return this.#isIdle(streamId) ? connection.fail(PROTOCOL_ERROR, "WINDOW_UPDATE for an idle stream") : true;
+    if (increment === 0) return this.#resetForError(stream, PROTOCOL_ERROR, "WINDOW_UPDATE with zero increment");
+    if (!connection.sender.grantStream(stream, increment))
+      return this.#resetForError(stream, FLOW_CONTROL_ERROR, "stream flow-control window overflow");
     return true;
   }
 
   #onSettings(flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
     const length = end - start;
-    if (streamId !== 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "SETTINGS on a stream");
+    if (streamId !== 0) return connection.fail(PROTOCOL_ERROR, "SETTINGS on a stream");
     if ((flags & FLAG_ACK) !== 0) {
-      if (length !== 0) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "SETTINGS acknowledgment with a payload");
-      if (!connection.settingsReceived) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "first frame is not SETTINGS");
+      if (length !== 0) return connection.fail(FRAME_SIZE_ERROR, "SETTINGS acknowledgment with a payload");
+      if (!connection.settingsReceived) return connection.fail(PROTOCOL_ERROR, "first frame is not SETTINGS");
       if (!this.#chargeOverhead()) return false;
       connection.settingsAcknowledged = true;
       return true;
     }
-    if (length % 6 !== 0) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid SETTINGS length");
+    if (length % 6 !== 0) return connection.fail(FRAME_SIZE_ERROR, "invalid SETTINGS length");
     if (!this.#chargeOverhead()) return false;
     // Only the last value counts (RFC 9113, section 6.5.3), so a frame with many changes costs only
     // one pass over the streams.
@@ -331,31 +317,18 @@ export class FrameHandler implements FrameSink {
     for (let offset = start; offset < end; offset += 6) {
       const id = source.readUInt16BE(offset);
       const value = source.readUInt32BE(offset + 2);
-      switch (id) {
-        case Http2Setting.headerTableSize:
-          connection.sender.encoder.setMaxTableBytes(value);
-          break;
-        case Http2Setting.enablePush:
-          if (value > 1 || (value === 1 && !connection.isServer))
-            return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "invalid ENABLE_PUSH");
-          break;
-        case Http2Setting.maxConcurrentStreams:
-          connection.maxPeerStreams = value;
-          break;
-        case Http2Setting.initialWindowSize:
-          if (value > WINDOW_BYTES_MAX)
-            return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE too large");
-          initialWindow = value;
-          break;
-        case Http2Setting.maxFrameSize:
-          if (value < FRAME_BYTES_DEFAULT || value > FRAME_BYTES_MAX)
-            return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "invalid MAX_FRAME_SIZE");
-          break;
-      }
+      if (id === Http2Setting.enablePush && (value > 1 || (value === 1 && !connection.isServer)))
+        return connection.fail(PROTOCOL_ERROR, "invalid ENABLE_PUSH");
+      if (id === Http2Setting.initialWindowSize && value > WINDOW_BYTES_MAX)
+        return connection.fail(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE too large");
+      if (id === Http2Setting.maxFrameSize && (value < FRAME_BYTES_DEFAULT || value > FRAME_BYTES_MAX))
+        return connection.fail(PROTOCOL_ERROR, "invalid MAX_FRAME_SIZE");
+      if (id === Http2Setting.headerTableSize) connection.sender.encoder.setMaxTableBytes(value);
+      else if (id === Http2Setting.maxConcurrentStreams) connection.maxPeerStreams = value;
+      else if (id === Http2Setting.initialWindowSize) initialWindow = value;
     }
-    if (initialWindow >= 0 && !connection.sender.changeInitialWindow(connection.streams.values(), initialWindow)) {
-      return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "stream flow-control window overflow");
-    }
+    if (initialWindow >= 0 && !connection.sender.changeInitialWindow(connection.streams.values(), initialWindow))
+      return connection.fail(FLOW_CONTROL_ERROR, "stream flow-control window overflow");
     connection.sender.settingsAck();
     connection.onSettings();
     return !connection.isClosed;
@@ -363,8 +336,8 @@ export class FrameHandler implements FrameSink {
 
   #onPing(flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (streamId !== 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "PING on a stream");
-    if (end - start !== 8) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid PING length");
+    if (streamId !== 0) return connection.fail(PROTOCOL_ERROR, "PING on a stream");
+    if (end - start !== 8) return connection.fail(FRAME_SIZE_ERROR, "invalid PING length");
     if (!this.#chargeOverhead()) return false;
     if ((flags & FLAG_ACK) !== 0) connection.onPingAck();
     else connection.sender.ping(true, source, start);
@@ -373,8 +346,8 @@ export class FrameHandler implements FrameSink {
 
   #onGoaway(streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (streamId !== 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream");
-    if (end - start < 8) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "GOAWAY too short");
+    if (streamId !== 0) return connection.fail(PROTOCOL_ERROR, "GOAWAY on a stream");
+    if (end - start < 8) return connection.fail(FRAME_SIZE_ERROR, "GOAWAY too short");
     if (!this.#chargeOverhead()) return false;
     const lastStreamId = source.readUInt32BE(start) & 0x7fff_ffff;
     const reason = source.toString("utf8", start + 8, Math.min(end, start + 8 + GOAWAY_REASON_BYTES_MAX));
@@ -385,12 +358,10 @@ export class FrameHandler implements FrameSink {
   /** Validates and then ignores PRIORITY, which is deprecated (RFC 9113, section 5.3). */
   #onPriority(streamId: number, length: number): boolean {
     const connection = this.#connection;
-    if (streamId === 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0");
-    if (length !== 5) {
-      const stream = connection.streams.get(streamId);
-      if (stream === undefined) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid PRIORITY length");
-      return this.#resetForError(stream, Http2ErrorCode.FRAME_SIZE_ERROR, "invalid PRIORITY length");
-    }
-    return this.#chargeOverhead();
+    if (streamId === 0) return connection.fail(PROTOCOL_ERROR, "PRIORITY on stream 0");
+    if (length === 5) return this.#chargeOverhead();
+    const stream = connection.streams.get(streamId);
+    if (stream === undefined) return connection.fail(FRAME_SIZE_ERROR, "invalid PRIORITY length");
+    return this.#resetForError(stream, FRAME_SIZE_ERROR, "invalid PRIORITY length");
   }
 }

@@ -33,68 +33,41 @@ export function parseMessageHead(block: HeaderBlock): MessageHead {
     contentLength: -1,
     hasPseudoHeader: false,
   };
-  parseFields(block, head);
+  head.violation = parseFields(block, head);
   block.head = head;
   return head;
 }
 
-function parseFields(block: HeaderBlock, head: MessageHead): void {
+/** Returns the first violation, or an empty string. */
+function parseFields(block: HeaderBlock, head: MessageHead): string {
   let regularSeen = false;
-  for (const field of block.fields) {
-    const { kind, value } = field;
-    if (!field.valid) {
-      head.violation = "invalid character in header name or value";
-      return;
-    }
-    if (kind >= HeaderName.method && kind <= HeaderName.unknownPseudo) {
-      if (regularSeen) head.violation = "pseudo-header after regular header";
+  /** A bit for each kind of pseudo-header. */
+  let pseudoSeen = 0;
+  for (const { kind, value, valid } of block.fields) {
+    if (!valid) return "invalid character in header name or value";
+    if (kind >= HeaderName.method && kind <= HeaderName.status) {
+      if ((pseudoSeen & (1 << kind)) !== 0) return "duplicate pseudo-header";
+      pseudoSeen |= 1 << kind;
       head.hasPseudoHeader = true;
-    } else {
-      regularSeen = true;
+      if (kind === HeaderName.method) head.method = value;
+      else if (kind === HeaderName.scheme) head.scheme = value;
+      else if (kind === HeaderName.path) head.path = value;
+      else if (kind === HeaderName.authority) head.authority = value;
+      else if (/^[1-5][0-9][0-9]$/.test(value)) head.status = Number(value);
+      else return "malformed :status";
+      if (regularSeen) return "pseudo-header after regular header";
+      continue;
     }
-    let repeated = false;
-    switch (kind) {
-      case HeaderName.method:
-        repeated = head.method !== undefined;
-        head.method = value;
-        break;
-      case HeaderName.scheme:
-        repeated = head.scheme !== undefined;
-        head.scheme = value;
-        break;
-      case HeaderName.path:
-        repeated = head.path !== undefined;
-        head.path = value;
-        break;
-      case HeaderName.authority:
-        repeated = head.authority !== undefined;
-        head.authority = value;
-        break;
-      case HeaderName.status:
-        repeated = head.status !== 0;
-        if (!/^[1-5][0-9][0-9]$/.test(value)) head.violation = "malformed :status";
-        else head.status = Number(value);
-        break;
-      case HeaderName.unknownPseudo:
-        head.violation = "unknown pseudo-header";
-        break;
-      case HeaderName.connectionSpecific:
-        head.violation = "connection-specific header";
-        break;
-      case HeaderName.te:
-        if (value !== "trailers") head.violation = "te header with a value other than trailers";
-        break;
-      case HeaderName.contentLength:
-        if (!/^[0-9]{1,15}$/.test(value) || (head.contentLength >= 0 && head.contentLength !== Number(value))) {
-          head.violation = "malformed content-length";
-        } else {
-          head.contentLength = Number(value);
-        }
-        break;
-    }
-    if (repeated) head.violation = "duplicate pseudo-header";
-    if (head.violation !== "") return;
+    regularSeen = true;
+    if (kind === HeaderName.unknownPseudo) return "unknown pseudo-header";
+    if (kind === HeaderName.connectionSpecific) return "connection-specific header";
+    if (kind === HeaderName.te && value !== "trailers") return "te header with a value other than trailers";
+    if (kind !== HeaderName.contentLength) continue;
+    if (!/^[0-9]{1,15}$/.test(value) || (head.contentLength >= 0 && head.contentLength !== Number(value)))
+      return "malformed content-length";
+    head.contentLength = Number(value);
   }
+  return "";
 }
 
 /**

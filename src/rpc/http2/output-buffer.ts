@@ -32,7 +32,6 @@ export class ChunkPool {
     return this.#free.pop() ?? { buffer: Buffer.allocUnsafeSlow(HTTP2_OUTPUT_CHUNK_BYTES), inFlight: 0 };
   }
 
-  /** Returns a chunk that is no longer in use to the pool. */
   release(chunk: Chunk): void {
     if (chunk.buffer.length === HTTP2_OUTPUT_CHUNK_BYTES && this.#free.length < HTTP2_POOLED_CHUNKS_MAX) this.#free.push(chunk);
   }
@@ -40,7 +39,6 @@ export class ChunkPool {
 
 const NO_BUFFER: Buffer = Buffer.alloc(0);
 
-/** The frames pending for one socket. */
 export class OutputBuffer {
   /** The chunk in which the next frame is built. Call `reserve` first. */
   buffer: Buffer = NO_BUFFER;
@@ -60,14 +58,12 @@ export class OutputBuffer {
   #dataOffset = -1;
   #dataLength = 0;
   #dataStreamId = 0;
-  readonly #onWritten: (error?: Error | null) => void;
   /** Number of completed socket writes. If it stalls, the peer is not reading. */
   writesCompleted = 0;
 
   constructor(socket: Socket, pool: ChunkPool) {
     this.#socket = socket;
     this.#pool = pool;
-    this.#onWritten = (error) => this.#onWriteComplete(error);
   }
 
   /** Bytes not yet passed to the socket. */
@@ -195,11 +191,7 @@ export class OutputBuffer {
 
   /** Drops the pending bytes. Chunks that the socket may still be reading are not returned to the pool. */
   drop(): void {
-    this.#chunk = undefined;
-    this.buffer = NO_BUFFER;
-    this.position = 0;
-    this.#regionStart = 0;
-    this.#dataOffset = -1;
+    this.#useChunk(undefined);
     this.#segments = undefined;
     this.#segmentChunks = undefined;
     this.#segmentBytes = 0;
@@ -208,12 +200,16 @@ export class OutputBuffer {
   #nextChunk(bytes: number): void {
     this.#closeRegion();
     const previousChunk = this.#chunk;
-    const chunk = this.#pool.acquire(bytes);
+    this.#useChunk(this.#pool.acquire(bytes));
+    if (previousChunk !== undefined && previousChunk.inFlight === 0) this.#pool.release(previousChunk);
+  }
+
+  #useChunk(chunk: Chunk | undefined): void {
     this.#chunk = chunk;
-    this.buffer = chunk.buffer;
+    this.buffer = chunk === undefined ? NO_BUFFER : chunk.buffer;
     this.position = 0;
     this.#regionStart = 0;
-    if (previousChunk !== undefined && previousChunk.inFlight === 0) this.#pool.release(previousChunk);
+    this.#dataOffset = -1;
   }
 
   #closeRegion(): void {
@@ -230,21 +226,16 @@ export class OutputBuffer {
     this.#segmentBytes += bytes.length;
   }
 
-  #onWriteComplete(error: Error | null | undefined): void {
+  readonly #onWritten = (error?: Error | null): void => {
     this.writesCompleted++;
     const chunk = this.#inFlight.shift();
     // After an error the OS may still be reading the chunk, so it is not returned to the pool.
     if (error !== undefined && error !== null) return;
     if (chunk === undefined || --chunk.inFlight > 0) return;
-    if (chunk !== this.#chunk) {
-      this.#pool.release(chunk);
-    } else if (this.position === this.#regionStart) {
-      this.#chunk = undefined;
-      this.buffer = NO_BUFFER;
-      this.position = 0;
-      this.#regionStart = 0;
-      this.#dataOffset = -1;
-      this.#pool.release(chunk);
+    if (chunk === this.#chunk) {
+      if (this.position !== this.#regionStart) return;
+      this.#useChunk(undefined);
     }
-  }
+    this.#pool.release(chunk);
+  };
 }

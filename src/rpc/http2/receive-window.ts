@@ -6,7 +6,6 @@
 import { assert } from "../../core/assert.ts";
 import type { Http2Limits } from "../limits.ts";
 
-/** The receive window of one connection. */
 export class ReceiveWindow {
   readonly #windowBytes: number;
   readonly #maxUnreadBytes: number;

@@ -19,13 +19,6 @@ const SEND_QUEUE_BUFFER_BYTES_MIN = 512;
 /** Maximum size of a stream's coalescing buffer: one full DATA frame. */
 const SEND_QUEUE_BUFFER_BYTES_MAX = 16_384;
 
-/** Trailers queued behind the data. */
-export interface Trailers {
-  readonly template: HeaderTemplate | undefined;
-  /** Alternating names and values, sent after those of the template. */
-  readonly fields: readonly string[] | undefined;
-}
-
 interface Segment {
   readonly bytes: Buffer;
   start: number;
@@ -34,13 +27,13 @@ interface Segment {
   readonly growable: boolean;
 }
 
-/** The queued data of one stream. */
 export class StreamSendQueue {
-  /** Number of queued bytes. */
   bytes = 0;
   /** Whether the stream ends after the queued bytes. */
   ended = false;
-  trailers: Trailers | undefined = undefined;
+  /** Sent after the queued bytes. See Stream.end(). */
+  trailers: { readonly template: HeaderTemplate | undefined; readonly fields: readonly string[] | undefined } | undefined =
+    undefined;
   readonly #segments: Segment[] = [];
   #head = 0;
 

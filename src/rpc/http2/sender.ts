@@ -22,25 +22,12 @@ import {
   FrameType,
   WINDOW_BYTES_DEFAULT,
   WINDOW_BYTES_MAX,
+  Http2ErrorCode,
 } from "./protocol.ts";
 import { StreamSendQueue } from "./send-queue.ts";
 import type { Stream } from "./stream.ts";
 import type { WriteBatcher } from "./write-batcher.ts";
 
-/** The events that the sender reports to its connection. */
-export interface SenderEvents {
-  /** Called when there is something to flush at the end of the event-loop iteration. */
-  onDirty(): void;
-  /** Called when the last frame of the stream is in the output. */
-  onLocalEnd(stream: Stream): void;
-  /**
-   * Called when a stream tries to send while more than `maxSendQueueBytes` bytes are queued across
-   * all streams.
-   */
-  onQueueFull(stream: Stream): void;
-}
-
-/** The sending half of one connection. */
 export class Sender {
   readonly output: OutputBuffer;
   readonly encoder: HpackEncoder = new HpackEncoder();
@@ -50,17 +37,18 @@ export class Sender {
   /** Bytes queued across all streams. */
   queuedBytes = 0;
   readonly #limits: Http2Limits;
-  readonly #events: SenderEvents;
+  /** Called when there is something to flush at the end of the event-loop iteration. */
+  readonly #onDirty: () => void;
   readonly #controlBudget: TokenBucket;
   readonly #memory: ByteBudget;
   #firstScheduled: Stream | undefined = undefined;
   #lastScheduled: Stream | undefined = undefined;
 
-  constructor(socket: Socket, batcher: WriteBatcher, limits: Http2Limits, controlBudget: TokenBucket, events: SenderEvents) {
+  constructor(socket: Socket, batcher: WriteBatcher, limits: Http2Limits, controlBudget: TokenBucket, onDirty: () => void) {
     this.output = new OutputBuffer(socket, batcher.pool);
     this.#memory = batcher.sendMemory;
     this.#limits = limits;
-    this.#events = events;
+    this.#onDirty = onDirty;
     this.#controlBudget = controlBudget;
   }
 
@@ -74,7 +62,6 @@ export class Sender {
     return this.output.unsentBytes >= this.#limits.maxOutputBytes;
   }
 
-  /** Sends our SETTINGS. */
   settings(values: readonly (readonly [id: number, value: number])[]): void {
     const output = this.#beginFrame(values.length * 6, FrameType.settings, 0, 0);
     for (const [id, value] of values) {
@@ -90,8 +77,7 @@ export class Sender {
   /** Sends a PING or its acknowledgment, with the eight bytes at source[offset] as payload. */
   ping(ack: boolean, source: Buffer, offset: number): void {
     const output = this.#beginFrame(8, FrameType.ping, ack ? FLAG_ACK : 0, 0);
-    source.copy(output.buffer, output.position, offset, offset + 8);
-    output.position += 8;
+    output.position += source.copy(output.buffer, output.position, offset, offset + 8);
   }
 
   goaway(lastStreamId: number, code: number, reason: string): void {
@@ -122,14 +108,13 @@ export class Sender {
   /** Sends a header block: the template's fields, then `fields` (alternating names and values). */
   headers(streamId: number, template: HeaderTemplate | undefined, fields: readonly string[] | undefined, end: boolean): void {
     const { output, encoder } = this;
-    this.#events.onDirty();
+    this.#onDirty();
     let maxBytes = 12;
     if (template !== undefined) maxBytes += maxEncodedBytes(template.fields);
     if (fields !== undefined) maxBytes += maxEncodedBytes(fields);
     if (maxBytes > FRAME_BYTES_DEFAULT) {
       const block = Buffer.allocUnsafe(maxBytes);
-      this.#sendFragmentedHeaders(streamId, block, this.#encode(template, fields, block, 0), end);
-      return;
+      return this.#sendFragmentedHeaders(streamId, block, this.#encode(template, fields, block, 0), end);
     }
     output.reserve(HTTP2_FRAME_HEADER_BYTES + maxBytes);
     output.writeFrameHeader(0, FrameType.headers, FLAG_END_HEADERS | (end ? FLAG_END_STREAM : 0), streamId);
@@ -153,15 +138,14 @@ export class Sender {
       length > stream.sendWindow ||
       length > this.window ||
       length > FRAME_BYTES_DEFAULT ||
-      output.unsentBytes >= this.#limits.outputBytesHigh
-    ) {
+      this.isCongested
+    )
       return -1;
-    }
     if (output.shouldFlushEarly) output.flush();
     stream.sendWindow -= length;
     this.window -= length;
     this.#creditPeer();
-    this.#events.onDirty();
+    this.#onDirty();
     if (referencedBytes === 0) return output.reserveData(stream.id, length, flags);
     output.reserve(HTTP2_FRAME_HEADER_BYTES + length - referencedBytes);
     output.writeFrameHeader(length, FrameType.data, flags, stream.id);
@@ -174,10 +158,8 @@ export class Sender {
   enqueue(stream: Stream, bytes: Uint8Array): void {
     if (bytes.length === 0) return;
     // A single write may exceed the limit, so that a very large message can always be sent.
-    if (this.queuedBytes > this.#limits.maxSendQueueBytes || !this.#memory.reserve(bytes.length)) {
-      this.#events.onQueueFull(stream);
-      return;
-    }
+    if (this.queuedBytes > this.#limits.maxSendQueueBytes || !this.#memory.reserve(bytes.length))
+      return stream.connection.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "send queue limit exceeded");
     const queue = (stream.queue ??= new StreamSendQueue());
     queue.push(bytes);
     this.queuedBytes += bytes.length;
@@ -204,7 +186,7 @@ export class Sender {
   grantConnection(increment: number): boolean {
     this.window += increment;
     if (this.window > WINDOW_BYTES_MAX) return false;
-    if (this.#firstScheduled !== undefined) this.#events.onDirty();
+    if (this.#firstScheduled !== undefined) this.#onDirty();
     return true;
   }
 
@@ -265,8 +247,7 @@ export class Sender {
       if (queue.ended) {
         const { trailers } = queue;
         if (trailers !== undefined) this.headers(stream.id, trailers.template, trailers.fields, true);
-        this.#events.onLocalEnd(stream);
-        return;
+        return stream.connection.onLocalEnd(stream);
       }
     }
     if (stream.wantsWritable && stream.queuedBytes < STREAM_WRITABLE_BYTES) {
@@ -282,7 +263,7 @@ export class Sender {
   }
 
   #schedule(stream: Stream): void {
-    this.#events.onDirty();
+    this.#onDirty();
     if (stream.isScheduled) return;
     stream.isScheduled = true;
     if (this.#lastScheduled === undefined) this.#firstScheduled = stream;
@@ -300,7 +281,7 @@ export class Sender {
   #beginFrame(length: number, type: number, flags: number, streamId: number): OutputBuffer {
     this.output.reserve(HTTP2_FRAME_HEADER_BYTES + length);
     this.output.writeFrameHeader(length, type, flags, streamId);
-    this.#events.onDirty();
+    this.#onDirty();
     return this.output;
   }
 
@@ -326,15 +307,12 @@ export class Sender {
 
   /** Sends a block that may exceed one frame, as HEADERS followed directly by CONTINUATION frames. */
   #sendFragmentedHeaders(streamId: number, block: Buffer, blockEnd: number, end: boolean): void {
-    let type: number = FrameType.headers;
     for (let offset = 0; offset === 0 || offset < blockEnd;) {
       const length = Math.min(blockEnd - offset, FRAME_BYTES_DEFAULT);
       const flags = (offset + length === blockEnd ? FLAG_END_HEADERS : 0) | (offset === 0 && end ? FLAG_END_STREAM : 0);
-      const output = this.#beginFrame(length, type, flags, streamId);
-      block.copy(output.buffer, output.position, offset, offset + length);
-      output.position += length;
+      const output = this.#beginFrame(length, offset === 0 ? FrameType.headers : FrameType.continuation, flags, streamId);
+      output.position += block.copy(output.buffer, output.position, offset, offset + length);
       offset += length;
-      type = FrameType.continuation;
     }
   }
 }

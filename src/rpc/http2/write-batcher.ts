@@ -6,17 +6,12 @@
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { ChunkPool } from "./output-buffer.ts";
 
-/** An object that is flushed at the end of an event-loop iteration. */
-export interface Flushable {
-  flush(): void;
-}
-
 /** Shared by the connections of one server or client. */
 export class WriteBatcher {
   readonly pool: ChunkPool = new ChunkPool();
   /** Memory budget for data queued in the streams of all connections. */
   readonly sendMemory: ByteBudget;
-  readonly #pending: Flushable[] = [];
+  readonly #pending: { flush(): void }[] = [];
   readonly #run: () => void = () => {
     for (const connection of this.#pending.splice(0)) connection.flush();
   };
@@ -26,7 +21,7 @@ export class WriteBatcher {
   }
 
   /** Schedules a flush. The caller must not add the connection again before it is flushed. */
-  add(connection: Flushable): void {
+  add(connection: { flush(): void }): void {
     if (this.#pending.push(connection) === 1) setImmediate(this.#run);
   }
 }

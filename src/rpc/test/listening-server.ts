@@ -27,6 +27,21 @@ export class ListeningServer extends RpcServer {
     }
   }
 
+  /** The number of open HTTP/2 connections. */
+  get connections(): number {
+    return this.sessions.size;
+  }
+
+  /** The number of running handlers. */
+  get runningCalls(): number {
+    return this.context.running;
+  }
+
+  /** Bytes held for incomplete or unread requests. */
+  get memoryBytes(): number {
+    return this.context.memory.bytes;
+  }
+
   /** Resolves with the port once listening. Defaults to a free port. */
   async listen(address: ListenOptions = { port: 0, host: "127.0.0.1" }): Promise<number> {
     await new Promise<void>((resolve, reject) => this.#listener.once("error", reject).listen(address, resolve));

@@ -1,7 +1,6 @@
 /** A test server that listens on a free port and closes when the test ends. */
 import type { TestContext } from "node:test";
 import { RpcClient, type RpcClientOptions } from "../grpc/client.ts";
-import type { RpcServer } from "../grpc/server.ts";
 import type { Method } from "../grpc/method.ts";
 import { ListeningServer, type ListeningServerOptions } from "./listening-server.ts";
 import { rawMethod } from "./methods.ts";
@@ -29,7 +28,7 @@ export interface HandlerObservations {
 export async function startServer(
   context: TestContext,
   options: ListeningServerOptions = {},
-): Promise<{ server: RpcServer; port: number; seen: HandlerObservations }> {
+): Promise<{ server: ListeningServer; port: number; seen: HandlerObservations }> {
   const seen: HandlerObservations = { cancelled: 0, failures: [] };
   const onHandlerFailure = (error: unknown, path: string): void => {
     // An internal error only closes its connection, which a test of hostile input would accept.

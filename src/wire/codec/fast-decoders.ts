@@ -32,49 +32,20 @@ export function decodeRangeRequest(bytes: Uint8Array): ProtoMessage<"etcdserverp
   for (let fields = 1; reader.offset < reader.end; fields++) {
     if (fields > REQUEST_FIELDS_MAX) throw new TooManyFields(REQUEST_FIELDS_MAX);
     const tag = reader.tag();
-    switch (tag) {
-      case 0x0a:
-        request.key = reader.view();
-        break;
-      case 0x12:
-        request.range_end = reader.view();
-        break;
-      case 0x18:
-        request.limit = reader.int64();
-        break;
-      case 0x20:
-        request.revision = reader.int64();
-        break;
-      case 0x28:
-        request.sort_order = reader.int32();
-        break;
-      case 0x30:
-        request.sort_target = reader.int32();
-        break;
-      case 0x38:
-        request.serializable = reader.bool();
-        break;
-      case 0x40:
-        request.keys_only = reader.bool();
-        break;
-      case 0x48:
-        request.count_only = reader.bool();
-        break;
-      case 0x50:
-        request.min_mod_revision = reader.int64();
-        break;
-      case 0x58:
-        request.max_mod_revision = reader.int64();
-        break;
-      case 0x60:
-        request.min_create_revision = reader.int64();
-        break;
-      case 0x68:
-        request.max_create_revision = reader.int64();
-        break;
-      default:
-        skipUnknown(reader, tag, 13);
-    }
+    if (tag === 0x0a) request.key = reader.view();
+    else if (tag === 0x12) request.range_end = reader.view();
+    else if (tag === 0x18) request.limit = reader.int64();
+    else if (tag === 0x20) request.revision = reader.int64();
+    else if (tag === 0x28) request.sort_order = reader.int32();
+    else if (tag === 0x30) request.sort_target = reader.int32();
+    else if (tag === 0x38) request.serializable = reader.bool();
+    else if (tag === 0x40) request.keys_only = reader.bool();
+    else if (tag === 0x48) request.count_only = reader.bool();
+    else if (tag === 0x50) request.min_mod_revision = reader.int64();
+    else if (tag === 0x58) request.max_mod_revision = reader.int64();
+    else if (tag === 0x60) request.min_create_revision = reader.int64();
+    else if (tag === 0x68) request.max_create_revision = reader.int64();
+    else skipUnknown(reader, tag, 13);
   }
   return request;
 }
@@ -93,28 +64,13 @@ export function decodePutRequest(bytes: Uint8Array): ProtoMessage<"etcdserverpb.
   for (let fields = 1; reader.offset < reader.end; fields++) {
     if (fields > REQUEST_FIELDS_MAX) throw new TooManyFields(REQUEST_FIELDS_MAX);
     const tag = reader.tag();
-    switch (tag) {
-      case 0x0a:
-        request.key = reader.view();
-        break;
-      case 0x12:
-        request.value = reader.view();
-        break;
-      case 0x18:
-        request.lease = reader.id();
-        break;
-      case 0x20:
-        request.prev_kv = reader.bool();
-        break;
-      case 0x28:
-        request.ignore_value = reader.bool();
-        break;
-      case 0x30:
-        request.ignore_lease = reader.bool();
-        break;
-      default:
-        skipUnknown(reader, tag, 6);
-    }
+    if (tag === 0x0a) request.key = reader.view();
+    else if (tag === 0x12) request.value = reader.view();
+    else if (tag === 0x18) request.lease = reader.id();
+    else if (tag === 0x20) request.prev_kv = reader.bool();
+    else if (tag === 0x28) request.ignore_value = reader.bool();
+    else if (tag === 0x30) request.ignore_lease = reader.bool();
+    else skipUnknown(reader, tag, 6);
   }
   return request;
 }

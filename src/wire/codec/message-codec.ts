@@ -130,11 +130,10 @@ function decode(layout: MessageLayout, reader: ProtoReader, target: MessageObjec
     }
     const wireType = tag & 7;
     if (wireType !== field.wireType) {
-      if (field.repeated && wireType === WIRE_BYTES) {
-        decodePacked(field, reader.nested(), message);
-        continue;
-      }
-      throw new MalformedMessage(`wrong wire type ${wireType} for field ${field.name}`);
+      if (!field.repeated || wireType !== WIRE_BYTES)
+        throw new MalformedMessage(`wrong wire type ${wireType} for field ${field.name}`);
+      decodePacked(field, reader.nested(), message[field.name] as unknown[]);
+      continue;
     }
     if (mayHaveOneof) for (const sibling of field.oneofSiblings) message[sibling] = undefined;
     mayHaveOneof ||= field.oneof !== undefined;
@@ -144,25 +143,21 @@ function decode(layout: MessageLayout, reader: ProtoReader, target: MessageObjec
       const existing = field.repeated ? undefined : (message[field.name] as MessageObject | undefined);
       value = decode(messageLayoutOf(field.typeName), reader.nested(), existing, depth + 1);
     } else value = decodeScalar(field, reader);
-    if (field.repeated) addElement(message, field, value);
+    if (field.repeated) (message[field.name] as unknown[]).push(value);
     else message[field.name] = value;
   }
   return message;
 }
 
-function decodePacked(field: LayoutField, packed: ProtoReader, message: MessageObject): void {
+function decodePacked(field: LayoutField, packed: ProtoReader, values: unknown[]): void {
   while (packed.offset < packed.end) {
     countField();
-    addElement(message, field, decodeScalar(field, packed));
+    values.push(decodeScalar(field, packed));
   }
 }
 
 function countField(): void {
   if (++fieldCount > fieldLimit) throw new TooManyFields(fieldLimit);
-}
-
-function addElement(message: MessageObject, { name }: LayoutField, value: unknown): void {
-  (message[name] as unknown[]).push(value);
 }
 
 function decodeScalar(field: LayoutField, reader: ProtoReader): unknown {

@@ -95,9 +95,8 @@ export class ProtoReader {
   /** Reads a bytes field without copying. */
   view(): Uint8Array {
     const length = this.length();
-    const offset = this.offset;
-    this.offset = offset + length;
-    return this.bytes.subarray(offset, this.offset);
+    this.offset += length;
+    return this.bytes.subarray(this.offset - length, this.offset);
   }
 
   /** Returns a reader for a message field, or for a packed list. */
