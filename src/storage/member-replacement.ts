@@ -27,8 +27,8 @@ export interface Replacement {
 
 const isSegment = (name: string): boolean => parseSegmentNumber(name) !== undefined;
 const isStore = (name: string): boolean => STORE_NAME.test(name);
-/** The shutdown record moves before its log, so that it is never compared with another log. */
-const precedesLog = (name: string): boolean => isStore(name) || name === SHUTDOWN_FILE.name;
+
+type Archival = Omit<Replacement, "next"> & { readonly identity: Uint8Array };
 
 /**
  * The directory must be locked. After a crash, a second call with the same arguments completes the
@@ -37,14 +37,11 @@ const precedesLog = (name: string): boolean => isStore(name) || name === SHUTDOW
 export function replaceMember(fileSystem: FileSystem, { directory, next, archive }: Replacement): void {
   const hasLog = (path: string): boolean => fileSystem.list(path).some(isSegment);
   fileSystem.makeDirectory(archive);
-  if (loadIdentity(fileSystem, archive) === undefined) copyIdentity(fileSystem, directory, archive);
-  copyIdentity(fileSystem, next, directory);
+  if (loadIdentity(fileSystem, archive) === undefined) copySmallFile(fileSystem, directory, archive, IDENTITY_FILE);
+  copySmallFile(fileSystem, next, directory, IDENTITY_FILE);
   // The new log is a single file and moves before its store, so as long as `next` has a log, the
   // one in the directory is the old one. The old log moves after its store.
-  if (hasLog(next) && hasLog(directory)) {
-    move(fileSystem, directory, archive, precedesLog);
-    move(fileSystem, directory, archive, isSegment);
-  }
+  if (hasLog(next) && hasLog(directory)) moveData(fileSystem, directory, archive);
   move(fileSystem, next, directory, isSegment);
   move(fileSystem, next, directory, isStore);
   fileSystem.removeDirectory(next);
@@ -56,14 +53,10 @@ export function replaceMember(fileSystem: FileSystem, { directory, next, archive
  * itself stays, because it may be a mount point, and must be locked. The identity is replaced last,
  * so that a second call can finish after a crash.
  */
-export function archiveMember(
-  fileSystem: FileSystem,
-  { directory, archive, identity }: Omit<Replacement, "next"> & { readonly identity: Uint8Array },
-): void {
+export function archiveMember(fileSystem: FileSystem, { directory, archive, identity }: Archival): void {
   fileSystem.makeDirectory(archive);
-  copyIdentity(fileSystem, directory, archive);
-  move(fileSystem, directory, archive, precedesLog);
-  move(fileSystem, directory, archive, isSegment);
+  copySmallFile(fileSystem, directory, archive, IDENTITY_FILE);
+  moveData(fileSystem, directory, archive);
   saveIdentity(fileSystem, directory, identity);
 }
 
@@ -71,19 +64,17 @@ export function archiveMember(
  * Like archiveMember(), for corrupt files. Here the identity is replaced first, because a partly
  * moved log might otherwise open as the old member's, with entries missing.
  */
-export function archiveCorruptMember(
-  fileSystem: FileSystem,
-  { directory, archive, identity }: Omit<Replacement, "next"> & { readonly identity: Uint8Array },
-): void {
+export function archiveCorruptMember(fileSystem: FileSystem, { directory, archive, identity }: Archival): void {
   fileSystem.makeDirectory(archive);
-  if (!fileSystem.exists(`${archive}/${IDENTITY_FILE.name}`)) copyIdentity(fileSystem, directory, archive);
+  if (!fileSystem.exists(`${archive}/${IDENTITY_FILE.name}`)) copySmallFile(fileSystem, directory, archive, IDENTITY_FILE);
   saveIdentity(fileSystem, directory, identity);
-  move(fileSystem, directory, archive, precedesLog);
-  move(fileSystem, directory, archive, isSegment);
+  moveData(fileSystem, directory, archive);
 }
 
-function copyIdentity(fileSystem: FileSystem, from: string, to: string): void {
-  copySmallFile(fileSystem, from, to, IDENTITY_FILE);
+/** The shutdown record moves before its log, so that it is never compared with another log. */
+function moveData(fileSystem: FileSystem, from: string, to: string): void {
+  move(fileSystem, from, to, (name) => isStore(name) || name === SHUTDOWN_FILE.name);
+  move(fileSystem, from, to, isSegment);
 }
 
 function move(fileSystem: FileSystem, from: string, to: string, isMoved: (name: string) => boolean): void {

@@ -33,6 +33,16 @@ export function isNoSpace(error: unknown): error is FileError {
   return FileError.is(error) && (error.errno === "ENOSPC" || error.errno === "EDQUOT");
 }
 
+/** Returns undefined if `operation` runs out of disk space. */
+export function unlessNoSpace<T>(operation: () => T): T | undefined {
+  try {
+    return operation();
+  } catch (error) {
+    if (!isNoSpace(error)) throw error;
+    return undefined;
+  }
+}
+
 /** Returns undefined if `operation` throws a FileError. */
 export function ignoreFileError<T>(operation: () => T): T | undefined {
   try {

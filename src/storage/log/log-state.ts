@@ -120,15 +120,9 @@ export class LogState {
 
   /** Returns the head of a new segment that continues the log after `previous`. */
   nextHead(previous: number): SegmentHead {
-    const { vote, base, lastIndex, lastTerm } = this;
-    return {
-      segment: previous + 1,
-      previous,
-      lastIndex,
-      lastTerm,
-      vote: { term: vote.term, votedFor: vote.votedFor ?? null },
-      base,
-    };
+    const { base, lastIndex, lastTerm } = this;
+    const vote = { term: this.vote.term, votedFor: this.vote.votedFor ?? null };
+    return { segment: previous + 1, previous, lastIndex, lastTerm, vote, base };
   }
 
   /**

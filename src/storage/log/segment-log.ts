@@ -49,7 +49,7 @@ import { LogState, type LogBase, type SegmentHead } from "./log-state.ts";
 import { HEAD_TEMP_NAME, createSegment, type NewSegment, type SegmentLogOptions } from "./segment-creation.ts";
 import type { InlineGrant, InlineReport } from "./inline-appender.ts";
 import { checkFileExists, truncateSegment, markReplacedSegments, type Segment } from "./segment.ts";
-import { corruptFileError, isNoSpace } from "../storage-errors.ts";
+import { corruptFileError, isNoSpace, unlessNoSpace } from "../storage-errors.ts";
 import { WAL_SLICE_BYTES, SEGMENT_BYTES_MIN } from "../limits.ts";
 import { unlessBusy } from "../../host/node-busy-files.ts";
 
@@ -158,14 +158,8 @@ export class SegmentLog {
   /** Creates a log that has only a base. */
   static create(options: SegmentLogOptions, base: LogBase, spareBytes: number): SegmentLog {
     const head = firstHead(1, base, { term: 0, votedFor: undefined });
-    const segment = createSegment(options, { head, groupNumber: 1 });
-    return new SegmentLog(options, {
-      state: new LogState(head),
-      index: new GroupIndex(),
-      segments: [segment],
-      groupNumber: 1,
-      spareBytes,
-    });
+    const segments = [createSegment(options, { head, groupNumber: 1 })];
+    return new SegmentLog(options, { state: new LogState(head), index: new GroupIndex(), segments, groupNumber: 1, spareBytes });
   }
 
   get state(): LogState {
@@ -326,11 +320,10 @@ export class SegmentLog {
    */
   reset(base: LogBase): void {
     const head = firstHead(this.#activeSegment.number + 1, base, this.#state.vote);
-    const old = this.#segments.slice();
     this.#roll(head);
     this.#state = new LogState(head);
     this.#index.clear();
-    this.#removeSegments(old.length);
+    this.#removeSegments(this.#segments.length - 1);
   }
 
   /**
@@ -347,7 +340,8 @@ export class SegmentLog {
       const through =
         item + 1 < this.#index.count ? Math.min(range.through, this.#index.firstIndexOf(item + 1) - 1) : range.through;
       const location = this.#index.locationOf(item);
-      const segment = this.#getSegment(location.segment);
+      const segment = this.#segments.find(({ number }) => number === location.segment);
+      assert(segment !== undefined, "every indexed segment exists");
       const group = this.#groupReader.read(segment, location.offset);
       for (const record of findEntryRecords(group, { from: nextIndex, through })) {
         if (bytes + record.byteLength > limit) return bytes === 0 ? record.slice() : slice.slice(0, bytes);
@@ -356,10 +350,7 @@ export class SegmentLog {
         nextIndex++;
       }
       if (nextIndex > range.through) break;
-      if (nextIndex <= through) {
-        const { offset } = location;
-        throw corruptFileError(segment.path, offset, `entry ${nextIndex}`, "a group without it");
-      }
+      if (nextIndex <= through) throw corruptFileError(segment.path, location.offset, `entry ${nextIndex}`, "a group without it");
     }
     return slice.slice(0, bytes);
   }
@@ -440,8 +431,7 @@ export class SegmentLog {
     this.#hasReleasedSpace = true;
     // With no spare or only a small one, the log needs the rest of the active segment. Earlier
     // segments can already be removed.
-    if (this.#spareBytes > this.reserveBytes * (1 - WAL_RESERVE_RETAINED_FRACTION) && usedBytes > headBytes)
-      this.#roll(this.#nextHead());
+    if (this.#spareBytes > this.reserveBytes * (1 - WAL_RESERVE_RETAINED_FRACTION) && usedBytes > headBytes) this.#roll();
   }
 
   /**
@@ -451,12 +441,8 @@ export class SegmentLog {
   releaseReserve(): boolean {
     const previousReserveBytes = this.reserveBytes;
     this.#full = true;
-    try {
-      this.#shrinkReserve();
-    } catch (error) {
-      // On some file systems, even truncating a file needs free space.
-      if (!isNoSpace(error)) throw error;
-    }
+    // On some file systems, even truncating a file needs free space.
+    unlessNoSpace(() => this.#shrinkReserve());
     return this.reserveBytes < previousReserveBytes;
   }
 
@@ -541,7 +527,7 @@ export class SegmentLog {
     const isEmptySegment = current.usedBytes === current.headBytes;
     // A group larger than a segment gets its own segment.
     const end = current.usedBytes + storedBytes(LOG_FORMAT_VERSION, bytes);
-    if (end > this.#activeEnd && !isEmptySegment) this.#roll(this.#nextHead());
+    if (end > this.#activeEnd && !isEmptySegment) this.#roll();
     if (bytes > this.#maxGroupBytes) {
       this.#maxGroupBytes = bytes;
       this.#resizeSegments(this.#segmentBytes);
@@ -560,7 +546,7 @@ export class SegmentLog {
     // The torn group stays in the old segment. Recovery ignores it, because the next head reuses
     // its number.
     this.#full = true;
-    this.#roll(this.#nextHead());
+    this.#roll();
   }
 
   #writeInto(current: Segment, parts: readonly Uint8Array[]): void {
@@ -584,10 +570,6 @@ export class SegmentLog {
       this.#fold(parts[index]!, index === 0 ? GROUP_HEADER_BYTES : 0, current, offset);
   }
 
-  #nextHead(): SegmentHead {
-    return this.#state.nextHead(this.#activeSegment.number);
-  }
-
   #fold(part: Uint8Array, start: number, segment: Segment, offset: number): void {
     const firstIndex = this.#state.fold(part, start);
     assert(typeof firstIndex === "number", `appended records continue the log: ${firstIndex}`);
@@ -603,7 +585,7 @@ export class SegmentLog {
     this.#index.push(firstIndex, { segment: segment.number, offset });
   }
 
-  #roll(head: SegmentHead): void {
+  #roll(head: SegmentHead = this.#state.nextHead(this.#activeSegment.number)): void {
     const previous = this.#activeSegment;
     const groupNumber = this.#groupNumber + 1;
     const segment = this.#createSegment({ head, groupNumber });
@@ -666,12 +648,6 @@ export class SegmentLog {
         fileSystem.syncDirectory(directory);
       }
     });
-  }
-
-  #getSegment(number: number): Segment {
-    const segment = this.#segments.find((candidate) => candidate.number === number);
-    assert(segment !== undefined, "every indexed segment exists");
-    return segment;
   }
 }
 

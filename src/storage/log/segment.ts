@@ -3,7 +3,7 @@
  * only after its head is synced, so an invalid head means corruption rather than power loss.
  */
 import { decodeJson } from "../../host/text.ts";
-import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
+import { FileError, withOpenFile, type FileHandle, type FileSystem } from "../../host/file-system.ts";
 import {
   GROUP_HEADER_BYTES,
   GroupBuffer,
@@ -21,7 +21,7 @@ import {
   type GroupHeader,
 } from "./log-format.ts";
 import { readSegmentHead, type SegmentHead } from "./log-state.ts";
-import { corruptFileError, isNoSpace, formatVersionError } from "../storage-errors.ts";
+import { corruptFileError, formatVersionError, unlessNoSpace } from "../storage-errors.ts";
 
 /** Size of the chunks in which a segment is scanned, so that small groups do not each cost a system call. */
 const SEGMENT_READ_BUFFER_BYTES = 1024 * 1024;
@@ -49,17 +49,14 @@ export interface Segment {
  * loss may undo this, which is harmless.
  */
 export function truncateSegment(fileSystem: FileSystem, segment: Segment): void {
-  const file = fileSystem.open(segment.path, "write");
-  try {
-    // The file may be larger than `fileBytes` after a write failed on a full disk.
-    if (file.size() > segment.usedBytes) file.truncate(segment.usedBytes);
-    segment.fileBytes = file.size();
-  } catch (error) {
+  withOpenFile(fileSystem, segment.path, "write", (file) =>
     // On some file systems, even truncating a file needs free space.
-    if (!isNoSpace(error)) throw error;
-  } finally {
-    file.close();
-  }
+    unlessNoSpace(() => {
+      // The file may be larger than `fileBytes` after a write failed on a full disk.
+      if (file.size() > segment.usedBytes) file.truncate(segment.usedBytes);
+      segment.fileBytes = file.size();
+    }),
+  );
 }
 
 /**
@@ -84,11 +81,6 @@ export function segmentPath(directory: string, number: number): string {
 export function parseSegmentNumber(name: string): number | undefined {
   const match = SEGMENT_NAME.exec(name);
   return match === null ? undefined : Number(match[1]);
-}
-
-/** Describes a group for a CORRUPT error message. */
-export function describeGroup(number: number): string {
-  return `group ${number}`;
 }
 
 /** The buffer through which segments are read. Readers may share it if they do not use it concurrently. */
@@ -163,6 +155,11 @@ export class SegmentReader {
     return { header, bytes, end: offset + roundUpToSector(length) };
   }
 
+  /** Returns the error for an offset at which the expected group is missing. */
+  corruptError(offset: number, expected: string): Error {
+    return corruptFileError(this.path, offset, expected, describeBytes(this.view(offset, GROUP_HEADER_BYTES)));
+  }
+
   readLogHead(): { readonly head: SegmentHead; readonly number: number; readonly bytes: number } {
     return this.readHead(RECORD_HEAD, readSegmentHead);
   }
@@ -180,10 +177,7 @@ export class SegmentReader {
       group === undefined ? undefined : new DataView(group.bytes.buffer, group.bytes.byteOffset, group.bytes.byteLength);
     const isHead = group?.header.kind === "head" && view!.getUint32(GROUP_HEADER_BYTES + 4, true) === kind;
     const head = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
-    if (group === undefined || head?.segment !== this.number) {
-      const found = describeBytes(this.view(0, GROUP_HEADER_BYTES));
-      throw corruptFileError(this.path, 0, `head of segment ${this.number}`, found);
-    }
+    if (group === undefined || head?.segment !== this.number) throw this.corruptError(0, `head of segment ${this.number}`);
     this.nonce = group.header.nonce;
     return { head, number: group.header.number, bytes: group.end };
   }
@@ -239,10 +233,7 @@ export function describeBytes(bytes: Uint8Array): string {
  * replaced one before it.
  */
 export function markReplacedSegments(segments: readonly Segment[], firstIndex: number): void {
-  for (let i = segments.length - 1; i >= 0; i--) {
-    const segment = segments[i]!;
-    if (segment.head.lastIndex >= firstIndex) segment.mayBeFirst = false;
-  }
+  for (const segment of segments) if (segment.head.lastIndex >= firstIndex) segment.mayBeFirst = false;
 }
 
 /**

@@ -45,15 +45,13 @@ import {
   SegmentReader,
   rewriteRange,
   truncateSegment,
-  describeBytes,
-  describeGroup,
   markReplacedSegments,
   parseSegmentNumber,
   segmentPath,
   type Segment,
 } from "./segment.ts";
 import { loadShutdownRecord, saveShutdownRecord } from "./shutdown-record.ts";
-import { corruptFileError, isNoSpace, newerFeatureLevelError, type DiscardedTail } from "../storage-errors.ts";
+import { corruptFileError, newerFeatureLevelError, unlessNoSpace, type DiscardedTail } from "../storage-errors.ts";
 
 /** A last segment up to this size is copied whole, so that frequent restarts do not leave many small files. */
 const WAL_RECOVERY_COPY_BYTES_MAX = 1 << 20;
@@ -139,18 +137,17 @@ export function recoverLog(
         const head = isLast ? state.nextHead(segment.number) : undefined;
         const firstAppendedIndex = state.fold(bytes, GROUP_HEADER_BYTES, entries);
         if (state.firstIndex !== firstIndex) index.clear();
-        const problem =
-          typeof firstAppendedIndex === "string" ? firstAppendedIndex : entries.malformed ? "a malformed entry" : undefined;
-        if (problem !== undefined) {
+        if (typeof firstAppendedIndex === "string" || entries.malformed) {
           checkLevel();
-          throw corruptFileError(segment.path, offset, describeGroup(groupNumber + 1), problem);
+          const problem = typeof firstAppendedIndex === "string" ? firstAppendedIndex : "a malformed entry";
+          throw corruptFileError(segment.path, offset, `group ${groupNumber + 1}`, problem);
         }
-        if (typeof firstAppendedIndex === "number" && firstAppendedIndex !== Infinity) {
+        if (firstAppendedIndex !== Infinity) {
           markReplacedSegments(segments, firstAppendedIndex);
           index.push(firstAppendedIndex, { segment: segment.number, offset });
         }
         if (head !== undefined)
-          lastGroup = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < Number(firstAppendedIndex) };
+          lastGroup = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < firstAppendedIndex };
         groupNumber++;
         segment.usedBytes = group.end;
         request.onProgress?.(scannedBytes + segment.usedBytes, totalBytes);
@@ -162,11 +159,8 @@ export function recoverLog(
     scannedBytes += segment.fileBytes;
     request.onProgress?.(scannedBytes, totalBytes);
   }
-  if (state.base.meta.lastIncludedIndex < state.firstIndex - 1) {
-    const path = segmentPath(directory, chain[0]!.segment.head.previous);
-    throw corruptFileError(path, 0, "a log segment", "no file");
-  }
-
+  if (state.base.meta.lastIncludedIndex < state.firstIndex - 1)
+    throw corruptFileError(segmentPath(directory, chain[0]!.segment.head.previous), 0, "a log segment", "no file");
   checkLevel();
 
   // Nothing has been modified up to this point. Superseded segments, left behind if the node
@@ -174,11 +168,11 @@ export function recoverLog(
   // ensures that the segment replacing them is durable.
   if (superseded.length > 0) fileSystem.syncDirectory(directory);
   for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
-  const old = segments[segments.length - 1]!;
+  const old = last.segment;
   if (tornBytes > 0) request.onDiscarded?.({ kind: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
-  const scan = { old, groupNumber: last.groupNumber, lastGroup, tornBytes, spareBytes: reusableSpareBytes(options), window };
-  const { copy, ...remaining } = rewriteTail(options, scan);
-  let { spareBytes } = remaining;
+  let spareBytes = reusableSpareBytes(options);
+  const { copy, full, isSpareRemoved } = rewriteTail(options, last, lastGroup, tornBytes, window);
+  if (isSpareRemoved) spareBytes = 0;
   if (copy !== undefined) {
     const { segment, copied } = copy;
     index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
@@ -189,11 +183,7 @@ export function recoverLog(
       truncateSegment(fileSystem, old);
       // Record the copy's number. The new head alone would satisfy the old shutdown record, so the copy could be truncated
       // unnoticed.
-      try {
-        saveShutdownRecord(fileSystem, directory, groupNumber);
-      } catch (error) {
-        if (!isNoSpace(error)) throw error;
-      }
+      unlessNoSpace(() => saveShutdownRecord(fileSystem, directory, groupNumber));
     } else {
       segments.pop();
       // Without a spare, recycle the old segment as one, so that a log on a full disk keeps its
@@ -207,7 +197,7 @@ export function recoverLog(
   }
   fileSystem.syncDirectory(directory);
 
-  const log = new SegmentLog(options, { state, index, segments, groupNumber, spareBytes, full: remaining.full });
+  const log = new SegmentLog(options, { state, index, segments, groupNumber, spareBytes, full });
   // On a full disk, reserve the freed space before another process can take it.
   while (log.restoreReserve());
   return {
@@ -226,9 +216,8 @@ function checkTail(options: SegmentLogOptions, reader: SegmentReader, offset: nu
   const tornBytes = reader.tornBytes(offset, groupNumber);
   const recorded = loadShutdownRecord(options.fileSystem, options.directory);
   if (tornBytes !== undefined && groupNumber >= recorded) return tornBytes;
-  const reason = groupNumber < recorded ? ` (the last clean shutdown was after ${describeGroup(recorded)})` : "";
-  const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-  throw corruptFileError(reader.path, offset, `${describeGroup(groupNumber + 1)}${reason}`, found);
+  const reason = groupNumber < recorded ? ` (the last clean shutdown was after group ${recorded})` : "";
+  throw reader.corruptError(offset, `group ${groupNumber + 1}${reason}`);
 }
 
 /**
@@ -276,10 +265,8 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
     }
     const { previous } = chain[0]!.segment.head;
     if (previous === 0) break;
-    if (previous >= number || (!numbers.includes(previous) && numbers.some((other) => other < previous))) {
-      const path = segmentPath(options.directory, previous);
-      throw corruptFileError(path, 0, `segment ${previous}`, "no file");
-    }
+    if (previous >= number || (!numbers.includes(previous) && numbers.some((other) => other < previous)))
+      throw corruptFileError(segmentPath(options.directory, previous), 0, `segment ${previous}`, "no file");
     if (!numbers.includes(previous)) break;
     number = previous;
   }
@@ -300,13 +287,13 @@ function checkHead(
 ): void {
   const { head, path } = link.segment;
   if (link.groupNumber === lastGroup + 1 && head.lastIndex === state.lastIndex && head.lastTerm === state.lastTerm) return;
-  const expected = describeGroup(lastGroup + 1);
+  const expected = `group ${lastGroup + 1}`;
   if (previous === undefined || link.groupNumber <= lastGroup)
-    throw corruptFileError(path, 0, expected, describeGroup(link.groupNumber));
+    throw corruptFileError(path, 0, expected, `group ${link.groupNumber}`);
   const reader = new SegmentReader(fileSystem, previous.path, previous.number);
-  const found = describeBytes(reader.view(previous.usedBytes, GROUP_HEADER_BYTES));
+  const error = reader.corruptError(previous.usedBytes, expected);
   reader.close();
-  throw corruptFileError(previous.path, previous.usedBytes, expected, found);
+  throw error;
 }
 
 /** What to copy to a new segment: the last segment's groups from `offset` onward. */
@@ -318,6 +305,8 @@ interface CopiedGroups {
   readonly mayBeFirst: boolean;
 }
 
+type TailCopy = { readonly segment: Segment; readonly copied: CopiedGroups };
+
 /**
  * Copies the last segment to a new one, or only its last group if it is large. If the disk has no
  * space for that, there is no `copy`, and the log continues in the old segment. If even overwriting
@@ -325,25 +314,16 @@ interface CopiedGroups {
  */
 function rewriteTail(
   options: SegmentLogOptions,
-  scan: {
-    readonly old: Segment;
-    readonly groupNumber: number;
-    readonly lastGroup: CopiedGroups | undefined;
-    readonly tornBytes: number;
-    readonly spareBytes: number;
-    readonly window: ReadWindow;
-  },
-): {
-  readonly copy: { readonly segment: Segment; readonly copied: CopiedGroups } | undefined;
-  readonly spareBytes: number;
-  readonly full: boolean;
-} {
+  { segment: old, groupNumber }: ChainSegment,
+  lastGroup: CopiedGroups | undefined,
+  tornBytes: number,
+  window: ReadWindow,
+): { readonly copy?: TailCopy; readonly full: boolean; readonly isSpareRemoved?: true } {
   const { fileSystem, directory } = options;
-  const { old, groupNumber, lastGroup, tornBytes, spareBytes, window } = scan;
   const { headBytes: offset, mayBeFirst } = old;
   const allGroups: CopiedGroups = { offset, head: { ...old.head, segment: old.number + 1 }, groupNumber, mayBeFirst };
   const minimal = lastGroup === undefined || lastGroup.offset === offset ? allGroups : lastGroup;
-  const create = (copied: CopiedGroups): { segment: Segment; copied: CopiedGroups } => {
+  const create = (copied: CopiedGroups): TailCopy => {
     const fill = (file: FileHandle, destination: GroupPosition): number =>
       copyGroups(new SegmentReader(fileSystem, old.path, old.number, window), copied, old.usedBytes, file, destination);
     const segment = createSegment(options, { head: copied.head, groupNumber: copied.groupNumber, fill });
@@ -351,22 +331,17 @@ function rewriteTail(
     return { segment, copied };
   };
   const preferred = old.usedBytes > WAL_RECOVERY_COPY_BYTES_MAX ? minimal : allGroups;
-  try {
+  const copy = unlessNoSpace(() => {
     // The previous run may have written the retained segment with `unsafeNoFsync`.
     if (preferred !== allGroups) withOpenFile(fileSystem, old.path, "write", (file) => file.dataSync());
-    return { copy: create(preferred), spareBytes, full: false };
-  } catch (error) {
-    if (!isNoSpace(error)) throw error;
-  }
-  try {
-    old.file = rewriteInPlace(fileSystem, old, minimal.offset, tornBytes);
-    return { copy: undefined, spareBytes, full: true };
-  } catch (error) {
-    if (!isNoSpace(error)) throw error;
-  }
+    return create(preferred);
+  });
+  if (copy !== undefined) return { copy, full: false };
+  old.file = unlessNoSpace(() => rewriteInPlace(fileSystem, old, minimal.offset, tornBytes));
+  if (old.file !== undefined) return { full: true };
   fileSystem.remove(`${directory}/${SPARE_NAME}`);
   truncateSegment(fileSystem, old);
-  return { copy: create(minimal), spareBytes: 0, full: true };
+  return { copy: create(minimal), full: true, isSpareRemoved: true };
 }
 
 /**

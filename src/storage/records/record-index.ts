@@ -218,14 +218,10 @@ export class RecordIndex {
   }
 
   /** Returns the position and size of the replaced record, or undefined if there was none. */
-  put(keys: Uint8Array, from: number, length: number, position: number, bytes: number): IndexEntry | undefined {
-    parse(keys, from, length);
+  put(source: Uint8Array, from: number, length: number, position: number, bytes: number): IndexEntry | undefined {
+    parse(source, from, length);
     const { tag, high, low } = parsed;
-    if (tag < 0) return this.#putOther(keys.subarray(from, from + length), position, bytes);
-    return this.#putNumber(tag, high, low, position, bytes);
-  }
-
-  #putNumber(tag: number, high: number, low: number, position: number, bytes: number): IndexEntry | undefined {
+    if (tag < 0) return this.#putOther(source.subarray(from, from + length), position, bytes);
     const keys = (this.#numbers[tag] ??= new NumberKeys());
     if (keys.chunks.length === 0) keys.chunks.push(new Chunk(this.#epoch));
     const isBeyond = keys.isBeyond(high, low);

@@ -21,12 +21,12 @@
  * the store continues. On a full disk, they are rewritten in place.
  */
 import { GROUP_HEADER_BYTES, SECTOR_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
-import { ReadWindow, describeBytes, describeGroup, rewriteRange, type SegmentReader } from "../log/segment.ts";
+import { ReadWindow, rewriteRange, type SegmentReader } from "../log/segment.ts";
 import { corruptFileError, isNoSpace } from "../storage-errors.ts";
 import { PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex } from "./record-index.ts";
 import { SegmentStore } from "./segment-store.ts";
-import { PART_LAST, readPart, readRecords, writePart } from "./store-format.ts";
+import { PART_LAST, readPart, readRecords, writePart, type Part } from "./store-format.ts";
 import {
   createStoreSegment,
   listStoreSegments,
@@ -128,18 +128,13 @@ function createContinuationSegment(options: SegmentStoreOptions, reader: Segment
     head: { store: 1, segment: number, previousBytes: tail.durableBytes },
     fill: (file, position) => {
       let writeOffset = position.offset;
-      for (let offset = tail.durableBytes, copiedGroups = 0; offset < tail.usedBytes;) {
-        const group = reader.readGroup(offset);
-        const part = group === undefined ? undefined : readPart(group.bytes);
+      for (let offset = tail.durableBytes, groupNumber = tail.groupNumber + 2; offset < tail.usedBytes; groupNumber++) {
+        const part = readPartAt(reader, offset);
         // These bytes were valid a moment ago, when readTail() read them.
         if (part === undefined) throw corruptFileError(reader.path, offset, "the previously read group", "another");
-        const bytes = group!.bytes.slice();
+        const bytes = part.bytes.slice();
         writePart(bytes, { ...part, durableBytes: 0 });
-        copiedGroups++;
-        sealGroup(
-          { position: { ...position, offset: writeOffset }, kind: "data", number: tail.groupNumber + 1 + copiedGroups },
-          bytes,
-        );
+        sealGroup({ position: { ...position, offset: writeOffset }, kind: "data", number: groupNumber }, bytes);
         file.write(bytes, writeOffset);
         writeOffset += roundUpToSector(bytes.byteLength);
         offset += roundUpToSector(bytes.byteLength);
@@ -156,20 +151,13 @@ function readTail({ reader, headBytes, groupNumber }: OpenedStoreSegment): Tail 
   let number = groupNumber;
   let syncedBytes = headBytes;
   let offset = headBytes;
-  for (;;) {
-    const group = reader.readGroup(offset);
-    const part = group?.header.kind === "data" && group.header.number === number + 1 ? readPart(group.bytes) : undefined;
-    if (group === undefined || part === undefined) break;
-    number++;
-    offset += roundUpToSector(group.bytes.byteLength);
+  for (let part; (part = readPartAt(reader, offset, number + 1)) !== undefined; number++) {
+    offset += roundUpToSector(part.bytes.byteLength);
     syncedBytes = Math.max(syncedBytes, part.durableBytes);
     if ((part.flags & PART_LAST) !== 0) batchEnds.push(offset);
     while (batchEnds.length > 1 && batchEnds[1]! <= syncedBytes) batchEnds.shift();
   }
-  if (wasSynced(reader, offset)) {
-    const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-    throw corruptFileError(reader.path, offset, describeGroup(number + 1), found);
-  }
+  if (wasSynced(reader, offset)) throw reader.corruptError(offset, `group ${number + 1}`);
   return { usedBytes: batchEnds[batchEnds.length - 1]!, durableBytes: batchEnds[0]!, groupNumber: number };
 }
 
@@ -178,12 +166,18 @@ function readTail({ reader, headBytes, groupNumber }: OpenedStoreSegment): Tail 
  * Tries every sector, since a group may start at any of them.
  */
 function wasSynced(reader: SegmentReader, offset: number): boolean {
-  for (let position = offset; position + GROUP_HEADER_BYTES <= reader.fileBytes; position += SECTOR_BYTES) {
-    const group = reader.readGroup(position);
-    const part = group === undefined ? undefined : readPart(group.bytes);
-    if (part !== undefined && part.durableBytes > offset) return true;
-  }
+  for (let position = offset; position + GROUP_HEADER_BYTES <= reader.fileBytes; position += SECTOR_BYTES)
+    if ((readPartAt(reader, position)?.durableBytes ?? 0) > offset) return true;
   return false;
+}
+
+/** Returns undefined unless there is a valid part at `offset`, with this group number if one is given. */
+function readPartAt(reader: SegmentReader, offset: number, number?: number): (Part & { readonly bytes: Uint8Array }) | undefined {
+  const group = reader.readGroup(offset);
+  if (group === undefined || (number !== undefined && (group.header.kind !== "data" || group.header.number !== number)))
+    return undefined;
+  const part = readPart(group.bytes);
+  return part && { ...part, bytes: group.bytes };
 }
 
 /** Builds the index and the segment list as the segments are read in order. */
@@ -198,8 +192,8 @@ class SegmentScan {
   read(source: OpenedStoreSegment, recordedBytes: number | undefined, onProgress: (bytes: number) => void): void {
     const { reader, headBytes } = source;
     if (source.groupNumber <= this.groupNumber) {
-      const expected = `${describeGroup(this.groupNumber + 1)} or later`;
-      throw corruptFileError(reader.path, 0, expected, describeGroup(source.groupNumber));
+      const expected = `group ${this.groupNumber + 1} or later`;
+      throw corruptFileError(reader.path, 0, expected, `group ${source.groupNumber}`);
     }
     this.groupNumber = source.groupNumber;
     const { number, path, nonce, fileBytes } = reader;
@@ -222,25 +216,21 @@ class SegmentScan {
     const pending = new PendingBatch();
     let offset = headBytes;
     while (offset < validBytes) {
-      const group = reader.readGroup(offset);
-      const part =
-        group?.header.kind === "data" && group.header.number === this.groupNumber + 1 ? readPart(group.bytes) : undefined;
+      const part = readPartAt(reader, offset, this.groupNumber + 1);
+      if (part === undefined) throw reader.corruptError(offset, `group ${this.groupNumber + 1}`);
+      const { bytes } = part;
       const position = slot * OFFSET_SPAN + offset;
-      const problem =
-        part === undefined
-          ? describeBytes(reader.view(offset, GROUP_HEADER_BYTES))
-          : readRecords(group!.bytes, {
-              put: (keyOffset, keyBytes, start, end) =>
-                pending.put(group!.bytes, keyOffset, keyBytes, position + start, end - start),
-              delete: (keyOffset, keyBytes) => pending.delete(group!.bytes, keyOffset, keyBytes),
-            });
-      if (problem !== undefined) throw corruptFileError(path, offset, describeGroup(this.groupNumber + 1), problem);
+      const problem = readRecords(bytes, {
+        put: (keyOffset, keyBytes, start, end) => pending.put(bytes, keyOffset, keyBytes, position + start, end - start),
+        delete: (keyOffset, keyBytes) => pending.delete(bytes, keyOffset, keyBytes),
+      });
+      if (problem !== undefined) throw corruptFileError(path, offset, `group ${this.groupNumber + 1}`, problem);
       this.groupNumber++;
-      offset += roundUpToSector(group!.bytes.byteLength);
+      offset += roundUpToSector(bytes.byteLength);
       onProgress(offset);
-      if ((part!.flags & PART_LAST) !== 0) {
+      if ((part.flags & PART_LAST) !== 0) {
         pending.apply(this.index, this.segments);
-        this.records = part!.records;
+        this.records = part.records;
         segment.usedBytes = offset;
       }
     }

@@ -14,8 +14,8 @@ import { grown } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import { assert } from "../../core/assert.ts";
-import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
-import { ReadWindow, type SegmentReader, describeBytes } from "../log/segment.ts";
+import { LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
+import { ReadWindow, type SegmentReader } from "../log/segment.ts";
 import { corruptFileError } from "../storage-errors.ts";
 import { countLive, PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex, type FrozenIndex } from "./record-index.ts";
@@ -27,9 +27,9 @@ import {
   PART_HEADER_BYTES,
   putChecksum,
   PUT_OVERHEAD_BYTES,
-  readPut,
   readRecords,
   writePart,
+  isValidPut,
 } from "./store-format.ts";
 import { createStoreSegment, openStoreReader, type SegmentStoreOptions, type StoreSegment } from "./segment-store-file.ts";
 
@@ -145,9 +145,7 @@ export class SegmentStore {
 
   get(key: Uint8Array): Uint8Array | undefined {
     const entry = this.#index.get(key);
-    if (entry === undefined) return undefined;
-    const record = this.#read(entry.position, entry.bytes);
-    return record.slice(PUT_OVERHEAD_BYTES + key.length);
+    return entry && this.#read(entry.position, entry.bytes).slice(PUT_OVERHEAD_BYTES + key.length);
   }
 
   /**
@@ -186,10 +184,7 @@ export class SegmentStore {
     }
     this.#batchEndOffset += roundUpToSector(part.byteLength);
     this.#rewriteCredit += part.byteLength * STORE_REWRITE_PACE;
-    if (!last) {
-      this.#syncIfDue(this.#batchEndOffset);
-      return;
-    }
+    if (!last) return this.#syncIfDue(this.#batchEndOffset);
     const current = this.#activeSegment;
     current.usedBytes = this.#batchEndOffset;
     this.#batchEndOffset = 0;
@@ -352,10 +347,7 @@ export class SegmentStore {
     while (segment.liveRecords > 0 && rewriting.offset < segment.usedBytes && readBytes < BATCH_PART_BYTES_MAX) {
       const offset = rewriting.offset;
       const group = reader.readGroup(offset);
-      if (group === undefined) {
-        const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-        throw corruptFileError(segment.path, offset, "a valid group", found);
-      }
+      if (group === undefined) throw reader.corruptError(offset, "a valid group");
       const position = segment.slot * OFFSET_SPAN + offset;
       readRecords(group.bytes, {
         put: (keyOffset, keyBytes, start, end) => {
@@ -434,7 +426,7 @@ export class SegmentStore {
     const offset = position % OFFSET_SPAN;
     const segment = this.#slots[slot]!;
     const record = this.#bytesAt(segment, offset, bytes);
-    if (record.byteLength < bytes || readPut(record) === undefined) {
+    if (record.byteLength < bytes || !isValidPut(record)) {
       const found = record.byteLength < bytes ? "end of file" : "a checksum mismatch";
       throw corruptFileError(segment.path, offset, `a record of ${bytes} bytes`, found);
     }
@@ -468,14 +460,11 @@ export class SegmentStore {
 
   #getFile(segment: StoreSegment): FileHandle {
     if (segment.file !== undefined) return segment.file;
-    let openFiles = 0;
-    for (const other of this.#segments) if (other.file !== undefined) openFiles++;
-    for (const other of this.#segments) {
-      if (openFiles < STORE_OPEN_FILES_MAX) break;
-      if (other.file === undefined || other === this.#activeSegment) continue;
-      other.file.close();
+    // The active segment is the last, so it stays open.
+    const open = this.#segments.filter(({ file }) => file !== undefined);
+    for (const other of open.slice(0, 1 - STORE_OPEN_FILES_MAX)) {
+      other.file!.close();
       other.file = undefined;
-      openFiles--;
     }
     segment.file = this.#options.fileSystem.open(segment.path, "read");
     return segment.file;
@@ -511,10 +500,7 @@ export class StoreCursor {
         break;
       }
       const record = this.#source.read(next.position, next.bytes);
-      if (used + record.byteLength > page.byteLength) {
-        // Add headroom, so that the buffer also fits the next page when it is reused.
-        page = grown(page, used + record.byteLength + STORE_PAGE_HEADROOM_BYTES);
-      }
+      if (used + record.byteLength > page.byteLength) page = grown(page, used + record.byteLength + STORE_PAGE_HEADROOM_BYTES);
       page.set(record, used);
       used += record.byteLength;
     }

@@ -111,15 +111,13 @@ export function putChecksum(view: DataView, offset: number, end: number): number
   return zlibCrc32(new Uint8Array(view.buffer, view.byteOffset + from, end - from));
 }
 
-/** Returns the key and value of a put read from a segment, or undefined if it is corrupt. */
-export function readPut(record: Uint8Array): { readonly key: Uint8Array; readonly value: Uint8Array } | undefined {
-  if (record.byteLength < PUT_OVERHEAD_BYTES) return undefined;
+/** Verifies a put that was read from a segment. */
+export function isValidPut(record: Uint8Array): boolean {
+  if (record.byteLength < PUT_OVERHEAD_BYTES) return false;
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   if (view.getUint32(0, true) !== record.byteLength - LOG_RECORD_HEADER_BYTES || view.getUint32(4, true) !== RECORD_PUT)
-    return undefined;
-  if (view.getUint32(LOG_RECORD_HEADER_BYTES, true) !== putChecksum(view, 0, record.byteLength)) return undefined;
-  const valueOffset = PUT_OVERHEAD_BYTES + record[PUT_OVERHEAD_BYTES - 1]!;
-  return { key: record.subarray(PUT_OVERHEAD_BYTES, valueOffset), value: record.subarray(valueOffset) };
+    return false;
+  return view.getUint32(LOG_RECORD_HEADER_BYTES, true) === putChecksum(view, 0, record.byteLength);
 }
 
 /**

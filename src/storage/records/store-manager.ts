@@ -11,9 +11,9 @@ import { randomId, type Random } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
 import { STORE_NAME } from "../log/log-state.ts";
 import { isNoSpace, type DiscardedTail } from "../storage-errors.ts";
-import type { ModuleRef, OpenRecordStore, RecordStore } from "./record-store.ts";
+import type { ModuleRef, OpenRecordStore, RecordStore, RecordRange } from "./record-store.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN } from "../limits.ts";
-import { SegmentStore, type StoreCursor } from "./segment-store.ts";
+import { SegmentStore } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, PartWriter } from "./store-format.ts";
 
@@ -59,22 +59,18 @@ export type StoreValue = Uint8Array | string | number | undefined;
 
 type StoreOpener = (path: string) => Promise<RecordStore>;
 
+/** A custom store's results are promises. */
+export type Eventually<T> = T | Promise<T>;
+
+interface Cursor {
+  read(maxBytes: number, into?: Uint8Array): Eventually<Uint8Array | undefined>;
+}
+
 interface OpenStore {
-  /** Whether a batch has been partly written. */
-  readonly isInBatch: boolean;
-  /** Aborts the unfinished batch, if any. */
-  abort(): void;
-  write(part: Uint8Array, last: boolean): void | Promise<void>;
-  sync(): void | Promise<void>;
-  get(key: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
-  openCursor(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number;
-  read(cursor: number, maxBytes: number, into?: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
-  readonly bytes: { readonly used: number; readonly free: number };
-  /** A custom store lacks these two, because it reclaims space on its own. */
-  runBackgroundSlice?(onlyUrgent: boolean): boolean;
-  reclaim?(): void;
-  close(): void | Promise<void>;
-  closeUnclean(): void | Promise<void>;
+  readonly store: SegmentStore | CustomStore;
+  readonly cursors: Map<number, Cursor>;
+  /** Whether rewriting ran out of space. It is not retried until a write succeeds. */
+  isOutOfSpace: boolean;
 }
 
 export interface StoreManagerOptions {
@@ -91,6 +87,7 @@ export interface StoreManagerOptions {
 export class StoreManager {
   readonly #options: StoreManagerOptions;
   readonly #openStores = new Map<string, OpenStore>();
+  #lastCursor = 0;
 
   constructor(options: StoreManagerOptions) {
     this.#options = options;
@@ -98,14 +95,17 @@ export class StoreManager {
 
   get diskBytes(): number {
     let bytes = 0;
-    for (const store of this.#openStores.values()) bytes += store.bytes.used;
+    for (const { store } of this.#openStores.values()) bytes += store.bytes.used;
     return bytes;
   }
 
   /** Size of the live records in the open stores. */
   get liveBytes(): number {
     let bytes = 0;
-    for (const { bytes: store } of this.#openStores.values()) bytes += store.used - store.free;
+    for (const { store } of this.#openStores.values()) {
+      const { used, free } = store.bytes;
+      bytes += used - free;
+    }
     // A custom store may report nonsense.
     return bytes > 0 ? bytes : 0;
   }
@@ -120,208 +120,134 @@ export class StoreManager {
     fileSystem.syncDirectory(directory);
   }
 
-  handle(request: StoreRequestBody): StoreValue | Promise<StoreValue> {
+  handle(request: StoreRequestBody): Eventually<StoreValue> {
+    if (request.kind === "createStore") return this.#create();
+    if (request.kind === "removeStore") return this.#remove(request.store);
+    if (request.kind === "openStore")
+      return andThen(this.#openAt(request.store, false), (store) => this.#register(request.store, store).get(STORE_HEADER_KEY));
+    const open = this.#openStores.get(request.store);
+    if (open === undefined) throw invalidArgument("store", `${request.store} is not open`);
+    const { store, cursors } = open;
     switch (request.kind) {
-      case "createStore":
-        return this.#create();
-      case "openStore":
-        return this.#openExisting(request.store);
       case "writeStore":
-        return discardResult(this.#write(request));
+        // The remainder of an aborted batch must not become part of another.
+        if (request.first && store.isInBatch) store.abort();
+        if (!request.first && !store.isInBatch) throw invalidArgument("part", "its batch was aborted");
+        return andThen(store.write(request.part, request.last), () => void (open.isOutOfSpace = false));
       case "syncStore":
-        return discardResult(this.#getStore(request.store).sync());
+        return andThen(store.sync(), () => undefined);
       case "openCursor":
-        return this.#getStore(request.store).openCursor(request);
+        cursors.set(++this.#lastCursor, store.openCursor(request));
+        return this.#lastCursor;
       case "readStore":
-        return this.#getStore(request.store).read(request.cursor, request.maxBytes, request.into);
-      case "removeStore":
-        return this.#remove(request.store);
+        return andThen(cursors.get(request.cursor)?.read(request.maxBytes, request.into), (page) => {
+          if (page === undefined) cursors.delete(request.cursor);
+          return page;
+        });
     }
   }
 
-  /**
-   * Performs one slice of background work and returns whether more may remain. Pauses while the
-   * disk is full.
-   */
+  /** Performs one slice of background work and returns whether more may remain. Pauses while the disk is full. */
   runBackgroundSlice(onlyUrgent: boolean): boolean {
-    for (const store of this.#openStores.values()) if (store.runBackgroundSlice?.(onlyUrgent) === true) return true;
+    for (const open of this.#openStores.values())
+      if (!open.isOutOfSpace && rewrite(open, (store) => store.runBackgroundSlice(onlyUrgent))) return true;
     return false;
   }
 
   /** Makes the stores reclaim as much space as they can on a full disk. */
   reclaim(): void {
-    for (const store of this.#openStores.values()) store.reclaim?.();
+    for (const open of this.#openStores.values()) {
+      open.isOutOfSpace = false;
+      rewrite(open, (store) => store.reclaim());
+    }
   }
 
   /** Closes all stores. After a failure `clean` is false, and nothing more is written. */
   close(clean: boolean): void | Promise<void> {
-    const closing: Promise<void>[] = [];
-    for (const store of this.#openStores.values()) {
-      const done = clean ? store.close() : store.closeUnclean();
-      if (done !== undefined) closing.push(done);
-    }
+    const results = [...this.#openStores.values()].map(({ store }) => (clean ? store.close() : store.closeUnclean()));
     this.#openStores.clear();
+    const closing = results.filter((result) => result instanceof Promise);
     if (closing.length > 0) return Promise.all(closing).then(() => {});
   }
 
-  #getStore(name: string): OpenStore {
-    const store = this.#openStores.get(name);
-    if (store === undefined) throw invalidArgument("store", `${name} is not open`);
+  #register(name: string, store: OpenStore["store"]): OpenStore["store"] {
+    this.#openStores.set(name, { store, cursors: new Map(), isOutOfSpace: false });
     return store;
   }
 
-  #write({ store: name, part, first, last }: StoreRequestBody & { readonly kind: "writeStore" }): void | Promise<void> {
-    const store = this.#getStore(name);
-    // The remainder of an aborted batch must not become part of another.
-    if (first) store.abort();
-    else if (!store.isInBatch) throw invalidArgument("part", "its batch was aborted");
-    return store.write(part, last);
-  }
-
-  #create(): string | Promise<string> {
+  #create(): Eventually<string> {
     const { fileSystem, directory, random } = this.#options;
     const name = `${this.#options.openStore === undefined ? "store" : "module"}-${randomId(random)}`;
-    // The directory must survive a crash, because the log will reference the store.
-    const register = (store: OpenStore): string => {
+    const register = (store: OpenStore["store"]): string => {
+      // The directory must survive a crash, because the log will reference the store.
       fileSystem.syncDirectory(directory);
-      this.#openStores.set(name, store);
+      this.#register(name, store);
       return name;
     };
-    // On a full disk, free the space that this attempt took.
-    const onError = (error: unknown): never => {
-      if (isNoSpace(error)) fileSystem.removeDirectory(`${directory}/${name}`);
-      throw error;
-    };
-    try {
-      const opened = this.#openAt(name, true);
-      return opened instanceof Promise ? opened.then(register).catch(onError) : register(opened);
-    } catch (error) {
-      return onError(error);
-    }
+    return orElse(
+      () => andThen(this.#openAt(name, true), register),
+      (error) => {
+        // On a full disk, free the space that this attempt took.
+        if (isNoSpace(error)) fileSystem.removeDirectory(`${directory}/${name}`);
+        throw error;
+      },
+    );
   }
 
-  #openExisting(name: string): StoreValue | Promise<StoreValue> {
-    const opened = this.#openAt(name, false);
-    const register = (store: OpenStore): Uint8Array | undefined | Promise<Uint8Array | undefined> => {
-      this.#openStores.set(name, store);
-      return store.get(STORE_HEADER_KEY);
-    };
-    return opened instanceof Promise ? opened.then(register) : register(opened);
-  }
-
-  #openAt(name: string, isNew: boolean): OpenStore | Promise<OpenStore> {
-    const { fileSystem, directory, random, segmentBytes, openStore, onProgress, onDiscarded } = this.#options;
+  #openAt(name: string, isNew: boolean): Eventually<OpenStore["store"]> {
+    const { fileSystem, directory, random, openStore, onProgress, onDiscarded } = this.#options;
     const path = `${directory}/${name}`;
-    if (name.startsWith("module-")) {
-      if (openStore === undefined) {
-        const message = `the data in ${path} belongs to a custom record store; open the engine with that store's module`;
-        throw incompatibleError(
-          message,
-          "record store",
-          `a custom store in ${path}`,
-          "the store that the engine was opened with",
-        );
-      }
-      return wrapStoreErrors(path, "open", () => openStore(path)).then((store) => new CustomStore(path, store));
+    if (!name.startsWith("module-")) {
+      const segmentBytes = Math.max(
+        STORE_SEGMENT_BYTES_MIN,
+        Math.min(this.#options.segmentBytes ?? Infinity, STORE_SEGMENT_BYTES),
+      );
+      const options = { fileSystem, directory: path, random, onDiscarded, segmentBytes };
+      return isNew ? SegmentStore.create(options) : openSegmentStore(options, onProgress);
     }
-    const options = {
-      fileSystem,
-      directory: path,
-      random,
-      onDiscarded,
-      segmentBytes: Math.max(STORE_SEGMENT_BYTES_MIN, Math.min(segmentBytes ?? STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES)),
-    };
-    return new BuiltInStore(isNew ? SegmentStore.create(options) : openSegmentStore(options, onProgress));
+    if (openStore !== undefined)
+      return wrapStoreErrors(path, "open", () => openStore(path)).then((store) => new CustomStore(path, store));
+    const message = `the data in ${path} belongs to a custom record store; open the engine with that store's module`;
+    throw incompatibleError(message, "record store", `a custom store in ${path}`, "the store that the engine was opened with");
   }
 
-  #remove(name: string): undefined | Promise<undefined> {
+  #remove(name: string): Eventually<undefined> {
     const { fileSystem, directory } = this.#options;
-    const store = this.#openStores.get(name);
+    const open = this.#openStores.get(name);
     this.#openStores.delete(name);
     const removeFiles = (): undefined => {
       fileSystem.removeDirectory(`${directory}/${name}`);
       fileSystem.syncDirectory(directory);
       return undefined;
     };
-    const closing = store?.closeUnclean();
+    const closing = open?.store.closeUnclean();
     return closing === undefined ? removeFiles() : closing.then(removeFiles, removeFiles);
   }
 }
 
-class BuiltInStore implements OpenStore {
-  readonly #store: SegmentStore;
-  readonly #cursors = new Map<number, StoreCursor>();
-  #nextCursor = 1;
-  /** Whether rewriting ran out of space. It is not retried until a write succeeds. */
-  #isOutOfSpace = false;
-
-  constructor(store: SegmentStore) {
-    this.#store = store;
+/** Runs work that reclaims space in the default store. A custom store does that on its own. */
+function rewrite(open: OpenStore, work: (store: SegmentStore) => boolean): boolean {
+  try {
+    return open.store instanceof SegmentStore && work(open.store);
+  } catch (error) {
+    if (!isNoSpace(error) || error.operation === "dataSync") throw error;
+    open.isOutOfSpace = true;
+    return false;
   }
+}
 
-  get bytes(): OpenStore["bytes"] {
-    return this.#store.bytes;
-  }
+/** Like a promise's then(), but synchronous unless the value is a promise. */
+export function andThen<T, U>(value: Eventually<T>, next: (value: T) => Eventually<U>): Eventually<U> {
+  return value instanceof Promise ? value.then(next) : next(value);
+}
 
-  write(part: Uint8Array, last: boolean): void {
-    this.#store.write(part, last);
-    this.#isOutOfSpace = false;
-  }
-
-  get isInBatch(): boolean {
-    return this.#store.isInBatch;
-  }
-
-  abort(): void {
-    if (this.#store.isInBatch) this.#store.abort();
-  }
-
-  sync(): void {
-    this.#store.sync();
-  }
-
-  get(key: Uint8Array): Uint8Array | undefined {
-    return this.#store.get(key);
-  }
-
-  openCursor(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number {
-    const cursor = this.#nextCursor++;
-    this.#cursors.set(cursor, this.#store.openCursor(range));
-    return cursor;
-  }
-
-  read(cursor: number, maxBytes: number, into?: Uint8Array): Uint8Array | undefined {
-    const page = this.#cursors.get(cursor)?.read(maxBytes, into);
-    if (page === undefined) this.#cursors.delete(cursor);
-    return page;
-  }
-
-  runBackgroundSlice(onlyUrgent: boolean): boolean {
-    return !this.#isOutOfSpace && this.#catchNoSpace(() => this.#store.runBackgroundSlice(onlyUrgent));
-  }
-
-  reclaim(): void {
-    this.#isOutOfSpace = false;
-    this.#catchNoSpace(() => this.#store.reclaim());
-  }
-
-  #catchNoSpace(run: () => boolean): boolean {
-    try {
-      return run();
-    } catch (error) {
-      if (!(isNoSpace(error) && error.operation !== "dataSync")) throw error;
-      this.#isOutOfSpace = true;
-      return false;
-    }
-  }
-
-  close(): void {
-    for (const cursor of this.#cursors.values()) cursor.close();
-    this.#store.close();
-  }
-
-  closeUnclean(): void {
-    this.#store.closeUnclean();
+/** Like a promise's catch(), but synchronous unless the result is a promise. */
+export function orElse<T>(run: () => Eventually<T>, onError: (error: unknown) => Eventually<T>): Eventually<T> {
+  try {
+    const result = run();
+    return result instanceof Promise ? result.catch(onError) : result;
+  } catch (error) {
+    return onError(error);
   }
 }
 
@@ -329,11 +255,11 @@ class BuiltInStore implements OpenStore {
  * A custom store. Parts are buffered so that the store receives each batch whole. If the store
  * throws, the storage fails.
  */
-class CustomStore implements OpenStore {
+class CustomStore {
+  /** Whether a batch has been partly written. */
+  isInBatch = false;
   readonly #path: string;
   readonly #store: RecordStore;
-  readonly #cursors = new Map<number, AsyncIterator<readonly (readonly [Uint8Array, Uint8Array])[]>>();
-  #nextCursor = 1;
   #batch = new BatchReader();
 
   constructor(path: string, store: RecordStore) {
@@ -341,7 +267,7 @@ class CustomStore implements OpenStore {
     this.#store = store;
   }
 
-  get bytes(): OpenStore["bytes"] {
+  get bytes(): SegmentStore["bytes"] {
     try {
       const { used, free } = this.#store.bytes();
       return { used, free };
@@ -349,8 +275,6 @@ class CustomStore implements OpenStore {
       return { used: 0, free: 0 };
     }
   }
-
-  isInBatch = false;
 
   abort(): void {
     this.isInBatch = false;
@@ -375,22 +299,16 @@ class CustomStore implements OpenStore {
     return (await wrapStoreErrors(this.#path, "get", () => this.#store.get(key)))?.slice();
   }
 
-  openCursor(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number {
-    const cursor = this.#nextCursor++;
-    this.#cursors.set(cursor, this.#store.entries(range)[Symbol.asyncIterator]());
-    return cursor;
-  }
-
-  async read(cursor: number): Promise<Uint8Array | undefined> {
-    const iterator = this.#cursors.get(cursor);
-    const next = iterator === undefined ? undefined : await wrapStoreErrors(this.#path, "entries", () => iterator.next());
-    if (next === undefined || next.done === true) {
-      this.#cursors.delete(cursor);
-      return undefined;
-    }
-    const writer = new PartWriter();
-    for (const [key, value] of next.value) writer.put(key, value);
-    return writer.take().slice(); // The copy is transferred to another thread.
+  openCursor(range: RecordRange): Cursor {
+    const pages = this.#store.entries(range)[Symbol.asyncIterator]();
+    const read = async (): Promise<Uint8Array | undefined> => {
+      const next = await wrapStoreErrors(this.#path, "entries", () => pages.next());
+      if (next.done === true) return undefined;
+      const writer = new PartWriter();
+      for (const [key, value] of next.value) writer.put(key, value);
+      return writer.take().slice(); // The copy is transferred to another thread.
+    };
+    return { read };
   }
 
   close(): Promise<void> {
@@ -408,17 +326,9 @@ async function wrapStoreErrors<T>(path: string, operation: string, run: () => Pr
     return await run();
   } catch (error) {
     if (EngineError.is(error, "CORRUPT") || FileError.is(error)) throw error;
-    throw new FileError({
-      operation: `store ${operation}`,
-      path,
-      errno: String((error as { code?: unknown } | undefined)?.code ?? error),
-      cause: error,
-    });
+    const errno = String((error as { code?: unknown } | undefined)?.code ?? error);
+    throw new FileError({ operation: `store ${operation}`, path, errno, cause: error });
   }
-}
-
-function discardResult(done: void | Promise<void>): undefined | Promise<undefined> {
-  return done instanceof Promise ? done.then(() => undefined) : undefined;
 }
 
 /** Loads a module whose default export opens a store. Rejects with INVALID_ARGUMENT. */

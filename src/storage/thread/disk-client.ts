@@ -7,13 +7,22 @@
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, fromWire, invalidArgument, overLimitError } from "../../errors.ts";
 import { assert } from "../../core/assert.ts";
 import { AppendBatcher, logWriteBytes, type AppendBatch } from "../log/append-batcher.ts";
 import { APPENDS_IN_FLIGHT_MAX, IDENTITY_BYTES_MAX, SNAPSHOT_SLICE_BYTES } from "../limits.ts";
 import { LatencyHistogram } from "../../core/latency-histogram.ts";
-import type { DiskGauges, DiskPort, DiskProgress, DiskReply, DiskRequest, DiskValue, RecoveredWire } from "./disk-protocol.ts";
+import type {
+  DiskGauges,
+  DiskPort,
+  DiskProgress,
+  DiskReply,
+  DiskRequest,
+  DiskValue,
+  RecoveredWire,
+  RecoveredLogWire,
+  DiskRequestBody,
+} from "./disk-protocol.ts";
 import { checkLogRange, LogBounds } from "../log/log-bounds.ts";
 import { STORE_HEADER_KEY } from "../records/store-manager.ts";
 import { PartWriter } from "../records/store-format.ts";
@@ -61,20 +70,13 @@ export async function openStorage(options: OpenStorageOptions): Promise<Storage>
   return storage;
 }
 
-interface PendingDiskRequest {
-  readonly resolve: (value: DiskValue) => void;
-  readonly reject: (error: Error) => void;
-}
-
-type RequestBody = DiskRequest extends infer R ? (R extends { id: number } ? Omit<R, "id"> : never) : never;
-
 class DiskClient implements Storage {
   readonly failed: Promise<EngineError>;
   readonly #port: DiskPort;
   readonly #onProgress: ((progress: DiskProgress) => void) | undefined;
   readonly #maxBatchedBytes: number;
   readonly #batcher = new AppendBatcher();
-  readonly #pending = new Map<number, PendingDiskRequest>();
+  readonly #pending = new Map<number, { resolve(value: DiskValue): void; reject(error: Error): void }>();
   readonly #appendsInFlight = new Map<number, AppendBatch>();
   readonly #inlineAppender: InlineAppender | undefined;
   /** Set if appendInline() had no space granted, so that the next append requests a grant. */
@@ -123,23 +125,18 @@ class DiskClient implements Storage {
   }
 
   async open(maxTailBytes: number, isCorrupt: boolean | undefined): Promise<void> {
-    const recovered = (await this.#request({ kind: "open", maxTailBytes, isCorrupt })) as RecoveredWire;
-    const { identity, log } = recovered;
+    const { identity, log } = (await this.request({ kind: "open", maxTailBytes, isCorrupt })) as RecoveredWire;
     if (log === undefined) {
       this.recovered = { identity, log: undefined };
       return;
     }
-    const store = log.store === null ? undefined : await this.#openStore(log.store, log);
+    const { store: file, ...fields } = log;
+    const store = file === null ? undefined : await this.#openStore(file, log);
     const base = store?.header.meta ?? log.base;
-    const recoveredLog: RecoveredLog = {
-      vote: log.vote,
-      base,
-      firstIndex: log.firstIndex,
-      lastIndex: log.lastIndex,
-      terms: log.terms,
-      configurationEntries: log.configurationEntries.flatMap(decodeEntries).filter(({ index }) => index > base.lastIncludedIndex),
-      tail: log.tail.flatMap(decodeEntries),
-    };
+    const configurationEntries = log.configurationEntries
+      .flatMap(decodeEntries)
+      .filter(({ index }) => index > base.lastIncludedIndex);
+    const recoveredLog = { ...fields, base, configurationEntries, tail: log.tail.flatMap(decodeEntries) };
     this.recovered = { identity, log: recoveredLog, discarded: this.#discarded };
     this.#log.base = base;
     this.store = store;
@@ -149,11 +146,8 @@ class DiskClient implements Storage {
   }
 
   /** Opens the store that the log references, and checks its header against the log. */
-  async #openStore(
-    file: string,
-    log: NonNullable<RecoveredWire["log"]>,
-  ): Promise<StoreClient & { readonly header: StoreHeader }> {
-    const header = readStoreHeader((await this.#request({ kind: "openStore", store: file })) as Uint8Array | undefined);
+  async #openStore(file: string, log: RecoveredLogWire): Promise<StoreClient & { readonly header: StoreHeader }> {
+    const header = readStoreHeader((await this.request({ kind: "openStore", store: file })) as Uint8Array | undefined);
     if (header === undefined) throw corruptFileError(file, 0, "a store header", "none");
     const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
     const termInLog = new TermRuns(log.terms).at(index);
@@ -166,7 +160,7 @@ class DiskClient implements Storage {
     // A log can be bootstrapped again with a different configuration, which is then recorded only
     // in the log. A store that has advanced past the log's base has the current configuration in its own header.
     const meta = index === log.base.lastIncludedIndex ? log.base : header.meta;
-    return Object.assign(this.#createStoreClient(file), { header: { ...header, meta } });
+    return Object.assign(new StoreClient(file, this), { header: { ...header, meta } });
   }
 
   get hasFallbackLock(): boolean {
@@ -206,11 +200,11 @@ class DiskClient implements Storage {
   }
 
   async restoreReserve(): Promise<boolean> {
-    return (await this.#request({ kind: "restoreReserve" })) === 1;
+    return (await this.request({ kind: "restoreReserve" })) === 1;
   }
 
   async releaseReserveAndRoll(): Promise<void> {
-    await this.#request({ kind: "releaseReserveAndRoll" });
+    await this.request({ kind: "releaseReserveAndRoll" });
   }
 
   appendInline(entries: readonly Entry[]): boolean {
@@ -274,7 +268,7 @@ class DiskClient implements Storage {
     const entries: Entry[] = [];
     let remainingBytes = maxBytes;
     for (let nextIndex = from; nextIndex <= through;) {
-      const bytes = (await this.#request({ kind: "read", from: nextIndex, through, maxBytes: remainingBytes })) as Uint8Array;
+      const bytes = (await this.request({ kind: "read", from: nextIndex, through, maxBytes: remainingBytes })) as Uint8Array;
       for (const entry of decodeEntries(bytes)) {
         remainingBytes -= entry.record.byteLength;
         if (remainingBytes < 0 && entries.length > 0) return entries;
@@ -288,34 +282,25 @@ class DiskClient implements Storage {
 
   async discard(through: number): Promise<void> {
     if (this.#log.base === undefined || through < this.#log.firstIndex) return;
-    await this.#request({ kind: "discard", through });
+    await this.request({ kind: "discard", through });
   }
 
   async createStore(): Promise<StateStore> {
-    return this.#createStoreClient((await this.#request({ kind: "createStore" })) as string);
+    return new StoreClient((await this.request({ kind: "createStore" })) as string, this);
   }
 
-  #createStoreClient(file: string): StoreClient {
-    return new StoreClient(file, {
-      request: (body) => this.#request(body),
-      activate: (store, resetLog) => this.#activateStore(store, resetLog),
-      isActive: (store) => this.store === store,
-      remove: (store) => this.#removeStore(store.file),
-    });
-  }
-
-  async #activateStore(store: StoreClient, resetLog: boolean): Promise<void> {
+  async activateStore(store: StoreClient, resetLog: boolean): Promise<void> {
     const { meta } = store.header!;
-    await this.#request({ kind: "syncStore", store: store.file });
+    await this.request({ kind: "syncStore", store: store.file });
     await this.#writeBase(meta, store.file, { resetLog });
     const previous = this.store;
     this.store = store;
-    if (previous !== undefined && previous !== store) void this.#removeStore(previous.file);
+    if (previous !== undefined && previous !== store) void this.removeStore(previous.file);
   }
 
   /** Never rejects. If the request fails, the storage has failed, and `failed` reports it. */
-  async #removeStore(store: string): Promise<void> {
-    if (this.#terminalError === undefined) await this.#request({ kind: "removeStore", store }).catch(() => {});
+  async removeStore(store: string): Promise<void> {
+    if (this.#terminalError === undefined) await this.request({ kind: "removeStore", store }).catch(() => {});
   }
 
   async bootstrap(meta: SnapshotMeta): Promise<void> {
@@ -331,18 +316,18 @@ class DiskClient implements Storage {
       store.header = { ...store.header!, meta };
       return;
     }
-    const done = this.#request({ kind: "bootstrap", meta });
+    const done = this.request({ kind: "bootstrap", meta });
     this.#log.reset(meta);
     await done;
   }
 
   async saveIdentity(bytes: Uint8Array): Promise<void> {
     if (bytes.byteLength > IDENTITY_BYTES_MAX) throw invalidArgument("identity", `must be at most ${IDENTITY_BYTES_MAX} bytes`);
-    await this.#request({ kind: "saveIdentity", bytes: bytes.slice() });
+    await this.request({ kind: "saveIdentity", bytes: bytes.slice() });
   }
 
   async archiveCorrupt(name: string, identity: Uint8Array): Promise<void> {
-    await this.#request({ kind: "archiveCorrupt", name, identity: identity.slice() });
+    await this.request({ kind: "archiveCorrupt", name, identity: identity.slice() });
   }
 
   close(): Promise<void> {
@@ -383,7 +368,7 @@ class DiskClient implements Storage {
     // The disk handles log requests in order, so earlier appends precede this record and later ones
     // follow the new base.
     while (!this.#batcher.isEmpty) this.#postAppend();
-    const written = this.#request({ kind: "activateStore", meta, store, resetLog });
+    const written = this.request({ kind: "activateStore", meta, store, resetLog });
     if (resetLog) {
       this.#resetsInFlight++;
       this.#log.reset(meta);
@@ -400,22 +385,19 @@ class DiskClient implements Storage {
     this.#post({ id, kind: "append", records: batch.buffer.subarray(0, batch.usedBytes) });
   }
 
-  #request(body: RequestBody): Promise<DiskValue> {
+  request(body: DiskRequestBody): Promise<DiskValue> {
     if (this.#terminalError !== undefined) return Promise.reject(this.#terminalError);
     return new Promise((resolve, reject) => {
       const id = this.#nextId++;
       this.#pending.set(id, { resolve, reject });
-      this.#post({ ...body, id } as DiskRequest);
+      this.#post({ ...body, id });
     });
   }
 
   #onReply(reply: DiskReply): void {
     if (reply.progress !== undefined) this.#onProgress?.(reply.progress);
     if (reply.discarded !== undefined) this.#discarded.push(...reply.discarded);
-    if (reply.fatal === true) {
-      this.#fail(fromWire(reply.error!));
-      return;
-    }
+    if (reply.fatal === true) return this.#fail(fromWire(reply.error!));
     if (reply.gauges !== undefined) {
       const { full, times } = this.#gauges;
       this.#gauges = reply.gauges;
@@ -470,14 +452,6 @@ class DiskClient implements Storage {
   }
 }
 
-/** The storage methods that a store needs. */
-interface StoreHost {
-  request(body: RequestBody): Promise<DiskValue>;
-  activate(store: StoreClient, resetLog: boolean): Promise<void>;
-  isActive(store: StoreClient): boolean;
-  remove(store: StoreClient): Promise<void>;
-}
-
 /**
  * A store behind a port. The disk responds in order, so a batch is complete once its last part is
  * acknowledged.
@@ -485,11 +459,11 @@ interface StoreHost {
 class StoreClient implements StateStore {
   readonly file: string;
   header: StoreHeader | undefined;
-  readonly #storage: StoreHost;
+  readonly #storage: DiskClient;
   #isFinished = false;
   #isInBatch = false;
 
-  constructor(file: string, storage: StoreHost) {
+  constructor(file: string, storage: DiskClient) {
     this.file = file;
     this.#storage = storage;
   }
@@ -517,7 +491,7 @@ class StoreClient implements StateStore {
     assert(this.header !== undefined, "an activated store has a header");
     this.#isFinished = true;
     try {
-      await this.#storage.activate(this, resetLog);
+      await this.#storage.activateStore(this, resetLog);
     } catch (error) {
       this.#isFinished = false;
       throw error;
@@ -546,9 +520,9 @@ class StoreClient implements StateStore {
   }
 
   async abandon(): Promise<void> {
-    if (this.#isFinished || this.#storage.isActive(this)) return;
+    if (this.#isFinished || this.#storage.store === this) return;
     this.#isFinished = true;
-    await this.#storage.remove(this);
+    await this.#storage.removeStore(this.file);
   }
 }
 

@@ -4,68 +4,47 @@
  * ahead of all others.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import type { Vote } from "../../core/raft/ready.ts";
+import type { RecoveredLog } from "../../core/raft/ready.ts";
 import type { WireError } from "../../errors.ts";
 import type { StoreRequestBody } from "../records/store-manager.ts";
 import type { InlineGrant, InlineReport } from "../log/inline-appender.ts";
 import type { DiscardedTail } from "../storage-errors.ts";
 
-/** Recovers the directory. This must be the first request, and may be sent only once. */
-export interface OpenRequest {
-  readonly id: number;
-  readonly kind: "open";
-  readonly maxTailBytes: number;
-  /** Reads only the identity, if that is intact, and changes nothing until "archiveCorrupt". */
-  readonly isCorrupt?: boolean | undefined;
-}
-
-/**
- * Appends records to the log. The buffer starts with space for a group header. The disk may read
- * and write the buffer until it responds.
- */
-export interface AppendRequest {
-  readonly id: number;
-  readonly kind: "append";
-  readonly records: Uint8Array;
-}
-
-export type LogRequest =
-  | OpenRequest
-  | AppendRequest
+type LogRequestBody =
+  /**
+   * Recovers the directory. This must be the first request, and may be sent only once. With `isCorrupt`, it
+   * reads only the identity, if that is intact, and changes nothing until "archiveCorrupt".
+   */
+  | { readonly kind: "open"; readonly maxTailBytes: number; readonly isCorrupt?: boolean | undefined }
+  /** The buffer starts with space for a group header. The disk may read and write the buffer until it responds. */
+  | { readonly kind: "append"; readonly records: Uint8Array }
   /** Reports the node's inline appends and requests space for more (log/inline-appender.ts). */
-  | ({ readonly id: number; readonly kind: "tail" } & InlineReport)
-  | { readonly id: number; readonly kind: "bootstrap"; readonly meta: SnapshotMeta }
-  | ActivateStoreRequest;
+  | ({ readonly kind: "tail" } & InlineReport)
+  | { readonly kind: "bootstrap"; readonly meta: SnapshotMeta }
+  | { readonly kind: "activateStore"; readonly meta: SnapshotMeta; readonly store: string; readonly resetLog: boolean };
 
-interface ActivateStoreRequest {
-  readonly id: number;
-  readonly kind: "activateStore";
-  readonly meta: SnapshotMeta;
-  readonly store: string;
-  readonly resetLog: boolean;
-}
-
-/** The requests that are written to the log as one group. */
-export type LogWrites = readonly AppendRequest[] | readonly [ActivateStoreRequest];
-
-export type OtherRequest =
-  | { readonly id: number; readonly kind: "read"; readonly from: number; readonly through: number; readonly maxBytes: number }
-  | { readonly id: number; readonly kind: "discard"; readonly through: number }
-  | { readonly id: number; readonly kind: "saveIdentity"; readonly bytes: Uint8Array }
-  | { readonly id: number; readonly kind: "archiveCorrupt"; readonly name: string; readonly identity: Uint8Array }
+type OtherRequestBody =
+  | { readonly kind: "read"; readonly from: number; readonly through: number; readonly maxBytes: number }
+  | { readonly kind: "discard"; readonly through: number }
+  | { readonly kind: "saveIdentity"; readonly bytes: Uint8Array }
+  | { readonly kind: "archiveCorrupt"; readonly name: string; readonly identity: Uint8Array }
   /**
    * Tries to reserve one more slice of space on a full disk. Responds with 1 if there was space and
    * the node should repeat the request immediately, otherwise 0.
    */
-  | { readonly id: number; readonly kind: "restoreReserve" }
+  | { readonly kind: "restoreReserve" }
   /** Releases some of the log's reserved space on a full disk, and starts a new segment. */
-  | { readonly id: number; readonly kind: "releaseReserveAndRoll" }
-  | StoreRequest
-  | { readonly id: number; readonly kind: "close" };
+  | { readonly kind: "releaseReserveAndRoll" }
+  | StoreRequestBody
+  | { readonly kind: "close" };
 
-export type StoreRequest = { readonly id: number } & StoreRequestBody;
-
+export type DiskRequestBody = LogRequestBody | OtherRequestBody;
+export type LogRequest = { readonly id: number } & LogRequestBody;
+export type OtherRequest = { readonly id: number } & OtherRequestBody;
 export type DiskRequest = LogRequest | OtherRequest;
+export type AppendRequest = Extract<LogRequest, { kind: "append" }>;
+/** The requests that are written to the log as one group. */
+export type LogWrites = readonly AppendRequest[] | readonly [Extract<LogRequest, { kind: "activateStore" }>];
 
 export function isLogRequest(request: DiskRequest): request is LogRequest {
   const { kind } = request;
@@ -74,20 +53,15 @@ export function isLogRequest(request: DiskRequest): request is LogRequest {
 
 export interface RecoveredWire {
   readonly identity: Uint8Array | undefined;
-  readonly log:
-    | {
-        readonly vote: Vote;
-        readonly base: SnapshotMeta;
-        /** The record store that the log references. It is not open yet. */
-        readonly store: string | null;
-        readonly firstIndex: number;
-        readonly lastIndex: number;
-        readonly terms: readonly { readonly index: number; readonly term: number }[];
-        /** Encoded entries, several concatenated in each buffer. */
-        readonly configurationEntries: readonly Uint8Array[];
-        readonly tail: readonly Uint8Array[];
-      }
-    | undefined;
+  readonly log: RecoveredLogWire | undefined;
+}
+
+export interface RecoveredLogWire extends Omit<RecoveredLog, "configurationEntries" | "tail"> {
+  /** The record store that the log references. It is not open yet. */
+  readonly store: string | null;
+  /** Encoded entries, several concatenated in each buffer. */
+  readonly configurationEntries: readonly Uint8Array[];
+  readonly tail: readonly Uint8Array[];
 }
 
 /**

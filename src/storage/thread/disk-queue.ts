@@ -97,10 +97,7 @@ export class DiskQueue {
   }
 
   #deliver(reply: DiskReply | Promise<DiskReply>): void {
-    if (!(reply instanceof Promise)) {
-      this.#respond(reply);
-      return;
-    }
+    if (!(reply instanceof Promise)) return this.#respond(reply);
     this.#isWaiting = true;
     void reply.then((settled) => {
       this.#isWaiting = false;

@@ -29,8 +29,8 @@ import { checkLogRange } from "../log/log-bounds.ts";
 import { recoverLog } from "../log/wal-recovery.ts";
 import { saveShutdownRecord } from "../log/shutdown-record.ts";
 import { archiveCorruptMember } from "../member-replacement.ts";
-import { diskError, isNoSpace, ignoreFileError, type DiscardedTail } from "../storage-errors.ts";
-import { StoreManager } from "../records/store-manager.ts";
+import { diskError, isNoSpace, ignoreFileError, unlessNoSpace, type DiscardedTail } from "../storage-errors.ts";
+import { StoreManager, orElse, andThen, type Eventually } from "../records/store-manager.ts";
 import type { RecordStore } from "../records/record-store.ts";
 import { retryWhileBusy, withPatience } from "../../host/node-busy-files.ts";
 
@@ -106,10 +106,10 @@ export class DiskServer {
   }
 
   /**
-   * Handles one request. Returns a promise only for asynchronous custom record stores. That promise
+   * Handles one request other than an append. Returns a promise only for asynchronous custom record stores. That promise
    * never rejects, and only one such request may be in flight.
    */
-  handle(request: DiskRequest): DiskReply | Promise<DiskReply> {
+  handle(request: Exclude<DiskRequest, AppendRequest>): DiskReply | Promise<DiskReply> {
     const { id } = request;
     if (request.kind === "close") {
       const closing = this.#close();
@@ -169,26 +169,19 @@ export class DiskServer {
     }
   }
 
-  #execute(request: Exclude<DiskRequest, { kind: "close" }>): DiskValue | Promise<DiskValue> {
+  #execute(request: Exclude<DiskRequest, { kind: "append" | "close" }>): Eventually<DiskValue> {
     if (this.#isCorrupt && request.kind !== "archiveCorrupt") throw invalidArgument(request.kind, "data directory is corrupt");
     switch (request.kind) {
       case "open":
         return request.isCorrupt === true ? this.#openCorrupt() : this.#open(request.maxTailBytes);
       case "archiveCorrupt": {
         if (!this.#isCorrupt) throw invalidArgument("archiveCorrupt", "data directory is in use");
-        const directory = this.#directory;
-        archiveCorruptMember(this.#fileSystem, {
-          directory,
-          archive: `${directory}/${request.name}`,
-          identity: request.identity,
-        });
+        const archive = `${this.#directory}/${request.name}`;
+        archiveCorruptMember(this.#fileSystem, { directory: this.#directory, archive, identity: request.identity });
         this.#isCorrupt = false;
         this.#open(0);
         return undefined;
       }
-      case "append":
-        this.#requireLog().append([request.records]);
-        return undefined;
       case "tail":
         return this.#requireLog().grantInlineAppend(request);
       case "bootstrap":
@@ -239,13 +232,9 @@ export class DiskServer {
 
   /** Free space goes to the writes that wait for it, and only then to the reserve. */
   #restoreReserve(): boolean {
-    try {
-      if (this.#unsavedIdentity !== undefined) this.#saveIdentity(this.#unsavedIdentity);
-    } catch (error) {
-      if (!isNoSpace(error)) throw error;
-      return false;
-    }
-    return !this.#isLogBlocked && this.#log?.restoreReserve() === true;
+    const identity = this.#unsavedIdentity;
+    if (identity !== undefined) unlessNoSpace(() => this.#saveIdentity(identity));
+    return this.#unsavedIdentity === undefined && !this.#isLogBlocked && this.#log?.restoreReserve() === true;
   }
 
   /** Runs work that does not modify the log, so appends may continue while it waits for a file. */
@@ -263,21 +252,18 @@ export class DiskServer {
    * Opens the store that the log references, which may rewrite the store's tail. On a full disk,
    * the log releases some of its reserved space for this and reserves what is left again afterward.
    */
-  #openStore(request: DiskRequest & { readonly kind: "openStore" }): DiskValue | Promise<DiskValue> {
+  #openStore(request: DiskRequest & { readonly kind: "openStore" }): Eventually<DiskValue> {
     const onOpened = (value: DiskValue): DiskValue => {
       while (this.#log?.restoreReserve() === true);
       return value;
     };
-    const onError = (error: unknown): DiskValue | Promise<DiskValue> => {
-      if (!isNoSpace(error) || this.#log?.releaseReserve() !== true) throw error;
-      return this.#openStore(request);
-    };
-    try {
-      const value = this.#stores.handle(request);
-      return value instanceof Promise ? value.then(onOpened, onError) : onOpened(value);
-    } catch (error) {
-      return onError(error);
-    }
+    return orElse(
+      () => andThen(this.#stores.handle(request), onOpened),
+      (error) => {
+        if (!isNoSpace(error) || this.#log?.releaseReserve() !== true) throw error;
+        return this.#openStore(request);
+      },
+    );
   }
 
   #openCorrupt(): RecoveredWire {
@@ -335,7 +321,7 @@ export class DiskServer {
   }
 
   /** Writes one part of a batch to the store, and times it. */
-  #commit(request: DiskRequest & { readonly kind: "writeStore" }): DiskValue | Promise<DiskValue> {
+  #commit(request: DiskRequest & { readonly kind: "writeStore" }): Eventually<DiskValue> {
     const startedAt = this.#logOptions.now();
     const value = this.#execute(request);
     this.#commitMs += this.#logOptions.now() - startedAt;
@@ -361,18 +347,13 @@ export class DiskServer {
   }
 
   #toErrorReply(id: number, error: unknown, request?: DiskRequest): DiskReply {
-    if (FileError.is(error)) {
-      const wire = toWire(diskError(error, this.gauges.diskBytes));
-      // If a store batch does not fit on the disk, only the batch is aborted and the log continues.
-      if (isNoSpace(error) && request !== undefined && this.#isRecoverable(request, error))
-        return { id, error: wire, gauges: this.gauges };
-      this.failure ??= wire;
-      return { id, error: this.failure, fatal: true };
-    }
+    const isFileError = FileError.is(error);
     // Other errors are simulated crashes or unexpected bugs, and are not reported to the caller.
-    if (!EngineError.is(error) && !(error instanceof InvariantError)) throw error;
-    const wire = toWire(asEngineError(error));
-    if (wire.code === "INVALID_ARGUMENT") return { id, error: wire, gauges: this.gauges };
+    if (!isFileError && !EngineError.is(error) && !(error instanceof InvariantError)) throw error;
+    const wire = toWire(isFileError ? diskError(error, this.gauges.diskBytes) : asEngineError(error));
+    // If a store batch does not fit on the disk, only the batch is aborted and the log continues.
+    if (wire.code === "INVALID_ARGUMENT" || (isNoSpace(error) && request !== undefined && this.#isRecoverable(request, error)))
+      return { id, error: wire, gauges: this.gauges };
     this.failure ??= wire;
     return { id, error: this.failure, fatal: true };
   }
