@@ -71,10 +71,7 @@ export function encodeRejection(reason: string): Uint8Array {
 }
 
 function encodeBody(kind: number, content: Uint8Array): Uint8Array {
-  const bytes = new Uint8Array(1 + content.byteLength);
-  bytes[0] = kind;
-  bytes.set(content, 1);
-  return bytes;
+  return new Uint8Array(Buffer.concat([Uint8Array.of(kind), content]));
 }
 
 export function encodeControlRequest(request: Uint8Array): Uint8Array {

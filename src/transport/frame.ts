@@ -41,15 +41,8 @@ export function writeFrameHeader(target: Uint8Array, offset: number, lane: Frame
 
 /** Returns a whole frame as a new array. This copies the body, so use it only for small frames. */
 export function encodeFrame(lane: FrameLane, body: readonly Uint8Array[]): Uint8Array {
-  let length = PEER_FRAME_HEADER_BYTES;
-  for (const part of body) length += part.byteLength;
-  const frame = new Uint8Array(length);
+  const frame = new Uint8Array(Buffer.concat([new Uint8Array(PEER_FRAME_HEADER_BYTES), ...body]));
   writeFrameHeader(frame, 0, lane, body);
-  let offset = PEER_FRAME_HEADER_BYTES;
-  for (const part of body) {
-    frame.set(part, offset);
-    offset += part.byteLength;
-  }
   return frame;
 }
 

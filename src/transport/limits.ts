@@ -1,61 +1,63 @@
 /** Transport limits and timeouts. Unset ones default to TRANSPORT_LIMITS. */
 
-export interface TransportLimits {
+export type TransportLimits = Readonly<typeof TRANSPORT_LIMITS>;
+
+export const TRANSPORT_LIMITS = {
   /** Maximum frame body size. A larger frame is not sent, and receiving one closes the connection. */
-  readonly maxFrameBytes: number;
+  maxFrameBytes: 33_554_432,
   /**
    * Per-peer limits on the bytes queued in each lane, including bytes that the kernel has not
    * accepted yet.
    */
-  readonly maxUrgentBytes: number;
-  readonly maxBulkBytes: number;
-  readonly maxSnapshotBytes: number;
+  maxUrgentBytes: 1_048_576,
+  maxBulkBytes: 16_777_216,
+  maxSnapshotBytes: 4_194_304,
   /**
    * Limit on bytes written to a socket that the kernel has not accepted yet. Urgent frames cannot
    * overtake these bytes.
    */
-  readonly maxSocketBytes: number;
-  readonly maxHandshakeFrameBytes: number;
+  maxSocketBytes: 262_144,
+  maxHandshakeFrameBytes: 65_536,
   /** Timeout from the start of a connection to the end of its handshake. */
-  readonly handshakeTimeoutMs: number;
+  handshakeTimeoutMs: 5000,
   /**
    * Maximum number of inbound connections with a handshake in progress. Beyond it, the oldest
    * from the busiest source is closed.
    */
-  readonly maxHandshakes: number;
+  maxHandshakes: 64,
   /** Maximum number of inbound connections that have completed their handshake. */
-  readonly maxAccepted: number;
+  maxAccepted: 256,
   /**
    * Backoff after the first failed dial. It doubles with each further failure, up to the maximum.
    * Half of it is jitter.
    */
-  readonly backoffMinMs: number;
-  readonly backoffMaxMs: number;
+  backoffMinMs: 50,
+  backoffMaxMs: 2000,
   /** Backoff after a rejection by either side. */
-  readonly backoffRejectedMs: number;
+  backoffRejectedMs: 5000,
   /**
    * The keepalive interval (one beat). On each beat, connections are checked and the dialing side
    * sends a ping.
    */
-  readonly pingIntervalMs: number;
+  pingIntervalMs: 2000,
   /**
    * Beats after which a connection is closed if nothing was received, or if bytes are queued and
    * the kernel accepts none.
    */
-  readonly maxSilentIntervals: number;
+  maxSilentIntervals: 5,
   /**
    * The same limit for a connection that carries a snapshot, which fills every buffer on the path
    * and delays responses.
    */
-  readonly maxSnapshotSilentIntervals: number;
+  maxSnapshotSilentIntervals: 15,
   /** Idle beats after which a snapshot connection is closed. */
-  readonly maxIdleIntervals: number;
-}
+  maxIdleIntervals: 30,
+};
 /**
  * Backoff after a peer was rejected. The node remembers a rejection for longer, so that it does not
  * lapse between attempts.
  */
-export const REJECTED_PEER_BACKOFF_MS = 5_000;
+export const REJECTED_PEER_BACKOFF_MS: number = TRANSPORT_LIMITS.backoffRejectedMs;
 /** Maximum backoff of a member that only dials. No peer can cut it short by dialing back, not even a new leader. */
 export const DIAL_ONLY_BACKOFF_MS_MAX = 250;
 /**
@@ -67,21 +69,3 @@ export const PEER_TCP_KEEP_ALIVE_MS = 15_000;
 export const PEER_ADVERTISED_ENDPOINTS_MAX = 16;
 /** Maximum number of scouts per dial. With it, they cover all the addresses that a replica advertises by default. */
 export const SCOUTS_MAX = 3;
-export const TRANSPORT_LIMITS: TransportLimits = {
-  maxFrameBytes: 32 << 20,
-  maxUrgentBytes: 1 << 20,
-  maxBulkBytes: 16 << 20,
-  maxSnapshotBytes: 4 << 20,
-  maxSocketBytes: 256 << 10,
-  maxHandshakeFrameBytes: 64 << 10,
-  handshakeTimeoutMs: 5000,
-  maxHandshakes: 64,
-  maxAccepted: 256,
-  backoffMinMs: 50,
-  backoffMaxMs: 2000,
-  backoffRejectedMs: REJECTED_PEER_BACKOFF_MS,
-  pingIntervalMs: 2000,
-  maxSilentIntervals: 5,
-  maxSnapshotSilentIntervals: 15,
-  maxIdleIntervals: 30,
-};

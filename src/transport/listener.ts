@@ -118,10 +118,12 @@ export class Listener {
    */
   async listen(endpoint: MemberEndpoint): Promise<MemberEndpoint> {
     const address = formatMemberEndpoints([endpoint]);
+    const options = { noDelay: true, keepAlive: true, keepAliveInitialDelay: PEER_TCP_KEEP_ALIVE_MS };
+    const createServer = (): Server => createTcpServer(options, (socket) => this.#onConnection(socket, "path" in endpoint));
     try {
       // Without "exclusive", a node:cluster process would share the port with its siblings, and a
       // peer connection could land on any of them.
-      const { servers, port } = await listenAt(() => this.#createServer("path" in endpoint), endpoint, { exclusive: true });
+      const { servers, port } = await listenAt(createServer, endpoint, { exclusive: true });
       this.#servers.push(...servers);
       return "path" in endpoint ? endpoint : { ...endpoint, port };
     } catch (error) {
@@ -138,12 +140,6 @@ export class Listener {
       if (code !== "EADDRINUSE") throw invalidArgument("peer.listen", `cannot listen on ${address}: ${code ?? message}`);
       throw new EngineError("IN_USE", `${address} is in use`, { resource: "port", location: address }, { cause: error });
     }
-  }
-
-  /** `isLocal` is true for a Unix domain socket, whose connections have no port. */
-  #createServer(isLocal: boolean): Server {
-    const options = { noDelay: true, keepAlive: true, keepAliveInitialDelay: PEER_TCP_KEEP_ALIVE_MS };
-    return createTcpServer(options, (socket) => this.#onConnection(socket, isLocal));
   }
 
   /** Numbers of handshaking and established connections. */
@@ -181,14 +177,12 @@ export class Listener {
     await Promise.all(this.#servers.map((server) => new Promise((resolve) => server.close(resolve))));
   }
 
+  /** `isLocal` is true for a Unix domain socket, whose connections have no port. */
   #onConnection(socket: Socket, isLocal: boolean): void {
     // Without an error listener, Node.js would raise an uncaught exception.
     socket.on("error", () => {});
     const key = `${socket.remoteAddress}|${socket.remotePort}`;
-    if (this.#closed || (socket.remotePort === undefined && !isLocal)) {
-      socket.destroy();
-      return;
-    }
+    if (this.#closed || (socket.remotePort === undefined && !isLocal)) return void socket.destroy();
     if (this.#handshakes.size >= this.#context.limits.maxHandshakes)
       this.#drop(chooseEviction(this.#handshakes), "too many pending handshakes");
     assert(this.#handshakes.size < this.#context.limits.maxHandshakes, "an eviction frees a slot for the new handshake");
@@ -301,8 +295,7 @@ export class Listener {
   #onControl({ connection, member }: InboundConnection, control: ControlFrame | undefined): void {
     switch (control?.kind) {
       case "ping":
-        connection.sendPong();
-        return;
+        return connection.sendPong();
       case "rejection":
         connection.close("rejected by the peer");
         this.#context.events.onRejected(member, control.reason);

@@ -181,13 +181,8 @@ function readCount(view: DataView, offset: number): number {
   return Number.isSafeInteger(value) && value >= 0 ? value + 0 : -1;
 }
 
-interface ExpectedEntries {
-  readonly count: number;
-  readonly prevLogIndex: number;
-  readonly prevLogTerm: number;
-  /** The sender's term. No entry may have a later one. */
-  readonly term: number;
-}
+/** `term` is the sender's. No entry may have a later one. */
+type ExpectedEntries = Readonly<Record<"count" | "prevLogIndex" | "prevLogTerm" | "term", number>>;
 
 function decodeEntries(body: Uint8Array, offset: number, expected: ExpectedEntries): readonly Entry[] | undefined {
   // `count` is untrusted, but the loop is bounded because each entry consumes bytes of the body.

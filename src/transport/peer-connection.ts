@@ -104,13 +104,9 @@ export class PeerConnection {
     const writesCompleted = this.queue.completedWrites;
     this.#beatsStalled = this.queue.isWriting && writesCompleted === this.#lastWritesCompleted ? this.#beatsStalled + 1 : 0;
     this.#lastWritesCompleted = writesCompleted;
-    if (this.#beatsSilent > maxBeatsSilent) {
-      this.close("keepalive timed out");
-    } else if (this.#beatsStalled > this.#limits.maxSilentIntervals) {
-      this.close("peer is not reading");
-    } else if (sendsPings) {
-      this.sendPing();
-    }
+    if (this.#beatsSilent > maxBeatsSilent) this.close("keepalive timed out");
+    else if (this.#beatsStalled > this.#limits.maxSilentIntervals) this.close("peer is not reading");
+    else if (sendsPings) this.sendPing();
   }
 
   sendPing(): void {

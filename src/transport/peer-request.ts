@@ -79,23 +79,20 @@ function sendOnce(
     const timer = clock.setTimer(limits.handshakeTimeoutMs, () =>
       connection.close(`no response within ${limits.handshakeTimeoutMs} ms`),
     );
-    const connection: PeerConnection = new PeerConnection(
-      socket,
-      { ...limits, maxHandshakeFrameBytes: PEER_RESPONSE_BYTES_MAX },
-      {
-        onFrame: (lane, body) => {
-          const control = lane === "control" ? decodeControl(body) : undefined;
-          if (control?.kind === "response") resolve(control.bytes);
-          connection.close("the peer sent no response");
-        },
-        onClosed: (reason) => {
-          timer.cancel();
-          for (const host of hosts) resolver.refresh(host);
-          // Rejecting has no effect if a response has arrived.
-          reject(unavailable(explainClosed(reason, tls !== undefined, usesJoinKey(tls))));
-        },
+    const responseLimits = { ...limits, maxHandshakeFrameBytes: PEER_RESPONSE_BYTES_MAX };
+    const connection: PeerConnection = new PeerConnection(socket, responseLimits, {
+      onFrame: (lane, body) => {
+        const control = lane === "control" ? decodeControl(body) : undefined;
+        if (control?.kind === "response") resolve(control.bytes);
+        connection.close("the peer sent no response");
       },
-    );
+      onClosed: (reason) => {
+        timer.cancel();
+        for (const host of hosts) resolver.refresh(host);
+        // Rejecting has no effect if a response has arrived.
+        reject(unavailable(explainClosed(reason, tls !== undefined, usesJoinKey(tls))));
+      },
+    });
   });
 }
 

@@ -7,7 +7,6 @@
  *
  * A failed lookup keeps the previous addresses, so a cluster survives a DNS outage.
  */
-// Resolver is c-ares, which uses its own sockets.
 import { createDnsResolver, isIP } from "../host/node-builtins.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import { nextBackoff } from "../host/backoff.ts";

@@ -25,14 +25,10 @@ export class TrafficMeter {
   }
 
   get sentBytes(): number {
-    let bytes = this.#sentBytes;
-    for (const connection of this.#open) bytes += connection.bytesWritten;
-    return bytes;
+    return [...this.#open].reduce((bytes, { bytesWritten }) => bytes + bytesWritten, this.#sentBytes);
   }
 
   get receivedBytes(): number {
-    let bytes = this.#receivedBytes;
-    for (const connection of this.#open) bytes += connection.bytesRead;
-    return bytes;
+    return [...this.#open].reduce((bytes, { bytesRead }) => bytes + bytesRead, this.#receivedBytes);
   }
 }
