@@ -6,7 +6,6 @@ import { mkdtempSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { EngineOptions } from "d-engine";
-import { freeAddresses } from "../src/host/node-free-ports.ts";
 import { S3_ENVIRONMENT, startMemoryS3, type MemoryS3 } from "../test/support/memory-s3.ts";
 import { leaderOf, NodeProcess } from "../test/support/process-cluster.ts";
 import { createCheckoutHome } from "./compare-builds.ts";
@@ -15,6 +14,7 @@ import { measure } from "./measure.ts";
 import type { Member } from "./protocol.ts";
 import { median, round, summarize } from "./report.ts";
 import { sampleFailovers } from "./server/network.ts";
+import { freeAddresses } from "../src/host/test/free-addresses.ts";
 
 const BUCKET_DELAY_MS = 30;
 /** After a newcomer's probation, its loss leaves a vacancy that the next one fills at once. */

@@ -5,11 +5,11 @@
 import { mkdtempSync } from "node:fs";
 import path from "node:path";
 import type { EngineOptions } from "d-engine";
-import { freeAddresses } from "../src/host/node-free-ports.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../test/support/memory-s3.ts";
 import { NodeProcess } from "../test/support/process-cluster.ts";
 import type { BenchContext } from "./interruptions.ts";
 import { median, round, summarize } from "./report.ts";
+import { freeAddresses } from "../src/host/test/free-addresses.ts";
 
 const program = new URL("./discovery-member.js", import.meta.url);
 

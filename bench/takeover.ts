@@ -5,15 +5,22 @@
 import { mkdtempSync, openSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { freeAddresses } from "../src/host/node-free-ports.ts";
-import { canStartContainers, Contenders, IN_CONTAINER, nowMs } from "../test/support/contenders.ts";
-import type { Contender, Ending, Work } from "../test/support/contenders.ts";
+import {
+  canStartContainers,
+  Contenders,
+  IN_CONTAINER,
+  nowMs,
+  type Contender,
+  type Ending,
+  type Work,
+} from "../test/support/contenders.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../test/support/memory-s3.ts";
 import { leaderOf } from "../test/support/process-cluster.ts";
 import type { BenchContext } from "./interruptions.ts";
 import { hasLibraries } from "./postgres.ts";
 import { redisVersion, startRedis } from "./redis.ts";
 import { median, round, summarize } from "./report.ts";
+import { freeAddresses } from "../src/host/test/free-addresses.ts";
 
 const ENDINGS: readonly Ending[] = ["process.exit()", "an uncaught exception", "an unhandled rejection"];
 const BUCKET_DELAY_MS = 30;

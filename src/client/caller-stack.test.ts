@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Engine } from "../index.ts";
-import { freeAddresses } from "../host/node-free-ports.ts";
 import { createTestCluster } from "../testing/test-cluster.ts";
+import { freeAddresses } from "../host/test/free-addresses.ts";
 
 async function placeOrder(call: Promise<unknown>): Promise<void> {
   await call;

@@ -9,7 +9,6 @@ import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
 import { test } from "node:test";
 import { z } from "zod";
-import { freeAddresses } from "../host/node-free-ports.ts";
 import { until } from "../host/test/until.ts";
 import { connect, Engine, type EngineOptions } from "../index.ts";
 import { RaftNode, type RaftNodeOptions } from "../raft.ts";
@@ -17,6 +16,7 @@ import { serve, type ServeOptions } from "../server/index.ts";
 import { bytes, startServed } from "../server/test/wire.ts";
 import { MEMBER_TLS } from "../transport/test/certificates.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { freeAddresses } from "../host/test/free-addresses.ts";
 
 const QUICK = { thread: "inline", unsafeNoFsync: true, timeoutMs: 60_000 } as const;
 const JOIN_KEY = "0123456789abcdef".repeat(4);

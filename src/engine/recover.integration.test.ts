@@ -4,7 +4,6 @@ import { cpSync, mkdtempSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { Engine, EngineError, type EngineOptions } from "../index.ts";
-import { freeAddresses } from "../host/node-free-ports.ts";
 import { until } from "../host/test/until.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { encodeIdentity } from "../node/membership/identity.ts";
@@ -15,6 +14,7 @@ import { fileSystemKilledAfter, KILLED } from "../storage/test/crashing-file-sys
 import { readMemberIdentity } from "./member-identity.ts";
 import { compareRecoveryCandidates, inspectRecoveryCandidate, recoverWithConfirmation } from "./recover.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { freeAddresses } from "../host/test/free-addresses.ts";
 
 const root = temporaryDirectory();
 let directories = 0;

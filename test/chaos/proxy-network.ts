@@ -7,8 +7,8 @@
  */
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import type { ChaosNetwork, TrafficDirection, PeerNetworkFault, NetworkEndpoint } from "./network.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 export type Condition = PeerNetworkFault | { readonly kind: "open" };
 

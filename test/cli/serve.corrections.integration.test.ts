@@ -3,9 +3,9 @@ import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 const options = { timeout: 120_000 };
 const READY = /ready to serve client requests/;

@@ -9,10 +9,10 @@ import { existsSync, readdirSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import type { EngineOptions } from "d-engine";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { MemoryCgroup } from "../support/memory-cgroup.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { Shape, Step } from "./container-process.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 const SIZES_MIB = (process.env["D_ENGINE_CONTAINER_MIB"] ?? "256,512").split(",").map(Number);
 const SHAPES: Readonly<Record<string, Shape>> = {

@@ -8,8 +8,8 @@ import { crc32 } from "node:zlib";
 import { Engine } from "d-engine";
 import { TestMember } from "../../src/transport/test/test-member.ts";
 import { decodeJoinResponse } from "../../src/node/frames/join-frames.ts";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 const REJECTION = { code: "INCOMPATIBLE", message: /earlier development build.*empty data directory.*d-engine export/ };
 

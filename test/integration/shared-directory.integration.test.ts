@@ -8,13 +8,13 @@ import type { Worker } from "node:worker_threads";
 import { Engine, type EngineOptions } from "d-engine";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
 import { NO_SIGNALS } from "../support/platform.ts";
 import { disconnectPausedHolder, findHost, killHosts, startSharing, waitForSweep } from "../support/sharing.ts";
 import { openGuestEngine } from "../../src/sharing/open-guest.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 const root = temporaryDirectory();
 const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));

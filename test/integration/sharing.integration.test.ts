@@ -23,12 +23,12 @@ import { connect, Engine, type EngineOptions, type LogRecord } from "d-engine";
 import { serve } from "d-engine/server";
 import { copyPackage, NEXT_VERSION, type BundleEdit } from "../support/edited-package.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { connectPrivately, PrivateListener } from "../../src/host/node-private-socket.ts";
 import { until } from "../../src/host/test/until.ts";
 import { encodeProcessFrame, ProcessFrameReader } from "../../src/protocol/processes/process-frames.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { ENGINES_PER_PROCESS_MAX } from "../../src/sharing/open-shared-engine.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 const root = temporaryDirectory();
 const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));

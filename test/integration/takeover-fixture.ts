@@ -3,9 +3,9 @@ import assert from "node:assert/strict";
 import path from "node:path";
 import type { TestContext } from "node:test";
 import type { EngineOptions } from "d-engine";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { Contenders, type Contender, type Ending, type Work } from "../support/contenders.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 export const TIMEOUT = { timeout: 120_000 };
 export const ALL_WORK: readonly Work[] = ["lock", "singleton", "job", "schedule", "item", "leadership"];

@@ -5,11 +5,11 @@ import { readdirSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Engine, type EngineOptions } from "d-engine";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { canStartContainers, IN_CONTAINER, nowMs, type Contender } from "../support/contenders.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
 import { leaderOf } from "../support/process-cluster.ts";
 import { checkTakeover, setUp, startThree, TIMEOUT, ttlMs } from "./takeover-fixture.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 const EXIT = { kind: "end", ending: "process.exit()" } as const;
 const IN_CONTAINERS = { ...TIMEOUT, skip: !canStartContainers() && "cannot create a PID namespace" };

@@ -5,8 +5,8 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { revocationList } from "../../src/cli/test/revocation-list.ts";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { install, runNode } from "../support/toolchain.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 const BUN = `@oven/bun-linux-${process.arch === "arm64" ? "aarch64" : "x64"}`;
 const DENO = `@deno/linux-${process.arch}-glibc`;

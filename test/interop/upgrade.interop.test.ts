@@ -9,13 +9,13 @@ import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { FEATURE_LEVEL } from "../../src/core/feature-levels.ts";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import type { EngineOptions, FeatureLevelState, HashResult, LogRecord } from "../../src/index.ts";
 import { buildEdited, type Edit } from "../simulation/mutants/mutant-bundle.ts";
 import { NEXT_EDITS, NEXT_LEVEL, NEXT_PUT, NEXT_VERSION } from "../simulation/mutants/next-version.ts";
 import { VERSION } from "../../src/version.ts";
 import { NodeProcess, NodeCommandError, ProcessCluster } from "../support/process-cluster.ts";
 import type { UpgradeCommand, WriteTotals } from "./upgrade-process.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 type Node = NodeProcess<UpgradeCommand>;
 

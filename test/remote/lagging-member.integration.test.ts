@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { Engine, type LogRecord } from "../../src/index.ts";
 import { serve } from "../../src/server/index.ts";
 import { createBatchReader, connectForTest } from "../../src/remote/test/clients.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 /** Longer than a member lets a call wait for its leader. */
 const STRANDED_MS = 10_000;

@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ServiceName } from "../../src/wire/schema/services.ts";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { Engine } from "../../src/index.ts";
 import { serve } from "../../src/server/serve.ts";
 import { bytes, WireClient } from "../../src/server/test/wire.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 const CALLS: readonly (readonly [ServiceName, string, object])[] = [
   ["etcdserverpb.Maintenance", "Status", {}],

@@ -5,10 +5,10 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
 import { Engine, type EngineOptions } from "../../src/index.ts";
 import { serve } from "../../src/server/serve.ts";
 import { bytes, text, WireClient } from "../../src/server/test/wire.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 interface Members {
   readonly engines: readonly Engine[];

@@ -14,7 +14,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import type { EngineOptions } from "d-engine";
 import { EngineError } from "../../src/errors.ts";
-import { freeAddresses } from "../../src/host/node-free-ports.ts";
+import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 /**
  * Commands that every program supports in addition to its own. "leader" replies with a Leadership

@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { freeAddresses } from "../../host/node-free-ports.ts";
 import { until } from "../../host/test/until.ts";
 import { Engine, type EngineOptions } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
 import { run, type CliResult } from "../test/run-cli.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
+import { freeAddresses } from "../../host/test/free-addresses.ts";
 
 test("the CLI changes membership, reports the result and explains rejections", { timeout: 60_000 }, async (context) => {
   const peers = await freeAddresses(["a", "b"]);

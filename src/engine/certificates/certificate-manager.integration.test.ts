@@ -8,9 +8,9 @@ import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/node-x509.ts";
-import { freeAddresses } from "../../host/node-free-ports.ts";
 import { Engine, type LogRecord } from "../../index.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
+import { freeAddresses } from "../../host/test/free-addresses.ts";
 
 const LIFE_MS = 20_000;
 const NAMES: readonly string[] = ["n1", "n2", "n3"];

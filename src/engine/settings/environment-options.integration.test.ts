@@ -10,12 +10,12 @@ import { buildNodeConfig } from "../../cli/config/node-config.ts";
 import { SETTINGS } from "../../cli/config/settings.ts";
 import { CliProcess } from "../../cli/test/processes.ts";
 import { run } from "../../cli/test/run-cli.ts";
-import { freeAddresses } from "../../host/node-free-ports.ts";
 import { Engine, type EngineOptions, type LogRecord, type OpenOptions } from "../../index.ts";
 import { withEnvironment } from "./with-environment.ts";
 import { MEMBER_SETTINGS } from "./member-settings.ts";
 import { variableName } from "./setting.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
+import { freeAddresses } from "../../host/test/free-addresses.ts";
 
 const KEY = "0123456789abcdef".repeat(4);
 

@@ -9,11 +9,11 @@ import { openEmbeddedEngine, type EmbeddedEngine } from "../../engine/embedded-e
 import type { EngineOptions } from "../../engine/options/engine-options.ts";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
-import { freeAddresses } from "../../host/node-free-ports.ts";
 import type { NodeInternals } from "../context/environment.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { createInlineEnvironment } from "../real-environment.ts";
+import { freeAddresses } from "../../host/test/free-addresses.ts";
 
 export class LocalCluster {
   readonly directory: string = mkdtempSync(join(tmpdir(), "d-engine-cluster-"));

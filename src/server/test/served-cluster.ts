@@ -2,10 +2,10 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { freeAddresses } from "../../host/node-free-ports.ts";
 import { Engine } from "../../index.ts";
 import { serve, type Server } from "../serve.ts";
 import { WireClient, type CleanupScope } from "./wire.ts";
+import { freeAddresses } from "../../host/test/free-addresses.ts";
 
 export const NAMES: readonly string[] = ["n1", "n2", "n3"];
 
