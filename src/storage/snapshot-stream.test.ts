@@ -13,6 +13,7 @@ import {
   readSnapshotBytes,
 } from "./test/fixture.ts";
 import { createMemoryStorage } from "./memory-storage.ts";
+import { flipSimBit } from "../testing/test/sim-files.ts";
 
 function patternBytes(length: number): Uint8Array {
   const bytes = new Uint8Array(length);
@@ -124,7 +125,7 @@ test("a corrupt snapshot is reported as CORRUPT when the storage opens", async (
       const offset = sample < 15 ? sample : Math.floor((used * (sample - 15)) / 15);
       // The zeros between groups are never read.
       if (sample >= 15 && fileSystem.contents(path)[offset] === 0) continue;
-      copy.flipBit(path, offset, sample % 8);
+      flipSimBit(copy, path, offset, sample % 8);
       await assert.rejects(openSim(copy), { code: "CORRUPT" }, `${path}, byte ${offset}`);
     }
   }

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { EngineError } from "../errors.ts";
 import { entry, meta, commitTestSnapshot, createSimFileSystem, openSim, formatEntries, readAll } from "./test/fixture.ts";
+import { flipSimBit, truncateSimFile } from "../testing/test/sim-files.ts";
 
 test("a failed sync fails the storage, and nothing is retried", async () => {
   const fileSystem = createSimFileSystem();
@@ -95,10 +96,10 @@ test("a corrupt or truncated identity file is CORRUPT", async () => {
   const path = fileSystem.paths().find((name) => name.endsWith("/identity"))!;
   for (let offset = 0; offset < fileSystem.contents(path).byteLength; offset++) {
     const copy = fileSystem.clone();
-    copy.flipBit(path, offset, offset % 8);
+    flipSimBit(copy, path, offset, offset % 8);
     await assert.rejects(openSim(copy), { code: "CORRUPT" }, `byte ${offset}`);
     const cut = fileSystem.clone();
-    cut.truncate(path, offset);
+    truncateSimFile(cut, path, offset);
     await assert.rejects(openSim(cut), { code: "CORRUPT" }, `cut at ${offset}`);
   }
 });

@@ -4,6 +4,7 @@ import { parseSegmentNumber } from "../../src/storage/log/segment.ts";
 import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import type { SimFileSystem } from "../../src/testing/simulated/sim-file-system.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
+import { flipSimBit, garbleSimSector, truncateSimFile } from "../../src/testing/test/sim-files.ts";
 
 /**
  * Flips a bit or garbles a sector. After a clean shutdown it may also truncate or remove the file.
@@ -21,9 +22,10 @@ export function corruptFile(fileSystem: SimFileSystem, random: SimRandom, wasCle
   if (bytes === 0) return undefined;
   const offset = bytes - 1 - random.below(isAtTail ? Math.min(bytes, 2 * SECTOR_BYTES) : bytes);
   const damage = random.pick(wasClean ? ["flip", "garble", "truncate", "remove"] : ["flip", "flip", "garble"]);
-  if (damage === "flip") fileSystem.flipBit(path, offset, random.below(8));
-  else if (damage === "garble") fileSystem.garble(path, offset);
-  else if (damage === "truncate") fileSystem.truncate(path, random.chance(0.5) ? offset : offset - (offset % SECTOR_BYTES));
+  if (damage === "flip") flipSimBit(fileSystem, path, offset, random.below(8));
+  else if (damage === "garble") garbleSimSector(fileSystem, path, offset);
+  else if (damage === "truncate")
+    truncateSimFile(fileSystem, path, random.chance(0.5) ? offset : offset - (offset % SECTOR_BYTES));
   else {
     fileSystem.remove(path);
     fileSystem.syncDirectory(path.slice(0, path.lastIndexOf("/")));

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ObservedCluster } from "./observed-cluster.ts";
 import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import { countFileOperations } from "../../src/testing/test/sim-files.ts";
 
 const LIMIT_BYTES = 32 << 10;
 const SEGMENT_BYTES = 8 << 10;
@@ -73,10 +74,10 @@ test("a member that cannot apply a long log tail writes no snapshot twice", asyn
   cluster.network.partition(names, [names.filter((name) => name !== leader.name), [leader.name]]);
   leader.process!.deliver(() => void leader.engine!.put("k", "v".repeat(2 * LIMIT_BYTES)).catch(() => {}));
   await cluster.scheduler.advance(1_000);
-  const { operations } = leader.disk.fileSystem;
+  const operations = countFileOperations(leader.disk.fileSystem);
   await cluster.scheduler.advance(5_000);
   assert.ok(
-    leader.disk.fileSystem.operations - operations < 20,
-    `${leader.disk.fileSystem.operations - operations} file operations`,
+    countFileOperations(leader.disk.fileSystem) - operations < 20,
+    `${countFileOperations(leader.disk.fileSystem) - operations} file operations`,
   );
 });

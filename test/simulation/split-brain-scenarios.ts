@@ -5,6 +5,7 @@ import { deploy, deployVoters, expectWrite, followerOf, split, startReady } from
 import { SimDeployment, type SimReplica } from "./discovery-deployment.ts";
 import { expectRoles, expectWaiting, identityOf, withBucket } from "./discovery-scenarios.ts";
 import type { Scenarios } from "./scenario-tests.ts";
+import { garbleSimSector } from "../../src/testing/test/sim-files.ts";
 
 /** Starts a replica on the disk, and waits until it has set the member's files aside and joined as another. */
 async function expectNewMember(deployment: SimDeployment, disk: SimDisk, { engine }: SimReplica): Promise<SimReplica> {
@@ -181,7 +182,7 @@ const TWINS: Scenarios = {
     const damaged = followerOf(deployment);
     deployment.crash(damaged);
     const { fileSystem } = damaged.disk;
-    for (const path of fileSystem.paths()) if (/\d{12}\.log$/.test(path)) fileSystem.garble(path, 20);
+    for (const path of fileSystem.paths()) if (/\d{12}\.log$/.test(path)) garbleSimSector(fileSystem, path, 20);
     const original = await startReady(deployment, { disk: damaged.disk, name: damaged.name });
     await deployment.scheduler.advance(15_000);
     const disk = await copyFresh(deployment, original);

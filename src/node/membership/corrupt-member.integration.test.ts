@@ -6,6 +6,7 @@ import { parseSegmentNumber } from "../../storage/log/segment.ts";
 import { ObservedCluster } from "../../../test/simulation/observed-cluster.ts";
 import type { SimNode } from "../../testing/simulated/sim-cluster.ts";
 import { DISK_DIRECTORY } from "../../testing/simulated/sim-disk.ts";
+import { flipSimBit } from "../../testing/test/sim-files.ts";
 
 const VALUE = "acknowledged";
 
@@ -46,7 +47,7 @@ async function afterCorruption(ifWiped: "fail" | "replace", stop: "close" | "cra
   const path = fileSystem
     .paths()
     .findLast((filePath) => parseSegmentNumber(filePath.slice(DISK_DIRECTORY.length + 1)) !== undefined)!;
-  fileSystem.flipBit(path, Buffer.from(fileSystem.contents(path)).lastIndexOf(VALUE), 0);
+  flipSimBit(fileSystem, path, Buffer.from(fileSystem.contents(path)).lastIndexOf(VALUE), 0);
   /** Returns the member's files in the given directory, by name. */
   const files = (directory = DISK_DIRECTORY): Record<string, string> =>
     Object.fromEntries(

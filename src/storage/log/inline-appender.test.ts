@@ -6,6 +6,7 @@ import { EngineError } from "../../errors.ts";
 import { SimulatedCrash, type SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
 import type { Storage } from "../storage.ts";
 import { entry, meta, commitTestSnapshot, createSimFileSystem, openSim, formatEntries, readAll } from "../test/fixture.ts";
+import { countFileOperations } from "../../testing/test/sim-files.ts";
 
 /** Writes to a new log as the only member of a cluster does. */
 class Writer {
@@ -86,7 +87,7 @@ test("a crash at any file operation loses no acknowledged inline append", async 
   const [baselineDisk, baseline] = [createSimFileSystem(), new Writer()];
   await runWorkload(baselineDisk, baseline);
   assert.ok(baseline.inlineAppends > 20);
-  for (let crashAt = 0; crashAt < baselineDisk.operations; crashAt++) {
+  for (let crashAt = 0; crashAt < countFileOperations(baselineDisk); crashAt++) {
     const [fileSystem, writer] = [createSimFileSystem(crashAt), new Writer()];
     fileSystem.crashAfterOperations(crashAt);
     await runWorkload(fileSystem, writer).catch((error: unknown) => assert.ok(error instanceof SimulatedCrash, String(error)));

@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import type { Entry } from "../../core/raft/entry.ts";
 import { entry, meta, commitTestSnapshot, createSimFileSystem, openSim, formatEntries, readAll } from "../test/fixture.ts";
+import { flipSimBit } from "../../testing/test/sim-files.ts";
 
 test("a new segment starts when the last is full, with a zeroed spare file ready", async () => {
   const fileSystem = createSimFileSystem();
@@ -109,7 +110,7 @@ test("a group is read from disk only once, even if requested in many slices", as
   while (actual.length < entries.length) {
     actual.push(...(await storage.read({ from: actual.length + 1, through: 20, maxBytes: 500 })));
     // Corrupt the group on disk, so that rereading it would fail.
-    if (actual.length < 4) fileSystem.flipBit(path!, 3000, 1);
+    if (actual.length < 4) flipSimBit(fileSystem, path!, 3000, 1);
   }
   assert.deepEqual(formatEntries(actual), formatEntries(entries));
 });

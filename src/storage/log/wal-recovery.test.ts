@@ -25,6 +25,7 @@ import {
   seededRandom,
 } from "../test/fixture.ts";
 import { VERSION } from "../../version.ts";
+import { truncateSimFile, flipSimBit, garbleSimSector, countUnsyncedSectors } from "../../testing/test/sim-files.ts";
 
 /** Number of bytes in a sector before its stamp. */
 const SECTOR_DATA_BYTES = SECTOR_BYTES - 8;
@@ -155,7 +156,7 @@ describe("a torn log tail", () => {
     const endOf = (group: (typeof groups)[number]): number => group.offset + storedBytes(LOG_FORMAT_VERSION, group.bytes);
     for (let cut = groups[0]!.offset; cut <= endOf(groups.at(-1)!); cut += SECTOR_BYTES) {
       const copy = fileSystem.clone();
-      copy.truncate(path, cut);
+      truncateSimFile(copy, path, cut);
       assert.deepEqual(
         await recoverEntries(copy),
         expected(groups.filter((group) => endOf(group) <= cut).length),
@@ -199,7 +200,7 @@ describe("a torn log tail", () => {
 
   test("entries written after a dropped group are recovered", async () => {
     const { fileSystem, path, groups } = await writeLog(PAYLOADS);
-    fileSystem.truncate(path, groups.at(-1)!.offset);
+    truncateSimFile(fileSystem, path, groups.at(-1)!.offset);
     const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
     await storage.append({ vote: { term: 2, votedFor: "x" }, entries: [entry(6, 2, 500)] });
     fileSystem.crash();
@@ -221,17 +222,17 @@ describe("damaged files", () => {
     for (let offset = 0; offset < last.bytes; offset++) {
       for (const bit of offset < GROUP_HEADER_BYTES ? [0, 1, 2, 3, 4, 5, 6, 7] : [offset % 8]) {
         const copy = fileSystem.clone();
-        copy.flipBit(current, fileOffset(last, offset), bit);
+        flipSimBit(copy, current, fileOffset(last, offset), bit);
         await assertCorrupt(copy, { path: current, offset: last.offset });
       }
     }
     for (let bit = 0; bit < 3 * 64; bit++) {
       const copy = fileSystem.clone();
-      copy.flipBit(current, last.offset + (bit >> 6) * SECTOR_BYTES + SECTOR_DATA_BYTES + ((bit >> 3) % 8), bit % 8);
+      flipSimBit(copy, current, last.offset + (bit >> 6) * SECTOR_BYTES + SECTOR_DATA_BYTES + ((bit >> 3) % 8), bit % 8);
       assert.deepEqual(await recoverEntries(copy), [...expected(6), ...formatEntries([zeros])], "a valid group needs no stamps");
       copy.restore(fileSystem);
-      copy.flipBit(current, last.offset + (bit >> 6) * SECTOR_BYTES + SECTOR_DATA_BYTES + ((bit >> 3) % 8), bit % 8);
-      copy.flipBit(current, last.offset + 100, 0);
+      flipSimBit(copy, current, last.offset + (bit >> 6) * SECTOR_BYTES + SECTOR_DATA_BYTES + ((bit >> 3) % 8), bit % 8);
+      flipSimBit(copy, current, last.offset + 100, 0);
       await assertCorrupt(copy, { path: current, offset: last.offset });
     }
   });
@@ -241,8 +242,8 @@ describe("damaged files", () => {
     const { offset } = groups.at(-1)!;
     for (const sectorOffset of [offset, offset + SECTOR_BYTES, offset + 2 * SECTOR_BYTES]) {
       const [garbled, cut] = [fileSystem.clone(), fileSystem.clone()];
-      garbled.garble(path, sectorOffset);
-      cut.truncate(path, sectorOffset + 100);
+      garbleSimSector(garbled, path, sectorOffset);
+      truncateSimFile(cut, path, sectorOffset + 100);
       for (const copy of [garbled, cut]) await assertCorrupt(copy, { path, offset });
     }
   });
@@ -257,7 +258,7 @@ describe("damaged files", () => {
       const path = listSegments(fileSystem).at(-1)!;
       for (const { offset } of findGroups(fileSystem, path).slice(1)) {
         const copy = fileSystem.clone();
-        copy.truncate(path, offset);
+        truncateSimFile(copy, path, offset);
         await assertCorrupt(copy, { path, offset });
       }
       const copy = fileSystem.clone();
@@ -279,7 +280,7 @@ describe("damaged files", () => {
     await openSim(fileSystem, options);
     const path = listSegments(fileSystem).at(-1)!;
     const { offset } = findGroups(fileSystem, path).at(-1)!;
-    fileSystem.truncate(path, offset);
+    truncateSimFile(fileSystem, path, offset);
     await assertCorrupt(fileSystem, { path, offset });
   });
 
@@ -299,7 +300,7 @@ describe("damaged files", () => {
       const bits = offsetInGroup < GROUP_HEADER_BYTES ? [0, 1, 2, 3, 4, 5, 6, 7] : [offsetInGroup % 8];
       for (const bit of bits) {
         const copy = fileSystem.clone();
-        copy.flipBit(path, fileOffset(group, offsetInGroup), bit);
+        flipSimBit(copy, path, fileOffset(group, offsetInGroup), bit);
         await assertCorrupt(copy, { path, offset: group.offset });
       }
     }
@@ -309,7 +310,7 @@ describe("damaged files", () => {
     const { fileSystem, path, groups } = await writeLog([100, 9000, 100]);
     for (let offset = 0; offset < groups[1]!.bytes; offset += 97) {
       const copy = fileSystem.clone();
-      copy.flipBit(path, fileOffset(groups[1]!, offset), offset % 8);
+      flipSimBit(copy, path, fileOffset(groups[1]!, offset), offset % 8);
       await assertCorrupt(copy, { path, offset: groups[1]!.offset });
     }
   });
@@ -319,11 +320,11 @@ describe("damaged files", () => {
     const headBytes = findGroups(fileSystem, path)[0]!.bytes;
     for (let offset = 0; offset < headBytes; offset++) {
       const copy = fileSystem.clone();
-      copy.flipBit(path, offset, offset % 8);
+      flipSimBit(copy, path, offset, offset % 8);
       await assertCorrupt(copy, { path, offset: 0 });
       const empty = fileSystem.clone();
-      empty.truncate(path, groups[0]!.offset);
-      empty.flipBit(path, offset, offset % 8);
+      truncateSimFile(empty, path, groups[0]!.offset);
+      flipSimBit(empty, path, offset, offset % 8);
       await assertCorrupt(empty, { path, offset: 0 });
     }
   });
@@ -336,13 +337,13 @@ describe("damaged files", () => {
     const paths = listSegments(fileSystem);
     assert.ok(paths.length >= 3);
     const last = findGroups(fileSystem, paths[1]!).at(-1)!;
-    fileSystem.flipBit(paths[1]!, last.offset + 50, 3);
+    flipSimBit(fileSystem, paths[1]!, last.offset + 50, 3);
     await assertCorrupt(fileSystem, { path: paths[1]!, offset: last.offset });
   });
 
   test("damage to the zeros after a group changes nothing", async () => {
     const { fileSystem, path, groups } = await writeLog(PAYLOADS);
-    fileSystem.flipBit(path, groups[2]!.offset + groups[2]!.bytes + 1, 0);
+    flipSimBit(fileSystem, path, groups[2]!.offset + groups[2]!.bytes + 1, 0);
     assert.deepEqual(await recoverEntries(fileSystem), expected(PAYLOADS.length));
   });
 
@@ -353,7 +354,7 @@ describe("damaged files", () => {
     await storage.append({ vote: undefined, entries: [entry(1, 1, 300)] });
     const path = listSegments(fileSystem)[0]!;
     const [, group] = findGroups(fileSystem, path);
-    fileSystem.flipBit(path, group!.offset + 100, 1);
+    flipSimBit(fileSystem, path, group!.offset + 100, 1);
     const code = { code: "CORRUPT" };
     await assert.rejects(storage.read({ from: 1, through: 1, maxBytes: 1000 }), code);
     await assert.rejects(storage.append({ vote: undefined, entries: [entry(2, 1)] }), code);
@@ -460,6 +461,6 @@ async function unsyncedAppend(
   fileSystem.crashAfterOperations(1);
   void storage.append({ vote: undefined, entries: [unsynced] });
   await port.whenCrashed;
-  assert.equal(fileSystem.unsyncedSectors, sectors);
+  assert.equal(countUnsyncedSectors(fileSystem), sectors);
   return { fileSystem, sectors, synced, unsynced };
 }

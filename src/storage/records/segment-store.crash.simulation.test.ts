@@ -14,6 +14,7 @@ import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, packBatch } from "./store-format.ts";
 import type { RecordBatch } from "./record-store.ts";
 import type { SegmentStoreOptions } from "./segment-store-file.ts";
+import { countFileOperations, countUnsyncedSectors, truncateSimFile, flipSimBit } from "../../testing/test/sim-files.ts";
 
 const DIRECTORY = "/data/store";
 
@@ -118,11 +119,11 @@ const WORKLOAD = { seed: 3, batches: 60 };
 function countOperations(seed: number): { readonly operations: number; readonly first: number } {
   const fileSystem = createSimFileSystem();
   SegmentStore.create(storeOptions(fileSystem));
-  const first = fileSystem.operations;
+  const first = countFileOperations(fileSystem);
   const baseline = createSimFileSystem();
   const model = run(baseline, { ...WORKLOAD, seed });
   assert.equal(model.written, WORKLOAD.batches);
-  return { operations: baseline.operations, first };
+  return { operations: countFileOperations(baseline), first };
 }
 
 describe("power failure in a store", () => {
@@ -236,7 +237,7 @@ describe("power failure in a store", () => {
     write({ puts: [[numberKey(114, 2, 0), new Uint8Array(700).fill(2)]], deletes: [numberKey(114, 1, 0)] });
     write({ puts: [[numberKey(114, 3, 0), new Uint8Array(20).fill(3)]], deletes: [] });
     write({ puts: [[numberKey(114, 4, 0), new Uint8Array(900).fill(4)]], deletes: [numberKey(114, 3, 0)] });
-    const sectors = fileSystem.unsyncedSectors;
+    const sectors = countUnsyncedSectors(fileSystem);
     assert.equal(sectors, 5);
     const seen = new Set<string>();
     for (let combination = 0; combination < 3 ** sectors; combination++) {
@@ -277,7 +278,7 @@ describe("store files", () => {
     const length = fileSystem.contents(path).byteLength;
     for (let cut = 512; cut <= length; cut++) {
       const copy = fileSystem.clone();
-      copy.truncate(path, cut);
+      truncateSimFile(copy, path, cut);
       let actual: string;
       try {
         actual = contents(openSegmentStore(storeOptions(copy, 65_536)));
@@ -296,7 +297,7 @@ describe("store files", () => {
     let corrupt = 0;
     for (let offset = 0; offset < length; offset += 7) {
       const copy = fileSystem.clone();
-      copy.flipBit(path, offset, offset % 8);
+      flipSimBit(copy, path, offset, offset % 8);
       const group = Math.floor(offset / 512);
       try {
         const actual = contents(openSegmentStore(storeOptions(copy, 65_536)));
@@ -328,7 +329,7 @@ describe("store files", () => {
         path,
       );
       const cut = fileSystem.clone();
-      cut.truncate(path, fileSystem.contents(path).byteLength - 600);
+      truncateSimFile(cut, path, fileSystem.contents(path).byteLength - 600);
       assert.throws(
         () => openSegmentStore(storeOptions(cut)),
         (error) => EngineError.is(error, "CORRUPT") && error.details.path === path,
@@ -344,8 +345,8 @@ describe("store files", () => {
       // Opening copied the last batch to a new file, because it could not know that the batch was
       // synced.
       const { path } = store.end;
-      if (damage === "cut") fileSystem.truncate(path, 512 * 4);
-      else fileSystem.flipBit(path, 512 * 4 + 120, 3);
+      if (damage === "cut") truncateSimFile(fileSystem, path, 512 * 4);
+      else flipSimBit(fileSystem, path, 512 * 4 + 120, 3);
       assert.throws(
         () => store.get(numberKey(114, 4, 0)),
         (error) => EngineError.is(error, "CORRUPT") && error.details.path === path && error.details.offset >= 512 * 4,

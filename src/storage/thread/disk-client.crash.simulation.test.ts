@@ -24,6 +24,7 @@ import {
   readSnapshotBytes,
   seededRandom,
 } from "../test/fixture.ts";
+import { countFileOperations } from "../../testing/test/sim-files.ts";
 
 interface ModelState {
   readonly vote: Vote;
@@ -254,7 +255,7 @@ async function countWorkloadOperations(): Promise<number> {
   const fileSystem = createSimFileSystem();
   const model = await run(fileSystem, 1);
   assert.equal(model.acknowledged, model.states.length - 1);
-  return fileSystem.operations;
+  return countFileOperations(fileSystem);
 }
 
 describe("a crash at any file operation loses nothing acknowledged and exposes nothing unwritten", () => {

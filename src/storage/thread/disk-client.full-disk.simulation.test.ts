@@ -23,6 +23,7 @@ import {
   readSnapshotBytes,
   seededRandom,
 } from "../test/fixture.ts";
+import { countFileOperations } from "../../testing/test/sim-files.ts";
 
 const SPARE = `${DIRECTORY}/spare`;
 
@@ -212,9 +213,9 @@ for (const hasSpare of [true, false]) {
 
   test(`a crash at any file operation while a full disk with ${description} frees space loses no acknowledged entry`, async () => {
     const reference = await fullLog(hasSpare);
-    const operationsBefore = reference.fileSystem.operations;
+    const operationsBefore = countFileOperations(reference.fileSystem);
     await freeSpaceWithSnapshot(reference.fileSystem, reference.storage, reference.entries);
-    const operations = reference.fileSystem.operations - operationsBefore;
+    const operations = countFileOperations(reference.fileSystem) - operationsBefore;
     assert.ok(operations > 20, `${operations} calls`);
     for (let crashPoint = 0; crashPoint < operations; crashPoint++) {
       // oxlint-disable-next-line no-await-in-loop -- one disk at a time

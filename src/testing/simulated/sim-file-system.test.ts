@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { FileError } from "../../host/file-system.ts";
 import { SimFileSystem, SimulatedCrash } from "./sim-file-system.ts";
+import { countUnsyncedSectors, countFileOperations, flipSimBit } from "../test/sim-files.ts";
 
 function createDisk(seed = 1): SimFileSystem {
   let state = seed;
@@ -41,7 +42,7 @@ test("each unsynced sector independently becomes old, new or garbage", () => {
   file.dataSync();
   disk.syncDirectory("/d");
   file.write(new Uint8Array(2048).fill(2), 0);
-  assert.equal(disk.unsyncedSectors, 4);
+  assert.equal(countUnsyncedSectors(disk), 4);
   disk.crash({ sector: (_path, sector) => (["old", "new", "garbage", "new"] as const)[sector]! });
   const bytes = disk.contents("/d/a");
   assert.ok(bytes.subarray(0, 512).every((byte) => byte === 1));
@@ -124,7 +125,7 @@ test("a scheduled crash falls between two operations, and nothing works until po
   disk.crashAfterOperations(2);
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("x"), 0);
-  assert.equal(disk.operations, 2);
+  assert.equal(countFileOperations(disk), 2);
   assert.throws(() => file.dataSync(), SimulatedCrash);
   assert.throws(() => disk.exists("/d/a"), SimulatedCrash);
   disk.crash({ entry: () => true, sector: () => "new" });
@@ -154,7 +155,7 @@ test("a clone is an independent disk, and a durable copy has only synced data", 
   file.write(Buffer.from("two"), 0);
   const copy = disk.clone();
   assert.equal(text(disk.durableCopy(), "/d/a"), "one");
-  copy.flipBit("/d/a", 0, 0);
+  flipSimBit(copy, "/d/a", 0, 0);
   assert.equal(text(disk, "/d/a"), "two");
   assert.equal(text(copy, "/d/a"), "uwo");
   disk.wipe();

@@ -9,7 +9,7 @@
 import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
 
-const SIM_SECTOR_BYTES = 512;
+export const SIM_SECTOR_BYTES = 512;
 
 /** The mutating operations, plus "read" for all others. Crash points count only mutating operations. */
 export type SimOperation = "create" | "write" | "dataSync" | "rename" | "remove" | "syncDirectory" | "read";
@@ -110,7 +110,7 @@ export class SimFileSystem implements FileSystem {
   open(path: string, mode: "create" | "write" | "read"): FileHandle {
     if (mode !== "create") {
       this.#startOperation("read", path);
-      return this.#createHandle(path, this.#inode(path, "open"), mode);
+      return this.#createHandle(path, this.inode(path, "open"), mode);
     }
     this.#startOperation("create", path);
     if (this.#entries.has(path)) throw new FileError({ operation: "open", path, errno: "EEXIST" });
@@ -140,7 +140,7 @@ export class SimFileSystem implements FileSystem {
   rename(from: string, to: string): void {
     this.#startOperation("rename", to);
     if (this.#directories.has(from)) return this.#renameDirectory(from, to);
-    const inode = this.#inode(from, "rename");
+    const inode = this.inode(from, "rename");
     this.#entries.delete(from);
     this.#entries.set(to, inode);
     this.#unsyncedOperations.push({ kind: "rename", from, path: to, inode });
@@ -243,44 +243,6 @@ export class SimFileSystem implements FileSystem {
     this.#boot++;
   }
 
-  /** Flips one bit of a file, both on disk and in memory. */
-  flipBit(path: string, offset: number, bit: number): void {
-    const inode = this.#inode(path);
-    const sector = Math.floor(offset / SIM_SECTOR_BYTES);
-    const flip = (bytes: Uint8Array): Uint8Array => {
-      const changed = bytes.slice();
-      changed[offset % SIM_SECTOR_BYTES]! ^= 1 << bit;
-      return changed;
-    };
-    for (const unsynced of [inode.pending, inode.phantom])
-      if (unsynced.has(sector)) unsynced.set(sector, flip(unsynced.get(sector)!));
-    inode.durable[sector] = flip(inode.durable[sector] ?? ZEROS);
-  }
-
-  /** Replaces the sector at `offset` with random bytes, as a misdirected write would. */
-  garble(path: string, offset: number): void {
-    const inode = this.#inode(path);
-    const sector = Math.floor(offset / SIM_SECTOR_BYTES);
-    inode.pending.delete(sector);
-    inode.phantom.delete(sector);
-    inode.durable[sector] = this.#garbage();
-  }
-
-  /** Truncates a file to `bytes`. Immediately durable. */
-  truncate(path: string, bytes: number): void {
-    const content = this.contents(path).slice(0, bytes);
-    const inode = this.#inode(path);
-    inode.pending.clear();
-    inode.phantom.clear();
-    inode.durable = [];
-    for (let offset = 0; offset < content.byteLength; offset += SIM_SECTOR_BYTES) {
-      const sector = new Uint8Array(SIM_SECTOR_BYTES);
-      sector.set(content.subarray(offset, offset + SIM_SECTOR_BYTES));
-      inode.durable.push(sector);
-    }
-    inode.bytes = inode.durableBytes = content.byteLength;
-  }
-
   /** Replaces the disk with a new, empty one. */
   wipe(): void {
     this.#directories.clear();
@@ -306,22 +268,10 @@ export class SimFileSystem implements FileSystem {
 
   /** Returns what a reader would see now. */
   contents(path: string): Uint8Array {
-    const inode = this.#inode(path);
+    const inode = this.inode(path);
     const bytes = new Uint8Array(inode.bytes);
     readInode(inode, bytes, 0);
     return bytes;
-  }
-
-  get unsyncedSectors(): number {
-    let count = 0;
-    for (const inode of new Set(this.#entries.values())) count += inode.pending.size;
-    return count;
-  }
-
-  /** Returns the number of mutating calls so far. crashAfterOperations() counts from here. */
-  get operations(): number {
-    const { read: _, ...mutating } = this.counts;
-    return Object.values(mutating).reduce((sum, count) => sum + count, 0);
   }
 
   /** Returns an independent copy of the disk, including unsynced writes but not faults. */
@@ -350,7 +300,8 @@ export class SimFileSystem implements FileSystem {
     return copy;
   }
 
-  #inode(path: string, operation = "look"): Inode {
+  /** Tests use this to damage a file. */
+  inode(path: string, operation = "look"): Inode {
     const inode = this.#entries.get(path);
     if (inode === undefined) throw new FileError({ operation, path, errno: "ENOENT" });
     return inode;
@@ -459,7 +410,7 @@ export class SimFileSystem implements FileSystem {
       const outcome =
         choices.sector?.(path, sector, unsynced++) ?? SECTOR_OUTCOMES[this.#random.uint32() % SECTOR_OUTCOMES.length]!;
       if (outcome === "old") continue;
-      inode.durable[sector] = outcome === "new" ? inode.pending.get(sector)! : this.#garbage();
+      inode.durable[sector] = outcome === "new" ? inode.pending.get(sector)! : this.garbage();
       length = Math.max(length, Math.min(inode.bytes, (sector + 1) * SIM_SECTOR_BYTES));
     }
     inode.pending.clear();
@@ -469,7 +420,8 @@ export class SimFileSystem implements FileSystem {
     return unsynced;
   }
 
-  #garbage(): Uint8Array {
+  /** Returns a sector of random bytes. */
+  garbage(): Uint8Array {
     const bytes = new Uint8Array(SIM_SECTOR_BYTES);
     const words = new Uint32Array(bytes.buffer);
     for (let i = 0; i < words.length; i++) words[i] = this.#random.uint32();
