@@ -1,13 +1,13 @@
 /** The CLI commands of each feature. Within a section of the help, they appear in this order. */
 import type { FeatureCli } from "../cli/command.ts";
-import { channelsCli } from "./channels/cli/commands.ts";
-import { distributionsCli } from "./distributions/cli/commands.ts";
-import { locksCli } from "./locks/cli/commands.ts";
-import { queuesCli } from "./queues/cli/commands.ts";
-import { rateLimitsCli } from "./rate-limits/cli/commands.ts";
-import { tasksCli } from "./tasks/cli/commands.ts";
-import { undoCli } from "./undo/cli/commands.ts";
-import { webSessionsCli } from "./web-sessions/cli/commands.ts";
+import { channelsCli } from "./channels/cli/feature.ts";
+import { distributionsCli } from "./distributions/cli/feature.ts";
+import { locksCli } from "./locks/cli/feature.ts";
+import { queuesCli } from "./queues/cli/feature.ts";
+import { rateLimitsCli } from "./rate-limits/cli/feature.ts";
+import { tasksCli } from "./tasks/cli/feature.ts";
+import { undoCli } from "./undo/cli/feature.ts";
+import { webSessionsCli } from "./web-sessions/cli/feature.ts";
 
 export const FEATURE_CLIS: readonly FeatureCli[] = [
   undoCli,

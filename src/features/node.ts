@@ -1,9 +1,9 @@
 /** The features' work on a node, outside the log. */
 import { ChannelHub } from "./channels/node/channel-hub.ts";
-import { LOCK_NODE } from "./locks/node/lock-node.ts";
-import { QUEUE_NODE } from "./queues/node/queue-node.ts";
-import { LIMITER_NODE } from "./rate-limits/node/limiter-node.ts";
-import { WEB_SESSION_NODE } from "./web-sessions/node/web-session-node.ts";
+import { LOCK_NODE } from "./locks/node/feature.ts";
+import { QUEUE_NODE } from "./queues/node/feature.ts";
+import { LIMITER_NODE } from "./rate-limits/node/feature.ts";
+import { WEB_SESSION_NODE } from "./web-sessions/node/feature.ts";
 import type { NodeContext } from "../node/context/node-context.ts";
 import type { NodeFeature, MessageRouter } from "../node/feature-hooks.ts";
 

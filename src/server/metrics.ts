@@ -12,7 +12,6 @@ import { instrumentMethod } from "./instrumentation.ts";
 import { countOpenFiles, maxOpenFiles } from "../host/node-open-files.ts";
 import { encodeText } from "../host/text.ts";
 import { GrpcStatus } from "../rpc/grpc/status.ts";
-import { NAMED_SERIES } from "../features/server.ts";
 
 /**
  * Pause between renderings of /metrics. Rendering takes a few milliseconds and anyone may request
@@ -40,16 +39,16 @@ export class Metrics {
   /** Labels per method, in counter order. */
   readonly #labels: Readonly<Record<string, string>>[] = [];
   readonly #backend: Backend;
-  readonly #isOpen: boolean;
+  readonly #protectedSeries: RegExp | undefined;
   #currentRender: Promise<unknown> = Promise.resolve();
   #nextRender: Promise<Uint8Array> | undefined;
 
   /**
    * `counters` must have a slot for every method passed to instrument(). All server threads must
-   * register methods in the same order. `isOpen` means that a scrape needs no credentials.
+   * register methods in the same order. `protectedSeries` are omitted while auth is enabled.
    */
-  constructor(backend: Backend, counters: CallCounters, isOpen: boolean) {
-    this.#isOpen = isOpen;
+  constructor(backend: Backend, counters: CallCounters, protectedSeries: RegExp | undefined) {
+    this.#protectedSeries = protectedSeries;
     this.#backend = backend;
     this.#counters = counters;
   }
@@ -77,7 +76,8 @@ export class Metrics {
   async #render(): Promise<Uint8Array> {
     const text = await this.#backend.client.metrics();
     const { authStore, isAuthStateUnknown } = this.#backend.authCache;
-    const engineText = this.#isOpen && (authStore.isEnabled || isAuthStateUnknown) ? text.replaceAll(NAMED_SERIES, "") : text;
+    const omitted = authStore.isEnabled || isAuthStateUnknown ? this.#protectedSeries : undefined;
+    const engineText = omitted === undefined ? text : text.replaceAll(omitted, "");
     return encodeText([engineText, ...processMetrics(), ...this.#callMetrics()].join(""));
   }
 

@@ -6,19 +6,7 @@
  */
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
-import type { CallId, FromNode } from "../../protocol/messages.ts";
-import type { KvMachine } from "../../core/kv/machine/machine.ts";
-
-/** What the components that respond to reads share. */
-export interface ResponderOptions {
-  readonly machine: KvMachine;
-  now(): number;
-  /** Returns this member's reading of the lease clock, which is ahead of the last applied entry. */
-  clockMs(): number;
-  post(message: FromNode): void;
-  /** Backpressure: responses wait until their thread has consumed earlier ones. */
-  readonly unread: UnreadResponses;
-}
+import type { CallId } from "../../protocol/messages.ts";
 
 export class UnreadResponses {
   /** Per-thread limit. The last response may overshoot. */

@@ -28,6 +28,7 @@ import { createDashboardRoutes } from "../http/dashboard-routes.ts";
 import { createKvRoutes } from "../http/kv-routes.ts";
 import { createMonitoringRoutes } from "../http/probes.ts";
 import type { ServerThreadLog } from "../server-thread-log.ts";
+import { NAMED_SERIES } from "../../features/server.ts";
 
 /** Maximum memory per server thread for unauthenticated requests. It holds about 3,500 logins. */
 const UNAUTHENTICATED_MEMORY_BYTES_MAX = 16 << 20;
@@ -91,7 +92,7 @@ export class ServerStack {
     this.counters = thread.counters ?? createCallCounters(guarded.length, thread.serverThreads);
     const counters = new CallCounters(this.counters, thread);
     const metricsAccess = options.http?.metrics ?? "open";
-    const metrics = (this.metrics = new Metrics(backend, counters, metricsAccess === "open"));
+    const metrics = (this.metrics = new Metrics(backend, counters, metricsAccess === "open" ? NAMED_SERIES : undefined));
     const methods = guarded.map((method) => traceMethod(metrics.instrument(method), backend.internals.scope.host.tracing));
     const routes = (this.routes = new Routes(backend, authenticator, [
       ...createDashboardRoutes(backend, options.dashboard, counters),

@@ -432,6 +432,12 @@ export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, Queue
   },
 };
 
+/** The commands that can rewrite a record many times their size, again and again. */
+// oxfmt-ignore
+export const REWRITING_COMMANDS: readonly QueueCommand["kind"][] = [
+  "progress", "retry", "cancel", "promote", "configureGroup", "pauseGroup", "advanceSchedule",
+];
+
 /** Returns whether the command creates its queue if that does not exist. Only such a command may carry settings. */
 export function createsQueue(kind: QueueCommand["kind"]): boolean {
   return kind === "add" || QUEUE_COMMANDS.commands[kind].layout.settings !== NO_SETTINGS;

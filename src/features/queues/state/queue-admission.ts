@@ -12,6 +12,7 @@ import { GROUP_BYTES } from "./job-groups.ts";
 import type { JobTransitions } from "./job-transitions.ts";
 import {
   createsQueue,
+  REWRITING_COMMANDS,
   type NewJob,
   type QueueCommand,
   type WorkerRegistration,
@@ -28,12 +29,6 @@ import { maxQueueBytes, isCrowded, admitsWorker } from "./queue-budget.ts";
 /** An existing queue admits this many workers even if the store is full, so that it can be drained. Replicated. */
 const QUEUE_WORKERS_GUARANTEED = 64;
 
-/** The commands that can rewrite a record many times their size, again and again. */
-// oxfmt-ignore
-const REWRITES: readonly QueueCommand["kind"][] = [
-  "progress", "retry", "cancel", "promote", "configureGroup", "pauseGroup", "advanceSchedule",
-];
-
 export class QueueAdmission {
   readonly #store: QueueStore;
   readonly #jobs: JobTransitions;
@@ -49,7 +44,7 @@ export class QueueAdmission {
   check(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
     const store = this.#store;
     const queue = store.findQueue(prefix);
-    if (store.context.writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && REWRITES.includes(command.kind))
+    if (store.context.writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && REWRITING_COMMANDS.includes(command.kind))
       return { code: "entryFull", max: ENTRY_SUPERSEDED_BYTES_MAX };
     switch (command.kind) {
       case "add":
