@@ -57,7 +57,7 @@ for (const feature of readdirSync(path.join(root, "src/features"))) {
     const [, constant, typeArguments] = /^export const (\w+): FamilyDeclaration<(.+)> =/m.exec(read(input));
     const { output } = await build({ input, write: false, tsconfig: false, output: { format: "esm" } });
     const module = await import(`data:text/javascript,${encodeURIComponent(output[0].code)}`);
-    const target = input.replace(/-command\.ts$/, "-family.ts");
+    const target = input.replace(/-command\.ts$/, "-codecs.generated.ts");
     const { code } = await format(target, generate(file, constant, typeArguments.split(", "), module[constant]), { printWidth });
     if (code !== read(target)) writeFileSync(target, code);
   }

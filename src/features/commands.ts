@@ -1,7 +1,7 @@
 /** The features' commands, which callers and members both load. */
-import { QUEUE_FAMILY } from "./queues/commands/queue-family.ts";
-import { LIMITER_FAMILY } from "./rate-limits/commands/limiter-family.ts";
-import { WEB_SESSION_FAMILY } from "./web-sessions/commands/web-session-family.ts";
+import { QUEUE_FAMILY } from "./queues/commands/queue-codecs.generated.ts";
+import { LIMITER_FAMILY } from "./rate-limits/commands/limiter-codecs.generated.ts";
+import { WEB_SESSION_FAMILY } from "./web-sessions/commands/web-session-codecs.generated.ts";
 
 export interface Families {
   readonly queues: typeof QUEUE_FAMILY;

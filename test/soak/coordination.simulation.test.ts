@@ -37,7 +37,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
   {
     name: "a semaphore admits one waiter too many",
     violates: "permits",
-    file: "features/locks/client/queue-follower.ts",
+    file: "features/locks/client/waiting.ts",
     find: "olderCount++;",
     replace: "olderCount += maxPermits > 1 && olderCount === 0 ? -0.5 : 1;",
   },
@@ -51,7 +51,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
   {
     name: "an exclusive lock ignores shared holders",
     violates: "exclusion",
-    file: "features/locks/client/queue-follower.ts",
+    file: "features/locks/client/waiting.ts",
     find: "olderCount++;",
     replace: "if (!isShared) olderCount++;",
   },

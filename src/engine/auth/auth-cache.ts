@@ -24,7 +24,7 @@ import type { ClientContext } from "../../client/calls/client-context.ts";
 import { cloneError } from "../../client/calls/calls.ts";
 import { RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
 import type { UsageMeters } from "./usage-meters.ts";
-import { UserRateLimiter } from "./rate-limiter.ts";
+import { UserRateLimiter } from "./user-rate-limiter.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
 import { randomSecret, type Random } from "../../host/random.ts";
 

@@ -14,7 +14,7 @@ import { countMessages } from "../../core/message-batch.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { ToNode } from "../../protocol/messages.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
-import type { UserRateLimiter } from "./rate-limiter.ts";
+import type { UserRateLimiter } from "./user-rate-limiter.ts";
 
 function countsTowardRate(command: CommandReader): boolean {
   const counts = command.declaration.countsTowardRate;

@@ -19,7 +19,7 @@ import { CLIENT_SESSION, unpackRemoteResponse, type RemoteResponse } from "../..
 import { REMOTE_STREAM_CALLS_MAX } from "../../wire/limits.ts";
 import { RemoteStream } from "./remote-stream.ts";
 import { WriteWindow } from "./write-window.ts";
-import { QUEUE_FAMILY } from "../../features/queues/commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../../features/queues/commands/queue-codecs.generated.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 

@@ -1,7 +1,7 @@
 /**
  * Per-user and per-prefix limits, stored in the auth store. The state machine enforces key and byte
  * quotas (state/usage-counters.ts), and each member enforces watch and rate limits
- * (engine/auth/rate-limiter.ts).
+ * (engine/auth/user-rate-limiter.ts).
  */
 import { mapKeyToBytes, prefixEnd, type KeyInterval } from "../../bytes.ts";
 import { isCount } from "../../count.ts";

@@ -26,7 +26,7 @@ import { ACTIVE } from "../../../features/queues/state/queue-records.ts";
 import { decodeFoundJobs, listJobs } from "../../../features/queues/state/queue-lookups.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { COMMAND_HEADER_BYTES } from "../commands/command-header.ts";
-import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-codecs.generated.ts";
 import { stateHash } from "../test/state-hash.ts";
 
 const SEEDS = 150;

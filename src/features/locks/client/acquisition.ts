@@ -13,7 +13,7 @@ import { Candidate } from "./candidate.ts";
 import { readHolder, formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
 import { parseLockValue, allSharedComparisons } from "./lock-values.ts";
-import { checkTurn, waitForTurn } from "./queue-follower.ts";
+import { checkTurn, waitForTurn } from "./waiting.ts";
 import { OUTAGE_RETRY_DELAY_MS, LOCK_OWNER_BYTES_MAX } from "../../../client/limits.ts";
 import type { LeaseId } from "../../../client/common-types.ts";
 import type { Placement } from "../../../client/internal-calls.ts";

@@ -7,7 +7,7 @@ import { EngineError } from "../../../errors.ts";
 import type { JobState, QueueCounts, QueueActivity } from "../api.ts";
 import type { ExchangeResult } from "../commands/exchange-result.ts";
 import type { QueueCommand, AddCommand, Exchange, QueueResults } from "../commands/queue-command.ts";
-import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import type { QueueListingItems, QueueListing } from "../state/queue-listings.ts";
 import {

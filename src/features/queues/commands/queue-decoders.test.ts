@@ -7,7 +7,7 @@ import { listNamedRecords } from "../state/queue-listings.ts";
 import { decodeFoundJobs, isQueueLookup, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
 import { QueueCommandGenerator } from "../test/queue-commands.ts";
 import { corrupt, EDGE_NUMBERS, FUZZ_TARGETS, simulate } from "../test/queue-fuzzer.ts";
-import { QUEUE_FAMILY } from "./queue-family.ts";
+import { QUEUE_FAMILY } from "./queue-codecs.generated.ts";
 
 const OWNER = mapKeyToBytes("q/");
 const LEASE = "0000000000000001";

@@ -4,7 +4,7 @@ import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { addCommand, registerCommand } from "../test/queue-commands.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
 import { QueueWaits } from "./queue-waits.ts";
-import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 
 test("a new job wakes one worker at once, even behind waits whose leases belong to no worker", () => {
   const machine = newMachine();

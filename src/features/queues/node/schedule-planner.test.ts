@@ -7,7 +7,7 @@ import { packScheduleDefinition, type JobTemplate, type QueueCommand } from "../
 import { addCommand, scheduleVersions } from "../test/queue-commands.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
 import { planSchedules, schedulesDueAt } from "./schedule-planner.ts";
-import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 
 const NAME = mapKeyToBytes("s");
 const NOW_MS = 1_800_000_000_000;

@@ -8,7 +8,7 @@ import { dateOf, type Clock } from "../../../host/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { occurrenceToRun, parseTimetableOrEmpty, toMisfirePolicy, type StoredTimetable } from "../../../host/timetable.ts";
 import type { StateBatch } from "../../../node/context/replicated-state.ts";
-import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 
 /** Limits on the stored schedules that a leader advances with one entry. Parsing a cron expression takes up to a millisecond. */
 const SCHEDULE_STEPS_MAX = 128;

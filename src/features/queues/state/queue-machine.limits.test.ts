@@ -16,7 +16,7 @@ import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { JOB_ERROR_BYTES_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
 import { JOB_ERRORS_MAX } from "./queue-records.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
-import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 
 const PREFIX = "q/";
 const LEASE = "0000000000000001";

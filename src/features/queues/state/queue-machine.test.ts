@@ -12,7 +12,7 @@ import { simulate } from "../test/queue-simulation.ts";
 import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { QUEUE_EXCHANGE_JOBS_MAX } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
-import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 import { JOB_SHARES } from "./queue-budget.ts";
 
 const MIB = 1 << 20;

@@ -24,7 +24,7 @@ import { TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB, CANCELED, dec
 import { describeMachine, QueueCommandGenerator, registerCommand, restoreCopy, scheduleVersions } from "./queue-commands.ts";
 import { COMMAND_HEADER_BYTES } from "../../../core/kv/commands/command-header.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
-import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 import { JOB_SHARES } from "../state/queue-budget.ts";
 
 export const FUZZ_TARGETS = ["commands", "records"] as const;

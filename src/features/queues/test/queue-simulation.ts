@@ -35,7 +35,7 @@ import { QueueComparison, readSchedules } from "./queue-comparison.ts";
 import { isFinished, MODEL_STATES, QueueModel } from "./queue-model.ts";
 import { QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
-import { QUEUE_FAMILY } from "../commands/queue-family.ts";
+import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 
 export interface QueueSimulationOptions {
   readonly seed: number;

@@ -11,7 +11,7 @@ import { limiterMemoryOf, type LimiterMemory, type LimiterTotals, type RequestOu
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 import { malformedLookupError } from "../../../client/internal-calls.ts";
 import type { Consume, Take, LimiterCommand, CounterCommand } from "../commands/limiter-command.ts";
-import { LIMITER_FAMILY } from "../commands/limiter-family.ts";
+import { LIMITER_FAMILY } from "../commands/limiter-codecs.generated.ts";
 import { readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import type { CounterPosition, CounterPage } from "../state/limiter-lookups.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";

@@ -5,7 +5,7 @@ import { toResult } from "./counter-rules.ts";
 import type { CounterCommand } from "../commands/limiter-command.ts";
 import type { LimiterMachine } from "./limiter-machine.ts";
 import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
-import { LIMITER_FAMILY } from "../commands/limiter-family.ts";
+import { LIMITER_FAMILY } from "../commands/limiter-codecs.generated.ts";
 
 /** A counter's deadline and ID. */
 export type CounterPosition = readonly [rank: number, tiebreak: number];

@@ -11,7 +11,7 @@ import { isLimiterLookup } from "./limiter-lookups.ts";
 import { packLimiterResult, readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES } from "../../../core/kv/unversioned/expiring-entries.ts";
-import { LIMITER_FAMILY } from "../commands/limiter-family.ts";
+import { LIMITER_FAMILY } from "../commands/limiter-codecs.generated.ts";
 
 type Step = { readonly owner: string; readonly command: LimiterCommand; readonly afterMs: number } | "restore";
 

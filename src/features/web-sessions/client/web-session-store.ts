@@ -11,7 +11,7 @@ import { malformedLookupError } from "../../../client/internal-calls.ts";
 import { checkName } from "../../../client/validation.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { isTouchDue, readWebSessionBody, type WebSessionCommand, type WebSessionBody } from "../commands/web-session-command.ts";
-import { WEB_SESSION_FAMILY } from "../commands/web-session-family.ts";
+import { WEB_SESSION_FAMILY } from "../commands/web-session-codecs.generated.ts";
 import type { WebSessionLookup, WebSessionUsage } from "../state/web-session-machine.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 

@@ -11,7 +11,7 @@ import { isWebSessionLookup } from "./web-session-machine.ts";
 import { EXPIRY_SLACK_MS } from "../../../core/kv/unversioned/expiring-entries.ts";
 import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
-import { WEB_SESSION_FAMILY } from "../commands/web-session-family.ts";
+import { WEB_SESSION_FAMILY } from "../commands/web-session-codecs.generated.ts";
 
 const OWNERS = ["s/", "s/t/"];
 const text = (...values: string[]): fc.Arbitrary<Uint8Array> => fc.constantFrom(...values).map(bytesOf);

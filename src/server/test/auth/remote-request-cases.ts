@@ -29,9 +29,9 @@ import {
 import { DENIED, OK } from "./outcomes.ts";
 import { call, type RequestOf } from "./transports.ts";
 import { NO_SPACE_BYTES, OP_NO_SPACE } from "../../../core/kv/commands/command-header.ts";
-import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-family.ts";
-import { LIMITER_FAMILY } from "../../../features/rate-limits/commands/limiter-family.ts";
-import { WEB_SESSION_FAMILY } from "../../../features/web-sessions/commands/web-session-family.ts";
+import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-codecs.generated.ts";
+import { LIMITER_FAMILY } from "../../../features/rate-limits/commands/limiter-codecs.generated.ts";
+import { WEB_SESSION_FAMILY } from "../../../features/web-sessions/commands/web-session-codecs.generated.ts";
 import type { Families } from "../../../features/commands.ts";
 
 type Request = RequestOf<"Remote.Calls">;
