@@ -10,7 +10,7 @@ import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
 import { maxSettlementBytes, type WorkerContext } from "./dispatcher.ts";
 import * as records from "./job-records.ts";
-import { JOB_DELAY_RANGE } from "./queue-options.ts";
+import { JOB_DELAY_RANGE, retryDelayMs } from "./queue-options.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
@@ -228,7 +228,7 @@ export class Attempt {
 
   #settleFailure(error: unknown): Promise<SettlementResult> {
     const { queue } = this.#worker;
-    const delayMs = records.retryDelayMs(this.claim.attemptsMade + 1, queue.scope.host.random, this.#options.backoff);
+    const delayMs = retryDelayMs(this.claim.attemptsMade + 1, queue.scope.host.random, this.#options.backoff);
     const maxBytes = Math.min(JOB_ERROR_BYTES_MAX, maxSettlementBytes(queue) / 2);
     let { value, stack } = records.encodeError(error);
     if (value.length > maxBytes) ({ value } = records.encodeError(new Error("the error is too large to store")));
@@ -243,7 +243,7 @@ export class Attempt {
     if (deferrals >= QUEUE_DEFERRALS_MAX) return await this.#fail(error);
     if (deferrals === 0) this.#report(error);
     const { random } = this.#worker.queue.scope.host;
-    await this.#settle("defer", records.retryDelayMs(deferrals + 1, random, QUEUE_DEFERRAL_BACKOFF));
+    await this.#settle("defer", retryDelayMs(deferrals + 1, random, QUEUE_DEFERRAL_BACKOFF));
   }
 
   async #settle(outcome: RunOutcome, delayMs = 0, value = records.NO_BYTES, stack = records.NO_BYTES): Promise<SettlementResult> {

@@ -4,19 +4,14 @@
  */
 import { EngineError } from "../../../errors.ts";
 import { mapKey } from "../../../core/bytes.ts";
-import { withJitter } from "../../../host/backoff.ts";
 import { dateOf } from "../../../host/clock.ts";
-import type { Random } from "../../../host/random.ts";
 import { decodeJson, decodeText } from "../../../host/text.ts";
 import { STATES_OF_LISTS } from "./queue-calls.ts";
-import type { Backoff, JobError, JobInfo, JobPolicy } from "../api.ts";
+import type { JobError, JobInfo, JobPolicy } from "../api.ts";
 import { parseStoredError, stackOf, toStoredError } from "../../../client/supervision/error-serializer.ts";
 import { checkPolicy, KEY_GROUP_SEPARATOR } from "./queue-options.ts";
 import type { FoundJob } from "../state/queue-lookups.ts";
 import { CANCELING, decodeErrors, listOf } from "../state/queue-records.ts";
-
-/** The jitter keeps jobs that failed together from being retried together. */
-const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_600_000, jitter: 0.25 };
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
   /** The W3C trace context of the producer. */
@@ -130,15 +125,6 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
     errors,
     result: decodeValue(record.result)?.value,
   };
-}
-
-/** Returns the delay after this many failures. */
-export function retryDelayMs(failures: number, random: Random, backoff: Backoff = {}): number {
-  const defaults = QUEUE_BACKOFF_DEFAULT;
-  const { delayMs = defaults.delayMs, factor = defaults.factor, jitter = defaults.jitter } = backoff;
-  const { maxDelayMs = Math.max(delayMs, defaults.maxDelayMs) } = backoff;
-  if (delayMs === 0) return 0;
-  return Math.ceil(withJitter(Math.min(maxDelayMs, delayMs * factor ** (failures - 1)), random, 1 - jitter, 1));
 }
 
 /**

@@ -10,13 +10,24 @@ import {
   checkSegment,
 } from "../../../client/validation.ts";
 import { QueueCalls } from "./queue-calls.ts";
-import type { AddOptions, JobPolicy, JobRateLimit, QueueOptions, QueueSettings, Retention, WorkOptions } from "../api.ts";
+import type {
+  AddOptions,
+  JobPolicy,
+  JobRateLimit,
+  QueueOptions,
+  QueueSettings,
+  Retention,
+  WorkOptions,
+  Backoff,
+} from "../api.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
 import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
 import { checkSchema, type DocumentSchema } from "../../../client/schema.ts";
 import { toRecordPrefix } from "../../../client/scope/record-names.ts";
 import { KEY_MODES } from "../commands/queue-command.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
+import { withJitter } from "../../../host/backoff.ts";
+import type { Random } from "../../../host/random.ts";
 
 /** A debounced job waits at most this many times its delay by default, so that steady adds cannot keep it from running. */
 const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
@@ -213,4 +224,16 @@ export function checkWorkOptions(options: WorkOptions, host: RecipeHost): void {
   checkConcurrency(options.concurrency);
   checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
   if (id !== undefined) checkName(id, "id");
+}
+
+/** The jitter keeps jobs that failed together from being retried together. */
+const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_600_000, jitter: 0.25 };
+
+/** Returns the delay after this many failures. */
+export function retryDelayMs(failures: number, random: Random, backoff: Backoff = {}): number {
+  const defaults = QUEUE_BACKOFF_DEFAULT;
+  const { delayMs = defaults.delayMs, factor = defaults.factor, jitter = defaults.jitter } = backoff;
+  const { maxDelayMs = Math.max(delayMs, defaults.maxDelayMs) } = backoff;
+  if (delayMs === 0) return 0;
+  return Math.ceil(withJitter(Math.min(maxDelayMs, delayMs * factor ** (failures - 1)), random, 1 - jitter, 1));
 }

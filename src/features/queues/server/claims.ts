@@ -144,7 +144,7 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   const id = records.decodeId(claim.id);
   const options = records.decodeOptions(claim.options);
   const { attemptTimeoutMs, backoff } = options;
-  const retryDelayMs = records.retryDelayMs(attemptsMade + 1, random, backoff);
+  const retryDelayMs = retryDelayMs(attemptsMade + 1, random, backoff);
   const timesOutAt = attemptTimeoutMs === undefined ? 0 : Math.ceil(clock.wallNow() + attemptTimeoutMs);
   const run = { lease, token, retryDelayMs, timesOutAt, id: claim.id };
   if (claim.stalls > claim.maxStalls) return await giveUp(queue, run, { outcome: "giveUp" }, "its workers keep dying");
