@@ -623,7 +623,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Security and resources",
     bug: "A client could crash the server.",
     foundBy: BLACK_BOX,
-    file: "test/server/hostile-clients.integration.test.ts",
+    file: "test/server/hostile-clients.simulation.test.ts",
     test: "no client crashes the serving application",
   },
   {

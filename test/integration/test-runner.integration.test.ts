@@ -103,7 +103,7 @@ test("Ctrl-C leaves no process behind", options, async (context) => {
     hangs: `import { writeFileSync } from "node:fs"; writeFileSync("pid", String(process.pid));
       test("t", () => new Promise((resolve) => setTimeout(resolve, 100_000)));`,
   });
-  const interrupted = new CliProcess(context, ["run.mjs", "quick"], { command: [process.execPath], cwd });
+  const interrupted = new CliProcess(context, ["run.mjs"], { command: [process.execPath], cwd });
   const pid = (): number => Number(readFileSync(path.join(cwd, "pid"), { encoding: "utf8", flag: "a+" }));
   await until(() => pid() > 0, 60_000);
   interrupted.child.kill("SIGINT");
@@ -169,7 +169,7 @@ test(
 test("--seconds includes the time that the build takes before the tests", options, async (context) => {
   const cwd = createTimedProject({ a: [1, PASSES] });
   write(cwd, { "slow-build.mjs": `${sleeps(1_000)} await import("./run.mjs");` });
-  const { status, output } = await shell(context, cwd, "node slow-build.mjs interop --no-install --seconds 4");
+  const { status, output } = await shell(context, cwd, "node slow-build.mjs --tier interop --no-install --seconds 4");
   assert.match(output, /Out of time for:\n {2}src\/a\.interop\.test\.ts .*\n.*\n0 passed, 0 failed\n$/);
   assert.equal(status, 0);
 });

@@ -119,7 +119,7 @@ void test("a call that fails with an internal server error is logged, but not ev
   };
   const { calls } = internalsOf(engine)!.context;
   Object.defineProperty(calls, "beginWrite", { value: fault });
-  Object.defineProperty(calls, "inspect", { value: fault });
+  Object.defineProperty(calls, "request", { value: fault });
   const [address = ""] = server.addresses;
   const client = new WireClient(context, address);
   for (let i = 0; i < 20; i++) {
