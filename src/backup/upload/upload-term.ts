@@ -116,6 +116,8 @@ export class UploadTerm {
   #isForkCheckDue = false;
   /** The last entry that the increments have covered or skipped. Undefined until it is known where to continue. */
   #cursor: BackupCursor | undefined;
+  /** The cursor of a predecessor that was keeping up. */
+  readonly #inheritedCursor: BackupCursor | undefined;
   /** The entries after the cursor that a restore does not need. */
   #deferred = { through: 0, bytes: 0 };
   /** Entries through this index are uploaded even if they could be deferred. */
@@ -148,6 +150,7 @@ export class UploadTerm {
     const isContinued = previous?.keyId === context.codec.keyId && previous.status.url === context.bucket.url;
     const report = isContinued ? previous : undefined;
     this.#cursor = report?.cursor;
+    this.#inheritedCursor = report?.status.error === undefined ? report?.cursor : undefined;
     this.#timeline = this.#createTimeline(report?.branch ?? 1);
     const { restorableRevision, restorableAtMs, lastSuccessAtMs } = report?.status ?? {};
     this.#progress = { restorableRevision, restorableAtMs, lastSuccessAtMs };
@@ -252,7 +255,12 @@ export class UploadTerm {
       this.#onIncrement(await this.#upload(this.#increments, header, source.entries(header.first, last), metadata));
     } catch (error) {
       if (!(error instanceof LogGap)) throw error;
-      this.#log("warn", "backup has fallen behind the log; a new base will follow the gap", { reason: error.message });
+      // A replica that leads right after it has joined with a snapshot never had those entries, which is routine.
+      this.#log(
+        cursor === this.#inheritedCursor ? "info" : "warn",
+        "backup has fallen behind the log; a new base will follow the gap",
+        { reason: error.message },
+      );
     }
     this.#moveCursor(next);
     return Math.max(0, dueAt - clock.now());

@@ -15,7 +15,7 @@ const createStatus = (kind: string, term: number, leader?: string): NodeStatus =
  * Returns the log lines of a member that has a leader in term 1, then sees `statuses`, then runs
  * its timers.
  */
-function captureLog(statuses: readonly NodeStatus[]): readonly string[] {
+function captureLog(statuses: readonly NodeStatus[], isLeaving = false): readonly string[] {
   const lines: string[] = [];
   const timers = new Set<() => void>();
   const setTimer = (_ms: number, run: () => void): unknown => {
@@ -26,6 +26,7 @@ function captureLog(statuses: readonly NodeStatus[]): readonly string[] {
   const context = { clock: { now: () => 0, setTimer }, settings: { log } } as unknown as ClientContext;
   const withLeader = createStatus("ready", 1, "a");
   const engineStatus = new StatusTracker(context, withLeader);
+  engineStatus.isLeaving = isLeaving;
   for (const status of [withLeader, ...statuses]) engineStatus.onStatus(status, false);
   for (const run of timers) run();
   return lines;
@@ -43,4 +44,8 @@ test("a leadership transfer warns only if its election fails, but a lost leader 
 
 test("a closing member does not log that there is no leader", () => {
   assert.deepEqual(captureLog([createStatus("closed", 0)]), ["info state closed"]);
+});
+
+test("a member that is leaving does not warn that it has lost its leader", () => {
+  assert.deepEqual(captureLog([createStatus("noQuorum", 1)], true), ["info state noQuorum", "info no leader"]);
 });

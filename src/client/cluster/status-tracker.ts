@@ -76,7 +76,8 @@ export class StatusTracker {
       if (state.kind === "failed") this.logStatus("error", message, { code: state.error.code, reason: state.error.message });
       else if (state.kind === "corrupt") this.logStatus("error", message, {});
       else if (state.kind === "full") this.logStatus("warn", message, { reason: state.error.message });
-      else if (state.kind !== "removed") this.logStatus(hasLostLeader ? "warn" : "info", message, {});
+      // The last voter may seal the cluster and exit before a member that is leaving has learned of its removal.
+      else if (state.kind !== "removed") this.logStatus(hasLostLeader && !this.isLeaving ? "warn" : "info", message, {});
       else if (this.isLeaving) this.logStatus("info", "left the cluster", {});
       else this.logStatus("warn", message, {});
       if (state.kind === "failed") failure = fromWire(state.error);

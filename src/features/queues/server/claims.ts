@@ -144,9 +144,9 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   const id = records.decodeId(claim.id);
   const options = records.decodeOptions(claim.options);
   const { attemptTimeoutMs, backoff } = options;
-  const retryDelayMs = retryDelayMs(attemptsMade + 1, random, backoff);
+  const delayMs = retryDelayMs(attemptsMade + 1, random, backoff);
   const timesOutAt = attemptTimeoutMs === undefined ? 0 : Math.ceil(clock.wallNow() + attemptTimeoutMs);
-  const run = { lease, token, retryDelayMs, timesOutAt, id: claim.id };
+  const run = { lease, token, retryDelayMs: delayMs, timesOutAt, id: claim.id };
   if (claim.stalls > claim.maxStalls) return await giveUp(queue, run, { outcome: "giveUp" }, "its workers keep dying");
   let { payload, progress } = claim;
   if (payload === undefined) {
