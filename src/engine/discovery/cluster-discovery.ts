@@ -38,13 +38,7 @@ import { Replica, type ReplicaContext } from "./replica.ts";
 import { claimNextRun, isLastRun } from "./run-claim.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 import { StoreVerifier } from "./store-verifier.ts";
-import {
-  describeLearnerWait,
-  describeBootstrap,
-  WaitReporter,
-  type WaitingNode,
-  type WaitReporterHost,
-} from "./wait-reporter.ts";
+import { describeBootstrap, WaitReporter, createLearnerWait, type WaitingNode, type WaitReporterHost } from "./wait-reporter.ts";
 import { isBucketMisconfigured, remote, toWait, Wait } from "./wait.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { internalsOf } from "../engine-internals.ts";
@@ -303,7 +297,7 @@ class ClusterDiscovery {
   /** Prepares the empty directory for the generation after `newest`, whose sealed state may have been read already. */
   async #prepare(ledger: Ledger, newest: Generation | undefined, known?: StartingState): Promise<void> {
     const { node, discovery, backup } = this.#host;
-    if (node.staysLearner) throw new Wait(describeLearnerWait(node));
+    if (node.staysLearner) throw createLearnerWait(node);
     if (newest === undefined) {
       // The cluster that wrote a backup may be running without discovery, or its ledger may have been deleted.
       const clusterId = backup && (await this.#access((await this.#loadPredecessor(ledger)).findBackedUpCluster()));
@@ -383,7 +377,7 @@ class ClusterDiscovery {
   }
 
   async #claim(ledger: Ledger, number: number, claim: Omit<GenerationClaim, "address" | "nonce">): Promise<void> {
-    if (isDialOnly(this.#host.node)) throw new Wait(describeLearnerWait(this.#host.node));
+    if (isDialOnly(this.#host.node)) throw createLearnerWait(this.#host.node);
     await this.#access(this.#store!.verifyForClaim());
     throwIfCallAborted(this.#host.discovery.signal);
     this.#mayHaveCluster = true;
@@ -503,7 +497,7 @@ class ClusterDiscovery {
   }
 
   async #finishSeal(replica: Replica, needsBase: boolean): Promise<false> {
-    if (isDialOnly(this.#host.node)) throw new Wait(describeLearnerWait(this.#host.node));
+    if (isDialOnly(this.#host.node)) throw createLearnerWait(this.#host.node);
     const { signal } = this.#host.discovery;
     // Closing the engine ends an upload that is waiting for the bucket.
     const abort = (): void => void replica.engine.close({ leave: false });

@@ -15,6 +15,7 @@ import { JOIN_REJECTION } from "../../protocol/peer-problems.ts";
 import { isHandshakeRejection, isJoinKeyMismatch } from "../../transport/socket-errors.ts";
 import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS } from "../limits.ts";
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
+import { Wait } from "./wait.ts";
 
 /** After this long, a starting replica warns of what keeps it waiting. The next look at the ledger comes within the promised ten seconds. */
 const DISCOVERY_PATIENCE_MS = 7_000;
@@ -205,10 +206,12 @@ export class WaitReporter {
   }
 }
 
-export function describeLearnerWait(node: NodeOptions): string {
-  return isDialOnly(node)
+/** It is routine, because a platform starts a worker together with its web service. */
+export function createLearnerWait(node: NodeOptions): Wait {
+  const reason = isDialOnly(node)
     ? "no cluster is running, and a replica that only dials does not start one. Start a replica that accepts connections, such as a web service"
     : "no cluster is running, and a learner does not start one";
+  return Object.assign(new Wait(reason), { isRoutine: true });
 }
 
 export function describeBootstrap({ dnsAddress }: ResolvedDiscovery, path: string): string {

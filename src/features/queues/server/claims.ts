@@ -12,7 +12,7 @@ import { randomLeaseId } from "../../../host/random.ts";
 import { decodeText } from "../../../host/text.ts";
 import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
 import * as records from "../client/job-records.ts";
-import type { QueueContext } from "../client/queue-options.ts";
+import { retryDelayMs, type QueueContext } from "../client/queue-options.ts";
 import { JOB_ID_BYTES_MAX, JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
 import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
 import type { Settlement } from "../commands/queue-command.ts";
