@@ -142,6 +142,10 @@ export class Listener {
     }
   }
 
+  hasAccepted(member: MemberId): boolean {
+    return [...this.#accepted].some((each) => each.member === member);
+  }
+
   /** Numbers of handshaking and established connections. */
   get counts(): { readonly handshaking: number; readonly accepted: number } {
     return { handshaking: this.#handshakes.size, accepted: this.#accepted.size };

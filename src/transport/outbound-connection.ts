@@ -54,6 +54,8 @@ export interface PeerContext {
   readonly hints: readonly MemberEndpoint[];
   /** Returns the member's last inbound dial, if there was one. */
   lastInboundDial(member: MemberId): InboundDial | undefined;
+  /** Returns whether a connection that the member has dialed is open. */
+  hasInboundConnection(member: MemberId): boolean;
 }
 
 /** What a peer revealed about itself when it dialed this member. */
@@ -426,10 +428,13 @@ export class OutboundConnection {
     if (isNewDeadEnd && this.#target !== undefined)
       this.#deadEnds = [this.#target, ...this.#deadEnds].slice(0, PEER_ADVERTISED_ENDPOINTS_MAX);
     const mayBeElsewhere = this.#isGuessedTarget || (isNewDeadEnd && this.#alternatives().length > 0);
+    // A peer that keeps its own connection open will soon admit this member, and will not dial again to say so. A joiner
+    // does that when it replays a configuration from before this member was added.
+    const isUnwanted = this.#rejection !== undefined && !this.#context.hasInboundConnection(this.#peer);
     const backoffMs =
       mayBeElsewhere || this.#isRejectionProvisional || (this.#rejection !== undefined && this.#wasDialedByPeer)
         ? limits.backoffMinMs
-        : this.#rejection !== undefined
+        : isUnwanted
           ? limits.backoffRejectedMs
           : this.#backoffMs;
     this.#timer = clock.setTimer(withJitter(backoffMs, random), () => {

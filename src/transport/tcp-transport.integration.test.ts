@@ -466,6 +466,20 @@ test("the next dial waits longer after a rejection", TEST_TIMEOUT, async (t) => 
   await eventually(() => relay.dials === 2);
 });
 
+test("a peer that rejects a dial, but keeps its own connection open, is redialed soon", TEST_TIMEOUT, async (t) => {
+  const clock = new ManualClock();
+  const a = await open(t, 1, { clock, random: { uint32: () => 0 } });
+  const b = await open(t, 2);
+  b.transport.setPeers([a.address]);
+  await b.waitForReport(`up ${a.id}`);
+  b.admit = () => "not yet";
+  a.transport.setPeers([b.address]);
+  await a.waitUntil(() => a.problems.has(b.id));
+  b.admit = () => undefined;
+  clock.advance(50);
+  await a.waitForReport(`up ${b.id}`);
+});
+
 test("failed dials back off exponentially from 50 ms to 2 s", TEST_TIMEOUT, async (t) => {
   const clock = new ManualClock();
   const b = await open(t, 2);

@@ -129,6 +129,7 @@ export class TcpTransport implements Transport {
       tls: () => this.#tls,
       hints: (options.hints ?? []).flatMap((address) => parseMemberEndpoints(address) ?? []),
       lastInboundDial: (member) => this.#inboundDials.get(member),
+      hasInboundConnection: (member) => this.#listener?.hasAccepted(member) === true,
     };
     if (options.listen !== undefined) {
       this.#listener = new Listener(this.#context, tls, {

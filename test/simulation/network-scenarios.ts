@@ -227,6 +227,17 @@ const WAITS: Scenarios = {
     assert.doesNotMatch(replica.logs.join(), /waiting for a cluster/, "a routine deployment warned");
   },
 
+  "a replica that has found its leader does not start over because another one joins": async (seed) => {
+    const deployment = await deploy(2, lightLoad(seed));
+    // The leader's first message then arrives while the replica reads the addresses in the bucket.
+    deployment.network.setFaults({ ...HEALTHY_LINK, delayMinMs: 60, delayMaxMs: 90 });
+    deployment.bucket.maxLatencyMs = 150;
+    const joiners: SimReplica[] = [];
+    for (; joiners.length < 5; await deployment.scheduler.advance(400)) joiners.push(deployment.start());
+    await deployment.until("all are ready", () => joiners.every(({ engine }) => engine !== undefined));
+    for (const { logs } of joiners) assert.doesNotMatch(logs.join("\n"), /^leader [^]*^closed/m);
+  },
+
   "a wrong join key is rejected, unless the address may be stale and the cluster may be replaced": async (seed) => {
     const deployment = await deploy(1, lightLoad(seed));
     deployment.requestProblem = explainClosed("ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR", true, true);

@@ -517,7 +517,10 @@ class ClusterDiscovery {
       if (engine.leader() !== undefined) return false;
       const phase = await this.#observe(ledger!, newest);
       if (phase === "fenced" || phase === "vacant") return true;
-      if ((await this.#findAddresses(newest)).some((address) => !join.includes(address))) return true;
+      const hasNewAddress = (await this.#findAddresses(newest)).some((address) => !join.includes(address));
+      // The leader may have connected meanwhile. The new address is then just that of another replica that is joining.
+      if (engine.leader() !== undefined) return false;
+      if (hasNewAddress) return true;
       const waiting = this.#waiting!;
       if (phase !== "vanished") waiting.vanished = undefined;
       else if (clock.now() >= (waiting.vanished?.until ?? 0))
