@@ -72,7 +72,7 @@ const EXPORT = /^export (?:declare )?(?:abstract )?(?:async )?(?:interface|type|
 
 const listFiles = (top) =>
   [...filesUnder(path.join(root, top))]
-    .filter((file) => /\.tsx?$/.test(file))
+    .filter((file) => /\.(?:c?ts|tsx)$/.test(file))
     .map((file) => path.relative(root, file).replaceAll(path.sep, "/"));
 const isTest = (file) => file.endsWith(".test.ts") || file.includes("/test/");
 

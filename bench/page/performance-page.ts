@@ -256,7 +256,7 @@ Passwords are hashed at low priority. During those logins, another client's p99 
 }
 
 export function renderPage(recording: Recording): Page {
-  const { version, commit, date, machine, peers } = recording;
+  const { version, commit, date, machine, peers, remark } = recording;
   const figures = new Figures(recording);
   // A recording that is older than this part lacks it.
   const takeover = "bench --only takeover" in recording.parts ? [renderTakeover] : [];
@@ -278,7 +278,7 @@ In the charts, a bar to the right means that d-engine is that many times as fast
   which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.
 
 \`npm run bench -- page\` measured everything here on ${date}, with version ${version} as of commit \`${commit}\`. It ran on ${machine},
-beside Redis ${peers.Redis}, BullMQ ${peers.BullMQ} and etcd ${peers.etcd}. \`d-engine check perf\` measures your own cluster.
+beside Redis ${peers.Redis}, BullMQ ${peers.BullMQ} and etcd ${peers.etcd}. \`d-engine check perf\` measures your own cluster.${remark === undefined ? "" : `\n${remark}`}
 
 ${sections.join("\n\n")}
 `;

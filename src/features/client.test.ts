@@ -37,6 +37,17 @@ test("disposing of a scan, a view or a namespace closes it", async (context) => 
   assert.equal(await engine.count({ prefix: "app/" }), 0);
 });
 
+test("a scan keeps the limit that it was called with", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  for (const key of "abc") await engine.put(key, "");
+  const options = { limit: 1 };
+  const scan = engine.scan({ all: true }, options);
+  options.limit = 3;
+  const keys: string[] = [];
+  for await (const { key } of scan) keys.push(key);
+  assert.deepEqual(keys, ["a"]);
+});
+
 test("the console shows the fields of a view's entry and of a key without its value", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   await engine.put("k", "v");

@@ -17,6 +17,9 @@ export class LocalScan implements Scan {
   readonly #context: SenderContext;
   readonly #interval: KeyInterval;
   readonly #options: RangeOptions;
+  /** As they were at the call, because the caller may reuse its options before it reads the scan. */
+  readonly #limit: number;
+  readonly #signal: AbortSignal | undefined;
   readonly #freshness: Freshness;
   readonly #firstReply: Promise<RangeReply>;
   #iterated = false;
@@ -27,6 +30,8 @@ export class LocalScan implements Scan {
     this.#context = context;
     this.#interval = interval;
     this.#options = options;
+    this.#limit = options.limit ?? 0;
+    this.#signal = options.signal;
     this.#freshness = freshness;
     try {
       this.#firstReply = this.#readPage(createRangeRequest(interval, options, false), freshness, 0);
@@ -46,7 +51,7 @@ export class LocalScan implements Scan {
   #readPage(request: RangeRequest, freshness: Freshness, pinned: CallId): Promise<RangeReply> {
     const { calls, settings } = this.#context;
     const { call, reply } = calls.range({ request, maxBytes: settings.scanPageBytes, ...freshness, pin: pinned === 0, pinned });
-    return this.#context.cancellable(this.#options.signal, call, reply);
+    return this.#context.cancellable(this.#signal, call, reply);
   }
 
   async ready(options: CallOptions = {}): Promise<{ readonly revision: Revision }> {
@@ -78,7 +83,8 @@ export class LocalScan implements Scan {
   }
 
   async *#pages(): AsyncGenerator<KeyValue, void> {
-    const { limit = 0, order, keysOnly, signal } = this.#options;
+    const { order, keysOnly } = this.#options;
+    const [limit, signal] = [this.#limit, this.#signal];
     const { maxStalenessMs: requestedMs, timeoutMs } = this.#freshness;
     // The first page pins the revision, so its node is known to have it.
     const maxStalenessMs = requestedMs === ANY_STALENESS ? requestedMs : undefined;

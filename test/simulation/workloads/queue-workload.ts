@@ -67,7 +67,8 @@ export class QueueWorkload {
       drained.work({ concurrency: 4, ttlMs: 2_000, onError: () => {} }, async ({ id, data }, { token }) => {
         this.#onToken(token, data.floor);
         await sleep(60);
-        if (this.#random.chance(0.1)) throw new Error("try again");
+        // A job stores its stack trace, whose paths would make the run depend on the checkout.
+        if (this.#random.chance(0.1)) throw Object.assign(new Error("try again"), { stack: "Error: try again\n    at handler" });
         this.#ran.add(id);
       });
       const step = async (): Promise<void> => {

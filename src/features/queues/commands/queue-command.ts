@@ -432,11 +432,13 @@ export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, Queue
   },
 };
 
-/** The commands that can rewrite a record many times their size, again and again. */
+/** Whether a command can rewrite a record many times its size, again and again. An entry admits only so many of those. */
 // oxfmt-ignore
-export const REWRITING_COMMANDS: readonly QueueCommand["kind"][] = [
-  "progress", "retry", "cancel", "promote", "configureGroup", "pauseGroup", "advanceSchedule",
-];
+export const IS_REWRITING: Readonly<Record<QueueCommand["kind"], boolean>> = {
+  progress: true, retry: true, cancel: true, promote: true, configureGroup: true, pauseGroup: true, advanceSchedule: true,
+  add: false, register: false, exchange: false, remove: false, configure: false, delete: false,
+  upsertSchedule: false, removeSchedule: false,
+};
 
 /** Returns whether the command creates its queue if that does not exist. Only such a command may carry settings. */
 export function createsQueue(kind: QueueCommand["kind"]): boolean {

@@ -12,7 +12,7 @@ import { GROUP_BYTES } from "./job-groups.ts";
 import type { JobTransitions } from "./job-transitions.ts";
 import {
   createsQueue,
-  REWRITING_COMMANDS,
+  IS_REWRITING,
   type NewJob,
   type QueueCommand,
   type WorkerRegistration,
@@ -44,7 +44,7 @@ export class QueueAdmission {
   check(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
     const store = this.#store;
     const queue = store.findQueue(prefix);
-    if (store.context.writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && REWRITING_COMMANDS.includes(command.kind))
+    if (store.context.writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && IS_REWRITING[command.kind])
       return { code: "entryFull", max: ENTRY_SUPERSEDED_BYTES_MAX };
     switch (command.kind) {
       case "add":
