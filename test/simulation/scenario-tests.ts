@@ -40,7 +40,7 @@ export function testMutants(source: string, mutants: readonly Mutant[]): void {
       const { SCENARIOS } = (await import(pathToFileURL(mutant.file).href)) as { readonly SCENARIOS: Scenarios };
       const [, run] = Object.entries(SCENARIOS).find(([each]) => each.startsWith(scenario))!;
       await assert.rejects(async () => {
-        for (const seed of [1, 2, 3]) await run(seed);
+        for (const seed of [1, 2, 3, 4, 5, 6]) await run(seed);
       }, violation);
     });
   }

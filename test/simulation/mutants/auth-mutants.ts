@@ -62,8 +62,7 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
     edits: [
       userCalls(
         "export class UserCalls",
-        `import { commandPermissions as admissionPermissions } from "../../core/kv/commands/command-permissions.ts";
-          import { CommandReader as AdmissionReader } from "../../core/kv/commands/command.ts";
+        `import { CommandReader as AdmissionReader } from "../../core/kv/commands/command.ts";
           export class UserCalls`,
       ),
       userCalls(
@@ -72,7 +71,7 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
             const reader = new AdmissionReader();
             reader.open(batch.lastCommand(), 1);
             reader.next();
-            return this.#calls.finishWrite(waiter, this.allows(admissionPermissions(reader)) ? undefined : this.caller);
+            return this.#calls.finishWrite(waiter, this.allows(reader.declaration.permissions(reader)) ? undefined : this.caller);
           }`,
       ),
     ],
