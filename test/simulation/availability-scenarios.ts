@@ -116,7 +116,8 @@ const QUORUM: Scenarios = {
   },
 
   "newcomers of a bad version do not take down the healthy replica": async (seed) => {
-    const deployment = await deploy(1, withBucket(seed));
+    // Within one release, only the probation protects the old replica.
+    const deployment = await deploy(1, { ...withBucket(seed), ...(seed % 2 === 1 && { release: "only" }) });
     const [old] = deployment.running;
     for (let round = 0; round < 4; round++) {
       const bad = [await startReady(deployment), await startReady(deployment)];
