@@ -7,7 +7,7 @@
  * A new feature needs two changes:
  *
  *   1. An item at the end of FEATURE_LEVELS that describes what the level adds.
- *   2. A level check wherever the feature takes effect: `if (featureLevel >= 2)`.
+ *   2. A level check wherever the feature takes effect: `if (featureLevel >= 3)`.
  *
  * Code that applies an entry checks the entry's level (Entry.featureLevel), and code that writes or
  * sends checks the configuration's. Neither may check the level that this build supports. A new
@@ -24,6 +24,8 @@ export interface FeatureLevel {
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is the baseline: everything that the first release writes and sends.
   { since: "1.0.0-rc.1" },
+  // docs/formats.md lists what level 2 adds.
+  { since: "1.0.0-rc.2" },
 ];
 
 /** The highest level that this build supports. */
