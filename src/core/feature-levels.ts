@@ -24,7 +24,7 @@ export interface FeatureLevel {
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is the baseline: everything that the first release writes and sends.
   { since: "1.0.0-rc.1" },
-  // docs/formats.md lists what level 2 adds.
+  // docs/formats.md marks what level 2 adds.
   { since: "1.0.0-rc.2" },
 ];
 

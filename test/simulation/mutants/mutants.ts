@@ -830,8 +830,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   {
     name: "members of two versions apply an entry according to their own version instead of its feature level",
     edits: [
-      // A second level marks put values, and half of the members support that level.
-      { file: "core/feature-levels.ts", find: "},\n];", replace: '}, { since: "99.0.0" }];' },
+      // The second level marks put values, and half of the members support that level.
       kv(
         "machine/key-commands.ts",
         "undefined : commands.value();",
