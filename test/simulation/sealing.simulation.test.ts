@@ -132,7 +132,14 @@ const MUTANTS = [
     "writtenAtMs <= end.timeMs",
     "false",
   ],
-  ["a wake renews every lease", "a TTL runs out", /wrong expiry/, "node/membership/restored-member.ts", ", backup);", ");"],
+  [
+    "a wake renews every lease",
+    "a TTL runs out",
+    /wrong expiry/,
+    "node/membership/restored-member.ts",
+    "{ ...backup, featureLevel",
+    "{ featureLevel",
+  ],
   ["time spent sealed is ignored", "time spent sealed", /wrong expiry/, AGE, "nowMs === undefined ||", "true ||"],
   [
     "the host's clock measures the time spent sealed",

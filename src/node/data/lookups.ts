@@ -92,7 +92,8 @@ export class Lookups implements LookupContext {
     const startedAt = this.#context.now();
     for (const [id, lookup] of this.#pending) {
       const { call, deadline } = lookup;
-      if (now < deadline && unread.freeBytes(id) <= 0) continue;
+      // Until a restored cluster knows the time, it would return records that have long expired.
+      if (now < deadline && (unread.freeBytes(id) <= 0 || this.machine.unversioned.hasStaleClocks)) continue;
       this.#pending.delete(id);
       if (now >= deadline) this.#context.fail(id, queueTimeoutError(`read timed out after ${call.timeoutMs} ms`, call.timeoutMs));
       else if (!this.#park(lookup)) {

@@ -67,6 +67,10 @@ export class CommandContext implements WritePosition, RecordContext {
     return this.data.windowMsAt(this.clockMs);
   }
 
+  get featureLevel(): number {
+    return this.commands.featureLevel;
+  }
+
   get user(): string | undefined {
     return localUserOf(this.caller);
   }

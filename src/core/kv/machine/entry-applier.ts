@@ -114,7 +114,7 @@ export class EntryApplier {
     this.#callers.open(entry.callers);
     context.index = entry.index;
     context.clockMs = Math.max(context.clockMs, entry.clockMs);
-    if (entry.wallMs !== undefined) context.data.times.mark(entry.wallMs, context.clockMs, context.revision);
+    if (entry.wallMs !== undefined) context.data.markTime(entry.wallMs, context.clockMs, context.revision);
     context.wantsResult = wantsResults;
     context.beginEntry();
     context.results.beginEntry();

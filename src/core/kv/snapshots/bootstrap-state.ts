@@ -13,7 +13,8 @@
  * the same numbers.
  *
  * Unless the cluster was sealed, the sequence is advanced, so that the fencing tokens of jobs do not repeat. Its workers are
- * removed and their jobs requeued, because the backup may lack settlements that those workers will not repeat.
+ * removed and their jobs requeued, because the backup may lack settlements that those workers will not repeat. The time
+ * since the backup is not known here, so the new cluster's first time mark adds it (MvccStore.markTime()).
  */
 import { AuthStore, RESTORE_REVISION_STEP } from "../auth/auth-store.ts";
 import { parseAsciiJson } from "../../ascii-json.ts";
@@ -41,6 +42,8 @@ export interface StateOrigin {
   readonly sealedMs?: number | undefined;
   /** Whether the new revision is above the revisions and sequences of all earlier clusters, by a claim or by the clock. */
   readonly isReserved?: boolean | undefined;
+  /** That of the backup, at which the new cluster starts. */
+  readonly featureLevel?: number | undefined;
 }
 
 /**
@@ -73,7 +76,7 @@ function bumpSequence(sequence: number, revision: number, bumpRevision: number, 
 export function createBootstrapState(
   source: Omit<SnapshotView, "sessions">,
   bumpRevision: number,
-  { sealedMs, isReserved = false }: StateOrigin = {},
+  { sealedMs, isReserved = false, featureLevel = 1 }: StateOrigin = {},
 ): SnapshotView {
   const { leases, clockMs, unversioned } = source;
   const keepsSequence = bumpRevision === 0 && (sealedMs !== undefined || unversioned.sequence === 0);
@@ -94,6 +97,7 @@ export function createBootstrapState(
       firstWriteAtMs: 0,
       windowOffsetMs: unversioned.windowOffsetMs + (unversioned.table === undefined ? 0 : Math.floor(sealedMs ?? 0)),
       hasStaleWorkers: unversioned.hasStaleWorkers || (sealedMs === undefined && unversioned.table !== undefined),
+      hasStaleClocks: (featureLevel >= 2 && sealedMs === undefined && unversioned.table !== undefined) || undefined,
     },
   };
   if (bumpRevision === 0) return state;

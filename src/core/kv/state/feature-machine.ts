@@ -6,6 +6,7 @@ import type { RejectionCode, LimitExcess, CommandRejection } from "../rejections
 import type { StorageUsage } from "./usage-counters.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef } from "../table/table.ts";
+import type { Caller } from "../auth/caller.ts";
 
 /**
  * An entry does no optional work once it has superseded or written this many bytes of records, which stay in memory until it
@@ -22,6 +23,10 @@ export interface RecordContext {
   readonly wallMs: number;
   /** The clock of rate limits. Unlike the wall clock, it never steps. */
   readonly windowMs: number;
+  /** The level of the last entry that had commands. */
+  readonly featureLevel: number;
+  /** Undefined for the application. */
+  readonly caller: Caller | undefined;
   /** The caller, if it is a user of the auth store. */
   readonly user: string | undefined;
   /** The size of the records that this entry has superseded, and written. */

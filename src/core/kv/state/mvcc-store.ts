@@ -65,9 +65,18 @@ export class MvccStore {
     return Math.floor(clockMs) + (this.times.offsetMs ?? 0);
   }
 
-  /** Returns the window clock, which also counts the time that the cluster has spent scaled to zero. */
+  /** Returns the window clock, which also counts the time that the cluster has spent scaled to zero, or as a backup. */
   windowMsAt(clockMs: number): number {
     return Math.floor(clockMs) + this.unversioned.windowOffsetMs;
+  }
+
+  /** Applies a time mark. The first after a restore advances the window clock as far as the wall clock (decision 157). */
+  markTime(wallMs: number, clockMs: number, revision: number): void {
+    const { unversioned, times } = this;
+    if (unversioned.hasStaleClocks && times.offsetMs !== undefined)
+      unversioned.windowOffsetMs += Math.max(0, wallMs - this.wallMsAt(clockMs));
+    unversioned.hasStaleClocks = undefined;
+    times.mark(wallMs, clockMs, revision);
   }
 
   /**

@@ -1,6 +1,6 @@
 /**
  * Records that end at a deadline. Each prefix has one record, its head, in a shared list of timers, at (when it has work, its ID), for
- * as long as it has entries. These are in the prefix's own list, at (deadline, a sequence number).
+ * as long as it has entries. These are in the prefix's own lists, at (deadline, a sequence number).
  *
  * An entry past its deadline counts as absent, so the timer may be late. It removes many entries at a time.
  */
@@ -21,9 +21,11 @@ export interface ExpiringKind {
   readonly entryTag: number;
   readonly entryType: number;
   readonly timers: number;
+  /** The number of consecutive lists that hold a prefix's entries. Entries are removed from the earlier lists first. */
+  readonly lists: number;
 }
 
-/** The list of entries, relative to the prefix's ID. It is none of a queue's. */
+/** The first list of entries, relative to the prefix's ID. */
 const ENTRIES = 8;
 
 export class ExpiringEntries {
@@ -40,7 +42,7 @@ export class ExpiringEntries {
     return this.#records.find(format.recordKey(prefix, this.#kind.entryTag, name));
   }
 
-  /** Returns the list of the prefix's entries, or NO_LIST if it has none. */
+  /** Returns the first list of the prefix's entries, or NO_LIST if it has none. */
   listOf(prefix: Uint8Array): number {
     const ref = this.#findHead(prefix);
     return ref === 0 ? format.NO_LIST : this.#records.header(ref).tiebreak + ENTRIES;
@@ -68,7 +70,8 @@ export class ExpiringEntries {
 
   /** Deletes up to `maxEntries` entries whose deadlines are not after `throughMs`. Returns how many were live at `nowMs`. */
   deleteFirst(prefix: Uint8Array, maxEntries: number, throughMs: number, nowMs: number): number {
-    const live = this.#deleteFirst(this.listOf(prefix), maxEntries, throughMs, nowMs);
+    const list = this.listOf(prefix);
+    const live = list === format.NO_LIST ? 0 : this.#deleteFirst(list, maxEntries, throughMs, nowMs);
     this.#deleteIfEmpty(this.#findHead(prefix));
     return live;
   }
@@ -78,25 +81,28 @@ export class ExpiringEntries {
     const id = this.#records.header(ref).tiebreak;
     this.#deleteFirst(id + ENTRIES, EXPIRY_STEP_ENTRIES, nowMs, nowMs);
     if (this.#deleteIfEmpty(ref)) return;
-    const first = this.#records.firstRank(id + ENTRIES);
+    const first = Math.min(...Array.from({ length: this.#kind.lists }, (_, at) => this.#records.firstRank(id + ENTRIES + at)));
     // A prefix with more work goes behind the others that are due.
     this.#records.replace(ref, this.#encodeHead(id, first <= nowMs ? nowMs : first + EXPIRY_SLACK_MS));
   }
 
-  #deleteFirst(list: number, maxEntries: number, throughMs: number, nowMs: number): number {
+  #deleteFirst(firstList: number, maxEntries: number, throughMs: number, nowMs: number): number {
     const records = this.#records;
     let live = 0;
-    for (let i = 0, ref; i < maxEntries && (ref = records.seek(list)) !== 0; i++) {
-      const deadline = records.header(ref).rank;
-      if (deadline > throughMs) break;
-      if (deadline > nowMs) live++;
-      records.delete(ref);
-    }
+    for (let list = firstList, deleted = 0; list < firstList + this.#kind.lists; list++)
+      for (let ref; deleted < maxEntries && (ref = records.seek(list)) !== 0; deleted++) {
+        const deadline = records.header(ref).rank;
+        if (deadline > throughMs) break;
+        if (deadline > nowMs) live++;
+        records.delete(ref);
+      }
     return live;
   }
 
   #deleteIfEmpty(headRef: RecordRef): boolean {
-    const isEmpty = headRef !== 0 && this.#records.countOf(this.#records.header(headRef).tiebreak + ENTRIES) === 0;
+    if (headRef === 0) return false;
+    const list = this.#records.header(headRef).tiebreak + ENTRIES;
+    const isEmpty = this.#records.countOf(list, list + this.#kind.lists - 1) === 0;
     if (isEmpty) this.#records.delete(headRef);
     return isEmpty;
   }
@@ -111,6 +117,11 @@ export class ExpiringEntries {
   }
 }
 
+/** Returns the position of an entry's list among those of its prefix. */
+export function entryListOf(list: number): number {
+  return (list % format.LISTS_PER_PREFIX) - ENTRIES;
+}
+
 /** Returns which record of this kind a snapshot's record is, if its header is valid. The caller checks an entry's body. */
 export function classifyRecord(
   kind: ExpiringKind,
@@ -120,8 +131,9 @@ export function classifyRecord(
 ): "head" | "entry" | undefined {
   const { type, extraBytes, list, rank, tiebreak } = format.headerOf(value);
   if (extraBytes !== 0 || !isCount(rank) || tiebreak === 0) return undefined;
+  const position = entryListOf(list);
   if (tag === kind.entryTag && type === kind.entryType)
-    return list > format.LISTS_PER_PREFIX && list % format.LISTS_PER_PREFIX === ENTRIES ? "entry" : undefined;
+    return list > format.LISTS_PER_PREFIX && isCount(position) && position < kind.lists ? "entry" : undefined;
   const isBare = name.length === 0 && value.length === format.HEADER_BYTES && tiebreak % format.LISTS_PER_PREFIX === 0;
   return tag === kind.headTag && type === kind.headType && list === kind.timers && isBare ? "head" : undefined;
 }

@@ -3,9 +3,28 @@
  * member computes the same budgets, from the leader's quota.
  */
 import type { UnversionedStore } from "./unversioned-store.ts";
+import { principalOf, type Caller } from "../auth/caller.ts";
 
 /** Records grow the live data only up to this fraction of the quota, so the rest is always left to keys and locks. Replicated. */
 export const RECORDS_QUOTA_SHARE: number = 7 / 8;
+/** The part of the space available to a user that all of that user's prefixes may take together. Replicated. */
+const PAYER_SHARE = 3 / 4;
+/** Below this fraction of some space, what is left of it is rationed. Replicated. */
+const SCARCE_FRACTION = 1 / 3;
+
+/** Returns the number under which a caller's records are counted. Two users have the same one with a probability of 2^-16. */
+export function payerOf(caller: Caller | undefined, featureLevel: number): number {
+  const principal = featureLevel >= 2 ? principalOf(caller) : "";
+  // FNV-1a.
+  let hash = 0x811c_9dc5;
+  for (let at = 0; at < principal.length; at++) hash = Math.imul(hash ^ principal.charCodeAt(at), 0x0100_0193);
+  return principal === "" ? 0 : 1 + ((hash >>> 0) % 0xffff);
+}
+
+/** If each of n floods takes a fixed part of the result, they leave about 1/n of the space, instead of exponentially little. */
+function ration(freeBytes: number, totalBytes: number): number {
+  return freeBytes <= 0 ? freeBytes : Math.floor(freeBytes * Math.min(1, freeBytes / (totalBytes * SCARCE_FRACTION)));
+}
 
 export class SpaceBudget {
   readonly #store: UnversionedStore;
@@ -36,5 +55,15 @@ export class SpaceBudget {
   /** Like unusedBytes(), but at most the headroom. */
   freeBytes(fraction: number, types: readonly number[]): number {
     return Math.min(this.unusedBytes(fraction, types), this.headroomBytes);
+  }
+
+  /** Returns the part of freeBytes() that one prefix may count on, if this payer fills it (decision 157). */
+  offeredBytes(fraction: number, types: readonly number[], payer: number, featureLevel: number): number {
+    if (featureLevel < 2) return this.freeBytes(fraction, types);
+    const freeBytes = Math.min(ration(this.unusedBytes(fraction, types), this.share(fraction)), this.headroomBytes);
+    if (payer === 0) return freeBytes;
+    const paidBytes = types.reduce((sum, type) => sum + this.#store.bytesOfPayer(payer, type), 0);
+    const maxBytes = Math.floor((paidBytes + freeBytes) * PAYER_SHARE);
+    return ration(maxBytes - paidBytes, maxBytes);
   }
 }

@@ -37,10 +37,12 @@ export interface UnversionedScalars {
   readonly sequence: number;
   /** The leader's storage quota, of which queues and rate limiters get a share. */
   readonly quotaBytes: number;
-  /** The window clock minus the lease clock: the time that the cluster has spent scaled to zero. */
+  /** The window clock minus the lease clock: the time that the cluster has spent scaled to zero, or as a backup. */
   readonly windowOffsetMs: number;
   /** Set by a restore until the workers of the old cluster have been removed. */
   readonly hasStaleWorkers: boolean;
+  /** Set by a restore until the first time mark, while the clocks still show the time of the backup. */
+  readonly hasStaleClocks?: true | undefined;
   /** The timestamps of this cluster's first write, and of the last write, or 0. Backups are restored and pruned by them. */
   readonly firstWriteAtMs: number;
   readonly lastWriteAtMs: number;
@@ -68,6 +70,7 @@ export class UnversionedStore implements UnversionedScalars {
   quotaBytes: number = QUOTA_BYTES_ASSUMED;
   windowOffsetMs = 0;
   hasStaleWorkers = false;
+  hasStaleClocks: true | undefined = undefined;
   firstWriteAtMs = 0;
   lastWriteAtMs = 0;
   /** The logical size of all records. */
@@ -87,6 +90,8 @@ export class UnversionedStore implements UnversionedScalars {
   /** All zero. Replacing a prefix's only record would otherwise allocate. */
   #spareTotals: ListTotals | undefined = undefined;
   readonly #bytesByType = new Float64Array(256);
+  /** By `payer << 8 | type`, and only while it is not 0. */
+  readonly #bytesByPayer = new Map<number, number>();
 
   constructor(options: TableOptions, usage: UsageRecorder) {
     this.#options = options;
@@ -107,7 +112,7 @@ export class UnversionedStore implements UnversionedScalars {
     return this.table!.value(ref);
   }
 
-  header(ref: RecordRef): RecordHeader {
+  header(ref: RecordRef): Required<RecordHeader> {
     return readHeader(this.table!.slabView(ref), this.table!.valueOffset(ref));
   }
 
@@ -159,6 +164,10 @@ export class UnversionedStore implements UnversionedScalars {
 
   bytesOfType(type: number): number {
     return this.#bytesByType[type]!;
+  }
+
+  bytesOfPayer(payer: number, type: number): number {
+    return this.#bytesByPayer.get((payer << 8) | type) ?? 0;
   }
 
   /** Returns an ID for a new prefix of lists. */
@@ -213,6 +222,7 @@ export class UnversionedStore implements UnversionedScalars {
     if (!isQuota(quotaBytes) || !isCount(windowOffsetMs) || typeof hasStaleWorkers !== "boolean") return false;
     if (!isTimestamp(firstWriteAtMs) || !isTimestamp(lastWriteAtMs)) return false;
     Object.assign(this, { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers, firstWriteAtMs, lastWriteAtMs });
+    this.hasStaleClocks = parsedFields(parsed)["hasStaleClocks"] === true || undefined;
     return true;
   }
 
@@ -257,13 +267,18 @@ export class UnversionedStore implements UnversionedScalars {
     assert(isLinked, "no two records have the same position");
   }
 
-  #account(ref: RecordRef, { type, list, extraBytes }: RecordHeader, sign: 1 | -1): void {
+  #account(ref: RecordRef, { type, payer = 0, list, extraBytes }: RecordHeader, sign: 1 | -1): void {
     const keyBytes = this.table!.keyBytes(ref);
     const valueBytes = this.table!.valueBytes(ref);
     const bytes = recordBytes(keyBytes, valueBytes);
     this.bytes += sign * bytes;
     if (sign < 0) this.supersededBytes += bytes;
     this.#bytesByType[type]! += sign * (bytes + extraBytes);
+    if (payer !== 0) {
+      const paid = this.bytesOfPayer(payer, type) + sign * bytes;
+      if (paid === 0) this.#bytesByPayer.delete((payer << 8) | type);
+      else this.#bytesByPayer.set((payer << 8) | type, paid);
+    }
     if (this.#usage.isActive) this.#usage.record(this.key(ref), sign, sign * (keyBytes + valueBytes));
     if (list === NO_LIST) return;
     const id = prefixIdOf(list);
@@ -299,8 +314,8 @@ export function scalarsText(state: UnversionedScalars): string | undefined {
 }
 
 export function scalarsOf(state: UnversionedScalars): UnversionedScalars {
-  const { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers, firstWriteAtMs, lastWriteAtMs } = state;
-  return { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers, firstWriteAtMs, lastWriteAtMs };
+  const { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers, hasStaleClocks, firstWriteAtMs, lastWriteAtMs } = state;
+  return { sequence, quotaBytes, windowOffsetMs, hasStaleWorkers, hasStaleClocks, firstWriteAtMs, lastWriteAtMs };
 }
 
 function isTimestamp(timeMs: unknown): boolean {
