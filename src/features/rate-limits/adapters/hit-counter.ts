@@ -2,13 +2,14 @@
 import type { Client } from "../../../client/client.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { RateLimitWindow } from "../api.ts";
-import { checkOptions, checkTimeout } from "../../../client/validation.ts";
+import { checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
 import type { WindowLimiter } from "../client/window-limiter.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
 import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 import type { Penalty } from "../commands/limiter-command.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+import { invalidArgument } from "../../../errors.ts";
 
 /** The libraries accept fractions and Infinity, which are rounded and capped here. */
 export interface Hit {
@@ -30,6 +31,12 @@ const STORE_OPTIONS: ReadonlySet<string> = new Set(["name", "maxKeys", "ifFull",
 const clamp = (value: number, min: number, max: number): number => (value > min ? Math.min(value, max) : min);
 const toAmount = (amount: number): number => clamp(Math.trunc(amount) || 0, Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
 const toDuration = (ms: number, min = 1): number => clamp(Math.ceil(ms), min, RATE_LIMIT_WINDOW_MS_MAX);
+
+/** Rounds away from zero, so that a fraction is never free, and a reward undoes the same cost. Throws INVALID_ARGUMENT. */
+export function toCost(points: number): number {
+  if (Number.isNaN(Number(points))) throw invalidArgument("points", `must be a number, got ${describeValue(points)}`);
+  return toAmount(Math.sign(points) * Math.ceil(Math.abs(points)));
+}
 
 /**
  * Numbers the limits that have the same description, in the order of their creation, which all replicas share. Limits that
@@ -112,7 +119,7 @@ export class HitCounter {
   async hit(key: string, hit: Hit): Promise<RateLimitWindow & { readonly blockedMs: number }> {
     this.#numbers.isServing = true;
     const { max, batchesFrom = max, penalty = "none", restartsIfUnused = false } = hit;
-    const [cost, windowMs, blockMs] = [toAmount(hit.cost ?? 1), toDuration(hit.windowMs), toDuration(hit.blockMs ?? 0, 0)];
+    const [cost, windowMs, blockMs] = [toCost(hit.cost ?? 1), toDuration(hit.windowMs), toDuration(hit.blockMs ?? 0, 0)];
     const counted = { cost, max: Math.max(0, toAmount(max)), windowMs, penalty, blockMs, restartsIfUnused, batchesFrom };
     const { outcome, used, resetAfterMs, waitMs } = await this.#limiter.countHit(key, counted, this.#call);
     if (outcome !== "full") return { used, resetAfterMs, blockedMs: waitMs };
@@ -129,7 +136,7 @@ export class HitCounter {
   }
 
   async set(key: string, used: number, durationMs: number): Promise<RateLimitWindow> {
-    const window = { used: toAmount(used), resetAfterMs: toDuration(durationMs) };
+    const window = { used: toCost(used), resetAfterMs: toDuration(durationMs) };
     await this.#limiter.setHits(key, window, this.#call);
     return window;
   }

@@ -186,3 +186,12 @@ test("denied hits that extend their window are written only as it runs out, and 
     [429, 429, 429, 429, 200],
   );
 });
+
+test("a fraction of a point costs a whole one, and what is no number is rejected", async (context) => {
+  const limiter = new RateLimiterDEngine({ storeClient: (await openCluster(context)).engine("n1"), points: 3, duration: 60 });
+  assert.equal((await limiter.consume("ann", 0.5)).isFirstInDuration, true);
+  assert.deepEqual(await repeat(3, () => isAllowed(limiter.consume("ann", 0.01))), [true, true, false]);
+  assert.equal((await limiter.penalty("bob", 1.5)).consumedPoints, 2);
+  assert.equal((await limiter.reward("bob", 0.5)).consumedPoints, 1);
+  await assert.rejects(limiter.consume("bob", Number.NaN), { code: "INVALID_ARGUMENT" });
+});

@@ -4,7 +4,7 @@ import { RateLimiterRes, type IRateLimiterStoreOptions, type RateLimiterStoreAbs
 import untypedStoreBase from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
 import type { Client } from "../../../client/client.ts";
 import type { RateLimitWindow } from "../api.ts";
-import { describeLimit, HitCounters, type HitCounter } from "./hit-counter.ts";
+import { describeLimit, HitCounters, toCost, type HitCounter } from "./hit-counter.ts";
 import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
@@ -58,7 +58,7 @@ export class RateLimiterDEngine extends StoreBase {
     const threshold = Math.max(this.points + 1, blockOnConsumed, this.#memoryBlockThreshold);
     const batchesFrom = options?.isPenalty === true ? Number.POSITIVE_INFINITY : threshold;
     // A count that has just crossed a threshold would make the library store a block, for which a full limiter has no capacity.
-    const deniedCount = threshold + Math.max(1, points);
+    const deniedCount = threshold + Math.max(1, Math.ceil(points));
     return this.#counter.hit(key, { windowMs, max: this.points, cost: points, batchesFrom, deniedCount });
   }
 
@@ -72,6 +72,6 @@ export class RateLimiterDEngine extends StoreBase {
 
   protected _getRateLimiterRes(_key: string, points: number, { used, resetAfterMs }: RateLimitWindow): RateLimiterRes {
     const msBeforeNext = resetAfterMs > RATE_LIMIT_WINDOW_MS_MAX / 2 ? -1 : resetAfterMs;
-    return new RateLimiterRes(Math.max(0, this.points - used), msBeforeNext, used, used === points);
+    return new RateLimiterRes(Math.max(0, this.points - used), msBeforeNext, used, used === toCost(points ?? 0));
   }
 }

@@ -38,11 +38,7 @@ const top = recipeCommand("rate-limit top <limiter>")
   .notes("A long key is shown as # and its hash, which the other commands accept.")
   .option("--limit <n>", `Maximum number of keys. Default: ${CLI_RATE_LIMIT_KEYS_DEFAULT}`, parseInteger)
   .runs(async (client, line, signal) => {
-    const windows = new Map<string, RateLimitWindow & { readonly key: string }>();
-    for await (const window of limiterOf(client, line).listKeys({ signal })) windows.set(window.key, window);
-    const json = [...windows.values()]
-      .sort((a, b) => b.used - a.used)
-      .slice(0, line.number("limit") ?? CLI_RATE_LIMIT_KEYS_DEFAULT);
+    const json = await limiterOf(client, line).heaviestKeys(line.number("limit") ?? CLI_RATE_LIMIT_KEYS_DEFAULT, { signal });
     return { json, text: formatWindows(json) };
   });
 

@@ -102,7 +102,7 @@ export abstract class BaseLimiter {
     }
   }
 
-  /** Yields the keys that are being counted, for the CLI. One that is hit meanwhile can appear twice. */
+  /** Yields the keys that are being counted. One that is hit meanwhile can appear twice. */
   async *listKeys(options: CallOptions): AsyncGenerator<RateLimitWindow & { readonly key: string }> {
     let after: CounterPosition | undefined;
     do {
@@ -112,6 +112,15 @@ export abstract class BaseLimiter {
       for (const counter of page.counters) yield { ...counter, key: decodeText(mapKeyToBytes(counter.key)) ?? counter.key };
       after = page.next;
     } while (after !== undefined);
+  }
+
+  /** Resolves with the keys that have consumed the most, in descending order. It reads all keys. */
+  async heaviestKeys(limit: number, options: CallOptions): Promise<(RateLimitWindow & { readonly key: string })[]> {
+    const windows = new Map<string, RateLimitWindow & { readonly key: string }>();
+    const heaviest = () => [...windows.values()].sort((a, b) => b.used - a.used);
+    for await (const window of this.listKeys(options))
+      if (windows.set(window.key, window).size > 2 * limit) for (const { key } of heaviest().slice(limit)) windows.delete(key);
+    return heaviest().slice(0, limit);
   }
 
   protected abstract createHit(key: Uint8Array, options: ConsumeOptions): Consume | Take;

@@ -1,5 +1,4 @@
 /** Serves the lookups and the listing of rate limiters. */
-import { localUserOf } from "../../../core/kv/auth/caller.ts";
 import { packLimiterResult } from "../commands/limiter-result.ts";
 import { isLimiterLookup, listCounters, previewedCommand, type LimiterLookup } from "../state/limiter-lookups.ts";
 import { encodeJson } from "../../../host/text.ts";
@@ -21,7 +20,7 @@ export const LIMITER_NODE: NodeFeature = {
       const { limiters } = context.machine.features;
       const nowMs = limiters.data.windowMsAt(context.clockMs());
       if (query.kind === "counters") return encodeJson(listCounters(limiters, key, query.after, nowMs));
-      const result = limiters.preview(key, previewedCommand(query.command)!, nowMs, localUserOf(caller));
+      const result = limiters.preview(key, previewedCommand(query.command)!, nowMs, caller);
       return packLimiterResult(result).written().slice();
     },
   }),

@@ -23,6 +23,8 @@ import { packLimiterResult, type LimiterOutcome, type LimiterResult } from "../c
 import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
 import type { FeatureMachine, RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import { assert } from "../../../core/assert.ts";
+import { localUserOf, type Caller } from "../../../core/kv/auth/caller.ts";
+import { payerOf } from "../../../core/kv/unversioned/space-budget.ts";
 
 /** When a new key should be retried if other data, and not its limiter's own keys, has taken the space. Replicated. */
 const RATE_LIMIT_FULL_RETRY_MS = 1_000;
@@ -30,7 +32,7 @@ const RATE_LIMIT_FULL_RETRY_MS = 1_000;
 /** The share of the storage quota of all counters. Replicated. */
 const COUNTERS_SHARE = 1 / 8;
 
-/** One per state machine. In its methods, `nowMs` is on the window clock, and `user` is one of the auth store. */
+/** One per state machine. In its methods, `nowMs` is on the window clock. */
 export class LimiterMachine implements FeatureMachine<LimiterCommand> {
   readonly recordTypes: readonly number[] = [COUNTERS.headType, COUNTERS.entryType];
   readonly counters: ExpiringEntries;
@@ -47,7 +49,7 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
 
   apply(prefix: Uint8Array, command: LimiterCommand): void {
     const context = this.#context;
-    const result = this.#run(prefix, command, context.windowMs, context.user);
+    const result = this.#run(prefix, command, context.windowMs, context.caller);
     if (context.wantsResult) context.respond(true, packLimiterResult(result));
   }
 
@@ -55,7 +57,7 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     this.counters.onTimer(ref, this.#context.windowMs);
   }
 
-  #run(prefix: Uint8Array, command: LimiterCommand, nowMs: number, user: string | undefined): LimiterResult {
+  #run(prefix: Uint8Array, command: LimiterCommand, nowMs: number, caller: Caller | undefined): LimiterResult {
     const { counters } = this;
     if (command.kind === "resetAll") {
       const keys = counters.deleteFirst(prefix, RATE_LIMIT_PAGE_KEYS, Number.POSITIVE_INFINITY, nowMs);
@@ -70,18 +72,18 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const decision = decide(counter, command, nowMs);
     const changed = decision.counter;
     if (changed === undefined || changed === counter) return toResult(decision, counter?.id ?? 0, nowMs);
-    if (ref === 0 && !this.#hasCapacity(prefix, command, user)) {
+    if (ref === 0 && !this.#hasCapacity(prefix, command, caller)) {
       counters.deleteFirst(prefix, 1, nowMs, nowMs);
-      if (!this.#hasCapacity(prefix, command, user)) return this.#full(prefix, nowMs);
+      if (!this.#hasCapacity(prefix, command, caller)) return this.#full(prefix, nowMs);
     }
     return toResult(decision, this.#save(prefix, command.key, ref, changed), nowMs);
   }
 
   /** Returns what apply() would, without writing. It also reports whether "get" has found the limiter full. */
-  preview(prefix: Uint8Array, command: CounterCommand, nowMs: number, user: string | undefined): LimiterResult {
+  preview(prefix: Uint8Array, command: CounterCommand, nowMs: number, caller: Caller | undefined): LimiterResult {
     const ref = this.counters.find(prefix, command.key);
     const decision = decide(this.liveCounter(ref, nowMs), command, nowMs);
-    const needsCapacity = ref === 0 && decision.outcome === "done" && !this.#hasCapacity(prefix, command, user);
+    const needsCapacity = ref === 0 && decision.outcome === "done" && !this.#hasCapacity(prefix, command, caller);
     if (needsCapacity && this.#records.firstRank(this.counters.listOf(prefix)) > nowMs) return this.#full(prefix, nowMs);
     return toResult(decision, decision.counter?.id ?? 0, nowMs);
   }
@@ -100,13 +102,14 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const list = header?.list ?? scheduled;
     assert(list !== NO_LIST, "every counter is in its limiter's list, or it would never expire");
     const id = counter.id || records.sequence + 1;
-    const value = encodeCounterRecord(counter, list, id);
+    const payer = header?.payer ?? payerOf(this.#context.caller, this.#context.featureLevel);
+    const value = encodeCounterRecord(counter, list, id, payer);
     if (ref === 0) records.put(recordKey(prefix, COUNTERS.entryTag, key), value);
     else records.replace(ref, value);
     return id;
   }
 
-  #hasCapacity(prefix: Uint8Array, command: CounterCommand, user: string | undefined): boolean {
+  #hasCapacity(prefix: Uint8Array, command: CounterCommand, caller: Caller | undefined): boolean {
     if (command.kind === "refund") return true;
     const { data } = this;
     const list = this.counters.listOf(prefix);
@@ -114,11 +117,13 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const keys = list === NO_LIST ? 2 : 1;
     const bytes = keys * (prefix.length + 2) + command.key.length + COUNTER_VALUE_BYTES + (keys - 1) * HEADER_BYTES;
     const growthBytes = keys * recordBytes(0, 0) + bytes;
-    // A limiter may take as much as would remain free for all of them, so a flooded one takes half of what the others have left.
-    const maxBytes = data.budget.freeBytes(COUNTERS_SHARE, this.recordTypes) - growthBytes;
+    const { featureLevel } = this.#context;
+    // A limiter may take as much as would still be offered afterward, so a flooded one takes at most half of what is left.
+    const maxBytes =
+      data.budget.offeredBytes(COUNTERS_SHARE, this.recordTypes, payerOf(caller, featureLevel), featureLevel) - growthBytes;
     if (this.#records.bytesOf(list) + growthBytes > maxBytes) return false;
     if (!data.usageCounters.isActive) return true;
-    return data.checkUsageGrowth(recordKey(prefix, COUNTERS.headTag), { keys, bytes }, user) === undefined;
+    return data.checkUsageGrowth(recordKey(prefix, COUNTERS.headTag), { keys, bytes }, localUserOf(caller)) === undefined;
   }
 
   #full(prefix: Uint8Array, nowMs: number): LimiterResult {

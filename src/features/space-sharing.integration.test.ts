@@ -1,0 +1,70 @@
+/** How limiters and session stores share their space, applied directly to state machines. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { createCaller } from "../core/kv/auth/caller.ts";
+import type { CommandBatch } from "../core/kv/commands/command.ts";
+import type { KvMachine } from "../core/kv/machine/machine.ts";
+import { ResultReader } from "../core/kv/results/result.ts";
+import { nextEntry, newMachine, restore, serialize, apply } from "../core/kv/test/apply-helpers.ts";
+import { bytesOf } from "../core/kv/test/model.ts";
+import { LIMITER_FAMILY } from "./rate-limits/commands/limiter-codecs.generated.ts";
+import { WEB_SESSION_FAMILY } from "./web-sessions/commands/web-session-codecs.generated.ts";
+
+const KINDS: Readonly<Record<string, (batch: CommandBatch, prefix: Uint8Array, name: Uint8Array) => void>> = {
+  limiter: (batch, prefix, key) =>
+    batch.record(LIMITER_FAMILY, prefix, { kind: "consume", key, maxKeys: 1e9, cost: 1, max: 5, windowMs: 1_000 }),
+  "session store": (batch, prefix, id) =>
+    batch.record(WEB_SESSION_FAMILY, prefix, {
+      kind: "create",
+      id,
+      ttlMs: 1_000,
+      expected: id,
+      generation: id,
+      cookie: id,
+      data: id,
+    }),
+};
+
+for (const [kind, add] of Object.entries(KINDS)) {
+  /** Returns how many of `count` new entries the prefix has accepted. */
+  const fill = (machine: KvMachine, prefix: string, count: number, featureLevel: number, user?: string): number => {
+    const entry = nextEntry(machine, (batch) => {
+      for (let at = 0; at < count; at++) {
+        add(batch, bytesOf(prefix), bytesOf(String(at)));
+        if (user !== undefined) batch.setCaller(createCaller({ user }));
+      }
+    });
+    machine.begin({ ...entry, featureLevel }, true);
+    while (!machine.step(1_000));
+    let accepted = 0;
+    for (const results = new ResultReader(machine.results()); results.next();) if (results.body()[0] === 0) accepted++;
+    return accepted;
+  };
+  const flood = (prefixes: number, featureLevel: number, user?: string, quotaMiB = 4): KvMachine => {
+    const machine = newMachine();
+    machine.unversioned.quotaBytes = quotaMiB << 20;
+    for (let at = 0, count = 400 * quotaMiB; at < prefixes; at++)
+      count = fill(machine, `flood${at}/`, count, featureLevel, user) + 1;
+    return machine;
+  };
+
+  test(`a user leaves space for another's ${kind}, however many they fill, also after a snapshot`, () => {
+    const original = flood(60, 2, "eve");
+    const machine = restore(serialize(original), original.appliedIndex)!;
+    assert.deepEqual([fill(original, "more/", 50, 2, "eve") < 5, fill(machine, "more/", 50, 2, "eve") < 5], [true, true]);
+    assert.deepEqual([fill(machine, "ann/", 100, 2, "ann"), fill(machine, "application/", 100, 2)], [100, 100]);
+    apply(machine, () => {}, 10_000);
+    while (machine.unversioned.bytes > 0) apply(machine, () => {});
+    assert.ok(fill(machine, "more/", 500, 2, "eve") === 500, "expired entries no longer count");
+  });
+
+  test(`a ${kind} has space beside twelve full ones of the same user, or of the application`, () => {
+    for (const user of ["eve", undefined]) assert.equal(fill(flood(12, 2, user, 16), "logins/", 1, 2, user), 1);
+  });
+
+  test(`at feature level 1, a full ${kind} still takes a fixed part of what is left, whoever fills it`, () => {
+    const machine = flood(12, 1, "eve");
+    assert.deepEqual(serialize(machine), serialize(flood(12, 1)));
+    assert.ok(fill(machine, "logins/", 3, 1) < 3);
+  });
+}
