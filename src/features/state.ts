@@ -5,7 +5,8 @@ import { QueueMachine } from "./queues/state/queue-machine.ts";
 import { QueueRecordValidator } from "./queues/state/record-validation.ts";
 import { isLimiterRecord } from "./rate-limits/state/counter-records.ts";
 import { LimiterMachine } from "./rate-limits/state/limiter-machine.ts";
-import { WebSessionMachine, isWebSessionRecord } from "./web-sessions/state/web-session-machine.ts";
+import { WebSessionMachine } from "./web-sessions/state/web-session-machine.ts";
+import { isWebSessionRecord } from "./web-sessions/state/web-session-records.ts";
 import { TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB } from "./queues/state/queue-records.ts";
 
 /** Requires a machine for each family of commands. */

@@ -16,8 +16,8 @@ const SETTINGS = {
   cookie: { maxAge: MAX_AGE_MS, secure: false },
 };
 
-/** "remember" changes only the cookie. "slow" changes the session after the application's `pause` has resolved. */
-export type Action = "view" | "count" | "login" | "logout" | "remember" | "slow";
+/** "remember" changes only the cookie. "slow" changes the session after the application's `pause` has resolved, and "wait" does not. */
+export type Action = "view" | "count" | "login" | "logout" | "remember" | "rememberAndCount" | "slow" | "wait";
 
 export interface Application {
   readonly url: string;
@@ -33,21 +33,21 @@ interface Data {
 type Pause = () => Promise<void>;
 
 async function change(data: Data, action: Action, pause: Pause | undefined): Promise<object> {
-  if (action === "slow") await pause!();
+  if (action === "slow" || action === "wait") await pause!();
   if (action === "login") data.user = "ann";
-  if (action === "count" || action === "slow") data.count = (data.count ?? 0) + 1;
+  if (action === "count" || action === "rememberAndCount" || action === "slow") data.count = (data.count ?? 0) + 1;
   return { user: data.user, count: data.count, maxAge: Math.round(data.cookie.originalMaxAge! / MAX_AGE_MS) };
 }
 
-export async function startExpress(store: Store, pause?: Pause): Promise<Application> {
-  const app = express().use(expressSession({ ...SETTINGS, store, resave: false }));
+export async function startExpress(store: Store, pause?: Pause, rolling = true): Promise<Application> {
+  const app = express().use(expressSession({ ...SETTINGS, store, rolling, resave: false }));
   app.post("/:action", async (request, response) => {
     const action = request.params.action as Action;
     if (action === "login" || action === "logout") {
       const method = action === "login" ? "regenerate" : "destroy";
       assert.ifError(await new Promise((resolve) => request.session[method](resolve)));
     }
-    if (action === "remember") request.session.cookie.maxAge = 3 * MAX_AGE_MS;
+    if (action.startsWith("remember")) request.session.cookie.maxAge = 3 * MAX_AGE_MS;
     response.json(action === "logout" ? {} : await change(request.session, action, pause));
   });
   const server = app.listen(0, "127.0.0.1");
@@ -65,7 +65,7 @@ export async function startFastify(store: SessionStore, pause?: Pause): Promise<
     const { action } = request.params;
     if (action === "logout") return await request.session.destroy().then(() => ({}));
     if (action === "login") await request.session.regenerate();
-    if (action === "remember") request.session.options({ maxAge: 3 * MAX_AGE_MS });
+    if (action.startsWith("remember")) request.session.options({ maxAge: 3 * MAX_AGE_MS });
     return await change(request.session, action, pause);
   });
   return { url: await app.listen({ host: "127.0.0.1", port: 0 }), close: () => app.close() };

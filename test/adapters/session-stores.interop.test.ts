@@ -3,9 +3,10 @@ import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
+import { promisify } from "node:util";
 import fastifySession from "@fastify/session";
 import { RedisStore } from "connect-redis";
-import expressSession from "express-session";
+import expressSession, { type SessionData } from "express-session";
 import fc from "fast-check";
 import { createClient } from "redis";
 import { redisVersion, startRedis } from "../../bench/redis.ts";
@@ -89,19 +90,92 @@ test("our store agrees with the memory store of @fastify/session", async (contex
   assert.equal(await compare(context, cluster, [ours, theirs], [...ACTIONS, "remember"]), undefined);
 });
 
+const WITH_REDIS = { ...TEST_TIMEOUT, skip: redisVersion() === undefined && "Redis is not installed" };
+
+async function openRedis(context: TestContext) {
+  const server = await startRedis(temporaryDirectory() + path.sep, "none");
+  const client = await createClient({ socket: { host: "127.0.0.1", port: server.port } }).connect();
+  context.after(() => client.close().then(() => server.close()));
+  return { client, port: server.port };
+}
+
+const serializer = {
+  stringify: (session: SessionData): string => btoa(JSON.stringify(session)),
+  parse: async (text: string): Promise<SessionData> => JSON.parse(atob(text)) as SessionData,
+};
+const ttlMs = (session: SessionData): number => ("user" in session ? 2 : 0.5) * MAX_AGE_MS;
+/** Our options, and those of connect-redis. */
+const OPTIONS = {
+  "its defaults": [{}, {}],
+  disableTouch: [{ disableTouch: true }, { disableTouch: true }],
+  disableTTL: [{ disableTTL: true }, { disableTTL: true }],
+  "a function as ttl": [{ ttlMs }, { ttl: (session: SessionData) => ttlMs(session) / 1_000 }],
+  "a serializer": [{ serializer }, { serializer }],
+} as const;
+
 // "remember" is left out, because connect-redis forgets a change of the cookie alone.
-test(
-  "our store agrees with connect-redis",
-  { skip: redisVersion() === undefined && "Redis is not installed" },
-  async (context) => {
-    const server = await startRedis(temporaryDirectory() + path.sep, "none");
-    const client = await createClient({ socket: { host: "127.0.0.1", port: server.port } }).connect();
-    context.after(() => client.close().then(() => server.close()));
+for (const [name, [ourOptions, theirOptions]] of Object.entries(OPTIONS)) {
+  test(`our store agrees with connect-redis, with ${name}`, WITH_REDIS, async (context) => {
+    const { client } = await openRedis(context);
     const cluster = await openCluster(context);
-    const ours = await startExpress(createExpressSessionStore(cluster.engine("n1")));
-    const theirs = await startExpress(new RedisStore({ client }));
+    const stores = [
+      createExpressSessionStore(cluster.engine("n1"), ourOptions),
+      new RedisStore({ client, ...theirOptions }),
+    ] as const;
+    const rolling = name !== "disableTouch";
+    const applications = [
+      await startExpress(stores[0], undefined, rolling),
+      await startExpress(stores[1], undefined, rolling),
+    ] as const;
     const onPause = (ms: number): Promise<unknown> => client.eval(SHORTEN_TTLS, { arguments: [String(ms)] });
-    assert.equal(await compare(context, cluster, [ours, theirs], ACTIONS, onPause), undefined);
+    assert.equal(await compare(context, cluster, applications, ACTIONS, onPause), undefined);
+    const inventories = stores.map(async (store) => {
+      const call = (method: "clear" | "set" | "ids" | "all" | "length", ...args: unknown[]): Promise<never> =>
+        Reflect.apply(promisify(store[method] as () => void), store, args) as Promise<never>;
+      await call("clear");
+      await call("set", "a", { cookie: {}, user: "ann" });
+      await call("set", "expired", { cookie: { expires: new Date(0) } });
+      return [await call("length"), ((await call("ids")) as string[]).toSorted(), ((await call("all")) as object[]).length];
+    });
+    assert.deepEqual(await inventories[0], await inventories[1]);
+  });
+}
+
+test(
+  "across processes, a slow request that changes nothing undoes as little as with connect-redis",
+  WITH_REDIS,
+  async (context) => {
+    const { port } = await openRedis(context);
+    const events = new EventEmitter();
+    const cluster = await ProcessCluster.create<ReplicaCommand>({
+      program: new URL("session-replica-process.js", import.meta.url),
+      nodes: 3,
+      engine: { timeoutMs: 60_000 },
+      onNotification: () => events.emit("paused"),
+    });
+    context.after(() => cluster.close());
+    await cluster.start();
+    const [slow, fast] = await Promise.all(
+      cluster.nodes.map(async (node) => ({
+        ...(await node.request<Record<"express" | "fastify", string>>({ kind: "listen" })),
+        redis: await node.request<string>({ kind: "listenWithRedis", port }),
+      })),
+    );
+    const browsers = { redis: new Browser(), express: new Browser(), fastify: new Browser() };
+    const libraries = ["redis", "express", "fastify"] as const;
+    for (const library of libraries) {
+      await browsers[library].send(slow![library], "login");
+      const paused = once(events, "paused");
+      const inFlight = browsers[library].send(slow![library], "wait");
+      await paused;
+      await browsers[library].send(fast![library], "rememberAndCount");
+      await cluster.nodes[0]!.request({ kind: "resume" });
+      await inFlight;
+      assert.deepEqual(await browsers[library].send(fast![library], "view"), { user: "ann", count: 1, maxAge: 3 }, library);
+    }
+    assert.deepEqual(await cluster.nodes[0]!.request({ kind: "logOut", user: "ann" }), [1, 1]);
+    for (const library of libraries.slice(1))
+      assert.equal((await browsers[library].send(fast![library], "view")).user, undefined);
   },
 );
 

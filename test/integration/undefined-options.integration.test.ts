@@ -9,11 +9,11 @@ import assert from "node:assert/strict";
 import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
-import type { BackupOptions, BucketRestoreOptions } from "d-engine";
-import { dashboard, type DashboardOptions } from "d-engine/dashboard";
 import {
   Engine,
   EngineError,
+  type BackupOptions,
+  type BucketRestoreOptions,
   type AuditOptions,
   type AuditRule,
   type CallOptions,
@@ -69,12 +69,14 @@ import {
   type PeerTlsOptions,
   type WatchOptions,
 } from "d-engine";
+import { dashboard, type DashboardOptions } from "d-engine/dashboard";
 import { createExpressStore, type RateLimitStoreOptions } from "d-engine/express-rate-limit";
-import { createExpressSessionStore, type SessionStoreOptions } from "d-engine/express-session";
+import { createExpressSessionStore, type ExpressSessionStoreOptions, type SessionStoreOptions } from "d-engine/express-session";
 import { dEnginePlugin, type DEnginePluginOptions } from "d-engine/fastify";
 import { D_ENGINE, DEngineModule, type DEngineModuleOptions } from "d-engine/nestjs";
 import { createAdapter, type SocketIoAdapterOptions } from "d-engine/socket.io";
 import { NestFactory } from "@nestjs/core";
+import type { SessionData } from "express-session";
 import { fastify } from "fastify";
 import { z } from "zod";
 import { connect, type ConnectAuthOptions, type ConnectOptions, type ConnectTlsOptions } from "d-engine/client";
@@ -525,7 +527,16 @@ test("connect() ignores undefined options", async () => {
 test("the adapters ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const open = () => engine.namespace("app/");
-  const sessions: Undefined<SessionStoreOptions> = { name: undefined, defaultTtlMs: undefined, timeoutMs: undefined };
+  const sessions: Undefined<ExpressSessionStoreOptions<SessionData> & SessionStoreOptions<SessionData>> = {
+    disableTouch: undefined,
+    userOf: undefined,
+    ttlMs: undefined,
+    disableTTL: undefined,
+    serializer: undefined,
+    name: undefined,
+    defaultTtlMs: undefined,
+    timeoutMs: undefined,
+  };
   assert.ifError(await new Promise((resolve) => createExpressSessionStore(engine, sessions).get("a", resolve)));
   const store: Undefined<RateLimitStoreOptions> = {
     name: undefined,

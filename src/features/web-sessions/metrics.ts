@@ -4,7 +4,7 @@ import { scrapeRequest, labelsOf, metricIfAny } from "../../engine/metrics/scrap
 import { readWebSessionStores } from "./client/web-session-store.ts";
 import type { WebSessionUsage } from "./state/web-session-machine.ts";
 
-/** Maximum number of session stores in the metrics. Each adds three series. */
+/** Maximum number of session stores in the metrics. Each adds four series. */
 const WEB_SESSION_METRICS_STORES_MAX = 100;
 
 export async function webSessionMetrics(lister: Lister): Promise<string> {
@@ -15,6 +15,7 @@ export async function webSessionMetrics(lister: Lister): Promise<string> {
   };
   return (
     gauge("web_sessions", "The number of sessions in a session store.", "sessions") +
+    gauge("web_sessions_empty", "The number of those that have no data, and may be evicted.", "emptySessions") +
     gauge("web_session_bytes", "The size of a session store.", "bytes") +
     gauge("web_session_max_bytes", "The size up to which a session store accepts new sessions.", "maxBytes")
   );

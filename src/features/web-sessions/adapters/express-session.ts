@@ -2,13 +2,18 @@
 /* oxlint-disable typescript/no-misused-promises -- as with connect-redis, a call without a callback can be awaited */
 import expressSession, { type Session, type SessionData, type Store } from "express-session";
 import type { Client } from "../../../client/client.ts";
-import { CREATED, SessionBackend, type Callback, type SessionOrigin } from "./session-backend.ts";
-import type { SessionStoreOptions } from "../api.ts";
+import { CREATED, SessionBackend, originOfLoaded, type Callback, type SessionOrigin } from "./session-backend.ts";
+import type { UserSessions, ExpressSessionStoreOptions } from "../api.ts";
+import type { WebSession } from "../client/web-session-store.ts";
 
 /** Number of IDs under which the Express store recognizes one object. An application may reuse a cookie for all sessions. */
 const SESSION_IDS_PER_OBJECT_MAX = 8;
 
-export type { SessionStoreOptions } from "../api.ts";
+export type { ExpressSessionStoreOptions, SessionStoreOptions, UserSessions } from "../api.ts";
+
+export type ExpressSessionStore = Store &
+  Required<Pick<Store, "all" | "length" | "clear" | "touch">> &
+  UserSessions<SessionData> & { ids(callback?: (error: unknown, ids?: string[]) => void): Promise<string[]> };
 
 /**
  * Creates a store that all replicas share. A logout takes effect on all of them at once, and a request that was in flight
@@ -19,23 +24,20 @@ export type { SessionStoreOptions } from "../api.ts";
  */
 export function createExpressSessionStore(
   client: Client,
-  options?: SessionStoreOptions,
-): Store & Required<Pick<Store, "all" | "length" | "clear" | "touch">> {
-  return new ExpressSessionStore(new SessionBackend(client, options));
+  options?: ExpressSessionStoreOptions<SessionData>,
+): ExpressSessionStore {
+  return new BackendStore(new SessionBackend(client, options as ExpressSessionStoreOptions<WebSession>));
 }
 
-interface Origin extends SessionOrigin {
-  /** Known from the session's read until its next write. */
-  deadline?: number | undefined;
-}
+type Listed<Listable> = Listable & { readonly id: string };
 
-class ExpressSessionStore extends expressSession.Store {
+class BackendStore extends expressSession.Store {
   readonly #backend: SessionBackend;
   /**
    * set() does not say whether a session is new. One that has been in the store may only be updated, so that a late save
    * cannot revive it. It is recognized by its identity, or by that of its cookie, which a shallow copy shares.
    */
-  readonly #origins = new WeakMap<object, readonly Origin[]>();
+  readonly #origins = new WeakMap<object, readonly SessionOrigin[]>();
 
   constructor(backend: SessionBackend) {
     super();
@@ -45,7 +47,7 @@ class ExpressSessionStore extends expressSession.Store {
   get(id: string, callback?: Callback<SessionData | null>): Promise<SessionData | null> {
     const loaded = this.#backend.get(id).then((stored) => {
       if (stored === undefined) return null;
-      return this.#remember(stored.session as SessionData, { id, creation: CREATED, deadline: stored.deadline });
+      return this.#remember(stored.session as SessionData, originOfLoaded(id, stored));
     });
     return this.#backend.settle(loaded, callback);
   }
@@ -58,24 +60,25 @@ class ExpressSessionStore extends expressSession.Store {
 
   set(id: string, session: SessionData, callback?: Callback): Promise<void> {
     const origin = this.#originOf(id, session) ?? { id, creation: undefined };
-    origin.deadline = undefined;
     this.#remember(session, origin);
     return this.#backend.settle(this.#backend.createOrUpdate(origin, session), callback);
   }
 
   override touch(id: string, session: SessionData, callback?: Callback): Promise<void> | void {
     const backend = this.#backend;
-    const ttlMs = backend.ttlOf(session);
-    const origin = this.#originOf(id, session);
-    const known = origin?.deadline;
+    const origin = this.#originOf(id, session) ?? { id, creation: undefined };
+    let isDue: boolean;
+    try {
+      isDue = backend.touches && (origin.deadline === undefined || backend.isTouchDue(origin.deadline, backend.ttlOf(session)));
+    } catch (error) {
+      return backend.settle(Promise.reject(error as Error), callback);
+    }
     // If the callback is synchronous, express-session sends the response in one piece instead of two.
-    if (known !== undefined && !backend.isTouchDue(known, ttlMs)) return callback?.(null);
-    const touch = async (): Promise<void> => {
-      const deadline = known ?? (await backend.get(id))?.deadline;
-      if (deadline !== undefined && backend.isTouchDue(deadline, ttlMs)) await backend.touch(id, session, ttlMs);
-      if (origin !== undefined) origin.deadline = undefined;
-    };
-    return backend.settle(touch(), callback);
+    if (!isDue) return callback?.(null);
+    return backend.settle(
+      backend.extend(origin, session).then(() => {}),
+      callback,
+    );
   }
 
   destroy(id: string, callback?: Callback): Promise<void> {
@@ -90,25 +93,45 @@ class ExpressSessionStore extends expressSession.Store {
   }
 
   override all(callback?: Callback<SessionData[]>): Promise<SessionData[]> {
-    const collect = async (): Promise<SessionData[]> => {
-      const sessions: SessionData[] = [];
-      for await (const each of this.#backend.list())
-        sessions.push(this.#remember(each as unknown as SessionData, { id: each.id, creation: CREATED }));
-      return sessions;
-    };
-    return this.#backend.settle(collect(), callback);
+    return this.#backend.settle(
+      this.#map((session) => this.#rememberListed(session)),
+      callback,
+    );
+  }
+
+  ids(callback?: Callback<string[]>): Promise<string[]> {
+    return this.#backend.settle(
+      this.#map(({ id }) => id),
+      callback,
+    );
   }
 
   override length(callback?: Callback<number>): Promise<number> {
-    const count = async (): Promise<number> => {
-      let sessions = 0;
-      for await (const _ of this.#backend.list()) sessions++;
-      return sessions;
-    };
-    return this.#backend.settle(count(), callback);
+    return this.#backend.settle(
+      this.#map(() => 0).then(({ length }) => length),
+      callback,
+    );
   }
 
-  #remember<T extends SessionData>(session: T, origin: Origin): T {
+  async listByUser(user: string | number): Promise<Listed<SessionData>[]> {
+    return (await this.#backend.listByUser(user)).map((session) => this.#rememberListed(session));
+  }
+
+  destroyByUser(...args: Parameters<SessionBackend["logOut"]>): Promise<number> {
+    return this.#backend.logOut(...args);
+  }
+
+  async #map<T>(map: (session: Listed<WebSession>) => T): Promise<T[]> {
+    const results: T[] = [];
+    for await (const session of this.#backend.list()) results.push(map(session));
+    return results;
+  }
+
+  #rememberListed(session: Listed<WebSession>): Listed<SessionData> {
+    return this.#remember(session as Listed<SessionData>, { id: session.id, creation: CREATED });
+  }
+
+  #remember<T extends SessionData>(session: T, origin: SessionOrigin): T {
     for (const key of session.cookie instanceof Object ? [session, session.cookie] : [session]) {
       const others = this.#origins.get(key)?.filter(({ id }) => id !== origin.id) ?? [];
       this.#origins.set(key, [origin, ...others.slice(0, SESSION_IDS_PER_OBJECT_MAX - 1)]);
@@ -116,8 +139,8 @@ class ExpressSessionStore extends expressSession.Store {
     return session;
   }
 
-  #originOf(id: string, session: SessionData): Origin | undefined {
-    const find = (key: object): Origin | undefined => this.#origins.get(key)?.find((origin) => origin.id === id);
+  #originOf(id: string, session: SessionData): SessionOrigin | undefined {
+    const find = (key: object): SessionOrigin | undefined => this.#origins.get(key)?.find((origin) => origin.id === id);
     return find(session) ?? find(session.cookie);
   }
 }

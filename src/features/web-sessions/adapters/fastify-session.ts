@@ -1,16 +1,19 @@
 /** d-engine/fastify-session: a store for @fastify/session. */
 import type { SessionStore } from "@fastify/session";
+import type { Session } from "fastify";
 import type { Client } from "../../../client/client.ts";
 import type { WebSession } from "../client/web-session-store.ts";
-import { SessionBackend, type SessionOrigin } from "./session-backend.ts";
-import type { SessionStoreOptions } from "../api.ts";
+import { SessionBackend, SESSION_STORE_OPTIONS, CREATED, originOfLoaded, type SessionOrigin } from "./session-backend.ts";
+import type { SessionStoreOptions, UserSessions } from "../api.ts";
+import { checkOptions } from "../../../client/validation.ts";
 
-export type { SessionStoreOptions } from "../api.ts";
+export type { SessionStoreOptions, UserSessions } from "../api.ts";
 
 interface FastifySession extends WebSession {
-  readonly __fastifySessionMetadata?: { readonly generation: string };
   isModified?(): boolean;
 }
+
+const ORIGIN = Symbol("origin");
 
 /**
  * Creates a store that all replicas share. A logout takes effect on all of them at once, and a request that was in flight
@@ -19,27 +22,28 @@ interface FastifySession extends WebSession {
  * @example
  * await app.register(fastifySession, { store: createFastifySessionStore(engine), secret, saveUninitialized: false });
  */
-export function createFastifySessionStore(client: Client, options?: SessionStoreOptions): SessionStore {
-  const backend = new SessionBackend(client, options);
-  /** The plugin calls set() until a save of the session has succeeded. */
+export function createFastifySessionStore(
+  client: Client,
+  options?: SessionStoreOptions<Session>,
+): SessionStore & UserSessions<Session> {
+  checkOptions(options, SESSION_STORE_OPTIONS, "options");
+  const backend = new SessionBackend(client, options as SessionStoreOptions<WebSession>);
+  /** Those of the sessions that the plugin has passed to set(), which it does until a save has succeeded. */
   const origins = new WeakMap<object, SessionOrigin>();
 
   /** The plugin has no touch. By default it saves on every request, which must not cost a write each. */
   async function replace(id: string, expected: string, session: FastifySession): Promise<boolean> {
-    const [generation, ttlMs] = [generationOf(id, session), backend.ttlOf(session)];
-    if (generation === expected && session.isModified?.() === false) {
-      const stored = await backend.get(id);
-      if (stored === undefined || generationOf(id, stored.session) !== expected) return false;
-      if (cookieSettingsOf(stored.session) === cookieSettingsOf(session))
-        return !backend.isTouchDue(stored.deadline, ttlMs) || (await backend.touch(id, session, ttlMs, expected));
-    }
-    return await backend.save(id, session, ttlMs, generation, expected);
+    const generation = generationOf(id, session);
+    const origin = [origins.get(session), findOrigin(session)].find((each) => each?.id === id) ?? { id, creation: CREATED };
+    if (generation !== expected || session.isModified?.() !== false)
+      return await backend.saveChanges(origin, session, generation, expected);
+    return await backend.extend(origin, session, generation, backend.touches);
   }
 
   return {
     get: (id, callback) =>
       void backend.settle(
-        backend.get(id).then((stored) => stored?.session as never),
+        backend.get(id).then((stored) => (stored && attachOrigin(stored.session, originOfLoaded(id, stored))) as never),
         callback,
       ),
     set: (id, session, callback) => {
@@ -49,16 +53,30 @@ export function createFastifySessionStore(client: Client, options?: SessionStore
     compareAndSet: (id, expected, session, callback) =>
       void backend.settle(replace(id, expected, session).then(checkFound), callback),
     destroy: (id, callback) => void backend.settle(backend.destroy(id), callback),
+    listByUser: (user) => backend.listByUser(user) as never,
+    destroyByUser: (user, destroyOptions) => backend.logOut(user, destroyOptions),
   };
+}
+
+/**
+ * The plugin copies what get() returns, so no object identifies a loaded session. It does spread the result of the cookie's
+ * toJSON() into private options, which options() and regenerate() keep, and the application never sees.
+ */
+function attachOrigin(session: WebSession, origin: SessionOrigin): WebSession {
+  const { cookie } = session;
+  if (cookie) Object.defineProperty(cookie, "toJSON", { value: () => ({ ...cookie, [ORIGIN]: origin }) });
+  return session;
+}
+
+function findOrigin(session: object): SessionOrigin | undefined {
+  const fields = session as Readonly<Record<symbol, { readonly [ORIGIN]?: SessionOrigin } | undefined>>;
+  const key = Object.getOwnPropertySymbols(session).find((each) => fields[each]?.[ORIGIN] !== undefined);
+  return key && fields[key]![ORIGIN];
 }
 
 /** regenerate() keeps the ID under which a session is stored, and changes its generation. */
 function generationOf(id: string, session: FastifySession): string {
   return session.__fastifySessionMetadata?.generation ?? id;
-}
-
-function cookieSettingsOf({ cookie }: WebSession): string {
-  return JSON.stringify(cookie, (name, value: unknown) => (name === "expires" || name === "originalExpires" ? undefined : value));
 }
 
 /** The plugin recognizes this code, and clears the cookie. */

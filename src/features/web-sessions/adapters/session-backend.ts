@@ -1,14 +1,28 @@
 /** Adapts a WebSessionStore to the conventions that express-session and @fastify/session share. */
 import type { Client } from "../../../client/client.ts";
-import { checkNumber, checkOptions, checkTimeout } from "../../../client/validation.ts";
-import { EngineError } from "../../../errors.ts";
+import { checkNumber, checkOptions, checkTimeout, checkFlag, checkCallback, describeValue } from "../../../client/validation.ts";
+import { EngineError, invalidArgument } from "../../../errors.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
-import { WebSessionStore, type WebSession } from "../client/web-session-store.ts";
+import {
+  WebSessionStore,
+  isEmptySession,
+  encodeCookie,
+  type WebSession,
+  type EncodedWebSession,
+  type StoredWebSession,
+  type WebSessionCookie,
+} from "../client/web-session-store.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
-import type { SessionStoreOptions } from "../api.ts";
+import type { ExpressSessionStoreOptions } from "../api.ts";
+import { encodeKey } from "../../../client/scope/record-names.ts";
+import { equalBytes } from "../../../core/bytes.ts";
+import type { WebSessionBody } from "../commands/web-session-command.ts";
+import { decodeJson } from "../../../host/text.ts";
 
 /** The TTL of a session whose cookie has no expiry. It is that of connect-redis. */
 const SESSION_TTL_MS_DEFAULT = 86_400_000;
+/** express-session computes a cookie's maxAge anew from two readings of the clock, so it can lose this much without a change. */
+const MAX_AGE_DRIFT_MS_MAX = 100;
 
 export type Callback<T = void> = (error: unknown, result?: T) => void;
 
@@ -17,26 +31,53 @@ export interface SessionOrigin {
   readonly id: string;
   /** The save that has created the session, or may yet do so. Undefined while the session is certainly new. */
   creation: Promise<unknown> | undefined;
+  /** What the request has loaded or last saved, which shows what it has changed since. Unknown while a save is in flight. */
+  body?: Pick<WebSessionBody, "cookie" | "data"> | undefined;
+  isEmpty?: boolean | undefined;
+  lastSave?: EncodedWebSession;
+  /** Known from the session's read until its next write. */
+  deadline?: number | undefined;
 }
 
 /** The creation of a session that is known to have been in the store. */
 export const CREATED: Promise<unknown> = Promise.resolve();
 
-const OPTIONS: ReadonlySet<string> = new Set(["name", "defaultTtlMs", "timeoutMs"]);
+export const SESSION_STORE_OPTIONS: ReadonlySet<string> = new Set([
+  "name",
+  "defaultTtlMs",
+  "disableTouch",
+  "userOf",
+  "timeoutMs",
+]);
+const EXPRESS_OPTIONS: ReadonlySet<string> = new Set([...SESSION_STORE_OPTIONS, "ttlMs", "disableTTL", "serializer"]);
+const DESTROY_OPTIONS: ReadonlySet<string> = new Set(["except"]);
+
+export function originOfLoaded(id: string, { session, body, deadline }: StoredWebSession): SessionOrigin {
+  return { id, creation: CREATED, body, isEmpty: isEmptySession(session), deadline };
+}
 
 export class SessionBackend extends WebSessionStore {
-  readonly #defaultTtlMs: number;
+  /** Whether a request that changes nothing extends its session. */
+  readonly touches: boolean;
+  readonly #options: ExpressSessionStoreOptions<WebSession>;
   readonly #onUnreportedError: (error: unknown) => void;
 
-  constructor(client: Client, options: SessionStoreOptions = {}) {
+  constructor(client: Client, options: ExpressSessionStoreOptions<WebSession> = {}) {
     checkClient(client);
-    checkOptions(options, OPTIONS, "options");
-    const { name = "default", defaultTtlMs = SESSION_TTL_MS_DEFAULT, timeoutMs } = options;
+    checkOptions(options, EXPRESS_OPTIONS, "options");
+    const { name = "default", defaultTtlMs, disableTouch, disableTTL, userOf, ttlMs, serializer, timeoutMs } = options;
     checkNumber(defaultTtlMs, "defaultTtlMs", { min: 1 });
+    checkFlag(disableTouch, "disableTouch");
+    checkFlag(disableTTL, "disableTTL");
+    if (userOf !== undefined) checkCallback(userOf, "userOf");
+    if (ttlMs !== undefined) checkCallback(ttlMs, "ttlMs");
+    if (serializer !== undefined && (typeof serializer?.parse !== "function" || typeof serializer.stringify !== "function"))
+      throw invalidArgument("serializer", "must have the methods parse and stringify");
     checkTimeout(timeoutMs);
     const scope = scopeOf(client);
-    super(scope, name, { timeoutMs });
-    this.#defaultTtlMs = defaultTtlMs;
+    super(scope, name, { timeoutMs }, { userOf, serializer });
+    this.touches = !disableTouch && !disableTTL;
+    this.#options = { ...options };
     this.#onUnreportedError = (error) =>
       scope.host.log?.({
         level: "warn",
@@ -45,10 +86,15 @@ export class SessionBackend extends WebSessionStore {
       });
   }
 
-  ttlOf({ cookie }: WebSession): number {
+  /** Throws INVALID_ARGUMENT, or what the option `ttlMs` throws. */
+  ttlOf(session: WebSession): number {
+    const { ttlMs: customTtlMs, defaultTtlMs = SESSION_TTL_MS_DEFAULT, disableTTL } = this.#options;
+    const expiresAt = expiryOf(session.cookie);
     // oxlint-disable-next-line no-restricted-globals -- the library has computed `expires` from the real time
-    const ttlMs = cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : Number.NaN;
-    return Number.isNaN(ttlMs) ? this.#defaultTtlMs : Math.max(0, ttlMs);
+    const ttlMs = customTtlMs ? customTtlMs(session) : Number.isNaN(expiresAt) ? defaultTtlMs : expiresAt - Date.now();
+    if (typeof ttlMs !== "number" || Number.isNaN(ttlMs))
+      throw invalidArgument("ttlMs", `must return a number, got ${describeValue(ttlMs)}`);
+    return ttlMs <= 0 ? 0 : disableTTL ? Number.POSITIVE_INFINITY : Math.ceil(ttlMs);
   }
 
   /**
@@ -56,8 +102,8 @@ export class SessionBackend extends WebSessionStore {
    * out. A save that has lost against a logout succeeds, as if it had come first.
    */
   async createOrUpdate(origin: SessionOrigin, session: WebSession, generation = ""): Promise<void> {
-    const { id, creation } = origin;
-    const saved = this.save(id, session, this.ttlOf(session), generation, creation && generation);
+    const { creation } = origin;
+    const saved = this.saveChanges(origin, session, generation, creation && generation);
     origin.creation ??= saved;
     try {
       if (await saved) origin.creation = CREATED;
@@ -69,9 +115,87 @@ export class SessionBackend extends WebSessionStore {
     }
   }
 
+  /** Like save(), but only extends a session whose data the request has not changed. */
+  async saveChanges(
+    origin: SessionOrigin,
+    session: WebSession,
+    generation: string,
+    expected: string | undefined,
+  ): Promise<boolean> {
+    const { id, body, isEmpty: wasEmpty } = origin;
+    const encoded = this.encode(session);
+    if (expected === generation && body !== undefined && equalBytes(body.data, encoded.data))
+      return await this.extend(origin, session, generation);
+    const isEmpty = encoded.contents === "empty";
+    Object.assign(origin, { body: undefined, deadline: undefined, isEmpty: wasEmpty && isEmpty, lastSave: encoded });
+    const isSaved = await this.save(id, encoded, this.ttlOf(session), { generation, expected, wasEmpty });
+    if (isSaved && origin.lastSave === encoded) Object.assign(origin, { body: encoded, isEmpty });
+    return isSaved;
+  }
+
+  /**
+   * Ends a request that has changed no data. It stores the cookie only if the request has changed that, or if the session is due
+   * for an extension that undoes no other request's change. Resolves with whether the session still exists.
+   */
+  async extend(origin: SessionOrigin, { cookie }: WebSession, generation = "", touches = true): Promise<boolean> {
+    const { id, body } = origin;
+    const stored = await this.get(id);
+    if (stored === undefined || !equalBytes(stored.body.generation, encodeKey(generation))) return false;
+    const differs = !haveSameSettings(stored.session.cookie, cookie);
+    const isOvertaken = body !== undefined && !equalBytes(body.cookie, stored.body.cookie);
+    const isChanged = isOvertaken ? !haveSameSettings(decodeJson(body.cookie), cookie) : differs;
+    const ttlMs = this.ttlOf({ ...stored.session, cookie });
+    const wouldUndo = isOvertaken && (differs || ttlMs < this.remainingMs(stored.deadline));
+    if (!isChanged && (wouldUndo || !touches || !this.isTouchDue(stored.deadline, ttlMs))) return true;
+    origin.deadline = undefined;
+    const encoded = encodeCookie(cookie);
+    const exists = await this.touch(id, stored, encoded, ttlMs, isChanged);
+    if (body !== undefined && origin.body === body) origin.body = { data: body.data, cookie: encoded };
+    return exists;
+  }
+
+  async listByUser(user: string | number): Promise<(WebSession & { readonly id: string })[]> {
+    this.#checkUserOf();
+    const sessions = [];
+    for await (const session of this.list(user ?? "")) sessions.push(session);
+    return sessions;
+  }
+
+  async logOut(user: string | number, options?: { readonly except?: string | undefined }): Promise<number> {
+    this.#checkUserOf();
+    checkOptions(options, DESTROY_OPTIONS, "options");
+    return await this.destroyByUser(user, options?.except);
+  }
+
+  #checkUserOf(): void {
+    if (this.#options.userOf === undefined)
+      throw invalidArgument(
+        "userOf",
+        "must be an option of the store, such as (session) => session.userId, to find a user's sessions",
+      );
+  }
+
   /** Returns the promise, which need not be awaited: `request.session.destroy()` passes no callback, and must not crash. */
   settle<T>(result: Promise<T>, callback: Callback<T> | undefined): Promise<T> {
     void result.then((value) => callback?.(null, value), callback ?? this.#onUnreportedError);
     return result;
   }
+}
+
+/** Returns NaN if the cookie has no expiry. */
+function expiryOf(cookie: WebSessionCookie | undefined): number {
+  // oxlint-disable-next-line no-restricted-globals -- this reads no clock
+  return cookie?.expires ? new Date(cookie.expires).getTime() : Number.NaN;
+}
+
+/** Returns whether two cookies differ in nothing but when their maxAge began. */
+function haveSameSettings(a: WebSessionCookie | undefined, b: WebSessionCookie | undefined): boolean {
+  const [first, second] = [a?.originalMaxAge, b?.originalMaxAge];
+  const haveSameLifetime =
+    first && second ? Math.abs(first - second) <= MAX_AGE_DRIFT_MS_MAX : !first && !second && Object.is(expiryOf(a), expiryOf(b));
+  return haveSameLifetime && JSON.stringify(a, omitLifetime) === JSON.stringify(b, omitLifetime);
+}
+
+function omitLifetime(name: string, value: unknown): unknown {
+  return name === "expires" || name === "originalExpires" || name === "originalMaxAge" ? undefined : value;
 }

@@ -9,24 +9,26 @@ import type { Client } from "../../../client/client.ts";
 import { EngineError } from "../../../errors.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
 import type { TestCluster } from "../../../testing/test-cluster.ts";
-import { createExpressSessionStore, type SessionStoreOptions } from "./express-session.ts";
+import { createExpressSessionStore, type ExpressSessionStoreOptions, type SessionStoreOptions } from "./express-session.ts";
 import { createFastifySessionStore } from "./fastify-session.ts";
 import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
 import { WEB_SESSION_CLEAR_MAX } from "../state/web-session-machine.ts";
 
 const TTL_MS = 100_000;
+/** Makes minutes of virtual time cheap. */
+const SLOW_HEARTBEATS = { nodes: 1, engine: { heartbeatMs: 20_000, electionTimeoutMs: 200_000 } };
 
 type Data = Record<string, unknown>;
 
 /** The store, through its callbacks. */
-function open(client: Client, options?: SessionStoreOptions) {
+function open(client: Client, options?: ExpressSessionStoreOptions<SessionData>) {
   const store = createExpressSessionStore(client, { defaultTtlMs: TTL_MS, ...options });
   const call =
     <T = void>(name: "get" | "set" | "touch" | "destroy" | "all" | "length" | "clear") =>
     (...args: unknown[]): Promise<T> =>
       Reflect.apply(promisify(store[name] as () => void), store, args) as Promise<T>;
   const reads = { get: call<Data | null>("get"), all: call<Data[]>("all"), length: call<number>("length") };
-  return { ...reads, set: call("set"), touch: call("touch"), destroy: call("destroy"), clear: call("clear") };
+  return { ...reads, store, set: call("set"), touch: call("touch"), destroy: call("destroy"), clear: call("clear") };
 }
 
 const session = (data: Data = {}): Data => ({ cookie: { originalMaxAge: null }, ...data });
@@ -213,7 +215,7 @@ test("a flood of sessions logs nobody out, and stops no lock, queue, limiter or 
   assert.ok(accepted > 2 * WEB_SESSION_CLEAR_MAX && accepted < 3_000, String(accepted));
   await assert.rejects(store.set("bob", session({ padding: "x".repeat(300) })), {
     code: "OVERLOADED",
-    message: /saveUninitialized/,
+    message: /anonymous visitors/,
   });
   await store.set("ann", Object.assign(mine, { cart: "x".repeat(5_000) }));
   assert.deepEqual(await store.get("ann"), mine);
@@ -254,7 +256,7 @@ test("a store works in a namespace, under the permissions and limits of its pref
   await engine.auth.addUser({ name: "app", roles: ["app"] });
   await engine.auth.setLimits({ prefix }, { maxKeys: 2 });
   const client = engine.as("app").namespace("app/");
-  await open(client).set("a", session());
+  await open(client).set("a", session({ user: "ann" }));
   assert.deepEqual([await open(client).length(), await open(engine).length()], [1, 0]);
   await assert.rejects(open(client).set("b", session()), { code: "NO_SPACE" });
   const other = open(client, { name: "other" });
@@ -294,4 +296,188 @@ test("any string is an ID, and errors reach the callback or the log", async (con
   createExpressSessionStore(engine).set("a", large as unknown as SessionData);
   await cluster.clock.advance(1);
   assert.ok(warnings.some((message) => message.includes("session store failed")));
+});
+
+const userOf = (data: object): string | undefined => (data as { user?: string }).user;
+const cookieOf = (maxAge: number): Data => ({ originalMaxAge: maxAge, expires: new Date(Date.now() + maxAge).toJSON() });
+
+test("a slow Express request that changes nothing undoes no change of the data, the cookie or the deadline", async (context) => {
+  const cluster = await openCluster(context, SLOW_HEARTBEATS);
+  const store = open(cluster.engine("n1"));
+  // With `resave: true`, such a request calls set().
+  for (const finish of [store.touch, store.set])
+    for (const maxAge of [3 * TTL_MS, TTL_MS / 2]) {
+      await store.set("a", { cookie: cookieOf(TTL_MS), user: "ann" });
+      await cluster.clock.advance(TTL_MS / 5);
+      const [slow, fast] = [(await store.get("a"))!, (await store.get("a"))!];
+      await store.set("a", Object.assign(fast, { cookie: cookieOf(maxAge), theme: "dark" }));
+      // express-session's maxAge can lose a millisecond.
+      await finish("a", Object.assign(slow, { cookie: cookieOf(TTL_MS - 1) }));
+      await cluster.clock.advance(0.9 * maxAge);
+      assert.deepEqual(await store.get("a"), fast);
+      await cluster.clock.advance(0.1 * maxAge);
+      assert.equal(await store.get("a"), null);
+    }
+});
+
+test("an extension loses against a change that commits between its read and its write", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const follower = cluster.engines.find(({ name }) => name !== leader.name)!;
+  const [near, far] = [open(leader), open(follower)];
+  await near.set("a", { cookie: cookieOf(5_000), user: "ann" });
+  await cluster.clock.advance(1_000);
+  const [slow, fast] = [(await far.get("a"))!, (await near.get("a"))!];
+  cluster.link(follower.name, leader.name, { delayMs: 100 });
+  const touched = far.touch("a", Object.assign(slow, { cookie: cookieOf(5_000) }));
+  await cluster.clock.advance(150);
+  await near.set("a", Object.assign(fast, { cookie: cookieOf(TTL_MS), theme: "dark" }));
+  await touched;
+  assert.deepEqual(await near.get("a"), fast);
+});
+
+/** A request with `slow` awaits `pause` while it has its session loaded. */
+async function openFastify(client: Client, options?: SessionStoreOptions, pause = async (): Promise<unknown> => undefined) {
+  const app = fastify();
+  const store = createFastifySessionStore(client, options);
+  await app
+    .register(fastifyCookie)
+    .register(fastifySession, { store, secret: "s".repeat(32), cookie: { secure: false, maxAge: TTL_MS } });
+  // oxlint-disable-next-line oxc/no-async-endpoint-handlers -- Fastify awaits its handlers
+  app.get<{ Querystring: Record<string, string> }>("/", async (request) => {
+    const { slow, login, maxAge, others, ...data } = request.query;
+    if (slow) await pause();
+    if (login) await request.session.regenerate();
+    if (login && slow) await pause();
+    if (maxAge) request.session.options({ maxAge: Number(maxAge) });
+    if (others) await store.destroyByUser(others, { except: request.session.sessionId });
+    const { cookie, __fastifySessionMetadata: _metadata, ...stored } = Object.assign(request.session, data) as unknown as Data;
+    return { ...stored, maxAge: (cookie as Data)["originalMaxAge"] };
+  });
+  const createBrowser =
+    (cookie = "") =>
+    async (query = ""): Promise<Data> => {
+      const response = await app.inject({ url: `/?${query}`, headers: { cookie } });
+      assert.equal(response.statusCode, 200, response.body);
+      cookie = String(response.headers["set-cookie"] ?? cookie).split(";")[0]!;
+      return response.json();
+    };
+  return { store, createBrowser };
+}
+
+test("a slow Fastify request that changes nothing undoes no change, and one that changes its cookie keeps newer data", async (context) => {
+  const cluster = await openCluster(context, SLOW_HEARTBEATS);
+  let meanwhile = "";
+  const { createBrowser } = await openFastify(cluster.engine("n1"), {}, () => visit(meanwhile));
+  const visit: (query?: string) => Promise<Data> = createBrowser();
+  await visit("user=ann");
+  await cluster.clock.advance(TTL_MS / 5);
+  meanwhile = `maxAge=${3 * TTL_MS}&theme=dark`;
+  await visit("slow=1");
+  assert.deepEqual(await visit(), { user: "ann", theme: "dark", maxAge: 3 * TTL_MS });
+  meanwhile = "theme=light";
+  await visit(`slow=1&maxAge=${3.1 * TTL_MS}`);
+  assert.deepEqual(await visit(), { user: "ann", theme: "light", maxAge: 3.1 * TTL_MS });
+});
+
+test("with disableTouch, page views extend no session", async (context) => {
+  const cluster = await openCluster(context, SLOW_HEARTBEATS);
+  const store = open(cluster.engine("n1"), { disableTouch: true });
+  const visit = (await openFastify(cluster.engine("n1"), { name: "fastify", disableTouch: true })).createBrowser();
+  await Promise.all([store.set("a", session({ user: "ann" })), visit("user=ann")]);
+  await cluster.clock.advance(0.6 * TTL_MS);
+  await store.touch("a", (await store.get("a"))!);
+  assert.equal((await visit())["user"], "ann");
+  await cluster.clock.advance(0.6 * TTL_MS);
+  assert.deepEqual([await store.get("a"), (await visit())["user"]], [null, undefined]);
+});
+
+test("a flood of empty sessions prevents no login, even one whose session is evicted meanwhile, and logs nobody out", async (context) => {
+  for (const limit of ["quota", "prefix"]) {
+    const maxDataBytes = limit === "quota" ? 1 << 19 : 1 << 30;
+    const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes } } })).engine("n1");
+    if (limit === "prefix") await engine.auth.setLimits({ prefix: "__d-engine/web-sessions/" }, { maxKeys: 100 });
+    const store = open(engine, { defaultTtlMs: 2 * TTL_MS });
+    let visitors = 0;
+    const flood = (): Promise<unknown> =>
+      Promise.all(Array.from({ length: 200 }, () => store.set(String(visitors++), session())));
+    const visit = (await openFastify(engine, {}, flood)).createBrowser();
+    await Promise.all([store.set("ann", session({ user: "ann" })), store.set("bob", session()), visit()]);
+    const [ann, bob] = [(await store.get("ann"))!, (await store.get("bob"))!];
+    await visit("slow=1&login=1&user=eve");
+    assert.equal(await store.get("bob"), null);
+    await store.set("bob", Object.assign(bob, { user: "bob" }));
+    assert.deepEqual([await store.get("ann"), await store.get("bob"), (await visit())["user"]], [ann, bob, "eve"]);
+    for (const [id, loaded] of Object.entries({ ann, bob })) {
+      await store.destroy(id);
+      await store.set(id, Object.assign(loaded, { cart: 1 }));
+      assert.equal(await store.get(id), null, "evictions do not let a late save undo a logout");
+    }
+    await Promise.allSettled(Array.from({ length: 200 }, (_, at) => store.set(`user${at}`, session({ user: at }))));
+    assert.ok(
+      (await store.all()).every((each) => "user" in each),
+      "logins get all the space",
+    );
+  }
+});
+
+test("a user's sessions are listed and ended without reading anyone else's, and for good", async (context) => {
+  const cluster = await openCluster(context);
+  let examined = 0;
+  const { store, ...calls } = open(await cluster.connect(), { userOf: (each) => (examined++, userOf(each)) });
+  const ids = Array.from({ length: WEB_SESSION_CLEAR_MAX + 5 }, (_, at) => String(at));
+  await Promise.all(ids.map((id) => calls.set(id, session({ user: "bob" }))));
+  for (const id of ["a", "b", "c", "moved"]) await calls.set(id, session({ user: "ann" }));
+  await Promise.all([
+    calls.set("moved", session({ user: 7 })),
+    calls.set("guest", session({ cart: 1 })),
+    calls.set("empty", session()),
+  ]);
+  const loaded = (await calls.get("a"))!;
+  examined = 0;
+  assert.deepEqual(
+    await store.listByUser("ann"),
+    ["a", "b", "c"].map((id) => session({ user: "ann", id })),
+  );
+  assert.deepEqual([await store.destroyByUser("ann", { except: "b" }), examined], [2, 3]);
+  await calls.set("a", Object.assign(loaded, { cart: 1 }));
+  assert.deepEqual([await store.destroyByUser("bob"), await store.destroyByUser(7)], [ids.length, 1]);
+  assert.deepEqual(await store.ids(), ["b", "empty", "guest"]);
+  const invalid = { code: "INVALID_ARGUMENT" };
+  for (const user of ["", undefined, {}] as never[])
+    for (const method of ["listByUser", "destroyByUser"] as const) await assert.rejects(store[method](user), invalid);
+  await assert.rejects(open(cluster.engine("n1")).store.destroyByUser("ann"), { ...invalid, message: /userOf/ });
+});
+
+test("sessions from before userOf are found too, and are indexed by their next page view", async (context) => {
+  const cluster = await openCluster(context, SLOW_HEARTBEATS);
+  let examined = 0;
+  const older = open(cluster.engine("n1"));
+  const newer = open(cluster.engine("n1"), { userOf: (each) => (examined++, userOf(each)) });
+  for (const id of ["a", "b"]) await older.set(id, session({ user: "ann" }));
+  await older.set("bob", session({ user: "bob" }));
+  await newer.set("c", session({ user: "ann" }));
+  assert.equal(await newer.store.destroyByUser("ann", { except: "b" }), 2);
+  await cluster.clock.advance(TTL_MS / 5);
+  for (const id of ["b", "bob"]) await newer.touch(id, (await newer.get(id))!);
+  examined = 0;
+  assert.deepEqual([(await newer.store.listByUser("ann")).length, examined], [1, 1]);
+});
+
+test("a Fastify user can log out their other devices", async (context) => {
+  const { store, createBrowser } = await openFastify((await openCluster(context)).engine("n1"), { userOf });
+  const [laptop, phone] = [createBrowser(), createBrowser()];
+  for (const query of ["", "login=1&user=ann"]) await Promise.all([laptop(query), phone(query)]);
+  assert.equal((await store.listByUser("ann")).length, 2);
+  await laptop("others=ann");
+  assert.deepEqual([(await laptop())["user"], (await phone())["user"]], ["ann", undefined]);
+});
+
+test("an error of the application's functions reaches the callback", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  await open(engine).set("a", session({ user: "ann" }));
+  const store = open(engine, { ttlMs: () => Number.NaN });
+  const loaded = (await store.get("a"))!;
+  await assert.rejects(store.touch("a", loaded), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(open(engine, { userOf }).set("b", session({ user: {} })), { code: "INVALID_ARGUMENT" });
 });

@@ -5,7 +5,7 @@ import { readWebSessionStores, WebSessionStore } from "../client/web-session-sto
 import type { FeatureCli } from "../../../cli/command.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
 import { recipeCommand } from "../../../cli/client.ts";
-import { formatRows, formatNameInNamespace } from "../../../cli/output.ts";
+import { formatRows, formatNameInNamespace, formatCountOf } from "../../../cli/output.ts";
 
 const list = recipeCommand("session-store list")
   .description("Show the size of each store of web sessions, and the size up to which it accepts new ones.")
@@ -20,9 +20,16 @@ const list = recipeCommand("session-store list")
 
 const clear = recipeCommand("session-store clear <store>")
   .description("End all sessions of STORE, which logs out every user. Run it after a restore, which undoes logouts.")
+  .option("--of-user <id>", "End only the sessions for which the store's userOf returned this ID")
   .runs(async (client, line, signal) => {
     const store = line.positional("store");
-    await new WebSessionStore(scopeOf(client), store, { signal }).clear();
+    const sessions = new WebSessionStore(scopeOf(client), store, { signal });
+    const user = line.text("of-user");
+    if (user !== undefined) {
+      const ended = await sessions.destroyByUser(user);
+      return { json: { ended }, text: `ended ${formatCountOf(ended, "session")}\n` };
+    }
+    await sessions.clear();
     return { json: { cleared: store }, text: `session store ${JSON.stringify(store)} is empty\n` };
   });
 

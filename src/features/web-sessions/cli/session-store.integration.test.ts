@@ -30,7 +30,7 @@ test("operators can measure, restore and clear a session store, and see no sessi
   };
   const store = new WebSessionStore(scopeOf(remote.namespace("app/")), "web", {});
   const session = { cookie: {}, user: "secret-user" };
-  await store.save("secret-id", session, 3_600_000);
+  await store.save("secret-id", store.encode(session), 3_600_000);
   await cli("snapshot", "save", at("snapshot.db"));
 
   const metrics = await (await fetch(`http://${server.addresses[0]}/metrics`)).text();
@@ -39,7 +39,14 @@ test("operators can measure, restore and clear a session store, and see no sessi
   assert.match(await cli("session-store", "list", "--namespace", "app/"), /\nweb +1 /);
   await cli("session-store", "clear", "web", "--namespace", "app/");
   assert.equal(await store.get("secret-id"), undefined);
-  await store.save("other", session, 3_600_000);
+  const indexed = new WebSessionStore(scopeOf(remote), "web", {}, { userOf: (each) => (each as typeof session).user });
+  const logOut = ["session-store", "clear", "web", "--of-user", "secret-user"];
+  await indexed.save("secret-id", indexed.encode(session), 3_600_000);
+  assert.equal(await cli(...logOut), "ended 1 session\n");
+  await indexed.save("secret-id", store.encode(session), 3_600_000);
+  const { code, stderr } = await run([...logOut, "--endpoints", server.addresses[0]!, "--timeout", "30s"]);
+  assert.ok(code !== EXIT.ok && stderr.includes("saved without userOf"), stderr);
+  await store.save("other", store.encode(session), 3_600_000);
   await engine.auth.addUser({ name: "root", roles: ["root"] });
   await engine.auth.enable();
   const openMetrics = await (await fetch(`http://${server.addresses[0]}/metrics`)).text();

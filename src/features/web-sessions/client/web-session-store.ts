@@ -1,34 +1,62 @@
 /** What the session stores of all frameworks, and the CLI, share. */
 import type { CallOptions } from "../../../client/kv.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { invalidArgument, overLimitError } from "../../../errors.ts";
-import { decodeJson, decodeText, encodeJson } from "../../../host/text.ts";
+import { invalidArgument, overLimitError, EngineError } from "../../../errors.ts";
+import { decodeJson, decodeText, encodeJson, encodeText } from "../../../host/text.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
-import { encodeKey, toRecordPrefix } from "../../../client/scope/record-names.ts";
+import { encodeKey, toRecordPrefix, shortened } from "../../../client/scope/record-names.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX, WEB_SESSION_LOOKUP_MAX } from "../limits.ts";
 import { malformedLookupError } from "../../../client/internal-calls.ts";
-import { checkName } from "../../../client/validation.ts";
+import { checkName, describeValue } from "../../../client/validation.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
-import { isTouchDue, readWebSessionBody, type WebSessionCommand, type WebSessionBody } from "../commands/web-session-command.ts";
+import {
+  isTouchDue,
+  readWebSessionBody,
+  type WebSessionBody,
+  type WebSessionLabel,
+  type DestroyByUserResult,
+  type LabeledSessionCommand,
+  type PlainSessionCommand,
+  type WebSessionResult,
+} from "../commands/web-session-command.ts";
 import { WEB_SESSION_FAMILY } from "../commands/web-session-codecs.generated.ts";
 import type { WebSessionLookup, WebSessionUsage } from "../state/web-session-machine.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
+import type { ExpressSessionStoreOptions } from "../api.ts";
 
 const PREFIX = "__d-engine/web-sessions/";
 const EMPTY = new Uint8Array(0);
 const BLANK = { id: EMPTY, ttlMs: 0, expected: EMPTY, generation: EMPTY, cookie: EMPTY, data: EMPTY };
 
+export interface WebSessionCookie {
+  readonly expires?: Date | string | null | undefined;
+  readonly originalMaxAge?: number | null | undefined;
+}
+
 /** Its other properties are the application's data. */
 export interface WebSession {
-  readonly cookie?: { readonly expires?: Date | string | null | undefined } | undefined;
+  readonly cookie?: WebSessionCookie | undefined;
+  readonly __fastifySessionMetadata?: { readonly generation: string };
 }
+
+export type EncodedWebSession = Pick<WebSessionBody, "cookie" | "data"> & WebSessionLabel;
 
 export interface StoredWebSession {
   readonly session: WebSession;
+  readonly body: WebSessionBody;
   /** On the client's monotonic clock. */
   readonly deadline: number;
 }
+
+/** With `expected`, a save applies only to a session of that generation. See LabeledSessionCommand. */
+interface SaveConditions {
+  readonly generation?: string;
+  readonly expected?: string | undefined;
+  readonly wasEmpty?: boolean | undefined;
+}
+
+type SessionFormat = Pick<ExpressSessionStoreOptions<WebSession>, "userOf" | "serializer">;
 
 /** By ID, with one character per byte. An expired session has no time remaining. */
 type Records = ReadonlyMap<string, WebSessionBody & { readonly remainingMs: number }>;
@@ -37,13 +65,15 @@ export class WebSessionStore {
   readonly #scope: Scope;
   readonly #prefix: Uint8Array;
   readonly #call: CallOptions;
+  readonly #format: SessionFormat;
   /** The reads that have not been sent. */
   #batch: { readonly ids: Set<string>; readonly records: Promise<Records> } | undefined;
 
-  constructor(scope: Scope, name: string, call: CallOptions) {
+  constructor(scope: Scope, name: string, call: CallOptions, format: SessionFormat = {}) {
     checkName(name, "name");
     this.#scope = scope;
     this.#call = call;
+    this.#format = format;
     this.#prefix = toRecordPrefix(`${scope.namespace}${PREFIX}${name}/`);
   }
 
@@ -61,49 +91,128 @@ export class WebSessionStore {
     this.#batch.ids.add(name);
     const record = (await this.#batch.records).get(name);
     if (record === undefined || record.remainingMs === 0) return undefined;
-    return { session: toSession(record), deadline: this.#scope.host.clock.now() + record.remainingMs };
+    const deadline = this.#scope.host.clock.now() + record.remainingMs;
+    return { session: this.#format.serializer ? await this.#parse(record) : toSession(record), body: record, deadline };
   }
 
-  /** With `expected`, resolves with false, and stores nothing, unless a session of that generation exists. */
-  async save(id: string, { cookie, ...data }: WebSession, ttlMs: number, generation = "", expected?: string): Promise<boolean> {
+  /** Throws INVALID_ARGUMENT, or what the application's functions throw. */
+  encode(session: WebSession): EncodedWebSession {
+    const { cookie, ...data } = session;
+    const { serializer } = this.#format;
+    const encoded = serializer === undefined ? encodeJson(data) : encodeText(serializer.stringify(session));
+    return { cookie: encodeCookie(cookie), data: checkSize(encoded), ...this.#labelOf(session) };
+  }
+
+  /** Resolves with false, and stores nothing, if the conditions do not hold. */
+  async save(id: string, session: EncodedWebSession, ttlMs: number, conditions: SaveConditions = {}): Promise<boolean> {
+    const { generation = "", expected, wasEmpty = false } = conditions;
     const names = { id: encodeKey(id), generation: encodeKey(generation), expected: encodeKey(expected ?? "") };
-    const fields = { ...names, ttlMs, cookie: encode(cookie), data: encode(data) };
-    return await this.#run(expected === undefined ? "create" : "update", fields);
+    const [kind, plainKind] = expected === undefined ? (["add", "create"] as const) : (["replace", "update"] as const);
+    return (await this.#write({ ...session, ...names, kind, ttlMs, expectedCookie: EMPTY, wasEmpty }, plainKind)) === "done";
   }
 
   isTouchDue(deadline: number, ttlMs: number): boolean {
-    return isTouchDue(deadline - this.#scope.host.clock.now(), Math.min(ttlMs, WEB_SESSION_TTL_MS_MAX));
+    return isTouchDue(this.remainingMs(deadline), Math.min(ttlMs, WEB_SESSION_TTL_MS_MAX));
   }
 
-  /** Stores only the cookie and the TTL. Resolves with whether a session of the `expected` generation exists. */
-  async touch(id: string, { cookie }: WebSession, ttlMs: number, expected = ""): Promise<boolean> {
-    return await this.#run("touch", { id: encodeKey(id), ttlMs, expected: encodeKey(expected), cookie: encode(cookie) });
+  remainingMs(deadline: number): number {
+    return deadline - this.#scope.host.clock.now();
+  }
+
+  /**
+   * Stores only a cookie and a TTL. If another request has written the session since `stored` was read, it does so only if
+   * `overwrites`. Resolves with whether the session still exists.
+   */
+  async touch(id: string, stored: StoredWebSession, cookie: Uint8Array, ttlMs: number, overwrites: boolean): Promise<boolean> {
+    const { generation, data, cookie: expectedCookie } = stored.body;
+    const fields = { id: encodeKey(id), ttlMs, expected: generation, generation, cookie, data };
+    const command = { ...fields, ...this.#labelOf(stored.session), kind: "extend", expectedCookie, wasEmpty: false } as const;
+    // A plain touch drops a new cookie unless the deadline moves too.
+    let outcome = await this.#write(command, this.isTouchDue(stored.deadline, ttlMs) ? "touch" : "update");
+    if (outcome === "changed" && overwrites) outcome = await this.#run({ ...fields, kind: "touch" });
+    return outcome !== "missed";
   }
 
   async destroy(id: string): Promise<boolean> {
-    return await this.#run("destroy", { id: encodeKey(id) });
+    return (await this.#run({ ...BLANK, kind: "destroy", id: encodeKey(id) })) === "done";
   }
 
   /** Outpaces any flood of logins, because each step removes more sessions than can be created meanwhile. */
   async clear(): Promise<void> {
-    while (!(await this.#run("clear", {})));
+    while ((await this.#run({ ...BLANK, kind: "clear" })) !== "done");
   }
 
-  /** Yields each session that exists throughout once. A long ID is yielded as its hash, which the other methods accept. */
-  async *list(): AsyncGenerator<WebSession & { readonly id: string }> {
-    for (let from = "", page; (page = await this.#lookUp({ from })).size > 0;)
+  /** Without `userOf`, as in the CLI, it ends the user's indexed sessions, and then rejects with REJECTED if there may be others. */
+  async destroyByUser(user: string | number, except = ""): Promise<number> {
+    const command = { kind: "destroyByUser", user: encodeUser(user), except: encodeKey(except) } as const;
+    const canScan = this.#format.userOf !== undefined;
+    let destroyed = 0;
+    let result: DestroyByUserResult | undefined;
+    try {
+      do {
+        result = await this.#scope.internalCalls.run(WEB_SESSION_FAMILY, this.#prefix, command, this.#call, (step) => step);
+        destroyed += result.destroyed;
+      } while (result.hasMore);
+      if (result.unindexed === 0) return destroyed;
+    } catch (error) {
+      if (!canScan || !EngineError.is(error, "UNSUPPORTED")) throw error;
+    }
+    if (!canScan) {
+      const message = `ended ${destroyed} of the user's sessions, but ${result?.unindexed} of the store's were saved without userOf and may be theirs too; call destroyByUser() in the application, or clear the store`;
+      throw new EngineError("REJECTED", message, { reason: "unindexedSessions" });
+    }
+    for await (const { id, __fastifySessionMetadata: metadata } of this.list(user)) {
+      const isSpared = except !== "" && (id === shortened(except) || metadata?.generation === except);
+      if (!isSpared && (await this.destroy(id))) destroyed++;
+    }
+    return destroyed;
+  }
+
+  /**
+   * Yields each session that exists throughout once, or each of one user. A long ID is yielded as its hash, which the other
+   * methods accept.
+   */
+  async *list(ofUser?: string | number): AsyncGenerator<WebSession & { readonly id: string }> {
+    const user = ofUser === undefined ? undefined : mapKey(encodeUser(ofUser));
+    for (let from = "", page; (page = await this.#lookUp({ from, user })).size > 0;)
       for (const [id, record] of page) {
-        if (record.remainingMs > 0) yield { ...toSession(record), id: decodeText(mapKeyToBytes(id)) ?? id };
         from = `${id}\0`;
+        const session = record.remainingMs > 0 ? await this.#parse(record) : undefined;
+        if (session === undefined || (user !== undefined && mapKey(this.#labelOf(session).user) !== user)) continue;
+        yield { ...session, id: decodeText(mapKeyToBytes(id)) ?? id };
       }
   }
 
-  /** Resolves with whether the outcome is "done". */
-  async #run(kind: WebSessionCommand["kind"], fields: Partial<WebSessionCommand>): Promise<boolean> {
-    const command = { ...BLANK, ...fields, kind, ttlMs: Math.min(fields.ttlMs ?? 0, WEB_SESSION_TTL_MS_MAX) };
-    return await this.#scope.internalCalls.run(WEB_SESSION_FAMILY, this.#prefix, command, this.#call, ({ outcome, maxBytes }) => {
-      if (outcome !== "full") return outcome === "done";
-      const message = `the session store has reached its ${maxBytes} bytes; set saveUninitialized to false, shorten the cookie's maxAge, or raise limits.maxDataBytes`;
+  async #parse(body: WebSessionBody): Promise<WebSession> {
+    const { serializer } = this.#format;
+    if (serializer === undefined) return toSession(body);
+    return { ...(await serializer.parse(decodeText(body.data) ?? "")), ...toSession({ ...body, data: EMPTY }) };
+  }
+
+  #labelOf(session: WebSession): WebSessionLabel {
+    const { userOf } = this.#format;
+    if (isEmptySession(session)) return { contents: "empty", user: EMPTY };
+    if (userOf === undefined) return { contents: "unindexed", user: EMPTY };
+    const user = userOf(session) ?? "";
+    return { contents: "indexed", user: user === "" ? EMPTY : encodeUser(user) };
+  }
+
+  /** Below feature level 2, it sends the command as one of `plainKind`, without its label. */
+  async #write(command: LabeledSessionCommand, plainKind: PlainSessionCommand["kind"]): Promise<WebSessionResult["outcome"]> {
+    try {
+      if (this.#scope.internalCalls.context.calls.featureLevel >= 2) return await this.#run(command);
+    } catch (error) {
+      // The current batch may be older than the level.
+      if (!EngineError.is(error, "UNSUPPORTED")) throw error;
+    }
+    return await this.#run({ ...command, kind: plainKind });
+  }
+
+  #run(unbounded: PlainSessionCommand | LabeledSessionCommand): Promise<WebSessionResult["outcome"]> {
+    const command = { ...unbounded, ttlMs: Math.min(unbounded.ttlMs, WEB_SESSION_TTL_MS_MAX) };
+    return this.#scope.internalCalls.run(WEB_SESSION_FAMILY, this.#prefix, command, this.#call, ({ outcome, maxBytes }) => {
+      if (outcome !== "full") return outcome;
+      const message = `the session store has reached its ${maxBytes} bytes; store nothing for anonymous visitors, shorten the cookie's maxAge, or raise limits.maxDataBytes`;
       throw overLimitError(message, "sessionStoreBytes", maxBytes, RETRY_AFTER_RESOURCE_MS);
     });
   }
@@ -117,19 +226,32 @@ export class WebSessionStore {
   }
 }
 
-/** Lists the stores that have sessions, for the metrics and the CLI. */
+/** Lists the stores that have sessions, for the metrics, the CLI and the dashboard. */
 export async function readWebSessionStores(lister: Lister, request: ListRequest): Promise<WebSessionStores> {
   const { items, cursor } = await lister.listPrefixes<WebSessionUsage>("webSessions", PREFIX, request);
   return { stores: items, cursor };
 }
 
-interface WebSessionStores {
+export interface WebSessionStores {
   readonly stores: readonly (Record<"name" | "namespace", string> & WebSessionUsage)[];
   readonly cursor: string | undefined;
 }
 
-function encode(part: object | undefined): Uint8Array {
-  const bytes = part === undefined ? EMPTY : encodeJson(part);
+/** Returns whether the session has nothing but what its library puts into every one. */
+export function isEmptySession(session: WebSession): boolean {
+  return Object.keys(session).every((name) => name === "cookie" || name === "__fastifySessionMetadata");
+}
+
+function encodeUser(user: string | number): Uint8Array {
+  if ((typeof user === "string" && user !== "") || Number.isFinite(user)) return encodeKey(String(user));
+  throw invalidArgument("user", `must be a non-empty string or a number, got ${describeValue(user)}`);
+}
+
+export function encodeCookie(cookie: WebSessionCookie | undefined): Uint8Array {
+  return cookie === undefined ? EMPTY : checkSize(encodeJson(cookie));
+}
+
+function checkSize(bytes: Uint8Array): Uint8Array {
   if (bytes.length <= WEB_SESSION_BYTES_MAX) return bytes;
   throw invalidArgument(
     "session",

@@ -5,13 +5,13 @@ import { WEB_SESSION_COMMANDS, type WebSessionCommand, type WebSessionResults } 
 const { commands } = WEB_SESSION_COMMANDS;
 
 export const WEB_SESSION_FAMILY: CommandFamily<WebSessionCommand, WebSessionResults> = new CommandFamily(WEB_SESSION_COMMANDS, {
-  create: createCodec("create"),
-  update: createCodec("update"),
-  touch: createCodec("touch"),
+  add: addCodec("add"),
+  replace: addCodec("replace"),
+  extend: addCodec("extend"),
 });
 
-function createCodec<Kind extends "create" | "update" | "touch">(kind: Kind): CodecOf<WebSessionCommand, Kind, "create"> {
-  const fields = commands.create.layout;
+function addCodec<Kind extends "add" | "replace" | "extend">(kind: Kind): CodecOf<WebSessionCommand, Kind, "add"> {
+  const fields = commands.add.layout;
   return {
     read: (reader) => ({
       kind,
@@ -21,6 +21,10 @@ function createCodec<Kind extends "create" | "update" | "touch">(kind: Kind): Co
       generation: fields.generation.read(reader),
       cookie: fields.cookie.read(reader),
       data: fields.data.read(reader),
+      contents: fields.contents.read(reader),
+      user: fields.user.read(reader),
+      expectedCookie: fields.expectedCookie.read(reader),
+      wasEmpty: fields.wasEmpty.read(reader),
     }),
     write(writer, value) {
       fields.id.write(writer, value.id);
@@ -29,6 +33,10 @@ function createCodec<Kind extends "create" | "update" | "touch">(kind: Kind): Co
       fields.generation.write(writer, value.generation);
       fields.cookie.write(writer, value.cookie);
       fields.data.write(writer, value.data);
+      fields.contents.write(writer, value.contents);
+      fields.user.write(writer, value.user);
+      fields.expectedCookie.write(writer, value.expectedCookie);
+      fields.wasEmpty.write(writer, value.wasEmpty);
     },
   };
 }

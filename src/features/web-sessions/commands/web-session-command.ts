@@ -1,9 +1,9 @@
-/** The commands of a store of web sessions. All have one layout, in which unused fields are empty. */
+/** The commands of a store of web sessions. Several share a layout, in which unused fields are empty. */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { RECORD_NAME_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../../core/limits.ts";
 import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX } from "../limits.ts";
 import type { ResultBody, FamilyDeclaration } from "../../../core/kv/declarations/command-family.ts";
-import { bytesField, integerField, codecOf, choiceField, type Codec } from "../../../core/kv/declarations/layout.ts";
+import { bytesField, integerField, codecOf, choiceField, FLAG, type Codec } from "../../../core/kv/declarations/layout.ts";
 
 /**
  * A touch writes only if it moves the deadline by the TTL divided by this. An idle session can end that much early.
@@ -18,10 +18,19 @@ export interface WebSessionBody {
   readonly data: Uint8Array;
 }
 
-export interface WebSessionCommand extends WebSessionBody {
+/** What a client knows about a session's data: nothing, that there is none, or whose it is. Append-only. */
+export const WEB_SESSION_CONTENTS = ["unindexed", "empty", "indexed"] as const;
+
+export interface WebSessionLabel {
+  readonly contents: (typeof WEB_SESSION_CONTENTS)[number];
+  /** Empty unless the session is indexed, and has a user. */
+  readonly user: Uint8Array;
+}
+
+export interface PlainSessionCommand extends WebSessionBody {
   /**
    * "update" and "touch" apply only to a live session of the `expected` generation, so they cannot undo a logout. "touch"
-   * keeps its generation and data. "clear" removes a bounded number of sessions.
+   * keeps its generation, data and label. "clear" removes a bounded number of sessions.
    */
   readonly kind: "create" | "update" | "touch" | "destroy" | "clear";
   readonly id: Uint8Array;
@@ -29,32 +38,73 @@ export interface WebSessionCommand extends WebSessionBody {
   readonly expected: Uint8Array;
 }
 
+/** "add", "replace" and "extend" are "create", "update" and "touch" with a label. */
+export interface LabeledSessionCommand extends Omit<PlainSessionCommand, "kind">, WebSessionLabel {
+  readonly kind: "add" | "replace" | "extend";
+  /** "extend" applies only to a session that still has this cookie and `data`, but however little it moves the deadline. */
+  readonly expectedCookie: Uint8Array;
+  /** Whether the caller last saw the session empty. If it may have been evicted since, "replace" creates it again. */
+  readonly wasEmpty: boolean;
+}
+
+/** Removes a bounded number of a user's indexed sessions. It spares the one whose ID or generation is `except`. */
+export interface DestroyByUserCommand {
+  readonly kind: "destroyByUser";
+  readonly user: Uint8Array;
+  readonly except: Uint8Array;
+}
+
+export type WebSessionCommand = PlainSessionCommand | LabeledSessionCommand | DestroyByUserCommand;
+
 export interface WebSessionResult {
-  /** "missed" means that there was no such session, or that "clear" has more to do. */
-  readonly outcome: "done" | "missed" | "full";
+  /** "missed" means that there was no such session, or that "clear" has more to do. "changed" means that "extend" came too late. */
+  readonly outcome: "done" | "missed" | "full" | "changed";
   /** The size that a full store has reached. */
   readonly maxBytes: number;
 }
 
-export type WebSessionResults = Readonly<Record<WebSessionCommand["kind"], WebSessionResult>>;
+export interface DestroyByUserResult {
+  readonly destroyed: number;
+  readonly hasMore: boolean;
+  /** The number of the store's sessions whose user is unknown. */
+  readonly unindexed: number;
+}
+
+export type WebSessionResults = Readonly<
+  Record<Exclude<WebSessionCommand["kind"], "destroyByUser">, WebSessionResult> & { destroyByUser: DestroyByUserResult }
+>;
 
 const NAME = bytesField(0, RECORD_NAME_BYTES_MAX);
 const PART = bytesField(0, WEB_SESSION_BYTES_MAX);
-const [TTL, MAX_BYTES] = [integerField(0, WEB_SESSION_TTL_MS_MAX), integerField(0)];
+const [TTL, COUNT] = [integerField(0, WEB_SESSION_TTL_MS_MAX), integerField(0)];
 
 export const WEB_SESSION_RESULT: Codec<WebSessionResult> = codecOf<WebSessionResult>({
-  outcome: choiceField(["done", "missed", "full"]),
-  maxBytes: MAX_BYTES,
+  outcome: choiceField(["done", "missed", "full", "changed"]),
+  maxBytes: COUNT,
+});
+export const DESTROY_BY_USER_RESULT: Codec<DestroyByUserResult> = codecOf<DestroyByUserResult>({
+  destroyed: COUNT,
+  hasMore: FLAG,
+  unindexed: COUNT,
 });
 
-/** No command reveals a session. The audit log has the store, but never a session's ID or contents. */
+function resultOf<T>(codec: Codec<T>): (result: ResultBody) => T | undefined {
+  return (result) => (result.body().length === 0 ? undefined : codec.read(new ByteReader().open(result.body())));
+}
+
+/** No command reveals a session. The audit log has the store, but never a session's ID, user or contents. */
 const COMMON = {
   layout: { id: NAME, ttlMs: TTL, expected: NAME, generation: NAME, cookie: PART, data: PART },
-  result: (result: ResultBody) =>
-    result.body().length === 0 ? undefined : WEB_SESSION_RESULT.read(new ByteReader().open(result.body())),
+  result: resultOf(WEB_SESSION_RESULT),
   permissions: "write",
 } as const;
-const SAVING = { ...COMMON, growth: "record", countsTowardRate: true, isHot: true } as const;
+const SAVING = { ...COMMON, growth: "record", countsTowardRate: true } as const;
+const LABELED = {
+  ...SAVING,
+  isHot: true,
+  layout: { ...COMMON.layout, contents: choiceField(WEB_SESSION_CONTENTS), user: NAME, expectedCookie: PART, wasEmpty: FLAG },
+  isValid: ({ contents, user }: WebSessionLabel) => contents === "indexed" || user.length === 0,
+} as const;
 const REMOVING = { ...COMMON, growth: "none", countsTowardRate: false } as const;
 
 export const WEB_SESSION_COMMANDS: FamilyDeclaration<WebSessionCommand, WebSessionResults> = {
@@ -70,6 +120,17 @@ export const WEB_SESSION_COMMANDS: FamilyDeclaration<WebSessionCommand, WebSessi
     touch: { ...SAVING, code: 2, featureLevel: 1, audit: { operation: "WebSessionTouch" }, growth: "none" },
     destroy: { ...REMOVING, code: 3, featureLevel: 1, audit: { operation: "WebSessionDestroy" } },
     clear: { ...REMOVING, code: 4, featureLevel: 1, audit: { operation: "WebSessionClear" } },
+    add: { ...LABELED, code: 5, featureLevel: 2, audit: { operation: "WebSessionCreate" } },
+    replace: { ...LABELED, code: 6, featureLevel: 2, audit: { operation: "WebSessionUpdate" } },
+    extend: { ...LABELED, code: 7, featureLevel: 2, audit: { operation: "WebSessionTouch" }, growth: "none" },
+    destroyByUser: {
+      ...REMOVING,
+      code: 8,
+      featureLevel: 2,
+      layout: { user: bytesField(1, RECORD_NAME_BYTES_MAX), except: NAME },
+      result: resultOf(DESTROY_BY_USER_RESULT),
+      audit: { operation: "WebSessionDestroyByUser" },
+    },
   },
 };
 

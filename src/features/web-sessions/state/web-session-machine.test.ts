@@ -6,24 +6,48 @@ import { mapKey } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { apply, newMachine, restore, serialize } from "../../../core/kv/test/apply-helpers.ts";
 import { bytesOf } from "../../../core/kv/test/model.ts";
-import { readWebSessionBody, type WebSessionCommand } from "../commands/web-session-command.ts";
-import { isWebSessionLookup } from "./web-session-machine.ts";
+import {
+  readWebSessionBody,
+  type WebSessionCommand,
+  type PlainSessionCommand,
+  type LabeledSessionCommand,
+} from "../commands/web-session-command.ts";
+import { isWebSessionLookup, type WebSessionLookup } from "./web-session-machine.ts";
 import { EXPIRY_SLACK_MS } from "../../../core/kv/unversioned/expiring-entries.ts";
 import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
 import { WEB_SESSION_FAMILY } from "../commands/web-session-codecs.generated.ts";
+import { WEB_SESSIONS } from "./web-session-records.ts";
 
 const OWNERS = ["s/", "s/t/"];
 const text = (...values: string[]): fc.Arbitrary<Uint8Array> => fc.constantFrom(...values).map(bytesOf);
-const command: fc.Arbitrary<WebSessionCommand> = fc.record({
-  kind: fc.constantFrom("create", "create", "update", "update", "touch", "touch", "touch", "destroy", "clear"),
+const FIELDS = {
   id: text("", "a"),
   ttlMs: fc.constantFrom(0, 1_000, 1_000, 1_000, 9_000),
   expected: text("", "", "g"),
   generation: text("", "", "g"),
-  cookie: text("", "c", "cc"),
-  data: text("", "d", "dd"),
+  cookie: text("", "c", "c", "cc"),
+  data: text("", "d", "d", "dd"),
+};
+const plain: fc.Arbitrary<PlainSessionCommand> = fc.record({
+  kind: fc.constantFrom("create", "create", "update", "update", "touch", "touch", "touch", "destroy", "clear"),
+  ...FIELDS,
 });
+const labeled: fc.Arbitrary<LabeledSessionCommand> = fc
+  .record({
+    kind: fc.constantFrom("add", "add", "replace", "extend", "extend"),
+    ...FIELDS,
+    contents: fc.constantFrom("indexed", "indexed", "indexed", "empty", "unindexed"),
+    user: text("", "u", "u", "ua"),
+    expectedCookie: text("c"),
+    wasEmpty: fc.boolean(),
+  })
+  .map((each) => (each.contents === "indexed" ? each : { ...each, user: bytesOf("") }));
+const command: fc.Arbitrary<WebSessionCommand> = fc.oneof(
+  { weight: 4, arbitrary: plain },
+  { weight: 4, arbitrary: labeled },
+  fc.record({ kind: fc.constant("destroyByUser"), user: text("u", "ua"), except: text("", "a", "g") }),
+);
 const step = fc.record({
   owner: fc.constantFrom(...OWNERS),
   command,
@@ -33,22 +57,37 @@ const step = fc.record({
 const steps = fc.array(step, { maxLength: 60, size: "max" });
 
 type Session = Readonly<Record<"generation" | "cookie" | "data", string>> & { readonly deadline: number };
+/** `user` is undefined if the session is not indexed. */
+type ModelSession = Session & { readonly user: string | undefined };
 
-function runModel(sessions: Map<string, Session>, { kind, ttlMs, ...fields }: WebSessionCommand, nowMs: number): string {
-  const id = mapKey(fields.id);
+function runModel(sessions: Map<string, ModelSession>, next: WebSessionCommand, nowMs: number): string {
+  if (next.kind === "destroyByUser") {
+    const except = mapKey(next.except) || undefined;
+    const ended = [...sessions].filter(
+      ([id, { user, generation }]) => user === mapKey(next.user) && id !== except && generation !== except,
+    );
+    for (const [id] of ended) sessions.delete(id);
+    return `destroyed ${ended.length}`;
+  }
+  const { kind, ttlMs } = next;
+  const id = mapKey(next.id);
   const old = sessions.get(id);
   const saved = {
-    generation: mapKey(fields.generation),
-    cookie: mapKey(fields.cookie),
-    data: mapKey(fields.data),
+    generation: mapKey(next.generation),
+    cookie: mapKey(next.cookie),
+    data: mapKey(next.data),
     deadline: nowMs + ttlMs,
+    user: "contents" in next && next.contents !== "unindexed" ? mapKey(next.user) : undefined,
   };
   if (kind === "clear") sessions.clear();
-  else if (kind === "create") sessions.set(id, saved);
+  else if (kind === "create" || kind === "add") sessions.set(id, saved);
   else if (kind === "destroy") return sessions.delete(id) ? "done" : "missed";
-  else if (old?.generation !== mapKey(fields.expected)) return "missed";
-  else if (kind === "update") sessions.set(id, saved);
-  else if (10 * Math.abs(saved.deadline - old.deadline) >= ttlMs)
+  else if (old?.generation !== mapKey(next.expected)) return "missed";
+  else if (kind === "update" || kind === "replace") sessions.set(id, saved);
+  else if (next.kind === "extend") {
+    if (old.cookie !== mapKey(next.expectedCookie) || old.data !== saved.data) return "changed";
+    sessions.set(id, { ...saved, generation: old.generation, user: old.user ?? saved.user });
+  } else if (10 * Math.abs(saved.deadline - old.deadline) >= ttlMs)
     sessions.set(id, { ...old, cookie: saved.cookie, deadline: saved.deadline });
   return "done";
 }
@@ -56,11 +95,15 @@ function runModel(sessions: Map<string, Session>, { kind, ttlMs, ...fields }: We
 function run(machine: KvMachine, owner: string, packed: Uint8Array, nowMs: number): string | undefined {
   const results = apply(machine, (batch) => batch.packedRecord(WEB_SESSION_FAMILY, bytesOf(owner), packed), nowMs, 2);
   assert.ok(results.next());
-  return results.rejection === undefined ? ["done", "missed", "full"][results.body()[0]!] : undefined;
+  if (results.rejection !== undefined) return undefined;
+  const result = WEB_SESSION_FAMILY.declarationOf(WEB_SESSION_FAMILY.read(packed)!.kind).result(results)!;
+  return "outcome" in result ? result.outcome : `destroyed ${result.destroyed}`;
 }
 
-function read(machine: KvMachine, owner: string, ids: string[] | undefined, nowMs: number): Map<string, Session> {
-  const reader = new ByteReader().open(machine.features.webSessions.lookUp(bytesOf(owner), { kind: "webSessions", ids }, nowMs));
+function read(machine: KvMachine, owner: string, query: Omit<WebSessionLookup, "kind">, nowMs: number): Map<string, Session> {
+  const reader = new ByteReader().open(
+    machine.features.webSessions.lookUp(bytesOf(owner), { kind: "webSessions", ...query }, nowMs),
+  );
   const sessions = new Map<string, Session>();
   while (reader.hasMore) {
     const [id, deadline, { generation, cookie, data }] = [
@@ -77,7 +120,7 @@ function read(machine: KvMachine, owner: string, ids: string[] | undefined, nowM
 /** One replica is restored from its snapshots, and the other never is. */
 const agreesWithModel = (mutate: (command: WebSessionCommand) => WebSessionCommand = (same) => same) =>
   fc.property(steps, (sequence) => {
-    const models = new Map(OWNERS.map((owner) => [owner, new Map<string, Session>()]));
+    const models = new Map(OWNERS.map((owner) => [owner, new Map<string, ModelSession>()]));
     const twin = newMachine();
     let machine = newMachine();
     let nowMs = 0;
@@ -91,8 +134,15 @@ const agreesWithModel = (mutate: (command: WebSessionCommand) => WebSessionComma
       for (const each of [machine, twin])
         assert.equal(run(each, owner, WEB_SESSION_FAMILY.pack(mutate(command)), nowMs), outcome);
       expire();
-      for (const [name, model] of models)
-        for (const ids of [undefined, ["", "a"]]) assert.deepEqual(read(machine, name, ids, nowMs), model);
+      for (const [name, model] of models) {
+        const all = new Map([...model].map(([id, { user: _user, ...session }]) => [id, session]));
+        for (const ids of [undefined, ["", "a"]]) assert.deepEqual(read(machine, name, { ids }, nowMs), all);
+        const { unversioned, features } = machine;
+        const isScan = unversioned.countOf(features.webSessions.entries.listOf(bytesOf(name))) > 0;
+        assert.ok(isScan || [...model.values()].every(({ user }) => user !== undefined));
+        const ofUser = new Map([...all].filter(([id]) => isScan || model.get(id)!.user === "u"));
+        assert.deepEqual(read(machine, name, { user: "u" }, nowMs), ofUser);
+      }
       machine.maintain(3);
     }
     assert.deepEqual(serialize(machine), serialize(twin));
@@ -107,16 +157,23 @@ test("web sessions agree with a model, through snapshots, and leave nothing behi
 for (const [from, to] of [
   ["update", "create"],
   ["touch", "update"],
+  ["extend", "replace"],
+  ["add", "create"],
 ] as const) {
   test(`the model rejects a store that treats "${from}" as "${to}"`, () => {
-    const mutant = agreesWithModel((each) => (each.kind === from ? { ...each, kind: to } : each));
+    const mutant = agreesWithModel((each) => (each.kind === from ? ({ ...each, kind: to } as WebSessionCommand) : each));
     assert.ok(fc.check(mutant, { seed: 1, endOnFailure: true }).errorInstance instanceof assert.AssertionError);
   });
 }
 
+test("the model rejects a store that ignores which session to spare", () => {
+  const mutant = agreesWithModel((each) => (each.kind === "destroyByUser" ? { ...each, except: bytesOf("") } : each));
+  assert.ok(fc.check(mutant, { seed: 1, endOnFailure: true }).errorInstance instanceof assert.AssertionError);
+});
+
 test("an entry of touches copies a bounded number of bytes", () => {
   const machine = newMachine();
-  const large = { ...fc.sample(command, 1)[0]!, expected: bytesOf("g"), generation: bytesOf("g"), ttlMs: 1_000 };
+  const large = { ...fc.sample(plain, 1)[0]!, expected: bytesOf("g"), generation: bytesOf("g"), ttlMs: 1_000 };
   run(machine, "s/", WEB_SESSION_FAMILY.pack({ ...large, kind: "create", data: new Uint8Array(WEB_SESSION_BYTES_MAX) }), 0);
   apply(machine, (batch) => {
     for (let at = 0; at < 600; at++)
@@ -136,13 +193,14 @@ test("damaged commands, records and queries are rejected or harmless", () => {
         const bytes = WEB_SESSION_FAMILY.pack(original).slice();
         bytes[position % bytes.length] = value;
         run(on, "s/", bytes, fromMs + at * 300);
-        read(on, "s/", undefined, fromMs + at * 300);
+        read(on, "s/", { user: "u" }, fromMs + at * 300);
       }
     };
     runAll(machine, 0);
     const stream = serialize(machine);
     assert.ok(restore(stream, machine.appliedIndex));
-    const ref = machine.unversioned.seek(machine.features.webSessions.entries.listOf(bytesOf("s/")));
+    const list = machine.features.webSessions.entries.listOf(bytesOf("s/"));
+    const ref = list && machine.unversioned.seek(list + (sequence.length % WEB_SESSIONS.lists));
     if (ref === 0) return;
     const value = machine.unversioned.value(ref);
     stream[Buffer.from(stream).indexOf(value) + (offset % value.length)] = byte;
@@ -157,7 +215,7 @@ test("damaged commands, records and queries are rejected or harmless", () => {
     fc.constant(undefined),
   );
   const machine = newMachine();
-  const queries = fc.record({ kind: fc.constant("webSessions"), ids: field, from: field });
+  const queries = fc.record({ kind: fc.constant("webSessions"), ids: field, from: field, user: field });
   fc.assert(
     fc.property(
       queries,

@@ -1,28 +1,39 @@
-/**
- * Stores the sessions of web applications (decision 144), which are unrelated to the sessions that deduplicate writes. The
- * records (unversioned/expiring-entries.ts) expire on the cluster's wall clock. By the tag in their key, they are:
- *
- *   o      the store, without a body
- *   i ID   a session: generation | cookie | data
- */
-import { ByteReader } from "../../../core/byte-reader.ts";
-import { ByteWriter, equalBytes, mapKeyToBytes } from "../../../core/bytes.ts";
+/** Stores the sessions of web applications (decisions 144 and 157), which are unrelated to the sessions that deduplicate writes. */
+import { ByteWriter, equalBytes, mapKeyToBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { RECORD_NAME_BYTES_MAX } from "../../../core/limits.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { classifyRecord, ExpiringEntries, type ExpiringKind } from "../../../core/kv/unversioned/expiring-entries.ts";
+import { ExpiringEntries } from "../../../core/kv/unversioned/expiring-entries.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import {
   isTouchDue,
-  readWebSessionBody,
   WEB_SESSION_RESULT,
-  type WebSessionBody,
+  DESTROY_BY_USER_RESULT,
+  WEB_SESSION_CONTENTS,
   type WebSessionCommand,
   type WebSessionResult,
+  type WebSessionLabel,
+  type PlainSessionCommand,
+  type LabeledSessionCommand,
+  type DestroyByUserCommand,
+  type DestroyByUserResult,
 } from "../commands/web-session-command.ts";
 import { WEB_SESSION_LOOKUP_MAX } from "../limits.ts";
 import type { LimitExcess } from "../../../core/kv/rejections.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX, type FeatureMachine, type RecordContext } from "../../../core/kv/state/feature-machine.ts";
+import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
+import { payerOf } from "../../../core/kv/unversioned/space-budget.ts";
+import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
+import {
+  WEB_SESSIONS,
+  userIndexKey,
+  INDEXED_SESSIONS,
+  SESSION_MARKERS,
+  EMPTY_SESSIONS,
+  TAG_EVICTION,
+  readWebSessionRecord,
+  type WebSessionRecord,
+} from "./web-session-records.ts";
 
 /** Maximum number of sessions that one command removes, which takes about a millisecond. Replicated. */
 export const WEB_SESSION_CLEAR_MAX = 1_000;
@@ -33,47 +44,54 @@ const WEB_SESSIONS_SHARE = 1 / 8;
  * sessions stop first, so that a flood spares existing ones. Replicated.
  */
 const STORE_SHARES = { new: 2 / 3, existing: 7 / 8 };
+/** The part of a store's space up to which a new empty session evicts no other. Replicated. */
+const EMPTY_SESSIONS_SHARE = 1 / 4;
+/** How long a store remembers that it has evicted a session, which is longer than a request takes. Replicated. */
+const EVICTION_MEMORY_MS = 600_000;
+const UNLABELED: WebSessionLabel = { contents: "unindexed", user: EMPTY_BYTES };
 
-export const WEB_SESSIONS: ExpiringKind = {
-  headTag: 0x6f,
-  headType: 12,
-  entryTag: 0x69,
-  entryType: 13,
-  timers: format.WALL_TIMERS,
-};
-
-/** Reads the sessions with these IDs, or else the next ones in the order of their IDs. IDs have one character per byte. */
+/** Reads the sessions with these IDs, or else the next ones in the order of their IDs. Names have one character per byte. */
 export interface WebSessionLookup {
   readonly kind: "webSessions";
   readonly ids?: readonly string[] | undefined;
   readonly from?: string | undefined;
+  /** Skips the sessions of other users, unless some sessions are not indexed. The caller must therefore check each. */
+  readonly user?: string | undefined;
 }
 
-export type WebSessionUsage = Readonly<Record<"sessions" | "bytes" | "maxBytes", number>>;
+export type WebSessionUsage = Readonly<Record<"sessions" | "emptySessions" | "bytes" | "maxBytes", number>>;
 
 /** A user or prefix limit that a command would exceed takes the place of its outcome. */
 type Outcome = WebSessionResult["outcome"] | LimitExcess;
+type SessionWrite = Omit<PlainSessionCommand, "kind"> & WebSessionLabel;
 
 export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
   readonly recordTypes: readonly number[] = [WEB_SESSIONS.headType, WEB_SESSIONS.entryType];
   readonly entries: ExpiringEntries;
   readonly #context: RecordContext;
   readonly #data: MvccStore;
+  readonly #records: UnversionedStore;
   readonly #result = new ByteWriter();
 
   constructor(context: RecordContext) {
     this.#context = context;
     this.#data = context.data;
-    this.entries = new ExpiringEntries(context.data.unversioned, WEB_SESSIONS);
+    this.#records = context.data.unversioned;
+    this.entries = new ExpiringEntries(this.#records, WEB_SESSIONS);
   }
 
   apply(prefix: Uint8Array, command: WebSessionCommand): void {
     const context = this.#context;
-    const outcome = this.#run(prefix, command, context.wallMs);
+    this.#result.length = 0;
+    if (command.kind === "destroyByUser") {
+      DESTROY_BY_USER_RESULT.write(this.#result, this.#destroyByUser(prefix, command));
+      return context.respond(true, this.#result);
+    }
+    const outcome = this.#run(prefix, command);
     if (typeof outcome === "object") return context.rejectExcess(outcome);
     if (!context.wantsResult) return;
-    const maxBytes = outcome === "full" ? this.usageOf(prefix, command.kind === "create").maxBytes : 0;
-    this.#result.length = 0;
+    const isNew = command.kind === "create" || command.kind === "add";
+    const maxBytes = outcome === "full" ? this.usageOf(prefix, isNew, this.#payer).maxBytes : 0;
     WEB_SESSION_RESULT.write(this.#result, { outcome, maxBytes });
     context.respond(true, this.#result);
   }
@@ -82,109 +100,210 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     this.entries.onTimer(ref, this.#context.wallMs);
   }
 
-  #run(prefix: Uint8Array, command: WebSessionCommand, nowMs: number): Outcome {
+  #run(prefix: Uint8Array, command: PlainSessionCommand | LabeledSessionCommand): Outcome {
     const { entries } = this;
-    const records = this.#data.unversioned;
+    const nowMs = this.#context.wallMs;
     const ref = entries.find(prefix, command.id);
-    const remainingMs = ref === 0 ? 0 : records.header(ref).rank - nowMs;
+    const stored = this.#read(ref);
+    const live = stored !== undefined && stored.deadline > nowMs ? stored : undefined;
+    const isExpected = live !== undefined && equalBytes(live.generation, command.expected);
     switch (command.kind) {
       case "create":
-        return this.#save(prefix, ref, command, nowMs);
+      case "add":
+        return this.#save(prefix, ref, { ...UNLABELED, ...command });
       case "update":
+        return isExpected ? this.#save(prefix, ref, { ...UNLABELED, ...command }) : "missed";
+      case "replace": {
+        const mayBeEvicted = ref === 0 && command.wasEmpty && this.#evictionMemoryMs(prefix) > 0;
+        return isExpected || mayBeEvicted ? this.#save(prefix, ref, command) : "missed";
+      }
       case "touch": {
         // A touch is short but copies its session, so an entry of them could exhaust the memory. The next request repeats it.
-        if (command.kind === "touch" && this.#context.supersededBytes >= ENTRY_SUPERSEDED_BYTES_MAX) return "done";
-        if (remainingMs <= 0) return "missed";
-        const { generation, data } = readBody(records.read(ref));
-        if (!equalBytes(generation, command.expected)) return "missed";
-        if (command.kind === "update") return this.#save(prefix, ref, command, nowMs);
-        return isTouchDue(remainingMs, command.ttlMs) ? this.#save(prefix, ref, { ...command, generation, data }, nowMs) : "done";
+        if (this.#context.supersededBytes >= ENTRY_SUPERSEDED_BYTES_MAX) return "done";
+        if (!isExpected) return "missed";
+        const isDue = isTouchDue(live.deadline - nowMs, command.ttlMs);
+        return isDue ? this.#save(prefix, ref, { ...command, ...live, cookie: command.cookie }) : "done";
+      }
+      case "extend": {
+        if (!isExpected) return "missed";
+        if (!equalBytes(live.cookie, command.expectedCookie) || !equalBytes(live.data, command.data)) return "changed";
+        const extended = { ...command, ...live, cookie: command.cookie };
+        // A session that is only read gets its label here. If there is no space for that, its user still stays logged in.
+        const { contents, user } = live.contents === "unindexed" ? command : live;
+        return this.#save(prefix, ref, { ...extended, contents, user }) === "done" ? "done" : this.#save(prefix, ref, extended);
       }
       case "destroy":
-        if (ref !== 0) entries.delete(prefix, ref);
-        return remainingMs > 0 ? "done" : "missed";
+        if (ref !== 0) this.#delete(prefix, command.id, ref);
+        return live === undefined ? "missed" : "done";
       case "clear":
         entries.deleteFirst(prefix, WEB_SESSION_CLEAR_MAX, Number.POSITIVE_INFINITY, nowMs);
         return entries.listOf(prefix) === format.NO_LIST ? "done" : "missed";
     }
   }
 
-  /** Returns a store's size, and the size up to which it accepts new sessions, or larger versions of existing ones. */
-  usageOf(prefix: Uint8Array, isNew = true): WebSessionUsage {
-    const { unversioned, budget } = this.#data;
+  #destroyByUser(prefix: Uint8Array, { user, except }: DestroyByUserCommand): DestroyByUserResult {
+    const ids = this.#namesUnder(userIndexKey(prefix, user), EMPTY_BYTES, WEB_SESSION_CLEAR_MAX);
+    let destroyed = 0;
+    let spared = 0;
+    for (const id of ids) {
+      const ref = this.entries.find(prefix, id);
+      const stored = this.#read(ref);
+      if (stored === undefined || !equalBytes(stored.user, user)) this.#unindex(prefix, user, id);
+      else if (except.length > 0 && (equalBytes(id, except) || equalBytes(stored.generation, except))) spared++;
+      else {
+        if (stored.deadline > this.#context.wallMs) destroyed++;
+        this.#delete(prefix, id, ref);
+      }
+    }
+    const hasMore = ids.length === WEB_SESSION_CLEAR_MAX && spared < ids.length;
+    return { destroyed, hasMore, unindexed: this.#records.countOf(this.entries.listOf(prefix)) };
+  }
+
+  /**
+   * Returns a store's size, and the size up to which it accepts new sessions, or larger versions of existing ones. That depends
+   * on the payer, which defaults to that of a recent session.
+   */
+  usageOf(prefix: Uint8Array, isNew = true, payer?: number): WebSessionUsage {
+    const records = this.#records;
     const list = this.entries.listOf(prefix);
-    const bytes = unversioned.bytesOf(list);
-    const availableBytes = bytes + budget.freeBytes(WEB_SESSIONS_SHARE, this.recordTypes);
-    const maxBytes = Math.max(0, Math.floor(availableBytes * STORE_SHARES[isNew ? "new" : "existing"]));
-    return { sessions: unversioned.countOf(list), bytes, maxBytes };
+    const exists = list !== format.NO_LIST;
+    const recent = exists && payer === undefined ? records.last(list + INDEXED_SESSIONS) || records.last(list) : 0;
+    payer ??= recent === 0 ? 0 : records.header(recent).payer;
+    const bytes = exists ? records.bytesOf(list, list + SESSION_MARKERS) : 0;
+    const offeredBytes = this.#data.budget.offeredBytes(WEB_SESSIONS_SHARE, this.recordTypes, payer, this.#context.featureLevel);
+    return {
+      sessions: exists ? records.countOf(list, list + INDEXED_SESSIONS) : 0,
+      emptySessions: exists ? records.countOf(list + EMPTY_SESSIONS) : 0,
+      bytes,
+      maxBytes: Math.max(0, Math.floor((bytes + offeredBytes) * STORE_SHARES[isNew ? "new" : "existing"])),
+    };
   }
 
   /** Returns `id | f64 remainingMs | generation | cookie | data` for each record. An expired one has no time remaining. */
-  lookUp(prefix: Uint8Array, { ids, from = "" }: WebSessionLookup, clockMs: number): Uint8Array {
+  lookUp(prefix: Uint8Array, query: WebSessionLookup, clockMs: number): Uint8Array {
     const nowMs = this.#data.wallMsAt(clockMs);
-    const records = this.#data.unversioned;
     const writer = new ByteWriter();
-    for (const ref of ids?.map((id) => this.entries.find(prefix, mapKeyToBytes(id))) ?? this.#page(prefix, from)) {
-      if (ref === 0) continue;
-      writer.bytes(records.key(ref).subarray(prefix.length + 2));
-      writer.f64(Math.max(0, records.header(ref).rank - nowMs));
-      writer.raw(records.value(ref).subarray(format.HEADER_BYTES));
+    for (const id of query.ids?.map(mapKeyToBytes) ?? this.#page(prefix, query)) {
+      const stored = this.#read(this.entries.find(prefix, id));
+      // A page reports an index entry that has outlived its session as expired, so that the next page starts behind it.
+      if (stored === undefined && query.ids !== undefined) continue;
+      writer.bytes(id);
+      writer.f64(Math.max(0, (stored?.deadline ?? 0) - nowMs));
+      for (const field of [stored?.generation, stored?.cookie, stored?.data]) writer.bytes(field ?? EMPTY_BYTES);
     }
     return writer.written().slice();
   }
 
-  *#page(prefix: Uint8Array, from: string): Generator<RecordRef> {
-    const records = this.#data.unversioned;
-    const entries = format.recordKey(prefix, WEB_SESSIONS.entryTag).slice();
-    let start = format.recordKey(prefix, WEB_SESSIONS.entryTag, mapKeyToBytes(from)).slice();
-    for (let count = 0, ref; count < WEB_SESSION_LOOKUP_MAX && (ref = records.firstWithPrefix(entries, start)) !== 0; count++) {
-      yield ref;
-      start = Uint8Array.of(...records.key(ref), 0);
-    }
+  #page(prefix: Uint8Array, { from = "", user }: WebSessionLookup): Uint8Array[] {
+    const usesIndex = user !== undefined && this.#records.countOf(this.entries.listOf(prefix)) === 0;
+    const stem = usesIndex ? userIndexKey(prefix, mapKeyToBytes(user)) : format.recordKey(prefix, WEB_SESSIONS.entryTag);
+    return this.#namesUnder(stem, mapKeyToBytes(from), WEB_SESSION_LOOKUP_MAX);
   }
 
-  #save(prefix: Uint8Array, ref: RecordRef, command: WebSessionCommand, nowMs: number): Outcome {
-    const records = this.#data.unversioned;
-    const fields = [command.generation, command.cookie, command.data];
-    const usage = this.usageOf(prefix, ref === 0);
+  /** Returns what follows `stem` in the keys that start with it, in order. */
+  #namesUnder(stem: Uint8Array, from: Uint8Array, limit: number): Uint8Array[] {
+    const names: Uint8Array[] = [];
+    let start = Uint8Array.of(...stem, ...from);
+    for (let ref; names.length < limit && (ref = this.#records.firstWithPrefix(stem, start)) !== 0;) {
+      start = Uint8Array.of(...this.#records.key(ref), 0);
+      names.push(start.subarray(stem.length, -1));
+    }
+    return names;
+  }
+
+  #save(prefix: Uint8Array, ref: RecordRef, session: SessionWrite): Outcome {
+    const records = this.#records;
+    const { id, contents, user } = session;
+    const oldUser = this.#read(ref)?.user ?? EMPTY_BYTES;
+    const fields = [session.generation, session.cookie, session.data, ...(contents === "indexed" ? [user] : [])];
+    const indexBytes = ({ length }: Uint8Array): number => (length === 0 ? 0 : 1 + length + id.length);
     // A store's first session also creates its own record.
-    const keys = ref !== 0 ? 0 : usage.sessions > 0 ? 1 : 2;
+    const created = ref !== 0 ? 0 : this.entries.listOf(prefix) === format.NO_LIST ? 2 : 1;
+    const keys = created + Math.sign(user.length) - Math.sign(oldUser.length);
     const bytes =
       fields.reduce((sum, field) => sum + 4 + field.length, keys * (prefix.length + 2 + format.HEADER_BYTES)) +
-      (ref === 0 ? command.id.length : format.HEADER_BYTES - records.value(ref).length);
-    if (bytes > 0) {
-      if (usage.bytes + keys * format.recordBytes(0, 0) + bytes > usage.maxBytes) return "full";
-      const headKey = format.recordKey(prefix, WEB_SESSIONS.headTag);
-      const excess = this.#data.checkUsageGrowth(headKey, { keys, bytes }, this.#context.user);
-      if (excess !== undefined) return excess;
-    }
-    const rank = nowMs + command.ttlMs;
-    const list = this.entries.schedule(prefix, rank);
-    const header = { type: WEB_SESSIONS.entryType, flags: 0, extraBytes: 0, list, rank, tiebreak: records.sequence + 1 };
-    const writer = format.beginRecord(header);
+      (ref === 0 ? id.length : format.HEADER_BYTES - records.value(ref).length) +
+      (indexBytes(user) - indexBytes(oldUser));
+    const rejection = bytes > 0 || keys > 0 ? this.#makeSpace(prefix, ref, { keys, bytes }, contents === "empty") : undefined;
+    if (rejection !== undefined) return rejection;
+    if (!equalBytes(user, oldUser)) this.#unindex(prefix, oldUser, id);
+    const payer = ref === 0 ? this.#payer : records.header(ref).payer;
+    const writer = this.#beginEntry(prefix, WEB_SESSION_CONTENTS.indexOf(contents), session.ttlMs, payer);
     for (const field of fields) writer.bytes(field);
-    records.put(format.recordKey(prefix, WEB_SESSIONS.entryTag, command.id), writer.written());
+    records.put(format.recordKey(prefix, WEB_SESSIONS.entryTag, id), writer.written());
+    if (user.length === 0) return "done";
+    const marker = this.#beginEntry(prefix, SESSION_MARKERS, session.ttlMs, payer);
+    records.put(userIndexKey(prefix, user, id), marker.written());
     return "done";
+  }
+
+  /**
+   * Evicts the empty sessions that would expire first, until the growth fits or they have made up for it, which bounds the work.
+   * Returns the rejection if they cannot.
+   */
+  #makeSpace(prefix: Uint8Array, ref: RecordRef, growth: StorageUsage, isEmpty: boolean): Outcome | undefined {
+    const records = this.#records;
+    const growthBytes = growth.keys * format.recordBytes(0, 0) + growth.bytes;
+    for (const owed = { ...growth }; owed.keys > 0 || owed.bytes > 0;) {
+      const { bytes, maxBytes, emptySessions } = this.usageOf(prefix, ref === 0, this.#payer);
+      const headKey = format.recordKey(prefix, WEB_SESSIONS.headTag);
+      const rejection =
+        bytes + growthBytes > maxBytes ? "full" : this.#data.checkUsageGrowth(headKey, growth, this.#context.user);
+      if (emptySessions === 0) return rejection;
+      const list = this.entries.listOf(prefix) + EMPTY_SESSIONS;
+      if (rejection === undefined && !(isEmpty && records.bytesOf(list) > maxBytes * EMPTY_SESSIONS_SHARE)) break;
+      let victim = records.seek(list);
+      if (victim === ref) victim = records.seek(list, records.header(ref).rank, records.header(ref).tiebreak + 1);
+      if (victim === 0) return rejection;
+      // The first victim makes space for the record of the eviction.
+      if (records.find(format.recordKey(prefix, TAG_EVICTION)) !== 0) {
+        owed.keys--;
+        owed.bytes -= records.key(victim).length + records.value(victim).length;
+      }
+      records.delete(victim);
+      if (!isTouchDue(this.#evictionMemoryMs(prefix), EVICTION_MEMORY_MS)) continue;
+      const marker = this.#beginEntry(prefix, SESSION_MARKERS, EVICTION_MEMORY_MS, 0);
+      records.put(format.recordKey(prefix, TAG_EVICTION), marker.written());
+    }
+    return undefined;
+  }
+
+  /** Returns how much longer the store remembers an eviction. */
+  #evictionMemoryMs(prefix: Uint8Array): number {
+    const ref = this.#records.find(format.recordKey(prefix, TAG_EVICTION));
+    return ref === 0 ? 0 : this.#records.header(ref).rank - this.#context.wallMs;
+  }
+
+  /** The next write must be that of this entry. */
+  #beginEntry(prefix: Uint8Array, position: number, ttlMs: number, payer: number): ByteWriter {
+    const rank = this.#context.wallMs + ttlMs;
+    const list = this.entries.schedule(prefix, rank) + position;
+    const tiebreak = this.#records.sequence + 1;
+    return format.beginRecord({ type: WEB_SESSIONS.entryType, flags: 0, payer, extraBytes: 0, list, rank, tiebreak });
+  }
+
+  #delete(prefix: Uint8Array, id: Uint8Array, ref: RecordRef): void {
+    this.#unindex(prefix, this.#read(ref)!.user, id);
+    this.entries.delete(prefix, ref);
+  }
+
+  #unindex(prefix: Uint8Array, user: Uint8Array, id: Uint8Array): void {
+    const ref = user.length === 0 ? 0 : this.#records.find(userIndexKey(prefix, user, id));
+    if (ref !== 0) this.entries.delete(prefix, ref);
+  }
+
+  #read(ref: RecordRef): WebSessionRecord | undefined {
+    return ref === 0 ? undefined : readWebSessionRecord(this.#records.read(ref));
+  }
+
+  get #payer(): number {
+    return payerOf(this.#context.caller, this.#context.featureLevel);
   }
 }
 
 /** Returns whether a parsed query, which may come from any client, is a valid WebSessionLookup. */
 export function isWebSessionLookup(parsed: object): parsed is WebSessionLookup {
-  const { kind, ids = [], from = "" } = parsed as WebSessionLookup;
+  const { kind, ids = [], from = "", user = "" } = parsed as WebSessionLookup;
   if (kind !== "webSessions" || !Array.isArray(ids) || ids.length > WEB_SESSION_LOOKUP_MAX) return false;
-  return [from, ...(ids as unknown[])].every((id) => typeof id === "string" && id.length <= RECORD_NAME_BYTES_MAX + 1);
-}
-
-/** Returns whether a snapshot's record belongs to a store of web sessions, and is valid. */
-export function isWebSessionRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
-  const role = classifyRecord(WEB_SESSIONS, tag, name, value);
-  if (role !== "entry") return role === "head";
-  const reader = new ByteReader().open(value);
-  readBody(reader);
-  return reader.close() && name.length <= RECORD_NAME_BYTES_MAX;
-}
-
-function readBody(record: ByteReader): WebSessionBody {
-  record.skip(format.HEADER_BYTES);
-  return readWebSessionBody(record);
+  return [from, user, ...(ids as unknown[])].every((id) => typeof id === "string" && id.length <= RECORD_NAME_BYTES_MAX + 1);
 }
