@@ -5,13 +5,17 @@ import { QUEUE_DASHBOARD } from "./queues/dashboard/feature.ts";
 import type { QueueReads, QueueWrites } from "./queues/dashboard/protocol.ts";
 import { TASK_DASHBOARD, type TaskReads, type TaskWrites } from "./tasks/dashboard/feature.ts";
 import { UNDO_DASHBOARD, type UndoReads, type UndoWrites } from "./undo/dashboard/feature.ts";
+import { RATE_LIMIT_DASHBOARD, type RateLimitReads } from "./rate-limits/dashboard/feature.ts";
+import { WEB_SESSION_DASHBOARD, type WebSessionReads } from "./web-sessions/dashboard/feature.ts";
 
 export const DASHBOARD_FEATURES: readonly AnyDashboardFeature[] = [
   LOCK_DASHBOARD,
   TASK_DASHBOARD,
   QUEUE_DASHBOARD,
+  RATE_LIMIT_DASHBOARD,
+  WEB_SESSION_DASHBOARD,
   UNDO_DASHBOARD,
 ];
 
-export type FeatureReads = LockReads & TaskReads & QueueReads & UndoReads;
+export type FeatureReads = LockReads & TaskReads & QueueReads & RateLimitReads & WebSessionReads & UndoReads;
 export type FeatureWrites = LockWrites & TaskWrites & QueueWrites & UndoWrites;

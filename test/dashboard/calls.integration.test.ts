@@ -8,6 +8,7 @@ import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { dashboard, type DashboardGrant } from "d-engine/dashboard";
+import { createExpressSessionStore } from "d-engine/express-session";
 import { DASHBOARD_PAGE_ROWS } from "../../src/dashboard/limits.ts";
 import { CALL_CONTENT_TYPE } from "../../src/dashboard/protocol.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
@@ -82,6 +83,9 @@ const READS: ParamsOf<DashboardReads> = {
   groups: QUEUE,
   workers: QUEUE,
   jobSchedules: QUEUE,
+  rateLimiters: {},
+  heaviestKeys: QUEUE,
+  sessionStores: {},
 };
 const WRITES: ParamsOf<DashboardWrites> = {
   put: { key: "z/new", value: "", modRevision: 0 },
@@ -110,6 +114,12 @@ test("no call reveals or changes what its user may not access", async (context) 
   await engine.put("a/1", "mine");
   for (const name of ["mail", "secret"]) await engine.namespace("z/").queue(name).add("secret", { id: "1", group: "secret" });
   await engine.namespace("z/").queue("mail").upsertSchedule("secret", "0 0 29 2 *", 1);
+  for (const name of ["mail", "secret"]) {
+    await engine.namespace("z/").rateLimiter(name, { max: 1, windowMs: 600_000 }).consume("secret");
+    await new Promise((resolve) =>
+      createExpressSessionStore(engine.namespace("z/"), { name }).set("secret", {} as never, resolve),
+    );
+  }
   engine.schedule("z/job", "0 0 29 2 *", { owner: "secret" }, () => {});
   await until(async () => (await engine.inspect.schedules()).schedules.length === 1);
   const [ann, root] = await Promise.all(
@@ -124,7 +134,7 @@ test("no call reveals or changes what its user may not access", async (context) 
   };
   assert.equal(
     await findLeaks(root),
-    "children search get history changes summarize export previewRevert locks leases schedules queues jobs job previewJobs groups jobSchedules",
+    "children search get history changes summarize export previewRevert locks leases schedules queues jobs job previewJobs groups jobSchedules rateLimiters sessionStores",
   );
   assert.equal(await findLeaks(ann), "");
   for (const [name, params] of Object.entries(READS))

@@ -63,6 +63,7 @@ test("a new server prints the URL, and its empty screens say what to do", { skip
     e: "No leases",
     s: "No schedules",
     q: "No queues",
+    i: "No rate limiters",
     k: "The store is empty",
   };
   for (const [key, text] of Object.entries(shortcuts)) {

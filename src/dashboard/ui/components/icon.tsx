@@ -11,6 +11,7 @@ const PATHS = {
   hourglass: "M5 3h10M5 17h10M6.5 3v3l7 8v3M13.5 3v3l-7 8v3",
   calendar: "M3 5h14v12H3zM3 9h14M7 3v3M13 3v3",
   queue: "M3 5h14M3 10h14M3 15h8",
+  gauge: "M4 15.5a7.5 7.5 0 1 1 12 0M10 11.5l3-4",
   clock: `${circle(10, 10, 7.2)}M10 6v4l3 2`,
   search: `${circle(9, 9, 5.5)}M13 13l4 4`,
   chevron: "M8 5.5l4.5 4.5L8 14.5",

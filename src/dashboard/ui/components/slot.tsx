@@ -16,6 +16,8 @@ export interface Slots {
   directoryAction: { prefix: ByteString; revision: number | undefined; hasKeys: boolean; canWrite: boolean };
   /** Beside an earlier version of a key that the user may write. */
   versionAction: { name: ByteString; value: Base64; revision: number; isInHistory: boolean };
+  /** At the end of the screen of rate limits. */
+  limitsCard: object;
 }
 
 export type UiFeature = { screen?: ScreenEntry } & { [Name in keyof Slots]?: ComponentType<Slots[Name]> };
