@@ -46,3 +46,4 @@ export { parseTimeout } from "./grpc/timeout.ts";
 export { RpcError, GrpcStatus } from "./grpc/status.ts";
 export { HTTP2_LIMITS, UNAUTHENTICATED_MESSAGES_MAX, TICKET_ITEM_BYTES, TICKET_REQUEST_BYTES } from "./limits.ts";
 export type { AdmissionControl, RequestHeaders, Ticket, Verdict } from "./grpc/admission.ts";
+export { formatHttpRejection } from "./grpc/http-rejection.ts";

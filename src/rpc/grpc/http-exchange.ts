@@ -18,6 +18,7 @@ import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { RequestBudget, Ticket } from "./admission.ts";
 import { getCallPeer, type CallPeer } from "./peer.ts";
+import { formatHttpRejection } from "./http-rejection.ts";
 
 /**
  * Initial size of the buffer for a plain HTTP/2 request body. The buffer doubles as bytes arrive,
@@ -50,6 +51,8 @@ export class HttpExchange implements StreamListener {
   readonly ticket: Ticket | undefined;
   /** If set, the body is incomplete and the listener must respond with `ticket.deny()`. */
   isDenied = false;
+  /** If set, the body is incomplete because it is too large. See the server's option `mayDropBody`. */
+  isBodyDropped = false;
   /** Called if the client disconnects before the response has ended. */
   onCancel: (() => void) | undefined = undefined;
   /** Called when writing can resume after `write` returned false. */
@@ -57,6 +60,7 @@ export class HttpExchange implements StreamListener {
   readonly #stream: Stream;
   readonly #block: HeaderBlock;
   readonly #maxBodyBytes: number;
+  readonly #mayDropBody: ((target: string) => boolean) | undefined;
   readonly #memory: ByteBudget;
   readonly #onRequest: HttpRequestListener;
   readonly #onFailure: (error: unknown, path: string) => void;
@@ -75,7 +79,7 @@ export class HttpExchange implements StreamListener {
   constructor(
     stream: Stream,
     block: HeaderBlock,
-    options: RequestBudget & { readonly maxBodyBytes: number },
+    options: RequestBudget & { readonly maxBodyBytes: number; readonly mayDropBody?: ((target: string) => boolean) | undefined },
     onFailure: (error: unknown, path: string) => void,
     onRequest: HttpRequestListener,
   ) {
@@ -88,6 +92,7 @@ export class HttpExchange implements StreamListener {
     this.#stream = stream;
     this.#block = block;
     this.#maxBodyBytes = options.maxBodyBytes;
+    this.#mayDropBody = options.mayDropBody;
     this.#memory = options.memory;
     this.ticket = options.ticket;
     this.#reservedBytes = options.reservedBytes;
@@ -160,7 +165,7 @@ export class HttpExchange implements StreamListener {
   checkRequestTimeout(nowMs: number, timeoutMs: number): void {
     if (this.#isDelivered) return;
     if (this.#incompleteSinceMs === 0) this.#incompleteSinceMs = nowMs;
-    else if (nowMs - this.#incompleteSinceMs >= timeoutMs) this.#respondWithStatus(408);
+    else if (nowMs - this.#incompleteSinceMs >= timeoutMs) this.#reject(408, "the request took too long to arrive");
   }
 
   onHeaders(): void {
@@ -173,8 +178,12 @@ export class HttpExchange implements StreamListener {
     this.ticket?.charge(end - start);
     if (this.#appendBody(source, start, end)) {
       if (last) this.deliver();
-    } else if (this.ticket === undefined) this.#respondWithStatus(413);
-    else this.deny();
+    } else if (this.ticket !== undefined) this.deny();
+    else if (this.#bodyBytes + end - start <= this.#maxBodyBytes) this.#reject(413, "too many large requests in flight");
+    else if (this.#mayDropBody?.(this.path) === true) {
+      this.isBodyDropped = true;
+      this.deliver();
+    } else this.#reject(413, `request body exceeds ${this.#maxBodyBytes} bytes`);
   }
 
   /** Delivers an unauthenticated request without its body. */
@@ -221,9 +230,9 @@ export class HttpExchange implements StreamListener {
   }
 
   /** Responds without involving the listener, because the request was too slow or too large. */
-  #respondWithStatus(status: number): void {
+  #reject(status: number, reason: string): void {
     this.#isDelivered = true;
-    this.respond(status, {}, NO_BODY);
+    this.respond(status, { "content-type": "application/json" }, Buffer.from(formatHttpRejection(status, reason)));
   }
 
   /** Runs a callback. An exception ends only this exchange, not the connection. */

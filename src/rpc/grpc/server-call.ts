@@ -51,6 +51,7 @@ export interface ServerContext {
   readonly maxCalls: number;
   readonly requestTimeoutMs: number;
   readonly onHttpRequest: HttpRequestListener | undefined;
+  readonly mayDropBody?: ((target: string) => boolean) | undefined;
   readonly admission: AdmissionControl | undefined;
   /** Number of running handlers across all connections. */
   running: number;

@@ -18,6 +18,7 @@ import { GrpcStatus } from "./status.ts";
 import { parseGrpcHead } from "./grpc-head.ts";
 import { statusFields } from "./status-fields.ts";
 import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
+import { formatHttpRejection } from "./http-rejection.ts";
 
 /**
  * A connection is not read while this many of its admission tickets wait. One read could otherwise
@@ -159,11 +160,12 @@ export class ServerSession implements CallSession {
   }
 
   #openHttp(stream: Stream, block: HeaderBlock, end: boolean, budget: RequestBudget, isRejected: boolean): StreamListener {
-    const { onHttpRequest, onHandlerFailure, maxBodyBytes } = this.server;
+    const { onHttpRequest, onHandlerFailure, maxBodyBytes, mayDropBody } = this.server;
     // Never pass on truncated headers, which the listener would assume to be complete.
-    if (onHttpRequest === undefined || block.oversized) return rejectHttp(stream, block.oversized ? "431" : "415");
-    if (!budget.memory.reserve(budget.reservedBytes)) return rejectHttp(stream, "503");
-    const options = { ...budget, maxBodyBytes: budget.ticket?.maxBytes ?? maxBodyBytes };
+    if (block.oversized) return rejectHttp(stream, 431, "request headers are too large");
+    if (onHttpRequest === undefined) return rejectHttp(stream, 415, "only gRPC is served");
+    if (!budget.memory.reserve(budget.reservedBytes)) return rejectHttp(stream, 503, "too many requests in flight");
+    const options = { ...budget, maxBodyBytes: budget.ticket?.maxBytes ?? maxBodyBytes, mayDropBody };
     const exchange = new HttpExchange(stream, block, options, onHandlerFailure, onHttpRequest);
     stream.listener = exchange;
     if (isRejected) exchange.deny();
@@ -172,8 +174,10 @@ export class ServerSession implements CallSession {
   }
 }
 
-function rejectHttp(stream: Stream, status: string): StreamListener {
-  stream.sendHeaders(createHeaderTemplate([":status", status]), undefined, true);
+function rejectHttp(stream: Stream, status: number, reason: string): StreamListener {
+  stream.sendHeaders(undefined, [":status", String(status), "content-type", "application/json"], false);
+  stream.write(Buffer.from(formatHttpRejection(status, reason)));
+  stream.end();
   return IGNORING_LISTENER;
 }
 

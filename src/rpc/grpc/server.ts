@@ -76,6 +76,8 @@ export interface RpcServerOptions {
   readonly http1?: HttpServer;
   /** Receives HTTP/2 requests that are not gRPC. Without it, they get status 415. */
   readonly onHttpRequest?: HttpRequestListener;
+  /** Returns whether a request that exceeds `maxBodyBytes` is passed on without its body, instead of being rejected. */
+  readonly mayDropBody?: (target: string) => boolean;
   /** Separates unauthenticated requests from the others. Without it, all requests are trusted. */
   readonly admission?: AdmissionControl;
   /**
@@ -118,6 +120,7 @@ export class RpcServer {
       maxCalls: options.maxCalls ?? GRPC_SERVER_CALLS_DEFAULT,
       requestTimeoutMs: options.requestTimeoutMs ?? GRPC_REQUEST_TIMEOUT_MS_DEFAULT,
       onHttpRequest: options.onHttpRequest,
+      mayDropBody: options.mayDropBody,
       admission: options.admission,
       running: 0,
       onHandlerFailure: (error, path) => {

@@ -9,9 +9,11 @@ import { assert } from "../../core/assert.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { ResponseBacklog, type ResponseBacklogBudget } from "./response-backlog.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
+import { formatHttpRejection } from "../../rpc/grpc/http-rejection.ts";
 
 export const JSON_TYPE = { "content-type": "application/json" } as const;
 export const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
+export const JSON_API_PATH: RegExp = /^\/v1(?:[/?]|$)/;
 
 /** The request line and headers. */
 export abstract class HttpHead {
@@ -38,6 +40,8 @@ export abstract class HttpHead {
 /** A request and its response, as seen by routes. */
 export interface HttpCall extends HttpHead {
   readonly body: Uint8Array;
+  /** If set, the body was too large, and must be ignored. Only a route with `mayDropBody` receives such a call. */
+  readonly isBodyDropped?: boolean;
   /** Sends the complete response. */
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void;
   /** Sends the response headers. The body follows with write(). */
@@ -69,6 +73,11 @@ export function respondJson(call: HttpCall, status: number, body: object, header
   call.respond(status, { ...JSON_TYPE, ...headers }, `${JSON.stringify(body)}\n`);
 }
 
+/** Returns the headers and the body of a rejection that precedes a route. It is JSON for the JSON API, and otherwise text, as in etcd. */
+export function toRejection(target: string, status: number, reason: string): [Readonly<Record<string, string>>, string] {
+  return JSON_API_PATH.test(target) ? [JSON_TYPE, formatHttpRejection(status, reason)] : [TEXT_HEADERS, `${reason}\n`];
+}
+
 /**
  * Splits a request target into path and query. Avoids URL, which would resolve a ".." that is part
  * of a key.
@@ -97,16 +106,18 @@ export function readHttp1Request(
     readonly responses: ResponseBacklogBudget;
     readonly ticket?: Ticket | undefined;
     readonly isRejected?: boolean;
+    readonly mayDropBody?: (target: string) => boolean;
     /** Receives an internal error, which also closes the connection. */
     readonly onInternalError?: (error: unknown, path: string) => void;
   },
   onCall: (call: HttpCall, isDenied: boolean) => void,
 ): void {
   const { bodies: budget, ticket, onInternalError } = memory;
-  const { socket } = request;
+  const { socket, url: target = "" } = request;
   const unsent = new ResponseBacklog(memory.responses, () => socket.destroy());
   const chunks: Buffer[] = [];
   let bytes = 0;
+  let isBodyDropped = false;
   const release = (): void => {
     if (ticket === undefined) budget.release(bytes);
     bytes = 0;
@@ -123,7 +134,8 @@ export function readHttp1Request(
   };
   const reject = (status: number, reason: string): void => {
     discardBody();
-    response.writeHead(status, { "content-type": TEXT_HEADERS["content-type"], connection: "close" }).end(`${reason}\n`);
+    const [headers, body] = toRejection(target, status, reason);
+    response.writeHead(status, { ...headers, connection: "close" }).end(body);
   };
   request.on("error", () => {});
   response.on("error", () => {});
@@ -134,6 +146,9 @@ export function readHttp1Request(
   const onData = (chunk: Buffer): void => {
     const total = bytes + chunk.length;
     if (ticket !== undefined && total > ticket.maxBytes) return deny();
+    isBodyDropped ||= total > budget.maxBodyBytes && memory.mayDropBody?.(target) === true;
+    // The call waits for the rest, because many clients read no response until they have sent it.
+    if (isBodyDropped) return void chunks.splice(0);
     if (total > budget.maxBodyBytes) return reject(413, `request body exceeds ${budget.maxBodyBytes} bytes`);
     if (ticket !== undefined) ticket.charge(TICKET_ITEM_BYTES + chunk.length);
     else if (!budget.grow(bytes, total)) return reject(503, "too many large requests in flight");
@@ -142,7 +157,7 @@ export function readHttp1Request(
   };
   const onEnd = (): void => {
     // If the client has already disconnected, no event will report it.
-    if (!response.destroyed) onCall(new Http1Call(request, response, Buffer.concat(chunks), unsent), false);
+    if (!response.destroyed) onCall(new Http1Call(request, response, Buffer.concat(chunks), unsent, isBodyDropped), false);
   };
   request.on("data", withFaultBarrier(socket, onInternalError, onData));
   request.on("end", withFaultBarrier(socket, onInternalError, onEnd));
@@ -165,11 +180,13 @@ export class Http1Head extends HttpHead {
 
 class Http1Call extends Http1Head implements HttpCall {
   readonly body: Uint8Array;
+  readonly isBodyDropped: boolean;
   readonly #response: ServerResponse;
   readonly #backlog: ResponseBacklog;
 
-  constructor(request: IncomingMessage, response: ServerResponse, body: Buffer, unsent: ResponseBacklog) {
+  constructor(request: IncomingMessage, response: ServerResponse, body: Buffer, unsent: ResponseBacklog, isBodyDropped = false) {
     super(request);
+    this.isBodyDropped = isBodyDropped;
     this.body = body;
     this.#response = response;
     this.#backlog = unsent;
@@ -245,6 +262,7 @@ class Http1Call extends Http1Head implements HttpCall {
 
 export class Http2Call extends HttpHead implements HttpCall {
   readonly body: Uint8Array;
+  readonly isBodyDropped: boolean;
   readonly #exchange: HttpExchange;
   readonly #disconnectCallbacks: (() => void)[] = [];
   readonly #drainWaiters: (() => void)[] = [];
@@ -254,6 +272,7 @@ export class Http2Call extends HttpHead implements HttpCall {
   constructor(exchange: HttpExchange) {
     super(exchange.method, exchange.path, exchange.authority, exchange.isSecure, exchange.peer);
     this.body = exchange.body;
+    this.isBodyDropped = exchange.isBodyDropped;
     this.#exchange = exchange;
     exchange.onCancel = (): void => {
       this.#isDisconnected = true;

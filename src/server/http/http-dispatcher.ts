@@ -21,7 +21,7 @@ import { isDashboardNavigation } from "./dashboard-routes.ts";
 import { Gateway } from "./gateway.ts";
 import { rejectWithStatus, createHttp1Server } from "./http1-server.ts";
 import { stopParsing } from "../node-internals.ts";
-import { TEXT_HEADERS, readHttp1Request, Http1Head, Http2Call, parseRequestTarget, type HttpCall } from "./http-call.ts";
+import { readHttp1Request, Http1Head, Http2Call, parseRequestTarget, toRejection, type HttpCall } from "./http-call.ts";
 import { respondError } from "./http-errors.ts";
 import { checkRequestOrigin, type OriginGuardOptions } from "./origin-guard.ts";
 import { Pipeline } from "./pipeline.ts";
@@ -102,6 +102,11 @@ export class HttpDispatcher {
     return this.#gateway?.methodAt(path)?.isProtected === true || this.#parts.routes.isProtected(path);
   }
 
+  readonly mayDropBody = (target: string): boolean => {
+    const { path } = parseRequestTarget(target);
+    return this.#parts.routes.table.some((route) => route.mayDropBody === true && route.path.test(path));
+  };
+
   #onHttp1(request: IncomingMessage, response: ServerResponse): void {
     const { socket } = request;
     const { unauthenticated, onInternalError } = this.#parts;
@@ -115,6 +120,7 @@ export class HttpDispatcher {
         responses: this.#getResponseBudget(ticket),
         ticket,
         isRejected,
+        mayDropBody: this.mayDropBody,
         onInternalError,
       };
       readHttp1Request(request, response, memory, (call, isDenied) => {
@@ -205,7 +211,8 @@ export class HttpDispatcher {
 
   #handle(call: HttpCall, ticket: Ticket | undefined, isDenied: boolean): void {
     const rejection = checkRequestOrigin(call, this.#originGuardOptions, isDashboardNavigation(call));
-    if (rejection !== undefined) return call.respond(rejection.status, TEXT_HEADERS, `${rejection.reason}\n`);
+    if (rejection !== undefined)
+      return call.respond(rejection.status, ...toRejection(call.path, rejection.status, rejection.reason));
     const method = this.#gateway?.methodAt(call.path);
     if (isDenied) return (method === undefined ? respondError : rejectGatewayCall)(call, ticket!.deny());
     (method === undefined ? this.#parts.routes.handle(call) : this.#gateway!.handle(method, call, ticket))

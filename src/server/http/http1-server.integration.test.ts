@@ -98,7 +98,7 @@ void test("an invalid request gets an error, but never in place of another reque
     "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
   assert.match(
     await sendRaw(address, `${ambiguousLength}GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n`),
-    /^HTTP\/1\.1 400 [^{]*$/,
+    /^HTTP\/1\.1 400 [^{]*\{"error":[^{]*\}\n$/,
   );
   const second = await sendRaw(address, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\nNONSENSE\r\n\r\n");
   assert.doesNotMatch(second, / 400 /);

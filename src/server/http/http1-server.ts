@@ -6,6 +6,7 @@ import type { RequestListener, Server } from "node:http";
 import { nodeHttp } from "../../host/node-http.ts";
 import type { Duplex } from "node:stream";
 import { allowHalfClose } from "../node-internals.ts";
+import { formatHttpRejection } from "../../rpc/grpc/http-rejection.ts";
 
 /**
  * Idle timeout between requests on an HTTP/1.1 connection. For an idle unauthenticated connection, it expires
@@ -59,9 +60,12 @@ export function createHttp1Server(listener: RequestListener, timeouts: Http1Time
 /** HTTP statuses for node:http error codes. */
 const STATUS_BY_ERROR_CODE: Readonly<Record<string, number>> = { HPE_HEADER_OVERFLOW: 431, ERR_HTTP_REQUEST_TIMEOUT: 408 };
 
-/** Responds with only a status and closes the connection, even if the client does not read the response. */
+/** Responds to a request whose path may be unknown, and closes the connection, even if the client does not read the response. */
 export function rejectWithStatus(status: number, socket: Duplex): void {
   socket.on("error", () => {});
   setTimeout(() => socket.destroy(), HTTP1_LINGER_MS).unref();
-  socket.end(`HTTP/1.1 ${status} ${nodeHttp.STATUS_CODES[status]}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`);
+  const reason = nodeHttp.STATUS_CODES[status]!;
+  const body = formatHttpRejection(status, reason);
+  const headers = `connection: close\r\ncontent-type: application/json\r\ncontent-length: ${body.length}`;
+  socket.end(`HTTP/1.1 ${status} ${reason}\r\n${headers}\r\n\r\n${body}`);
 }

@@ -20,6 +20,8 @@ export interface Route {
   /** Selects among routes with the same path and method. The first match wins. */
   readonly when?: (call: HttpCall) => boolean;
   readonly rule: Rule<HttpCall>;
+  /** Whether a request whose body is too large is served without it, instead of being rejected. */
+  readonly mayDropBody?: boolean;
   /** Whether the metrics listeners also serve this route. */
   readonly isMonitoring?: true;
   handle(admitted: AdmittedRequest): Promise<void> | void;

@@ -8,7 +8,7 @@ import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { GuardedCall } from "./guarded-call.ts";
-import { TEXT_HEADERS, respondJson, type HttpCall } from "./http-call.ts";
+import { respondJson, JSON_API_PATH, toRejection, type HttpCall } from "./http-call.ts";
 import { KV_PATH } from "./kv-routes.ts";
 import type { Route } from "./route.ts";
 
@@ -37,7 +37,10 @@ export class Routes {
   /** Handles a request. Rejects with the error to respond with. */
   async handle(call: HttpCall, { isMonitoring = false }: { readonly isMonitoring?: boolean } = {}): Promise<void> {
     const candidates = this.table.filter((route) => route.path.test(call.path) && (!isMonitoring || route.isMonitoring === true));
-    if (candidates.length === 0) return call.respond(404, TEXT_HEADERS, "Not Found\n");
+    if (candidates.length === 0) {
+      const reason = JSON_API_PATH.test(call.path) ? "unknown path; GET /v1/openapi.json lists all requests" : "Not Found";
+      return call.respond(404, ...toRejection(call.path, 404, reason));
+    }
     const requestMethod = call.method === "HEAD" ? "GET" : call.method;
     const route = candidates.find(({ method, when }) => method === requestMethod && when?.(call) !== false);
     if (route === undefined) return rejectMethod(call, candidates);
@@ -52,6 +55,8 @@ export class Routes {
 
 function rejectMethod(call: HttpCall, routes: readonly Route[]): void {
   const allow = routes.map(({ method }) => method).join(", ");
-  if (routes[0]!.path !== KV_PATH) return call.respond(405, { ...TEXT_HEADERS, allow }, "Method Not Allowed\n");
+  const reason = JSON_API_PATH.test(call.path) ? `method must be ${allow}` : "Method Not Allowed";
+  const [headers, body] = toRejection(call.path, 405, reason);
+  if (routes[0]!.path !== KV_PATH) return call.respond(405, { ...headers, allow }, body);
   respondJson(call, 405, { error: "method must be GET, PUT or DELETE" }, { allow: "GET, HEAD, PUT, DELETE" });
 }

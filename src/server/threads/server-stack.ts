@@ -133,6 +133,7 @@ export class ServerStack {
         maxSendQueueBytes: Math.ceil(maxResponsesBytes / 2),
       },
       maxMessageBytes: options.maxRequestBytes,
+      mayDropBody: (target) => this.#http.mayDropBody(target),
       maxBodyBytes: JSON_EXPANSION_FACTOR * options.maxRequestBytes,
       maxConnectionMemoryBytes: Math.ceil(maxRequestsBytes / 2),
       maxMemoryBytes: maxRequestsBytes,
