@@ -4,6 +4,7 @@ import { Command, InvalidArgumentError, Option, type CommanderError, type ParseO
 import { EXIT, ExitError, usageError, type ExitCode } from "./exit.ts";
 import { parseBooleanFlag, parseDurationMs } from "../engine/settings/setting.ts";
 import { assert } from "../core/assert.ts";
+import { formatJson } from "./json-text.ts";
 
 /** The width of the help. It is fixed, because the notes of commands are wrapped by hand. */
 const HELP_COLUMNS = 150;
@@ -268,5 +269,5 @@ export function isJson(line: CommandLine, io: ProcessIo): boolean {
 
 /** Prints `json` if JSON output is selected, and `text` otherwise. */
 export function printResult(line: CommandLine, io: ProcessIo, json: unknown, text: string): Promise<void> {
-  return io.print(isJson(line, io) ? `${JSON.stringify(json)}\n` : text);
+  return io.print(isJson(line, io) ? `${formatJson(json)}\n` : text);
 }

@@ -1,11 +1,12 @@
 /** Commands that publish to a channel and subscribe to one. */
 import type { ChannelEvent } from "../api.ts";
-import { messageOf } from "../../../errors.ts";
 import { NAMESPACE_OPTION, recipeCommand, untilInterrupted, rethrowAsUsageError, type ClientUse } from "../../../cli/client.ts";
 import { parseInteger, isJson, type FeatureCli } from "../../../cli/command.ts";
 import { EXIT, usageError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatCell } from "../../../cli/output.ts";
 import { serverCommand } from "../../../cli/connection.ts";
+import { formatJson, JsonText } from "../../../cli/json-text.ts";
+import { JSON_TEXT_CODEC } from "../client/channel-codec.ts";
 
 const publish = recipeCommand("channel publish <channel> <message>")
   .description("Publish MESSAGE, which is JSON, to the current subscribers of a channel.")
@@ -16,9 +17,7 @@ const publish = recipeCommand("channel publish <channel> <message>")
     } catch {
       throw usageError(`MESSAGE must be JSON, such as '{"id":1}' or '"text"'`);
     }
-    // The text is sent as it is, because parsing would round large integers.
-    const codec = { encode: () => Buffer.from(text), decode: () => text };
-    await client.channel(line.positional("channel"), { codec }).publish(text, { signal });
+    await client.channel(line.positional("channel"), { codec: JSON_TEXT_CODEC }).publish(text, { signal });
     return { json: {}, text: "published\n" };
   });
 
@@ -31,7 +30,8 @@ const subscribe = serverCommand("channel subscribe <channel>")
   .runs(async (line, io) => {
     let remaining = line.number("count", { min: 1 }) ?? Number.POSITIVE_INFINITY;
     const follow: ClientUse = async (client, signal) => {
-      const subscription = client.channel(line.positional("channel")).subscribe({ prefix: line.flag("prefix"), signal });
+      const channel = client.channel<string>(line.positional("channel"), { codec: JSON_TEXT_CODEC });
+      const subscription = channel.subscribe({ prefix: line.flag("prefix"), signal });
       await subscription.ready();
       io.printStderr("subscribed");
       for await (const event of subscription) {
@@ -43,16 +43,10 @@ const subscribe = serverCommand("channel subscribe <channel>")
     return untilInterrupted(line, io, (client, signal) => follow(client, signal).catch(rethrowAsUsageError));
   });
 
-function formatEvent(event: ChannelEvent, asJson: boolean): string {
-  if (event.kind === "gap") return asJson ? JSON.stringify(event) : "gap";
-  try {
-    if (asJson) return JSON.stringify(event);
-    const data = event.kind === "message" ? JSON.stringify(event.data) : "(not JSON)";
-    return escapeControlChars(`${formatCell(event.channel)} ${data}`);
-  } catch (error) {
-    // JSON.parse() accepts deeper nesting than JSON.stringify() does.
-    return formatEvent({ kind: "invalid", channel: event.channel, issues: [{ message: messageOf(error) }] }, asJson);
-  }
+function formatEvent(event: ChannelEvent<string>, asJson: boolean): string {
+  if (asJson) return formatJson(event.kind === "message" ? { ...event, data: new JsonText(event.data) } : event);
+  if (event.kind === "gap") return "gap";
+  return escapeControlChars(`${formatCell(event.channel)} ${event.kind === "message" ? event.data : "(not JSON)"}`);
 }
 
 export const channelsCli: FeatureCli = { inspection: [publish, subscribe] };

@@ -3,9 +3,21 @@ import { types } from "node:util";
 import type { ChannelEvent, ChannelOptions } from "../api.ts";
 import { messageOf } from "../../../errors.ts";
 import { toValueIssues, checkSchema, checkCodec, type SchemaResult } from "../../../client/schema.ts";
+import { decodeUtf8OrThrow } from "../../../client/decoded-kv.ts";
 
 /** A promise only if the schema is asynchronous. */
 export type DecodedMessage<T> = ChannelEvent<T> | Promise<ChannelEvent<T>>;
+
+/** For the JSON API and the CLI. Messages stay text, because JSON.parse() would round the 64-bit integers of other languages. */
+export const JSON_TEXT_CODEC = {
+  encode: (text: unknown): Uint8Array => Buffer.from(text as string),
+  decode: (bytes: Uint8Array): string => {
+    const text = decodeUtf8OrThrow(bytes, "value");
+    JSON.parse(text);
+    // In valid JSON, a line break is only whitespace. In an event stream, it would start another field.
+    return text.replaceAll(/[\r\n]/g, " ");
+  },
+};
 
 export class ChannelCodec<T> {
   readonly #schema: ChannelOptions["schema"];

@@ -101,3 +101,14 @@ test("the messages that stalled event streams hold are limited", TEST_TIMEOUT, a
   await Promise.all([100_000, 900_000].map((bytes) => engine.channel("news").publish("x".repeat(bytes))));
   await until(async () => Number(/^d_engine_channel_subscriptions (.+)/m.exec(await engine.metrics())![1]) < 80);
 });
+
+test("the CLI's subscriber prints large integers unchanged, on one line", TEST_TIMEOUT, async (context) => {
+  const { engine, address } = await startServed(context);
+  const subscribe = (output: string): ReturnType<typeof run> =>
+    run(["channel", "subscribe", "c", "--count", "1", "-o", output, "--endpoints", address, "--timeout", "30s"]);
+  const [text, json] = [subscribe("text"), subscribe("json")];
+  await until(async () => (await engine.metrics()).includes("\nd_engine_channel_subscriptions 2\n"));
+  await fetch(`http://${address}/v1/channels/c/messages`, { method: "POST", body: '{"data":[\n9007199254740993]}' });
+  assert.equal((await text).stdout, "c [ 9007199254740993]\n");
+  assert.equal((await json).stdout, '{"kind":"message","channel":"c","data":[ 9007199254740993]}\n');
+});

@@ -4,7 +4,6 @@
  */
 import type { Channel, ChannelEvent } from "../api.ts";
 import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../core/limits.ts";
-import { decodeUtf8OrThrow } from "../../../client/decoded-kv.ts";
 import { overLimitError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
@@ -19,6 +18,7 @@ import { ResponseBacklog, ResponseBacklogBudget } from "../../../server/http/res
 import type { AdmittedRequest } from "../../../server/http/route.ts";
 import { operation, SCHEMAS, type Operation } from "../../../server/operations/operation.ts";
 import type { ServerFeature } from "../../../server/server-feature.ts";
+import { JSON_TEXT_CODEC } from "../client/channel-codec.ts";
 
 const PATH = "/v1/channels/{channel}/messages";
 const { object, json, choice, described, STRING } = SCHEMAS;
@@ -33,23 +33,12 @@ const SUBSCRIBE: Operation = {
   responseType: "text/event-stream",
 };
 
-/** Messages stay JSON text, because JSON.parse() would round the 64-bit integers of other languages. */
-const JSON_TEXT = {
-  encode: (text: unknown): Uint8Array => Buffer.from(text as string),
-  decode: (bytes: Uint8Array): string => {
-    const text = decodeUtf8OrThrow(bytes, "value");
-    JSON.parse(text);
-    // In valid JSON, a line break is only whitespace. In an event stream, it would start another field.
-    return text.replaceAll(/[\r\n]/g, " ");
-  },
-};
-
 export const CHANNEL_SERVER: ServerFeature = {
   operations: { Publish: PUBLISH, Subscribe: SUBSCRIBE },
   routes({ backend }) {
     const unsent = new ResponseBacklogBudget(backend.maxWatchesBytes);
     const open = ({ caller }: AdmittedRequest, { channel, namespace }: Fields): Channel<string> =>
-      clientIn(backend, caller, namespace).channel(channel as string, { codec: JSON_TEXT });
+      clientIn(backend, caller, namespace).channel(channel as string, { codec: JSON_TEXT_CODEC });
     return [
       toRoute("Publish", PUBLISH, "write", async (request, parameters) => {
         const { data } = readJsonRequest(PUBLISH.body, decodeText(request.call.body) ?? "");
