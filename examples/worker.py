@@ -1,18 +1,24 @@
 """A queue worker that needs only the standard library: python3 worker.py QUEUE http://node1:2379 http://node2:2379 ..."""
-import http.client, itertools, json, sys, threading, time, urllib.error, urllib.request
+import http.client, json, os, socket, sys, threading, time, urllib.error, urllib.parse, urllib.request
 
-queue, members = sys.argv[1], sys.argv[2:]
+queue, members = urllib.parse.quote(sys.argv[1], safe=""), sys.argv[2:]
+TIMEOUT, TTL, WAIT = 2, 10, 5  # In seconds. A claim must outlast several timeouts, because a member may hang.
+current = 0
 
 def post(path, **body):
-    """Tries each member in turn until one responds. Returns None if the claim has ended."""
-    for member in itertools.cycle(members):
+    """Stays with a member for as long as it responds. Every request is safe to repeat. Returns None if the claim was lost."""
+    global current
+    data, timeout = json.dumps(body).encode(), TIMEOUT + body.get("waitMs", 0) / 1000
+    while True:
+        tried = current
         try:
-            with urllib.request.urlopen(f"{member}/v1/queues/{queue}/{path}", json.dumps(body).encode(), timeout=30) as response:
+            with urllib.request.urlopen(f"{members[tried]}/v1/queues/{queue}/{path}", data, timeout) as response:
                 return json.load(response)
         except urllib.error.HTTPError as error:
             if error.code == 409: return None
             if error.code < 500 and error.code != 429: raise RuntimeError(error.read().decode()) from None
         except (OSError, http.client.HTTPException): pass
+        if current == tried: current = (tried + 1) % len(members)
         time.sleep(0.2)
 
 def keep_alive(claim, stop):
@@ -24,9 +30,11 @@ def handle(data, stop):
     return {"by": "python"}
 
 while True:
-    if job := post("claims", ttlMs=5000).get("job"):
+    job = post("claims", ttlMs=TTL * 1000, waitMs=WAIT * 1000, worker=f"{socket.gethostname()}/{os.getpid()}").get("job")
+    # The first heartbeat confirms the claim, so that a job that kills its workers uses up its stalls.
+    if job and post(f"claims/{job['claim']}/heartbeat"):
         claim, stop = f"claims/{job['claim']}", threading.Event()
         threading.Thread(target=keep_alive, args=(claim, stop), daemon=True).start()
         try: post(f"{claim}/complete", result=handle(job.get("data"), stop))
-        except Exception as error: post(f"{claim}/fail", message=repr(error)[:1000])
+        except Exception as error: post(f"{claim}/fail", name=type(error).__name__, message=str(error))
         stop.set()

@@ -442,3 +442,23 @@ test("a deeply nested payload or result fails no call", async (context) => {
     assert.equal((await post(url, name, READS[name])).status, 200, name);
   assert.equal((await call(url, "jobs", QUEUE)).jobs.length, 2);
 });
+
+test("a job's JSON is shown, found and edited unchanged", async (context) => {
+  const { engine, address } = await startServed(context, { http: { dashboard: "on" } });
+  const url = `http://${address}/`;
+  const json = String.raw`{"id": 9007199254740993, "name": "Ren\u00e9e"}`;
+  const queue = engine.namespace("z/").queue("mail");
+  await queue.add(0, { id: "1" });
+  await queue.cancel("1");
+  const { fingerprint } = (await call(url, "job", READS.job)).job!;
+  const retry = { ...READS.job, action: "retry", fingerprint } as const;
+  assert.equal((await post(url, "changeJob", { ...retry, data: btoa("{") })).status, 400);
+  await call(url, "changeJob", { ...retry, data: btoa(json) });
+  for (const text of ["9007199254740993", "Renée"])
+    assert.equal((await call(url, "jobs", { ...QUEUE, text })).jobs[0]?.data, json);
+  const encoded = new EncodedValue(Buffer.from(json));
+  queue.work((_job, { setProgress }) => setProgress(encoded).then(() => encoded));
+  await queue.waitForResult("1");
+  const { progress, values } = (await call(url, "job", READS.job)).job!;
+  assert.deepEqual([progress, atob(values!.data), atob(values!.result)], [json, json, json]);
+});

@@ -380,3 +380,37 @@ for (const [name, start] of Object.entries(APPLICATIONS)) {
     await dashboard.sees("allowedHosts");
   });
 }
+
+test(
+  "someone on call sees the backlog, the progress and who failed, and retries with an edited payload",
+  { skip },
+  async (context) => {
+    const [dashboard, client] = await openServer(context);
+    const { page, dialog } = dashboard;
+    const queue = client.queue("imports", { defaults: { maxAttempts: 1 } });
+    queue.work({ onError: () => {} }, async ({ data }, { signal, setProgress }) => {
+      if (data === "typo") throw new Error("no such file");
+      await setProgress("row 1200");
+      await once(signal, "abort");
+    });
+    await queue.add("typo", { id: "orders" });
+    await assert.rejects(queue.waitForResult("orders"));
+    await dashboard.go("queues?name=imports&job=orders");
+    await dashboard.sees((await queue.listWorkers()).workers[0]!.owner);
+    await dashboard.audit("failed-attempt");
+    await dashboard.click("Edit and retry");
+    await dialog.getByLabel("Payload").fill("{");
+    await dashboard.sees("not valid JSON");
+    await dialog.getByLabel("Payload").fill('{"file":9007199254740993}');
+    await dashboard.audit("edit-payload");
+    await dashboard.confirm("Retry job");
+    await dashboard.sees("9007199254740993");
+    await queue.addBulk(Array.from({ length: 23 }, (_, data) => ({ data })));
+    await dashboard.go("queues?name=imports&state=active");
+    await dashboard.sees('progress: "row 1200"', dashboard.row("orders"));
+    const chart = (title: string): Locator => page.locator(".chart").filter({ has: page.getByRole("heading", { name: title }) });
+    await dashboard.sees(/^23$/, chart("Backlog"));
+    await dashboard.sees(/^[2-5]\d(\.\d)? s$/, chart("Waiting time"));
+    await dashboard.audit("backlog");
+  },
+);

@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { connect } from "d-engine/client";
 import { CliProcess } from "../../src/cli/test/processes.ts";
+import { until } from "../../src/host/test/until.ts";
 import { Servers } from "../../src/server/test/servers.ts";
 import { isInstalled, startServed, WireClient } from "../../src/server/test/wire.ts";
 import { repoPath } from "../support/paths.ts";
@@ -16,6 +17,29 @@ type Reply = any;
 
 const { RPC_GO_PEER, SCHEMATHESIS } = process.env;
 const unless = (peer: unknown, name: string): object => ({ skip: !peer && `${name} is not installed`, timeout: 400_000 });
+
+/** Waits until a member has served a heartbeat. */
+function untilConfirmed(addresses: readonly string[]): Promise<unknown> {
+  return until(async () => {
+    const metrics = await Promise.all(addresses.map(async (address) => (await fetch(`http://${address}/metrics`)).text()));
+    return /^grpc_server_handled_total.*grpc_method="Heartbeat".* [1-9]\d*$/m.test(metrics.join("\n"));
+  });
+}
+
+void test("the Python example keeps its job when its member hangs", unless(isInstalled("python3"), "Python"), async (context) => {
+  const servers = await Servers.start(context, "ours", 3);
+  const { addresses } = servers;
+  const client = await connect({ endpoints: addresses.slice(1), timeoutMs: 30_000 });
+  context.after(() => client.close({ graceMs: 0 }));
+  const queue = client.queue("work");
+  const urls = addresses.map((address) => `http://${address}`);
+  await queue.add({ seconds: 13 }, { id: "j" });
+  void new CliProcess(context, [repoPath("examples/worker.py"), "work", ...urls], { command: ["python3"] });
+  await untilConfirmed(addresses.slice(0, 1));
+  servers.programs()[0]!.child.kill("SIGSTOP");
+  assert.deepEqual(await queue.waitForResult("j"), { by: "python" });
+  assert.equal((await queue.get("j"))!.stalls, 0);
+});
 
 void test(
   "the Python example shares a queue with Node.js, and no job is lost when it or the leader is killed",
@@ -40,10 +64,11 @@ void test(
 
     const victim = startPython();
     await startJob("orphan", 3);
+    await untilConfirmed(addresses);
     victim.child.kill("SIGKILL");
     startPython();
     // It outlasts its TTL, so its heartbeats must fail over.
-    await startJob("survivor", 8);
+    await startJob("survivor", 13);
     startPython();
     queue.work({ onError: () => {} }, ({ data }) => setTimeout(data.seconds * 1_000, { by: "node" }));
     const added = await queue.addBulk(Array.from({ length: 100 }, () => ({ data: { seconds: 0.05 } })));
@@ -93,6 +118,9 @@ void test(
     assert.deepEqual(await call("Cancel", { id }), { canceled: true });
     assert.deepEqual(await call("Heartbeat", { claim: job.claim }), { isCanceling: true });
     assert.deepEqual(await call("Claim", { waitMs: 0 }), {});
+    assert.deepEqual(await call("Complete", { claim: job.claim }), { outcome: "canceled" });
+    assert.deepEqual(await call("Retry", { id, data: "9007199254740993" }), { retried: true });
+    assert.equal((await call("GetJob", { id })).data, "9007199254740993");
     assert.deepEqual(await call("Add", { data: "{" }), { code: "InvalidArgument", error: "data: must be valid JSON" });
     assert.match((await call("Add", { data: "1", maxAttempts: 0 })).error, /^max_attempts: /);
     assert.match((await call("Add", { data: "1", backoff: { jitter: "NaN" } })).error, /^backoff.jitter: /);
@@ -130,6 +158,6 @@ void test("the server conforms to its OpenAPI document", unless(SCHEMATHESIS, "s
   const run = new CliProcess(context, [...args, "--phases", "coverage,fuzzing"], { command: [SCHEMATHESIS!], cwd: directory });
   assert.equal(await run.exited, 0, run.stdout + run.stderr);
   context.diagnostic(run.stdout.slice(run.stdout.indexOf("SUMMARY")));
-  assert.match(run.stdout, /Tested: 11\n/);
+  assert.match(run.stdout, /Tested: 12\n/);
   assert.equal((await queue.counts()).completed, 1);
 });

@@ -65,7 +65,10 @@ export class CallParams<Name extends string> {
     this.#values = new Map(Object.entries(values));
   }
 
-  optional<Kind extends "text" | "number" | "key">(kind: Kind, name: Name): ReturnType<CallParams<Name>[Kind]> | undefined {
+  optional<Kind extends "text" | "number" | "key" | "base64">(
+    kind: Kind,
+    name: Name,
+  ): ReturnType<CallParams<Name>[Kind]> | undefined {
     return this.#values.has(name) ? (this[kind](name) as ReturnType<CallParams<Name>[Kind]>) : undefined;
   }
 

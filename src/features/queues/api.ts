@@ -120,6 +120,8 @@ export type JobState = "waiting" | "delayed" | "active" | "completed" | "failed"
 export interface JobError extends StoredError {
   /** Kept only for the latest error. */
   readonly stack?: string | undefined;
+  /** The `owner` of the worker that ran the attempt, which is a replica's host name and process ID. Version 1.0.0-rc.1 stores none. */
+  readonly worker?: string | undefined;
   /** When the run started, and when it failed. */
   readonly startedAt: Date;
   readonly failedAt: Date;
@@ -312,7 +314,7 @@ export interface JobScheduleInfo {
   readonly lastSkipReason: "missed" | "overlap" | "full" | undefined;
 }
 
-/** The runs of about the last hour, as the member that responds has seen them since it started. */
+/** The runs and the backlog of about the last hour, as the member that responds has seen them since it started. */
 export interface QueueActivity {
   readonly intervalMs: number;
   /** Oldest first. Intervals without a run are omitted. */
@@ -325,6 +327,8 @@ export interface QueueActivity {
     /** Includes the attempts that are retried. */
     readonly failed: number;
   }[];
+  /** Samples of counts(), oldest first. Each holds until the next, and the last is the current one. */
+  readonly backlog: readonly (QueueCounts & { readonly sampledAt: Date })[];
 }
 
 /** `timeoutMs` applies to each batch of jobs. */
@@ -403,9 +407,13 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   promote(id: string, options?: CallOptions): Promise<boolean>;
   /**
    * Requeues a failed or canceled job at the back, with all of its attempts, or resolves with false. Rejects with REJECTED if a
-   * newer job has taken its `unique` or `debounce` key.
+   * newer job has taken its `unique` or `debounce` key. `data` replaces its payload and discards its progress. It is
+   * validated as by add(), and rejects with UNSUPPORTED until the cluster has finished its upgrade from 1.0.0-rc.1.
+   *
+   * @example
+   * await receipts.retry(order, { data: { order } });
    */
-  retry(id: string, options?: CallOptions): Promise<boolean>;
+  retry(id: string, options?: CallOptions & { readonly data?: In | undefined }): Promise<boolean>;
   /** Retries the failed jobs, oldest first, and resolves with their number. It is not atomic. */
   retryAll(options?: BulkOptions<Result> & { readonly state?: "failed" | "canceled" | undefined }): Promise<number>;
   /** Removes the jobs in this state, and resolves with their number. It is not atomic, and skips a job that leaves the state. */

@@ -50,6 +50,7 @@ const EXPECTED: Readonly<Record<string, string>> = {
   "POST /v1/rate-limiters/l/consume": "401 401 400 400 400",
   "GET /v1/queues/q/jobs/j?namespace=a/": "401 401 403 404 404",
   "POST /v1/queues/q/jobs/j/cancel": "401 401 403 403 200",
+  "POST /v1/queues/q/jobs/j/retry": "401 401 403 403 200",
   "POST /v1/queues/q/claims/junk/heartbeat": "401 401 403 403 400",
   "POST /v1/queues/q/claims/junk/complete": "401 401 403 403 400",
   "POST /v1/queues/q/claims/junk/fail": "401 401 403 403 400",

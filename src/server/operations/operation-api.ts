@@ -23,13 +23,16 @@ import type { ServiceName } from "../../wire/schema/services.ts";
 /** Shared caches must not store a response that a cookie authorized. */
 const HEADERS = { ...JSON_TYPE, "cache-control": "no-store" };
 
+const DROPPED_BODY_WARNING = "the request body was ignored, because it is too large; send only what you need";
+
 const ERRORS = {
   400: "The request is invalid and has changed nothing. The message starts with the name of the field.",
   401: "The token is missing or invalid.",
   403: "The user lacks a permission.",
   404: "The job or the path does not exist.",
-  409: "The claim has ended. Stop working on its job.",
+  409: "The claim has ended, so stop working on its job. For a retry, a newer job has taken the key.",
   429: "The backlog is full, or a limit is exceeded. Retry later.",
+  501: "The cluster has not finished its upgrade to a version that supports the request.",
   503: "This member cannot serve the request. Try another.",
   504: "The request timed out, and may have been applied.",
   507: "The storage quota is exceeded.",
@@ -97,6 +100,7 @@ export function toRoute(
     path,
     method,
     rule: anyUser(mode),
+    mayDropBody: operation.fallbackBody !== undefined,
     handle: (request) => handle(request, readParameters(request.call)),
   };
 }
@@ -107,11 +111,14 @@ export function toJsonRoutes(service: ServiceName, operations: OperationTable, m
     const served = methods.find(({ method }) => method.path === `/${service}/${name}`);
     assert(served !== undefined, "a translated operation is a method of its service");
     return toRoute(name, operation, "write", async ({ call, context }, parameters) => {
-      const body = readJsonRequest(operation.body, call.body.length === 0 ? "{}" : (decodeText(call.body) ?? ""));
+      const isDropped = call.isBodyDropped === true;
+      const text = call.body.length === 0 ? "{}" : (decodeText(call.body) ?? "");
+      const body = isDropped ? operation.fallbackBody : readJsonRequest(operation.body, text);
       if (served.mayBlock) call.onHalfClosed(() => call.abort());
       try {
         const response = await served.handler(toMessage(operation.request, { ...parameters, ...body }), context);
-        call.respond(200, HEADERS, `${toJsonText(operation.response, response)}\n`);
+        const fields = isDropped ? { ...(response as Fields), warning: DROPPED_BODY_WARNING } : response;
+        call.respond(200, HEADERS, `${toJsonText(operation.response, fields)}\n`);
       } catch (error) {
         throw RpcError.is(error) && EngineError.is(error.cause) ? error.cause : error;
       }
@@ -138,7 +145,7 @@ function describeApi(operations: OperationTable): object {
   const toContent = (schema: Schema, type = "application/json"): object => ({ [type]: { schema } });
   const { object, STRING, FLAG } = SCHEMAS;
   const error = object({ error: STRING }, { code: STRING, mayHaveApplied: FLAG });
-  const content = { ...toContent(error), "text/plain": {} };
+  const content = toContent(error);
   const errors = Object.fromEntries(Object.keys(ERRORS).map((status) => [status, { $ref: `#/components/responses/${status}` }]));
   const paths: Record<string, object> = {};
   for (const [operationId, { summary, method, path, parameters, body, response, responseType }] of Object.entries(operations)) {

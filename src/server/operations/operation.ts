@@ -1,5 +1,5 @@
 /** An operation of the API for other languages: its route and its fields. Features declare theirs in tables. */
-import type { Schema } from "./schema.ts";
+import type { Schema, Fields } from "./schema.ts";
 import { NAME_LENGTH_MAX } from "../../client/limits.ts";
 
 /** Maximum length of a name, and of free text, such as a key or a stack trace. */
@@ -16,6 +16,8 @@ export interface Operation {
   readonly response: Schema;
   /** Defaults to JSON. */
   readonly responseType?: string;
+  /** Stands in for a body that exceeds the size limit, which is otherwise rejected. The response then has a `warning`. */
+  readonly fallbackBody?: Fields | undefined;
 }
 
 export type OperationTable<Name extends string = string> = Readonly<Record<Name, Operation>>;

@@ -27,6 +27,8 @@ export interface Schema {
   readonly format?: "date-time";
   readonly default?: unknown;
   readonly "x-max-bytes"?: number;
+  /** Marks a field without a type that is never rejected. It is read as text, and is absent if it is null. */
+  readonly "x-text"?: true;
 }
 
 export type Fields = Readonly<Record<string, unknown>>;
@@ -47,7 +49,8 @@ export function readRequest(schema: Schema, request: Fields, format: "json" | "p
   for (const [name, field] of Object.entries(properties)) {
     const spelling = format === "json" ? name : toProtoName(name);
     const value = request[spelling];
-    if (value !== undefined && (format === "json" || value !== ""))
+    if (field["x-text"] === true) fields[name] = toText(value);
+    else if (value !== undefined && (format === "json" || value !== ""))
       fields[name] = readField(field, value, format, parent + spelling);
     else if (schema.required?.includes(name) === true) throw invalidArgument(parent + spelling, "is required");
     else if (field.default !== undefined) fields[name] = field.default;
@@ -55,8 +58,13 @@ export function readRequest(schema: Schema, request: Fields, format: "json" | "p
   return fields;
 }
 
+function toText(value: unknown): string | undefined {
+  if (value === undefined || value === null || value === "") return undefined;
+  return typeof value === "string" ? value : JSON.stringify(value);
+}
+
 function readField(schema: Schema, value: unknown, format: "json" | "proto", path: string): unknown {
-  const { type, minimum: min = 0, maximum: max = Number.MAX_SAFE_INTEGER, "x-max-bytes": maxBytes = 0 } = schema;
+  const { type, minimum: min = 0, maximum: max = Number.MAX_SAFE_INTEGER, "x-max-bytes": maxBytes = Infinity } = schema;
   if (type === "object") {
     if (!isObject(value)) throw invalidArgument(path, `must be an object, got ${describeValue(value)}`);
     return readRequest(schema, value, format, `${path}.`);
@@ -95,7 +103,7 @@ function checkDepth(text: string, path: string): void {
 export function readJsonRequest(schema: Schema, text: string): Fields {
   const request = parseJson(text, "body");
   if (!isObject(request)) throw invalidArgument("body", `must be a JSON object, got ${describeValue(request)}`);
-  const [name] = Object.entries(schema.properties!).find(([, { type }]) => type === undefined) ?? [];
+  const [name] = Object.entries(schema.properties!).find(([, field]) => field.type === undefined && !field["x-text"]) ?? [];
   if (name !== undefined) Object.assign(request, { [name]: findMemberText(text, name) });
   return readRequest(schema, request, "json");
 }

@@ -80,6 +80,13 @@ export class QueueWorkload {
           this.#removed.add(id);
           return;
         }
+        if (kept.length > 0 && this.#random.chance(0.1)) {
+          // The payload moves into a record of its own, or out of one.
+          const id = this.#random.pick(kept);
+          await parked.cancel(id);
+          await parked.retry(id, { data: { floor: 0, padding: "y".repeat(this.#random.pick([20, 1_500])) } });
+          return;
+        }
         const queue = this.#random.chance(0.3) ? parked : drained;
         const id = `${queue.name}-${++this.#count}`;
         const data = { floor: this.#highestToken, padding: "x".repeat(this.#random.chance(0.1) ? 1_500 : 20) };

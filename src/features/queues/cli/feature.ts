@@ -12,6 +12,7 @@ import { jobScheduleCommands } from "./queue-schedules.ts";
 import { workCommand } from "./queue-work.ts";
 import { recipeCommand } from "../../../cli/client.ts";
 import { JOB_STATES } from "../client/queue-pages.ts";
+import { formatJson } from "../../../cli/json-text.ts";
 
 function notFound(what: string, line: CommandLine): ExitError {
   return negativeError(`${what} ${JSON.stringify(line.positional("id"))} not found`);
@@ -66,12 +67,15 @@ function describeJob(job: JobInfo): string {
     ["duration", job.durationMs === undefined ? "" : `${job.durationMs} ms`],
     ["group", job.group ?? ""],
     ["key", job.key ?? ""],
-    ["progress", JSON.stringify(job.progress) ?? ""],
+    ["progress", formatJson(job.progress)],
     ["attempts", job.attemptsMade],
     ["stalls", job.stalls],
-    ["data", JSON.stringify(job.data) ?? ""],
-    ["result", JSON.stringify(job.result) ?? ""],
-    ...job.errors.map((error) => ["error", `${formatJobTime(error.failedAt)} ${describeStoredError(error)}`]),
+    ["data", formatJson(job.data)],
+    ["result", formatJson(job.result)],
+    ...job.errors.map(({ failedAt, worker, ...error }) => [
+      "error",
+      `${formatJobTime(failedAt)} ${worker === undefined ? "" : `on ${worker}: `}${describeStoredError(error)}`,
+    ]),
   ];
   return formatRows(rows.filter(([, value]) => value !== ""));
 }
@@ -118,11 +122,15 @@ const add = recipeCommand("queue add <queue> <json>")
 const retry = recipeCommand("queue retry <queue> [id]")
   .description("Requeue a failed or canceled job, or all failed jobs.")
   .option("--all", "Retry all failed jobs")
+  .option("--data <json>", "Replace the job's payload, and discard its progress")
   .runs(async (client, line) => {
     const queue = queueOf(client, line);
     const id = line.optionalPositional("id");
     if ((id === undefined) !== line.flag("all")) throw usageError("specify either ID or --all");
-    if (id !== undefined && !(await queue.retry(id))) throw notFound("failed job", line);
+    const text = line.text("data");
+    if (id === undefined && text !== undefined) throw usageError("--data applies to one job: specify its ID instead of --all");
+    const data = text === undefined ? undefined : parsePayload(line, text);
+    if (id !== undefined && !(await queue.retry(id, { data }))) throw notFound("failed job", line);
     const retried = id === undefined ? await queue.retryAll() : 1;
     return { json: { retried }, text: `retried ${formatCountOf(retried, "job")}\n` };
   });

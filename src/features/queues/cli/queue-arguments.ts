@@ -2,33 +2,28 @@
 import type { Client } from "../../../client/client.ts";
 import type { Queue } from "../api.ts";
 import { messageOf } from "../../../errors.ts";
-import { EncodedValue } from "../client/job-records.ts";
+import { EncodedValue, jsonTextOf } from "../client/job-records.ts";
 import { usageError } from "../../../cli/exit.ts";
 import type { CommandLine } from "../../../cli/command.ts";
+import { JsonText } from "../../../cli/json-text.ts";
+import { JobQueue } from "../client/job-queue.ts";
 
-/** Maximum nesting of a job's value that is printed. JSON.stringify() overflows the stack at a few thousand levels. */
-const PRINTED_JSON_DEPTH_MAX = 1_000;
-
+/** Its payloads, results and progress are EncodedValues. */
 export function queueOf(client: Client, line: CommandLine): Queue {
-  return client.queue(line.positional("queue"));
+  return JobQueue.keepingJson(client.queue(line.positional("queue")));
 }
 
 export function formatJobTime(time: Date | undefined): string {
   return time?.toISOString() ?? "";
 }
 
-/** Returns a copy of a job or a schedule, with a placeholder for each value that is too deep to print. */
+/** Returns a copy of a job or a schedule for formatJson(). */
 export function toPrintable<T extends object>(record: T): T {
   const entries = Object.entries(record).map(([name, value]) => [
     name,
-    isDeeperThan(value, PRINTED_JSON_DEPTH_MAX) ? "(nested too deeply to show)" : value,
+    value instanceof EncodedValue ? new JsonText(jsonTextOf(value)!) : value,
   ]);
   return Object.fromEntries(entries) as T;
-}
-
-function isDeeperThan(value: unknown, levels: number): boolean {
-  if (typeof value !== "object" || value === null) return false;
-  return levels === 0 || Object.values(value).some((member) => isDeeperThan(member, levels - 1));
 }
 
 function parseJson(text: string, what: string, reviver?: (key: string, value: unknown) => unknown): unknown {
@@ -40,8 +35,7 @@ function parseJson(text: string, what: string, reviver?: (key: string, value: un
 }
 
 /** Keeps the text, because JSON.parse() would round large integers. */
-export function parsePayload(line: CommandLine): EncodedValue {
-  const text = line.positional("json");
+export function parsePayload(line: CommandLine, text: string = line.positional("json")): EncodedValue {
   parseJson(text, "the payload");
   return new EncodedValue(Buffer.from(text.trim()));
 }

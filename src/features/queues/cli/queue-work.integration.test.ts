@@ -71,3 +71,13 @@ void test("a job's ID cannot forge a line in the stderr of queue work, nor its p
   await cli.waitForOutput(/status 3/);
   assert.match(cli.stderr, /^d-engine: job "a\\nforged": /m);
 });
+
+void test("queue work passes a payload and a result on unchanged", async (context) => {
+  const { engine, address } = await startServed(context);
+  const json = '{"2": 9007199254740993, "1": 1.0}';
+  await engine.queue("q").add(new EncodedValue(Buffer.from(json)), { id: "j" });
+  const echo = [process.execPath, "-e", "process.stdin.pipe(process.stdout)"];
+  void new CliProcess(context, ["queue", "work", "q", "--endpoints", address, "--", ...echo]);
+  await engine.queue("q").waitForResult("j");
+  assert.ok((await (await fetch(`http://${address}/v1/queues/q/jobs/j`)).text()).includes(`"result":${json}`));
+});

@@ -13,6 +13,7 @@ import { escapeControlChars, formatCell } from "../../../cli/output.ts";
 import { queueOf } from "./queue-arguments.ts";
 import { JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { serverCommand } from "../../../cli/connection.ts";
+import { jsonTextOf, decodeValue } from "../client/job-records.ts";
 
 /** The time between SIGTERM and SIGKILL for a job's program. By default, a lost job may run elsewhere after a second. */
 const JOB_KILL_DELAY_MS = 500;
@@ -52,7 +53,7 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
     const unrunnable = new AbortController();
     const run = async (job: QueueJob, context: QueueJobContext): Promise<unknown> => {
       const [file = "", ...args] = line.rest;
-      const input = `${JSON.stringify(job.data ?? null)}\n`;
+      const input = `${jsonTextOf(job.data) ?? "null"}\n`;
       if (`${job.id}${job.group}`.includes("\0"))
         throw new Error("its ID or group contains a NUL character, which an environment variable cannot hold");
       const variables = {
@@ -121,11 +122,8 @@ async function waitForResult(child: ChildProcess, input: string, context: QueueJ
 }
 
 function parseOutput(text: string): unknown {
-  try {
-    return text === "" ? undefined : JSON.parse(text);
-  } catch {
-    return text;
-  }
+  const decoded = decodeValue(Buffer.from(text), true);
+  return decoded === undefined ? text : decoded.value;
 }
 
 function signalProcessGroup(child: ChildProcess, signal: NodeJS.Signals): void {

@@ -133,15 +133,17 @@ test("the CLI cancels and promotes jobs, and manages groups and schedules", { ti
   assert.deepEqual((JSON.parse(stdout) as { locks: unknown[] }).locks, []);
 });
 
-test("a deeply nested payload is shown as a placeholder, and harms neither a worker nor the server", async (context) => {
+test("a payload is shown unchanged, with its large integers and deep nesting, and harms neither a worker nor the server", async (context) => {
   const { engine, address } = await open(context);
   const cli = async (...words: readonly string[]): Promise<string> => {
     const { code, stdout, stderr } = await run(["queue", ...words, "--endpoints", address]);
     assert.equal(code, EXIT.ok, stderr);
     return stdout;
   };
-  const nested = "[".repeat(20_000) + "]".repeat(20_000);
-  await cli("add", "q", nested, "--id", "deep");
+  const nested = `${"[".repeat(20_000)}9007199254740993, 1.0, "$&"${"]".repeat(20_000)}`;
+  await cli("add", "q", "0", "--id", "deep");
+  await cli("cancel", "q", "deep");
+  await cli("retry", "q", "deep", "--data", nested);
   await cli("upsert-schedule", "q", "hourly", "1h", nested);
   for (const words of [
     ["get", "q", "deep"],
@@ -149,7 +151,7 @@ test("a deeply nested payload is shown as a placeholder, and harms neither a wor
     ["list-jobs", "q", "-o", "json"],
     ["list-schedules", "q", "-o", "json"],
   ])
-    assert.match(await cli(...words), /"\(nested too deeply to show\)"/);
+    assert.ok((await cli(...words)).includes(nested), words.join(" "));
   const response = await fetch(`http://${address}/v1/queues/q/jobs/deep`);
   assert.ok((await response.text()).includes(nested));
   const queue = engine.queue("q");

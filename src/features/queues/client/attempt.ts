@@ -8,11 +8,11 @@ import type { QueueJobContext } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
-import { maxSettlementBytes, type WorkerContext } from "./dispatcher.ts";
+import { maxSettlementBytes, workerOwner, type WorkerContext } from "./dispatcher.ts";
 import * as records from "./job-records.ts";
 import { JOB_DELAY_RANGE, retryDelayMs } from "./queue-options.ts";
 import { startProcessSpan } from "./queue-spans.ts";
-import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
+import { JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import { toValueIssues } from "../../../client/schema.ts";
 import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
@@ -144,7 +144,7 @@ export class Attempt {
     const { id, claim } = this;
     const { queue, handler } = this.#worker;
     try {
-      const decoded = records.decodeValue(payload);
+      const decoded = records.decodeValue(payload, queue.keepsJson);
       this.#mayRetry = decoded !== undefined;
       if (decoded === undefined) throw invalidValue(queue.prefix + id, [{ message: "the payload is not JSON" }]);
       let validation = queue.schema?.["~standard"].validate(decoded.value);
@@ -229,10 +229,7 @@ export class Attempt {
   #settleFailure(error: unknown): Promise<SettlementResult> {
     const { queue } = this.#worker;
     const delayMs = retryDelayMs(this.claim.attemptsMade + 1, queue.scope.host.random, this.#options.backoff);
-    const maxBytes = Math.min(JOB_ERROR_BYTES_MAX, maxSettlementBytes(queue) / 2);
-    let { value, stack } = records.encodeError(error);
-    if (value.length > maxBytes) ({ value } = records.encodeError(new Error("the error is too large to store")));
-    if (stack.length > maxBytes) stack = records.NO_BYTES;
+    const { value, stack } = records.encodeError(error, workerOwner(), maxSettlementBytes(queue));
     return this.#settle(this.#mayRetry ? "fail" : "giveUp", delayMs, value, stack);
   }
 

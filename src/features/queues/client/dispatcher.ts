@@ -67,6 +67,10 @@ export function maxSettlementBytes({ scope }: QueueContext): number {
   return Math.min(QUEUE_SETTLEMENT_BYTES_MAX, Math.max(maxRequestBytes / 2, maxRequestBytes - QUEUE_REQUEST_MARGIN_BYTES));
 }
 
+export function workerOwner(): string {
+  return processName().slice(0, WORKER_OWNER_LENGTH_MAX);
+}
+
 export class Dispatcher {
   readonly isolation: SuspectIsolation;
   isRegistered = false;
@@ -169,7 +173,7 @@ export class Dispatcher {
   async #register(isClosing: boolean): Promise<void> {
     assert(this.#inFlight === 0, "no exchange is in flight during a registration, which would requeue its claims");
     const { queue, concurrency } = this.#worker;
-    const info = encodeValue({ owner: processName().slice(0, WORKER_OWNER_LENGTH_MAX), concurrency });
+    const info = encodeValue({ owner: workerOwner(), concurrency });
     const registration = { lease: this.#host.lease.id, serial: ++this.#serial, lastToken: this.#lastToken, isClosing, info };
     try {
       await queue.calls.run({ kind: "register", settings: queue.unsavedSettings, ...registration });

@@ -69,6 +69,7 @@ import { packScheduleDefinition, type QueueCommand } from "../commands/queue-com
 import type { QueueListingItems } from "../state/queue-listings.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
+const KNOWN_RETRY: ReadonlySet<string> = new Set(["data", ...CALL_OPTIONS]);
 const KNOWN_REMOVE: ReadonlySet<string> = new Set(["state", ...CALL_OPTIONS]);
 const KNOWN_SCHEDULE: ReadonlySet<string> = new Set([...RECURRENCE_OPTIONS, ...POLICY_OPTIONS, "group", ...CALL_OPTIONS]);
 const REMOVABLE_STATES = JOB_STATES.filter((state) => state !== "active");
@@ -94,6 +95,15 @@ export class JobQueue implements Queue {
     return queue.#queue;
   }
 
+  /**
+   * Makes a queue's reads and handlers return EncodedValues, except for waitForResult() and watchJob(). The interfaces that only
+   * pass JSON on use it, because JSON.parse() would round the 64-bit integers of other languages.
+   */
+  static keepingJson(queue: Queue): Queue {
+    (queue as JobQueue).#queue.keepsJson = true;
+    return queue;
+  }
+
   add(data: unknown, options: AddOptions & CallOptions = {}, thirdArgument?: unknown): Promise<AddResult> {
     return inSpan(startSendSpan(this.#queue), () => this.#producer.add(data, options, thirdArgument));
   }
@@ -112,7 +122,7 @@ export class JobQueue implements Queue {
 
   async get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {
     const found = await this.#queue.calls.getJob(toJobId(id), checkCall(options));
-    return found && toJobInfo(found);
+    return found && toJobInfo(found, this.#queue.keepsJson);
   }
 
   waitForResult(id: string, options: CallOptions = {}): Promise<unknown> {
@@ -131,8 +141,15 @@ export class JobQueue implements Queue {
     return listJobPage(this.#queue, options);
   }
 
-  async retry(id: string, options?: CallOptions): Promise<boolean> {
-    return await this.#run({ kind: "retry", id: toJobId(id) }, options);
+  async retry(id: string, options: CallOptions & { readonly data?: unknown } = {}): Promise<boolean> {
+    checkOptions(options, KNOWN_RETRY, "options");
+    const { data, ...call } = options;
+    if (data === undefined) return await this.#run({ kind: "retry", id: toJobId(id) }, call);
+    const [idBytes, { context }] = [toJobId(id), this.#queue.scope.internalCalls];
+    const { payload } = await this.#producer.toTemplate(id, data, {});
+    const send = (timeoutMs: number): Promise<boolean> =>
+      this.#run({ kind: "retryEdited", id: idBytes, payload }, { ...call, timeoutMs });
+    return await context.withFeatureLevel(2, context.checkCall(call), send);
   }
 
   async remove(id: string, options: CallOptions & { readonly state?: JobState | undefined } = {}): Promise<boolean> {
@@ -250,7 +267,7 @@ export class JobQueue implements Queue {
 
   async getSchedule(name: string, options: CallOptions = {}): Promise<JobScheduleInfo | undefined> {
     const found = await this.#findSchedule(name, checkCall(options)!);
-    return found && toJobScheduleInfo(found);
+    return found && toJobScheduleInfo(found, this.#queue.keepsJson);
   }
 
   async #findSchedule(name: string, options: CallOptions): Promise<QueueListingItems["schedules"] | undefined> {
@@ -261,7 +278,7 @@ export class JobQueue implements Queue {
 
   async listSchedules(options: PageOptions = {}): ReturnType<Queue["listSchedules"]> {
     const { items, cursor } = await readQueuePage(this.#queue, "schedules", options);
-    return { schedules: items.map(toJobScheduleInfo), cursor };
+    return { schedules: items.map((item) => toJobScheduleInfo(item, this.#queue.keepsJson)), cursor };
   }
 
   /** Also stores the settings in the queue's options. Sending them later could undo this command's. */

@@ -12,6 +12,7 @@ import { parseStoredError, stackOf, toStoredError } from "../../../client/superv
 import { checkPolicy, KEY_GROUP_SEPARATOR } from "./queue-options.ts";
 import type { FoundJob } from "../state/queue-lookups.ts";
 import { CANCELING, decodeErrors, listOf } from "../state/queue-records.ts";
+import { JOB_ERROR_BYTES_MAX, WORKER_OWNER_LENGTH_MAX } from "../limits.ts";
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
   /** The W3C trace context of the producer. */
@@ -21,6 +22,7 @@ export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutM
 }
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
+export const OVERSIZED_ERROR_MESSAGE = "the error is too large to store";
 const NO_OPTIONS: JobOptions = {};
 
 /** A value that is already JSON, and is stored as it is. */
@@ -39,13 +41,19 @@ export function encodeValue(value: unknown): Uint8Array {
   return json === undefined ? NO_BYTES : Buffer.from(json);
 }
 
-/** Returns undefined if the bytes are not JSON. */
-export function decodeValue(bytes: Uint8Array): { readonly value: unknown } | undefined {
+/** Returns undefined if the bytes are not JSON. With `keepsJson`, the value is an EncodedValue. */
+export function decodeValue(bytes: Uint8Array, keepsJson = false): { readonly value: unknown } | undefined {
   try {
-    return { value: bytes.length === 0 ? undefined : JSON.parse(decodeText(bytes) ?? "") };
+    const value: unknown = bytes.length === 0 ? undefined : JSON.parse(decodeText(bytes) ?? "");
+    return { value: keepsJson && value !== undefined ? new EncodedValue(bytes) : value };
   } catch {
     return undefined;
   }
+}
+
+/** Returns the text of a value that was decoded with `keepsJson`. */
+export function jsonTextOf(value: unknown): string | undefined {
+  return value instanceof EncodedValue ? decodeText(value.bytes) : undefined;
 }
 
 export function decodeId(bytes: Uint8Array): string {
@@ -80,15 +88,25 @@ export function decodeOptions(bytes: Uint8Array): JobOptions {
   }
 }
 
-export function encodeError(error: unknown): { readonly value: Uint8Array; readonly stack: Uint8Array } {
-  return { value: encodeValue(toStoredError(error)), stack: encodeValue(stackOf(error)) };
+/** `owner` is that of the worker. What does not fit into `maxSettlementBytes` is left out. */
+export function encodeError(
+  error: unknown,
+  owner: string | undefined,
+  maxSettlementBytes: number,
+): { readonly value: Uint8Array; readonly stack: Uint8Array } {
+  const maxBytes = Math.min(JOB_ERROR_BYTES_MAX, maxSettlementBytes / 2);
+  const [value, stack] = [encodeValue({ ...toStoredError(error), owner }), encodeValue(stackOf(error))];
+  return {
+    value: value.length <= maxBytes ? value : encodeValue({ name: "Error", message: OVERSIZED_ERROR_MESSAGE, owner }),
+    stack: stack.length <= maxBytes ? stack : NO_BYTES,
+  };
 }
 
 export function stallError(id: string, message: string, token?: number): EngineError {
   return new EngineError("LOST", message, { resource: "job", name: id, ...(token !== undefined && { token }) });
 }
 
-export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
+export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson = false): JobInfo {
   const { priority, attemptsMade, stalls, startedAt, finishedAt } = record;
   const id = decodeId(idBytes);
   const state = STATES_OF_LISTS[listOf(record)]!;
@@ -96,10 +114,13 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
   const keyEnd = record.key.indexOf(KEY_GROUP_SEPARATOR);
   const stack = stackOf({ stack: decodeValue(record.stack)?.value });
   const errors = decodeErrors(record.errors).map(({ startedAt, failedAt, error }, at, all): JobError => {
-    const stored =
-      error.length === 0 ? toStoredError(stallError(id, "its worker died or lost its lease")) : decodeValue(error)?.value;
+    const stored = decodeValue(error)?.value;
+    const { name, owner } = Object(stored) as Record<string, unknown>;
+    // A stall has at most the description of its worker.
+    const isStall = error.length === 0 || (name === undefined && owner !== undefined);
     return {
-      ...parseStoredError(stored),
+      ...(isStall ? toStoredError(stallError(id, "its worker died or lost its lease")) : parseStoredError(stored)),
+      ...(typeof owner === "string" && { worker: owner.slice(0, WORKER_OWNER_LENGTH_MAX) }),
       ...(stack && at === all.length - 1 && { stack }),
       startedAt: dateOf(startedAt),
       failedAt: dateOf(failedAt),
@@ -108,7 +129,7 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
   return {
     id,
     state,
-    data: decodeValue(payload)?.value,
+    data: decodeValue(payload, keepsJson)?.value,
     priority,
     addedAt: dateOf(record.addedAt),
     dueAt: state === "delayed" ? dateOf(record.rank) : undefined,
@@ -118,12 +139,12 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob): JobInfo {
     group: decodeName(record.group),
     key: decodeName(record.key.subarray(1, keyEnd < 0 ? undefined : keyEnd)),
     isCanceling: listOf(record) === CANCELING,
-    progress: decodeValue(record.progress)?.value,
+    progress: decodeValue(record.progress, keepsJson)?.value,
     maxAttempts: record.maxAttempts,
     attemptsMade,
     stalls,
     errors,
-    result: decodeValue(record.result)?.value,
+    result: decodeValue(record.result, keepsJson)?.value,
   };
 }
 

@@ -5,8 +5,8 @@ import { malformedLookupError, type InternalCalls, type LookupOptions } from "..
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import { EngineError } from "../../../errors.ts";
 import type { JobState, QueueCounts, QueueActivity } from "../api.ts";
-import type { ExchangeResult } from "../commands/exchange-result.ts";
-import type { QueueCommand, AddCommand, Exchange, QueueResults } from "../commands/queue-command.ts";
+import type { ExchangeResult, SettlementResult } from "../commands/exchange-result.ts";
+import type { QueueCommand, AddCommand, Exchange, QueueResults, Settlement } from "../commands/queue-command.ts";
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import type { QueueListingItems, QueueListing } from "../state/queue-listings.ts";
@@ -17,6 +17,7 @@ import {
   type QueueLookup,
   type FoundJobs,
   type WorkerState,
+  type LoggedActivity,
 } from "../state/queue-lookups.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { decodeText, decodeJson } from "../../../host/text.ts";
@@ -69,6 +70,11 @@ export class QueueCalls {
     });
   }
 
+  /** Rejects with UNSUPPORTED at feature level 1. */
+  report(lease: string, settlement: Settlement): Promise<SettlementResult> {
+    return this.#send({ kind: "report", lease, ...settlement }, undefined, (result) => result);
+  }
+
   /** Returns an operation for a transaction, whose result says whether the command had an effect. */
   toOp(id: string, command: QueueCommand): JobOp {
     return { id, job: { key: this.#key, command: QUEUE_FAMILY.pack(command).slice() } };
@@ -101,8 +107,13 @@ export class QueueCalls {
   }
 
   async activity(options?: CallOptions): Promise<QueueActivity> {
-    const { intervalMs, intervals } = await this.#lookUpJson<QueueActivity>({ kind: "activity" }, options);
-    return { intervalMs, intervals: intervals.map((each) => ({ ...each, startedAt: dateOf(Number(each.startedAt)) })) };
+    // A member of version 1.0.0-rc.1 has no samples.
+    const { intervalMs, intervals, backlog = [] } = await this.#lookUpJson<LoggedActivity>({ kind: "activity" }, options);
+    return {
+      intervalMs,
+      intervals: intervals.map((each) => ({ ...each, startedAt: dateOf(each.startedAt) })),
+      backlog: backlog.map(({ sampledAt, ...counts }) => ({ ...toQueueCounts(counts), sampledAt: dateOf(sampledAt) })),
+    };
   }
 
   /** Resolves with whether the worker should claim. */

@@ -66,6 +66,8 @@ export interface QueueContext {
   readonly defaults: JobPolicy;
   /** The settings in the options. They accompany each add or registration until one of those has succeeded. */
   unsavedSettings: Partial<StoredSettings> | undefined;
+  /** Whether payloads, results and progress are returned as EncodedValues. See JobQueue.keepingJson(). */
+  keepsJson?: true;
 }
 
 export function createQueueContext(scope: Scope, name: string, options: QueueOptions): QueueContext {

@@ -59,7 +59,7 @@ export function toGroupInfo(group: QueueListingItems["groups"]): GroupInfo {
   };
 }
 
-export function toJobScheduleInfo(schedule: QueueListingItems["schedules"]): JobScheduleInfo {
+export function toJobScheduleInfo(schedule: QueueListingItems["schedules"], keepsJson = false): JobScheduleInfo {
   const timetable: StoredTimetable = decodeJson(mapKeyToBytes(schedule.timetable)) ?? {};
   const nextAt = parseTimetableOrEmpty(timetable)(schedule.handledUntil);
   return {
@@ -68,7 +68,7 @@ export function toJobScheduleInfo(schedule: QueueListingItems["schedules"]): Job
     timeZone: typeof timetable.timeZone === "string" ? timetable.timeZone : undefined,
     ifMissed: timetable.ifMissed === "skip" || timetable.ifMissed === "all" ? timetable.ifMissed : "latest",
     ifOverlapping: schedule.allowsOverlap ? "allow" : "skip",
-    data: decodeValue(mapKeyToBytes(schedule.payload))?.value,
+    data: decodeValue(mapKeyToBytes(schedule.payload), keepsJson)?.value,
     group: toText(schedule.group),
     nextAt: Number.isFinite(nextAt) ? dateOf(nextAt) : undefined,
     lastJobId: toText(schedule.lastJob),
@@ -118,7 +118,10 @@ export async function listJobPage(queue: QueueContext, options: ListJobsOptions)
   const lists = after === undefined ? all : all.slice(all.indexOf(after[0]));
   const { jobs, hasMore } = await queue.calls.listJobs({ lists, after, limit, isReversed }, call);
   const last = hasMore ? jobs.at(-1)?.record : undefined;
-  return { jobs: jobs.map(toJobInfo), cursor: last && `jobs.${listOf(last)}.${last.rank}.${last.tiebreak}` };
+  return {
+    jobs: jobs.map((job) => toJobInfo(job, queue.keepsJson)),
+    cursor: last && `jobs.${listOf(last)}.${last.rank}.${last.tiebreak}`,
+  };
 }
 
 /** A cursor is the position of the previous page's last job. */

@@ -43,7 +43,7 @@ import {
   type Codec,
   type Layout,
 } from "../../../core/kv/declarations/layout.ts";
-import { readExchangeResult, EXCHANGE_FIXED_BYTES, type ExchangeResult } from "./exchange-result.ts";
+import { readExchangeResult, EXCHANGE_FIXED_BYTES, type ExchangeResult, type SettlementResult } from "./exchange-result.ts";
 
 /** A job's ID is the name of its schedule followed by an at sign and a time. Replicated. */
 const SCHEDULE_NAME_BYTES_MAX = JOB_ID_BYTES_MAX - 32;
@@ -113,6 +113,8 @@ export interface Settlement {
   readonly stack: Uint8Array;
 }
 
+export type RunReport = Settlement & { readonly lease: string };
+
 /**
  * Registers the worker that holds a lease. A worker numbers its commands, and one that arrives after a higher `serial` claims
  * nothing, so tokens ascend in the order in which the worker has asked for them. If it does not learn the outcome of an
@@ -144,6 +146,12 @@ export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undef
   | ({ readonly kind: "add" } & NewJob)
   | ({ readonly kind: "register" } & WorkerRegistration)
   | ({ readonly kind: "exchange" } & Exchange)
+  /** An exchange that only settles one run, and returns the same result if it is repeated (report-receipts.ts). */
+  | ({ readonly kind: "report" } & RunReport)
+  /** Records whether the worker is known to have received its claims, as it is by default. The others use no stall. */
+  | { readonly kind: "confirm"; readonly lease: string; readonly isConfirmed: boolean }
+  /** Like "retry", but it replaces the payload and discards the progress. */
+  | { readonly kind: "retryEdited"; readonly id: Uint8Array; readonly payload: Uint8Array }
   | ({ readonly kind: "progress" } & ProgressReport)
   | { readonly kind: "retry"; readonly id: Uint8Array }
   | { readonly kind: "cancel"; readonly id: Uint8Array }
@@ -165,9 +173,10 @@ export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undef
 export type AddCommand = QueueCommand & { readonly kind: "add" };
 
 /** An add returns the ID of the job whose key has absorbed it, if any. An exchange returns null if its claims were too large. */
-export interface QueueResults extends Readonly<Record<Exclude<QueueCommand["kind"], "add" | "exchange">, boolean>> {
+export interface QueueResults extends Readonly<Record<Exclude<QueueCommand["kind"], "add" | "exchange" | "report">, boolean>> {
   readonly add: true | Uint8Array;
   readonly exchange: ExchangeResult | null;
+  readonly report: SettlementResult;
 }
 
 /** `u8 1` and an f64 per setting, which is NaN if it is unchanged, or else `u8 0`. */
@@ -221,6 +230,10 @@ const SETTLEMENT: Layout<Settlement> = {
   value: bytesField(0, JOB_RESULT_BYTES_MAX),
   stack: bytesField(0, JOB_ERROR_BYTES_MAX),
 };
+
+function isSettlementValid({ outcome, value }: Settlement): boolean {
+  return outcome === "complete" || value.length <= JOB_ERROR_BYTES_MAX;
+}
 
 export type QueueRejectionCode =
   | "maxBacklog"
@@ -340,14 +353,39 @@ export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, Queue
         settlements: listField(QUEUE_EXCHANGE_JOBS_MAX, SETTLEMENT),
       },
       isValid: ({ maxJobs, maxBytes, settlements }) =>
-        (maxJobs === 0 || maxBytes >= QUEUE_CLAIM_BYTES_MIN) &&
-        settlements.every(({ outcome, value }) => outcome === "complete" || value.length <= JOB_ERROR_BYTES_MAX),
+        (maxJobs === 0 || maxBytes >= QUEUE_CLAIM_BYTES_MIN) && settlements.every(isSettlementValid),
       result: (result) => (result.truncated ? null : (readExchangeResult(result.body()) ?? null)),
       resultBytes: ({ settlements, maxJobs, maxBytes }) => EXCHANGE_FIXED_BYTES + settlements.length + (maxJobs && maxBytes),
       permissions: "readWrite",
       audit: { operation: "WorkerExchange", fields: OF_WORKER },
       inTxn: { accepts: ({ maxJobs, settlements }) => maxJobs === 0 && settlements.length === 1, idBytes: () => 0 },
       isHot: true,
+    },
+    report: {
+      ...CHANGE,
+      code: 23,
+      featureLevel: 2,
+      layout: { settings: NO_SETTINGS, lease: LEASE, ...SETTLEMENT },
+      isValid: isSettlementValid,
+      result: (result) => (result.truncated ? undefined : readExchangeResult(result.body())?.settled[0]),
+      permissions: "readWrite",
+      audit: { operation: "JobReport", fields: OF_JOB },
+    },
+    confirm: {
+      ...CHANGE,
+      code: 24,
+      featureLevel: 2,
+      layout: { settings: NO_SETTINGS, lease: LEASE, isConfirmed: FLAG },
+      audit: { operation: "WorkerConfirm", fields: OF_WORKER },
+      countsTowardRate: false,
+    },
+    retryEdited: {
+      ...CHANGE,
+      code: 25,
+      featureLevel: 2,
+      layout: { ...JOB, payload: bytesField(0, JOB_PAYLOAD_BYTES_MAX) },
+      audit: { operation: "JobRetryEdited", fields: OF_JOB },
+      growth: "record",
     },
     retry: { ...CHANGE, code: 3, featureLevel: 1, layout: JOB, audit: { operation: "JobRetry", fields: OF_JOB } },
     remove: {
@@ -435,6 +473,7 @@ export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, Queue
 /** Whether a command can rewrite a record many times its size, again and again. An entry admits only so many of those. */
 // oxfmt-ignore
 export const IS_REWRITING: Readonly<Record<QueueCommand["kind"], boolean>> = {
+  report: false, confirm: false, retryEdited: true,
   progress: true, retry: true, cancel: true, promote: true, configureGroup: true, pauseGroup: true, advanceSchedule: true,
   add: false, register: false, exchange: false, remove: false, configure: false, delete: false,
   upsertSchedule: false, removeSchedule: false,

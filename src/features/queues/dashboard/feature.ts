@@ -4,7 +4,7 @@ import type { PageOptions } from "../../../client/common-types.ts";
 import type { JobInfo, JobState, Queue } from "../api.ts";
 import { describeStoredError } from "../../../client/stored-error.ts";
 import { checkChoice } from "../../../client/validation.ts";
-import { EngineError, messageOf } from "../../../errors.ts";
+import { EngineError, messageOf, invalidArgument } from "../../../errors.ts";
 import { encodeText } from "../../../host/text.ts";
 import {
   encodeBase64,
@@ -17,6 +17,9 @@ import {
 import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 import { DASHBOARD_PAGE_ROWS, DASHBOARD_EXCERPT_BYTES } from "../../../dashboard/limits.ts";
 import type { QueueReads, JobSummary, FailureKind, QueueWrites, QueueName, JobScan, JobFilter, JobAction } from "./protocol.ts";
+import { JobQueue } from "../client/job-queue.ts";
+import { EncodedValue, decodeValue, jsonTextOf } from "../client/job-records.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
 
 /** Jobs in one page, and in the preview of a bulk action. A search stops once it has at least as many. */
 export const DASHBOARD_PAGE_JOBS = 20;
@@ -127,7 +130,8 @@ const writes: DashboardHandlers<QueueWrites> = {
     const [queue, action, { signal }] = [queueOf(params, context), readAction(params), context];
     const job = await queue.get(params.text("id"), { signal });
     const isUnchanged = job !== undefined && fingerprintOf(job) === params.text("fingerprint");
-    if (!isUnchanged || !(await applyAction(queue, action, job, signal)))
+    const data = action === "retry" ? readPayload(params) : undefined;
+    if (!isUnchanged || !(await (data ? queue.retry(job.id, { data, signal }) : applyAction(queue, action, job, signal))))
       throw staleViewError("the job has changed since you saw it, so nothing was done");
   },
 
@@ -172,7 +176,7 @@ export const QUEUE_DASHBOARD: DashboardFeature<QueueReads, QueueWrites> = {
 
 function queueOf(params: CallParams<keyof QueueName>, { client }: HandlerContext): Queue {
   const namespace = params.text("namespace");
-  return (namespace === "" ? client : client.namespace(namespace)).queue(params.text("name"));
+  return JobQueue.keepingJson((namespace === "" ? client : client.namespace(namespace)).queue(params.text("name")));
 }
 
 function pageOf(params: CallParams<"cursor">, { signal }: HandlerContext): PageOptions {
@@ -203,7 +207,7 @@ function readFilter(params: CallParams<keyof JobFilter>) {
     (group === undefined || job.group === group) &&
     (error === undefined || errorPatternOf(job) === error) &&
     (needle === undefined ||
-      [job.id, job.key, job.group, toJson(job.data), ...job.errors.map(describeStoredError)].some((each) =>
+      [job.id, job.key, job.group, ...spellingsOf(job.data), ...job.errors.map(describeStoredError)].some((each) =>
         each?.toLowerCase().includes(needle),
       ));
   const state = params.optional("text", "state") as JobState | undefined;
@@ -214,6 +218,12 @@ function readAction(params: CallParams<"action">): JobAction {
   const action = params.text("action") as JobAction;
   checkChoice(action, "action", ["retry", "promote", "cancel", "remove"]);
   return action;
+}
+
+function readPayload(params: CallParams<"data">): EncodedValue | undefined {
+  const bytes = params.optional("base64", "data");
+  if (bytes !== undefined && decodeValue(bytes)?.value === undefined) throw invalidArgument("payload", "must be valid JSON");
+  return bytes && new EncodedValue(bytes);
 }
 
 function applyAction(queue: Queue, action: JobAction, job: Pick<JobInfo, "id" | "state">, signal: AbortSignal): Promise<boolean> {
@@ -236,7 +246,8 @@ function fingerprintOf({ id, addedAt, finishedAt, data }: JobInfo): string {
 }
 
 function toJobSummary({ data, result: _result, progress, errors, ...job }: JobInfo): JobSummary {
-  const { percent, done = percent, total = percent === undefined ? 0 : 100 } = (progress ?? {}) as Record<string, unknown>;
+  const parsed = Object(JSON.parse(jsonTextOf(progress) ?? "{}")) as Record<string, unknown>;
+  const { percent, done = percent, total = percent === undefined ? 0 : 100 } = parsed;
   const isMeasured = typeof done === "number" && typeof total === "number" && total > 0;
   return {
     ...job,
@@ -248,12 +259,14 @@ function toJobSummary({ data, result: _result, progress, errors, ...job }: JobIn
 }
 
 function toJson(value: unknown): string {
-  try {
-    return JSON.stringify(value) ?? "";
-  } catch {
-    // JSON.parse() accepts deeper nesting than JSON.stringify() does.
-    return '"(nested too deeply to show)"';
-  }
+  return jsonTextOf(value) ?? "";
+}
+
+/** Other languages may escape what the user types, such as accents, so a search also tries the payload as Node.js writes it. */
+function spellingsOf(value: unknown): (string | undefined)[] {
+  const json = toJson(value);
+  // JSON.parse() accepts deeper nesting than JSON.stringify() does.
+  return /[\\\s]/.test(json) ? [json, bestEffort(() => JSON.stringify(JSON.parse(json)))] : [json];
 }
 
 function toExcerpt(text: string): string {

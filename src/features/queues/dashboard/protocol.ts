@@ -60,7 +60,8 @@ export interface QueueWrites {
     void,
   ];
   removeJobSchedule: [QueueName & { schedule: string }, void];
-  changeJob: [QueueName & { id: string; action: JobAction; fingerprint: string }, void];
+  /** `data` replaces the payload of a job that is retried. */
+  changeJob: [QueueName & { id: string; action: JobAction; fingerprint: string; data?: Base64 }, void];
   /** Skips the selected jobs that have changed. `error` says why it stopped after changing some. */
   changeJobs: [
     QueueName & WithCursor & { state: JobState; action: JobAction; selection: Base64 },

@@ -41,7 +41,7 @@ interface WaitingQueue {
 
 export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   deadline: number = Number.POSITIVE_INFINITY;
-  readonly activity: ActivityLog = new ActivityLog();
+  readonly activity: ActivityLog;
   readonly #context: LookupContext;
   readonly #waits = new Map<CallId, QueueWait>();
   readonly #queues = new Map<string, WaitingQueue>();
@@ -54,6 +54,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
 
   constructor(context: LookupContext) {
     this.#context = context;
+    this.activity = new ActivityLog(context);
     context.machine.features.queues.store.listener = this;
   }
 
@@ -95,6 +96,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
 
   clear(): QueueWait[] {
     this.#context.machine.features.queues.store.listener = this;
+    this.activity.onStateReplaced();
     const waits = [...this.#waits.values()];
     for (const collection of [this.#waits, this.#queues, this.#changed, this.#changedWorkers, this.#canceling])
       collection.clear();
@@ -103,6 +105,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   }
 
   onQueueChanged(prefixText: string, lease: string | undefined): void {
+    this.activity.onChanged(prefixText);
     const queue = this.#queues.get(prefixText);
     if (queue === undefined) return;
     if (queue.claimers.size > 0) this.#changed.add(queue);
@@ -149,7 +152,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     }
     this.#canceling.clear();
     if (now >= this.#scanAt) this.#endExpired(now);
-    this.deadline = this.#scanAt;
+    this.deadline = Math.min(this.#scanAt, this.activity.step(now));
     for (const queue of this.#changed) {
       this.#wakeWorkers(machine, queue, now);
       for (const { until } of queue.woken.values()) this.deadline = Math.min(this.deadline, until);

@@ -1,6 +1,7 @@
 /**
  * Runs jobs for workers that have no client library. Each claim has a lease of its own, and its handle holds all that later
  * requests need, so any member can serve them. If a response is lost, the lease expires and the job is requeued.
+ * That uses no stall until the worker has confirmed its claim with a heartbeat.
  */
 import { mapKey } from "../../../core/bytes.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
@@ -13,10 +14,12 @@ import { decodeText } from "../../../host/text.ts";
 import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
 import * as records from "../client/job-records.ts";
 import { retryDelayMs, type QueueContext } from "../client/queue-options.ts";
-import { JOB_ID_BYTES_MAX, JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
 import type { Settlement } from "../commands/queue-command.ts";
 import { assert } from "../../../core/assert.ts";
+import { maxSettlementBytes } from "../client/dispatcher.ts";
+import { toWorkerInfo } from "../client/queue-pages.ts";
 
 /** How many times in a row a poll tries to claim, if it loses races or finds jobs that must fail, before it checks its deadline. */
 const CLAIM_TRIES_MAX = 8;
@@ -41,6 +44,14 @@ export interface ClaimHandle {
 }
 
 type Ending = Pick<Settlement, "outcome"> & Partial<Settlement>;
+
+interface ReportResponse {
+  readonly outcome: string;
+  readonly warning?: string;
+}
+
+/** The report that each result stems from. */
+const REPORTS = { completed: "complete", retried: "fail", failed: "fail", released: "release" } as const;
 
 const HANDLE = /^(\w{16})-(\d{1,16})-(\d{1,16})-(\d{1,16})-([\w-]{2,})$/;
 const failureWarnings = new LogRateLimiter();
@@ -111,9 +122,10 @@ export class ClaimPolls {
     const info = records.encodeValue({ owner: worker, concurrency: 1 });
     const registration = { kind: "register", lease, lastToken: 0, info } as const;
     const request = { lease, serial: 2, settlements: [], maxJobs: 1, maxBytes: QUEUE_CLAIM_BYTES_MAX };
-    // These three share a log entry.
+    // These share a log entry. At feature level 1, every claim counts as confirmed.
     const granted = scope.rootClient.lease({ id: lease, ttlMs, keepAlive: false }).then((held) => held.abandon());
     const registered = calls.run({ ...registration, serial: 1, isClosing: false });
+    calls.run({ kind: "confirm", lease, isConfirmed: false }).catch(ignore);
     const exchanged = calls.exchange({ ...request, wantsSuspect: this.#withSuspects.has(key) });
     try {
       // The first rejection explains the later ones.
@@ -157,7 +169,7 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   const data = toJsonField(payload);
   if (data === undefined && payload.length > 0) {
     const error = invalidValue(queue.prefix + id, [{ message: "the payload is not JSON" }]);
-    return await giveUp(queue, run, toFailure(run, error, false), "its payload is not JSON");
+    return await giveUp(queue, run, await toFailure(queue, run, error, false), "its payload is not JSON");
   }
   return {
     claim: formatHandle(run),
@@ -176,28 +188,34 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
 
 /** No worker learns of this failure, so it is logged. */
 async function giveUp(queue: QueueContext, run: ClaimHandle, ending: Ending, reason: string): Promise<undefined> {
-  await exchange(queue, run, ending);
-  const { clock, log } = queue.scope.host;
-  const message = `a job of queue ${queue.name} has failed, because ${reason}`;
-  const jobs = failureWarnings.record(message, clock.now());
-  if (jobs > 0) log?.({ level: "warn", message, fields: { jobId: records.decodeId(run.id), jobs } });
+  await endRun(queue, run, ending);
+  warnOfJob(queue, run, `a job of queue ${queue.name} has failed, because ${reason}`);
   return undefined;
 }
 
-export function toFailure({ retryDelayMs: delayMs }: ClaimHandle, error: unknown, mayRetry: boolean): Ending {
-  return { outcome: mayRetry ? "fail" : "giveUp", delayMs, ...records.encodeError(error) };
+function warnOfJob({ scope }: QueueContext, run: ClaimHandle, message: string): void {
+  const jobs = failureWarnings.record(message, scope.host.clock.now());
+  if (jobs > 0) scope.host.log?.({ level: "warn", message, fields: { jobId: records.decodeId(run.id), jobs } });
+}
+
+export async function toFailure(queue: QueueContext, run: ClaimHandle, error: unknown, mayRetry: boolean): Promise<Ending> {
+  const { items } = await queue.calls.list({ kind: "workers", from: run.lease, limit: 1 }, {});
+  const owner = items[0]?.name === run.lease ? toWorkerInfo(items[0]).owner : undefined;
+  const encoded = records.encodeError(error, owner, maxSettlementBytes(queue));
+  return { outcome: mayRetry ? "fail" : "giveUp", delayMs: run.retryDelayMs, ...encoded };
 }
 
 /** Resolves with whether the job is being canceled. Rejects with REJECTED if the claim has ended. */
 export async function heartbeat(queue: QueueContext, run: ClaimHandle, progress?: Uint8Array): Promise<boolean> {
   const { lease, id, token } = run;
-  const timeout = findTimeout(queue, run);
-  if (timeout !== undefined) await exchange(queue, run, timeout);
+  const timeout = await findTimeout(queue, run);
+  if (timeout !== undefined) await endRun(queue, run, timeout);
   const query = { kind: "worker", lease, version: 0 } as const;
-  const { isAlive, canceled } = await queue.calls.waitForWorker(query, {});
+  const { isAlive, isUnconfirmed, canceled } = await queue.calls.waitForWorker(query, {});
   if (!isAlive || timeout !== undefined) throw claimEnded();
   try {
-    await queue.scope.rootClient.leases.renew(lease);
+    const confirmed = isUnconfirmed === true ? queue.calls.run({ kind: "confirm", lease, isConfirmed: true }) : undefined;
+    await Promise.all([queue.scope.rootClient.leases.renew(lease), confirmed]);
     if (progress !== undefined) await queue.calls.run({ kind: "progress", lease, id, token, value: progress });
   } catch (error) {
     if (EngineError.is(error, "REJECTED") && error.details.reason === "jobCanceled") return true;
@@ -206,28 +224,44 @@ export async function heartbeat(queue: QueueContext, run: ClaimHandle, progress?
   return canceled.includes(token);
 }
 
-/** Ends a run. Rejects with REJECTED if the claim has already ended. */
-export async function settle(queue: QueueContext, run: ClaimHandle, ending: Ending): Promise<{ readonly outcome: string }> {
-  const result = await exchange(queue, run, findTimeout(queue, run) ?? ending);
-  if (result === "lost") throw claimEnded();
+/** As in a Node.js worker, a result that is too large is dropped. */
+export async function completeRun(queue: QueueContext, run: ClaimHandle, value: Uint8Array): Promise<ReportResponse> {
+  const maxBytes = Math.min(JOB_RESULT_BYTES_MAX, maxSettlementBytes(queue));
+  const fits = value.length <= maxBytes;
+  const response = await settle(queue, run, { outcome: "complete", ...(fits && { value }) });
+  if (fits || response.outcome !== "completed") return response;
+  const warning = `completed without a result, because it exceeds ${maxBytes} bytes of JSON; return only what you need`;
+  warnOfJob(queue, run, `a job of queue ${queue.name} ${warning}`);
+  return { ...response, warning };
+}
+
+/** Ends a run, or returns the outcome of the same report again. Rejects with REJECTED if something else has ended the claim. */
+export async function settle(queue: QueueContext, run: ClaimHandle, ending: Ending): Promise<ReportResponse> {
+  const timeout = await findTimeout(queue, run);
+  const result = await endRun(queue, run, timeout ?? ending, true);
+  const sent = [ending, timeout].map((each) => (each?.outcome === "giveUp" ? "fail" : each?.outcome));
+  if (result === "lost" || (result !== "canceled" && !sent.includes(REPORTS[result]))) throw claimEnded();
   return { outcome: result === "released" ? "snoozed" : result };
 }
 
-function findTimeout(queue: QueueContext, run: ClaimHandle): Ending | undefined {
+async function findTimeout(queue: QueueContext, run: ClaimHandle): Promise<Ending | undefined> {
   if (run.timesOutAt === 0 || queue.scope.host.clock.wallNow() < run.timesOutAt) return undefined;
   const message = `job ${records.decodeId(run.id)} did not finish within its attemptTimeoutMs`;
-  return toFailure(run, { name: "TimeoutError", code: "TIMEOUT", message }, true);
+  return await toFailure(queue, run, { name: "TimeoutError", code: "TIMEOUT", message }, true);
 }
 
-async function exchange(queue: QueueContext, { lease, id, token }: ClaimHandle, ending: Ending): Promise<SettlementResult> {
-  const settlements = [{ id, token, delayMs: 0, value: records.NO_BYTES, stack: records.NO_BYTES, ...ending }];
+/** Only a worker's own report leaves a receipt, and none does at feature level 1. */
+async function endRun(queue: QueueContext, run: ClaimHandle, ending: Ending, isReport = false): Promise<SettlementResult> {
+  const { lease, id, token } = run;
+  const settlement = { id, token, delayMs: 0, value: records.NO_BYTES, stack: records.NO_BYTES, ...ending };
+  const request = { lease, serial: 0, settlements: [settlement], maxJobs: 0, maxBytes: 0, wantsSuspect: false };
   try {
-    const request = { lease, serial: 0, settlements, maxJobs: 0, maxBytes: 0, wantsSuspect: false };
-    const { settled } = await queue.calls.exchange(request);
+    const result = isReport ? await queue.calls.report(lease, settlement) : (await queue.calls.exchange(request)).settled[0]!;
     // A wrong token must not end the claim of the lease that it names.
-    if (settled[0] !== "lost") revoke(queue, lease);
-    return settled[0]!;
+    if (result !== "lost") revoke(queue, lease);
+    return result;
   } catch (error) {
+    if (isReport && EngineError.is(error, "UNSUPPORTED")) return await endRun(queue, run, ending);
     if (isLeaseMissing(error)) return "lost";
     throw error;
   }
@@ -239,6 +273,6 @@ function revoke({ scope }: QueueContext, lease: string): void {
 }
 
 function claimEnded(): EngineError {
-  const message = "claim: it has expired, timed out or been settled; stop working on its job";
+  const message = "claim: it has expired, timed out or been ended by another report; stop working on its job";
   return new EngineError("REJECTED", message, { reason: "claimLost" });
 }

@@ -14,7 +14,7 @@ import type { Rule } from "../../../server/auth/rule.ts";
 import type { ServiceContext } from "../../../server/grpc/service-context.ts";
 import { readRequest, type Fields } from "../../../server/operations/schema.ts";
 import { QUEUE_OPERATIONS, type QueueOperationName } from "./queue-operations.ts";
-import { ClaimPolls, heartbeat, parseHandle, settle, toFailure, toJsonField, type ClaimOptions } from "./claims.ts";
+import { ClaimPolls, heartbeat, parseHandle, settle, toFailure, toJsonField, completeRun, type ClaimOptions } from "./claims.ts";
 import {
   toOperationError,
   toServiceHandlers,
@@ -58,6 +58,7 @@ const RULES: ServiceRules<typeof SERVICE> = {
   Add: queueRule("write"),
   GetJob: queueRule("read"),
   Cancel: queueRule("write"),
+  Retry: queueRule("write"),
   // A worker that dies during its poll only half-closes the connection, and must not be given a job.
   Claim: { ...WORKER, mode: "continuous", mayBlock: true },
   Heartbeat: WORKER,
@@ -76,8 +77,12 @@ export const QUEUE_SERVER: ServerFeature = {
 };
 
 function openQueue(client: NamespacedClient, name: string): QueueContext {
+  return JobQueue.contextOf(toQueue(client, name));
+}
+
+function toQueue(client: NamespacedClient, name: string): JobQueue {
   try {
-    return JobQueue.contextOf(client.queue(name) as JobQueue);
+    return client.queue(name) as JobQueue;
   } catch (error) {
     throw EngineError.is(error, "INVALID_ARGUMENT") ? invalidArgument("queue", error.details.reason) : error;
   }
@@ -99,6 +104,9 @@ function createHandlers(context: ServiceContext): Readonly<Record<QueueOperation
       const queue = openQueue(client, name);
       return { canceled: await queue.calls.run({ kind: "cancel", id: toJobId(id) }) };
     },
+    Retry: async (client, { queue: name, id, data }: Pick<Request, "queue" | "id"> & Partial<Request>) => ({
+      retried: await toQueue(client, name).retry(id, { data: data && new EncodedValue(Buffer.from(data)) }),
+    }),
     Claim: async (client, { queue: name, waitMs, ttlMs, worker }, call) => {
       const queue = openQueue(client, name);
       const { waiterBudget } = context;
@@ -125,10 +133,10 @@ function createHandlers(context: ServiceContext): Readonly<Record<QueueOperation
       isCanceling: await heartbeat(openQueue(client, queue), parseHandle(claim), Buffer.from(progress)),
     }),
     Complete: (client, { queue, claim, result = "" }) =>
-      settle(openQueue(client, queue), parseHandle(claim), { outcome: "complete", value: Buffer.from(result) }),
-    Fail: (client, { queue, claim, retry, name, message = "the worker gave no reason", stack }) => {
-      const run = parseHandle(claim);
-      return settle(openQueue(client, queue), run, toFailure(run, { name, message, stack }, retry));
+      completeRun(openQueue(client, queue), parseHandle(claim), Buffer.from(result)),
+    Fail: async (client, { queue: queueName, claim, retry, name, message = "the worker gave no reason", stack }) => {
+      const [queue, run] = [openQueue(client, queueName), parseHandle(claim)];
+      return await settle(queue, run, await toFailure(queue, run, { name, message, stack }, retry));
     },
     Snooze: (client, { queue, claim, delayMs }) =>
       settle(openQueue(client, queue), parseHandle(claim), { outcome: "release", delayMs }),

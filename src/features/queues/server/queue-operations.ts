@@ -1,6 +1,6 @@
 /** The operations on queues. Their fields match wire/proto/d_engine_queues.proto, which a test checks. */
 import type { SERVICES } from "../../../wire/schema/tables.ts";
-import type { Schema } from "../../../server/operations/schema.ts";
+import type { Schema, Fields } from "../../../server/operations/schema.ts";
 import {
   JOB_DELAY_MS_MAX,
   JOB_PAYLOAD_BYTES_MAX,
@@ -12,6 +12,7 @@ import {
 } from "../limits.ts";
 import { SCHEMAS, operation, type Operation, type OperationTable } from "../../../server/operations/operation.ts";
 import { JOB_STATES } from "../client/queue-pages.ts";
+import { OVERSIZED_ERROR_MESSAGE } from "../client/job-records.ts";
 
 /** The longest poll for a job. Proxies commonly close a connection that has been idle for a minute. */
 const CLAIM_WAIT_MS_MAX = 55_000;
@@ -30,13 +31,19 @@ const DELAY = integer(0, JOB_DELAY_MS_MAX);
 const DURATION = integer(1, JOB_DELAY_MS_MAX);
 const data = json(JOB_PAYLOAD_BYTES_MAX);
 const progress = json(JOB_PROGRESS_BYTES_MAX);
-const result = json(JOB_RESULT_BYTES_MAX);
+const result: Schema = { description: `Any JSON value. It is not stored if it exceeds ${JOB_RESULT_BYTES_MAX} bytes.` };
 const priority = described(integer(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX), "Lower numbers run first.");
 const HEARTBEAT = object({ isCanceling: described(FLAG, "If true, stop working, and complete or fail the job.") });
-const SETTLEMENT = object({ outcome: choice("completed", "retried", "failed", "snoozed", "canceled") });
+const SETTLEMENT = object(
+  { outcome: choice("completed", "retried", "failed", "snoozed", "canceled") },
+  { warning: described(STRING, "Set if a part of the report was too large to store.") },
+);
+const ERROR_TEXT: Schema = { description: "Text of any length, which is shortened. Other values become text.", "x-text": true };
 
-const onClaim = (summary: string, action: string, body: Schema, response: Schema): Operation =>
-  operation(summary, `POST /v1/queues/{queue}/claims/{claim}/${action}`, body, response, { claim: TEXT });
+const onClaim = (summary: string, action: string, body: Schema, response: Schema, fallbackBody?: Fields): Operation => ({
+  ...operation(summary, `POST /v1/queues/{queue}/claims/{claim}/${action}`, body, response, { claim: TEXT }),
+  fallbackBody,
+});
 
 export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
   Add: operation(
@@ -74,7 +81,10 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
         maxAttempts: COUNT,
         stalls: COUNT,
         isCanceling: FLAG,
-        errors: { type: "array", items: object({ name: STRING, message: STRING, failedAt: TIME }, { stack: STRING }) },
+        errors: {
+          type: "array",
+          items: object({ name: STRING, message: STRING, failedAt: TIME }, { stack: STRING, worker: STRING }),
+        },
       },
       { data, progress, result, group: STRING, dueAt: TIME, startedAt: TIME, finishedAt: TIME },
     ),
@@ -84,6 +94,12 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
     "POST /v1/queues/{queue}/jobs/{id}/cancel",
     object({}),
     object({ canceled: described(FLAG, "False if the job has finished or does not exist.") }),
+  ),
+  Retry: operation(
+    "Requeue a failed or canceled job, with all of its attempts.",
+    "POST /v1/queues/{queue}/jobs/{id}/retry",
+    object({}, { data: described(data, "Any JSON value. It replaces the payload, and discards the progress.") }),
+    object({ retried: described(FLAG, "False if the job is in another state or does not exist.") }),
   ),
   Claim: operation(
     "Wait for a job, and claim it. The response has no job if none became available.",
@@ -117,14 +133,15 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
       },
     ),
   ),
-  Heartbeat: onClaim("Restart a claim's TTL.", "heartbeat", object({}), HEARTBEAT),
+  Heartbeat: onClaim("Confirm a claim, and restart its TTL.", "heartbeat", object({}), HEARTBEAT),
   SetProgress: onClaim("Store a job's progress. This counts as a heartbeat.", "progress", object({ progress }), HEARTBEAT),
-  Complete: onClaim("Complete a job.", "complete", object({}, { result }), SETTLEMENT),
+  Complete: onClaim("Complete a job.", "complete", object({}, { result }), SETTLEMENT, {}),
   Fail: onClaim(
     "Fail an attempt. The job is retried after its backoff if it has attempts left.",
     "fail",
-    object({}, { message: TEXT, name: TEXT, stack: TEXT, retry: { ...FLAG, default: true } }),
+    object({}, { message: ERROR_TEXT, name: ERROR_TEXT, stack: ERROR_TEXT, retry: { ...FLAG, default: true } }),
     SETTLEMENT,
+    { message: OVERSIZED_ERROR_MESSAGE },
   ),
   Snooze: onClaim("Run a job again later, without using an attempt.", "snooze", object({ delayMs: DELAY }), SETTLEMENT),
 };

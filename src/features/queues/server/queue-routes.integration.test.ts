@@ -1,8 +1,12 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
+import { text as readAll } from "node:stream/consumers";
 import { connect } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { readArchive, writeTree } from "../../../../test/fixtures/archive.ts";
+import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
 import { until } from "../../../host/test/until.ts";
 import { EncodedValue } from "../client/job-records.ts";
 import { serve } from "../../../server/serve.ts";
@@ -100,6 +104,7 @@ void test("suspects precede the backlog, large payloads are served, and jobs tha
   const stall = async (id: string): Promise<void> => {
     const job = await claim();
     assert.equal(job.id, id);
+    await post(`claims/${job.claim}/heartbeat`);
     await engine.leases.revoke(job.claim.slice(0, 16));
     await until(async () => (await queue.get(id))!.state === "waiting");
   };
@@ -170,7 +175,7 @@ void test("bad input is rejected with the name of its field, and changes nothing
     ["ttlMs", "claims", { ttlMs: 0 }],
     ["claim", "claims/junk/complete"],
     ["claim", `claims/${"0".repeat(16)}-1-0-0-ag/heartbeat`],
-    ["result", `claims/${claim}/complete`, { result: "x".repeat(65_536) }],
+    ["data", "jobs/j/retry", { data: "x".repeat(1 << 20) }],
     ["progress", `claims/${claim}/progress`, { progress: "x".repeat(4_096) }],
     ["retry", `claims/${claim}/fail`, { retry: "no" }],
     ["delayMs", `claims/${claim}/snooze`, { delayMs: -1 }],
@@ -219,4 +224,141 @@ void test("a user shares a namespace's queues and limiters with Node.js, within 
     const claims = await Promise.all(Array.from({ length: 12 }, () => post("claims?namespace=a/", { waitMs: 0 })));
     return claims.some((claim) => claim["job"] !== undefined) || sleep(1_100, false);
   });
+});
+
+void test("a claim uses a stall only once it is confirmed, unless that has been excused too often or the job allows none", async (context) => {
+  const { engine, address } = await startServed(context);
+  const [post, queue] = [poster(address), engine.queue("q")];
+  const abandon = async (isConfirmed = false): Promise<number> => {
+    const { job } = await post("claims", { worker: "gone" });
+    if (isConfirmed) await post(`claims/${job.claim}/heartbeat`);
+    await engine.leases.revoke(job.claim.slice(0, 16));
+    await until(async () => (await queue.get(job.id))!.state === "waiting");
+    assert.equal((await post(`claims/${job.claim}/complete`)).status, 409);
+    return (await queue.get(job.id))!.stalls;
+  };
+  await queue.add(1, { id: "j" });
+  assert.deepEqual([await abandon(), await abandon(true)], [0, 1]);
+  for (let claims = 1; claims < 20; claims++) assert.equal(await abandon(), 1);
+  assert.equal(await abandon(), 2);
+  const [{ worker, message }] = (await post("jobs/j", "GET"))["errors"];
+  assert.deepEqual([worker, message], ["gone", "its worker died or lost its lease"]);
+  await queue.remove("j");
+  await queue.add(1, { maxStalls: 0 });
+  assert.equal(await abandon(), 1);
+});
+
+void test("a report ends its attempt, whatever its message or the size of its result", async (context) => {
+  const { engine, address, client } = await startServed(context, { maxRequestBytes: 100_000 });
+  const [post, queue] = [poster(address), engine.queue("q")];
+  const start = async (): Promise<{ readonly id: string; readonly claim: string }> => {
+    await queue.add(1, { maxAttempts: 1 });
+    return (await post("claims", { worker: "me" }))["job"];
+  };
+  const [large, huge] = ["x".repeat(70_000), "x".repeat(1_000_000)];
+  for (const [body, expected] of [
+    [{ message: "", name: "", stack: "" }, /no reason/],
+    [{ message: null, name: null, stack: null }, /no reason/],
+    [{ message: { status: 402 }, stack: ["a"] }, /^\{"status":402\}$/],
+    [{ message: "\uD800\0" }, /^.{2}$/],
+    [{ message: large, stack: large }, /^x{500}$/],
+    [{ message: huge }, /too large/],
+  ] as const) {
+    const { id, claim } = await start();
+    assert.equal((await post(`claims/${claim}/fail`, body))["outcome"], "failed");
+    const { message, worker } = (await queue.get(id))!.errors[0]!;
+    assert.ok(expected.test(message) && worker === "me", message);
+  }
+  const session = connectHttp2(`http://${address}`);
+  context.after(() => session.destroy());
+  const senders: readonly ((claim: string) => Promise<any>)[] = [
+    (claim) => post(`claims/${claim}/complete`, { result: large }),
+    (claim) => post(`claims/${claim}/complete`, { result: huge }),
+    (claim) => client.call("d_engine.queues.Queues", "Complete", { queue: "q", claim, result: `"${large}"` }),
+    async (claim) => {
+      const stream = session.request({ ":method": "POST", ":path": `/v1/queues/q/claims/${claim}/complete` });
+      return JSON.parse(await readAll(stream.end(JSON.stringify({ result: huge }))));
+    },
+  ];
+  for (const send of senders) {
+    const { id, claim } = await start();
+    const { outcome, warning } = await send(claim);
+    assert.deepEqual([outcome, await queue.waitForResult(id)], ["completed", undefined]);
+    assert.match(warning, /send only|return only/);
+  }
+});
+
+void test("a repeated report returns its outcome, even if the job is gone or runs elsewhere", async (context) => {
+  const { engine, address } = await startServed(context);
+  const post = poster(address);
+  await engine.queue("q", { keepCompleted: { maxCount: 0 } }).add(1, { id: "j", backoff: { delayMs: 0 } });
+  const repeats: (() => Promise<void>)[] = [];
+  for (const [action, body, outcome] of [
+    ["snooze", { delayMs: 0 }, "snoozed"],
+    ["fail", {}, "retried"],
+    ["complete", {}, "completed"],
+  ] as const) {
+    const { claim } = (await post("claims"))["job"];
+    for (const repeat of repeats) await repeat();
+    assert.equal((await engine.queue("q").get("j"))!.attemptsMade, Number(action === "complete"));
+    repeats.push(async () => assert.equal((await post(`claims/${claim}/${action}`, body))["outcome"], outcome));
+    await repeats.at(-1)!();
+  }
+  await until(async () => (await engine.leases.list()).length === 0);
+  for (const repeat of repeats) await repeat();
+});
+
+void test("a failed job is retried with an edited payload, which passes through unchanged", async (context) => {
+  const { address } = await startServed(context);
+  const post = poster(address);
+  await post("jobs", { data: 1, id: "j" });
+  assert.equal((await post("jobs/j/retry", { data: 2 }))["retried"], false);
+  for (const [body, data] of [
+    ['{"data":[9007199254740993, 1.0]}', "[9007199254740993, 1.0]"],
+    ["{}", "[9007199254740993, 1.0]"],
+    ['{"data":null}', "null"],
+  ]) {
+    await post("jobs/j/cancel");
+    assert.equal((await post("jobs/j/retry", body))["retried"], true);
+    assert.ok((await post("jobs/j", "GET")).text.includes(`"data":${data}`));
+  }
+});
+
+void test("every error of the JSON API is JSON", async (context) => {
+  const { address } = await startServed(context, { maxRequestBytes: 2_000 });
+  const session = connectHttp2(`http://${address}`);
+  context.after(() => session.destroy());
+  for (const [status, code, path, headers, body] of [
+    [404, "NOT_FOUND", "/v1/queues/q", {}, "{}"],
+    [404, "NOT_FOUND", "/v1/rate-limiters/l", {}, "{}"],
+    [405, "INVALID_ARGUMENT", "/v1/queues/q/jobs/j", {}, "{}"],
+    [403, "PERMISSION_DENIED", "/v1/channels/c/messages", { origin: "https://evil.example" }, "{}"],
+    [413, "INVALID_ARGUMENT", "/v1/queues/q/jobs", {}, " ".repeat(5_000)],
+    [431, "INVALID_ARGUMENT", "/v1/queues/q/jobs", { authorization: "x".repeat(17_000) }, "{}"],
+  ] as const) {
+    const response = await fetch(`http://${address}${path}`, { method: "POST", headers, body });
+    assert.deepEqual([response.status, response.headers.get("content-type")], [status, "application/json"]);
+    const stream = session.request({ ":method": "POST", ":path": path, ...headers }).end(body);
+    for (const text of await Promise.all([response.text(), readAll(stream)])) assert.equal(JSON.parse(text).code, code, text);
+  }
+});
+
+void test("at feature level 1, workers claim and report as before, and only an edited retry is rejected", async (context) => {
+  const dataDir = temporaryDirectory();
+  writeTree(dataDir, readArchive("1.0.0-rc.1", "data-directory"));
+  const { engine, address } = await startServed(context, {}, { dataDir });
+  await engine.auth.disable();
+  const [post, queue] = [poster(address), engine.queue("q")];
+  await queue.add(1, { id: "j" });
+  await engine.leases.revoke((await post("claims"))["job"].claim.slice(0, 16));
+  const { claim } = (await post("claims", { worker: "me" }))["job"];
+  assert.equal((await post(`claims/${claim}/heartbeat`)).status, 200);
+  assert.equal((await post(`claims/${claim}/fail`, { retry: false }))["outcome"], "failed");
+  const { stalls, errors } = (await queue.get("j"))!;
+  assert.deepEqual([stalls, ...errors.map(({ worker }) => worker)], [1, undefined, "me"]);
+  assert.equal((await post("jobs/j/retry", { data: 2 }))["code"], "UNSUPPORTED");
+  assert.equal((await post("jobs/j/retry"))["retried"], true);
+  await engine.cluster.finishUpgrade();
+  await queue.cancel("j");
+  assert.equal((await post("jobs/j/retry", { data: 2 }))["retried"], true);
 });

@@ -13,6 +13,7 @@ import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
+import { ReportReceipts } from "./report-receipts.ts";
 
 /** Returns how many finished jobs a list retains. Canceled jobs are retained like failed ones. */
 export function maxRetained(queue: StoredQueue, list: number): number {
@@ -27,12 +28,14 @@ export function maxAgeMs({ settings }: StoredQueue, list: number): number {
 export class JobTransitions {
   readonly groups: JobGroups;
   readonly keys: DeduplicationKeys;
+  readonly receipts: ReportReceipts;
   readonly #store: QueueStore;
 
   constructor(store: QueueStore) {
     this.#store = store;
     this.groups = new JobGroups(store);
     this.keys = new DeduplicationKeys(store);
+    this.receipts = new ReportReceipts(store, this.keys);
   }
 
   /** Returns whether the job has finished, and is older than the queue retains. It then counts as absent. */
@@ -147,6 +150,13 @@ export class JobTransitions {
     const reset = { order: 0, startedAt: 0, finishedAt: 0, attemptsMade: 0, stalls: 0, deferrals: 0, wasStalled: false };
     if (modeOf(job.key) === "unique") this.keys.put(queue, job.key, this.#store.nameOf(queue, ref));
     this.#enqueue(queue, ref, { ...job, ...reset, errors: EMPTY_BYTES, stack: EMPTY_BYTES }, 0);
+  }
+
+  /** Like retry(), with another payload. The progress is discarded, because it is a checkpoint of the old one. */
+  retryEdited(queue: StoredQueue, ref: RecordRef, job: JobRecord, edited: Uint8Array): void {
+    if (job.extraBytes > 0) this.#store.deletePayload(queue, ref);
+    const id = this.#store.nameOf(queue, ref);
+    this.retry(queue, ref, this.#create(queue, id, { ...job, id, payload: edited, keyMs: 0, delayMs: 0 }, job.addedAt));
   }
 
   /** Stores a large payload, and returns a job without a position. */

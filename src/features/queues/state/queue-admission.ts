@@ -55,6 +55,14 @@ export class QueueAdmission {
         return queue !== undefined && store.findLiveWorker(prefix, command.lease)
           ? undefined
           : { code: "leaseNotFound", lease: command.lease };
+      case "report":
+        return queue !== undefined && (store.findLiveWorker(prefix, command.lease) ?? this.#jobs.receipts.find(prefix, command))
+          ? undefined
+          : { code: "leaseNotFound", lease: command.lease };
+      case "retryEdited": {
+        const growth = this.growthOf(prefix, command);
+        return this.check(prefix, { kind: "retry", id: command.id }) ?? (growth && this.checkSpace(queue, logicalBytes(growth)));
+      }
       case "progress":
         return this.#checkClaim(prefix, command.lease, command);
       case "remove":
@@ -94,6 +102,14 @@ export class QueueAdmission {
       bytes: prefix.length + 2 + name.length + valueBytes,
     });
     if (command.kind === "add") return this.#isDuplicate(queue, command, isInTxn) ? undefined : growthOfJob(prefix, command);
+    if (command.kind === "retryEdited") {
+      const ref = queue === undefined ? 0 : this.#store.findJob(prefix, command.id);
+      const job = ref === 0 ? undefined : this.#store.job(ref);
+      if (job === undefined || records.listOf(job) < records.FAILED) return undefined;
+      const bytes = command.payload.length - this.#store.payload(queue!, command.id, job).length;
+      const needsRecord = job.extraBytes === 0 && command.payload.length > JOB_INLINE_PAYLOAD_BYTES_MAX;
+      return needsRecord ? record(command.id, HEADER_BYTES + bytes) : bytes > 0 ? { keys: 0, bytes } : undefined;
+    }
     if (command.kind === "upsertSchedule") {
       const old = this.#schedules.find(prefix, command.name);
       const bytes = command.definition.length - (old?.definition.length ?? -SCHEDULE_BYTES - command.name.length);

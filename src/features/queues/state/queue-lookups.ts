@@ -12,7 +12,7 @@ import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import * as records from "./queue-records.ts";
 import type { JobRecord } from "./queue-records.ts";
-import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import type { QueueStore, StoredQueue, RunCounts } from "./queue-store.ts";
 import { JOB_ID_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
 
 /** The number of priorities, and of groups, that are searched for the oldest waiting job. Not replicated. */
@@ -57,6 +57,16 @@ export interface JobCounts {
   readonly waitingSince?: number | undefined;
 }
 
+export interface SampledBacklog extends JobCounts {
+  readonly sampledAt: number;
+}
+
+export interface LoggedActivity {
+  readonly intervalMs: number;
+  readonly intervals: readonly (RunCounts & { readonly startedAt: number })[];
+  readonly backlog?: readonly SampledBacklog[];
+}
+
 export interface FoundJob {
   readonly id: Uint8Array;
   /** It grows with every change. */
@@ -72,6 +82,7 @@ export interface FoundJobs {
 
 export interface WorkerState {
   readonly isAlive: boolean;
+  readonly isUnconfirmed?: boolean | undefined;
   /** The tokens of its runs that have been canceled, and the sequence number of the last such change. */
   readonly canceled: readonly number[];
   readonly version: number;
@@ -147,7 +158,7 @@ export function readWorkerState(store: QueueStore, prefix: Uint8Array, lease: st
     canceled.push(store.records.header(ref).tiebreak);
     version = Math.max(version, store.records.sequenceOf(ref));
   }
-  return { isAlive: worker !== undefined, canceled, version };
+  return { isAlive: worker !== undefined, isUnconfirmed: worker?.isUnconfirmed, canceled, version };
 }
 
 /** Encodes the result of a lookup that has found this job, or none. */

@@ -25,6 +25,7 @@ import {
   type ScheduleStep,
   type Settlement,
   type WorkerRegistration,
+  type RunReport,
 } from "../commands/queue-command.ts";
 import * as records from "./queue-records.ts";
 import type { WorkerRecord } from "./queue-records.ts";
@@ -135,8 +136,14 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       case "exchange":
         this.#exchange(queue, command);
         return true;
+      case "report":
+        this.#report(queue, command);
+        return true;
+      case "confirm":
+        return this.#confirm(queue, command.lease, command.isConfirmed);
       case "progress":
         return this.#setProgress(queue, command);
+      case "retryEdited":
       case "retry":
       case "remove":
       case "cancel":
@@ -195,6 +202,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const list = records.listOf(job);
     if (command.kind === "remove" && (command.lists >>> list) % 2 === 1) jobs.delete(queue, ref);
     else if (command.kind === "retry" && list >= records.FAILED) jobs.retry(queue, ref, job);
+    else if (command.kind === "retryEdited" && list >= records.FAILED) jobs.retryEdited(queue, ref, job, command.payload);
     else if (command.kind === "promote" && list === records.DELAYED) jobs.requeue(queue, ref, job, 0);
     else if (command.kind === "promote" && list === records.BLOCKED) jobs.block(queue, command.id, job, 0);
     else if (command.kind !== "cancel" || list > records.CANCELING) return false;
@@ -213,7 +221,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     if (previous !== undefined && serial <= previous.serial) return;
     const { id, startedAt } = previous ?? { id: store.records.sequence + 1, startedAt: store.wallMs };
     const [rank, tiebreak] = [leaseHigh(lease), leaseLow(lease)];
-    const worker = { list: LEASED_RECORDS, rank, tiebreak, id, serial, isClosing, startedAt, info };
+    const worker = { list: LEASED_RECORDS, rank, tiebreak, id, serial, isClosing, isUnconfirmed: false, startedAt, info };
     store.records.put(store.workerKey(queue.prefix, lease), records.encodeWorker(worker));
     for (let i = 0; i < QUEUE_EXCHANGES_IN_FLIGHT_MAX * QUEUE_EXCHANGE_JOBS_MAX; i++) {
       const ref = store.anyJobOf(queue, worker, lastToken + 1);
@@ -222,7 +230,27 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     }
   }
 
-  #exchange(queue: StoredQueue, exchange: Exchange): void {
+  #confirm({ prefix }: StoredQueue, lease: string, isConfirmed: boolean): boolean {
+    const { store } = this;
+    const worker = store.findLiveWorker(prefix, lease);
+    if (worker === undefined || worker.isUnconfirmed !== isConfirmed) return false;
+    store.records.put(store.workerKey(prefix, lease), records.encodeWorker({ ...worker, isUnconfirmed: !isConfirmed }));
+    return true;
+  }
+
+  #report(queue: StoredQueue, report: RunReport): void {
+    const { store, jobs, result } = this;
+    const receipt = jobs.receipts.find(queue.prefix, report);
+    if (receipt !== undefined) return result.raw(receipt);
+    const exchange = { lease: report.lease, serial: 0, settlements: [report], maxJobs: 0, maxBytes: 0, wantsSuspect: false };
+    if (this.#exchange(queue, exchange)[0] === "lost") return;
+    const fits = (bytes: number): boolean =>
+      !this.admission.checkSpace(queue, bytes) &&
+      !store.data.checkUsageGrowth(recordKey(queue.prefix, records.TAG_QUEUE), { keys: 1, bytes }, store.context.user);
+    jobs.receipts.add(queue, report, result.written(), fits);
+  }
+
+  #exchange(queue: StoredQueue, exchange: Exchange): readonly SettlementResult[] {
     const { store, result } = this;
     const { settlements } = exchange;
     const workerRef = store.records.find(store.workerKey(queue.prefix, exchange.lease));
@@ -242,6 +270,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     if (activity.started > 0) store.records.replace(workerRef, records.encodeWorker(worker, exchange.serial));
     endExchangeResult(result, this.countClaimable(queue, records.READY) > 0, this.countClaimable(queue, records.SUSPECT) > 0);
     store.listener?.onActivity(queue.prefixText, store.wallMs, activity);
+    return settled;
   }
 
   /** Returns how many claims the queue's own limits allow now. */

@@ -31,7 +31,9 @@ test("queues agree with the reference model in long runs, which reach every outc
     "claimed suspect group",
   ];
   const absorbed = ["unique", "throttle", "debounce", "state blocked", "missed", "overlap", "full"];
-  for (const outcome of [...settled, ...rejected, ...controlled, ...absorbed]) assert.ok(outcomes.has(outcome), outcome);
+  const remote = ["confirm", "repeated report", "retryEdited"];
+  for (const outcome of [...settled, ...rejected, ...controlled, ...absorbed, ...remote])
+    assert.ok(outcomes.has(outcome), outcome);
 });
 
 for (const target of FUZZ_TARGETS) {
@@ -52,6 +54,10 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a registration requeues a job that its worker has accepted", "queue-machine.ts", "lastToken + 1", "lastToken"],
   ["the end of a lease leaves its jobs active", "queue-machine.ts", "if (ref !== 0) this.upkeep.endWorker(ref, false);", ""],
   ["a closing worker's jobs count a stall", "queue-upkeep.ts", "if (!worker.isClosing) {", "if (true) {"],
+  ["an unconfirmed claim uses a stall", "queue-upkeep.ts", "worker.isUnconfirmed && ", "false && "],
+  ["an unconfirmed claim runs a job again that allows no stall", "queue-upkeep.ts", "job.maxStalls > 0 && ", ""],
+  ["a report leaves no receipt", "queue-machine.ts", "jobs.receipts.add(queue, report, result.written(), fits);", ""],
+  ["an edited retry keeps the old payload", "job-transitions.ts", "payload: edited, ", ""],
   ["a restore counts against the jobs of the old workers", "queue-upkeep.ts", "endWorker(stale, true)", "endWorker(stale, false)"],
   ["the global concurrency limit is off by one", "queue-machine.ts", "globalConcurrency - this", "globalConcurrency + 1 - this"],
   ["the rate limit's window is too short", "claim-log.ts", "claims, rateWindowMs, store.windowMs", "claims, rateWindowMs >> 1, store.windowMs"],

@@ -6,7 +6,8 @@
  *   j ID     a job: f64 order | f64 addedAt | f64 readyAt | f64 startedAt | f64 finishedAt | f64 priority | u32 attemptsMade
  *            | u32 maxAttempts | u32 stalls | u32 maxStalls | u32 deferrals | bytes group | bytes key | bytes options
  *            | bytes payload | bytes progress | bytes errors | bytes stack | bytes result.
- *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes error, where no bytes mean a stall.
+ *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes error, where a stall has no bytes,
+ *            or from level 2 on, the info of its worker.
  *   p ID     a payload that is too large to be rewritten with its job
  *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim | f64 startedAt | bytes info
  *   r        the recent claims, for the rate limit: a sequence of f64 expiresAt | f64 claims
@@ -100,6 +101,7 @@ export const SCHEDULES = 14;
 const FLAG_WAS_STALLED = 1;
 const FLAG_HOLDS_SLOT = 2;
 const FLAG_CLOSING = 1;
+const FLAG_UNCONFIRMED = 0x80;
 
 export interface QueueRecord {
   readonly id: number;
@@ -154,6 +156,8 @@ export interface WorkerRecord {
   readonly id: number;
   readonly serial: number;
   readonly isClosing: boolean;
+  /** Whether it may never have received its claims. */
+  readonly isUnconfirmed: boolean;
   readonly startedAt: number;
   readonly info: Uint8Array;
 }
@@ -304,7 +308,7 @@ export function encodePayload(payload: Uint8Array): Uint8Array {
 
 export function encodeWorker(worker: WorkerRecord, serial: number = worker.serial): Uint8Array {
   const { list, rank, tiebreak, id, isClosing, startedAt, info } = worker;
-  const flags = isClosing ? FLAG_CLOSING : 0;
+  const flags = (isClosing ? FLAG_CLOSING : 0) | (worker.isUnconfirmed ? FLAG_UNCONFIRMED : 0);
   const writer = format.beginRecord({ type: TYPE_WORKER, flags, extraBytes: 0, list, rank, tiebreak });
   writer.f64(id);
   writer.f64(serial);
@@ -326,7 +330,8 @@ export function decodeWorker(reader: ByteReader): WorkerRecord | undefined {
     serial: reader.f64(),
     startedAt: reader.f64(),
     info: reader.bytes(WORKER_INFO_BYTES_MAX),
-    isClosing: flags === FLAG_CLOSING,
+    isClosing: (flags & ~FLAG_UNCONFIRMED) === FLAG_CLOSING,
+    isUnconfirmed: (flags & FLAG_UNCONFIRMED) !== 0,
   };
   return reader.close() ? worker : undefined;
 }

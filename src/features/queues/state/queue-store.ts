@@ -11,6 +11,8 @@ import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import { assert } from "../../../core/assert.ts";
 import type { Settlement } from "../commands/queue-command.ts";
+import { limitAppliesTo } from "../../../core/kv/state/usage-counters.ts";
+import type { LimitValues } from "../../../core/kv/auth/usage-limits.ts";
 
 export interface StoredQueue extends QueueRecord {
   readonly prefix: Uint8Array;
@@ -125,6 +127,13 @@ export class QueueStore {
     return (
       all.bytesOf(id + records.READY, id + records.CANCELING) + all.bytesOf(id + records.READY_GROUPS, id + records.SCHEDULES)
     );
+  }
+
+  /** Returns the limits of the user and of the prefixes that cover the queue. */
+  usageLimitsOf({ prefix }: StoredQueue, user: string | undefined): LimitValues[] {
+    const { usageCounters } = this.data;
+    const counters = usageCounters.isActive ? usageCounters.forKey(recordKey(prefix, records.TAG_QUEUE)) : [];
+    return counters.filter((counter) => limitAppliesTo(counter, user)).map(({ limit }) => limit.values);
   }
 
   findJob(prefix: Uint8Array, id: Uint8Array): RecordRef {

@@ -3,7 +3,6 @@
  * dead workers. Each step is bounded by a replicated count, so all members do the same work at the same entry.
  */
 import { mapKey, EMPTY_BYTES } from "../../../core/bytes.ts";
-import { limitAppliesTo } from "../../../core/kv/state/usage-counters.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import { maxAgeMs, maxRetained, type JobTransitions } from "./job-transitions.ts";
@@ -13,6 +12,12 @@ import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 import { JOB_SHARES, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
 import { DEAD_WORKERS, COMPLETED_SIZES, FAILED_SIZES } from "./queue-records.ts";
+
+/**
+ * Beyond this many deferrals of a job, an unconfirmed claim uses a stall too, because the job may be killing its workers before
+ * they confirm it. That many claims of the shortest TTL outlast an abandoned poll of the default length. Replicated.
+ */
+const UNCONFIRMED_CLAIMS_MAX = 20;
 
 export class QueueUpkeep {
   readonly #store: QueueStore;
@@ -105,10 +110,8 @@ export class QueueUpkeep {
    */
   trimToUsageLimits(queue: StoredQueue, maxJobs: number, user: string | undefined): void {
     const store = this.#store;
-    const { usageCounters } = store.data;
-    if (!usageCounters.isActive) return;
-    const counters = usageCounters.forKey(format.recordKey(queue.prefix, records.TAG_QUEUE));
-    const limits = counters.filter((counter) => limitAppliesTo(counter, user)).map(({ limit }) => limit.values);
+    if (!store.data.usageCounters.isActive) return;
+    const limits = store.usageLimitsOf(queue, user);
     for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
       const share = list === records.FAILED ? JOB_SHARES.failedJobs : JOB_SHARES.completedJobs;
       const isExceeded = ({ maxKeys = Infinity, maxBytes = Infinity }): boolean =>
@@ -187,11 +190,15 @@ export class QueueUpkeep {
         break;
       }
       const job = store.job(ref);
-      // A job that has now exceeded its stalls is requeued too. The worker that claims it fails it, and reports that.
-      if (!worker.isClosing) {
+      // The worker may have run the job nevertheless, which must not run twice if it allows no stall.
+      if (worker.isUnconfirmed && job.maxStalls > 0 && job.deferrals < UNCONFIRMED_CLAIMS_MAX) job.deferrals++;
+      else if (!worker.isClosing) {
+        // A job that has now exceeded its stalls is requeued too. The worker that claims it fails it, and reports that.
+        const namesWorker = store.context.featureLevel >= 2 && store.data.budget.headroomBytes >= worker.info.length;
+        const error = namesWorker ? worker.info : EMPTY_BYTES;
         job.stalls = records.incremented(job.stalls);
         job.wasStalled = true;
-        job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, error: EMPTY_BYTES });
+        job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, error });
         job.stack = EMPTY_BYTES;
       }
       this.#jobs.requeue(queue, ref, job, 0);

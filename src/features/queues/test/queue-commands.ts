@@ -65,6 +65,7 @@ export interface CommandHints {
 export class QueueCommandGenerator {
   readonly #random: Pick<SimRandom, "below">;
   readonly #ids: number;
+  readonly #reports: QueueCommand[] = [];
 
   /** `ids` is the number of distinct job IDs. */
   constructor(random: Pick<SimRandom, "below">, ids: number) {
@@ -76,6 +77,7 @@ export class QueueCommandGenerator {
     const { lease, serial, claims, ids = claims.map(({ id }) => id) } = hints;
     const choice = this.#random.below(62);
     const id = ids.length === 0 || this.#oneIn(5) ? mapKeyToBytes(this.#id()) : this.#pick(ids);
+    if (this.#oneIn(8)) return this.#remoteWorkerCommand(hints, id);
     if (choice < 17) return this.add();
     if (choice < 20) return { kind: "configure", settings: this.#settings() };
     if (choice < 27) return { kind: this.#pick(["retry", "retry", "cancel", "cancel", "promote"]), id };
@@ -118,6 +120,14 @@ export class QueueCommandGenerator {
       value: this.#bytes([0, 5, 900]),
       stack: this.#bytes([0, 40]),
     });
+  }
+
+  #remoteWorkerCommand({ lease, claims }: CommandHints, id: Uint8Array): QueueCommand {
+    if (this.#oneIn(3)) return { kind: "retryEdited", id, payload: this.#template().payload };
+    if (claims.length > 0 && !this.#oneIn(4))
+      this.#reports.push({ kind: "report", lease, ...this.settlement(this.#pick(claims)) });
+    else if (this.#reports.length === 0 || this.#oneIn(2)) return { kind: "confirm", lease, isConfirmed: this.#oneIn(3) };
+    return this.#reports.at(-1)!;
   }
 
   #template(): JobTemplate {

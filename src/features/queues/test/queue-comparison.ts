@@ -103,10 +103,20 @@ export class QueueComparison {
 
   #compareKeys(machine: KvMachine): void {
     const { throttles, wallMs } = this.#model;
-    const keys = namedRecords(machine, this.#prefix, DEDUPLICATION_KEYS).map(({ name }) => keyOf(name));
+    const names = namedRecords(machine, this.#prefix, DEDUPLICATION_KEYS).map(({ name }) => name);
+    this.#compareReceipts(names.filter(([mode]) => mode === 0xff).map((name) => mapKey(name.subarray(1))));
+    const keys = names.filter(([mode]) => mode !== 0xff).map(keyOf);
     for (const [key, { until }] of throttles)
       if (until + (keys.includes(key) ? RETENTION_SLACK_MS : 0) <= wallMs) throttles.delete(key);
     assert.deepEqual(keys.sort(), this.#model.keys());
+  }
+
+  /** A tight store may drop receipts. */
+  #compareReceipts(stored: readonly string[]): void {
+    const { receipts, wallMs } = this.#model;
+    for (const [name, { until }] of receipts)
+      if (stored.includes(name) ? until + RETENTION_SLACK_MS <= wallMs : this.#isTight || until <= wallMs) receipts.delete(name);
+    assert.deepEqual(stored.toSorted(), [...receipts.keys()].sort());
   }
 
   #compareSchedules(machine: KvMachine): void {

@@ -58,6 +58,8 @@ export interface ModelJob {
 interface ModelWorker {
   serial: number;
   isClosing: boolean;
+  isConfirmed: boolean;
+  info: string;
 }
 
 interface ModelSchedule {
@@ -95,6 +97,8 @@ export class QueueModel {
   readonly schedules: Map<string, ModelSchedule> = new Map();
   /** One whose window has ended stays until the machine has removed it, because the wall clock may step back. */
   readonly throttles: Map<string, { readonly job: ModelJob; readonly until: number }> = new Map();
+  /** By lease and token. They expire like throttles. */
+  readonly receipts: Map<string, { readonly result: SettlementResult; readonly until: number }> = new Map();
   /** The ID of the job that has absorbed the last add. */
   absorbedBy = "";
   readonly jobs: Map<string, ModelJob> = new Map();
@@ -182,10 +186,13 @@ export class QueueModel {
       case "exchange":
         if (isInTxn) return this.#checkClaim(command.lease, command.settlements[0]!);
         return this.workers.has(command.lease) ? undefined : "leaseNotFound";
+      case "report":
+        return this.workers.has(command.lease) || this.#findReceipt(command) !== undefined ? undefined : "leaseNotFound";
       case "progress":
         return this.#checkClaim(command.lease, command);
       case "remove":
         return job !== undefined && isRunning(job) && isSelected(job, command.lists) ? "jobActive" : undefined;
+      case "retryEdited":
       case "retry": {
         if (job?.state !== "failed" && job?.state !== "canceled") return undefined;
         const isTaken = job.key.startsWith("unique") && this.#unfinishedWith(job.key).length > 0;
@@ -217,6 +224,19 @@ export class QueueModel {
     return result;
   }
 
+  report(report: Settlement & { readonly lease: string }): SettlementResult {
+    const earlier = this.#findReceipt(report);
+    if (earlier !== undefined) return earlier;
+    const result = this.settle(report.lease, report);
+    if (result !== "lost") this.receipts.set(`${report.lease}${report.token}`, { result, until: this.wallMs + 300_000 });
+    return result;
+  }
+
+  #findReceipt({ lease, token }: { readonly lease: string; readonly token: number }): SettlementResult | undefined {
+    const receipt = this.receipts.get(`${lease}${token}`);
+    return receipt !== undefined && receipt.until > this.wallMs ? receipt.result : undefined;
+  }
+
   claim(job: ModelJob, { lease, serial }: { readonly lease: string; readonly serial: number }, token: number): void {
     this.groups.onClaim(job);
     Object.assign(job, { state: "active", since: ++this.#counter, lease, token, hasStarted: true, holdsSlot: job.group !== "" });
@@ -234,16 +254,26 @@ export class QueueModel {
       case "register": {
         const { lease, serial, isClosing, lastToken } = command;
         if (serial <= (this.workers.get(lease)?.serial ?? -1)) return true;
-        this.workers.set(lease, { serial, isClosing });
+        this.workers.set(lease, { serial, isClosing, isConfirmed: true, info: mapKey(command.info) });
         for (const job of this.running()) if (job.lease === lease && job.token > lastToken) this.#interrupt(job);
         return true;
       }
       case "exchange":
         for (const settlement of command.settlements) this.settle(command.lease, settlement);
         return true;
+      case "report":
+        this.report(command);
+        return true;
+      case "confirm": {
+        const worker = this.workers.get(command.lease);
+        if (worker === undefined || worker.isConfirmed === command.isConfirmed) return false;
+        worker.isConfirmed = command.isConfirmed;
+        return true;
+      }
       case "progress":
         if (hasSpace) this.jobs.get(mapKey(command.id))!.progress = mapKey(command.value);
         return hasSpace;
+      case "retryEdited":
       case "retry":
       case "remove":
       case "cancel":
@@ -265,7 +295,7 @@ export class QueueModel {
       case "advanceSchedule":
         return this.#advanceSchedule(command, hasSpace);
       case "delete":
-        for (const collection of [this.jobs, this.groups, this.throttles, this.schedules]) collection.clear();
+        for (const collection of [this.jobs, this.groups, this.throttles, this.receipts, this.schedules]) collection.clear();
         this.#configure(DEFAULT_SETTINGS);
         return true;
       case "configure":
@@ -311,7 +341,8 @@ export class QueueModel {
     if (command.kind === "remove" && isSelected(job, command.lists)) {
       if (!isFinished(job)) this.#finish(job, "canceled");
       this.jobs.delete(job.id);
-    } else if (command.kind === "retry" && (job.state === "failed" || job.state === "canceled")) {
+    } else if (command.kind.startsWith("retry") && (job.state === "failed" || job.state === "canceled")) {
+      if (command.kind === "retryEdited") Object.assign(job, { payload: mapKey(command.payload), progress: "" });
       const counters = { attemptsMade: 0, stalls: 0, deferrals: 0, errors: [], wasStalled: false };
       this.#enqueue(Object.assign(job, { order: 0, finishedAt: 0, hasStarted: false }, counters), 0);
     } else if (command.kind === "promote" && job.state === "delayed") this.#enqueue(job, 0);
@@ -395,8 +426,9 @@ export class QueueModel {
     this.workers.delete(lease);
     for (const job of this.running()) {
       if (job.lease !== lease) continue;
-      if (!worker.isClosing && !isBlameless)
-        Object.assign(job, { stalls: job.stalls + 1, wasStalled: true, errors: [...job.errors, ""] });
+      if (!worker.isConfirmed && job.maxStalls > 0 && job.deferrals < 20) job.deferrals++;
+      else if (!worker.isClosing && !isBlameless)
+        Object.assign(job, { stalls: job.stalls + 1, wasStalled: true, errors: [...job.errors, worker.info] });
       this.#interrupt(job);
     }
   }

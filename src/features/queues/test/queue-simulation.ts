@@ -56,7 +56,7 @@ const UNCHECKED_BYTES_MAX = 4_000;
 /** With the generator's longest options and group. */
 const CLAIM_BYTES = CLAIM_FIXED_BYTES + 3;
 /** Longer than any delay or window, even after the wall clock has stepped back. */
-const DRAIN_MS = 200_000;
+const DRAIN_MS = 500_000;
 
 /** Returns how often each kind of outcome has occurred. */
 export function simulate(options: QueueSimulationOptions): ReadonlyMap<string, number> {
@@ -209,7 +209,10 @@ class QueueSimulation {
       this.#leases.set(lease, { ttlMs, dueMs: this.#clockMs + ttlMs });
       this.#apply((batch) => batch.grantLease(lease, ttlMs));
     }
-    this.#runCommand(prefix, registerCommand(lease, { serial: ++this.#serial, lastToken: this.#lastToken }));
+    this.#runCommand(
+      prefix,
+      registerCommand(lease, { serial: ++this.#serial, lastToken: this.#lastToken, info: mapKeyToBytes(lease.slice(-2)) }),
+    );
   }
 
   #runCommand(prefix: string, command: QueueCommand): void {
@@ -218,7 +221,11 @@ class QueueSimulation {
     const result = this.#send((batch) => batch.record(QUEUE_FAMILY, mapKeyToBytes(prefix), command));
     assert.equal(this.#machine.revision, revision, "a queue creates no revision");
     const expected = command.kind === "register" ? this.#checkLease(model, command.lease) : model.check(command, false);
-    if (this.#isRejected(result, expected, command.kind !== "exchange")) return;
+    if (this.#isRejected(result, expected, command.kind !== "exchange" && command.kind !== "report")) return;
+    if (command.kind === "report") {
+      if (!model.workers.has(command.lease)) this.#count("repeated report");
+      return assert.deepEqual(readExchangeResult(result.body())!.settled, [model.report(command)]);
+    }
     if (command.kind === "exchange") return this.#checkExchange(model, command, result.body());
     const hasSpace = !this.#options.isTight || this.#hadSpace(prefix, command, result.succeeded);
     assert.equal(result.succeeded, model.run(command, hasSpace), `the result of ${command.kind}`);

@@ -1,4 +1,4 @@
-/** A queue's throughput, waiting time and failures. */
+/** A queue's backlog, throughput, waiting time and failures. */
 import { Chart, WINDOWS_MS } from "../../../dashboard/ui/cluster/chart.tsx";
 import { Loaded } from "../../../dashboard/ui/components/layout.tsx";
 import { formatCompact, formatDuration } from "../../../dashboard/ui/formats/units.ts";
@@ -14,11 +14,12 @@ export function ActivityCharts({ queue, last }: { queue: QueueName; last: string
   const windowMs = WINDOWS_MS.get(last) ?? CHART_HISTORY_MS;
   return (
     <Loaded query={useCall("activity", queue, POLL_MS)}>
-      {({ intervalMs, intervals }) => {
+      {({ intervalMs, intervals, backlog }) => {
         const stepMs = intervalMs * Math.ceil(windowMs / QUEUE_CHART_POINTS_MAX / intervalMs);
         // The current interval is incomplete, and nothing is known of the time before the first.
         const endMs = Math.floor(serverNowMs() / intervalMs) * intervalMs;
-        const knownMs = intervals[0] ? endMs - Date.parse(intervals[0].startedAt) : stepMs;
+        const starts = [intervals[0]?.startedAt, backlog[0]?.sampledAt].flatMap((time) => (time ? Date.parse(time) : []));
+        const knownMs = endMs - Math.min(endMs - intervalMs, ...starts);
         const length = Math.max(0, Math.ceil(Math.min(windowMs, knownMs) / stepMs));
         const timesMs = Array.from({ length }, (_, at) => endMs - (length - 1 - at) * stepMs);
         const sum = (field: "started" | "completed" | "failed" | "waitedMs") => {
@@ -34,14 +35,26 @@ export function ActivityCharts({ queue, last }: { queue: QueueName; last: string
         const started = sum("started");
         const waits = sum("waitedMs").map((ms, at) => (started[at] ? ms / started[at] : null));
         const rates = { timesMs, windowMs, format: formatCompact };
+        // The backlog is also known now. A sample holds until the next, while its oldest job keeps aging.
+        const sampled = { timesMs: [...timesMs, Math.max(endMs + 1, serverNowMs())], windowMs };
+        const samples = timesMs.map((atMs) => backlog.findLast((each) => Date.parse(each.sampledAt) <= atMs));
+        samples.push(backlog.at(-1));
+        const sizeOf = (state: "waiting" | "delayed") => samples.map((sample) => sample?.[state] ?? null);
+        const sizes = { Waiting: sizeOf("waiting"), Delayed: sizeOf("delayed") };
+        const ages = samples.map((sample, at) => {
+          if (sample?.oldestWaitingAt === undefined) return sample ? 0 : null;
+          return Math.max(0, sampled.timesMs[at]! - Date.parse(sample.oldestWaitingAt));
+        });
+        const times = { "Oldest job": ages, "Mean at start": [...waits, waits.at(-1) ?? null] };
         return (
           <div class="charts activity">
+            <Chart {...sampled} title="Backlog" series={sizes} format={formatCompact} />
+            <Chart {...sampled} title="Waiting time" series={times} format={formatDuration} />
             <Chart
               {...rates}
               title="Throughput"
               series={{ "Completed/min": toRates(sum("completed")), "Started/min": toRates(started) }}
             />
-            <Chart {...rates} title="Waiting time" series={{ "Mean, from due to started": waits }} format={formatDuration} />
             <Chart {...rates} title="Failures" series={{ "Failed attempts/min": toRates(sum("failed")) }} colors={["#e5584d"]} />
           </div>
         );

@@ -90,7 +90,7 @@ export function Jobs({ queue, counts, canWrite }: QueueProps) {
 }
 
 function JobRow({ queue, job }: { queue: QueueName; job: Job }) {
-  const { id, state, data, error, fraction } = job;
+  const { id, state, data, error, progress, fraction } = job;
   const [event, time] = job.finishedAt
     ? ["finished", job.finishedAt]
     : state === "active"
@@ -103,6 +103,7 @@ function JobRow({ queue, job }: { queue: QueueName; job: Job }) {
       <td class="wide">
         <NameLink href={linkToQueue(queue, { job: id })} name={id} />
         <Excerpt text={data} />
+        {state === "active" && progress && <Excerpt text={`progress: ${progress}`} />}
         {error && state !== "completed" && <Excerpt text={error} isError />}
       </td>
       <td>

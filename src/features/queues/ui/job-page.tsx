@@ -149,6 +149,11 @@ function Timeline({ job: { state, errors, addedAt, startedAt, dueAt, finishedAt,
       {omitted > 0 && errors.length > 0 && <Step tone="neutral" title="Earlier attempts are not kept" />}
       {errors.map((error) => (
         <Step tone="bad" title={`Attempt failed after ${formatSpan(error.startedAt, error.failedAt)}`} time={error.failedAt}>
+          {error.worker && (
+            <p class="muted">
+              on <code>{showName(error.worker)}</code>
+            </p>
+          )}
           <p class="error">{withoutStackedMarks(describeStoredError(error))}</p>
           {error.stack && (
             <Pre class="code wrap muted" label="Stack trace">

@@ -4,6 +4,9 @@ import type { JobRateLimit, JobState } from "../api.ts";
 import { ActionButton, Dialog, DialogButton, bindText } from "../../../dashboard/ui/components/controls.tsx";
 import { Button, Footnote, Loaded, Notice, Table } from "../../../dashboard/ui/components/layout.tsx";
 import { formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
+import { fromBase64, toBase64 } from "../../../dashboard/ui/formats/bytes.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
+import { decodeText, encodeText } from "../../../host/text.ts";
 import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { Excerpt, showName } from "./parts.tsx";
@@ -25,7 +28,10 @@ const ACTIONS_BY_STATE: Record<JobState, readonly JobAction[]> = {
 };
 const isDestructive = (action: JobAction) => action === "cancel" || action === "remove";
 
-export function JobButtons({ queue, job: { id, state, fingerprint } }: { queue: QueueName; job: Json<JobDetails> }) {
+type JobProps = { queue: QueueName; job: Json<JobDetails> };
+
+export function JobButtons({ queue, job }: JobProps) {
+  const { id, state, fingerprint } = job;
   const buttons = ACTIONS_BY_STATE[state].map((action) => {
     const { verb, done, effect } = ACTIONS[action];
     const [label, confirmation] = [`${verb} job`, `${done} ${showName(id)}`];
@@ -45,7 +51,31 @@ export function JobButtons({ queue, job: { id, state, fingerprint } }: { queue: 
       </ActionButton>
     );
   });
-  return <>{buttons}</>;
+  const edit = <DialogButton opens={<EditPayloadDialog queue={queue} job={job} />}>Edit and retry</DialogButton>;
+  return <>{ACTIONS_BY_STATE[state].includes("retry") ? buttons.toSpliced(1, 0, edit) : buttons}</>;
+}
+
+/** The text is stored as it is typed. */
+function EditPayloadDialog({ queue, job: { id, fingerprint, values } }: JobProps) {
+  const original = decodeText(fromBase64(values!.data))!;
+  const [text, setText] = useState(original);
+  const isJson = bestEffort(() => JSON.parse(text)) !== undefined;
+  const retry = async () => {
+    await call("changeJob", { ...queue, id, action: "retry", fingerprint, data: toBase64(encodeText(text.trim())) });
+    return `Requeued ${showName(id)}`;
+  };
+  return (
+    <Dialog title={`Edit and retry ${showName(id)}`} confirm="Retry job" action={isJson && retry}>
+      <p>
+        This replaces the job's payload, and discards its progress and errors. No schema checks it until a worker runs the job.
+      </p>
+      <label>
+        Payload
+        <textarea data-unsaved={text !== original} class="mono" rows={12} spellcheck={false} {...bindText(text, setText)} />
+      </label>
+      {!isJson && <Notice tone="warn">The payload is not valid JSON.</Notice>}
+    </Dialog>
+  );
 }
 
 type BulkProps = { queue: QueueName; filter: JobFilter & { state: JobState }; cursor?: string | undefined };

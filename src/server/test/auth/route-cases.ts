@@ -32,6 +32,7 @@ const CASES: readonly (readonly [required: Expectation["required"], request: str
   ["root", 'POST /v1/queues/q/jobs {"data":1}'],
   ["read", "GET /v1/queues/q/jobs/j?namespace=s/", reveals],
   ["write", "POST /v1/queues/q/jobs/none/cancel?namespace=s/"],
+  ["write", 'POST /v1/queues/q/jobs/none/retry?namespace=s/ {"data":1}'],
   ["read and write", 'POST /v1/queues/empty/claims?namespace=s/ {"waitMs":0}'],
   ["read and write", `${RUN}/heartbeat?namespace=s/`, ended],
   ["read and write", `${RUN}/progress?namespace=s/ {"progress":1}`, ended],

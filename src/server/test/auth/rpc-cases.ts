@@ -195,6 +195,7 @@ export const RPC_CASES: Cases = {
   ],
   "Queues.GetJob": [["read", { ...QUEUE, id: "j" }, reveals]],
   "Queues.Cancel": [["write", { ...QUEUE, id: "none" }]],
+  "Queues.Retry": [["write", { ...QUEUE, id: "none", data: "1" }]],
   "Queues.Claim": [["read and write", { ...QUEUE, queue: "empty", wait_ms: 0 }]],
   "Queues.Heartbeat": [["read and write", RUN, ended]],
   "Queues.SetProgress": [["read and write", { ...RUN, progress: "1" }, ended]],
