@@ -68,10 +68,6 @@ export class CommandContext implements WritePosition, RecordContext {
     return this.data.windowMsAt(this.clockMs);
   }
 
-  get featureLevel(): number {
-    return this.commands.featureLevel;
-  }
-
   get user(): string | undefined {
     return localUserOf(this.caller);
   }

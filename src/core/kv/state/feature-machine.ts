@@ -25,8 +25,6 @@ export interface RecordContext {
   readonly wallMs: number;
   /** The clock of rate limits. Unlike the wall clock, it never steps. */
   readonly windowMs: number;
-  /** The level of the last entry that had commands. */
-  readonly featureLevel: number;
   /** Undefined for the application. */
   readonly caller: Caller | undefined;
   /** The caller, if it is a user of the auth store. */
