@@ -77,6 +77,7 @@ interface OpenWriteBatch {
   readonly hasCaller: boolean[];
   readonly timeoutMs: number;
   readonly isAuthChange: boolean;
+  readonly featureLevel: number;
 }
 
 interface OpenReadBatch extends Freshness {
@@ -155,6 +156,7 @@ export class Calls extends CallSender {
       writes === undefined ||
       writes.timeoutMs !== timeoutMs ||
       writes.isAuthChange !== isAuthChange ||
+      writes.featureLevel !== this.featureLevel ||
       writes.batch.isWide ||
       writes.batch.bytes > this.#maxBatchBytes ||
       writes.batch.bytes > Math.max(1, writes.waiters.length) * BATCHED_COMMAND_BYTES_MAX ||
@@ -168,6 +170,7 @@ export class Calls extends CallSender {
         hasCaller: [],
         timeoutMs,
         isAuthChange,
+        featureLevel: this.featureLevel,
       };
       if (isUrgent) this.#urgentWrites = writes;
       else this.#writes = writes;

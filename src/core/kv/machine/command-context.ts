@@ -27,6 +27,7 @@ export class CommandContext implements WritePosition, RecordContext {
   clockMs = 0;
   /** The current entry's index. */
   index = 0;
+  featureLevel = 1;
   /** The current command's position in its entry, and its caller, which is undefined for the application. */
   command = 0;
   caller: Caller | undefined = undefined;

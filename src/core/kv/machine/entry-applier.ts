@@ -113,6 +113,7 @@ export class EntryApplier {
     this.#upkeepEnd = context.data.unversioned.sequence + UPKEEP_WRITES_MAX;
     this.#callers.open(entry.callers);
     context.index = entry.index;
+    context.featureLevel = entry.featureLevel;
     context.clockMs = Math.max(context.clockMs, entry.clockMs);
     if (entry.wallMs !== undefined) context.data.times.mark(entry.wallMs, context.clockMs, context.revision);
     context.wantsResult = wantsResults;

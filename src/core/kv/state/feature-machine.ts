@@ -16,6 +16,8 @@ export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
 /** The state at the current entry and command. */
 export interface RecordContext {
   readonly data: MvccStore;
+  /** The entry's level (feature-levels.ts). */
+  readonly featureLevel: number;
   /** The lease clock reading. */
   readonly clockMs: number;
   /** The cluster's wall clock, for due times and retention. */
