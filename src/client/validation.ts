@@ -22,6 +22,9 @@ export function checkOptions(options: object | undefined, known: ReadonlySet<str
   if (typeof options === "function") throw invalidArgument(argument, `must be an object, got a function. ${CALLBACK_ADVICE}`);
   if (typeof options !== "object" || options === null)
     throw invalidArgument(argument, `must be an object, got ${describeValue(options)}`);
+  // These have no keys, so they would pass for an empty object.
+  if (options.constructor !== Object && (types.isDate(options) || options instanceof AbortSignal))
+    throw invalidArgument(argument, `got ${describeValue(options)}; valid options are ${[...known].join(", ")}`);
   rejectUnknownOptions(options, known, argument);
 }
 
