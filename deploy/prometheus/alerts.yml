@@ -152,6 +152,13 @@ groups:
           summary: "A job of the queue {{ $labels.queue }} has been waiting for more than 15 minutes."
           description: "Add workers or raise its limits. `d-engine queue list-groups` shows whether a group is paused or at its limit."
 
+      - alert: DEngineQueueSkipsOccurrences
+        expr: max by (job, prefix, queue) (increase(d_engine_queue_schedule_skips_total{job=~".*d-engine.*"}[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A schedule of the queue {{ $labels.queue }} has skipped an occurrence."
+          description: "`d-engine queue list-schedules` shows which one, and why. If its last job hangs, cancel that job."
+
       - alert: DEngineQueueHasNoWorkers
         expr: max by (job, prefix, queue) (d_engine_queue_jobs{job=~".*d-engine.*", state="waiting"} and ignoring (state) d_engine_queue_workers{job=~".*d-engine.*"} == 0) > 0
         for: 5m

@@ -95,7 +95,7 @@ export class ClientCore {
       case "restored":
         return this.watches.onRestored();
       case "log":
-        return this.status.log(message.level, message.message, message.fields);
+        return this.status.log(message.level, message.message, message.fields, message.isUrgent);
       case "closed":
         return this.lifecycle.onClosed();
       case "failed":

@@ -6,7 +6,7 @@ import type { NodeComponent } from "./context/node-component.ts";
 import type { StateBatch } from "./context/replicated-state.ts";
 import type { Listing } from "./listings/listing-page.ts";
 import type { Call } from "../protocol/call-table.ts";
-import type { CallId, ChannelStats } from "../protocol/messages.ts";
+import type { CallId, ChannelStats, FromNode } from "../protocol/messages.ts";
 
 export interface NodeFeature {
   /** By kind. */
@@ -25,6 +25,7 @@ export interface LookupContext {
   readonly machine: KvMachine;
   /** The lease clock, which is never behind the last applied entry. */
   clockMs(): number;
+  log(record: Omit<FromNode & { readonly kind: "log" }, "kind">): void;
   /** Ends a wait. Without a result, the lookup is served from the current state. */
   resume(wait: LookupWait, result?: Uint8Array): void;
 }

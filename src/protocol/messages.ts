@@ -431,7 +431,7 @@ export type FromNode =
   /** A message for the application's log. */
   | {
       readonly kind: "log";
-      /** Before "opened" only: without a logger, it becomes a process warning. */
+      /** Without a logger, it becomes a process warning. */
       readonly isUrgent?: true;
       /** Left out of the member's recent events, because it repeats what they or the samples show, and would displace the rest. */
       readonly isRoutine?: true;

@@ -96,6 +96,8 @@ const WRITES: ParamsOf<DashboardWrites> = {
   pauseQueue: { ...QUEUE, isPaused: true },
   pauseGroup: { ...QUEUE, group: "a", forMs: 1 },
   setLimits: { ...QUEUE, group: "a", concurrency: 1, max: 1, windowMs: 1 },
+  runJobSchedule: { ...QUEUE, schedule: "a" },
+  pauseJobSchedule: { ...QUEUE, schedule: "a", isPaused: true },
   removeJobSchedule: { ...QUEUE, schedule: "a" },
   changeJob: { ...QUEUE, id: "1", action: "remove", fingerprint: "" },
   changeJobs: { ...QUEUE, state: "waiting", action: "remove", selection: "AAAA" },

@@ -321,6 +321,13 @@ test(
     await dashboard.confirm("Save");
     await dashboard.sees("5 at a time");
     await dashboard.click("schedules");
+    const schedule = dashboard.row("0 0 29 2 *");
+    await dashboard.click("Pause", schedule);
+    await dashboard.sees("paused", schedule);
+    await dashboard.click("Run now", schedule);
+    await dashboard.sees("Open", schedule);
+    await dashboard.click("Resume", schedule);
+    await dashboard.sees("Pause", schedule);
     await dashboard.click("Remove");
     await dashboard.confirm("Remove");
     await dashboard.sees("No schedules");

@@ -121,6 +121,9 @@ void test("the server conforms to its OpenAPI document", unless(SCHEMATHESIS, "s
   ];
   for (const name of ["Heartbeat", "SetProgress", "Complete", "Fail", "Snooze"])
     settings.push(`[[operations]]\ninclude-operation-id = "${name}"\nparameters = { queue = "q", claim = "${await claim()}" }`);
+  await engine.queue("scheduled").upsertSchedule("s", "0 0 29 2 *", null);
+  for (const name of ["RunSchedule", "PauseSchedule", "ResumeSchedule"])
+    settings.push(`[[operations]]\ninclude-operation-id = "${name}"\nparameters = { queue = "scheduled", schedule = "s" }`);
   write(directory, { "schemathesis.toml": settings.join("\n") });
   // JSON Schema cannot express some rules, such as that maxWaitMs is at least delayMs, so a request that matches may still get a 400.
   const checks = ["--checks", "all", "--exclude-checks", "positive_data_acceptance"];
@@ -130,6 +133,6 @@ void test("the server conforms to its OpenAPI document", unless(SCHEMATHESIS, "s
   const run = new CliProcess(context, [...args, "--phases", "coverage,fuzzing"], { command: [SCHEMATHESIS!], cwd: directory });
   assert.equal(await run.exited, 0, run.stdout + run.stderr);
   context.diagnostic(run.stdout.slice(run.stdout.indexOf("SUMMARY")));
-  assert.match(run.stdout, /Tested: 11\n/);
+  assert.match(run.stdout, /Tested: 14\n/);
   assert.equal((await queue.counts()).completed, 1);
 });

@@ -123,9 +123,9 @@ export class StatusTracker {
   }
 
   /** Calls the log callback, with names in place of member IDs. Ignores any error from it. */
-  log(level: LogRecord["level"], message: string, fields: LogRecord["fields"]): void {
+  log(level: LogRecord["level"], message: string, fields: LogRecord["fields"], isUrgent: boolean = level === "error"): void {
     const { log } = this.#context.settings;
-    if (log === undefined) return level === "error" ? this.onUnloggedError?.(message, fields) : undefined;
+    if (log === undefined) return isUrgent ? this.onUnloggedError?.(message, fields) : undefined;
     const { members } = this.#status.members;
     const record = { level, message: withMemberNames(message, members), fields: withMemberNamesInFields(fields, members) };
     // Run in the async context that opened the engine, not that of the call whose response just arrived.

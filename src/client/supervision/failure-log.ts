@@ -41,5 +41,6 @@ export class FailureLog {
 
 export function describeSubject({ kind, name, jobId, item }: ErrorContext): string {
   if (kind === "queue") return `${jobId === undefined ? "worker" : `job ${jobId}`} of queue ${name}`;
+  if (kind === "scheduleSet") return `declaration of the schedules of queue ${name}`;
   return `${item === undefined ? "" : `item ${item} of `}${kind} ${name}`;
 }

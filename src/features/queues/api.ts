@@ -40,18 +40,18 @@ export interface JobPolicy {
 export interface AddOptions extends JobPolicy {
   /**
    * Up to 256 characters; defaults to a unique ID. Adding a job is a no-op while one with the same
-   * ID exists, including a finished job that is still retained.
+   * ID exists, including a completed or failed job that is still retained. A canceled one is replaced.
    */
   readonly id?: string | undefined;
   /** The job does not start until this long after it is added, by the cluster's clock. Defaults to 0. */
   readonly delayMs?: number | undefined;
   /**
-   * Up to 256 characters, such as a tenant's ID. Groups take turns, and each has limits of its own. A group's jobs start in the
-   * order in which they became due, and the `priority` of its first job decides its turn.
+   * Up to 256 characters, such as a tenant's ID. A free slot goes to the group with the fewest running jobs, and no group can
+   * fill the backlog. A group's jobs start in the order in which they became due, and the `priority` of its first job decides its turn.
    */
   readonly group?: string | undefined;
   /**
-   * Ignores the add while an unfinished job has this key. A job can have one of `unique`, `throttle` and `debounce`. Their
+   * Ignores the add while an unfinished job that is not canceled has this key. A job can have one of `unique`, `throttle` and `debounce`. Their
    * keys have up to 256 characters, and are separate from each other and from IDs. Each group has its own.
    */
   readonly unique?: { readonly key: string } | undefined;
@@ -59,8 +59,9 @@ export interface AddOptions extends JobPolicy {
   readonly throttle?: { readonly key: string; readonly windowMs: number } | undefined;
   /**
    * Runs the newest payload once no job with this key has been added for `delayMs`, or `maxWaitMs` after the first one was.
-   * `maxWaitMs` defaults to ten times `delayMs`, and may be Infinity. An add during a run or a backoff leaves one successor,
-   * which starts after that job has finished. It cannot be combined with `id` or `delayMs`.
+   * `maxWaitMs` defaults to ten times `delayMs`, and may be Infinity. An add replaces a job that is backing off or snoozed. During
+   * a run it leaves one successor, which starts afterward. If that run would be repeated, its job is canceled instead.
+   * It cannot be combined with `id` or `delayMs`.
    */
   readonly debounce?: { readonly key: string; readonly delayMs: number; readonly maxWaitMs?: number | undefined } | undefined;
 }
@@ -93,7 +94,7 @@ export interface QueueSettings {
   /** The limits of each group that has none of its own. See GroupSettings. Both are unlimited by default. */
   readonly groupConcurrency?: number | undefined;
   readonly groupRateLimit?: JobRateLimit | undefined;
-  /** Maximum number of waiting and delayed jobs. Defaults to 1,000,000. */
+  /** Maximum number of waiting and delayed jobs, of which one group gets three quarters. Defaults to 1,000,000. */
   readonly maxBacklog?: number | undefined;
   /** Defaults to 1,000 jobs and one day. */
   readonly keepCompleted?: Retention | undefined;
@@ -186,8 +187,8 @@ export interface QueueJobContext {
 }
 
 /**
- * The return value is stored as the job's result. If it is not JSON of at most 64 KiB, the job completes without a result,
- * and a warning is logged.
+ * The return value is stored as the job's result. If it exceeds 64 KiB, or JSON would change it (see Queue), the job completes
+ * without a result, and a warning is logged.
  */
 export type QueueHandler<Data = unknown, Result = unknown> = (
   job: QueueJob<Data>,
@@ -297,6 +298,13 @@ export interface WorkerInfo {
 /** Its jobs have this policy and group. */
 export interface JobScheduleOptions extends RecurrenceOptions, JobPolicy, Pick<AddOptions, "group">, CallOptions {}
 
+/** The arguments of upsertSchedule(), for declareSchedules(). */
+export interface DeclaredSchedule<Data = unknown> extends Omit<JobScheduleOptions, keyof CallOptions> {
+  readonly name: string;
+  readonly when: Recurrence;
+  readonly data: Data;
+}
+
 export interface JobScheduleInfo {
   readonly name: string;
   readonly when: Recurrence;
@@ -305,6 +313,8 @@ export interface JobScheduleInfo {
   readonly ifOverlapping: "skip" | "allow";
   readonly data: unknown;
   readonly group: string | undefined;
+  readonly isPaused: boolean;
+  /** Undefined while it is paused. */
   readonly nextAt: Date | undefined;
   readonly lastJobId: string | undefined;
   /** How many times it has skipped one or more occurrences, and why it last did. "full" means that the queue was. */
@@ -345,7 +355,9 @@ export interface JobPage<Result = unknown> extends Page {
 }
 
 /**
- * A durable job queue. Payloads are stored as JSON, at most 1 MiB each.
+ * A durable job queue. Payloads are stored as JSON, at most 1 MiB each. A Date becomes its ISO string, as any object becomes what
+ * its toJSON() returns, and an instance of a class becomes its own properties. What JSON would lose is INVALID_VALUE: a Set, Map,
+ * Error, Buffer, function or promise, NaN, Infinity, and undefined in an array.
  *
  * @example
  * const mail = client.queue("mail", { schema: z.object({ to: z.email() }) });
@@ -440,13 +452,29 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * Stores a schedule, with which the cluster adds a job per occurrence, with the ID `name@time`. Resolves with false if an
    * identical one exists, so every replica may call it at startup. A change takes effect at once, and keeps the next occurrence
    * unless it changes the times. `data` is limited to 64 KiB. By default, an occurrence is skipped while the previous job is
-   * unfinished, so jobs do not pile up without a worker.
+   * unfinished, so jobs do not pile up without a worker. Skips are logged and counted. A `data` that consists of options, such as
+   * `{ timeZone }`, is rejected as a mistake unless `options` is given.
    *
    * @example
    * await receipts.upsertSchedule(user, "0 9 * * 1", { user }, { timeZone: "Europe/Berlin" });
    */
   upsertSchedule(name: string, when: Recurrence, data: In, options?: JobScheduleOptions): Promise<boolean>;
-  /** Resolves with false if it does not exist. Its jobs remain. */
+  /**
+   * Stores the schedules of this release, up to 256, and removes those that were declared earlier and that no running replica
+   * declares any more. Call it once per queue at startup. The declaration lasts until it or its client closes, and the schedules
+   * outlast it. Where replicas disagree about one, the newest wins. Other schedules, from upsertSchedule(), are left alone.
+   * It requires read and write permission. Errors after it has resolved go to `onError`.
+   *
+   * @example
+   * await receipts.declareSchedules([{ name: "nightly", when: "0 3 * * *", data: { user } }]);
+   */
+  declareSchedules(schedules: readonly DeclaredSchedule<In>[], options?: BackgroundOptions): Promise<BackgroundWork>;
+  /** Drops the schedule's occurrences until resumeSchedule(), even if it is upserted meanwhile. Both reject with NOT_FOUND. */
+  pauseSchedule(name: string, options?: CallOptions): Promise<void>;
+  resumeSchedule(name: string, options?: CallOptions): Promise<void>;
+  /** Adds the schedule's job now, even if it is paused or its last job is unfinished. Rejects with NOT_FOUND, or like add(). */
+  runSchedule(name: string, options?: CallOptions): Promise<{ readonly id: string }>;
+  /** Resolves with false if it does not exist. Its jobs remain. A replica that declares it stores it again. */
   removeSchedule(name: string, options?: CallOptions): Promise<boolean>;
   getSchedule(name: string, options?: CallOptions): Promise<JobScheduleInfo | undefined>;
   /** Returns a page of schedules, by name. */
@@ -459,4 +487,6 @@ export interface QueueInfo extends QueueCounts {
   readonly prefix: string;
   /** The namespace that it lives in, or "". */
   readonly namespace: string;
+  /** How many times its schedules have skipped occurrences. Absent if it has no schedules. */
+  readonly skips?: number;
 }

@@ -23,11 +23,13 @@ export async function queueMetrics(lister: Lister): Promise<string> {
       value: counts[state],
     })),
   );
+  const skips = queues.flatMap(({ counts, labels }) => (counts.skips === undefined ? [] : { labels, value: counts.skips }));
   return [
     metricIfAny("gauge", "queue_jobs", "The number of jobs in each state.", jobs),
     metricIfAny("gauge", "queue_oldest_waiting_job_age_seconds", "How long the oldest waiting job has been due, or 0.", ages),
     metricIfAny("gauge", "queue_workers", "The number of workers in the cluster.", gaugeOf("workers")),
     metricIfAny("gauge", "queue_paused", "1 if the queue is paused, otherwise 0.", gaugeOf("isPaused")),
+    metricIfAny("counter", "queue_schedule_skips_total", "Total number of times that a schedule has skipped occurrences.", skips),
   ].join("");
 }
 

@@ -50,6 +50,10 @@ export class Lookups implements LookupContext {
     return Math.max(this.machine.clockMs, this.#context.clockMs());
   }
 
+  log(record: Parameters<LookupContext["log"]>[0]): void {
+    this.#context.post({ kind: "log", ...record });
+  }
+
   resume({ call, query }: LookupWait, result?: Uint8Array, waitUntil = 0): void {
     const feature = this.#featureOf(query)!;
     this.#pending.set(call.call, { call, query, feature, deadline: Number.POSITIVE_INFINITY, waitUntil, result });

@@ -86,6 +86,7 @@ export class QueueWorkload {
         await queue.add(data, {
           id,
           priority: this.#random.below(3),
+          group: [undefined, "a", "b"][this.#count % 3],
           delayMs: this.#random.chance(0.2) ? this.#random.below(500) : 0,
         });
         this.acknowledged.set(id, this.#now());

@@ -94,7 +94,7 @@ const add = recipeCommand("queue add <queue> <json>")
   .option("--unique <key>", "Add nothing while an unfinished job has this key")
   .option("--throttle <key>", "Add nothing if a job with this key was added within --window")
   .option("--window <time>", "Window of --throttle")
-  .option("--debounce <key>", "Replace the payload of a job with this key that has not started, and delay it by --delay")
+  .option("--debounce <key>", "Replace the payload of a job with this key that is not running, and delay it by --delay")
   .option("--priority <n>", "Lower numbers run first. Default: 0")
   .option("--max-attempts <n>", "Maximum number of attempts. Default: 3", parseInteger)
   .runs(async (client, line) => {

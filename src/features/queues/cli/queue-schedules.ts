@@ -7,6 +7,16 @@ import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
 import { parsePayload, queueOf, toPrintable, formatJobTime } from "./queue-arguments.ts";
 import { recipeCommand } from "../../../cli/client.ts";
 
+function pauseScheduleCommand(action: "pause" | "resume", summary: string): CliCommand {
+  return recipeCommand(`queue ${action}-schedule <queue> <name>`)
+    .description(summary)
+    .runs(async (client, line) => {
+      const name = line.positional("name");
+      await queueOf(client, line)[`${action}Schedule`](name);
+      return { json: { name, isPaused: action === "pause" }, text: `schedule ${escapeControlChars(name)} ${action}d\n` };
+    });
+}
+
 export const jobScheduleCommands: readonly CliCommand[] = [
   recipeCommand("queue list-schedules <queue>")
     .description("List the schedules that add jobs to QUEUE.")
@@ -16,7 +26,7 @@ export const jobScheduleCommands: readonly CliCommand[] = [
       const text = formatColumns(page.schedules, {
         SCHEDULE: ({ name }) => name,
         WHEN: ({ when, timeZone }) => (typeof when === "string" ? `${when} (${timeZone})` : `every ${when.everyMs} ms`),
-        NEXT: ({ nextAt }) => formatJobTime(nextAt),
+        NEXT: ({ nextAt, isPaused }) => (isPaused ? "paused" : formatJobTime(nextAt)),
         "LAST JOB": ({ lastJobId }) => lastJobId,
         SKIPPED: ({ skipped, lastSkipReason }) => (skipped === 0 ? "" : `${skipped} (${lastSkipReason})`),
       });
@@ -34,6 +44,14 @@ export const jobScheduleCommands: readonly CliCommand[] = [
       const changed = await queueOf(client, line).upsertSchedule(name, when, parsePayload(line), options);
       return { json: { name, changed }, text: `schedule ${escapeControlChars(name)} ${changed ? "stored" : "unchanged"}\n` };
     }),
+  recipeCommand("queue run-schedule <queue> <name>")
+    .description("Add the job of a schedule now, even if it is paused, and print its ID.")
+    .runs(async (client, line) => {
+      const json = await queueOf(client, line).runSchedule(line.positional("name"));
+      return { json, text: `${escapeControlChars(json.id)}\n` };
+    }),
+  pauseScheduleCommand("pause", "Drop the occurrences of a schedule until it is resumed."),
+  pauseScheduleCommand("resume", "Resume a paused schedule at its next occurrence."),
   recipeCommand("queue remove-schedule <queue> <name>")
     .description("Remove a schedule. Its jobs remain.")
     .runs(async (client, line) => {

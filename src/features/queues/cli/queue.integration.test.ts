@@ -123,6 +123,15 @@ test("the CLI cancels and promotes jobs, and manages groups and schedules", { ti
   await expectOutput(["remove", "q", "--all", "canceled"], /removed 1 job/);
   await expectOutput(["upsert-schedule", "q", "daily", "0 9 * * *", "{}", "--time-zone", "Asia/Tokyo"], /daily stored/);
   await expectOutput(["list-schedules", "q"], /daily +0 9 \* \* \* \(Asia\/Tokyo\) +\S+T00:00:00/);
+  await expectOutput(["pause-schedule", "q", "daily"], /daily paused/);
+  await expectOutput(["run-schedule", "q", "daily"], /^daily@/);
+  const post = (action: string): Promise<Response> =>
+    fetch(`http://${address}/v1/queues/q/schedules/daily/${action}`, { method: "POST" });
+  assert.match(await (await post("run")).text(), /^\{"id":"daily@/);
+  for (const action of ["resume", "pause"]) {
+    assert.deepEqual(await (await post(action)).json(), {});
+    assert.equal((await engine.queue("q").getSchedule("daily"))!.isPaused, action === "pause");
+  }
   await expectOutput(["remove-schedule", "q", "daily"], /daily removed/);
   await expectOutput(["upsert-schedule", "q", "often", "100ms", "{}"], /often stored/);
   const queue = engine.queue("q");

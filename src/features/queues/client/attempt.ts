@@ -17,6 +17,8 @@ import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import { toValueIssues } from "../../../client/schema.ts";
 import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
 import type { RunOutcome, Settlement } from "../commands/queue-command.ts";
+import { encodeLossless } from "./lossless-json.ts";
+import { canceledRunId } from "../state/queue-records.ts";
 
 /** The delays before a job that a worker's schema has rejected is offered again. */
 const QUEUE_DEFERRAL_BACKOFF = { delayMs: 1_000, factor: 2, maxDelayMs: 60_000, jitter: 0.25 };
@@ -137,7 +139,10 @@ export class Attempt {
     const { queue } = this.#worker;
     const found = await this.#retry(() => queue.calls.getJob(this.claim.id));
     if (found?.record.tiebreak === this.claim.token) return { payload: found.payload, progress: found.record.progress };
-    throw records.stallError(this.id, "its claim ended before it started", this.claim.token);
+    const moved = await this.#retry(() => queue.calls.getJob(canceledRunId(this.claim.token)));
+    if (moved === undefined) throw records.stallError(this.id, "its claim ended before it started", this.claim.token);
+    this.markCanceled();
+    return { payload: records.NO_BYTES, progress: records.NO_BYTES };
   }
 
   async #invoke({ payload, progress }: RunInput): Promise<HandlerOutcome> {
@@ -191,7 +196,7 @@ export class Attempt {
   #encodeResult(result: unknown): Uint8Array {
     let problem: string;
     try {
-      const bytes = records.encodeValue(result);
+      const bytes = encodeLossless(result);
       const maxBytes = Math.min(JOB_RESULT_BYTES_MAX, maxSettlementBytes(this.#worker.queue));
       if (bytes.length <= maxBytes) return bytes;
       problem = `it exceeds ${maxBytes} bytes of JSON`;
@@ -274,7 +279,7 @@ export class Attempt {
     const { queue } = this.#worker;
     let value: Uint8Array;
     try {
-      value = records.encodeValue(progress);
+      value = encodeLossless(progress);
       if (value.length > JOB_PROGRESS_BYTES_MAX) throw new Error(`it exceeds ${JOB_PROGRESS_BYTES_MAX} bytes`);
     } catch (error) {
       throw invalidValue(queue.prefix + this.id, [{ message: `the progress cannot be stored as JSON: ${messageOf(error)}` }]);

@@ -77,29 +77,77 @@ test("a debounce replaces the payload whole, and waits at most maxWaitMs", async
   assert.deepEqual(runs, [[5], [7]]);
 });
 
-for (const phase of ["run", "backoff"]) {
-  test(`debounced adds during a ${phase} leave one successor, which runs last and does not overlap`, async (context) => {
-    const cluster = await openCluster(context);
-    const queue = cluster.engine("n1").queue<number>("q", { defaults: { maxAttempts: 2, backoff: { delayMs: 10_000 } } });
-    const debounce = { key: "k", delayMs: 100 };
-    const runs: number[] = [];
-    const first = await queue.add(0, { debounce });
-    queue.work({ concurrency: 5, onError: () => {} }, async ({ data }, { signal }) => {
-      runs.push(data);
-      if (data === 0) await (phase === "run" ? untilAborted(signal) : Promise.reject(new Error("failed")));
-    });
-    await until(cluster, () => runs.length === 1);
-    const successor = await queue.add(1, { debounce });
-    assert.deepEqual([successor.added, await queue.add(2, { debounce })], [true, { id: successor.id, added: false }]);
-    assert.equal(await queue.promote(successor.id), true);
-    await cluster.clock.advance(5_000);
-    assert.deepEqual(runs, [0]);
-    if (phase === "run") await queue.cancel(first.id);
-    await untilCount(cluster, queue, "completed", 1);
-    assert.deepEqual(runs, phase === "run" ? [0, 2] : [0, 0, 2]);
-    await assert.rejects(queue.retry(first.id), { code: "REJECTED" });
+test("debounced adds during a run leave one successor, which runs last and does not overlap", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue<number>("q");
+  const debounce = { key: "k", delayMs: 100 };
+  const runs: number[] = [];
+  const first = await queue.add(0, { debounce });
+  queue.work({ concurrency: 5 }, async ({ data }, { signal }) => {
+    if (runs.push(data) === 1) await untilAborted(signal);
   });
-}
+  await until(cluster, () => runs.length === 1);
+  const successor = await queue.add(1, { debounce });
+  assert.deepEqual([successor.added, await queue.add(2, { debounce })], [true, { id: successor.id, added: false }]);
+  assert.equal(await queue.promote(successor.id), true);
+  await cluster.clock.advance(5_000);
+  assert.deepEqual(runs, [0]);
+  await queue.cancel(first.id);
+  await untilCount(cluster, queue, "completed", 1);
+  assert.deepEqual(runs, [0, 2]);
+  await assert.rejects(queue.retry(first.id), { code: "REJECTED" });
+});
+
+test("a newer payload replaces a debounced job that backs off or snoozes, even if it arrived during the run", async (context) => {
+  const cluster = await openCluster(context);
+  const debounce = { key: "k", delayMs: 100 };
+  for (const ending of ["throws", "snoozes"]) {
+    for (const state of ["active", "delayed"] as const) {
+      const options = { groupConcurrency: 1, defaults: { backoff: { delayMs: 3_600_000 } } };
+      const queue = cluster.engine("n1").queue<number>(ending + state, options);
+      const runs: unknown[] = [];
+      queue.work({ onError: () => {} }, async ({ data, attempt, progress }, { snooze, setProgress }) => {
+        if (runs.push([data, attempt, progress]) > 1) return "done";
+        await setProgress(50);
+        await cluster.clock.sleep(200);
+        return ending === "snoozes" ? snooze(3_600_000) : Promise.reject(new Error("stale"));
+      });
+      const first = await queue.add(0, { debounce, group: "g" });
+      await until(cluster, async () => runs.length === 1 && (await queue.counts())[state] === 1);
+      const { id } = await queue.add(1, { debounce, group: "g" });
+      assert.equal(await queue.waitForResult(id, { timeoutMs: 1_000 }), "done");
+      assert.deepEqual(runs[1], [1, 1, undefined]);
+      assert.equal((await queue.get(first.id))!.state, state === "active" ? "canceled" : "completed");
+    }
+  }
+});
+
+test("a canceled job deduplicates no new one by its key or ID, even while its handler is ending", async (context) => {
+  const cluster = await openCluster(context);
+  for (const options of [{ unique: { key: "k" } }, { throttle: { key: "k", windowMs: 3_600_000 } }, { id: "a" }]) {
+    const queue = cluster.engine("n1").queue<number>(Object.keys(options)[0]!);
+    await queue.cancel((await queue.add(0, options)).id);
+    const { id, added } = await queue.add(1, options);
+    const ends: string[] = [];
+    queue.work({ concurrency: 2 }, async ({ data }, { signal }) => {
+      if (data === 1) await untilAborted(signal);
+      await cluster.clock.sleep(data === 1 ? 300 : 600);
+      ends.push(`${data} ${signal.aborted}`);
+      return data;
+    });
+    await untilCount(cluster, queue, "active", 1);
+    const result = assert.rejects(queue.waitForResult(id), { details: { reason: "jobCanceled" } });
+    await cluster.clock.advance(50);
+    // In one entry, so that the worker cannot learn of the cancellation in between.
+    const [, next] = await Promise.all([queue.cancel(id), queue.add(2, options)]);
+    assert.deepEqual([added, next.added], [true, true]);
+    await untilCount(cluster, queue, "active", 2);
+    await result;
+    await untilCount(cluster, queue, "active", 1);
+    assert.deepEqual(await queue.add(3, options), { id: next.id, added: false });
+    assert.deepEqual([await queue.waitForResult(next.id), ends], [2, ["1 true", "2 false"]]);
+  }
+});
 
 test("a debounced job that has failed can be retried until a newer one is added", async (context) => {
   const cluster = await openCluster(context);

@@ -28,6 +28,42 @@ test("groups take turns with each other and with the jobs that have none, and li
   assert.deepEqual((await queue.listGroups()).groups, []);
 });
 
+test("a group with long jobs gets no more slots than one with short jobs, and neither do the jobs without a group", async (context) => {
+  const cluster = await openCluster(context);
+  for (const [slow, fast] of [
+    ["a", "b"],
+    [undefined, "b"],
+    ["a", undefined],
+  ]) {
+    const queue = cluster.engine("n1").queue<number>(`${slow}-${fast}`);
+    const jobsOf = (data: number, group?: string) => Array.from({ length: 40 }, () => ({ data, group }));
+    await queue.addBulk(jobsOf(1_000, slow));
+    let short = 0;
+    const worker = queue.work({ concurrency: 4 }, async ({ data }) => {
+      await cluster.clock.sleep(data);
+      if (data === 10) short++;
+    });
+    await untilCount(cluster, queue, "active", 4);
+    await queue.addBulk(jobsOf(10, fast));
+    await cluster.clock.advance(1_900);
+    assert.deepEqual([short, worker.active], [40, 4]);
+    await worker.close();
+  }
+});
+
+test("one group's backlog leaves space for the others, and its share returns as its jobs end", async (context) => {
+  const queue = (await openCluster(context)).engine("n1").queue("q", { maxBacklog: 32 });
+  const fill = async (group?: string, delayMs = 0): Promise<number> => {
+    const adds = await Promise.allSettled(Array.from({ length: 40 }, () => queue.add(null, { group, delayMs })));
+    return adds.filter(({ status }) => status === "fulfilled").length;
+  };
+  assert.deepEqual([await fill("a", 3_600_000), await fill("b"), await fill("c")], [24, 4, 2]);
+  await assert.rejects(queue.add(null, { group: "a" }), { code: "OVERLOADED", message: /this group its share/ });
+  assert.equal(await fill(), 2);
+  await queue.removeAll({ state: "delayed" });
+  assert.equal(await fill("a"), 16);
+});
+
 test("a group's concurrency holds across the cluster, does not starve others, and changes at run time", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const queues = ["n1", "n2", "n3"].map((name) => cluster.engine(name).queue("q", { groupConcurrency: 2 }));

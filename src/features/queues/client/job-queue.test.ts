@@ -471,6 +471,7 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
   for (const each of [closed, ann.queue("read")]) {
     const changes = [
       ...(["cancel", "promote", "pauseGroup", "resumeGroup", "removeSchedule"] as const).map((name) => () => each[name]("a")),
+      ...(["pauseSchedule", "resumeSchedule", "runSchedule"] as const).map((name) => () => each[name]("a")),
       () => each.configureGroup("a", {}),
       () => each.upsertSchedule("a", "@daily", null),
     ];

@@ -23,6 +23,7 @@ import type {
   QueueSettings,
   QueueWorker,
   WorkOptions,
+  DeclaredSchedule,
 } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import {
@@ -46,6 +47,7 @@ import {
   POLICY_OPTIONS,
   toLimit,
   toStoredSettings,
+  checkNotOptions,
   type QueueContext,
 } from "./queue-options.ts";
 import {
@@ -67,11 +69,20 @@ import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 import type { Recurrence } from "../../../client/recurrence.ts";
 import { packScheduleDefinition, type QueueCommand } from "../commands/queue-command.ts";
 import type { QueueListingItems } from "../state/queue-listings.ts";
+import type { BackgroundOptions, BackgroundWork } from "../../../client/background-work.ts";
+import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
+import { DECLARED_NAMES_KEY, ScheduleSet, type ScheduleWriter } from "./schedule-set.ts";
+import { dateOf } from "../../../host/clock.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
 const KNOWN_REMOVE: ReadonlySet<string> = new Set(["state", ...CALL_OPTIONS]);
-const KNOWN_SCHEDULE: ReadonlySet<string> = new Set([...RECURRENCE_OPTIONS, ...POLICY_OPTIONS, "group", ...CALL_OPTIONS]);
+const SCHEDULE_OPTIONS = [...RECURRENCE_OPTIONS, ...POLICY_OPTIONS, "group"];
+const KNOWN_SCHEDULE: ReadonlySet<string> = new Set([...SCHEDULE_OPTIONS, ...CALL_OPTIONS]);
+const KNOWN_DECLARED: ReadonlySet<string> = new Set(["name", "when", "data", ...SCHEDULE_OPTIONS]);
+const SCHEDULE_NAME_LENGTH_MAX = NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length;
 const REMOVABLE_STATES = JOB_STATES.filter((state) => state !== "active");
+/** Each replica compares all of them with the stored ones every few seconds. */
+const DECLARED_SCHEDULES_MAX = 256;
 const ALL_LISTS = 0xffff_ffff;
 
 export class JobQueue implements Queue {
@@ -181,6 +192,7 @@ export class JobQueue implements Queue {
 
   async delete(options?: CallOptions): Promise<void> {
     while (!(await this.#run({ kind: "delete" }, options)));
+    await this.#queue.scope.client.delete(this.prefix + DECLARED_NAMES_KEY, options);
     this.#queue.unsavedSettings = this.#declaredSettings;
   }
 
@@ -221,10 +233,36 @@ export class JobQueue implements Queue {
     return { groups: items.map(toGroupInfo), cursor };
   }
 
-  async upsertSchedule(name: string, when: Recurrence, data: unknown, options: JobScheduleOptions = {}): Promise<boolean> {
-    checkName(name, "name", NAME_LENGTH_MAX - "@YYYY-MM-DDThh:mm:ss.sssZ".length);
+  async upsertSchedule(name: string, when: Recurrence, data: unknown, options?: JobScheduleOptions): Promise<boolean> {
+    if (options === undefined) checkNotOptions(data);
     checkOptions(options, KNOWN_SCHEDULE, "options");
-    const { timeZone, ifMissed, misfireGraceMs, ifOverlapping, signal, timeoutMs, ...policy } = options;
+    const { signal, timeoutMs, ...rest } = options ?? {};
+    return await this.#storeSchedule(name, await this.#defineSchedule({ name, when, data, ...rest }), { signal, timeoutMs });
+  }
+
+  async declareSchedules(schedules: readonly DeclaredSchedule[], options: BackgroundOptions = {}): Promise<BackgroundWork> {
+    checkOptions(options, new Set(BACKGROUND_OPTIONS), "options");
+    if (!Array.isArray(schedules as unknown) || schedules.length > DECLARED_SCHEDULES_MAX)
+      throw invalidArgument("schedules", `must be an array of at most ${DECLARED_SCHEDULES_MAX}; use upsertSchedule() for more`);
+    const writers = new Map<string, ScheduleWriter>();
+    for (const schedule of schedules) {
+      checkOptions(schedule ?? null, KNOWN_DECLARED, "schedules");
+      const [{ name }, definition] = [schedule, await this.#defineSchedule(schedule)];
+      if (writers.has(name)) throw invalidArgument("schedules", `has two named ${name}`);
+      writers.set(name, async (mayReplace, signal) => {
+        const found = await this.#findSchedule(name, { signal });
+        if (found === undefined || (mayReplace && found.checksum !== crc32(definition)))
+          await this.#storeSchedule(name, definition, { signal });
+      });
+    }
+    const set = new ScheduleSet(this.#queue, writers, options);
+    await set.started;
+    return set;
+  }
+
+  async #defineSchedule({ name, when, data, ...options }: DeclaredSchedule): Promise<Uint8Array> {
+    checkName(name, "name", SCHEDULE_NAME_LENGTH_MAX);
+    const { timeZone, ifMissed, misfireGraceMs, ifOverlapping, ...policy } = options;
     const recurrence = parseRecurrence(when, { timeZone, ifMissed, misfireGraceMs, ifOverlapping });
     const timetable = encodeValue({ ...recurrence.timetable, ...recurrence.misfires });
     if (timetable.length > SCHEDULE_TIMETABLE_BYTES_MAX) throw invalidArgument("when", "is too long");
@@ -232,8 +270,10 @@ export class JobQueue implements Queue {
     if (job.payload.length > SCHEDULE_PAYLOAD_BYTES_MAX)
       throw invalidArgument("data", `may take ${SCHEDULE_PAYLOAD_BYTES_MAX} bytes in a schedule, got ${job.payload.length}`);
     warnIfAmbiguous(this.#queue.scope.host, name, recurrence.timetable);
-    const definition = packScheduleDefinition({ timetable, allowsOverlap: recurrence.allowsOverlap, job });
-    const call = { signal, timeoutMs };
+    return packScheduleDefinition({ timetable, allowsOverlap: recurrence.allowsOverlap, job });
+  }
+
+  async #storeSchedule(name: string, definition: Uint8Array, call: CallOptions): Promise<boolean> {
     try {
       return await this.#runWithSettings({ kind: "upsertSchedule", name: toNameBytes(name, "name"), definition }, call);
     } catch (error) {
@@ -246,6 +286,26 @@ export class JobQueue implements Queue {
 
   async removeSchedule(name: string, options?: CallOptions): Promise<boolean> {
     return await this.#run({ kind: "removeSchedule", name: toNameBytes(name, "name") }, options);
+  }
+
+  async pauseSchedule(name: string, options?: CallOptions): Promise<void> {
+    await this.#runOnSchedule(name, { kind: "pauseSchedule", name: toNameBytes(name, "name"), isPaused: true }, options);
+  }
+
+  async resumeSchedule(name: string, options?: CallOptions): Promise<void> {
+    await this.#runOnSchedule(name, { kind: "pauseSchedule", name: toNameBytes(name, "name"), isPaused: false }, options);
+  }
+
+  async runSchedule(name: string, options?: CallOptions): Promise<{ readonly id: string }> {
+    checkName(name, "name", SCHEDULE_NAME_LENGTH_MAX);
+    const id = `${name}@${dateOf(this.#queue.scope.host.clock.wallNow()).toISOString()}`;
+    await this.#runOnSchedule(name, { kind: "runSchedule", name: toNameBytes(name, "name"), jobId: toJobId(id) }, options);
+    return { id };
+  }
+
+  async #runOnSchedule(name: string, command: QueueCommand, options: CallOptions | undefined): Promise<void> {
+    if (await this.#queue.calls.runIfSupported(command, checkCall(options))) return;
+    throw new EngineError("NOT_FOUND", `schedule ${name} of queue ${this.name} not found`, { resource: "schedule", id: name });
   }
 
   async getSchedule(name: string, options: CallOptions = {}): Promise<JobScheduleInfo | undefined> {

@@ -7,11 +7,12 @@ import { CALL_OPTIONS, checkOptions, checkTimeout, describeValue } from "../../.
 import type { AddOptions, JobPolicy } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import type { RecipeHost } from "../../../client/scope/scope.ts";
-import { decodeValue, encodeOptions, encodeValue, NO_BYTES, type JobOptions } from "./job-records.ts";
+import { decodeValue, encodeOptions, NO_BYTES, type JobOptions } from "./job-records.ts";
 import { checkAddOptions, checkNotNamed, KNOWN_ADD, toKeyArguments, type QueueContext } from "./queue-options.ts";
 import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
 import type { JobTemplate, AddCommand } from "../commands/queue-command.ts";
+import { encodeLossless } from "./lossless-json.ts";
 
 /** Default number of attempts, enough to outlast a brief failure of a dependency. */
 const QUEUE_ATTEMPTS_DEFAULT = 3;
@@ -50,7 +51,7 @@ export class Producer {
 
   add(data: unknown, options: AddOptions & CallOptions, thirdArgument?: unknown): Promise<AddResult> {
     try {
-      if (typeof data === "string") checkNotNamed(options, thirdArgument);
+      if (typeof data === "string" || thirdArgument !== undefined) checkNotNamed(this.#queue, data, options, thirdArgument);
       const job = this.#prepare(data, options, KNOWN_ADD);
       return job.validation?.then(() => this.#send(job, options)) ?? this.#send(job, options);
     } catch (error) {
@@ -175,7 +176,7 @@ function toPayload(data: unknown, prefix: string, id: string): Uint8Array {
     throw invalidArgument("data", "must be a JSON value, got a function; pass a handler to work() instead");
   let payload: Uint8Array;
   try {
-    payload = encodeValue(data);
+    payload = encodeLossless(data);
   } catch (error) {
     throw invalidValue(prefix + id, [{ message: `cannot be encoded as JSON: ${messageOf(error)}` }]);
   }

@@ -54,6 +54,15 @@ export class QueueCalls {
     return this.#send(command, options, (result) => result === true);
   }
 
+  /** Like run(), for a command that the cluster's feature level may not allow yet. */
+  async runIfSupported(command: QueueCommand, { signal, timeoutMs }: CallOptions = {}): Promise<boolean> {
+    const { context } = this.#calls;
+    const { featureLevel } = QUEUE_FAMILY.declarationOf(command.kind);
+    const send = (remainingMs: number | undefined): Promise<boolean> => this.run(command, { signal, timeoutMs: remainingMs });
+    if (featureLevel <= context.calls.featureLevel) return await send(timeoutMs);
+    return await context.withFeatureLevel(featureLevel, { signal, timeoutMs: context.timeout(timeoutMs, signal) }, send);
+  }
+
   add(id: string, command: AddCommand, options?: CallOptions): Promise<AddResult> {
     return this.#send(command, options, (other) =>
       other === true ? { id, added: true } : { id: decodeText(other) || id, added: false },

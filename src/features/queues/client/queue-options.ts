@@ -28,6 +28,8 @@ import { KEY_MODES } from "../commands/queue-command.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
 import { withJitter } from "../../../host/backoff.ts";
 import type { Random } from "../../../host/random.ts";
+import { RECURRENCE_OPTIONS } from "../../../client/supervision/recurrence-parser.ts";
+import { emitProcessWarning } from "../../../host/node-process.ts";
 
 /** A debounced job waits at most this many times its delay by default, so that steady adds cannot keep it from running. */
 const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
@@ -204,15 +206,44 @@ export function checkConcurrency(concurrency: number | undefined): void {
   checkNumber(concurrency, "concurrency", { min: 1, max: QUEUE_CONCURRENCY_MAX });
 }
 
-/** Explains the mistake of calling add(name, data, options) as in BullMQ, which could store the name as the payload. */
-export function checkNotNamed(options: AddOptions, thirdArgument: unknown): void {
-  const unknown = Object.keys(typeof options === "object" ? (options ?? {}) : {}).find((key) => !KNOWN_ADD.has(key));
-  if (unknown === undefined && thirdArgument === undefined) return;
-  const problem =
-    thirdArgument === undefined
-      ? `unknown option ${unknown}; valid options are ${[...KNOWN_ADD].join(", ")}`
-      : "must be the last argument";
-  throw invalidArgument("options", `${problem}. add() takes (data, options); if a job needs a name, put it in the data`);
+/** The options of add() that are also common properties of a payload, and a payload that could be the name of a job. */
+const AMBIGUOUS_OPTIONS: ReadonlySet<string> = new Set(["id", "group", "priority"]);
+const JOB_NAME = /^[a-z][\w .:-]{0,63}$/i;
+const ADD_ADVICE = "add() takes (data, options); if a job needs a name, put it in the data";
+const warnedOfNames = new WeakSet<RecipeHost>();
+
+/** Catches add(name, data, options) as in BullMQ, which would store the name as the payload. A call that may be correct warns once. */
+export function checkNotNamed({ scope, name, schema }: QueueContext, data: unknown, options: AddOptions, third: unknown): void {
+  const keys = Object.keys(typeof options === "object" ? (options ?? {}) : {});
+  const unknown = keys.find((key) => !KNOWN_ADD.has(key));
+  if (third !== undefined) throw invalidArgument("options", `must be the last argument. ${ADD_ADVICE}`);
+  if (unknown !== undefined)
+    throw invalidArgument("options", `unknown option ${unknown}; valid options are ${[...KNOWN_ADD].join(", ")}. ${ADD_ADVICE}`);
+  if (!keys.includes("id") || schema !== undefined || data === options.id || warnedOfNames.has(scope.host)) return;
+  if (!keys.every((key) => AMBIGUOUS_OPTIONS.has(key)) || !JOB_NAME.test(data as string)) return;
+  warnedOfNames.add(scope.host);
+  const problem = `queue ${name} stores a string as the payload, and takes { ${keys.join(", ")} } as options`;
+  const message = `${problem}. ${ADD_ADVICE}. If this is intended, give the queue a schema or use addBulk()`;
+  if (scope.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
+  else scope.host.log({ level: "warn", message, fields: {} });
+}
+
+/** Our options, and those that BullMQ and pg-boss have in their place. */
+const SCHEDULE_OPTION_NAMES: ReadonlySet<string> = new Set([
+  ...RECURRENCE_OPTIONS,
+  ...KNOWN_ADD,
+  "tz",
+  "timezone",
+  "data",
+  "opts",
+]);
+
+/** Catches upsertSchedule(name, when, options), in the order of schedule(), and BullMQ's template of a job. */
+export function checkNotOptions(data: unknown): void {
+  const keys = Object.keys(typeof data === "object" ? (data ?? {}) : {}).filter((key) => key !== "name" && key !== "id");
+  if (keys.length === 0 || !keys.every((key) => SCHEDULE_OPTION_NAMES.has(key))) return;
+  const advice = "upsertSchedule() takes (name, when, data, options); if this is the payload, pass {} as the options";
+  throw invalidArgument("data", `looks like options, because it has ${keys.join(", ")}. ${advice}`);
 }
 
 export function checkWorkOptions(options: WorkOptions, host: RecipeHost): void {

@@ -61,7 +61,8 @@ export function toGroupInfo(group: QueueListingItems["groups"]): GroupInfo {
 
 export function toJobScheduleInfo(schedule: QueueListingItems["schedules"]): JobScheduleInfo {
   const timetable: StoredTimetable = decodeJson(mapKeyToBytes(schedule.timetable)) ?? {};
-  const nextAt = parseTimetableOrEmpty(timetable)(schedule.handledUntil);
+  const isPaused = schedule.isPaused === true;
+  const nextAt = isPaused ? Number.POSITIVE_INFINITY : parseTimetableOrEmpty(timetable)(schedule.handledUntil);
   return {
     name: toText(schedule.name)!,
     when: typeof timetable.cron === "string" ? timetable.cron : { everyMs: Number(timetable.everyMs) },
@@ -70,6 +71,7 @@ export function toJobScheduleInfo(schedule: QueueListingItems["schedules"]): Job
     ifOverlapping: schedule.allowsOverlap ? "allow" : "skip",
     data: decodeValue(mapKeyToBytes(schedule.payload))?.value,
     group: toText(schedule.group),
+    isPaused,
     nextAt: Number.isFinite(nextAt) ? dateOf(nextAt) : undefined,
     lastJobId: toText(schedule.lastJob),
     skipped: schedule.skipped,
@@ -168,14 +170,16 @@ export async function readQueues(
 ): Promise<InspectionPage & { readonly queues: QueueInfo[] }> {
   // A queue's name has no slash, but its namespace may be below another queue's prefix.
   const findMarker = (path: string): number => path.lastIndexOf(QUEUES_PREFIX, path.length - QUEUES_PREFIX.length - 1);
-  const { items, cursor } = await lister.listPrefixes<{ counts: JobCounts }>("queues", QUEUES_PREFIX, request, findMarker);
+  type Item = { counts: JobCounts; skips?: number };
+  const { items, cursor } = await lister.listPrefixes<Item>("queues", QUEUES_PREFIX, request, findMarker);
   const queues = items
     .filter(({ name }) => !name.includes("/"))
-    .map(({ name, namespace, counts }) => ({
+    .map(({ name, namespace, counts, skips }) => ({
       name,
       prefix: `${namespace}${QUEUES_PREFIX}${name}/`,
       namespace,
       ...toQueueCounts(counts),
+      ...(skips !== undefined && { skips }),
     }));
   return { queues, cursor, isIncomplete: false };
 }

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { openCluster, until, untilCount } from "../test/queue-fixture.ts";
+import { openCluster, until, untilCount, untilAborted, workerLeases } from "../test/queue-fixture.ts";
+import type { BackgroundWork } from "../../../client/background-work.ts";
+import type { LogRecord } from "../../../client/settings.ts";
 
 const SECOND = { everyMs: 1_000 };
 
@@ -37,7 +39,7 @@ test("without a worker, jobs pile up only on request, and a full queue skips occ
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q", { maxBacklog: 4 });
   await queue.upsertSchedule("default", SECOND, null);
-  await queue.upsertSchedule("piles", SECOND, null, { ifOverlapping: "allow", group: "g" });
+  await queue.upsertSchedule("piles", SECOND, null, { ifOverlapping: "allow" });
   await cluster.clock.advance(10_000);
   assert.deepEqual(
     (await queue.list()).jobs.map(({ id }) => id.split("@")[0]),
@@ -136,4 +138,98 @@ test("the jobs of a schedule count toward the limits of the user who stored it",
   await cluster.clock.advance(10_000);
   assert.ok((await queue.counts()).waiting < 6);
   assert.equal((await queue.getSchedule("s"))!.lastSkipReason, "full");
+});
+
+test("a hung job's skipped occurrences are logged and counted, and canceling it resumes the schedule", async (context) => {
+  const warnings: LogRecord[] = [];
+  const log = (record: LogRecord): void => void (record.level === "warn" && warnings.push(record));
+  const cluster = await openCluster(context, { nodes: 1, engine: { log } });
+  const engine = cluster.engine("n1");
+  const queue = engine.queue("reports");
+  const [hang, runs] = [new AbortController(), [] as string[]];
+  queue.work({ concurrency: 2 }, ({ id }) => (runs.push(id) === 1 ? untilAborted(hang.signal) : undefined));
+  await queue.upsertSchedule("billing", SECOND, null);
+  await until(cluster, async () => (await queue.getSchedule("billing"))!.skipped === 3);
+  assert.deepEqual(
+    warnings.map(({ message, fields }) => [message, String(fields["reason"]).split(";")[0]]),
+    [['schedule "billing" of queue "reports" skipped an occurrence', "its last job has not finished"]],
+  );
+  assert.match(await engine.metrics(), /^d_engine_queue_schedule_skips_total\{queue="reports"\} 3$/m);
+  await queue.cancel(runs[0]!);
+  await untilCount(cluster, queue, "completed", 1);
+  hang.abort();
+});
+
+test("a paused schedule drops its occurrences although it is upserted, and can be run on request", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = (await cluster.connect()).queue("q");
+  const runs: Date[] = [];
+  queue.work(({ scheduledAt, data }) => (runs.push(scheduledAt!), data));
+  await queue.upsertSchedule("s", "@yearly", 1);
+  await queue.pauseSchedule("s");
+  await queue.upsertSchedule("s", SECOND, 2, { ifMissed: "all" });
+  await cluster.clock.advance(5_000);
+  const { id } = await queue.runSchedule("s");
+  assert.equal(await queue.waitForResult(id), 2);
+  const { isPaused, nextAt, lastJobId } = (await queue.getSchedule("s"))!;
+  assert.deepEqual([isPaused, nextAt, lastJobId, runs.length], [true, undefined, id, 1]);
+  await queue.resumeSchedule("s");
+  await until(cluster, () => runs.length === 2);
+  assert.ok(runs[1]! > runs[0]!);
+  assert.equal((await queue.getSchedule("s"))!.skipped, 0);
+  for (const method of ["pauseSchedule", "resumeSchedule", "runSchedule"] as const)
+    await assert.rejects(queue[method]("typo"), { code: "NOT_FOUND" });
+});
+
+test("overlapping releases keep each other's schedules, and those of the release that remains prevail", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q");
+  const start = async (data: string, ...names: string[]): Promise<Pick<BackgroundWork, "close">> => {
+    const client = await cluster.connect();
+    await client.queue("q").declareSchedules(names.map((name) => ({ name, when: "@yearly", data })));
+    return client;
+  };
+  const expectAfter = async (ms: number, expected: string): Promise<void> => {
+    await cluster.clock.advance(ms);
+    const { schedules } = await queue.listSchedules();
+    assert.equal(schedules.map(({ name, data }) => `${name}:${String(data)}`).join(" "), expected);
+  };
+  await queue.upsertSchedule("user", "@yearly", "api");
+  const old = await start("v1", "both", "old");
+  await queue.pauseSchedule("both");
+  const next = await start("v2", "both", "new");
+  await expectAfter(21_000, "both:v2 new:v2 old:v1 user:api");
+  await old.close();
+  const restarted = await start("v1", "both", "old");
+  await expectAfter(0, "both:v1 new:v2 old:v1 user:api");
+  await restarted.close();
+  await expectAfter(21_000, "both:v2 new:v2 user:api");
+  assert.equal((await queue.getSchedule("both"))!.isPaused, true);
+  await next.close();
+  await expectAfter(21_000, "both:v2 new:v2 user:api");
+  await queue.declareSchedules([{ name: "old", when: "@yearly", data: "v1" }]);
+  await expectAfter(0, "old:v1 user:api");
+  await queue.declareSchedules([]);
+  await expectAfter(0, "user:api");
+});
+
+test("a declaration outlasts the loss of its lease, and an invalid or denied one is rejected", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const queue = engine.queue("q");
+  const schedule = { name: "s", when: "@yearly", data: null };
+  await queue.declareSchedules([schedule]);
+  const [lease] = await workerLeases(engine);
+  await queue.pauseSchedule("s");
+  await (await cluster.connect()).queue("q").declareSchedules([]);
+  await engine.leases.revoke(lease!);
+  await cluster.clock.advance(40_000);
+  assert.equal((await queue.getSchedule("s"))?.isPaused, true);
+  assert.deepEqual((await engine.inspect.locks()).locks, []);
+  for (const invalid of [schedule, [schedule, schedule], [undefined], [{ ...schedule, tz: "UTC" }], [{ ...schedule, when: "" }]])
+    await assert.rejects(queue.declareSchedules(invalid as never), { code: "INVALID_ARGUMENT" });
+  await engine.auth.addUser({ name: "root", roles: ["root"] });
+  await engine.auth.addUser({ name: "ann", roles: [] });
+  await engine.auth.enable();
+  await assert.rejects(engine.as("ann").queue("q").declareSchedules([]), { code: "PERMISSION_DENIED" });
 });

@@ -156,6 +156,8 @@ export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undef
   /** `definition` is the result of packScheduleDefinition(). */
   | { readonly kind: "upsertSchedule"; readonly name: Uint8Array; readonly definition: Uint8Array }
   | { readonly kind: "removeSchedule"; readonly name: Uint8Array }
+  | { readonly kind: "pauseSchedule"; readonly name: Uint8Array; readonly isPaused: boolean }
+  | { readonly kind: "runSchedule"; readonly name: Uint8Array; readonly jobId: Uint8Array }
   | ({ readonly kind: "advanceSchedule" } & ScheduleStep)
   | { readonly kind: "configure" }
   /** Removes a bounded number of jobs, and the queue once it has none. */
@@ -238,13 +240,13 @@ const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration
     number: 53,
     limit: "maxBacklog",
     describe: (queue, max) =>
-      `the backlog of ${queue} is full: it has reached ${max} jobs; add workers, retry later or raise maxBacklog`,
+      `the backlog of ${queue} is full: it has reached ${max} jobs, or this group its share of them; add workers, retry later or raise maxBacklog`,
   },
   queueShare: {
     number: 54,
     limit: "queueBytes",
     describe: (queue, max) =>
-      `the backlog of ${queue} is full: its jobs may take ${max} bytes, its share of the space for all queues; add workers, retry later or raise limits.maxDataBytes`,
+      `the backlog of ${queue} is full: its jobs may take ${max} bytes, its share of the space for all queues, and one group a part of that; add workers, retry later or raise limits.maxDataBytes`,
   },
   storeCrowded: {
     number: 55,
@@ -429,6 +431,21 @@ export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, Queue
       permissions: "admin",
       audit: { operation: "ScheduleAdvance", fields: OF_NAME },
     },
+    pauseSchedule: {
+      ...CHANGE,
+      code: 15,
+      featureLevel: 2,
+      layout: { settings: NO_SETTINGS, name: ID, isPaused: FLAG },
+      audit: { operation: "SchedulePause", fields: OF_NAME },
+    },
+    runSchedule: {
+      ...CHANGE,
+      code: 16,
+      featureLevel: 2,
+      layout: { settings: NO_SETTINGS, name: ID, jobId: ID },
+      audit: { operation: "ScheduleRun", fields: OF_NAME },
+      growth: "record",
+    },
   },
 };
 
@@ -436,6 +453,7 @@ export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, Queue
 // oxfmt-ignore
 export const IS_REWRITING: Readonly<Record<QueueCommand["kind"], boolean>> = {
   progress: true, retry: true, cancel: true, promote: true, configureGroup: true, pauseGroup: true, advanceSchedule: true,
+  pauseSchedule: true, runSchedule: true,
   add: false, register: false, exchange: false, remove: false, configure: false, delete: false,
   upsertSchedule: false, removeSchedule: false,
 };

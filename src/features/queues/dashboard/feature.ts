@@ -118,6 +118,13 @@ const writes: DashboardHandlers<QueueWrites> = {
     return queue.configure({ globalConcurrency: concurrency ?? Infinity, rateLimit: rateLimit ?? noRateLimit }, { signal });
   },
 
+  runJobSchedule: (params, context) => queueOf(params, context).runSchedule(params.text("schedule"), { signal: context.signal }),
+
+  pauseJobSchedule(params, context) {
+    const method = params.flag("isPaused") ? "pauseSchedule" : "resumeSchedule";
+    return queueOf(params, context)[method](params.text("schedule"), { signal: context.signal });
+  },
+
   async removeJobSchedule(params, context) {
     if (!(await queueOf(params, context).removeSchedule(params.text("schedule"), { signal: context.signal })))
       throw staleViewError("the schedule has already been removed");

@@ -59,6 +59,8 @@ export interface QueueWrites {
     QueueName & { group?: string | undefined } & Partial<Record<"concurrency" | "max" | "windowMs", number | undefined>>,
     void,
   ];
+  runJobSchedule: [QueueName & { schedule: string }, { readonly id: string }];
+  pauseJobSchedule: [QueueName & { schedule: string; isPaused: boolean }, void];
   removeJobSchedule: [QueueName & { schedule: string }, void];
   changeJob: [QueueName & { id: string; action: JobAction; fingerprint: string }, void];
   /** Skips the selected jobs that have changed. `error` says why it stopped after changing some. */

@@ -6,7 +6,7 @@ import { schedulesDueAt, planSchedules } from "./schedule-planner.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { countJobs, isQueueLookup, encodeFoundJob, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
 import type { QueueMachine } from "../state/queue-machine.ts";
-import { READY, SUSPECT } from "../state/queue-records.ts";
+import { READY, SUSPECT, SCHEDULES } from "../state/queue-records.ts";
 import { encodeJson } from "../../../host/text.ts";
 import type { NodeFeature, FeatureLookups } from "../../../node/feature-hooks.ts";
 import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
@@ -18,7 +18,8 @@ export const QUEUE_NODE: NodeFeature = {
       const { store } = context.machine.features.queues;
       return listPrefixes(context, query, (prefix) => {
         const queue = store.findQueue(prefix);
-        return queue && { counts: countJobs(store, queue) };
+        const skips = queue && store.count(queue, SCHEDULES) > 0 ? queue.skips : undefined;
+        return queue && { counts: countJobs(store, queue), skips };
       });
     },
   },

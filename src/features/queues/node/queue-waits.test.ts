@@ -11,7 +11,7 @@ test("a new job wakes one worker at once, even behind waits whose leases belong 
   const key = mapKeyToBytes("q/");
   const leases = [1, 2, 3, 4].map((id) => String(id).padStart(16, "0"));
   const ended: number[] = [];
-  const waits = new QueueWaits({ machine, clockMs: () => 0, resume: ({ call }) => ended.push(call.call) });
+  const waits = new QueueWaits({ machine, clockMs: () => 0, log: () => {}, resume: ({ call }) => ended.push(call.call) });
   for (const [id, lease] of leases.entries()) {
     if (id >= 2) {
       apply(machine, (batch) => {

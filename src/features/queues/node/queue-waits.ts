@@ -15,6 +15,7 @@ import type { CallId } from "../../../protocol/messages.ts";
 import { ActivityLog } from "./activity-log.ts";
 import type { LookupWait, LookupWaits, LookupContext } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
+import { SkipLog } from "./skip-log.ts";
 
 /** Minimum interval between two scans for waits that have ended. */
 const LOOKUP_WAIT_SCAN_MS = 250;
@@ -43,6 +44,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   deadline: number = Number.POSITIVE_INFINITY;
   readonly activity: ActivityLog = new ActivityLog();
   readonly #context: LookupContext;
+  readonly #skips = new SkipLog();
   readonly #waits = new Map<CallId, QueueWait>();
   readonly #queues = new Map<string, WaitingQueue>();
   /** The queues whose idle workers must be considered. Those with woken workers stay here. */
@@ -129,6 +131,10 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   onRunCanceled(prefixText: string): void {
     const queue = this.#queues.get(prefixText);
     if (queue !== undefined) this.#canceling.add(queue);
+  }
+
+  onScheduleSkipped(...skip: Parameters<QueueListener["onScheduleSkipped"]>): void {
+    this.#skips.warn(this.#context, ...skip);
   }
 
   onActivity(prefixText: string, wallMs: number, activity: RunCounts): void {

@@ -52,7 +52,8 @@ function planStep(name: Uint8Array, { definition, version, handledUntil }: Store
   };
   const first = dueAfter(handledUntil);
   const idle = { name, version, jobId: new Uint8Array(0), handledUntil, dueAt: first, hasMissed: false };
-  if (first > now) return idle;
+  // A timetable that this leader does not understand must not stop in silence.
+  if (first > now) return { ...idle, hasMissed: !Number.isFinite(nextOccurrence(handledUntil)) };
   const policy = toMisfirePolicy(timetable);
   const occurrence = occurrenceToRun(nextOccurrence, handledUntil, now, policy);
   const isLate = now - occurrence > policy.misfireGraceMs;

@@ -30,7 +30,7 @@ const CLAIM_POLL_BYTES = 16_384;
 const SERVICE = "d_engine.queues.Queues";
 
 /** The fields of all requests. A handler reads only those that its schema requires or allows. */
-type Request = Readonly<Record<"queue" | "id" | "claim" | "data" | "progress", string>> &
+type Request = Readonly<Record<"queue" | "id" | "schedule" | "claim" | "data" | "progress", string>> &
   Partial<Readonly<Record<"result" | "name" | "message" | "stack", string>>> &
   ClaimOptions & { readonly delayMs: number; readonly retry: boolean };
 
@@ -58,6 +58,9 @@ const RULES: ServiceRules<typeof SERVICE> = {
   Add: queueRule("write"),
   GetJob: queueRule("read"),
   Cancel: queueRule("write"),
+  RunSchedule: queueRule("write"),
+  PauseSchedule: queueRule("write"),
+  ResumeSchedule: queueRule("write"),
   // A worker that dies during its poll only half-closes the connection, and must not be given a job.
   Claim: { ...WORKER, mode: "continuous", mayBlock: true },
   Heartbeat: WORKER,
@@ -99,6 +102,9 @@ function createHandlers(context: ServiceContext): Readonly<Record<QueueOperation
       const queue = openQueue(client, name);
       return { canceled: await queue.calls.run({ kind: "cancel", id: toJobId(id) }) };
     },
+    RunSchedule: (client, { queue, schedule }) => client.queue(queue).runSchedule(schedule),
+    PauseSchedule: async (client, { queue, schedule }) => (await client.queue(queue).pauseSchedule(schedule)) ?? {},
+    ResumeSchedule: async (client, { queue, schedule }) => (await client.queue(queue).resumeSchedule(schedule)) ?? {},
     Claim: async (client, { queue: name, waitMs, ttlMs, worker }, call) => {
       const queue = openQueue(client, name);
       const { waiterBudget } = context;

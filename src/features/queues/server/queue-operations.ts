@@ -38,6 +38,9 @@ const SETTLEMENT = object({ outcome: choice("completed", "retried", "failed", "s
 const onClaim = (summary: string, action: string, body: Schema, response: Schema): Operation =>
   operation(summary, `POST /v1/queues/{queue}/claims/{claim}/${action}`, body, response, { claim: TEXT });
 
+const onSchedule = (summary: string, action: string, response = object({})): Operation =>
+  operation(summary, `POST /v1/queues/{queue}/schedules/{schedule}/${action}`, object({}), response);
+
 export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
   Add: operation(
     "Add a job. It can have one of unique, throttle and debounce.",
@@ -85,6 +88,9 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
     object({}),
     object({ canceled: described(FLAG, "False if the job has finished or does not exist.") }),
   ),
+  RunSchedule: onSchedule("Add the job of a stored schedule now, even if it is paused.", "run", object({ id: STRING })),
+  PauseSchedule: onSchedule("Drop the occurrences of a stored schedule until it is resumed.", "pause"),
+  ResumeSchedule: onSchedule("Resume a paused schedule at its next occurrence.", "resume"),
   Claim: operation(
     "Wait for a job, and claim it. The response has no job if none became available.",
     "POST /v1/queues/{queue}/claims",

@@ -1,7 +1,7 @@
 /**
  * The groups of a queue. A group's jobs wait in the order in which they became due. The group itself waits in READY_GROUPS
  * whenever its limits allow its first job to start, and goes to the back after each claim. Groups therefore take turns,
- * and a claim never looks at a group that cannot run.
+ * and a claim never looks at a group that cannot run. From level 2, those with fewer running jobs go first (rankOf).
  *
  *   g NAME   f64 ID | u32 running | f64 pausedUntil | its own limits | f64 the window of its log | the log of its claims
  *
@@ -22,6 +22,10 @@ import { TYPE_QUEUE_METADATA } from "./queue-records.ts";
 /** The size of a group's value with one bucket. */
 export const GROUP_BYTES: number = HEADER_BYTES + 4 + 8 * 8;
 
+/** The running jobs of a group are the fraction of its rank, for which a priority leaves enough bits. Replicated. */
+const RANK_PER_RUN = 2 ** -29;
+/** The number of active jobs from which those without a group are estimated. Replicated. */
+const RUN_SAMPLE_JOBS = 256;
 const NEVER = Number.POSITIVE_INFINITY;
 
 interface GroupRecord {
@@ -107,6 +111,29 @@ export class JobGroups {
     return group.running < limits.concurrency && this.#blockedUntil(group, limits) === 0;
   }
 
+  /** Returns the rank of a group whose first job has this priority. */
+  rankOf(priority: number, running: number): number {
+    return this.#store.context.featureLevel < 2 ? priority : priority + running * RANK_PER_RUN;
+  }
+
+  /**
+   * Returns about how many jobs without a group are running, if they compete with a group for the next job of `list`. A stored
+   * count would cost every job a write.
+   */
+  countUngroupedRuns(queue: StoredQueue, list: number): number {
+    const store = this.#store;
+    if (store.count(queue, records.READY_GROUPS + list) === 0 || store.count(queue, list) === 0) return 0;
+    let [sampled, ungrouped] = [0, 0];
+    for (const runs of [queue.id + records.ACTIVE, queue.id + records.CANCELING]) {
+      for (let ref = store.records.seek(runs); ref !== 0 && sampled < RUN_SAMPLE_JOBS; sampled++) {
+        const { flags, rank, tiebreak } = store.records.header(ref);
+        if ((flags & records.FLAG_HOLDS_SLOT) === 0) ungrouped++;
+        ref = store.records.seek(runs, rank, tiebreak + 1);
+      }
+    }
+    return ungrouped && Math.round((ungrouped * store.count(queue, records.ACTIVE, records.CANCELING)) / sampled);
+  }
+
   /** Counts a job that mayStart() has allowed, and moves the group behind the others. Call it after the job is written. */
   onClaimed(queue: StoredQueue, group: Group): void {
     const { rateMax, rateWindowMs } = limitsOf(queue, group);
@@ -128,7 +155,7 @@ export class JobGroups {
     if (first !== 0 && group.running < limits.concurrency) {
       const job = blockedUntil === 0 ? this.#store.job(first) : undefined;
       if (job !== undefined) list = queue.id + (records.isSuspect(job) ? records.SUSPECT_GROUPS : records.READY_GROUPS);
-      rank = job?.priority ?? blockedUntil;
+      rank = job === undefined ? blockedUntil : this.rankOf(job.priority, group.running);
     } else if (first === 0 && group.running === 0 && (group.ownLimits.concurrency ?? group.ownLimits.rateMax) === undefined) {
       rank = Math.max(group.pausedUntil, group.buckets.at(-1)?.expiresAt ?? 0);
       if (rank <= windowMs) return group.ref === 0 ? undefined : all.delete(group.ref);

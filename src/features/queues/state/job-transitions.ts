@@ -13,6 +13,7 @@ import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
+import { GroupShares } from "./group-shares.ts";
 
 /** Returns how many finished jobs a list retains. Canceled jobs are retained like failed ones. */
 export function maxRetained(queue: StoredQueue, list: number): number {
@@ -27,12 +28,14 @@ export function maxAgeMs({ settings }: StoredQueue, list: number): number {
 export class JobTransitions {
   readonly groups: JobGroups;
   readonly keys: DeduplicationKeys;
+  readonly shares: GroupShares;
   readonly #store: QueueStore;
 
   constructor(store: QueueStore) {
     this.#store = store;
     this.groups = new JobGroups(store);
     this.keys = new DeduplicationKeys(store);
+    this.shares = new GroupShares(store);
   }
 
   /** Returns whether the job has finished, and is older than the queue retains. It then counts as absent. */
@@ -44,16 +47,17 @@ export class JobTransitions {
   /** Returns the ID of the job because of which an add has no effect, if there is one. */
   findDuplicate(queue: StoredQueue, { id, key }: NewJob): Uint8Array | undefined {
     const ref = this.#store.findJob(queue.prefix, id);
-    if (ref !== 0 && !this.isExpired(queue, this.#store.job(ref))) return id;
-    return key.length === 0 || modeOf(key) === "debounce" ? undefined : this.keys.find(queue.prefix, key)?.job;
+    if (ref !== 0 && !this.#yieldsId(queue, this.#store.job(ref))) return id;
+    return key.length === 0 || modeOf(key) === "debounce" ? undefined : this.#holderOf(queue, key);
   }
 
-  /** Returns the job that a debounced add replaces, or 0. Once a job has started, only its successor can be replaced. */
+  /** Returns the job that a debounced add replaces, or 0. It is never active, and at level 1 it has never started. */
   findReplaced({ prefix }: StoredQueue, { key: name }: NewJob): RecordRef {
     const key = modeOf(name) === "debounce" ? this.keys.find(prefix, name) : undefined;
     const ref = key === undefined ? 0 : this.#store.findJob(prefix, key.successor.length > 0 ? key.successor : key.job);
     const job = ref === 0 ? undefined : this.#store.job(ref);
-    return job?.startedAt === 0 && records.listOf(job) < records.ACTIVE ? ref : 0;
+    if (job === undefined || records.listOf(job) >= records.ACTIVE) return 0;
+    return job.startedAt === 0 || this.#store.context.featureLevel >= 2 ? ref : 0;
   }
 
   /** Returns undefined if it added the job, or the ID of the one that made it a duplicate or took its payload. */
@@ -63,7 +67,7 @@ export class JobTransitions {
     const sameId = store.findJob(queue.prefix, id);
     const duplicate = sameId === 0 && key.length === 0 ? undefined : this.findDuplicate(queue, added);
     if (duplicate !== undefined) return duplicate;
-    if (sameId !== 0) this.delete(queue, sameId);
+    if (sameId !== 0) this.#freeId(queue, sameId, id);
     const mode = modeOf(key);
     if (mode !== "debounce") {
       this.#enqueue(queue, id, this.#create(queue, id, added, store.wallMs), delayMs);
@@ -87,9 +91,10 @@ export class JobTransitions {
     this.#store.putJob(queue, id, job);
   }
 
-  /** Makes a job that is not waiting wait for `delayMs`, and then for a worker. */
+  /** Makes a job that is not waiting wait for `delayMs`, and then for a worker, unless it is no longer wanted. */
   requeue(queue: StoredQueue, ref: RecordRef, job: JobRecord, delayMs: number): void {
-    if (records.listOf(job) === records.CANCELING) this.finish(queue, ref, job, records.CANCELED);
+    if (records.listOf(job) === records.CANCELING || this.#hasSuccessor(queue, job))
+      this.finish(queue, ref, job, records.CANCELED);
     else this.#enqueue(queue, ref, job, delayMs);
   }
 
@@ -108,7 +113,8 @@ export class JobTransitions {
     const store = this.#store;
     assert(records.listOf(job) < records.COMPLETED && list >= records.COMPLETED, "a job finishes once, until it is retried");
     const { holdsSlot } = job;
-    const isRetained = fits && maxRetained(queue, list) > 0;
+    const isRetained = fits && maxRetained(queue, list) > 0 && !this.#hasLostId(queue, ref, job);
+    if (job.isCharged) this.shares.refund(queue, store.nameOf(queue, ref), job);
     if (list === records.COMPLETED && job.extraBytes > 0 && isRetained) {
       store.deletePayload(queue, ref);
       job.extraBytes = 0;
@@ -129,16 +135,17 @@ export class JobTransitions {
     const job = this.#store.job(ref);
     const isUnfinished = records.listOf(job) < records.COMPLETED;
     if (isUnfinished) this.#store.reportEnd(queue, ref, undefined);
+    this.shares.refund(queue, this.#store.nameOf(queue, ref), job);
     this.#store.deleteJob(queue, ref);
     if (isUnfinished && job.group.length > 0) this.#leaveGroup(queue, job, job.holdsSlot);
     if (job.key.length > 0) this.#releaseKey(queue, ref, job, isUnfinished, false);
   }
 
   /** Returns whether a finished job may run again: another job must not have taken its key, or a newer payload its place. */
-  mayRetry({ prefix }: StoredQueue, id: Uint8Array, job: JobRecord): boolean {
+  mayRetry(queue: StoredQueue, id: Uint8Array, job: JobRecord): boolean {
     const mode = modeOf(job.key);
     if (mode === undefined || mode === "throttle") return true;
-    const holder = this.keys.find(prefix, job.key)?.job;
+    const holder = this.#holderOf(queue, job.key);
     return mode === "unique" ? holder === undefined : holder !== undefined && equalBytes(holder, id);
   }
 
@@ -147,6 +154,45 @@ export class JobTransitions {
     const reset = { order: 0, startedAt: 0, finishedAt: 0, attemptsMade: 0, stalls: 0, deferrals: 0, wasStalled: false };
     if (modeOf(job.key) === "unique") this.keys.put(queue, job.key, this.#store.nameOf(queue, ref));
     this.#enqueue(queue, ref, { ...job, ...reset, errors: EMPTY_BYTES, stack: EMPTY_BYTES }, 0);
+  }
+
+  /** Returns whether a new job may take this one's ID. */
+  #yieldsId(queue: StoredQueue, job: JobRecord): boolean {
+    if (this.isExpired(queue, job)) return true;
+    if (this.#store.context.featureLevel < 2) return false;
+    const list = records.listOf(job);
+    if (list !== records.CANCELING) return list === records.CANCELED;
+    return this.#store.findJob(queue.prefix, records.canceledRunId(job.tiebreak)) === 0;
+  }
+
+  /** A canceled run moves to another ID. Its worker must still learn of the cancellation, and it keeps its slots until it ends. */
+  #freeId(queue: StoredQueue, ref: RecordRef, id: Uint8Array): void {
+    const store = this.#store;
+    const job = store.findCanceling(queue, id);
+    if (job === undefined) return this.delete(queue, ref);
+    store.reportEnd(queue, ref, { ...job, list: queue.id + records.CANCELED, finishedAt: store.wallMs });
+    this.shares.refund(queue, id, job);
+    store.deleteJob(queue, ref);
+    store.putJob(queue, records.canceledRunId(job.tiebreak), { ...job, key: EMPTY_BYTES, payload: EMPTY_BYTES, extraBytes: 0 });
+    if (job.key.length > 0) this.#releaseKey(queue, ref, job, true, false);
+  }
+
+  #hasLostId(queue: StoredQueue, ref: RecordRef, { list, tiebreak }: JobRecord): boolean {
+    if (list !== queue.id + records.CANCELING || this.#store.context.featureLevel < 2) return false;
+    return equalBytes(this.#store.nameOf(queue, ref), records.canceledRunId(tiebreak));
+  }
+
+  /** Returns the ID of the job that has the key, unless that has been canceled. */
+  #holderOf(queue: StoredQueue, name: Uint8Array): Uint8Array | undefined {
+    const id = this.keys.find(queue.prefix, name)?.job;
+    const canceling = id && this.#store.findCanceling(queue, id);
+    return canceling !== undefined && equalBytes(canceling.key, name) ? undefined : id;
+  }
+
+  /** Returns whether a newer payload waits behind a debounced job. */
+  #hasSuccessor({ prefix }: StoredQueue, { key }: JobRecord): boolean {
+    if (modeOf(key) !== "debounce" || this.#store.context.featureLevel < 2) return false;
+    return (this.keys.find(prefix, key)?.successor.length ?? 0) > 0;
   }
 
   /** Stores a large payload, and returns a job without a position. */
@@ -160,24 +206,29 @@ export class JobTransitions {
       extraBytes = recordBytes(payloadKey.length, value.length);
     }
     // oxfmt-ignore
-    return {
+    const job = {
       list: 0, rank: 0, tiebreak: 0, extraBytes, wasStalled: false, holdsSlot: false, order: 0, addedAt, readyAt: 0, startedAt: 0,
       finishedAt: 0, priority, attemptsMade: 0, maxAttempts, stalls: 0, maxStalls, deferrals: 0, group, key, options,
       payload: isInline ? payload : EMPTY_BYTES, progress: EMPTY_BYTES, errors: EMPTY_BYTES, stack: EMPTY_BYTES, result: EMPTY_BYTES,
+      isCharged: false,
     };
+    if (group.length > 0) this.shares.charge(queue, id, job);
+    return job;
   }
 
   /** Gives a debounced job a new payload, options and due time. Once its longest wait is over, it keeps its position. */
   #replace(queue: StoredQueue, ref: RecordRef, added: NewJob): Uint8Array {
     const store = this.#store;
     const [id, old] = [store.nameOf(queue, ref), store.job(ref)];
+    this.shares.refund(queue, id, old);
     if (old.extraBytes > 0) store.deletePayload(queue, ref);
-    const job = this.#create(queue, id, added, old.addedAt);
-    const delayMs = Math.max(0, Math.min(added.delayMs, old.addedAt + added.keyMs - store.wallMs));
+    // The longest wait starts again after a run.
+    const job = this.#create(queue, id, added, old.startedAt === 0 ? old.addedAt : store.wallMs);
+    const delayMs = Math.max(0, Math.min(added.delayMs, job.addedAt + added.keyMs - store.wallMs));
     if (delayMs === 0) job.order = old.order;
     if (records.listOf(old) === records.BLOCKED) this.block(queue, id, job, delayMs);
     else this.#enqueue(queue, id, job, delayMs, job.order === 0 ? store.wallMs : old.readyAt);
-    if (old.group.length > 0) this.#leaveGroup(queue, old, false);
+    if (old.group.length > 0) this.#leaveGroup(queue, old, old.holdsSlot);
     return id;
   }
 

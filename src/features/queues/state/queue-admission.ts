@@ -49,6 +49,10 @@ export class QueueAdmission {
     switch (command.kind) {
       case "add":
         return this.#checkAdd(prefix, queue, command, false);
+      case "runSchedule": {
+        const add = this.#schedules.findJobToRun(prefix, command);
+        return add && this.#checkAdd(prefix, queue, add, false);
+      }
       case "register":
         return this.#checkRegistration(prefix, queue, command);
       case "exchange":
@@ -94,6 +98,8 @@ export class QueueAdmission {
       bytes: prefix.length + 2 + name.length + valueBytes,
     });
     if (command.kind === "add") return this.#isDuplicate(queue, command, isInTxn) ? undefined : growthOfJob(prefix, command);
+    const scheduled = command.kind === "runSchedule" ? this.#schedules.findJobToRun(prefix, command) : undefined;
+    if (scheduled !== undefined) return this.growthOf(prefix, scheduled);
     if (command.kind === "upsertSchedule") {
       const old = this.#schedules.find(prefix, command.name);
       const bytes = command.definition.length - (old?.definition.length ?? -SCHEDULE_BYTES - command.name.length);
@@ -130,10 +136,13 @@ export class QueueAdmission {
   ): CommandRejection | undefined {
     const maxBacklog = command.settings?.maxBacklog ?? (queue?.settings ?? DEFAULT_SETTINGS).maxBacklog;
     const backlog = queue === undefined ? 0 : this.#store.count(queue, records.READY, records.DELAYED);
+    // A replacement does not lengthen the backlog.
+    const maxJobs = queue === undefined || this.#jobs.findReplaced(queue, command) === 0 ? maxBacklog : Number.POSITIVE_INFINITY;
+    const bytes = logicalBytes(growthOfJob(prefix, command));
     const found: CommandRejection | undefined =
-      backlog >= maxBacklog && (queue === undefined || this.#jobs.findReplaced(queue, command) === 0)
+      backlog >= maxJobs
         ? { code: "maxBacklog", max: maxBacklog }
-        : this.checkSpace(queue, logicalBytes(growthOfJob(prefix, command)));
+        : (this.checkSpace(queue, bytes) ?? (queue && this.#jobs.shares.check(queue, command.group, maxJobs, bytes)));
     // A duplicate adds nothing, so retrying an add succeeds even if the queue has filled up since.
     return found === undefined || this.#isDuplicate(queue, command, isInTxn) ? undefined : found;
   }

@@ -32,6 +32,8 @@ export interface QueueListingItems {
     /** The CRC-32 of its definition. */
     readonly checksum: number;
     readonly handledUntil: number;
+    /** A member of the first release omits it. */
+    readonly isPaused?: boolean;
     readonly lastJob: string;
     readonly skipped: number;
     readonly lastSkipReason?: SkipReason;
@@ -65,11 +67,11 @@ const describeGroup: Describe<"groups"> = ({ store, jobs }, queue, ref) => {
 };
 
 const describeSchedule: Describe<"schedules"> = ({ store }, _, ref) => {
-  const { definition, handledUntil, lastJob, skipped, lastSkipReason } = decodeSchedule(store.records.read(ref))!;
+  const { definition, handledUntil, isPaused, lastJob, skipped, lastSkipReason } = decodeSchedule(store.records.read(ref))!;
   const { timetable, allowsOverlap, job } = decodeDefinition(definition)!;
   const [group, payload] = [mapKey(job.group), mapKey(job.payload)];
   const texts = { timetable: mapKey(timetable), group, payload, lastJob: mapKey(lastJob) };
-  return { ...texts, allowsOverlap, checksum: crc32(definition), handledUntil, skipped, lastSkipReason };
+  return { ...texts, allowsOverlap, checksum: crc32(definition), handledUntil, isPaused, skipped, lastSkipReason };
 };
 
 const describeWorker: Describe<"workers"> = ({ store }, queue, ref) => {

@@ -73,6 +73,23 @@ for (const isTight of [false, true]) {
   });
 }
 
+test("entries of feature level 1 keep their results", () => {
+  simulate({ seed: 3, steps: 250, isTight: false, featureLevel: 1 });
+});
+
+test("one group's bytes leave space for the others, whether its jobs wait, are delayed or back off", () => {
+  for (const delayMs of [0, 1e9]) {
+    const machine = openQueue(MIB);
+    const jobOf = (group: string) => ({ group: mapKeyToBytes(group), payload: new Uint8Array(2_000), delayMs });
+    assert.equal(addJobs(machine, 300, jobOf("runaway")).rejection?.code, "queueShare");
+    const failure = { outcome: "fail", delayMs: 1e9, value: new Uint8Array(9_000) } as const;
+    for (let claims; (claims = claim(machine, 20)).length > 0;)
+      run(machine, [exchangeCommand(LEASE, { settlements: claims.map((job) => settlementOf(job, failure)) })]);
+    assert.equal(addJobs(machine, 300, jobOf("second")).rejection?.code, "queueShare");
+    assert.equal(addJobs(machine, 5, jobOf("quiet")).rejection, undefined);
+  }
+});
+
 test("a lower rate limit wakes the workers as soon as it allows a claim", () => {
   const machine = openQueue();
   addJobs(machine, 3);

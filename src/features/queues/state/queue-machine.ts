@@ -31,7 +31,7 @@ import type { WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "../commands/queue-settings.ts";
 import { QueueStore, type RunCounts, type StoredQueue } from "./queue-store.ts";
 import { QueueUpkeep } from "./queue-upkeep.ts";
-import { StoredSchedules, type SkipReason } from "./stored-schedules.ts";
+import { StoredSchedules, toScheduledAdd, type SkipReason } from "./stored-schedules.ts";
 import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_EXCHANGES_IN_FLIGHT_MAX, QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 import {
   ENTRY_SUPERSEDED_BYTES_MAX,
@@ -159,6 +159,13 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         if (ref !== 0) this.#schedules.remove(queue, ref);
         return ref !== 0;
       }
+      case "pauseSchedule":
+        return this.#schedules.setPaused(queue, command.name, command.isPaused);
+      case "runSchedule": {
+        const add = this.#schedules.findJobToRun(queue.prefix, command);
+        if (add !== undefined && this.jobs.add(queue, add) === undefined) this.#schedules.onRun(queue, command.name, add.id);
+        return add !== undefined;
+      }
       case "advanceSchedule":
         return this.#advanceSchedule(queue, command);
       case "configure":
@@ -257,11 +264,12 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const list = wantsSuspect ? records.SUSPECT : records.READY;
     const count = Math.min(maxJobs, this.#allowance(queue));
     const { turn } = queue;
+    let ungroupedRuns = count === 0 ? 0 : jobs.groups.countUngroupedRuns(queue, list);
     const end = result.length + maxBytes;
     for (let steps = 0; activity.started < count && steps < count + QUEUE_UPKEEP_STEP_JOBS; steps++) {
       const first = store.records.seek(queue.id + list);
       const firstGroup = store.records.seek(queue.id + records.READY_GROUPS + list);
-      const group = firstGroup === 0 ? undefined : this.#groupIfNext(queue, firstGroup, first);
+      const group = firstGroup === 0 ? undefined : this.#groupIfNext(queue, firstGroup, first, ungroupedRuns);
       const ref = group === undefined ? first : jobs.groups.firstJobOf(queue, group);
       // The default limits have changed, and upkeep has not reached this group yet.
       if (group !== undefined && (ref === 0 || !jobs.groups.mayStart(queue, group))) {
@@ -278,6 +286,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       jobs.claim(queue, ref, job, worker.id, group);
       writeClaim(result, id, job, bytes <= spareBytes ? payload : undefined);
       if (group === undefined && firstGroup !== 0) queue.turn = store.records.sequence;
+      if (group === undefined) ungroupedRuns++;
       activity.started++;
       activity.waitedMs += Math.max(0, job.startedAt - job.readyAt);
     }
@@ -287,10 +296,11 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   }
 
   /** Returns the group if it precedes the first job without a group. Such jobs take turns like one more group. */
-  #groupIfNext(queue: StoredQueue, groupRef: RecordRef, jobRef: RecordRef): Group | undefined {
+  #groupIfNext(queue: StoredQueue, groupRef: RecordRef, jobRef: RecordRef, ungroupedRuns: number): Group | undefined {
     const group = this.jobs.groups.at(queue, groupRef);
     const priority = jobRef === 0 ? Number.POSITIVE_INFINITY : this.store.records.header(jobRef).rank;
-    return (group.rank === priority ? group.tiebreak < queue.turn : group.rank < priority) ? group : undefined;
+    const rank = this.jobs.groups.rankOf(priority, ungroupedRuns);
+    return (group.rank === rank ? group.tiebreak < queue.turn : group.rank < rank) ? group : undefined;
   }
 
   #settle(queue: StoredQueue, worker: WorkerRecord, settlement: Settlement): SettlementResult {
@@ -321,7 +331,9 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const isFinal = outcome === "giveUp" || job.attemptsMade >= job.maxAttempts;
     // Errors can be many times larger than their jobs.
     const bytes = value.length + stack.length;
-    const hasSpace = isFinal ? store.data.budget.headroomBytes >= bytes : !this.admission.checkSpace(queue, bytes);
+    const hasSpace = isFinal
+      ? store.data.budget.headroomBytes >= bytes
+      : !this.admission.checkSpace(queue, bytes) && !jobs.shares.isShortOfSpace(queue, job.group);
     if (value.length > 0 && hasSpace && this.#isWithinUsageLimits(ref, bytes)) {
       job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, error: value });
       job.stack = stack;
@@ -353,13 +365,13 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const { store, admission } = this;
     const schedule = this.#schedules.find(queue.prefix, step.name);
     if (schedule?.version !== step.version || step.handledUntil < schedule.handledUntil) return false;
-    const { allowsOverlap, job } = decodeDefinition(schedule.definition)!;
-    const add = { ...job, kind: "add", id: step.jobId, key: EMPTY_BYTES, keyMs: 0, delayMs: 0 } as const;
+    const definition = decodeDefinition(schedule.definition)!;
+    const add = toScheduledAdd(definition, step.jobId);
     let skipReason: SkipReason;
     if (step.jobId.length > 0) {
       // An occurrence that was already due when the last job was added has been missed. It does not overlap that job.
       const overlaps = step.handledUntil > schedule.lastFiredAt && store.isUnfinished(queue, schedule.lastJob);
-      if (overlaps && !allowsOverlap) skipReason = "overlap";
+      if (overlaps && !definition.allowsOverlap && !store.findCanceling(queue, schedule.lastJob)) skipReason = "overlap";
       else if (admission.check(queue.prefix, add) ?? admission.checkUsageLimits(queue.prefix, add, schedule.user))
         skipReason = "full";
       else this.jobs.add(queue, add);

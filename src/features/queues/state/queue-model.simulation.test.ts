@@ -26,12 +26,18 @@ test("queues agree with the reference model in long runs, which reach every outc
     "jobCanceled",
     "jobSuperseded",
     "promote",
+    "pauseSchedule",
+    "runSchedule",
     "progress",
     "claimed ready group",
     "claimed suspect group",
   ];
   const absorbed = ["unique", "throttle", "debounce", "state blocked", "missed", "overlap", "full"];
   for (const outcome of [...settled, ...rejected, ...controlled, ...absorbed]) assert.ok(outcomes.has(outcome), outcome);
+});
+
+test("queues agree with the reference model of feature level 1", () => {
+  for (let seed = 1; seed <= SEEDS / 4; seed++) simulate({ seed, steps: STEPS, isTight: seed % 2 === 0, featureLevel: 1 });
 });
 
 for (const target of FUZZ_TARGETS) {
@@ -70,8 +76,16 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["new default limits do not reach the groups", "queue-machine.ts", "queue.refreshFrom = EMPTY_BYTES;", "{}"],
   ["a removed job keeps its group's slot", "job-transitions.ts", "(queue, job, job.holdsSlot)", "(queue, job, false)"],
   ["a debounced job overlaps its predecessor", "job-transitions.ts", "if (isBlocked) this.block", "if (false) this.block"],
-  ["a debounced job waits beyond its maximum", "job-transitions.ts", "old.addedAt + added.keyMs - store.wallMs", "added.keyMs"],
-  ["a debounced add replaces a job that backs off", "job-transitions.ts", "job?.startedAt === 0 &&", "job !== undefined &&"],
+  ["a debounced job waits beyond its maximum", "job-transitions.ts", "job.addedAt + added.keyMs - store.wallMs", "added.keyMs"],
+  ["a debounced add waits for a job that backs off", "job-transitions.ts", "job.startedAt === 0 || this.#store.context.featureLevel >= 2", "job.startedAt === 0"],
+  ["a debounced job is retried although it has a successor", "job-transitions.ts", " || this.#hasSuccessor(queue, job)", ""],
+  ["a canceled job keeps its ID", "job-transitions.ts", "return list === records.CANCELED;", "return false;"],
+  ["a canceled run keeps its key", "job-transitions.ts", "canceling !== undefined && equalBytes", "false && equalBytes"],
+  ["groups take turns whatever they are running", "job-groups.ts", "priority + running * RANK_PER_RUN", "priority"],
+  ["running jobs without a group are not counted", "job-groups.ts", "=== 0) ungrouped++;", "=== 0) {}"],
+  ["a group can fill the backlog", "group-shares.ts", "share.jobs >= maxBacklog - this.#backlog(queue)", "false"],
+  ["a removed job stays charged to its group", "job-transitions.ts", "this.shares.refund(queue, this.#store.nameOf(queue, ref), job);", ""],
+  ["a paused schedule is due", "stored-schedules.ts", "[FLAG_PAUSED, Number.POSITIVE_INFINITY]", "[FLAG_PAUSED, schedule.dueAt]"],
   ["a superseded job can be retried", "job-transitions.ts", "holder !== undefined && equalBytes(holder, id)", "true"],
   ["a canceled job keeps its throttle", "deduplication-keys.ts", '? end === "dropped" :', "? false :"],
   ["a canceled run can complete", "queue-machine.ts", "records.listOf(job) === records.CANCELING", "false"],
@@ -105,7 +119,8 @@ for (const [checker, entry, mutants] of [
       const options = { steps: STEPS, target: "commands" };
       assert.throws(
         () => {
-          for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++) built.simulate({ ...options, seed, isTight: seed % 2 === 0 });
+          for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++)
+            built.simulate({ ...options, seed, isTight: seed % 2 === 0, ...(seed % 5 === 0 && { featureLevel: 1 }) });
         },
         checker === "fuzzer" ? Error : assert.AssertionError,
       );

@@ -2,7 +2,8 @@
  * The records of a queue (unversioned/record-format.ts), by the tag in their key. `bytes` is a u32 length followed by
  * that many bytes.
  *
- *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom. It is in WALL_TIMERS, at (when it has work, its ID).
+ *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom | f64 skips, unless that is 0 (level 2).
+ *            It is in WALL_TIMERS, at (when it has work, its ID).
  *   j ID     a job: f64 order | f64 addedAt | f64 readyAt | f64 startedAt | f64 finishedAt | f64 priority | u32 attemptsMade
  *            | u32 maxAttempts | u32 stalls | u32 maxStalls | u32 deferrals | bytes group | bytes key | bytes options
  *            | bytes payload | bytes progress | bytes errors | bytes stack | bytes result.
@@ -13,6 +14,7 @@
  *   c, f     no body. Their rank is the binary logarithm of the size of the completed jobs, or of the failed and canceled ones.
  *   t        no body. Its rank is that of the queue's first schedule.
  *   h        no body. It is in WINDOW_TIMERS, at (when a group has work, the ID minus 1). The ID itself is taken by `r`.
+ *   b NAME   a group's part of a crowded backlog (group-shares.ts, level 2)
  *   g, k, s  groups, deduplication keys and schedules (job-groups.ts, deduplication-keys.ts, stored-schedules.ts)
  *
  * A job's list is its state:
@@ -24,7 +26,7 @@
  *   completed, failed, canceled     (0, sequence)
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
-import { ByteWriter } from "../../../core/bytes.ts";
+import { ByteWriter, mapKeyToBytes } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import { DEFAULT_SETTINGS, readSettings, writeSettings, type StoredSettings } from "../commands/queue-settings.ts";
@@ -50,6 +52,7 @@ export const TAG_COMPLETED_SIZE = 0x63;
 export const TAG_FAILED_SIZE = 0x66;
 export const TAG_SCHEDULE_TIMER = 0x74;
 export const TAG_GROUP = 0x67;
+export const TAG_GROUP_SHARE = 0x62;
 export const TAG_GROUP_TIMER = 0x68;
 export const TAG_KEY = 0x6b;
 export const TAG_SCHEDULE = 0x73;
@@ -98,7 +101,8 @@ export const DEDUPLICATION_KEYS = 13;
 export const SCHEDULES = 14;
 
 const FLAG_WAS_STALLED = 1;
-const FLAG_HOLDS_SLOT = 2;
+export const FLAG_HOLDS_SLOT = 2;
+const FLAG_CHARGED = 4;
 const FLAG_CLOSING = 1;
 
 export interface QueueRecord {
@@ -110,6 +114,8 @@ export interface QueueRecord {
   turn: number;
   /** While a change of the groups' default limits is being applied, the name of the next group. */
   refreshFrom: Uint8Array | undefined;
+  /** How many times its schedules have skipped occurrences. */
+  skips: number;
 }
 
 /** The byte arrays are views, which must not outlive the command. */
@@ -123,6 +129,8 @@ export interface JobRecord {
   wasStalled: boolean;
   /** Whether the job counts toward the concurrency of its group. */
   holdsSlot: boolean;
+  /** Whether it counts toward its group's share of the backlog. */
+  isCharged: boolean;
   /** The sequence number at which the job first became due, or 0. It keeps this position when it is retried. */
   order: number;
   readonly addedAt: number;
@@ -180,18 +188,24 @@ export function isSuspect({ stalls, maxStalls }: Pick<JobRecord, "stalls" | "max
   return stalls > 0 && stalls <= maxStalls && stalls >= Math.min(SUSPECT_STALLS, maxStalls);
 }
 
+/** The ID under which a canceled run ends if a new job has taken its own. Replicated. */
+export function canceledRunId(token: number): Uint8Array {
+  return mapKeyToBytes(`canceled-${token}`);
+}
+
 /** A job's counters stop at the largest u32. */
 export function incremented(counter: number): number {
   return Math.min(counter + 1, 0xffff_ffff);
 }
 
 /** The encoders return a view that is valid until the next record is encoded. */
-export function encodeQueue({ id, dueAt, settings, turn, refreshFrom }: QueueRecord): Uint8Array {
+export function encodeQueue({ id, dueAt, settings, turn, refreshFrom, skips }: QueueRecord): Uint8Array {
   const writer = beginPlain(TYPE_QUEUE, format.WALL_TIMERS, dueAt, id);
   writeSettings(writer, settings);
   writer.f64(turn);
   writer.u8(Number(refreshFrom !== undefined));
   writer.bytes(refreshFrom ?? new Uint8Array(0));
+  if (skips > 0) writer.f64(skips);
   return writer.written();
 }
 
@@ -200,12 +214,14 @@ export function decodeQueue(reader: ByteReader): QueueRecord | undefined {
   const { rank: dueAt, tiebreak: id } = format.openRecord(reader);
   const settings = { ...DEFAULT_SETTINGS, ...readSettings(reader) };
   const [turn, isRefreshing, from] = [reader.f64(), reader.flag(), reader.bytes(JOB_ID_BYTES_MAX + 1)];
-  return reader.close() ? { id, dueAt, settings, turn, refreshFrom: isRefreshing ? new Uint8Array(from) : undefined } : undefined;
+  const [refreshFrom, skips] = [isRefreshing ? new Uint8Array(from) : undefined, reader.hasMore ? reader.f64() : 0];
+  return reader.close() && isCount(skips) ? { id, dueAt, settings, turn, refreshFrom, skips } : undefined;
 }
 
 export function encodeJob(job: JobRecord): Uint8Array {
   const { list, rank, tiebreak, extraBytes } = job;
-  const flags = (job.wasStalled ? FLAG_WAS_STALLED : 0) | (job.holdsSlot ? FLAG_HOLDS_SLOT : 0);
+  const flags =
+    (job.wasStalled ? FLAG_WAS_STALLED : 0) | (job.holdsSlot ? FLAG_HOLDS_SLOT : 0) | (job.isCharged ? FLAG_CHARGED : 0);
   const writer = format.beginRecord({ type: typeOfJob(job), flags, extraBytes, list, rank, tiebreak });
   writer.f64(job.order);
   writer.f64(job.addedAt);
@@ -241,6 +257,7 @@ export function decodeJob(reader: ByteReader): JobRecord | undefined {
     extraBytes,
     wasStalled: (flags & FLAG_WAS_STALLED) !== 0,
     holdsSlot: (flags & FLAG_HOLDS_SLOT) !== 0,
+    isCharged: (flags & FLAG_CHARGED) !== 0,
     order: reader.f64(),
     addedAt: reader.f64(),
     readyAt: reader.f64(),

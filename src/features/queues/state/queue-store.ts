@@ -41,6 +41,7 @@ export interface QueueListener {
   awaitsJobs(prefixText: string): boolean;
   /** An active job has been canceled. */
   onRunCanceled(prefixText: string): void;
+  onScheduleSkipped(prefixText: string, name: Uint8Array, reason: "missed" | "overlap" | "full"): void;
   onActivity(prefixText: string, wallMs: number, activity: RunCounts): void;
 }
 
@@ -84,7 +85,8 @@ export class QueueStore {
     const found = this.findQueue(prefix);
     if (found !== undefined) return found;
     const id = this.records.createPrefixId();
-    const queue = this.#remember(prefix, { id, dueAt: Infinity, settings: DEFAULT_SETTINGS, turn: 0, refreshFrom: undefined });
+    const record = { id, dueAt: Infinity, settings: DEFAULT_SETTINGS, turn: 0, refreshFrom: undefined, skips: 0 };
+    const queue = this.#remember(prefix, record);
     this.saveQueue(queue);
     return queue;
   }
@@ -151,6 +153,12 @@ export class QueueStore {
   isUnfinished({ prefix }: StoredQueue, id: Uint8Array): boolean {
     const ref = this.findJob(prefix, id);
     return ref !== 0 && records.listOf(this.records.header(ref)) < records.COMPLETED;
+  }
+
+  /** Returns the job if it has been canceled and its run has not ended. From level 2, it no longer stands in the way of new jobs. */
+  findCanceling({ prefix }: StoredQueue, id: Uint8Array): JobRecord | undefined {
+    const ref = this.context.featureLevel < 2 ? 0 : this.findJob(prefix, id);
+    return ref !== 0 && records.listOf(this.records.header(ref)) === records.CANCELING ? this.job(ref) : undefined;
   }
 
   payload({ prefix }: StoredQueue, id: Uint8Array, job: JobRecord): Uint8Array {
@@ -223,6 +231,11 @@ export class QueueStore {
 
   /** Returns the job if this claim of the worker is still valid, or 0. */
   findClaimed(queue: StoredQueue, worker: WorkerRecord, { id, token }: RunId): RecordRef {
+    const ref = this.#findRun(queue, worker, id, token);
+    return ref !== 0 || this.context.featureLevel < 2 ? ref : this.#findRun(queue, worker, records.canceledRunId(token), token);
+  }
+
+  #findRun(queue: StoredQueue, worker: WorkerRecord, id: Uint8Array, token: number): RecordRef {
     const ref = this.findJob(queue.prefix, id);
     if (ref === 0) return 0;
     const { list, rank, tiebreak } = this.records.header(ref);
@@ -240,8 +253,8 @@ export class QueueStore {
     return ref !== 0 && this.records.header(ref).rank === worker.id ? ref : 0;
   }
 
-  #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom }: QueueRecord): StoredQueue {
+  #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom, skips }: QueueRecord): StoredQueue {
     const copy = new Uint8Array(prefix);
-    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, prefix: copy, prefixText: mapKey(prefix) });
+    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, skips, prefix: copy, prefixText: mapKey(prefix) });
   }
 }

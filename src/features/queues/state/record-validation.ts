@@ -11,6 +11,7 @@ import * as records from "./queue-records.ts";
 import { decodeSchedule } from "./stored-schedules.ts";
 import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX } from "../limits.ts";
 import type { RecordValidator } from "../../../core/kv/state/feature-machine.ts";
+import { decodeGroupShare } from "./group-shares.ts";
 
 /** Returns whether the record is a queue's, and has the type, the list and the body that its tag calls for. */
 function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
@@ -31,7 +32,7 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
     case records.TAG_JOB: {
       const job = records.decodeJob(reader);
       if (job === undefined || own < 0 || own > records.CANCELED || type !== records.typeOfJob(job)) return false;
-      if (job.holdsSlot && job.group.length === 0) return false;
+      if ((job.holdsSlot || job.isCharged) && job.group.length === 0) return false;
       if (own === records.GROUPED ? job.group.length === 0 : own < records.GROUPED && job.group.length > 0) return false;
       return [job.order, job.addedAt, job.readyAt, job.startedAt, job.finishedAt, Math.abs(job.priority)].every(isCount);
     }
@@ -58,6 +59,8 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
       );
     case records.TAG_GROUP:
       return isMetadata(records.READY_GROUPS, records.IDLE_GROUPS) && decodeJobGroup(reader) !== undefined;
+    case records.TAG_GROUP_SHARE:
+      return hasName && type === records.TYPE_QUEUE_METADATA && list === format.NO_LIST && !!decodeGroupShare(reader);
     case records.TAG_KEY:
       return isMetadata(records.DEDUPLICATION_KEYS) && decodeKey(reader) !== undefined;
     case records.TAG_SCHEDULE:

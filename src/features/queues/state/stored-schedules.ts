@@ -6,21 +6,22 @@
  *            | the user who stored it, as a JSON string or null
  *
  * It is in SCHEDULES, at (its next occurrence on the wall clock, its version). A new timetable is due at once, to be planned.
+ * Flag 1 means that it is paused, and never due (level 2).
  */
 import { asciiJson, parseAsciiJson } from "../../../core/ascii-json.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
-import { equalBytes, mapKeyToBytes } from "../../../core/bytes.ts";
+import { equalBytes, mapKeyToBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { HEADER_BYTES, openRecord, recordKey } from "../../../core/kv/unversioned/record-format.ts";
-import { decodeDefinition, type ScheduleStep } from "../commands/queue-command.ts";
+import { HEADER_BYTES, openRecord, recordKey, beginRecord } from "../../../core/kv/unversioned/record-format.ts";
+import { decodeDefinition, type ScheduleStep, type ScheduleDefinition, type AddCommand } from "../commands/queue-command.ts";
 import {
   SCHEDULE_TIMERS,
   TYPE_QUEUE_METADATA,
-  beginPlain,
   SCHEDULES,
   TAG_SCHEDULE,
   TAG_SCHEDULE_TIMER,
+  incremented,
 } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { JOB_ID_BYTES_MAX } from "../limits.ts";
@@ -29,12 +30,15 @@ import { JOB_ID_BYTES_MAX } from "../limits.ts";
 const SKIP_REASONS = [undefined, "missed", "overlap", "full"] as const;
 export type SkipReason = (typeof SKIP_REASONS)[number];
 
+const FLAG_PAUSED = 1;
+
 /** The size of a schedule's value without its definition, its user and the ID of its last job. */
 export const SCHEDULE_BYTES: number = HEADER_BYTES + 3 * 8 + 1 + 3 * 4;
 
 export interface StoredSchedule {
   readonly dueAt: number;
   readonly version: number;
+  readonly isPaused: boolean;
   /** No occurrence up to this time adds a job any more. */
   readonly handledUntil: number;
   /** When the last job was added, and its ID. */
@@ -50,12 +54,17 @@ export interface StoredSchedule {
 }
 
 export function decodeSchedule(reader: ByteReader): StoredSchedule | undefined {
-  const { rank: dueAt, tiebreak: version } = openRecord(reader);
+  const { flags, rank: dueAt, tiebreak: version } = openRecord(reader);
   const [handledUntil, lastFiredAt, skipped, reason] = [reader.f64(), reader.f64(), reader.f64(), reader.u8()];
   const [lastJob, definition, name] = [reader.bytes(JOB_ID_BYTES_MAX), reader.bytes(), parseAsciiJson(reader.bytes())];
   const user = typeof name === "string" ? name : undefined;
   if (!reader.close() || ![handledUntil, lastFiredAt, skipped].every(isCount) || !decodeDefinition(definition)) return undefined;
-  return { dueAt, version, handledUntil, lastFiredAt, lastJob, skipped, lastSkipReason: SKIP_REASONS[reason], definition, user };
+  const [isPaused, lastSkipReason] = [flags === FLAG_PAUSED, SKIP_REASONS[reason]];
+  return { dueAt, version, isPaused, handledUntil, lastFiredAt, lastJob, skipped, lastSkipReason, definition, user };
+}
+
+export function toScheduledAdd({ job }: ScheduleDefinition, id: Uint8Array): AddCommand {
+  return { ...job, kind: "add", id, key: EMPTY_BYTES, keyMs: 0, delayMs: 0 };
 }
 
 export class StoredSchedules {
@@ -80,10 +89,29 @@ export class StoredSchedules {
     const old = this.find(queue.prefix, name);
     if (old !== undefined && equalBytes(old.definition, definition)) return false;
     const keepsTimes = old && equalBytes(decodeDefinition(old.definition)!.timetable, decodeDefinition(definition)!.timetable);
-    const history = old ?? { lastFiredAt: 0, lastJob: new Uint8Array(0), skipped: 0, lastSkipReason: undefined };
+    const history = old ?? { isPaused: false, lastFiredAt: 0, lastJob: new Uint8Array(0), skipped: 0, lastSkipReason: undefined };
     const times = keepsTimes ? old : { dueAt: wallMs, handledUntil: Math.max(wallMs, old?.handledUntil ?? 0) };
     this.#save(queue, name, { ...history, dueAt: times.dueAt, handledUntil: times.handledUntil, definition, user });
     return true;
+  }
+
+  /** Returns whether the schedule exists. The occurrences during a pause are dropped, and do not count as skipped. */
+  setPaused(queue: StoredQueue, name: Uint8Array, isPaused: boolean): boolean {
+    const { wallMs } = this.#store;
+    const old = this.find(queue.prefix, name);
+    if (old !== undefined && old.isPaused !== isPaused)
+      this.#save(queue, name, { ...old, isPaused, dueAt: wallMs, handledUntil: Math.max(wallMs, old.handledUntil) });
+    return old !== undefined;
+  }
+
+  findJobToRun(prefix: Uint8Array, { name, jobId }: Pick<ScheduleStep, "name" | "jobId">): AddCommand | undefined {
+    const schedule = this.find(prefix, name);
+    return schedule && toScheduledAdd(decodeDefinition(schedule.definition)!, jobId);
+  }
+
+  /** Records a job that was added on request, so that no occurrence overlaps it. */
+  onRun(queue: StoredQueue, name: Uint8Array, lastJob: Uint8Array): void {
+    this.#save(queue, name, { ...this.find(queue.prefix, name)!, lastFiredAt: this.#store.wallMs, lastJob });
   }
 
   remove(queue: StoredQueue, ref: RecordRef): void {
@@ -102,11 +130,18 @@ export class StoredSchedules {
       ...(jobId.length > 0 && skipReason === undefined && { lastFiredAt: this.#store.wallMs, lastJob: jobId }),
       ...(reason !== undefined && { skipped: schedule.skipped + 1, lastSkipReason: reason }),
     });
+    if (reason === undefined) return;
+    this.#store.listener?.onScheduleSkipped(queue.prefixText, name, reason);
+    if (this.#store.context.featureLevel < 2) return;
+    queue.skips = incremented(queue.skips);
+    this.#store.saveQueue(queue);
   }
 
   #save(queue: StoredQueue, name: Uint8Array, schedule: Omit<StoredSchedule, "version">): void {
     const { records } = this.#store;
-    const writer = beginPlain(TYPE_QUEUE_METADATA, queue.id + SCHEDULES, schedule.dueAt, records.sequence + 1);
+    const [flags, rank] = schedule.isPaused ? [FLAG_PAUSED, Number.POSITIVE_INFINITY] : [0, schedule.dueAt];
+    const position = { list: queue.id + SCHEDULES, rank, tiebreak: records.sequence + 1 };
+    const writer = beginRecord({ type: TYPE_QUEUE_METADATA, flags, extraBytes: 0, ...position });
     writer.f64(schedule.handledUntil);
     writer.f64(schedule.lastFiredAt);
     writer.f64(schedule.skipped);

@@ -14,7 +14,14 @@ interface ModelGroup {
    * step is left open.
    */
   turn:
-    | { readonly line: Line; readonly first: ModelJob; readonly priority: number; earliest: number; latest: number }
+    | {
+        readonly line: Line;
+        readonly first: ModelJob;
+        readonly priority: number;
+        readonly load: number;
+        earliest: number;
+        latest: number;
+      }
     | undefined;
 }
 
@@ -58,9 +65,10 @@ export class GroupModel {
       group.turn = undefined;
       if (first === undefined || isLimited) continue;
       const line = this.#queue.lineOf(first);
-      const stays = turn?.line === line && turn.priority === first.priority;
+      const load = this.#loadOf(name);
+      const stays = turn?.line === line && turn.priority === first.priority && turn.load === load;
       const latest = stays && turn.first === first ? turn.latest : step;
-      group.turn = { line, first, priority: first.priority, earliest: stays ? turn.earliest : step, latest };
+      group.turn = { line, first, priority: first.priority, load, earliest: stays ? turn.earliest : step, latest };
     }
   }
 
@@ -75,10 +83,10 @@ export class GroupModel {
     const ungrouped = this.#queue.list(line).slice(0, 1);
     const turns = [
       ...this.#turns(line),
-      ...ungrouped.map((first) => ({ first, priority: first.priority, earliest: turn, latest: turn })),
+      ...ungrouped.map((first) => ({ first, priority: first.priority, load: this.#loadOf(""), earliest: turn, latest: turn })),
     ];
     return turns
-      .filter((a) => !turns.some((b) => b.priority < a.priority || (b.priority === a.priority && b.latest < a.earliest)))
+      .filter((a) => !turns.some((b) => (b.priority - a.priority || b.load - a.load || b.latest - a.earliest) < 0))
       .map(({ first }) => first);
   }
 
@@ -104,6 +112,12 @@ export class GroupModel {
 
   #turns(line: Line): NonNullable<ModelGroup["turn"]>[] {
     return [...this.#groups.values()].flatMap(({ turn }) => (turn?.line === line ? [turn] : []));
+  }
+
+  /** Of two groups with the same priority, the one with the lower load goes first. "" stands for the jobs without a group. */
+  #loadOf(name: string): number {
+    if (this.#queue.featureLevel < 2) return 0;
+    return name === "" ? this.#queue.running().filter(({ group }) => group === "").length : this.#running(name);
   }
 
   #running(name: string): number {

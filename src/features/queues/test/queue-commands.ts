@@ -82,7 +82,7 @@ export class QueueCommandGenerator {
     if (choice < 29) return { kind: "remove", id, lists: this.#pick([0xffff, 0xffff, this.#random.below(1 << 10)]) };
     if (choice < 30 && this.#oneIn(2)) return { kind: "delete" };
     if (choice < 32) return this.#groupCommand();
-    if (choice < 35) return this.#scheduleCommand(hints);
+    if (choice < 35 || choice === 61) return this.#scheduleCommand(hints);
     if (choice < 37 && claims.length > 0) {
       const claim = this.settlement(this.#pick(claims));
       return { kind: "progress", lease, id: claim.id, token: claim.token, value: this.#bytes([0, 9, 2_000]) };
@@ -142,6 +142,8 @@ export class QueueCommandGenerator {
   #scheduleCommand({ schedules = [{ name: Uint8Array.of(1), version: 1 }], wallMs = 50 }: CommandHints): QueueCommand {
     const name = Uint8Array.of(this.#pick([1, 2]));
     if (this.#oneIn(10)) return { kind: "removeSchedule", name };
+    if (this.#oneIn(6)) return { kind: "pauseSchedule", name, isPaused: this.#oneIn(2) };
+    if (this.#oneIn(6)) return { kind: "runSchedule", name, jobId: mapKeyToBytes(this.#id()) };
     if (schedules.length === 0 || this.#oneIn(3)) {
       // Only some templates are random, so that upserts repeat.
       const job = this.#oneIn(2) ? this.#template() : (addCommand("") as JobTemplate);
@@ -167,7 +169,7 @@ export class QueueCommandGenerator {
       { groupConcurrency: 1 },
       { groupRateMax: this.#pick([1, 2, NONE]), groupRateWindowMs: this.#pick(GROUP_WINDOWS_MS) },
       { globalConcurrency: NONE, rateMax: NONE, paused: 0 },
-      { maxBacklog: this.#pick([3, 50, NONE]) },
+      { maxBacklog: this.#pick([3, 6, 50, NONE]) },
       { completedMaxCount: this.#pick([0, 2, NONE]), completedMaxAgeMs: this.#pick([0, 300, 5_000, NONE]) },
       { failedMaxCount: this.#pick([0, 2, NONE]), failedMaxAgeMs: this.#pick([0, 300, 5_000, NONE]) },
     ];

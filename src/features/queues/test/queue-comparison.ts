@@ -67,6 +67,9 @@ export class QueueComparison {
       if (state === "grouped") found.sort((a, b) => mapKey(a.record.group).localeCompare(mapKey(b.record.group)));
       if (isFinished({ state })) this.#adoptRetention(state, found);
       else for (const { id, version } of found) unfinished.set(mapKey(id), { version, state });
+      // A lack of space charges more jobs to their groups.
+      for (const { id, record } of found)
+        if (this.#isTight && record.isCharged) this.#model.jobs.get(mapKey(id))!.isCharged = true;
       assert.deepEqual(
         found.map((job) => describeStored(job, state, this.#isTight)),
         this.#model.list(state).map((job) => describeModeled(job, this.#isTight)),
@@ -168,7 +171,7 @@ function describeStored({ id, record, payload }: FoundJob, state: ModelState, is
   const texts = [id, payload, record.group, record.progress, record.result].map((bytes) => mapKey(bytes));
   const errors = isTight ? [] : decodeErrors(record.errors).map(({ error }) => mapKey(error));
   const numbers = [priority, addedAt, finishedAt, attemptsMade, stalls, deferrals, detailOf(state, record.rank, record.tiebreak)];
-  return [...texts, keyOf(record.key), ...numbers, wasStalled, holdsSlot, record.startedAt > 0, ...errors];
+  return [...texts, keyOf(record.key), ...numbers, wasStalled, holdsSlot, record.isCharged, record.startedAt > 0, ...errors];
 }
 
 function describeModeled(job: ModelJob, isTight: boolean): unknown[] {
@@ -186,6 +189,7 @@ function describeModeled(job: ModelJob, isTight: boolean): unknown[] {
     ...numbers,
     wasStalled,
     holdsSlot,
+    job.isCharged,
     job.hasStarted,
     ...errors,
   ];

@@ -12,6 +12,7 @@ import {
   type QueueCommand,
   type ScheduleStep,
   type Settlement,
+  type AddCommand,
 } from "../commands/queue-command.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
 import type { SkipReason } from "../state/stored-schedules.ts";
@@ -36,7 +37,9 @@ export interface ModelJob {
   readonly key: string;
   hasStarted: boolean;
   holdsSlot: boolean;
-  /** Whether another job has taken its debounce key. */
+  /** Whether it was added to its group while the backlog was more than half full. */
+  isCharged: boolean;
+  /** Whether another job has taken its debounce key, or its unique key while it was being canceled. */
   isSuperseded: boolean;
   progress: string;
   state: ModelState;
@@ -62,6 +65,7 @@ interface ModelWorker {
 
 interface ModelSchedule {
   definition: Uint8Array;
+  isPaused: boolean;
   /** Undefined after a change, until the machine's choice is adopted. */
   version: number | undefined;
   dueAt: number;
@@ -107,6 +111,11 @@ export class QueueModel {
   /** The coarsest rounding of those readings. */
   #roundingMs = 0;
   #counter = 0;
+  readonly featureLevel: number;
+
+  constructor(featureLevel: number) {
+    this.featureLevel = featureLevel;
+  }
 
   /** Returns the jobs in the order in which they leave this state. Running jobs are in the order of their tokens. */
   list(state: ModelState): ModelJob[] {
@@ -128,7 +137,7 @@ export class QueueModel {
   keys(): string[] {
     const holders = [...this.jobs.values()].filter(
       (job) =>
-        (job.key.startsWith("unique") && !isFinished(job)) ||
+        (job.key.startsWith("unique") && !isFinished(job) && !job.isSuperseded) ||
         (job.key.startsWith("debounce") && job.state !== "completed" && !job.isSuperseded),
     );
     return [...new Set([...holders.map(({ key }) => key), ...this.throttles.keys()])].sort();
@@ -173,11 +182,19 @@ export class QueueModel {
     switch (command.kind) {
       case "add": {
         const settings = { ...this.settings, ...command.settings };
-        const isFull = [...this.jobs.values()].filter(isInBacklog).length >= settings.maxBacklog;
+        const free = settings.maxBacklog - this.#backlog();
+        const charged = [...this.jobs.values()].filter((each) => each.isCharged && each.group === mapKey(command.group)).length;
+        const isFull = free <= 0 || (this.#isCrowded(settings) && charged >= free);
         const duplicate = this.#findDuplicate(command, settings);
         const stored = duplicate && this.jobs.get(duplicate.id);
         const isExempt = isInTxn ? stored !== undefined && isInBacklog(stored) : duplicate !== undefined;
         return isFull && !isExempt && this.#findReplaceable(keyOf(command.key)) === undefined ? "maxBacklog" : undefined;
+      }
+      case "pauseSchedule":
+      case "runSchedule": {
+        if (this.featureLevel < 2) return "malformed";
+        const schedule = this.schedules.get(mapKey(command.name));
+        return schedule && command.kind === "runSchedule" ? this.check(addOf(schedule, command.jobId), false) : undefined;
       }
       case "exchange":
         if (isInTxn) return this.#checkClaim(command.lease, command.settlements[0]!);
@@ -188,7 +205,7 @@ export class QueueModel {
         return job !== undefined && isRunning(job) && isSelected(job, command.lists) ? "jobActive" : undefined;
       case "retry": {
         if (job?.state !== "failed" && job?.state !== "canceled") return undefined;
-        const isTaken = job.key.startsWith("unique") && this.#unfinishedWith(job.key).length > 0;
+        const isTaken = job.key.startsWith("unique") && this.#unfinishedWith(job.key).some((each) => !this.#yields(each));
         return isTaken || job.isSuperseded ? "jobSuperseded" : undefined;
       }
       case "delete":
@@ -206,6 +223,7 @@ export class QueueModel {
     this.absorbedBy = "";
     if (command.settings !== undefined) this.#configure(command.settings);
     const succeeded = this.#run(command, hasSpace);
+    for (const schedule of this.schedules.values()) if (schedule.isPaused) schedule.dueAt = Infinity;
     this.groups.update();
     return succeeded;
   }
@@ -262,6 +280,20 @@ export class QueueModel {
         return this.#upsertSchedule(mapKey(command.name), command.definition);
       case "removeSchedule":
         return this.schedules.delete(mapKey(command.name));
+      case "pauseSchedule": {
+        const schedule = this.schedules.get(mapKey(command.name));
+        if (schedule?.isPaused === !command.isPaused) {
+          const times = { dueAt: this.wallMs, handledUntil: Math.max(this.wallMs, schedule.handledUntil) };
+          Object.assign(schedule, { isPaused: command.isPaused, version: undefined }, times);
+        }
+        return schedule !== undefined;
+      }
+      case "runSchedule": {
+        const schedule = this.schedules.get(mapKey(command.name));
+        if (schedule !== undefined && this.#add(addOf(schedule, command.jobId)))
+          Object.assign(schedule, { version: undefined, lastFiredAt: this.wallMs, lastJob: mapKey(command.jobId) });
+        return schedule !== undefined;
+      }
       case "advanceSchedule":
         return this.#advanceSchedule(command, hasSpace);
       case "delete":
@@ -281,11 +313,20 @@ export class QueueModel {
       if (duplicate.id !== id || !this.#isIdTaken(id, this.settings)) this.absorbedBy = duplicate.id;
       return false;
     }
+    const canceled = this.jobs.get(id);
+    if (canceled?.state === "canceling") {
+      const run = { ...canceled, id: `canceled-${canceled.token}`, key: "", payload: "", isCharged: false };
+      this.jobs.set(run.id, run);
+      this.#finish(canceled, "canceled");
+    }
     this.jobs.delete(id);
+    this.#takeUniqueKey(key);
+    const isCharged = added.group.length > 0 && this.#isCrowded(this.settings);
     const old = this.#findReplaceable(key);
     const isDebounced = key.startsWith("debounce");
     const isBlocked = old === undefined ? isDebounced && this.#unfinishedWith(key).length > 0 : old.state === "blocked";
-    const job = this.#create(old?.id ?? id, added, key, old?.addedAt ?? this.wallMs);
+    const job = this.#create(old?.id ?? id, added, key, old?.hasStarted === false ? old.addedAt : this.wallMs);
+    job.isCharged = isCharged;
     const delayMs = isDebounced ? Math.max(0, Math.min(added.delayMs, job.addedAt + added.keyMs - this.wallMs)) : added.delayMs;
     if (old !== undefined && delayMs === 0) job.order = old.order;
     if (isBlocked) this.#block(job, delayMs);
@@ -300,7 +341,7 @@ export class QueueModel {
     // oxfmt-ignore
     const job: ModelJob = {
       id, payload: mapKey(payload), priority, maxAttempts, maxStalls, addedAt, group: mapKey(group), key, hasStarted: false,
-      holdsSlot: false, isSuperseded: false, progress: "", state: "ready", order: 0, since: 0, dueAt: 0, finishedAt: 0, lease: "",
+      holdsSlot: false, isCharged: false, isSuperseded: false, progress: "", state: "ready", order: 0, since: 0, dueAt: 0, finishedAt: 0, lease: "",
       token: 0, attemptsMade: 0, stalls: 0, deferrals: 0, wasStalled: false, errors: [], result: "",
     };
     this.jobs.set(id, job);
@@ -312,6 +353,7 @@ export class QueueModel {
       if (!isFinished(job)) this.#finish(job, "canceled");
       this.jobs.delete(job.id);
     } else if (command.kind === "retry" && (job.state === "failed" || job.state === "canceled")) {
+      this.#takeUniqueKey(job.key);
       const counters = { attemptsMade: 0, stalls: 0, deferrals: 0, errors: [], wasStalled: false };
       this.#enqueue(Object.assign(job, { order: 0, finishedAt: 0, hasStarted: false }, counters), 0);
     } else if (command.kind === "promote" && job.state === "delayed") this.#enqueue(job, 0);
@@ -327,7 +369,7 @@ export class QueueModel {
     if (job.state === "canceling") return this.#finish(job, "canceled");
     if (outcome === "defer") job.deferrals++;
     if (outcome === "defer" || outcome === "release") {
-      this.#enqueue(job, delayMs);
+      this.#interrupt(job, delayMs);
       return "released";
     }
     if (outcome !== "giveUp" || value.length > 0) job.attemptsMade++;
@@ -335,12 +377,14 @@ export class QueueModel {
     else if (value.length > 0) job.errors.push(mapKey(value));
     if (outcome !== "fail" || job.attemptsMade >= job.maxAttempts)
       return this.#finish(job, outcome === "complete" ? "completed" : "failed");
-    this.#enqueue(job, delayMs);
+    this.#interrupt(job, delayMs);
     return "retried";
   }
 
   #finish(job: ModelJob, state: "completed" | "failed" | "canceled"): SettlementResult {
     const wasBlocked = job.state === "blocked";
+    if (job.id === `canceled-${job.token}`) this.jobs.delete(job.id);
+    job.isCharged = false;
     Object.assign(job, { state, since: ++this.#counter, finishedAt: this.wallMs, holdsSlot: false, isSuperseded: wasBlocked });
     const throttle = this.throttles.get(job.key);
     if (state === "canceled" && throttle?.job === job && throttle.until > this.wallMs) this.throttles.delete(job.key);
@@ -362,7 +406,15 @@ export class QueueModel {
     const old = this.schedules.get(name);
     if (old !== undefined && mapKey(old.definition) === mapKey(definition)) return false;
     const timetableOf = (bytes: Uint8Array): string => mapKey(decodeDefinition(bytes)!.timetable);
-    const history = { dueAt: 0, handledUntil: 0, lastFiredAt: 0, lastJob: "", skipped: 0, lastSkipReason: undefined };
+    const history = {
+      isPaused: false,
+      dueAt: 0,
+      handledUntil: 0,
+      lastFiredAt: 0,
+      lastJob: "",
+      skipped: 0,
+      lastSkipReason: undefined,
+    };
     const schedule = { ...history, ...old, definition, version: undefined };
     if (old === undefined || timetableOf(old.definition) !== timetableOf(definition))
       Object.assign(schedule, { dueAt: this.wallMs, handledUntil: Math.max(this.wallMs, schedule.handledUntil) });
@@ -373,10 +425,11 @@ export class QueueModel {
   #advanceSchedule({ name, version, jobId, handledUntil, dueAt, hasMissed }: ScheduleStep, hasSpace: boolean): boolean {
     const schedule = this.schedules.get(mapKey(name));
     if (schedule?.version !== version || handledUntil < schedule.handledUntil) return false;
-    const { allowsOverlap, job } = decodeDefinition(schedule.definition)!;
-    const add = { ...job, kind: "add", id: jobId, key: EMPTY, keyMs: 0, delayMs: 0 } as const;
+    const { allowsOverlap } = decodeDefinition(schedule.definition)!;
+    const add = addOf(schedule, jobId);
     const last = this.jobs.get(schedule.lastJob);
-    const overlaps = !allowsOverlap && last !== undefined && !isFinished(last) && handledUntil > schedule.lastFiredAt;
+    const overlaps =
+      !allowsOverlap && last !== undefined && !isFinished(last) && !this.#yields(last) && handledUntil > schedule.lastFiredAt;
     const isFull = !hasSpace || this.check(add, false) !== undefined;
     const skipReason = jobId.length === 0 ? undefined : overlaps ? "overlap" : isFull ? "full" : undefined;
     if (jobId.length > 0 && skipReason === undefined) {
@@ -401,9 +454,27 @@ export class QueueModel {
     }
   }
 
-  #interrupt(job: ModelJob): void {
-    if (job.state === "canceling") this.#finish(job, "canceled");
-    else this.#enqueue(job, 0);
+  #interrupt(job: ModelJob, delayMs = 0): void {
+    const isStale = this.featureLevel >= 2 && this.#unfinishedWith(job.key).some(({ state }) => state === "blocked");
+    if (job.state === "canceling" || isStale) this.#finish(job, "canceled");
+    else this.#enqueue(job, delayMs);
+  }
+
+  /** Returns whether the job has been canceled, and gives way to new ones. */
+  #yields({ state }: ModelJob): boolean {
+    return this.featureLevel >= 2 && (state === "canceling" || state === "canceled");
+  }
+
+  #takeUniqueKey(key: string): void {
+    if (key.startsWith("unique")) for (const canceling of this.#unfinishedWith(key)) canceling.isSuperseded = true;
+  }
+
+  #backlog(): number {
+    return [...this.jobs.values()].filter(isInBacklog).length;
+  }
+
+  #isCrowded({ maxBacklog }: StoredSettings): boolean {
+    return this.featureLevel >= 2 && 2 * (this.#backlog() + 1) > maxBacklog;
   }
 
   /** A new window applies to the claims that are within the old one. */
@@ -421,7 +492,7 @@ export class QueueModel {
 
   #isIdTaken(id: string, settings: StoredSettings): boolean {
     const job = this.jobs.get(id);
-    return job !== undefined && !this.isExpired(job, settings);
+    return job !== undefined && !this.isExpired(job, settings) && (!this.#yields(job) || id === `canceled-${job.token}`);
   }
 
   #unfinishedWith(key: string): ModelJob[] {
@@ -431,17 +502,19 @@ export class QueueModel {
   #findDuplicate(added: NewJob, settings: StoredSettings): ModelJob | undefined {
     const [id, key] = [mapKey(added.id), keyOf(added.key)];
     if (this.#isIdTaken(id, settings)) return this.jobs.get(id);
-    if (key.startsWith("unique")) return this.#unfinishedWith(key)[0];
+    if (key.startsWith("unique")) return this.#unfinishedWith(key).find((job) => !this.#yields(job));
     const throttle = this.throttles.get(key);
-    return throttle !== undefined && throttle.until > this.wallMs ? throttle.job : undefined;
+    if (throttle === undefined || throttle.until <= this.wallMs) return undefined;
+    return throttle.job.state === "canceling" && this.#yields(throttle.job) ? undefined : throttle.job;
   }
 
   #findReplaceable(key: string): ModelJob | undefined {
-    return key.startsWith("debounce") ? this.#unfinishedWith(key).find((job) => !job.hasStarted) : undefined;
+    const isReplaceable = (job: ModelJob): boolean => (this.featureLevel >= 2 ? !isRunning(job) : !job.hasStarted);
+    return key.startsWith("debounce") ? this.#unfinishedWith(key).find(isReplaceable) : undefined;
   }
 
   #findClaimed(lease: string, { id, token }: Pick<Settlement, "id" | "token">): ModelJob | undefined {
-    const job = this.jobs.get(mapKey(id));
+    const job = this.jobs.get(`canceled-${token}`) ?? this.jobs.get(mapKey(id));
     return job !== undefined && isRunning(job) && job.lease === lease && job.token === token ? job : undefined;
   }
 
@@ -461,6 +534,10 @@ export class QueueModel {
     job.holdsSlot &&= delayMs > 0 && this.groups.limitsOf(job.group).concurrency === 1;
     job.state = delayMs > 0 ? "delayed" : job.group === "" ? this.lineOf(job) : "grouped";
   }
+}
+
+function addOf({ definition }: ModelSchedule, id: Uint8Array): AddCommand {
+  return { ...decodeDefinition(definition)!.job, kind: "add", id, key: EMPTY, keyMs: 0, delayMs: 0 };
 }
 
 function isSelected({ state }: ModelJob, lists: number): boolean {

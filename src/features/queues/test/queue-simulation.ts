@@ -36,12 +36,15 @@ import { isFinished, MODEL_STATES, QueueModel } from "./queue-model.ts";
 import { QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
 
 export interface QueueSimulationOptions {
   readonly seed: number;
   readonly steps: number;
   /** Sets a small quota, and limits on a prefix and a user. */
   readonly isTight: boolean;
+  /** Of all entries. Defaults to the highest. */
+  readonly featureLevel?: number;
 }
 
 /** One is a prefix of another, and one lies outside the limits. */
@@ -69,7 +72,8 @@ class QueueSimulation {
   readonly #generator: QueueCommandGenerator;
   #machine = newMachine();
   #replica = newMachine();
-  readonly #models = new Map(PREFIXES.map((prefix) => [prefix, new QueueModel()]));
+  readonly #featureLevel: number;
+  readonly #models: ReadonlyMap<string, QueueModel>;
   readonly #comparisons = new Map<string, QueueComparison>();
   readonly #leases = new Map<string, { readonly ttlMs: number; dueMs: number }>();
   /** The queues whose waiting workers the last entry would have woken. */
@@ -90,6 +94,8 @@ class QueueSimulation {
 
   constructor(options: QueueSimulationOptions) {
     this.#options = options;
+    this.#featureLevel = options.featureLevel ?? FEATURE_LEVEL;
+    this.#models = new Map(PREFIXES.map((prefix) => [prefix, new QueueModel(this.#featureLevel)]));
     this.#random = new SimRandom(options.seed);
     this.#generator = new QueueCommandGenerator(this.#random, this.#random.pick([6, 15, 40]));
     for (const [prefix, model] of this.#models)
@@ -103,6 +109,7 @@ class QueueSimulation {
       onJobEnded: (prefix, id) => void comparisons.get(prefix)!.endedJobs.add(mapKey(id)),
       onJobChanged: (prefix, id) => void comparisons.get(prefix)!.changedJobs.add(mapKey(id)),
       onRunCanceled: (prefix) => void (comparisons.get(prefix)!.hasCanceledRun = true),
+      onScheduleSkipped: () => {},
       onActivity: () => {},
       awaitsJobs: () => true,
     };
@@ -334,7 +341,7 @@ class QueueSimulation {
 
   #apply(build: Build, fields: Partial<MachineEntry> = {}): ResultReader {
     const machine = this.#machine;
-    const entry = { ...nextEntry(machine, build, this.#clockMs), ...fields };
+    const entry = { ...nextEntry(machine, build, this.#clockMs), featureLevel: this.#featureLevel, ...fields };
     const idle = PREFIXES.filter((prefix) => !isClaimable(machine, prefix));
     this.#notified.clear();
     machine.begin(entry, true);

@@ -121,22 +121,24 @@ export class SoakTenants {
   }
 
   /** Tokens order the claims, even if a paused process starts its handler late. */
-  #onStarted({ id, data: { after }, progress }: QueueJob<TenantJob>, { token }: QueueJobContext): void {
+  #onStarted({ id, data: { after, version }, progress }: QueueJob<TenantJob>, { token }: QueueJobContext): void {
     const checker = this.#checker;
     const isLast = token < (this.#successorTokens.get(id) ?? Infinity);
     const isNext = after === undefined || token > (this.#tokens.get(after) ?? 0);
     checker.check(isLast && isNext, "group order", `job ${id} was claimed out of order`);
     this.#tokens.set(id, Math.max(token, this.#tokens.get(id) ?? 0));
     if (after !== undefined) this.#successorTokens.set(after, Math.min(token, this.#successorTokens.get(after) ?? token));
-    const checkpoint = this.#checkpoints.get(id) ?? token;
+    // A debounced job that is replaced keeps its ID, but not its progress.
+    const checkpoint = this.#checkpoints.get(`${id} ${version}`) ?? token;
     if (checkpoint >= token) return;
     checker.check(Number(progress) >= checkpoint, "checkpoint", `job ${id} resumed at ${String(progress)}, not ${checkpoint}`);
     checker.count("checkpoints resumed");
   }
 
-  async #saveCheckpoint({ id }: QueueJob, { token, setProgress }: QueueJobContext): Promise<void> {
+  async #saveCheckpoint({ id, data }: QueueJob<TenantJob>, { token, setProgress }: QueueJobContext): Promise<void> {
+    const key = `${id} ${data.version}`;
     await setProgress(token);
-    this.#checkpoints.set(id, Math.max(token, this.#checkpoints.get(id) ?? 0));
+    this.#checkpoints.set(key, Math.max(token, this.#checkpoints.get(key) ?? 0));
   }
 
   async #checkActiveJobs(queue: Queue<TenantJob>): Promise<void> {

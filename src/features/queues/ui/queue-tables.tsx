@@ -94,17 +94,21 @@ export function Groups({ queue, settings, canWrite }: QueueProps) {
   );
 }
 
+const SKIP_LABELS = { overlap: "job unfinished", full: "queue full", missed: "missed" };
+
 export function Schedules({ queue, canWrite }: QueueProps) {
   const columns = ["Schedule", "When", "Group", "Next job", "Last job", "#Skipped", ""];
   const example = 'await queue.upsertSchedule("weekly", "0 9 * * 1", data)';
   return (
     <Listing queue={queue} name="jobSchedules" label="schedules" columns={columns} example={example}>
       {({ schedules }) =>
-        schedules.map(({ name, data, when, timeZone = "UTC", group, nextAt, lastJobId, skipped, lastSkipReason }) => {
-          const remove = () => call("removeJobSchedule", { ...queue, schedule: name }).then(() => `Removed ${showName(name)}`);
+        schedules.map(({ name, data, when, timeZone = "UTC", group, isPaused, nextAt, lastJobId, skipped, lastSkipReason }) => {
+          const target = { ...queue, schedule: name };
+          const toggle = () => call("pauseJobSchedule", { ...target, isPaused: !isPaused });
+          const remove = () => call("removeJobSchedule", target).then(() => `Removed ${showName(name)}`);
           const confirm = (
             <Dialog title={`Remove ${showName(name)}?`} confirm="Remove" isDestructive action={remove}>
-              <p>Its jobs remain. An application that upserts the schedule creates it again.</p>
+              <p>Its jobs remain. An application that upserts or declares the schedule creates it again.</p>
             </Dialog>
           );
           return (
@@ -125,14 +129,24 @@ export function Schedules({ queue, canWrite }: QueueProps) {
                 )}
               </td>
               <GroupCell queue={queue} group={group} />
-              <td data-label="Next job">
-                <RelativeTime time={nextAt} />
-              </td>
+              <td data-label="Next job">{isPaused ? <Badge tone="warn">paused</Badge> : <RelativeTime time={nextAt} />}</td>
               <td data-label="Last job">{lastJobId ? <a href={linkToQueue(queue, { job: lastJobId })}>Open</a> : "–"}</td>
               <Num label="Skipped">
-                {formatCount(skipped)} {lastSkipReason && <small>last: {lastSkipReason}</small>}
+                {formatCount(skipped)} {lastSkipReason && <Badge tone="warn">{SKIP_LABELS[lastSkipReason]}</Badge>}
               </Num>
-              <td class="actions">{canWrite && <DialogButton opens={confirm}>Remove</DialogButton>}</td>
+              <td class="actions">
+                {canWrite && (
+                  <>
+                    <ActionButton action={() => call("runJobSchedule", target)} done={`Added a job of ${showName(name)}`}>
+                      Run now
+                    </ActionButton>{" "}
+                    <ActionButton action={toggle} done={`${isPaused ? "Resumed" : "Paused"} ${showName(name)}`}>
+                      {isPaused ? "Resume" : "Pause"}
+                    </ActionButton>{" "}
+                    <DialogButton opens={confirm}>Remove</DialogButton>
+                  </>
+                )}
+              </td>
             </tr>
           );
         })

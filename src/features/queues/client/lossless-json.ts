@@ -1,0 +1,43 @@
+/** Encodes the application's values, and rejects those that JSON would change without a trace. */
+import { types } from "node:util";
+import { describeValue } from "../../../client/validation.ts";
+import { EncodedValue, encodeValue } from "./job-records.ts";
+
+/** Like encodeValue(). What toJSON() returns, such as the ISO string of a Date, counts as intended. */
+export function encodeLossless(value: unknown): Uint8Array {
+  // This rejects cycles first.
+  const bytes = encodeValue(value);
+  const loss = value instanceof EncodedValue ? undefined : findLoss(value);
+  if (loss === undefined) return bytes;
+  const where = loss.path.length === 0 ? "" : ` at ${loss.path.join(".")}`;
+  throw new TypeError(`${describeValue(loss.value)}${where} would be lost; convert it to an array, object, string or number`);
+}
+
+function findLoss(given: unknown): { readonly value: unknown; readonly path: string[] } | undefined {
+  if (typeof given === "string" || typeof given === "boolean" || given === undefined || given === null) return undefined;
+  // A Buffer has a toJSON(), but nothing converts its result back.
+  if (typeof given === "object" && "toJSON" in given && typeof given.toJSON === "function" && !ArrayBuffer.isView(given)) {
+    const json: unknown = given.toJSON();
+    if (json === undefined || (json === null && types.isDate(given))) return { value: given, path: [] };
+    if (json !== given) return findLoss(json);
+  }
+  if (typeof given !== "object")
+    return Number.isFinite(given) || typeof given === "bigint" ? undefined : { value: given, path: [] };
+  const isArray = Array.isArray(given);
+  if (!isArray && !isRecord(given)) return { value: given, path: [] };
+  for (const key of isArray ? given.keys() : Object.keys(given)) {
+    const member = (given as Record<string, unknown>)[key];
+    const loss = member === undefined && isArray ? { value: member, path: [] } : findLoss(member);
+    if (loss !== undefined) return { value: loss.value, path: [String(key), ...loss.path] };
+  }
+  return undefined;
+}
+
+/** An instance of a class counts, unless it is built in or keeps all of its data behind getters. */
+function isRecord(value: object): boolean {
+  const prototype: unknown = Object.getPrototypeOf(value);
+  if (prototype === Object.prototype || prototype === null) return true;
+  if (Object.prototype.toString.call(value) !== "[object Object]") return false;
+  const isGetter = ([name, member]: [string, PropertyDescriptor]): boolean => "get" in member && name !== "__proto__";
+  return Object.keys(value).length > 0 || !Object.entries(Object.getOwnPropertyDescriptors(prototype)).some(isGetter);
+}

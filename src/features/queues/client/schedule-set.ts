@@ -1,0 +1,124 @@
+/**
+ * Keeps a queue's declared schedules equal to the union of what its live replicas declare (decision 159). Each replica lists
+ * its names under a lease, and periodically repairs any difference, so no race between replicas has a lasting effect.
+ */
+import type { BackgroundOptions } from "../../../client/background-work.ts";
+import { toRecipeLease } from "../../../client/scope/scope.ts";
+import { Supervisor } from "../../../client/supervision/supervisor.ts";
+import { EngineError } from "../../../errors.ts";
+import { decodeJson } from "../../../host/text.ts";
+import type { QueueContext } from "./queue-options.ts";
+import { toNameBytes } from "./queue-pages.ts";
+import type { Lease } from "../../../client/lease.ts";
+
+/** A schedule is removed once two rounds in a row have found it undeclared. That outlasts a replica's change of lease. */
+const SCHEDULE_SET_ROUND_MS = 10_000;
+/** Below the queue's prefix: a key per replica, and one with the names of all schedules that a declaration may have stored. */
+const SCHEDULE_SET_PREFIX = "declared-schedules/";
+export const DECLARED_NAMES_KEY: string = `${SCHEDULE_SET_PREFIX}all`;
+
+/** Stores a schedule if it is missing, or with `mayReplace` if it differs. */
+export type ScheduleWriter = (mayReplace: boolean, signal: AbortSignal) => Promise<void>;
+
+export class ScheduleSet extends Supervisor {
+  /** Settles with the first round. An error closes the set, unless the store is full: replicas must still start then. */
+  readonly started: Promise<void>;
+  readonly #queue: QueueContext;
+  readonly #writers: ReadonlyMap<string, ScheduleWriter>;
+  #starting: { resolve(): void; reject(error: unknown): void } | undefined;
+
+  constructor(queue: QueueContext, writers: ReadonlyMap<string, ScheduleWriter>, options: BackgroundOptions) {
+    super(queue.scope, "scheduleSet", queue.name, options);
+    this.#queue = queue;
+    this.#writers = writers;
+    this.started = new Promise((resolve, reject) => (this.#starting = { resolve, reject }));
+    this.start(["scheduleSet", queue.scope.namespace, queue.name]);
+    // A framework may hold back background work until the code that awaits this has returned.
+    if (queue.scope.heldUntil !== undefined) this.#onStarted();
+  }
+
+  protected isRunning(): boolean {
+    return this.#starting === undefined;
+  }
+
+  protected override cleanUp(): void {
+    this.#onStarted();
+  }
+
+  protected async runTenure(): Promise<void> {
+    const { client, host } = this.scope;
+    const { stopping } = this.shutdown;
+    let lease: Lease | undefined;
+    try {
+      lease = await client.lease(toRecipeLease(host, { ttlMs: host.ttlMs, signal: stopping.signal }));
+      await this.#declare(lease);
+    } catch (error) {
+      if (this.#starting !== undefined && !EngineError.is(error, "NO_SPACE") && !stopping.isCancelled()) {
+        this.#starting.reject(error);
+        void this.close();
+      }
+      this.#onStarted();
+      throw error;
+    } finally {
+      await lease?.close();
+    }
+  }
+
+  #onStarted(): void {
+    this.#starting?.resolve();
+    this.#starting = undefined;
+  }
+
+  async #declare(lease: Lease): Promise<void> {
+    const { client, host } = this.scope;
+    const { stopping } = this.shutdown;
+    const { signal } = stopping;
+    // A key that is named after its lease would be listed as a lock.
+    const key = `${this.#queue.prefix}${SCHEDULE_SET_PREFIX}by-${lease.id}`;
+    const { revision } = await client.put(key, JSON.stringify([...this.#writers.keys()]), { lease, signal });
+    // After an outage, the other replicas need time to register again.
+    for (let undeclared = this.#starting ? undefined : new Set<string>(); !stopping.isCancelled();) {
+      undeclared = await this.#reconcile(key, revision, undeclared);
+      this.#onStarted();
+      await stopping.sleep(host.clock, SCHEDULE_SET_ROUND_MS);
+    }
+  }
+
+  /** Returns the names that no replica declares. It removes those that are also in `before`, or without that, all of them. */
+  async #reconcile(ownKey: string, minRevision: number, before: ReadonlySet<string> | undefined): Promise<Set<string>> {
+    const { prefix, calls } = this.#queue;
+    const { client } = this.scope;
+    const { signal } = this.shutdown.stopping;
+    const key = prefix + DECLARED_NAMES_KEY;
+    const { kvs } = await client.range({ prefix: prefix + SCHEDULE_SET_PREFIX }, { minRevision, signal });
+    if (!kvs.some((kv) => kv.key === ownKey))
+      throw new EngineError("LOST", `the key ${ownKey} has expired or was deleted`, { resource: "lease", name: ownKey });
+    const stored = kvs.find((kv) => kv.key === key);
+    const replicas = kvs.filter((kv) => kv !== stored).toSorted((a, b) => a.createRevision - b.createRevision);
+    // The newest replica that declares a name defines its schedule.
+    const owners = new Map(replicas.flatMap((kv) => namesIn(kv.value).map((name) => [name, kv.key] as const)));
+    const undeclared = new Set(namesIn(stored?.value).filter((name) => !owners.has(name)));
+    for (const name of undeclared) {
+      if (before?.has(name) === false) continue;
+      if (await calls.run({ kind: "removeSchedule", name: toNameBytes(name, "name") }, { signal }))
+        this.scope.host.log?.({ level: "info", message: "removed an undeclared schedule", fields: { queue: this.name, name } });
+      undeclared.delete(name);
+    }
+    // The names are recorded before their schedules are stored, so that a crash cannot leave one behind.
+    const value = JSON.stringify([...owners.keys(), ...undeclared].toSorted());
+    const compare = [{ key, modRevision: stored?.modRevision ?? 0 }];
+    if (
+      value !== (stored?.text() ?? "[]") &&
+      !(await client.txn({ compare, success: [{ put: key, value }] }, { signal })).succeeded
+    )
+      return await this.#reconcile(ownKey, minRevision, before);
+    await Promise.all(Array.from(this.#writers, ([name, write]) => write(owners.get(name) === ownKey, signal)));
+    return undeclared;
+  }
+}
+
+/** Whoever may write to the queue can store anything in these keys. */
+function namesIn(value: Uint8Array | undefined): string[] {
+  const names: unknown = value && decodeJson(value);
+  return Array.isArray(names) ? names.filter((name): name is string => typeof name === "string") : [];
+}
