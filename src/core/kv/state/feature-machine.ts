@@ -17,7 +17,7 @@ export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
 /** The state at the current entry and command. */
 export interface RecordContext {
   readonly data: MvccStore;
-  /** The entry's feature level. */
+  /** The entry's level (feature-levels.ts). */
   readonly featureLevel: number;
   /** The lease clock reading. */
   readonly clockMs: number;
