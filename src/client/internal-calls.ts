@@ -15,6 +15,7 @@ import { withUnrefTimers } from "../host/clock.ts";
 import { encodeJson, decodeJson } from "../host/text.ts";
 import type { Tracing } from "../host/tracing.ts";
 import { ANY_STALENESS } from "../protocol/messages.ts";
+import type { LocalReads } from "./data/reads.ts";
 
 /** Interval at which a caller polls for a change while its member has no capacity for another long poll. */
 const LOOKUP_POLL_INTERVAL_MS = 1_000;
@@ -44,6 +45,8 @@ export interface Placement {
 /** A long poll times out `waitMs` later than other calls. */
 export interface LookupOptions extends CallOptions {
   readonly waitMs?: number;
+  /** "lease" is only for the records of a family that declares `isLeased`. Defaults to a linearizable read. */
+  readonly consistency?: "linearizable" | "lease" | undefined;
 }
 
 const readWasDeleted = ({ deleted }: ResultReader): boolean => deleted > 0;
@@ -52,6 +55,8 @@ const readPlacement = ({ revision, counter }: ResultReader): Placement => ({ rev
 /** One per identity. Keys and prefixes address the whole store, even in a namespace. */
 export class InternalCalls {
   readonly context: SenderContext;
+  /** Set if the caller may read the node's memory, which a user or a remote client may not. */
+  reads: Pick<LocalReads, "readLeased"> | undefined;
   /** Puts a key, and counts the others that have the same prefix up to its last slash. */
   readonly putCandidate: (key: string, value: Value, lease: LeaseId, timeoutMs: number) => Promise<Placement>;
   /** Deletes a key if it has this create revision and lease, and resolves with whether it did. */
@@ -79,7 +84,7 @@ export class InternalCalls {
     const enrichError = (error: EngineError): EngineError =>
       withDeniedKeys(withPrefixNames(error, [prefix]), () => recordPermissions(family, prefix, command));
     return context.command(
-      { signal, timeoutMs: context.timeout(options?.timeoutMs, signal), enrichError },
+      { signal, timeoutMs: context.timeout(options?.timeoutMs, signal), isLeased: family.declaration.isLeased, enrichError },
       (batch) => batch.record(family, prefix, command),
       (body) => {
         const result = family.declarationOf<Kind>(command.kind).result(body);
@@ -92,14 +97,14 @@ export class InternalCalls {
   }
 
   /**
-   * Reads the records under `key`, linearizably. With `waitMs`, the node may wait that long for the query's condition. If it
+   * Reads the records under `key`. With `waitMs`, the node may wait that long for the query's condition. If it
    * has no capacity for another long poll, the lookup is made after a short delay instead.
    */
   async lookUp(key: Uint8Array, query: object, options: LookupOptions = {}): Promise<Uint8Array> {
     const { context } = this;
     const { signal, waitMs = 0 } = options;
     const timeoutMs = Math.min(Number.MAX_SAFE_INTEGER, context.timeout(options.timeoutMs, signal) + waitMs);
-    const freshness = { consistency: "linearizable", minRevision: 0 } as const;
+    const freshness = { consistency: options.consistency ?? "linearizable", minRevision: 0 } as const;
     const lookup = { kind: "lookup", key, query: encodeJson(query), waitMs, ...freshness } as const;
     const response = context.request<"listing">({ signal, timeoutMs }, lookup);
     try {

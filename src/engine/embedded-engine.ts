@@ -9,7 +9,7 @@ import { EngineError } from "../errors.ts";
 import { type Clock, raceTimer } from "../host/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Random } from "../host/random.ts";
-import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
+import type { FromNode, NodePort, Opened, SharedMemory } from "../protocol/messages.ts";
 import { createAuditLog } from "./audit/audit-writer.ts";
 import type { EngineCloseOptions, Engine } from "./engine.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
@@ -42,6 +42,7 @@ import { traceOperations } from "../client/traced-operations.ts";
 import { findTracing } from "../host/node-tracing.ts";
 import { InternalCalls } from "../client/internal-calls.ts";
 import { assert } from "../core/assert.ts";
+import type { LocalReads } from "../client/data/reads.ts";
 
 /** A blocked destination of the audit log must not use up `closeTimeoutMs`. */
 const AUDIT_FLUSH_MS_MAX = 1_000;
@@ -137,7 +138,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     this.#core = core;
     const threadReporter = startThreadReporter(context, reads);
     this.#sharing = settings.sharing;
-    reads.shared = opened.shared && new SharedTableReader(opened.shared);
+    if (opened.shared !== undefined) share(reads, opened.shared);
     const audit =
       settings.audit &&
       createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...record) => status.log("warn", ...record) });
@@ -169,7 +170,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       deadline: new CloseDeadline(clock, settings),
       ...settings.sharing?.recipes,
     };
-    this.#scope = addRecipes(this, host, { internalCalls: new InternalCalls(context, tracing) });
+    const internalCalls = new InternalCalls(context, tracing);
+    internalCalls.reads = reads;
+    this.#scope = addRecipes(this, host, { internalCalls });
     exposeInternals(this, {
       settings,
       ...core,
@@ -192,10 +195,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
         if (["failed", "removed", "closed"].includes(message.status.state.kind)) this.#onStopped(this.health().reasons.join());
         return;
       case "shared":
-        core.reads.shared = new SharedTableReader(message.shared);
-        return;
+        return share(core.reads, message.shared);
       case "sharedGrowth":
-        return core.reads.shared?.add(message.growth);
+        return (message.table === "keys" ? core.reads.shared : core.reads.sharedRecords)?.add(message.growth);
       case "inspect": {
         const limits = this.#authCache.rateLimiter.withUsage(message.inspection.limits);
         return core.receive({ ...message, inspection: { ...message.inspection, limits } });
@@ -311,4 +313,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       this.#core.status.log("warn", "failed to leave the cluster", { reason: String(error) });
     }
   }
+}
+
+function share(reads: LocalReads, { keys, records }: SharedMemory): void {
+  reads.shared = new SharedTableReader(keys);
+  reads.sharedRecords = records && new SharedTableReader(records);
 }

@@ -18,6 +18,8 @@ import { nodeStoppedError, divergedError } from "./shutdown.ts";
 import { type InspectionSources, inspect } from "./inspection.ts";
 import type { DiagnosticsCalls } from "./diagnostics/diagnostics-calls.ts";
 import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
+import type { PendingWrite } from "./consensus/proposals.ts";
+import type { ReadLeases } from "./consensus/read-leases.ts";
 
 /**
  * The granularity of call deadlines, so that thousands of pending calls are scanned infrequently.
@@ -26,6 +28,7 @@ const CALL_EXPIRY_INTERVAL_MS = 20;
 
 export interface CallRouterOptions extends InspectionSources {
   readonly reads: Reads;
+  readonly readLeases: ReadLeases;
   readonly transfers: LeadershipTransfers;
   readonly diagnostics: DiagnosticsCalls;
   /** Every component that may hold pending calls. */
@@ -97,8 +100,11 @@ export class CallRouter {
   }
 
   /** Calls `serve` once the state is recent enough. Reads wait for bootstrap, because the empty state is no valid result. */
-  read({ call, consistency, minRevision, maxStalenessMs, timeoutMs }: ReadCall, now: number, serve: () => void): void {
-    this.#options.reads.add({ call, consistency, minRevision, maxStalenessMs, timeoutMs, deadline: now + timeoutMs, serve });
+  read(read: ReadCall & { readonly kind?: string }, now: number, serve: () => void): void {
+    const { call, consistency, minRevision, maxStalenessMs, timeoutMs } = read;
+    const { reads, readLeases } = this.#options;
+    const index = read.kind === "lookup" && consistency === "lease" ? readLeases.use(now) : undefined;
+    reads.add({ call, consistency, minRevision, maxStalenessMs, timeoutMs, deadline: now + timeoutMs, serve }, index);
     this.#expireBy(now + timeoutMs);
   }
 
@@ -108,10 +114,13 @@ export class CallRouter {
   }
 
   /** Delivers the results of a write to its caller, or to the component that issued it. */
-  onWritten(call: CallId, results: Uint8Array): void {
+  onWritten(write: PendingWrite, results: Uint8Array): void {
+    const { call } = write;
+    const { state, post } = this.#context;
     if (call < 0) return this.#internalWrites.take(call)?.done(results);
-    this.#context.post({ kind: "written", call, results });
-    this.#context.state.onResultsSent?.(call, results.length);
+    if (state.kv?.wroteLeasedRecords === true) this.#options.readLeases.hold(call, results, write);
+    else post({ kind: "written", call, results });
+    state.onResultsSent?.(call, results.length);
   }
 
   /** Fails a pending write or read. */

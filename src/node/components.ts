@@ -40,6 +40,8 @@ import { RaftSnapshots } from "./persistence/raft-snapshots.ts";
 import type { StoreProgress } from "./persistence/stored-state.ts";
 import { createMessageRouter } from "../features/node.ts";
 import type { MessageRouter } from "./feature-hooks.ts";
+import { ReadLeases } from "./consensus/read-leases.ts";
+import { FRAME_READ_LEASE } from "./frames/read-lease-frames.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
@@ -117,6 +119,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     onIndexRequested: (call) => monitor.onSubmitted(call, 0),
     onIndexKnown: (call) => monitor.onReadIndex(call),
   });
+  const readLeases = new ReadLeases(context, (call, at, serve) => calls.read(call, at, serve));
   const output = new RaftOutput(context, reads, snapshots, monitor);
   monitor.writingSince = () => output.writingSince;
   const transfers = new LeadershipTransfers(context, (call, timeoutMs, done) =>
@@ -153,6 +156,9 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     fullDisk,
     new SlowDiskTransfer(context, output, spaceAlarms),
     priorities,
+    readLeases,
+    // A leader serves its own request for a read lease.
+    reads,
     // Flush whatever the components above have proposed or requested since.
     output,
     snapshots,
@@ -162,13 +168,24 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   ];
   const parts = [...beforeApplying, ...afterApplying, channels];
   const shared = { proposals, reads, status, monitor, channels, parts };
-  const calls: CallRouter = new CallRouter(context, { ...shared, membership, transfers, quota, backup, diagnostics, now, close });
+  const calls: CallRouter = new CallRouter(context, {
+    ...shared,
+    readLeases,
+    membership,
+    transfers,
+    quota,
+    backup,
+    diagnostics,
+    now,
+    close,
+  });
 
   const frameHandlers: FrameHandlers = {
     ...membership.frameHandlers,
     [FRAME_FORWARD]: (from, bytes, raft) => proposals.forwarded.receive(from, bytes, raft),
     [FRAME_FORWARD_ACK]: (_from, bytes) => proposals.onForwardAck(bytes),
     [FRAME_FORWARD_PROBE]: (from, bytes, raft) => proposals.forwarded.onProbe(from, bytes, raft),
+    [FRAME_READ_LEASE]: (from, bytes, raft, at) => readLeases.onFrame(from, bytes, raft, at),
     [FRAME_SNAPSHOT_BEGIN]: (from, bytes, raft) => snapshots.onBegin(from, bytes, raft),
     [FRAME_SNAPSHOT_CHUNK]: (from, bytes) => snapshots.onChunk(from, bytes),
     [FRAME_SNAPSHOT_ACK]: (from, bytes, _raft, at) => snapshots.onAck(from, bytes, at),

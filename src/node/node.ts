@@ -314,7 +314,7 @@ export class Node {
       callOf: (header) => {
         const call = proposals.findCall(header);
         if (call !== undefined) this.#components.status.recordCaughtUpRevision();
-        return call;
+        return call?.call;
       },
       getDelivery: (header) => proposals.getDelivery(header),
       onResults: (header, results) => {

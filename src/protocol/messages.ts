@@ -118,7 +118,8 @@ export type ToNode =
     })
   /**
    * Reads the unversioned records under the prefix `key`, and responds with a "listing". `query` is JSON
-   * (queue-lookups.ts, limiter-lookups.ts). The node may wait up to `waitMs` for the query's condition.
+   * (queue-lookups.ts, limiter-lookups.ts). The node may wait up to `waitMs` for the query's condition. With
+   * the consistency "lease", which is only for leased records, the node uses its read lease.
    */
   | (ReadCall & {
       readonly kind: "lookup";
@@ -420,14 +421,14 @@ export type FromNode =
   | {
       readonly kind: "opened";
       readonly status: NodeStatus;
-      readonly shared: SharedTableHandle | undefined;
+      readonly shared: SharedMemory | undefined;
       /** The first call ID of an attached thread. */
       readonly firstCall?: CallId;
     }
   | { readonly kind: "openFailed"; readonly error: WireError }
   | { readonly kind: "status"; readonly status: NodeStatus }
-  | { readonly kind: "shared"; readonly shared: SharedTableHandle }
-  | { readonly kind: "sharedGrowth"; readonly growth: SharedTableGrowth }
+  | { readonly kind: "shared"; readonly shared: SharedMemory }
+  | { readonly kind: "sharedGrowth"; readonly table: keyof SharedMemory; readonly growth: SharedTableGrowth }
   /** A message for the application's log. */
   | {
       readonly kind: "log";
@@ -546,7 +547,13 @@ export type FromNode =
   | { readonly kind: "restored" }
   | { readonly kind: "closed" };
 
-/** Shared-memory slots, written by the node and read by callers' threads (SharedTableReader.shared). */
+/** The tables that callers' threads read. That of the unversioned records is shared only once the node has a read lease. */
+export interface SharedMemory {
+  readonly keys: SharedTableHandle;
+  readonly records: SharedTableHandle | undefined;
+}
+
+/** Shared-memory slots of the keys' table, written by the node and read by callers' threads (SharedTableReader.shared). */
 export const SHARED_LEASE_UNTIL = 0;
 export const SHARED_COMMIT_INDEX = 1;
 export const SHARED_APPLIED_INDEX = 2;
@@ -561,6 +568,12 @@ export const SHARED_OPEN = 4;
 export const SHARED_AUTH_VERSION = 5;
 /** 1 while the node leads a single-member cluster. Cleared before anything is sent to another member. */
 export const SHARED_SINGLE_MEMBER = 6;
+/** The node's read lease. Its index is stored before its two limits. */
+export const SHARED_READ_LEASE_INDEX = 7;
+export const SHARED_READ_LEASE_UNTIL = 8;
+export const SHARED_READ_LEASE_WALL_UNTIL = 9;
+/** The cluster's wall clock minus the monotonic clock, as of the last change of the read lease. */
+export const SHARED_CLUSTER_TIME_OFFSET = 10;
 
 /** The caller's end of the thread boundary. Messages arrive in order, in batches. */
 export interface NodePort {

@@ -74,6 +74,7 @@ const messages: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ kind: fc.constant("ReadIndex" as const), ...envelope, requestId: count }),
   fc.record({ kind: fc.constant("ReadIndex" as const), ...envelope, requestId: count, allowsLease: fc.constant(true as const) }),
   fc.record({ kind: fc.constant("ReadIndexReply" as const), ...envelope, requestId: count, index: count }),
+  fc.record({ kind: fc.constant("DurableIndex" as const), ...envelope, index: count }),
   fc.record({ kind: fc.constant("TimeoutNow" as const), ...envelope }),
 );
 

@@ -33,6 +33,7 @@ const TYPES = {
   ReadIndexReply: 8,
   TimeoutNow: 9,
   InstallSnapshot: 10,
+  DurableIndex: 11,
 } as const satisfies Record<Message["kind"], number>;
 
 const HEADER_BYTES = 16;
@@ -52,6 +53,7 @@ const LAYOUTS: Readonly<Record<number, { readonly fields: number; readonly flags
   [TYPES.ReadIndex]: { fields: 1, flags: FLAG_LEASE },
   [TYPES.ReadIndexReply]: { fields: 2, flags: 0 },
   [TYPES.TimeoutNow]: { fields: 0, flags: 0 },
+  [TYPES.DurableIndex]: { fields: 1, flags: 0 },
 };
 
 /**
@@ -91,6 +93,8 @@ export function encodeRaftMessage(message: Message): readonly Uint8Array[] {
       return [encodeFields(message, message.allowsLease === true ? FLAG_LEASE : 0, message.requestId)];
     case "ReadIndexReply":
       return [encodeFields(message, 0, message.requestId, message.index)];
+    case "DurableIndex":
+      return [encodeFields(message, 0, message.index)];
     case "TimeoutNow":
       return [encodeFields(message, 0)];
     case "InstallSnapshot":
@@ -167,6 +171,8 @@ export function decodeRaftMessage(body: Uint8Array, { from, to }: MessageRoute):
     }
     case TYPES.ReadIndexReply:
       return { kind: "ReadIndexReply", from, to, term, requestId: a, index: b };
+    case TYPES.DurableIndex:
+      return { kind: "DurableIndex", from, to, term, index: a };
     default:
       return { kind: "TimeoutNow", from, to, term };
   }

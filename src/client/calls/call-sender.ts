@@ -48,7 +48,7 @@ export abstract class CallSender {
    * Returns the current tick's batch. The caller packs one command into it, then calls finishWrite().
    * Throws if the call must be rejected.
    */
-  abstract beginWrite(timeoutMs: number, isUrgent?: boolean, isAuthChange?: boolean): CommandBatch;
+  abstract beginWrite(timeoutMs: number, isUrgent?: boolean, isAuthChange?: boolean, isLeased?: boolean): CommandBatch;
   /** Registers the waiter for the command just packed into the batch from beginWrite(). */
   abstract finishWrite(waiter: WriteWaiter): void;
   /** Declares how many jobs or locks the last write acquires or settles. It may send the batch before the tick ends. */

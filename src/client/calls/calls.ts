@@ -95,7 +95,9 @@ export class Calls extends CallSender {
   #writes: OpenWriteBatch | undefined;
   /** A separate batch for writes that must not queue behind others, such as lease keep-alives. */
   #urgentWrites: OpenWriteBatch | undefined;
-  /** Whichever of the two batches the caller is packing into. */
+  /** Another for writes of leased records, whose responses others must not wait for. It is in no order with the rest. */
+  #leasedWrites: OpenWriteBatch | undefined;
+  /** Whichever of these batches the caller is packing into. */
   #currentWrites: OpenWriteBatch | undefined;
   #reads: OpenReadBatch | undefined;
   #maxBatchCalls = Math.min(COMMANDS_MAX, POINT_READS_MAX);
@@ -148,9 +150,9 @@ export class Calls extends CallSender {
     this.#isolateAboveBytes = 2 * bytes;
   }
 
-  beginWrite(timeoutMs: number, isUrgent = false, isAuthChange = false): CommandBatch {
+  beginWrite(timeoutMs: number, isUrgent = false, isAuthChange = false, isLeased = false): CommandBatch {
     this.#admit(reserveForWrite(isUrgent, isAuthChange));
-    let writes = isUrgent ? this.#urgentWrites : this.#writes;
+    let writes = isUrgent ? this.#urgentWrites : isLeased ? this.#leasedWrites : this.#writes;
     if (
       writes === undefined ||
       writes.timeoutMs !== timeoutMs ||
@@ -160,7 +162,7 @@ export class Calls extends CallSender {
       writes.batch.bytes > Math.max(1, writes.waiters.length) * BATCHED_COMMAND_BYTES_MAX ||
       writes.waiters.length >= this.#maxBatchCalls
     ) {
-      this.#sealWrites();
+      if (writes !== undefined || isUrgent || this.#urgentWrites !== undefined) this.#sealWrites();
       writes = {
         // A remote cluster may be newer than this client.
         batch: new CommandBatch(this.#capacityBytes, this.#options.maxRequestBytes, Math.min(this.featureLevel, FEATURE_LEVEL)),
@@ -170,6 +172,7 @@ export class Calls extends CallSender {
         isAuthChange,
       };
       if (isUrgent) this.#urgentWrites = writes;
+      else if (isLeased) this.#leasedWrites = writes;
       else this.#writes = writes;
     }
     this.#currentWrites = writes;
@@ -393,11 +396,12 @@ export class Calls extends CallSender {
   #sealWrites(): void {
     const urgent = this.#urgentWrites;
     const writes = this.#writes;
-    this.#urgentWrites = undefined;
-    this.#writes = undefined;
+    const leased = this.#leasedWrites;
+    this.#urgentWrites = this.#writes = this.#leasedWrites = undefined;
     this.#openWork = 0;
     if (urgent !== undefined) this.#sendWrites(urgent, true);
     if (writes !== undefined) this.#sendWrites(writes, false);
+    if (leased !== undefined) this.#sendWrites(leased, false);
   }
 
   #sendWrites({ batch, waiters, hasCaller, timeoutMs, isAuthChange }: OpenWriteBatch, isUrgent: boolean): void {

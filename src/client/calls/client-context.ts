@@ -30,6 +30,8 @@ export interface CommandCall {
   readonly isUrgent?: boolean;
   /** The command changes the auth store. Administrators get reserved capacity for it. */
   readonly isAuthChange?: boolean;
+  /** Its response waits for the holders of read leases, so it must not share a batch with other commands. */
+  readonly isLeased?: boolean | undefined;
   /** Enriches the members' error with context that only the caller has. */
   readonly enrichError?: (error: EngineError) => EngineError;
 }
@@ -106,10 +108,10 @@ export class ClientContext<Sender extends CallSender = Calls> {
     add: (batch: CommandBatch) => void,
     read: (result: ResultReader) => T = () => undefined as T,
   ): Promise<T> {
-    const { signal, timeoutMs, isUrgent, isAuthChange, enrichError } = call;
+    const { signal, timeoutMs, isUrgent, isAuthChange, isLeased, enrichError } = call;
     return this.abortable<T>(signal, true, (resolve, reject) => {
       try {
-        add(this.calls.beginWrite(timeoutMs, isUrgent, isAuthChange));
+        add(this.calls.beginWrite(timeoutMs, isUrgent, isAuthChange, isLeased));
       } catch (error) {
         throw packingError(error);
       }

@@ -72,7 +72,7 @@ async function open(clock: { now: number; wall: number }): Promise<{
     source,
     settings,
   );
-  receive([{ kind: "opened", status, shared: table.share() }]);
+  receive([{ kind: "opened", status, shared: { keys: table.share(), records: undefined } }]);
   const engine = await opening;
   return {
     set: (slot, value) => table.setShared(slot, value),

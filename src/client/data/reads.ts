@@ -16,6 +16,10 @@ import {
   SHARED_LEASE_UNTIL,
   SHARED_OPEN,
   SHARED_WALL_OFFSET,
+  SHARED_READ_LEASE_UNTIL,
+  SHARED_READ_LEASE_WALL_UNTIL,
+  SHARED_READ_LEASE_INDEX,
+  SHARED_CLUSTER_TIME_OFFSET,
   type Consistency,
 } from "../../protocol/messages.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
@@ -34,6 +38,15 @@ import { decodeKvs } from "../../core/kv/table/packed-kv.ts";
 const KNOWN_SCAN: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "order", "keysOnly", ...REVISION_FILTERS]);
 const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy", "cursor"]);
 
+/** This often, a read of a leased record goes to the node, which renews its read lease only while it sees reads. */
+const READ_LEASE_REPORT_INTERVAL_MS = 10_000;
+
+/** An unversioned record, or undefined if there is none, and the cluster's wall clock. */
+export interface LeasedRecord {
+  readonly value: Uint8Array | undefined;
+  readonly clusterMs: number;
+}
+
 /** One engine's read calls. */
 export class LocalReads {
   #revision = 1;
@@ -43,6 +56,9 @@ export class LocalReads {
    * node is in another process.
    */
   shared: SharedTableReader | undefined;
+  /** The node's unversioned records, once it has held a read lease. */
+  sharedRecords: SharedTableReader | undefined;
+  #leaseUsedAt = Number.NEGATIVE_INFINITY;
   /**
    * Returns whether a watch request from this thread is still in flight. A later linearizable read
    * must not overtake it.
@@ -139,6 +155,28 @@ export class LocalReads {
     const hit = this.#canReadShared(consistency, 0) ? this.shared!.get(key) : "retry";
     if (hit !== "retry") this.sharedReadCount++;
     return hit;
+  }
+
+  /**
+   * Reads an unversioned record under the node's read lease. Returns undefined if the read must go to the node.
+   *
+   * Memory ordering: the node stores a lease's index before its limits, and publishes records before the applied index, so they
+   * are loaded in the opposite order.
+   */
+  readLeased(key: Uint8Array): LeasedRecord | undefined {
+    const { shared, sharedRecords } = this;
+    const { clock, isClosed } = this.#context;
+    if (isClosed || shared === undefined || sharedRecords === undefined) return undefined;
+    const now = clock.now();
+    if (now >= this.#leaseUsedAt + READ_LEASE_REPORT_INTERVAL_MS) return void (this.#leaseUsedAt = now);
+    if (now >= shared.shared(SHARED_READ_LEASE_UNTIL) || clock.wallNow() >= shared.shared(SHARED_READ_LEASE_WALL_UNTIL))
+      return undefined;
+    if (shared.shared(SHARED_READ_LEASE_INDEX) > shared.shared(SHARED_APPLIED_INDEX) || shared.shared(SHARED_OPEN) !== 1)
+      return undefined;
+    const hit = sharedRecords.get(key);
+    if (hit === "retry") return undefined;
+    this.sharedReadCount++;
+    return { value: hit?.value, clusterMs: now + shared.shared(SHARED_CLUSTER_TIME_OFFSET) };
   }
 
   /** Returns the version of the node's auth store, or NaN if this thread shares no memory with the node. */

@@ -12,6 +12,7 @@ import { appendAsLeader, becomeFollower } from "./roles.ts";
 import type { RaftState } from "./state.ts";
 import { winsOf } from "./tiebreak-state.ts";
 import { transferOnStepDown } from "./transfer.ts";
+import { confirmRounds } from "./read-index.ts";
 
 /**
  * Commits the entries that a quorum has persisted. The leader's own disk counts toward the quorum
@@ -33,6 +34,7 @@ export function advanceCommit(state: RaftState): void {
       changed = true;
     }
   }
+  if (state.reads.rounds.length > 0) confirmRounds(state);
   stepDownIfRemoved(state);
 }
 

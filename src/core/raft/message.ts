@@ -113,6 +113,12 @@ export interface ReadIndexReply extends Envelope {
   readonly index: number;
 }
 
+/** Announces that the leader's own log is durable through `index` (follower-commit.ts). Needs feature level 2. */
+export interface DurableIndex extends Envelope {
+  readonly kind: "DurableIndex";
+  readonly index: number;
+}
+
 /** Instructs a member to campaign immediately (thesis 3.10). */
 export interface TimeoutNow extends Envelope {
   readonly kind: "TimeoutNow";
@@ -149,5 +155,6 @@ export type Message =
   | HeartbeatReply
   | ReadIndex
   | ReadIndexReply
+  | DurableIndex
   | TimeoutNow
   | InstallSnapshot;

@@ -48,6 +48,8 @@ export class Progress {
   commitDue: number = Number.POSITIVE_INFINITY;
   /** The index whose commit the member is waiting for on behalf of one of its own callers. */
   commitAwaited = 0;
+  /** The highest durable index announced to this member (follower-commit.ts). */
+  durableIndexSent = 0;
   /** The time at which the member was last sent entries. */
   entriesSentAt: number = Number.NEGATIVE_INFINITY;
   /** Whether those entries followed an idle period, in which case no further append is expected soon. */

@@ -43,6 +43,11 @@ export function isSoleVoter(configuration: Voters, id: MemberId): boolean {
   return incoming.length === 1 && incoming[0] === id && (outgoing.length === 0 || (outgoing.length === 1 && outgoing[0] === id));
 }
 
+/** Returns whether two members form a quorum. */
+export function isQuorumWith(configuration: Voters, a: MemberId, b: MemberId): boolean {
+  return quorumValue(configuration, (id) => (id === a || id === b ? 1 : 0)) === 1;
+}
+
 /**
  * Returns whether leadership may be transferred to the member. It must be a voter and remain one
  * after any joint configuration ends.

@@ -32,6 +32,7 @@ const garbage = fc.record({
     "HeartbeatReply",
     "ReadIndex",
     "ReadIndexReply",
+    "DurableIndex",
     "TimeoutNow",
     "InstallSnapshot",
   ),

@@ -63,6 +63,7 @@ import { RaftState } from "./state.ts";
 import { canClaim, neededTiebreak, nextTiebreaker, onTiebreak, pruneTiebreaks, type Tiebreak } from "./tiebreak.ts";
 import { winsOf } from "./tiebreak-state.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
+import { onDurableIndex, commitOnFollower, needsDurableIndex } from "./follower-commit.ts";
 
 /**
  * How many bytes of applied entries stay in memory even if no peer needs them, so that a new leader
@@ -120,6 +121,14 @@ export class Raft {
 
   get commitIndex(): number {
     return this.#state.commitIndex;
+  }
+
+  /**
+   * The index that a read under the leader lease must reflect. It is ahead of `commitIndex` while a follower may have
+   * committed more by itself.
+   */
+  get readIndex(): number {
+    return this.#state.readIndex;
   }
 
   get lastIndex(): number {
@@ -280,6 +289,7 @@ export class Raft {
         return onReadIndexReply(state, message);
       case "AppendEntries":
       case "Heartbeat":
+      case "DurableIndex":
       case "InstallSnapshot":
       case "TimeoutNow":
         return this.#onLeaderMessage(message);
@@ -347,6 +357,7 @@ export class Raft {
     if (state.role === "leader" || (state.leader !== undefined && state.leader !== message.from)) return;
     onLeaderContact(state, message.from);
     if (message.kind === "Heartbeat") onHeartbeat(state, message);
+    else if (message.kind === "DurableIndex") onDurableIndex(state, message);
     else if (message.kind === "TimeoutNow") onTimeoutNow(state);
     else if (message.kind === "InstallSnapshot") onInstallSnapshot(state, message);
     else if (message.kind === "AppendEntries" && !state.installingSnapshot) onAppendEntries(state, message);
@@ -495,8 +506,8 @@ export class Raft {
   /**
    * Requests a read index. Within electionTimeoutMs, a Ready delivers the result under the same
    * `requestId`, which must not be reused. The index is undefined if there was no leader or the
-   * leader could not confirm its leadership in time. With `allowsLease`, a follower's request is
-   * served under the leader lease, if there is one.
+   * leader could not confirm its leadership in time. With `allowsLease`, the request is served under the leader
+   * lease, if there is one.
    */
   requestRead(requestId: number, allowsLease = false): void {
     requestRead(this.#state, requestId, allowsLease);
@@ -541,6 +552,8 @@ export class Raft {
     const state = this.#state;
     state.log.onPersisted(persisted);
     state.settle();
+    if (state.role !== "leader") return commitOnFollower(state);
+    for (const progress of state.progress.values()) if (needsDurableIndex(state, progress)) state.flushNeeded = true;
     advanceCommit(state);
   }
 
@@ -549,11 +562,13 @@ export class Raft {
    * anything nor involve a committed entry, so it can wait for the next iteration.
    */
   get awaitsDisk(): boolean {
-    const { role, commitIndex, log, progress, id } = this.#state;
-    if (commitIndex > log.persistedIndex) return true;
-    if (role !== "leader") return false;
-    for (const { matchIndex } of progress.values()) if (matchIndex > commitIndex) return true;
-    return isSoleVoter(this.#state.voters, id);
+    const state = this.#state;
+    const { commitIndex } = state;
+    if (commitIndex > state.log.persistedIndex) return true;
+    if (state.role !== "leader") return state.leaderDurableIndex > commitIndex;
+    for (const progress of state.progress.values())
+      if (progress.matchIndex > commitIndex || needsDurableIndex(state, progress)) return true;
+    return isSoleVoter(state.voters, state.id);
   }
 
   /** Reports that a Ready's vote is persisted. Only then does a candidate count its own vote. */
@@ -676,6 +691,11 @@ export class Raft {
     if (progress === undefined) return undefined;
     const { matchIndex, nextIndex, state } = progress;
     return { id, matchIndex, nextIndex, state, active: isRecentlyActive(this.#state, progress) };
+  }
+
+  /** When this member last became leader, on the monotonic clock. */
+  get electedAt(): number {
+    return this.#state.electedAt;
   }
 
   /** The last heartbeat round that this member sent. */

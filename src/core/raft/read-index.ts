@@ -7,6 +7,12 @@
  * follower requests one index per iteration for all of its reads, and one for its lease reads, which
  * a leader with a valid lease returns without a round.
  *
+ * No round is needed either if the follower and the leader are a quorum (docs/decisions/161-confirm-a-read-with-its-request.md).
+ * The request shows that the follower had voted in no later term when the read began, and the leader knows the same of itself.
+ *
+ * The index covers what a follower may have committed by itself (follower-commit.ts). It is returned only once the leader has
+ * committed it too, because a read must never wait for an index that the next leader's log may not reach.
+ *
  * A read waits until there is a leader that has committed an entry in its term. Every request
  * completes within electionTimeoutMs, with undefined if no index was obtained by then. The caller
  * serves the read once the index has been applied.
@@ -14,7 +20,7 @@
 import { leaseUntil, onRoundConfirmed } from "./leader-lease.ts";
 import type { MemberId } from "./configuration.ts";
 import type { ReadIndex, ReadIndexReply } from "./message.ts";
-import { quorumValue } from "./quorum.ts";
+import { quorumValue, isQuorumWith } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
 import type { ReadIndexBatch, Round } from "./read-queue.ts";
 
@@ -41,17 +47,26 @@ export function requestRead(state: RaftState, requestId: number, allowsLease: bo
 export function onReadIndex(state: RaftState, message: ReadIndex): void {
   const { reads } = state;
   if (state.role !== "leader" || reads.count >= RAFT_PENDING_READS_MAX || !Number.isSafeInteger(message.requestId)) return;
-  if (message.allowsLease === true && leaseUntil(state) > state.now) {
-    const { id: from, term, commitIndex: index } = state;
-    state.send({ kind: "ReadIndexReply", from, to: message.from, term, requestId: message.requestId, index });
-    state.awaitCommit(message.from, index);
-    return;
-  }
+  const { from, requestId } = message;
+  const isConfirmed =
+    (message.allowsLease === true && leaseUntil(state) > state.now) ||
+    (state.ready && state.configuration.featureLevel >= 2 && isQuorumWith(state.voters, state.id, from));
   reads.count++;
-  const progress = state.progress.get(message.from);
+  if (isConfirmed) {
+    state.awaitCommit(from, state.readIndex);
+    return completeWithoutRound(state, { sentAt: state.now, allowsLease: false, local: [], remote: [{ from, requestId }] });
+  }
+  const progress = state.progress.get(from);
   if (progress !== undefined) state.expedite(progress);
-  waitingBatch(state, false).remote.push({ from: message.from, requestId: message.requestId });
+  waitingBatch(state, false).remote.push({ from, requestId });
   state.flushNeeded = true;
+}
+
+/** Completes reads for which leadership is already confirmed, once the read index is committed. */
+function completeWithoutRound(state: RaftState, batch: ReadIndexBatch): void {
+  const { readIndex: index } = state;
+  if (index <= state.commitIndex) completeReads(state, [batch], index);
+  else state.reads.rounds.push({ round: 0, sentAt: state.now, index, batches: [batch] });
 }
 
 /** Completes the local reads for which the leader has returned an index. */
@@ -70,7 +85,9 @@ export function flushReads(state: RaftState): void {
     if (!state.ready) return;
     const batches = reads.waiting;
     reads.waiting = [];
-    startRound(state, batches);
+    if (batches.every(({ allowsLease }) => allowsLease) && leaseUntil(state) > state.now)
+      for (const batch of batches) completeWithoutRound(state, batch);
+    else startRound(state, batches);
   } else if (state.leader !== undefined) {
     while (reads.waiting.length > 0) forwardReads(state, state.leader);
   }
@@ -98,11 +115,11 @@ export function startRound(state: RaftState, batches: readonly ReadIndexBatch[] 
     state.send({ kind: "Heartbeat", from, to: progress.id, term, commitIndex, leaderCommitIndex, round, clockMs });
   }
   state.heartbeatDue = now + state.timing.heartbeatMs;
-  reads.rounds.push({ round, sentAt: now, index: state.commitIndex, batches });
+  reads.rounds.push({ round, sentAt: now, index: batches.length === 0 ? 0 : state.readIndex, batches });
   confirmRounds(state);
 }
 
-/** Completes the reads of every round that a quorum has confirmed. */
+/** Completes the reads of every round that a quorum has confirmed, and whose index is committed. */
 export function confirmRounds(state: RaftState): void {
   const { rounds } = state.reads;
   if (rounds.length === 0) return;
@@ -110,9 +127,10 @@ export function confirmRounds(state: RaftState): void {
     id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.roundConfirmed ?? 0),
   );
   let count = 0;
-  while (count < rounds.length && (rounds[count] as Round).round <= confirmedRound) {
-    const { round, sentAt, index, batches } = rounds[count] as Round;
+  for (const [position, { round, sentAt, index, batches }] of rounds.entries()) {
+    if (round > confirmedRound) break;
     onRoundConfirmed(state, round, sentAt);
+    if (count < position || index > state.commitIndex) continue;
     completeReads(state, batches, index);
     count++;
   }

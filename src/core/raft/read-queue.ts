@@ -12,11 +12,12 @@ export interface ReadIndexBatch {
   readonly remote: { readonly from: MemberId; readonly requestId: number }[];
 }
 
-/** A heartbeat round that a quorum has not confirmed yet. */
+/** A heartbeat round that a quorum has not confirmed yet, or whose index is not committed yet. */
 export interface Round {
+  /** 0 if the reads need no confirmation. */
   readonly round: number;
   readonly sentAt: number;
-  /** The commit index when the round was sent. */
+  /** The read index when the round was sent. */
   readonly index: number;
   readonly batches: readonly ReadIndexBatch[];
 }

@@ -12,6 +12,7 @@ import { confirmRounds } from "./read-index.ts";
 import type { RaftState } from "./state.ts";
 import { continueTransfer } from "./transfer.ts";
 import { isJoint } from "./membership.ts";
+import { sendDurableIndex } from "./follower-commit.ts";
 
 /**
  * How long the leader may delay notifying a follower of a commit, so that the notification can
@@ -33,7 +34,10 @@ const NO_ENTRIES: readonly Entry[] = [];
 /** Sends every member the entries that it lacks, subject to flow control. */
 export function flushReplication(state: RaftState): void {
   if (state.role !== "leader") return;
-  for (const progress of state.progress.values()) sendTo(state, progress);
+  for (const progress of state.progress.values()) {
+    sendTo(state, progress);
+    sendDurableIndex(state, progress);
+  }
 }
 
 /**
@@ -301,6 +305,12 @@ function sendCommit(state: RaftState, progress: Progress): void {
   const sentIndex = progress.nextIndex - 1;
   const commitIndex = Math.min(sentIndex, state.commitIndex);
   if (progress.commitIndexSent >= commitIndex) return;
+  // The follower has committed these entries by itself. If the announcement was lost, the next heartbeat makes up for it.
+  if (Math.min(progress.durableIndexSent, progress.matchIndex) >= commitIndex) {
+    progress.commitIndexSent = commitIndex;
+    progress.commitDue = Number.POSITIVE_INFINITY;
+    return;
+  }
   const awaited = progress.commitAwaited > progress.commitIndexSent && progress.commitAwaited <= commitIndex;
   if (!awaited && !progress.isAfterIdle && state.now < progress.commitDue) {
     progress.commitDue = Math.min(progress.commitDue, state.now + COMMIT_DELAY_MS);

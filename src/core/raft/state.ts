@@ -50,6 +50,8 @@ export class RaftState {
   announcedCommitIndex = 0;
   /** The leader's own commit index in its last heartbeat. No rule depends on it. */
   leaderCommitIndex = 0;
+  /** The highest index that the current term's leader has announced as durable on its disk. */
+  leaderDurableIndex = 0;
   readonly configurations: ConfigurationHistory;
   readonly election: ElectionState;
   readonly leaseClock: LeaseClock;
@@ -66,6 +68,11 @@ export class RaftState {
    */
   termStartIndex = 0;
   electedAt = 0;
+  /**
+   * The highest durable index that this member announced as leader. It outlasts the term, because another thread may be serving
+   * a read under the leader lease that it has just checked.
+   */
+  durableIndexSent = 0;
   /** The leader's heartbeat round counter. Never reset, so that a stale reply cannot confirm a new round. */
   round = 0;
   heartbeatDue = 0;
@@ -172,6 +179,11 @@ export class RaftState {
     return this.role === "leader" && this.commitIndex >= this.termStartIndex && this.now < this.servesUntil;
   }
 
+  /** On a ready leader, the highest index that any member may have committed. */
+  get readIndex(): number {
+    return Math.max(this.commitIndex, this.durableIndexSent);
+  }
+
   /** Whether the current term and vote are persisted. */
   get votePersisted(): boolean {
     return this.#votePersisted;
@@ -188,6 +200,7 @@ export class RaftState {
       "a member must vote at most once per term",
     );
     if (term === this.term && votedFor === this.votedFor) return;
+    if (term > this.term) this.leaderDurableIndex = 0;
     this.term = term;
     this.votedFor = votedFor;
     this.#voteUnsaved = true;

@@ -80,11 +80,12 @@ export class UserCalls extends CallSender implements WatchPermissions {
     this.#calls.featureLevel = level;
   }
 
-  beginWrite(timeoutMs: number, isUrgent?: boolean, isAuthChange = false): CommandBatch {
+  beginWrite(timeoutMs: number, isUrgent?: boolean, isAuthChange = false, isLeased?: boolean): CommandBatch {
     this.#checkOpen();
     this.#authCache.openInBackground();
     if (this.caller.alwaysAuthorize === true) this.#authCache.initSecret();
-    return (this.#batch = this.#calls.beginWrite(timeoutMs, isUrgent, isAuthChange && this.#authCache.isAdmin(this.caller)));
+    const isAdminChange = isAuthChange && this.#authCache.isAdmin(this.caller);
+    return (this.#batch = this.#calls.beginWrite(timeoutMs, isUrgent, isAdminChange, isLeased));
   }
 
   finishWrite(waiter: WriteWaiter): void {

@@ -118,7 +118,7 @@ class Member {
       );
       while (!this.kv.step(100));
       const results = this.kv.results();
-      const call = header === undefined || !deliversResults ? undefined : this.proposals.findCall(header);
+      const call = header === undefined || !deliversResults ? undefined : this.proposals.findCall(header)?.call;
       if (call === undefined || this.proposals.onApplied(header!, results)) continue;
       if (call < 0) this.#internalWrites.take(call)?.done(results);
       else this.responses.set(call, new ResultReader(results));

@@ -49,15 +49,19 @@ const PROPOSAL_RESERVED_BYTES = 4 << 20;
  */
 const PROPOSAL_BATCH_DELAY_MS_MAX = 1;
 
-interface Batch extends ResultDelivery {
+/** A call that is waiting for its results. */
+export interface PendingWrite {
   readonly call: CallId;
-  readonly commands: number;
   readonly timeoutMs: number;
+  /** On the node's clock. */
+  readonly deadline: number;
+}
+
+interface Batch extends PendingWrite, ResultDelivery {
+  readonly commands: number;
   /** Whether the commands are numbered in their caller's own session. */
   readonly inSessions?: boolean | undefined;
   readonly isUrgent: boolean;
-  /** On the node's clock. */
-  readonly deadline: number;
   record: Uint8Array;
   /** The term in which the batch was proposed or forwarded, or 0 while queued. */
   term: number;
@@ -233,9 +237,9 @@ export class Proposals implements PolledComponent, PendingCalls {
   }
 
   /** Returns the call waiting for this batch's results, if any. */
-  findCall(header: { readonly origin: MemberId; readonly bootId: number; readonly sequence: number }): CallId | undefined {
+  findCall(header: { readonly origin: MemberId; readonly bootId: number; readonly sequence: number }): PendingWrite | undefined {
     if (header.origin !== this.#options.memberId() || header.bootId !== this.#options.bootId) return undefined;
-    return this.#batches.get(header.sequence)?.call;
+    return this.#batches.get(header.sequence);
   }
 
   /**

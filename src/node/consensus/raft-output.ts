@@ -34,6 +34,7 @@ const URGENT_KINDS: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
   "HeartbeatReply",
   "ReadIndex",
   "ReadIndexReply",
+  "DurableIndex",
   "TimeoutNow",
   "AppendEntriesReply",
 ]);

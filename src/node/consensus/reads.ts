@@ -101,9 +101,11 @@ export class Reads implements PolledComponent, PendingCalls {
     return this.#startupIndex === undefined && !this.#isStartupIndexRequested && raft.leader !== undefined;
   }
 
-  add(read: PendingRead): void {
+  /** `index` is the read's index, if a read lease provides it. */
+  add(read: PendingRead, index?: number): void {
     this.#pendingCount++;
-    this.#arrived.push(read);
+    if (index === undefined) this.#arrived.push(read);
+    else this.#serveWhenApplied(read, index);
   }
 
   cancel(call: CallId): void {
@@ -128,7 +130,7 @@ export class Reads implements PolledComponent, PendingCalls {
       if (read.consistency === "eventual" && this.#isFresh(read, raft, now)) this.#serveWhenApplied(read, this.#freshIndex(read));
       else if (isHeld) this.#arrived.push(read);
       // The leader lease is valid, so the response must reflect everything committed as of now.
-      else if (read.consistency === "lease" && raft.leaseUntil() > now) this.#serveWhenApplied(read, raft.commitIndex);
+      else if (read.consistency === "lease" && knowsAllCommits(raft, now)) this.#serveWhenApplied(read, raft.commitIndex);
       else linearizable.push(read);
     }
     if (linearizable.length === 0) return;
@@ -136,10 +138,8 @@ export class Reads implements PolledComponent, PendingCalls {
       this.#arrived = linearizable;
       return;
     }
-    // On the leader, lease reads reach this point only if there is no valid lease, so they share the heartbeat round of the
-    // linearizable reads.
     const isLease = (read: PendingRead): boolean => read.consistency === "lease";
-    if (raft.role === "leader" || !linearizable.some(isLease)) return this.#requestIndex(raft, linearizable, false, now);
+    if (!linearizable.some(isLease)) return this.#requestIndex(raft, linearizable, false, now);
     this.#requestIndex(raft, linearizable.filter(isLease), true, now);
     const others = linearizable.filter((read) => !isLease(read));
     if (others.length > 0) this.#requestIndex(raft, others, false, now);
@@ -180,7 +180,7 @@ export class Reads implements PolledComponent, PendingCalls {
   #isFresh({ maxStalenessMs }: PendingRead, raft: Raft, now: number): boolean {
     if (maxStalenessMs === undefined) return this.#startupIndex !== undefined;
     if (maxStalenessMs === ANY_STALENESS) return true;
-    if (raft.leaseUntil() > now) {
+    if (knowsAllCommits(raft, now)) {
       this.#freshness = { at: now, wallAt: this.#options.wallNow(), index: raft.commitIndex };
       return true;
     }
@@ -277,4 +277,9 @@ export class Reads implements PolledComponent, PendingCalls {
     for (const read of reads) if (!this.#cancelled.has(read.call)) this.#options.fail(read.call, createError(false));
     this.#cancelled.clear();
   }
+}
+
+/** Returns whether this member holds the leader lease, and no follower can be ahead of its commit index. */
+function knowsAllCommits(raft: Raft, now: number): boolean {
+  return raft.leaseUntil() > now && raft.readIndex === raft.commitIndex;
 }

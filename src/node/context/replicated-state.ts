@@ -166,6 +166,8 @@ export interface ReplicatedState extends PendingCalls {
    * the node serves nothing.
    */
   publish?(raft: Raft | undefined): void;
+  /** Lets callers' threads read leased records under this lease. */
+  publishReadLease?(lease: ReadLease): void;
   /**
    * Called once this node has applied everything that was committed when it first heard from a
    * leader since opening. Returns whether anything was waiting for that.
@@ -214,4 +216,11 @@ export interface StateRestorer {
 export interface ResultDelivery {
   readonly isWide: boolean;
   readonly isRelayed: boolean;
+}
+
+/** Allows local reads of leased records once `index` is applied, while both clocks are before their limits (read-leases.ts). */
+export interface ReadLease {
+  readonly index: number;
+  readonly until: number;
+  readonly wallUntil: number;
 }

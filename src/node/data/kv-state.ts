@@ -12,7 +12,6 @@ import { classifyGrowth, rejectGrowth } from "../../core/kv/commands/no-space.ts
 import { growthCost, type GrowthCost } from "../../core/kv/commands/growth-cost.ts";
 import { boundBytes } from "../../core/bytes.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import type { SharedTableGrowth, SharedTableHandle } from "../../core/kv/table/shared-reader.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
@@ -25,8 +24,13 @@ import {
   SHARED_LEASE_UNTIL,
   SHARED_OPEN,
   SHARED_WALL_OFFSET,
+  SHARED_CLUSTER_TIME_OFFSET,
+  SHARED_READ_LEASE_INDEX,
+  SHARED_READ_LEASE_UNTIL,
+  SHARED_READ_LEASE_WALL_UNTIL,
   type CallId,
   type ReadCall,
+  type SharedMemory,
 } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
@@ -48,6 +52,7 @@ import type {
   StateHost,
   SnapshotSource,
   StateRestorer,
+  ReadLease,
 } from "../context/replicated-state.ts";
 import { LimitWarning } from "../../host/limit-warning.ts";
 import { NodeWatches } from "./watches.ts";
@@ -123,8 +128,8 @@ export class KvState implements ReplicatedState {
   #wallOffset = Number.NaN;
   /** Creates the error for reads of diverged data. Undefined while the data is trusted. */
   #createDivergedError: ((mayHaveApplied: boolean) => EngineError) | undefined;
-  /** The table whose growth is reported to callers' threads. */
-  #sharedTable: NodeMachine["table"] | undefined;
+  /** The tables whose growth is reported to callers' threads. */
+  readonly #sharedTables: Record<keyof SharedMemory, NodeMachine["table"] | undefined> = { keys: undefined, records: undefined };
 
   constructor({ machine, host, clock, random, options }: KvStateOptions) {
     const { maxWatches, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
@@ -234,7 +239,10 @@ export class KvState implements ReplicatedState {
   }
 
   step(maxRecords: number): boolean {
-    return this.#machine.kv.step(maxRecords);
+    const { kv } = this.#machine;
+    const isFinished = kv.step(maxRecords);
+    if (isFinished) this.#sharedTables.records?.publish(kv.unversioned.sequence);
+    return isFinished;
   }
 
   results(): Uint8Array<ArrayBuffer> {
@@ -340,8 +348,8 @@ export class KvState implements ReplicatedState {
     this.#watches.hub.rebase(machine.kv);
     this.#compactor.reset(machine.kv);
     this.#authSubscribers.replace(machine);
-    this.#host.post({ kind: "shared", shared: machine.table.share() });
-    this.#shareGrowth();
+    this.#sharedTables.records = undefined;
+    this.#host.post({ kind: "shared", shared: this.shared() });
   }
 
   setTrusted(isTrusted: boolean, createError: (mayHaveApplied: boolean) => EngineError): void {
@@ -351,26 +359,41 @@ export class KvState implements ReplicatedState {
     this.#keepAlives.markAllLost();
   }
 
-  shared(): SharedTableHandle {
-    const handle = this.#machine.table.share();
-    this.#shareGrowth();
-    return handle;
+  shared(): SharedMemory {
+    const { table } = this.#machine;
+    const memory = { keys: table.share(), records: this.#sharedTables.records?.share() };
+    this.#shareGrowth("keys", table);
+    return memory;
   }
 
-  #shareGrowth(): void {
-    const { table } = this.#machine;
-    if (this.#sharedTable === table) return;
-    this.#sharedTable = table;
-    table.onSharedGrowth((growth: SharedTableGrowth) => {
-      if (this.#machine.table === table) this.#host.post({ kind: "sharedGrowth", growth });
+  #shareGrowth(name: keyof SharedMemory, table: NodeMachine["table"]): void {
+    if (this.#sharedTables[name] === table) return;
+    this.#sharedTables[name] = table;
+    table.onSharedGrowth((growth) => {
+      if (this.#sharedTables[name] === table) this.#host.post({ kind: "sharedGrowth", table: name, growth });
     });
+  }
+
+  publishReadLease({ index, until, wallUntil }: ReadLease): void {
+    const { table, kv } = this.#machine;
+    const records = kv.unversioned.table;
+    if (until > 0 && records !== undefined && this.#sharedTables.records === undefined && !kv.applying) {
+      records.publish(kv.unversioned.sequence);
+      this.#shareGrowth("records", records);
+      this.#host.post({ kind: "shared", shared: this.shared() });
+    }
+    const clusterMs = kv.data.wallMsAt(Math.max(kv.clockMs, this.#host.leaseClock()));
+    table.setShared(SHARED_CLUSTER_TIME_OFFSET, clusterMs - this.#clock.now());
+    table.setShared(SHARED_READ_LEASE_INDEX, index);
+    table.setShared(SHARED_READ_LEASE_UNTIL, until);
+    table.setShared(SHARED_READ_LEASE_WALL_UNTIL, wallUntil);
   }
 
   onRaftAdvanced(raft: Raft): void {
     const { table } = this.#machine;
     // Must precede any send. A response on another member may depend on the new commit index, and a
     // local lease read must not lag behind it.
-    table.setShared(SHARED_COMMIT_INDEX, raft.commitIndex);
+    table.setShared(SHARED_COMMIT_INDEX, raft.readIndex);
     if (raft.leaseUntil() === 0) table.setShared(SHARED_LEASE_UNTIL, 0);
     if (!raft.isSoleMember) table.setShared(SHARED_SINGLE_MEMBER, 0);
   }
@@ -387,7 +410,7 @@ export class KvState implements ReplicatedState {
       table.setShared(SHARED_OPEN, 0);
       return;
     }
-    table.setShared(SHARED_COMMIT_INDEX, raft.commitIndex);
+    table.setShared(SHARED_COMMIT_INDEX, raft.readIndex);
     table.setShared(SHARED_APPLIED_INDEX, kv.appliedIndex);
     // Readers load the clock offset before the lease, so store the lease first. A reader that sees
     // the offset from after a suspend then also sees that the earlier lease is gone.

@@ -82,6 +82,8 @@ export interface FamilyDeclaration<
   readonly noun: string;
   /** About what a command adds to the store beyond its own length. The budgets are enforced when it is applied. */
   readonly overheadBytes: number;
+  /** Set if its records may be read under a read lease. Its responses then wait for the holders (node/consensus/read-leases.ts). */
+  readonly isLeased?: true;
   readonly commands: { readonly [Kind in Command["kind"]]: RecordDeclaration<CommandOf<Command, Kind>, Results[Kind]> };
   readonly rejections: Readonly<Record<Code, RejectionDeclaration>>;
 }

@@ -66,6 +66,8 @@ export class EntryApplier {
   revisionBefore = 1;
   /** The oldest revision whose values the entry's results may have omitted. */
   omittedRevision = 1;
+  /** Whether the current or last entry has a command on leased records, even a duplicate. Only set if its results are wanted. */
+  hasLeasedWrite = false;
   readonly #context: CommandContext;
   readonly #pins: Pins;
   readonly #onAuthChanged: AuthChangeListener;
@@ -107,6 +109,7 @@ export class EntryApplier {
     this.entry = entry;
     this.revisionBefore = this.omittedRevision = context.revision;
     this.#wantsResults = wantsResults;
+    this.hasLeasedWrite = false;
     this.#commandsDone = 0;
     this.#expiryDone = false;
     this.#expiredKeys = 0;
@@ -232,6 +235,7 @@ export class EntryApplier {
       context.reject(rejection);
       return true;
     }
+    if (this.#wantsResults && familyOf(commands.op)?.declaration.isLeased === true) this.hasLeasedWrite = entry.featureLevel >= 2;
     if (entry.session !== undefined) {
       // Every member encodes the result for the session to cache, even if no local caller is
       // waiting. For a plain put, the revision is enough.

@@ -232,6 +232,11 @@ export class KvMachine {
     return offsetMs === undefined ? undefined : clockMs + offsetMs;
   }
 
+  /** Whether the response to the entry that was just finished must wait for the holders of read leases. */
+  get wroteLeasedRecords(): boolean {
+    return this.#applier.hasLeasedWrite;
+  }
+
   /** Whether an entry is partially applied. */
   get applying(): boolean {
     return this.#applier.entry !== undefined;

@@ -285,9 +285,11 @@ export class TestMember {
     this.endIteration();
   }
 
-  propose(text: string): Entry | undefined {
+  /** `origin` is the member that has forwarded the write, if any. */
+  propose(text: string, origin?: MemberId): Entry | undefined {
     this.beginIteration();
     const entry = this.raft.propose(commandRecord(text), "command");
+    if (entry !== undefined && origin !== undefined) this.raft.awaitCommit(origin, entry.index);
     this.endIteration();
     return entry;
   }

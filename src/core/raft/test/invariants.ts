@@ -132,8 +132,8 @@ export class Invariants {
     if (raft.leaseUntil() <= now) return;
     this.leases++;
     assert(
-      raft.commitIndex >= this.committedIndex,
-      `${letter} has a leader lease at ${raft.commitIndex} while ${this.committedIndex} is committed`,
+      raft.readIndex >= this.committedIndex,
+      `${letter} has a leader lease at ${raft.readIndex} while ${this.committedIndex} is committed`,
     );
   }
 

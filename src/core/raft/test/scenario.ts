@@ -288,6 +288,8 @@ function formatMessage(message: Message): string {
       return `${head} ReadIndex ${termText}`;
     case "ReadIndexReply":
       return `${head} ReadIndexReply ${termText} index ${message.index}`;
+    case "DurableIndex":
+      return `${head} DurableIndex ${termText} index ${message.index}`;
     case "TimeoutNow":
       return `${head} TimeoutNow ${termText}`;
     case "InstallSnapshot":

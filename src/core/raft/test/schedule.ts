@@ -86,7 +86,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
   const timeoutRandom = new SeededRandom(seed + 1);
   const cluster = new TestCluster({
     letters: LETTERS,
-    configuration: createConfiguration({ voters }),
+    configuration: createConfiguration({ voters, featureLevel: seed % 7 === 0 ? 1 : 2 }),
     timing: { ...TIMING, batchDelayMs: seed % 2 === 0 ? 0 : 20 },
     limits: {
       maxEntriesInMemoryBytes: 400,
@@ -114,6 +114,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
         pendingReads.delete(requestId);
         if (read === undefined || index === undefined) continue;
         readsServed++;
+        assert.ok(index <= invariants.committedIndex, `a read on ${read.member.letter} got the uncommitted index ${index}`);
         assert.ok(
           index >= read.committed,
           `a read on ${read.member.letter} got index ${index} after ${read.committed} was committed`,
@@ -174,7 +175,8 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
     tick: () => delay(random.below(120)),
     wait: () => delay(random.below(1_500)),
     propose: () => {
-      random.pick(cluster.leaders())?.propose(`p${++proposals}`);
+      // Most writes are forwarded by another member, which may then commit them by itself.
+      random.pick(cluster.leaders())?.propose(`p${++proposals}`, members[proposals % members.length]!.id);
     },
     read: (up) => {
       const member = random.pick(up);

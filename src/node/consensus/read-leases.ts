@@ -1,0 +1,246 @@
+/**
+ * Read leases let every member serve *leased records*, such as web sessions, without the network
+ * (docs/decisions/163-read-sessions-under-a-lease.md).
+ *
+ * A read lease is a read index that stays usable for READ_LEASE_MS after it was requested. In return, the response to a write of
+ * such a record waits until no lease can serve the state before that write:
+ *
+ *   1. A *holder* sends "request". The leader records it, performs a read, and responds with "grant".
+ *   2. A member applies a caller's write at index N, holds the response, and sends "publish" to the leader.
+ *   3. The leader sends "invalidate" to each other holder, which then serves nothing until it has applied N: "invalidated".
+ *   4. The leader responds with "published" once every holder has done so or its lease has ended. It does not know the holders
+ *      of earlier leaders, but their leases end within READ_LEASE_MS of its election.
+ *
+ * A lease that is requested after a commit covers it, so a response never waits longer than READ_LEASE_MS. Nothing is resent.
+ */
+import { assert } from "../../core/assert.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import { EngineError, toWire } from "../../errors.ts";
+import type { CallId, ReadCall } from "../../protocol/messages.ts";
+import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import type { ReadLease } from "../context/replicated-state.ts";
+import { readLeaseFrame, type ReadLeaseMessage } from "../frames/read-lease-frames.ts";
+
+/** How long other members assume that a lease lasts, and thus how long a dead holder delays a write. The same on all members. */
+export const READ_LEASE_MS = 500;
+/** How long its holder uses it. The rest allows for clock drift. */
+const READ_LEASE_USABLE_MS = 450;
+/** A lease is renewed in the first iteration after the minimum, which a heartbeat usually causes anyway. */
+const RENEWAL_MS = { min: 190, max: 300 };
+/** A member stops renewing this long after its last read, so that an unused lease costs nothing. */
+const READ_LEASE_IDLE_MS = 30_000;
+/** The call ID of the leader's own reads, whose failures go nowhere. */
+const GRANT_CALL = Number.MIN_SAFE_INTEGER;
+
+/** What the leader knows about a member that holds a lease or publishes writes. */
+interface Participant {
+  leaseUntil: number;
+  /** The last index that it was asked to invalidate, and the last below which it is known to serve nothing. */
+  invalidating: number;
+  invalidated: number;
+  /** The last index that it asked to publish, and the last that was confirmed to it. */
+  publishing: number;
+  published: number;
+}
+
+interface HeldResponse {
+  readonly index: number;
+  readonly results: Uint8Array;
+  /** When every lease that misses the write has ended. */
+  readonly safeAt: number;
+  readonly deadline: number;
+  readonly timeoutMs: number;
+}
+
+export class ReadLeases implements PolledComponent, PendingCalls {
+  readonly #context: NodeContext;
+  readonly #read: (call: ReadCall, now: number, serve: () => void) => void;
+  #lease: ReadLease = { index: 0, until: 0, wallUntil: 0 };
+  #request: { readonly id: number; readonly at: number; readonly wallAt: number } | undefined;
+  #requestedAt = Number.NEGATIVE_INFINITY;
+  /** It starts at a random number, so that a grant from before a restart matches no request. */
+  #nextRequestId: number;
+  #usedAt = Number.NEGATIVE_INFINITY;
+  /** In the order of their indexes. Bounded by the limit on callers' pending calls. */
+  readonly #held = new Map<CallId, HeldResponse>();
+  #heldIndex = 0;
+  #publishingIndex = 0;
+  /** On the leader of #term. */
+  readonly #participants = new Map<MemberId, Participant>();
+  #term = 0;
+  /** When a pending publication may next advance without a message. */
+  #publishAt = Number.POSITIVE_INFINITY;
+
+  constructor(context: NodeContext, read: (call: ReadCall, now: number, serve: () => void) => void) {
+    this.#context = context;
+    this.#read = read;
+    this.#nextRequestId = context.bootId * 2 ** 20;
+  }
+
+  /** Returns the index that a read must wait for, or undefined if there is no lease. Either way, it keeps one from now on. */
+  use(now: number): number | undefined {
+    const { index, until, wallUntil } = this.#lease;
+    this.#usedAt = now;
+    // The monotonic clock stops while the machine is suspended.
+    return now < until && this.#context.environment.clock.wallNow() < wallUntil ? index : undefined;
+  }
+
+  /** Holds the response to a write of leased records, which this node has just applied. */
+  hold(call: CallId, results: Uint8Array, { deadline, timeoutMs }: Pick<HeldResponse, "deadline" | "timeoutMs">): void {
+    const { state, environment } = this.#context;
+    assert(state.appliedIndex >= this.#heldIndex, "responses are held in the order of the log");
+    const index = (this.#heldIndex = state.appliedIndex);
+    this.#held.set(call, { index, results, safeAt: environment.clock.now() + READ_LEASE_MS, deadline, timeoutMs });
+  }
+
+  isIdle(): boolean {
+    return this.#held.size === 0 && this.#usedAt === Number.NEGATIVE_INFINITY && this.#publishAt === Number.POSITIVE_INFINITY;
+  }
+
+  poll(raft: Raft, now: number): void {
+    if (now >= this.#usedAt + READ_LEASE_IDLE_MS || this.#context.phase !== "open") this.#usedAt = Number.NEGATIVE_INFINITY;
+    if (now >= this.#renewAt(raft, RENEWAL_MS.min)) {
+      this.#requestedAt = now;
+      const { id } = (this.#request = { id: this.#nextRequestId++, at: now, wallAt: raft.wallNow });
+      this.#send(raft.leader!, { step: "request", id, index: 0 }, raft, now);
+    }
+    if (this.#heldIndex > this.#publishingIndex && raft.leader !== undefined) {
+      this.#publishingIndex = this.#heldIndex;
+      this.#send(raft.leader, { step: "publish", id: 0, index: this.#heldIndex }, raft, now);
+    }
+    if (now >= this.#publishAt) this.#publish(raft, now);
+    this.#release(0, now);
+  }
+
+  deadline(raft: Raft): number {
+    const safeAt = this.#held.values().next().value?.safeAt ?? Number.POSITIVE_INFINITY;
+    return Math.min(safeAt, this.#publishAt, this.#renewAt(raft, RENEWAL_MS.max));
+  }
+
+  #renewAt(raft: Raft, intervalMs: number): number {
+    if (this.#usedAt === Number.NEGATIVE_INFINITY || raft.leader === undefined || raft.configuration.featureLevel < 2)
+      return Number.POSITIVE_INFINITY;
+    return this.#requestedAt + (this.#request === undefined ? intervalMs : READ_LEASE_USABLE_MS);
+  }
+
+  onFrame(from: MemberId, bytes: Uint8Array, raft: Raft, now: number): void {
+    const message = readLeaseFrame.decode(bytes);
+    if (message !== undefined) this.#receive(from, message, raft, now);
+  }
+
+  #send(to: MemberId, message: ReadLeaseMessage, raft: Raft, now: number): void {
+    if (to === raft.id) this.#receive(to, message, raft, now);
+    else this.#context.send(to, "urgent", readLeaseFrame.encode(message));
+  }
+
+  /** What a message says about an index stays true, so it does not matter how late it arrives, or in which term. */
+  #receive(from: MemberId, { step, id, index }: ReadLeaseMessage, raft: Raft, now: number): void {
+    if (step === "grant") return this.#onGrant(id, index);
+    if (step === "published") return this.#release(index, now);
+    if (step === "invalidate") {
+      this.#setLease({ ...this.#lease, index: Math.max(this.#lease.index, index) });
+      return this.#send(from, { step: "invalidated", id, index }, raft, now);
+    }
+    if (!this.#isLeader(raft)) return;
+    let participant = this.#participants.get(from);
+    participant ??= { leaseUntil: 0, invalidating: 0, invalidated: 0, publishing: 0, published: 0 };
+    this.#participants.set(from, participant);
+    if (step === "request") {
+      participant.leaseUntil = now + READ_LEASE_MS;
+      return this.#grant(from, id, raft, now);
+    }
+    // A member that publishes an index has applied it.
+    participant.invalidated = Math.max(participant.invalidated, index);
+    if (step === "publish") participant.publishing = Math.max(participant.publishing, index);
+    this.#publish(raft, now);
+  }
+
+  #onGrant(id: number, index: number): void {
+    const request = this.#request;
+    if (request?.id !== id) return;
+    this.#request = undefined;
+    const [until, wallUntil] = [request.at + READ_LEASE_USABLE_MS, request.wallAt + READ_LEASE_USABLE_MS];
+    this.#setLease({ index: Math.max(this.#lease.index, index), until, wallUntil });
+  }
+
+  #setLease(lease: ReadLease): void {
+    this.#lease = lease;
+    this.#context.state.publishReadLease?.(lease);
+  }
+
+  #release(publishedIndex: number, now: number): void {
+    for (const [call, { index, safeAt, results }] of this.#held) {
+      if (index > publishedIndex && now < safeAt) return;
+      this.#held.delete(call);
+      this.#context.post({ kind: "written", call, results });
+    }
+  }
+
+  /** Returns whether this member leads, and forgets the participants of its earlier terms. */
+  #isLeader(raft: Raft): boolean {
+    if (raft.role === "leader" && raft.term === this.#term) return true;
+    this.#participants.clear();
+    this.#publishAt = Number.POSITIVE_INFINITY;
+    this.#term = raft.term;
+    return raft.role === "leader";
+  }
+
+  #grant(holder: MemberId, id: number, raft: Raft, now: number): void {
+    const { term } = raft;
+    this.#read({ call: GRANT_CALL, consistency: "lease", minRevision: 0, timeoutMs: READ_LEASE_USABLE_MS }, now, () => {
+      const index = this.#context.state.appliedIndex;
+      // Only this term's leader has recorded the holder. Writes at level 1 are not published, so the lease must cover them all.
+      if (raft.role === "leader" && raft.term === term && raft.configurationAt(index).featureLevel >= 2)
+        this.#send(holder, { step: "grant", id, index }, raft, now);
+    });
+  }
+
+  /** Invalidates the pending indexes at the holders, and confirms those that no lease can miss any more. */
+  #publish(raft: Raft, now: number): void {
+    if (!this.#isLeader(raft)) return;
+    const participants = [...this.#participants];
+    const target = Math.max(0, ...participants.map(([, { publishing }]) => publishing));
+    const inheritedUntil = raft.electedAt + READ_LEASE_MS;
+    let safeIndex = now < inheritedUntil ? 0 : target;
+    this.#publishAt = safeIndex < target ? inheritedUntil : Number.POSITIVE_INFINITY;
+    if (target > this.#lease.index) this.#setLease({ ...this.#lease, index: target });
+    for (const [id, holder] of participants) {
+      if (id === raft.id || now >= holder.leaseUntil || holder.invalidated >= target) continue;
+      safeIndex = Math.min(safeIndex, holder.invalidated);
+      this.#publishAt = Math.min(this.#publishAt, holder.leaseUntil);
+      if (holder.invalidating >= target) continue;
+      holder.invalidating = target;
+      raft.awaitCommit(id, target);
+      this.#send(id, { step: "invalidate", id: 0, index: target }, raft, now);
+    }
+    for (const [id, origin] of participants) {
+      const index = Math.min(safeIndex, origin.publishing);
+      if (index === origin.publishing && now >= origin.leaseUntil) this.#participants.delete(id);
+      if (index <= origin.published) continue;
+      origin.published = index;
+      this.#send(id, { step: "published", id: 0, index }, raft, now);
+    }
+  }
+
+  cancel(call: CallId): void {
+    this.#held.delete(call);
+  }
+
+  expire(now: number): number {
+    return expireDue(this.#held, now, (call, { timeoutMs }) => {
+      const message = `the write was applied, but not every replica could be notified within ${timeoutMs} ms`;
+      this.#fail(call, new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "quorum" }, { mayHaveApplied: true }));
+    });
+  }
+
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const call of this.#held.keys()) this.#fail(call, createError(true));
+  }
+
+  #fail(call: CallId, error: EngineError): void {
+    this.#held.delete(call);
+    this.#context.post({ kind: "failed", call, error: toWire(error) });
+  }
+}
