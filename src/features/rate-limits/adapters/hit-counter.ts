@@ -25,7 +25,7 @@ export interface Hit {
   readonly deniedCount?: number;
 }
 
-const STORE_OPTIONS: ReadonlySet<string> = new Set(["name", "maxKeys", "ifFull", "timeoutMs"]);
+const STORE_OPTIONS: ReadonlySet<string> = new Set(["name", "maxKeys", "ifFull", "tolerance", "timeoutMs"]);
 
 const clamp = (value: number, min: number, max: number): number => (value > min ? Math.min(value, max) : min);
 const toAmount = (amount: number): number => clamp(Math.trunc(amount) || 0, Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
@@ -74,10 +74,10 @@ export class HitCounters {
 
   /** Returns the store's own limiter, or the one for a part of it, which every store of this name shares. */
   shared(part?: string): HitCounter {
-    const { maxKeys, ifFull, timeoutMs } = this.#options;
+    const { maxKeys, ifFull, tolerance, timeoutMs } = this.#options;
     const name = part === undefined ? this.#name : `${this.#name}/${shortened(part)}`;
     // `max` and `windowMs` are placeholders, because each hit overrides them.
-    const limiter = this.#client.rateLimiter(name, { max: Number.MAX_SAFE_INTEGER, windowMs: 1, maxKeys, ifFull });
+    const limiter = this.#client.rateLimiter(name, { max: Number.MAX_SAFE_INTEGER, windowMs: 1, maxKeys, ifFull, tolerance });
     return new HitCounter(limiter as WindowLimiter, { timeoutMs }, this.#numbers);
   }
 

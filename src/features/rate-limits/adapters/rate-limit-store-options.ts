@@ -9,6 +9,11 @@ export interface RateLimitStoreOptions {
   readonly maxKeys?: number | undefined;
   /** What happens to a new key while its limiter is full. Defaults to "deny". See RateLimiterOptions. */
   readonly ifFull?: "deny" | "allow" | undefined;
+  /**
+   * The fraction by which a key may exceed its limit, so that replicas allow most hits without a round trip. Defaults to 0. A
+   * limit that the store cannot see, such as one that express-rate-limit computes per request, stays exact. See RateLimiterOptions.
+   */
+  readonly tolerance?: number | undefined;
   /** Timeout of each call. Defaults to the client's. */
   readonly timeoutMs?: number | undefined;
 }

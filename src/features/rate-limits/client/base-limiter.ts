@@ -88,6 +88,7 @@ export abstract class BaseLimiter {
     checkOptions(options, CALL_OPTIONS, "options");
     const command = { kind: "reset", key: encodeKey(key) } as const;
     this.memory.unwritten.delete(this.prefix, key);
+    this.memory.shares.delete(this.prefix, key);
     return await this.run(command, options, ({ outcome }) => outcome === "done");
   }
 

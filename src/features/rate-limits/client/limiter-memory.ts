@@ -8,7 +8,7 @@ import type { RecipeHost } from "../../../client/scope/scope.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
 import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "../limits.ts";
 
-/** Maximum number of exhausted keys, and of keys with unwritten hits, that a client remembers. Forgetting one costs a write. */
+/** Maximum number of exhausted keys, of keys with unwritten hits, and of shares that a client remembers. Forgetting one costs a write. */
 const RATE_LIMIT_REMEMBERED_KEYS_MAX = 100_000;
 
 export type RequestOutcome = "allowed" | "denied" | "full";
@@ -29,6 +29,22 @@ export interface UnwrittenHits {
   storedUntil: number;
 }
 
+/** A client's part of the tolerance of one key's window (window-shares.ts). Times are on the local clocks. */
+export interface WindowShare {
+  /** Both are 0 until the cluster has responded. The number determines the size, and stays 0 if no share was left. */
+  windowId: number;
+  number: number;
+  /** The highest count that the cluster has reported. */
+  stored: number;
+  /** The cost of the hits that were allowed locally and are not in that count, and of those that have not been sent. */
+  unconfirmed: number;
+  unsent: number;
+  /** When the window ends, and until when it has certainly not ended. */
+  endsAt: number;
+  until: number;
+  wallUntil: number;
+}
+
 const memories = new WeakMap<RecipeHost, LimiterMemory>();
 
 export function limiterMemoryOf(host: RecipeHost): LimiterMemory {
@@ -46,6 +62,8 @@ export class LimiterMemory {
   readonly exhaustedUntil: RecentMap<number> = new RecentMap();
   readonly fullUntil: RecentMap<number> = new RecentMap();
   readonly unwritten: RecentMap<UnwrittenHits> = new RecentMap();
+  readonly shares: RecentMap<WindowShare> = new RecentMap();
+  readonly dueReports: Map<WindowShare, () => void> = new Map();
   readonly warnings: LogRateLimiter = new LogRateLimiter();
 
   /** Beyond the limit of the metrics, it returns totals that are not reported. */

@@ -9,19 +9,22 @@ import type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitWindow }
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions } from "../../../client/validation.ts";
 import { invalidArgument } from "../../../errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { BaseLimiter, DURATION, LIMITER_OPTIONS } from "./base-limiter.ts";
+import { BaseLimiter, DURATION, LIMITER_OPTIONS, NO_OPTIONS } from "./base-limiter.ts";
 import { encodeKey } from "../../../client/scope/record-names.ts";
 import type { UnwrittenHits } from "./limiter-memory.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
-import type { Consume, Count } from "../commands/limiter-command.ts";
+import type { Consume, Count, LimiterCommand } from "../commands/limiter-command.ts";
 import type { LimiterResult } from "../commands/limiter-result.ts";
 import { extensionMs } from "../state/counter-rules.ts";
+import { WindowShares } from "./window-shares.ts";
 
 /** A store writes its denied hits once they reach this number, and that fraction of the stored count. */
 const DENIED_HITS_BATCH_MIN = 32;
 const DENIED_HITS_BATCH_FRACTION = 1 / 32;
 /** If denied hits extend a window, a store writes once the stored end is early by this fraction of the extension. */
 const DENIED_HITS_EXTENSION_LAG = 1 / 8;
+
+const WINDOW_OPTIONS: ReadonlySet<string> = new Set([...LIMITER_OPTIONS, "tolerance"]);
 
 /** Its numbers must be valid for a Count. */
 export interface CountedHit extends Pick<Count, "cost" | "max" | "windowMs" | "penalty" | "blockMs" | "restartsIfUnused"> {
@@ -30,10 +33,40 @@ export interface CountedHit extends Pick<Count, "cost" | "max" | "windowMs" | "p
 }
 
 export class WindowLimiter extends BaseLimiter implements RateLimiter {
+  /** Set if the limiter has a tolerance. */
+  readonly #shares: WindowShares | undefined;
+
   constructor(scope: Scope, name: string, options: RateLimiterOptions) {
-    checkOptions(options, LIMITER_OPTIONS, "options");
+    checkOptions(options, WINDOW_OPTIONS, "options");
     checkChoice(options?.algorithm, "algorithm", ["fixedWindow", "tokenBucket"]);
     super(scope, name, options, 0);
+    const { tolerance = 0 } = options;
+    checkNumber(tolerance, "tolerance", { min: 0, max: 0.5, integer: false });
+    const send = (command: LimiterCommand): Promise<LimiterResult> => this.run(command, NO_OPTIONS, (result) => result);
+    this.#shares = tolerance > 0 ? new WindowShares(scope, this.prefix, tolerance, send) : undefined;
+  }
+
+  protected override decide<T>(key: string, hit: Consume, options: CallOptions, read: (result: LimiterResult) => T): Promise<T> {
+    const shares = this.#shares;
+    if (shares === undefined) return super.decide(key, hit, options, read);
+    const allowed = shares.allow(key, hit, options);
+    if (allowed !== undefined) {
+      this.countRequest("allowed");
+      return Promise.resolve(read(allowed));
+    }
+    const decided = super.decide(key, hit, options, (result) => read(shares.observe(key, result)));
+    if (!this.isPresumedFull()) shares.take(key, hit);
+    return decided;
+  }
+
+  protected override async read(key: string, options: CallOptions): Promise<LimiterResult> {
+    if (this.#shares !== undefined) await this.#shares.report(key);
+    return await super.read(key, options);
+  }
+
+  override refund(key: string, amount?: number, options?: CallOptions): Promise<RateLimitWindow | undefined> {
+    if (typeof key === "string") void this.#shares?.report(key);
+    return super.refund(key, amount, options);
   }
 
   protected createHit(key: Uint8Array, { cost = 1, max = this.max, windowMs = this.windowMs }: ConsumeOptions): Consume {
@@ -52,6 +85,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
   /** Like set(), without validation. The count may be negative. */
   async setHits(key: string, { used, resetAfterMs: windowMs }: RateLimitWindow, options: CallOptions): Promise<void> {
     const command = { kind: "set", key: encodeKey(key), maxKeys: this.maxKeys, used, windowMs } as const;
+    this.memory.shares.delete(this.prefix, key);
     const result = await this.run(command, options, (stored) => stored);
     if (result.outcome === "full") throw this.fullError(result);
     if (used >= this.max) this.memory.exhaustedUntil.set(this.prefix, key, this.scope.host.clock.now() + windowMs);
@@ -59,13 +93,18 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
 
   /** Counts a hit, whatever the limit. The result includes this client's unwritten hits. */
   async countHit(key: string, hit: CountedHit, options: CallOptions): Promise<LimiterResult> {
-    const result =
-      this.memory.unwritten.get(this.prefix, key) === undefined && !this.isPresumedFull()
-        ? await this.#writeHit(key, hit, options)
-        : await this.#readAndCount(key, hit, options);
+    const result = this.#shares?.allow(key, hit, options) ?? (await this.#countExactly(key, hit, options));
     if (result.outcome === "full") this.onFull();
     else this.countRequest(result.used > hit.max || result.waitMs > 0 ? "denied" : "allowed");
     return result;
+  }
+
+  #countExactly(key: string, hit: CountedHit, options: CallOptions): Promise<LimiterResult> {
+    if (this.memory.unwritten.get(this.prefix, key) !== undefined || this.isPresumedFull())
+      return this.#readAndCount(key, hit, options);
+    const counted = this.#writeHit(key, hit, options);
+    this.#shares?.take(key, hit);
+    return counted;
   }
 
   /** Like get(), but includes this client's unwritten hits. */
@@ -124,6 +163,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     };
     if (unwritten !== undefined) unwritten.cost = unwritten.heldUntil = 0;
     return this.run(command, options, (stored) => {
+      this.#shares?.observe(key, stored);
       const current = this.#reconcile(key, stored, sentAt);
       if (stored.outcome === "done" && isPastThresholds(hit, stored))
         this.memory.unwritten.set(this.prefix, key, current ?? noHits(stored, sentAt));

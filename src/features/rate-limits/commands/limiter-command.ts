@@ -61,7 +61,11 @@ export type CounterCommand =
   | Count
   | (Creating & { readonly kind: "set"; readonly used: number; readonly windowMs: number })
   | (Creating & { readonly kind: "get" })
-  | (Keyed & { readonly kind: "refund"; readonly amount: number });
+  | (Keyed & { readonly kind: "refund"; readonly amount: number })
+  /** Takes the open window's next share of its tolerance (client/window-shares.ts). */
+  | (Keyed & { readonly kind: "takeShare" })
+  /** Adds hits that a client has allowed under its share, unless their window has ended. */
+  | (Keyed & { readonly kind: "report"; readonly windowId: number; readonly cost: number });
 
 /** "resetAll" ignores its key, and removes a bounded number of counters. */
 export type LimiterCommand = CounterCommand | (Keyed & { readonly kind: "reset" }) | (Keyed & { readonly kind: "resetAll" });
@@ -79,6 +83,7 @@ const COUNTING = { ...ADMITTED, permissions: "readWrite", countsTowardRate: true
 const RESETTING = { ...ADMITTED, permissions: "write", countsTowardRate: false } as const;
 /** The audit log has the limiter but not its key, which is often an address or an API token. */
 const HIT = { ...COUNTING, audit: { operation: "RateLimitConsume" }, isHot: true } as const;
+const SHARING = { ...COUNTING, audit: HIT.audit } as const;
 
 export const LIMITER_COMMANDS: FamilyDeclaration<LimiterCommand, LimiterResults> = {
   opcode: 20,
@@ -128,5 +133,7 @@ export const LIMITER_COMMANDS: FamilyDeclaration<LimiterCommand, LimiterResults>
     },
     reset: { ...RESETTING, code: 6, featureLevel: 1, layout: KEYED, audit: { operation: "RateLimitReset" } },
     resetAll: { ...RESETTING, code: 7, featureLevel: 1, layout: KEYED, audit: { operation: "RateLimitResetAll" } },
+    takeShare: { ...SHARING, code: 8, featureLevel: 2, layout: KEYED },
+    report: { ...SHARING, code: 9, featureLevel: 2, layout: { ...KEYED, windowId: POSITIVE, cost: POSITIVE } },
   },
 };

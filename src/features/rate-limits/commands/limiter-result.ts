@@ -20,7 +20,10 @@ export interface LimiterResult {
   /** For "resetAll", the number of keys that it has reset. */
   readonly used: number;
   readonly resetAfterMs: number;
-  /** The time until a denied command is worth retrying, until reserved tokens are due, or until the key's block ends. */
+  /**
+   * The time until a denied command is worth retrying, until reserved tokens are due, or until the key's block ends. For
+   * "takeShare", the share's number, from 1.
+   */
   readonly waitMs: number;
 }
 

@@ -2,7 +2,7 @@
  * The records of a rate limiter (unversioned/expiring-entries.ts), by the tag in their key. Times are on the window clock.
  *
  *   l       the limiter, without a body
- *   n KEY   a window: f64 used | f64 endsAt | f64 blockedUntil
+ *   n KEY   a window: f64 used | f64 endsAt | f64 blockedUntil. Its flags are twice the number of its shares (level 2)
  *           or, with FLAG_BUCKET, a token bucket: f64 debt | f64 updatedAt | f64 max | f64 windowMs
  *
  * A counter's tiebreak is the ID of its window.
@@ -26,6 +26,8 @@ export const COUNTERS: ExpiringKind = {
 };
 
 const FLAG_BUCKET = 1;
+/** Maximum number of clients that get a share of one window's tolerance. Replicated. */
+export const WINDOW_SHARES_MAX = 32;
 
 /** The size of the larger kind of counter. */
 export const COUNTER_VALUE_BYTES: number = format.HEADER_BYTES + 4 * 8;
@@ -38,6 +40,8 @@ export interface WindowCounter {
   readonly endsAt: number;
   /** 0 unless the key is blocked. It starts afresh when its block ends, be that before or after its window. */
   readonly blockedUntil: number;
+  /** How many shares of its tolerance have been taken. */
+  readonly shares: number;
 }
 
 /**
@@ -64,7 +68,7 @@ export function deadlineOf(counter: Counter): number {
 
 /** Returns a view that is valid until the next record is encoded. */
 export function encodeCounterRecord(counter: Counter, list: number, id: number): Uint8Array {
-  const flags = counter.kind === "bucket" ? FLAG_BUCKET : 0;
+  const flags = counter.kind === "bucket" ? FLAG_BUCKET : 2 * counter.shares;
   const rank = deadlineOf(counter);
   const writer = format.beginRecord({ type: TYPE_COUNTER, flags, extraBytes: 0, list, rank, tiebreak: id });
   if (counter.kind === "window") {
@@ -86,7 +90,7 @@ export function decodeCounterRecord(reader: ByteReader): Counter | undefined {
   const counter: Counter =
     flags === FLAG_BUCKET
       ? { kind: "bucket", id, debt: reader.f64(), updatedAt: reader.f64(), max: reader.f64(), windowMs: reader.f64() }
-      : { kind: "window", id, used: reader.f64(), endsAt: reader.f64(), blockedUntil: reader.f64() };
+      : { kind: "window", id, used: reader.f64(), endsAt: reader.f64(), blockedUntil: reader.f64(), shares: flags / 2 };
   return reader.close() ? counter : undefined;
 }
 
@@ -101,7 +105,11 @@ export function isLimiterRecord(tag: number | undefined, name: Uint8Array, value
 
 function hasValidNumbers(counter: Counter): boolean {
   if (counter.kind === "window")
-    return Number.isSafeInteger(counter.used) && isCount(counter.endsAt) && isCount(counter.blockedUntil);
+    return (
+      Number.isSafeInteger(counter.used) &&
+      [counter.endsAt, counter.blockedUntil, counter.shares].every(isCount) &&
+      counter.shares <= WINDOW_SHARES_MAX
+    );
   const { debt, updatedAt, max, windowMs } = counter;
   const isRate = isCount(max) && max > 0 && isCount(windowMs) && windowMs > 0;
   return isRate && isCount(updatedAt) && debt >= 0 && debt <= DEBT_MAX;

@@ -1,5 +1,12 @@
 /** What each command does to one key's counter. These functions are pure, so a member can also preview a command. */
-import { DEBT_MAX, deadlineOf, type BucketCounter, type Counter, type WindowCounter } from "./counter-records.ts";
+import {
+  DEBT_MAX,
+  deadlineOf,
+  WINDOW_SHARES_MAX,
+  type BucketCounter,
+  type Counter,
+  type WindowCounter,
+} from "./counter-records.ts";
 import type { Consume, Count, CounterCommand, Take } from "../commands/limiter-command.ts";
 import type { LimiterOutcome, LimiterResult } from "../commands/limiter-result.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
@@ -22,11 +29,22 @@ export function decide(counter: Counter | undefined, command: CounterCommand, no
     case "count":
       return done(count(counter, command, nowMs), nowMs);
     case "set":
-      return done(createWindow(0, command.used, nowMs + command.windowMs, 0), nowMs);
+      return done(createWindow(undefined, command.used, nowMs + command.windowMs, 0), nowMs);
     case "get":
       return done(counter, nowMs);
     case "refund":
       return done(counter && refund(counter, command.amount, nowMs), nowMs);
+    case "takeShare": {
+      const open = openWindow(counter, nowMs);
+      if (open === undefined || open.shares === WINDOW_SHARES_MAX || open.blockedUntil > 0)
+        return { outcome: "denied", counter, waitMs: 0 };
+      return { outcome: "done", counter: { ...open, shares: open.shares + 1 }, waitMs: open.shares + 1 };
+    }
+    case "report": {
+      const open = openWindow(counter, nowMs);
+      if (open?.id !== command.windowId) return done(counter, nowMs);
+      return done({ ...open, used: Math.min(open.used + command.cost, Number.MAX_SAFE_INTEGER) }, nowMs);
+    }
   }
 }
 
@@ -52,7 +70,7 @@ function consume(counter: Counter | undefined, { cost, max, windowMs }: Consume,
   const used = (bucket === undefined ? (open?.used ?? 0) : tokensOwed(bucket, nowMs)) + cost;
   const endsAt = open?.endsAt ?? nowMs + windowMs;
   if (used > max) return { outcome: "denied", counter, waitMs: (bucket === undefined ? endsAt : deadlineOf(bucket)) - nowMs };
-  return { outcome: "done", counter: createWindow(open?.id ?? 0, used, endsAt, open?.blockedUntil ?? 0), waitMs: 0 };
+  return { outcome: "done", counter: createWindow(open, used, endsAt, open?.blockedUntil ?? 0), waitMs: 0 };
 }
 
 function count(counter: Counter | undefined, command: Count, nowMs: number): WindowCounter {
@@ -67,7 +85,7 @@ function count(counter: Counter | undefined, command: Count, nowMs: number): Win
   let blockedUntil = counter?.kind === "window" ? counter.blockedUntil : 0;
   if (command.penalty === "block" && used > command.max && blockedUntil === 0 && command.blockMs > 0)
     blockedUntil = nowMs + command.blockMs;
-  return createWindow(open?.id ?? 0, used, endsAt, blockedUntil);
+  return createWindow(open, used, endsAt, blockedUntil);
 }
 
 function take(counter: Counter | undefined, { cost, max, windowMs, maxBurst, maxWaitMs }: Take, nowMs: number): Decision {
@@ -95,8 +113,9 @@ function openWindow(counter: Counter | undefined, nowMs: number): WindowCounter 
   return counter?.kind === "window" && counter.endsAt > nowMs ? counter : undefined;
 }
 
-function createWindow(id: number, used: number, endsAt: number, blockedUntil: number): WindowCounter {
-  return { kind: "window", id, used, endsAt, blockedUntil };
+/** Continues the `open` window, or starts one. */
+function createWindow(open: WindowCounter | undefined, used: number, endsAt: number, blockedUntil: number): WindowCounter {
+  return { kind: "window", id: open?.id ?? 0, used, endsAt, blockedUntil, shares: open?.shares ?? 0 };
 }
 
 function tokensOwed(bucket: BucketCounter, nowMs: number): number {

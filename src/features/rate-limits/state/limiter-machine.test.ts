@@ -47,6 +47,7 @@ const command: fc.Arbitrary<LimiterCommand> = fc.oneof(
   },
   fc.record({ kind: kind("set"), key, maxKeys, used: small(0, 5), windowMs: duration }),
   fc.record({ kind: kind("get"), key, maxKeys }),
+  fc.record({ kind: kind("takeShare"), key }),
   fc.record({ kind: kind("refund"), key, amount: small(0, 2) }),
   fc.record({ kind: fc.constantFrom("reset", "resetAll"), key }) as fc.Arbitrary<LimiterCommand>,
 );

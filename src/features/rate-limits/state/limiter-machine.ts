@@ -107,7 +107,7 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
   }
 
   #hasCapacity(prefix: Uint8Array, command: CounterCommand, user: string | undefined): boolean {
-    if (command.kind === "refund") return true;
+    if (!("maxKeys" in command)) return true;
     const { data } = this;
     const list = this.counters.listOf(prefix);
     if (this.#records.countOf(list) >= command.maxKeys) return false;

@@ -8,6 +8,7 @@ interface ModelWindow {
   used: number;
   endsAt: number;
   blockEndsAt?: number | undefined;
+  shares?: number;
 }
 
 /** A token is `windowMs` parts, and `max` parts return per millisecond. */
@@ -73,6 +74,11 @@ export class LimiterModel {
     const window = counter !== undefined && "used" in counter ? counter : undefined;
     const open = window !== undefined && window.endsAt > nowMs ? window : undefined;
     if (command.kind === "take") return this.#take(counter, command);
+    if (command.kind === "takeShare") {
+      if (open === undefined || open.blockEndsAt !== undefined || open.shares === 32) return ["denied", counter, 0];
+      open.shares = (open.shares ?? 0) + 1;
+      return ["done", open, open.shares];
+    }
     if (command.kind === "consume") {
       const bucket = counter !== undefined && "max" in counter ? counter : undefined;
       const next = open ?? {
@@ -97,7 +103,7 @@ export class LimiterModel {
     const { cost, max, windowMs, penalty } = command;
     const nowMs = this.#nowMs;
     const isFresh = open === undefined || (command.restartsIfUnused && open.used === 0);
-    const window = isFresh ? { used: 0, endsAt: nowMs + windowMs, blockEndsAt } : open;
+    const window = isFresh ? { used: 0, endsAt: nowMs + windowMs, blockEndsAt, shares: open?.shares ?? 0 } : open;
     window.used += cost;
     if (window.used <= max) return window;
     if (penalty === "block") window.blockEndsAt ??= nowMs + command.blockMs;
