@@ -15,6 +15,8 @@ import { parseArgs } from "node:util";
 import type { Leadership } from "../test/support/process-cluster.ts";
 import { comparisons } from "./compare-builds.ts";
 import { measureAuth } from "./auth.ts";
+import { measureApplication } from "./replicas/application.ts";
+import { measureReplicaCalls } from "./replicas/calls.ts";
 import { measureSessions } from "./sessions.ts";
 import { measureSharing } from "./sharing.ts";
 import { measureConnect } from "./connect.ts";
@@ -501,6 +503,8 @@ async function measureBulkDelete(): Promise<void> {
 }
 
 const sections: Readonly<Record<string, () => Promise<void>>> = {
+  application: () => measureApplication(context),
+  follower: () => measureReplicaCalls(context),
   floor: compareWithFloor,
   one: () => measureAbsolute("One node, durable", { nodes: 1, mode: "durable" }, [...writes, ...reads, ...hot]),
   three: () => measureAbsolute("Three nodes, durable", { nodes: 3, mode: "durable" }, [...writes, ...reads, ...hot]),

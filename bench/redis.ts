@@ -10,6 +10,7 @@ const PROGRAM = process.env["REDIS_SERVER"] ?? "redis-server";
 export interface RedisServer {
   /** On 127.0.0.1. */
   readonly port: number;
+  readonly pid: number;
   close(): Promise<void>;
 }
 
@@ -18,13 +19,21 @@ export function redisVersion(): string | undefined {
   return /v=(\S+)/.exec(spawnSync(PROGRAM, ["--version"], { encoding: "utf8" }).stdout ?? "")?.[1];
 }
 
-/** With "always", Redis syncs before it acknowledges a write, as d-engine does. With "none", it stores nothing. */
-export async function startRedis(directoryPrefix: string, appendfsync: "always" | "everysec" | "none"): Promise<RedisServer> {
+/**
+ * With "always", Redis syncs before it acknowledges a write, as d-engine does. With "defaults", it only saves a snapshot now
+ * and then, and with "none" it stores nothing.
+ */
+export async function startRedis(
+  directoryPrefix: string,
+  appendfsync: "always" | "everysec" | "defaults" | "none",
+  env: Readonly<Record<string, string>> = {},
+): Promise<RedisServer> {
   const port = (await freePorts(1))[0]!;
-  const persistence = appendfsync === "none" ? { appendonly: "no" } : { appendonly: "yes", appendfsync };
-  const settings = { bind: "127.0.0.1", port, dir: mkdtempSync(directoryPrefix), save: "", ...persistence };
+  const log = appendfsync === "none" ? { appendonly: "no" } : { appendonly: "yes", appendfsync };
+  const persistence = appendfsync === "defaults" ? {} : { save: "", ...log };
+  const settings = { bind: "127.0.0.1", port, dir: mkdtempSync(directoryPrefix), ...persistence };
   const flags = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, String(value)]);
-  const server = spawn(PROGRAM, flags, { stdio: ["ignore", "pipe", "inherit"] });
+  const server = spawn(PROGRAM, flags, { stdio: ["ignore", "pipe", "inherit"], env: { ...process.env, ...env } });
   const exited = once(server, "exit");
   const close = async (): Promise<void> => {
     server.kill("SIGKILL");
@@ -34,5 +43,5 @@ export async function startRedis(directoryPrefix: string, appendfsync: "always" 
     createInterface(server.stdout).on("line", (line) => line.includes("Ready to accept connections") && resolve());
     exited.then(() => reject(new Error("Redis exited during startup")), reject);
   });
-  return { port, close };
+  return { port, pid: server.pid!, close };
 }

@@ -217,7 +217,7 @@ function goneError(message: string): NodeCommandError {
 }
 
 export interface ClusterOptions extends ProcessOptions {
-  readonly nodes: 1 | 3;
+  readonly nodes: 1 | 2 | 3;
   /** If true, n1 bootstraps the cluster alone and the others join it. Defaults to false. */
   readonly isGrowing?: boolean;
   /** Additional options for every engine. The program receives all options as JSON in its first argument. */
