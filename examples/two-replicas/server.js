@@ -44,7 +44,7 @@ app.use(express.json(), sessions);
 
 app.use(
   rateLimit({
-    store: createExpressStore(engine, { name: "api" }),
+    store: createExpressStore(engine, { name: "api", tolerance: 0.1 }),
     limit: 300,
     windowMs: 60_000,
   }),

@@ -25,7 +25,7 @@ export function sendDurableIndex(state: RaftState, progress: Progress): void {
   const index = state.log.persistedIndex;
   if (index <= Math.max(state.commitIndex, progress.durableIndexSent) || !needsDurableIndex(state, progress)) return;
   progress.durableIndexSent = index;
-  state.durableIndexSent = index;
+  state.minReadIndex = Math.max(state.minReadIndex, index);
   state.send({ kind: "DurableIndex", from: state.id, to: progress.id, term: state.term, index });
 }
 

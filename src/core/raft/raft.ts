@@ -388,6 +388,11 @@ export class Raft {
     this.#state.awaitCommit(peer, index);
   }
 
+  /** Makes later reads wait for an entry that this leader has proposed. */
+  coverInReads({ index }: Entry): void {
+    this.#state.minReadIndex = Math.max(this.#state.minReadIndex, index);
+  }
+
   /**
    * Records that a peer has sent this leader something other than a Raft message in the current
    * term. This counts as contact because, on a slow link, the peer's Raft replies may be queued behind such

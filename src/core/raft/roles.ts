@@ -57,7 +57,7 @@ export function becomeLeader(state: RaftState): void {
   // appends an empty entry in its own term, and committing that commits the earlier ones.
   const entry = appendAsLeader(state, termStartRecord(state.machineTime), "empty", undefined);
   state.termStartIndex = entry.index;
-  state.durableIndexSent = Math.min(state.durableIndexSent, entry.index);
+  state.minReadIndex = Math.min(state.minReadIndex, entry.index);
   state.electedAt = state.now;
   state.retryDue = state.now + state.timing.heartbeatMs;
   startRound(state);

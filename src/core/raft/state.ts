@@ -69,10 +69,10 @@ export class RaftState {
   termStartIndex = 0;
   electedAt = 0;
   /**
-   * The highest durable index that this member announced as leader. It outlasts the term, because another thread may be serving
-   * a read under the leader lease that it has just checked.
+   * An index that reads must cover even while it is uncommitted here, such as the highest that was announced as durable. It
+   * outlasts the term, because another thread may be serving a read under the leader lease that it has just checked.
    */
-  durableIndexSent = 0;
+  minReadIndex = 0;
   /** The leader's heartbeat round counter. Never reset, so that a stale reply cannot confirm a new round. */
   round = 0;
   heartbeatDue = 0;
@@ -179,9 +179,9 @@ export class RaftState {
     return this.role === "leader" && this.commitIndex >= this.termStartIndex && this.now < this.servesUntil;
   }
 
-  /** On a ready leader, the highest index that any member may have committed. */
+  /** On a ready leader, the index that a read must reflect. No member has committed more. */
   get readIndex(): number {
-    return Math.max(this.commitIndex, this.durableIndexSent);
+    return Math.max(this.commitIndex, this.minReadIndex);
   }
 
   /** Whether the current term and vote are persisted. */

@@ -12,6 +12,12 @@ export interface SessionStoreOptions<Session = object> {
    * by the result when it is saved, so all replicas must agree on it.
    */
   readonly userOf?: ((session: Session) => string | number | null | undefined) | undefined;
+  /**
+   * With "lease", the default, a replica reads sessions from its own memory, and a save or logout waits until every replica is
+   * certain to see it, for at most half a second. Like locks, this assumes that clocks run at about the same rate.
+   * "linearizable" assumes nothing, and takes a round trip for each read.
+   */
+  readonly consistency?: "lease" | "linearizable" | undefined;
   /** Timeout of each call. Defaults to the client's. */
   readonly timeoutMs?: number | undefined;
 }

@@ -376,8 +376,8 @@ export class KvState implements ReplicatedState {
 
   publishReadLease({ index, until, wallUntil }: ReadLease): void {
     const { table, kv } = this.#machine;
-    const records = kv.unversioned.table;
-    if (until > 0 && records !== undefined && this.#sharedTables.records === undefined && !kv.applying) {
+    const { table: records, hasStaleClocks } = kv.unversioned;
+    if (until > 0 && records !== undefined && this.#sharedTables.records === undefined && !kv.applying && !hasStaleClocks) {
       records.publish(kv.unversioned.sequence);
       this.#shareGrowth("records", records);
       this.#host.post({ kind: "shared", shared: this.shared() });

@@ -19,6 +19,8 @@ import { wallClockFrame } from "../frames/member-frames.ts";
 const WALL_CLOCK_DRIFT_MS_MAX = 50;
 /** How far a leader's wall clock may be from the majority's and still be used. It exceeds any message delay. */
 const WALL_CLOCK_SKEW_MS_MAX = 5_000;
+/** Reads wait for a mark that advances the clock by more than this. An ordinary failover does not. */
+const WALL_CLOCK_STEP_MS_MIN = 1_000;
 /** How often a follower reports an unchanged clock, in case the last report was lost or delayed. */
 const WALL_CLOCK_REPORT_INTERVAL_MS = 10_000;
 
@@ -96,7 +98,10 @@ export class TimeMarks implements PolledComponent {
     // Reports are late by a varying message delay, which is no reason for another mark.
     const toleranceMs = this.#isSkewed ? WALL_CLOCK_SKEW_MS_MAX : WALL_CLOCK_DRIFT_MS_MAX;
     if (!isWallMs(wallMs) || (isMarked && Math.abs(wallMs - replicatedMs!) <= toleranceMs)) return true;
-    if (raft.propose(timeMarkRecord(wallMs), "empty") === undefined) return false;
+    const mark = raft.propose(timeMarkRecord(wallMs), "empty");
+    if (mark === undefined) return false;
+    // The cluster has been down, and a read before the mark would return records that have expired since.
+    if (wallMs > (replicatedMs ?? wallMs) + WALL_CLOCK_STEP_MS_MIN) raft.coverInReads(mark);
     this.#marked = { term, offsetMs: wallMs - now };
     return true;
   }

@@ -1,6 +1,14 @@
 /** Adapts a WebSessionStore to the conventions that express-session and @fastify/session share. */
 import type { Client } from "../../../client/client.ts";
-import { checkNumber, checkOptions, checkTimeout, checkFlag, checkCallback, describeValue } from "../../../client/validation.ts";
+import {
+  checkNumber,
+  checkOptions,
+  checkTimeout,
+  checkFlag,
+  checkCallback,
+  describeValue,
+  checkChoice,
+} from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import {
@@ -47,6 +55,7 @@ export const SESSION_STORE_OPTIONS: ReadonlySet<string> = new Set([
   "defaultTtlMs",
   "disableTouch",
   "userOf",
+  "consistency",
   "timeoutMs",
 ]);
 const EXPRESS_OPTIONS: ReadonlySet<string> = new Set([...SESSION_STORE_OPTIONS, "ttlMs", "disableTTL", "serializer"]);
@@ -73,9 +82,10 @@ export class SessionBackend extends WebSessionStore {
     if (ttlMs !== undefined) checkCallback(ttlMs, "ttlMs");
     if (serializer !== undefined && (typeof serializer?.parse !== "function" || typeof serializer.stringify !== "function"))
       throw invalidArgument("serializer", "must have the methods parse and stringify");
+    checkChoice(options.consistency, "consistency", ["lease", "linearizable"]);
     checkTimeout(timeoutMs);
     const scope = scopeOf(client);
-    super(scope, name, { timeoutMs }, { userOf, serializer });
+    super(scope, name, { timeoutMs }, { userOf, serializer, consistency: options.consistency ?? "lease" });
     this.touches = !disableTouch && !disableTTL;
     this.#options = { ...options };
     this.#onUnreportedError = (error) =>

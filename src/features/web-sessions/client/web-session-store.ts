@@ -24,6 +24,9 @@ import { WEB_SESSION_FAMILY } from "../commands/web-session-codecs.generated.ts"
 import type { WebSessionLookup, WebSessionUsage } from "../state/web-session-machine.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import type { ExpressSessionStoreOptions } from "../api.ts";
+import type { LeasedRecord } from "../../../client/data/reads.ts";
+import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { WEB_SESSIONS, readWebSessionRecord } from "../state/web-session-records.ts";
 
 const PREFIX = "__d-engine/web-sessions/";
 const EMPTY = new Uint8Array(0);
@@ -56,49 +59,59 @@ interface SaveConditions {
   readonly wasEmpty?: boolean | undefined;
 }
 
-type SessionFormat = Pick<ExpressSessionStoreOptions<WebSession>, "userOf" | "serializer">;
+/** Reads are linearizable by default. */
+type StoreSettings = Pick<ExpressSessionStoreOptions<WebSession>, "userOf" | "serializer" | "consistency">;
 
 /** By ID, with one character per byte. An expired session has no time remaining. */
-type Records = ReadonlyMap<string, WebSessionBody & { readonly remainingMs: number }>;
+type Records = ReadonlyMap<string, TimedBody>;
+type TimedBody = WebSessionBody & { readonly remainingMs: number };
 
 export class WebSessionStore {
   readonly #scope: Scope;
   readonly #prefix: Uint8Array;
   readonly #call: CallOptions;
-  readonly #format: SessionFormat;
+  readonly #settings: StoreSettings;
   /** The reads that have not been sent. */
   #batch: { readonly ids: Set<string>; readonly records: Promise<Records> } | undefined;
 
-  constructor(scope: Scope, name: string, call: CallOptions, format: SessionFormat = {}) {
+  constructor(scope: Scope, name: string, call: CallOptions, settings: StoreSettings = {}) {
     checkName(name, "name");
     this.#scope = scope;
     this.#call = call;
-    this.#format = format;
+    this.#settings = settings;
     this.#prefix = toRecordPrefix(`${scope.namespace}${PREFIX}${name}/`);
   }
 
-  /** Reads of one tick share a lookup. None joins a lookup that has been sent, which could miss a logout. */
   async get(id: string): Promise<StoredWebSession | undefined> {
-    const name = mapKey(encodeKey(id));
+    const { internalCalls, host } = this.#scope;
+    const { consistency, serializer } = this.#settings;
+    const name = encodeKey(id);
+    const leased =
+      consistency === "lease" ? internalCalls.reads?.readLeased(recordKey(this.#prefix, WEB_SESSIONS.entryTag, name)) : undefined;
+    const body = leased === undefined ? await this.#read(mapKey(name)) : toTimedBody(leased);
+    if (body === undefined || body.remainingMs <= 0) return undefined;
+    const deadline = host.clock.now() + body.remainingMs;
+    return { session: serializer ? await this.#parse(body) : toSession(body), body, deadline };
+  }
+
+  /** Reads of one tick share a lookup. None joins a lookup that has been sent, which could miss a logout. */
+  async #read(name: string): Promise<TimedBody | undefined> {
     if (this.#batch === undefined || this.#batch.ids.size === WEB_SESSION_LOOKUP_MAX) {
       const ids = new Set<string>();
       const records = this.#scope.internalCalls.endOfTick().then(() => {
         this.#batch = undefined;
-        return this.#lookUp({ ids: [...ids] });
+        return this.#lookUp({ ids: [...ids] }, this.#settings.consistency);
       });
       this.#batch = { ids, records };
     }
     this.#batch.ids.add(name);
-    const record = (await this.#batch.records).get(name);
-    if (record === undefined || record.remainingMs === 0) return undefined;
-    const deadline = this.#scope.host.clock.now() + record.remainingMs;
-    return { session: this.#format.serializer ? await this.#parse(record) : toSession(record), body: record, deadline };
+    return (await this.#batch.records).get(name);
   }
 
   /** Throws INVALID_ARGUMENT, or what the application's functions throw. */
   encode(session: WebSession): EncodedWebSession {
     const { cookie, ...data } = session;
-    const { serializer } = this.#format;
+    const { serializer } = this.#settings;
     const encoded = serializer === undefined ? encodeJson(data) : encodeText(serializer.stringify(session));
     return { cookie: encodeCookie(cookie), data: checkSize(encoded), ...this.#labelOf(session) };
   }
@@ -145,7 +158,7 @@ export class WebSessionStore {
   /** Without `userOf`, as in the CLI, it ends the user's indexed sessions, and then rejects with REJECTED if there may be others. */
   async destroyByUser(user: string | number, except = ""): Promise<number> {
     const command = { kind: "destroyByUser", user: encodeUser(user), except: encodeKey(except) } as const;
-    const canScan = this.#format.userOf !== undefined;
+    const canScan = this.#settings.userOf !== undefined;
     let destroyed = 0;
     let result: DestroyByUserResult | undefined;
     try {
@@ -184,13 +197,13 @@ export class WebSessionStore {
   }
 
   async #parse(body: WebSessionBody): Promise<WebSession> {
-    const { serializer } = this.#format;
+    const { serializer } = this.#settings;
     if (serializer === undefined) return toSession(body);
     return { ...(await serializer.parse(decodeText(body.data) ?? "")), ...toSession({ ...body, data: EMPTY }) };
   }
 
   #labelOf(session: WebSession): WebSessionLabel {
-    const { userOf } = this.#format;
+    const { userOf } = this.#settings;
     if (isEmptySession(session)) return { contents: "empty", user: EMPTY };
     if (userOf === undefined) return { contents: "unindexed", user: EMPTY };
     const user = userOf(session) ?? "";
@@ -217,10 +230,11 @@ export class WebSessionStore {
     });
   }
 
-  async #lookUp(query: Omit<WebSessionLookup, "kind">): Promise<Records> {
-    const result = await this.#scope.internalCalls.lookUp(this.#prefix, { kind: "webSessions", ...query }, this.#call);
+  async #lookUp(query: Omit<WebSessionLookup, "kind">, consistency?: StoreSettings["consistency"]): Promise<Records> {
+    const options = { ...this.#call, consistency };
+    const result = await this.#scope.internalCalls.lookUp(this.#prefix, { kind: "webSessions", ...query }, options);
     const reader = new ByteReader().open(result);
-    const records = new Map<string, WebSessionBody & { remainingMs: number }>();
+    const records = new Map<string, TimedBody>();
     while (reader.hasMore) records.set(mapKey(reader.bytes()), { remainingMs: reader.f64(), ...readWebSessionBody(reader) });
     return reader.close() ? records : malformedLookupError();
   }
@@ -261,4 +275,10 @@ function checkSize(bytes: Uint8Array): Uint8Array {
 
 function toSession({ cookie, data }: WebSessionBody): WebSession {
   return cookie.length === 0 ? { ...decodeJson(data) } : { cookie: decodeJson(cookie), ...decodeJson(data) };
+}
+
+function toTimedBody({ value, clusterMs }: LeasedRecord): TimedBody | undefined {
+  if (value === undefined) return undefined;
+  const { generation, cookie, data, deadline } = readWebSessionRecord(new ByteReader().open(value));
+  return { generation, cookie, data, remainingMs: deadline - clusterMs };
 }

@@ -112,6 +112,7 @@ export const WEB_SESSION_COMMANDS: FamilyDeclaration<WebSessionCommand, WebSessi
   name: "webSession",
   noun: "session store",
   overheadBytes: UNVERSIONED_RECORD_OVERHEAD_BYTES,
+  isLeased: true,
   rejections: {},
   commands: {
     create: { ...SAVING, code: 0, featureLevel: 1, audit: { operation: "WebSessionCreate" } },
