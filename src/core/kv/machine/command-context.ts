@@ -27,6 +27,7 @@ export class CommandContext implements WritePosition, RecordContext {
   clockMs = 0;
   /** The current entry's index. */
   index = 0;
+  featureLevel = 1;
   /** The current command's position in its entry, and its caller, which is undefined for the application. */
   command = 0;
   caller: Caller | undefined = undefined;
@@ -65,10 +66,6 @@ export class CommandContext implements WritePosition, RecordContext {
 
   get windowMs(): number {
     return this.data.windowMsAt(this.clockMs);
-  }
-
-  get featureLevel(): number {
-    return this.commands.featureLevel;
   }
 
   get user(): string | undefined {

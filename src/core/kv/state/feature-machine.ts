@@ -17,14 +17,14 @@ export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
 /** The state at the current entry and command. */
 export interface RecordContext {
   readonly data: MvccStore;
+  /** The entry's feature level. */
+  readonly featureLevel: number;
   /** The lease clock reading. */
   readonly clockMs: number;
   /** The cluster's wall clock, for due times and retention. */
   readonly wallMs: number;
   /** The clock of rate limits. Unlike the wall clock, it never steps. */
   readonly windowMs: number;
-  /** The level of the last entry that had commands. */
-  readonly featureLevel: number;
   /** Undefined for the application. */
   readonly caller: Caller | undefined;
   /** The caller, if it is a user of the auth store. */
