@@ -282,7 +282,12 @@ test("an engine and its calls ignore undefined options", async () => {
   const listJobs: Undefined<ListJobsOptions> = { ...page, state: undefined, order: undefined };
   assert.equal((await queue.list(listJobs)).jobs.length, 1);
   await worker.close({ graceMs: undefined });
-  const limit: Undefined<RateLimiterOptions> = { algorithm: undefined, maxKeys: undefined, ifFull: undefined };
+  const limit: Undefined<RateLimiterOptions> = {
+    algorithm: undefined,
+    maxKeys: undefined,
+    ifFull: undefined,
+    tolerance: undefined,
+  };
   const consume: Undefined<ConsumeOptions> = { ...call, cost: undefined, max: undefined, windowMs: undefined };
   assert.ok((await engine.rateLimiter("r", { ...limit, max: 1, windowMs: 1_000 }).consume("a", consume)).allowed);
   const bucket: Undefined<TokenBucketOptions> = { maxBurst: undefined, maxKeys: undefined, ifFull: undefined };
@@ -529,6 +534,7 @@ test("the adapters ignore undefined options", async () => {
   const open = () => engine.namespace("app/");
   const sessions: Undefined<ExpressSessionStoreOptions<SessionData> & SessionStoreOptions<SessionData>> = {
     disableTouch: undefined,
+    consistency: undefined,
     userOf: undefined,
     ttlMs: undefined,
     disableTTL: undefined,
@@ -542,6 +548,7 @@ test("the adapters ignore undefined options", async () => {
     name: undefined,
     maxKeys: undefined,
     ifFull: undefined,
+    tolerance: undefined,
     timeoutMs: undefined,
   };
   assert.equal((await createExpressStore(engine, store).increment("a")).totalHits, 1);

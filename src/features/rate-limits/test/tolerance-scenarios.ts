@@ -21,17 +21,16 @@ export async function staysWithinTolerance(create: CreateCluster, seed: number):
     }
   };
   for (let round = 0; round < 8; round++) {
-    const [name, ...others] = cluster.engines.toSorted((a, b) => Number(a === cluster.leader) - Number(b === cluster.leader));
-    await hit(name!.name, 1);
-    cluster.partition(
-      [name!.name],
-      others.map((other) => other.name),
-    );
-    await hit(name!.name, CEILING);
-    await cluster.crash(name!.name);
+    const leader = await cluster.leader();
+    const name = cluster.engines.find((engine) => engine !== leader)!.name;
+    const others = ["n1", "n2", "n3"].filter((other) => other !== name);
+    await hit(name, 1);
+    cluster.partition([name], others);
+    await hit(name, CEILING);
+    await cluster.crash(name);
     cluster.heal();
-    await cluster.restart(name!.name);
-    await cluster.engine(name!.name).waitReady();
+    await cluster.restart(name);
+    await cluster.engine(name).waitReady();
   }
   for (let round = 0; round < 250; round++) await hit(`n${1 + (round % 3)}`, 1 + ((round * seed) % 7));
   assert.ok(Number(cluster.clock.now()) - startedAt < TOLERANT.windowMs, "all hits are in one window");

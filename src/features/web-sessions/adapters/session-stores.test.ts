@@ -75,6 +75,8 @@ test("a logout is not undone by a save that overlaps the first one, or follows a
 test("a failed first save can be repeated only if it was certainly not applied", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
+  // A new leader holds the responses to saves until earlier read leases have ended.
+  await cluster.clock.advance(500);
   const store = open(leader, { timeoutMs: 100 });
   const large = session({ padding: "x".repeat(WEB_SESSION_BYTES_MAX) });
   const saves = [store.set("a", large), store.set("a", { ...large, padding: "" })];
