@@ -77,6 +77,7 @@ interface OpenWriteBatch {
   readonly hasCaller: boolean[];
   readonly timeoutMs: number;
   readonly isAuthChange: boolean;
+  readonly featureLevel: number;
 }
 
 interface OpenReadBatch extends Freshness {
@@ -157,6 +158,7 @@ export class Calls extends CallSender {
       writes === undefined ||
       writes.timeoutMs !== timeoutMs ||
       writes.isAuthChange !== isAuthChange ||
+      writes.featureLevel !== this.featureLevel ||
       writes.batch.isWide ||
       writes.batch.bytes > this.#maxBatchBytes ||
       writes.batch.bytes > Math.max(1, writes.waiters.length) * BATCHED_COMMAND_BYTES_MAX ||
@@ -170,6 +172,7 @@ export class Calls extends CallSender {
         hasCaller: [],
         timeoutMs,
         isAuthChange,
+        featureLevel: this.featureLevel,
       };
       if (isUrgent) this.#urgentWrites = writes;
       else if (isLeased) this.#leasedWrites = writes;

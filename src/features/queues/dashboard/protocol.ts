@@ -59,6 +59,8 @@ export interface QueueWrites {
     QueueName & { group?: string | undefined } & Partial<Record<"concurrency" | "max" | "windowMs", number | undefined>>,
     void,
   ];
+  runJobSchedule: [QueueName & { schedule: string }, { readonly id: string }];
+  pauseJobSchedule: [QueueName & { schedule: string; isPaused: boolean }, void];
   removeJobSchedule: [QueueName & { schedule: string }, void];
   /** `data` replaces the payload of a job that is retried. */
   changeJob: [QueueName & { id: string; action: JobAction; fingerprint: string; data?: Base64 }, void];

@@ -30,7 +30,7 @@ const CLAIM_POLL_BYTES = 16_384;
 const SERVICE = "d_engine.queues.Queues";
 
 /** The fields of all requests. A handler reads only those that its schema requires or allows. */
-type Request = Readonly<Record<"queue" | "id" | "claim" | "data" | "progress", string>> &
+type Request = Readonly<Record<"queue" | "id" | "schedule" | "claim" | "data" | "progress", string>> &
   Partial<Readonly<Record<"result" | "name" | "message" | "stack", string>>> &
   ClaimOptions & { readonly delayMs: number; readonly retry: boolean };
 
@@ -59,6 +59,9 @@ const RULES: ServiceRules<typeof SERVICE> = {
   GetJob: queueRule("read"),
   Cancel: queueRule("write"),
   Retry: queueRule("write"),
+  RunSchedule: queueRule("write"),
+  PauseSchedule: queueRule("write"),
+  ResumeSchedule: queueRule("write"),
   // A worker that dies during its poll only half-closes the connection, and must not be given a job.
   Claim: { ...WORKER, mode: "continuous", mayBlock: true },
   Heartbeat: WORKER,
@@ -107,6 +110,9 @@ function createHandlers(context: ServiceContext): Readonly<Record<QueueOperation
     Retry: async (client, { queue: name, id, data }: Pick<Request, "queue" | "id"> & Partial<Request>) => ({
       retried: await toQueue(client, name).retry(id, { data: data && new EncodedValue(Buffer.from(data)) }),
     }),
+    RunSchedule: (client, { queue, schedule }) => client.queue(queue).runSchedule(schedule),
+    PauseSchedule: async (client, { queue, schedule }) => (await client.queue(queue).pauseSchedule(schedule)) ?? {},
+    ResumeSchedule: async (client, { queue, schedule }) => (await client.queue(queue).resumeSchedule(schedule)) ?? {},
     Claim: async (client, { queue: name, waitMs, ttlMs, worker }, call) => {
       const queue = openQueue(client, name);
       const { waiterBudget } = context;

@@ -45,6 +45,9 @@ const onClaim = (summary: string, action: string, body: Schema, response: Schema
   fallbackBody,
 });
 
+const onSchedule = (summary: string, action: string, response = object({})): Operation =>
+  operation(summary, `POST /v1/queues/{queue}/schedules/{schedule}/${action}`, object({}), response);
+
 export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
   Add: operation(
     "Add a job. It can have one of unique, throttle and debounce.",
@@ -101,6 +104,9 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
     object({}, { data: described(data, "Any JSON value. It replaces the payload, and discards the progress.") }),
     object({ retried: described(FLAG, "False if the job is in another state or does not exist.") }),
   ),
+  RunSchedule: onSchedule("Add the job of a stored schedule now, even if it is paused.", "run", object({ id: STRING })),
+  PauseSchedule: onSchedule("Drop the occurrences of a stored schedule until it is resumed.", "pause"),
+  ResumeSchedule: onSchedule("Resume a paused schedule at its next occurrence.", "resume"),
   Claim: operation(
     "Wait for a job, and claim it. The response has no job if none became available.",
     "POST /v1/queues/{queue}/claims",
