@@ -304,6 +304,8 @@ export interface RaftLimits {
    * locally. Above it, proposals are rejected. Default: 64 MiB.
    */
   readonly maxUncommittedBytes: number;
+  /** A new member gets a snapshot instead of a log that is longer than this. Default: Infinity. */
+  readonly maxReplayEntries: number;
 }
 
 export const RAFT_LIMITS_DEFAULT: RaftLimits = {
@@ -312,6 +314,7 @@ export const RAFT_LIMITS_DEFAULT: RaftLimits = {
   maxInflightBytes: 24 << 20,
   maxAppendBytes: 256 << 10,
   maxUncommittedBytes: 64 << 20,
+  maxReplayEntries: Number.POSITIVE_INFINITY,
 };
 
 /** Maximum number of items in the result of a listing. */

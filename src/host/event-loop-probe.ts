@@ -7,8 +7,8 @@ import type { Clock, Timer } from "./clock.ts";
 /** Interval of the timer that measures event-loop delay on a busy thread, and on an idle one. */
 const EVENT_LOOP_PROBE_BUSY_MS = 50;
 const EVENT_LOOP_PROBE_IDLE_MS = 500;
-/** Utilization above which a thread counts as busy. The timer alone stays well below it. */
-const EVENT_LOOP_BUSY_FRACTION = 0.02;
+/** Utilization above which a thread counts as busy. Heartbeats and the timer itself stay below it on a slow machine. */
+const EVENT_LOOP_BUSY_FRACTION = 0.05;
 
 export class EventLoopProbe {
   /** When the timer should fire. Infinity if it is not running. */

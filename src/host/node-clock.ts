@@ -20,6 +20,8 @@ const UPTIME_REFRESH_MS = 1_000;
 const WALL_CLOCK_SHIFT_MS = 5;
 /** The OS reports uptime in hundredths of a second, so smaller differences are noise. */
 const UPTIME_NOISE_MS = 20;
+/** A timer that is at least this long waits one more millisecond, because firing early would wake its thread twice. */
+const TIMER_MARGIN_DELAY_MS_MIN = 20;
 
 /**
  * Creates the real clock. A timer keeps the thread's event loop alive until it fires, is canceled,
@@ -127,7 +129,8 @@ class NodeTimer implements Timer {
   }
 
   #arm(delayMs: number): void {
-    this.#timeout = setTimeout(this.#onTimeout, Math.min(Math.max(0, Math.ceil(delayMs)), TIMER_MS_MAX));
+    const marginMs = delayMs >= TIMER_MARGIN_DELAY_MS_MIN ? 1 : 0;
+    this.#timeout = setTimeout(this.#onTimeout, Math.min(Math.max(0, Math.ceil(delayMs)) + marginMs, TIMER_MS_MAX));
     if (this.#isUnref) this.#timeout.unref();
   }
 

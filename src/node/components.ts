@@ -42,6 +42,7 @@ import { createMessageRouter } from "../features/node.ts";
 import type { MessageRouter } from "./feature-hooks.ts";
 import { ReadLeases } from "./consensus/read-leases.ts";
 import { FRAME_READ_LEASE } from "./frames/read-lease-frames.ts";
+import { isObserved } from "../core/kv/commands/no-space.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
@@ -101,6 +102,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     resendMs: options.electionTimeoutMs / 2,
     maxPendingBytes: options.maxPendingBytes,
     quota,
+    isObserved: state.kv === undefined ? undefined : isObserved,
     isHeld: () => isHeld() || timeMarks.holdsWrites,
     isCheckpointLagging: () => snapshots.lag?.blocksProposals === true,
     hasLeader: () => context.raft?.leader !== undefined,

@@ -53,6 +53,11 @@ const REPLICATION_BATCH_DELAY_MS = 8;
  */
 const BYPASS_MS_MAX = 5;
 
+/**
+ * A new member applies an entry in about 0.3 ms, because none of its code is optimized yet. A snapshot costs as much as this many.
+ */
+const JOIN_REPLAY_ENTRIES_MAX = 500;
+
 const isChannelCall = ({ kind }: ToNode): boolean => kind === "publish" || kind === "receive";
 
 /** A node, independent of any thread. The worker, the inline engine and the simulator all run it. */
@@ -288,13 +293,15 @@ export class Node {
     const { options, storage, identity } = this.#context;
     const { electionTimeoutMs, heartbeatMs, maxLogMemoryBytes } = options;
     const { proposals, reads, snapshots, calls } = this.#components;
+    // Only key-value data can be streamed from memory at any time.
+    const maxReplayEntries = this.#state.kv === undefined ? Number.POSITIVE_INFINITY : JOIN_REPLAY_ENTRIES_MAX;
     const raft = new Raft({
       id: identity.memberId,
       recovered,
       timing: { electionTimeoutMs, heartbeatMs, batchDelayMs: Math.min(REPLICATION_BATCH_DELAY_MS, heartbeatMs / 2) },
       previousTimeoutMs,
       committedIndex: options.unsafeNoFsync ? undefined : options.discovered?.configurationIndex,
-      limits: { maxEntriesInMemoryBytes: maxLogMemoryBytes, maxUncommittedBytes: maxLogMemoryBytes },
+      limits: { maxEntriesInMemoryBytes: maxLogMemoryBytes, maxUncommittedBytes: maxLogMemoryBytes, maxReplayEntries },
       random: () => random.uint32(),
       now: clock.now(),
       clockOrigin,

@@ -55,6 +55,7 @@ import {
   isRecentlyActive,
   retryReplication,
   sendDeadline,
+  retryDeadline,
 } from "./replication.ts";
 import { appendAsLeader, becomeFollower } from "./roles.ts";
 import { onLeaderDown, shortenElectionTimer, resetElectionTimer } from "./election-timer.ts";
@@ -261,7 +262,7 @@ export class Raft {
       readsDeadline,
       transferDeadline,
       state.heartbeatDue,
-      state.retryDue,
+      retryDeadline(state),
       sendDeadline(state),
       checkQuorumAt(state),
     );
@@ -373,11 +374,12 @@ export class Raft {
    * proposalRejection().
    *
    * `record` must reserve ENTRY_HEADER_BYTES before its payload for the header. The log takes
-   * ownership of the record, and the caller must not modify it afterward.
+   * ownership of the record, and the caller must not modify it afterward. Unless `isObserved`, followers that
+   * do not wait for the entry learn of its commit only from the next append or heartbeat.
    */
-  propose(record: Uint8Array, kind: "command" | "empty"): Entry | undefined {
+  propose(record: Uint8Array, kind: "command" | "empty", isObserved = true): Entry | undefined {
     if (this.proposalRejection() !== undefined) return undefined;
-    return appendAsLeader(this.#state, record, kind, undefined);
+    return appendAsLeader(this.#state, record, kind, undefined, isObserved);
   }
 
   /**

@@ -112,6 +112,13 @@ export function sendDeadline(state: RaftState): number {
   return deadline;
 }
 
+/** Returns when retryReplication() must run. While every member has the whole log, the next heartbeat is soon enough. */
+export function retryDeadline(state: RaftState): number {
+  for (const { state: mode, matchIndex } of state.progress.values())
+    if (mode !== "replicate" || matchIndex < state.log.lastIndex) return state.retryDue;
+  return Number.POSITIVE_INFINITY;
+}
+
 /** Handles a peer connection going down or coming up. Anything in flight on it may have been lost. */
 export function onUnreachable(state: RaftState, peer: MemberId): void {
   const progress = state.progress.get(peer);
@@ -182,6 +189,11 @@ function onRejected(state: RaftState, progress: Progress, { index, conflictIndex
   progress.becomeProbe(Math.min(index, hint + 1));
 }
 
+/** Returns whether the member has at most the first entry, and the log is so long that a snapshot is faster than replaying it. */
+function isNewcomer({ appliedIndex, limits }: RaftState, { nextIndex }: Progress): boolean {
+  return nextIndex <= 2 && appliedIndex > limits.maxReplayEntries;
+}
+
 function isInLog(state: RaftState, index: number): boolean {
   return index >= state.log.firstIndex;
 }
@@ -206,7 +218,7 @@ function sendTo(state: RaftState, progress: Progress): void {
   const isSilent = progress.state === "probe" && progress.heardAt + PEER_SILENT_MS <= state.now;
   // The in-flight limits also bound this loop.
   while (!isSilent && !progress.paused && progress.logReadFrom === 0 && !progress.inflight.full) {
-    if (!isInLog(state, progress.nextIndex) || log.termAt(progress.nextIndex - 1) === undefined) {
+    if (!isInLog(state, progress.nextIndex) || log.termAt(progress.nextIndex - 1) === undefined || isNewcomer(state, progress)) {
       requestSnapshot(state, progress);
       return;
     }
@@ -312,6 +324,7 @@ function sendCommit(state: RaftState, progress: Progress): void {
     return;
   }
   const awaited = progress.commitAwaited > progress.commitIndexSent && progress.commitAwaited <= commitIndex;
+  if (!awaited && progress.commitIndexSent >= state.lastObservedIndex) return;
   if (!awaited && !progress.isAfterIdle && state.now < progress.commitDue) {
     progress.commitDue = Math.min(progress.commitDue, state.now + COMMIT_DELAY_MS);
     return;

@@ -72,12 +72,14 @@ export function appendAsLeader(
   record: Uint8Array,
   kind: EntryKind,
   configuration: Configuration | undefined,
+  isObserved = true,
 ): Entry {
   assert(state.role === "leader", "only the leader may append its own entries");
   const clockMs = state.leaseClock.now(state.now);
   const { featureLevel } = configuration ?? state.configuration;
   const entry = sealEntry(record, { index: state.log.lastIndex + 1, term: state.term, clockMs, kind, featureLevel });
   state.append(entry, configuration);
+  if (isObserved) state.lastObservedIndex = entry.index;
   state.leaseClock.onProposed(clockMs);
   state.flushNeeded = true;
   if (configuration !== undefined) syncProgress(state);

@@ -68,6 +68,8 @@ export class RaftState {
    */
   termStartIndex = 0;
   electedAt = 0;
+  /** The last entry whose commit a follower should learn promptly even without asking, because it may have watchers. */
+  lastObservedIndex = 0;
   /**
    * An index that reads must cover even while it is uncommitted here, such as the highest that was announced as durable. It
    * outlasts the term, because another thread may be serving a read under the leader lease that it has just checked.

@@ -50,6 +50,8 @@ export interface ForwardedWritesOptions {
   readonly resendMs: number;
   /** Checks proposals against the available space. Default: unlimited. */
   readonly quota?: Pick<Quota, "checkSpace" | "error" | "withoutGrowth" | "onProposed"> | undefined;
+  /** See Raft.propose(). Default: every batch is observed. */
+  readonly isObserved?: ((record: Uint8Array, commands: number) => boolean) | undefined;
   send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
 }
 
@@ -122,7 +124,7 @@ export class ForwardedWrites {
     // and later batches stay in order.
     const lacksSpace = quota !== undefined && quota.checkSpace(record, commands) !== "none";
     const admitted = (lacksSpace ? quota.withoutGrowth(record, commands) : undefined) ?? record;
-    const entry = raft.propose(admitted, "command");
+    const entry = raft.propose(admitted, "command", this.#options.isObserved?.(admitted, commands));
     if (entry === undefined) return false;
     this.waiting.removeFirst();
     this.#waitingBytes.set(from, this.#waitingBytes.get(from)! - record.byteLength);

@@ -375,7 +375,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     const batch = this.#batches.get(sequence);
     if (batch === undefined || !this.#admit(batch, sequence)) return true;
     this.#writeHeader(batch, sequence, now);
-    const entry = raft.propose(batch.record, "command");
+    const entry = raft.propose(batch.record, "command", this.#options.isObserved?.(batch.record, batch.commands));
     if (entry === undefined) return false;
     this.#options.quota?.onProposed(entry.index, batch.record, batch.commands);
     batch.term = entry.term;

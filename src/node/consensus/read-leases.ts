@@ -192,8 +192,9 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     this.#read({ call: GRANT_CALL, consistency: "lease", minRevision: 0, timeoutMs: READ_LEASE_USABLE_MS }, now, () => {
       const index = this.#context.state.appliedIndex;
       // Only this term's leader has recorded the holder. Writes at level 1 are not published, so the lease must cover them all.
-      if (raft.role === "leader" && raft.term === term && raft.configurationAt(index).featureLevel >= 2)
-        this.#send(holder, { step: "grant", id, index }, raft, now);
+      if (raft.role !== "leader" || raft.term !== term || raft.configurationAt(index).featureLevel < 2) return;
+      raft.awaitCommit(holder, index);
+      this.#send(holder, { step: "grant", id, index }, raft, now);
     });
   }
 

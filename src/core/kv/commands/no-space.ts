@@ -67,6 +67,14 @@ export function classifyGrowth(record: Uint8Array, count: number): "none" | "som
   return others === 0 ? "all" : "some";
 }
 
+/** Returns whether a watch or a long poll may be waiting for one of the batch's commands. Safe on arbitrary bytes. */
+export function isObserved(record: Uint8Array, count: number): boolean {
+  const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
+  for (let at = BATCH_PREFIX_BYTES, length; count > 0 && (length = commandLengthAt(view, at)) > 0; count--, at += length)
+    if (familyOf(view.getUint8(at + 4))?.declaration.isUnobserved !== true) return true;
+  return false;
+}
+
 /**
  * Returns a copy of the batch with each growing command replaced by its rejection. The batch header
  * and the callers are unchanged.

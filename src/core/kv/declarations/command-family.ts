@@ -84,6 +84,8 @@ export interface FamilyDeclaration<
   readonly overheadBytes: number;
   /** Set if its records may be read under a read lease. Its responses then wait for the holders (node/consensus/read-leases.ts). */
   readonly isLeased?: true;
+  /** Set if nothing waits for its records to change, so that other members need not apply its commands promptly. */
+  readonly isUnobserved?: true;
   readonly commands: { readonly [Kind in Command["kind"]]: RecordDeclaration<CommandOf<Command, Kind>, Results[Kind]> };
   readonly rejections: Readonly<Record<Code, RejectionDeclaration>>;
 }

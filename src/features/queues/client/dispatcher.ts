@@ -159,7 +159,8 @@ export class Dispatcher {
     const undo = waiting.cancelWith(stopping);
     const query = { kind: "claimable", lease: lease.id, capacity, wantsSuspect: !this.isolation.hasSuspects } as const;
     try {
-      if (await queue.calls.waitForJobs(query, { waitMs: QUEUE_WAIT_MS, signal: waiting.signal })) this.#isWoken = true;
+      const options = { waitMs: QUEUE_WAIT_MS, signal: waiting.signal };
+      if (await queue.calls.waitForJobs(query, options, () => this.#claimIfIdle())) this.#isWoken = true;
       this.#host.notify();
     } catch (error) {
       if (!waiting.isCancelled()) throw error;
@@ -168,6 +169,16 @@ export class Dispatcher {
       this.#waiting = undefined;
     }
     return 0;
+  }
+
+  /** Sends a claim at once, unless step() has anything else to do first. */
+  #claimIfIdle(): boolean {
+    const { freeSlots, stopping } = this.#host;
+    if (!this.isSettled || this.#failure !== undefined || freeSlots === 0 || stopping.isCancelled()) return false;
+    if (this.#registeredConcurrency !== this.#worker.concurrency || this.isolation.plan(this.#worker.active) !== "jobs")
+      return false;
+    this.#lastExchange = this.#exchange(Math.min(freeSlots, this.#maxJobs), false, this.#lastExchange);
+    return true;
   }
 
   async #register(isClosing: boolean): Promise<void> {

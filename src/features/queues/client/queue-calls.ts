@@ -40,14 +40,22 @@ export function toQueueCounts({ waitingSince, ...counts }: JobCounts): QueueCoun
   return waitingSince === undefined ? counts : { ...counts, oldestWaitingAt: dateOf(waitingSince) };
 }
 
+/** By caller and queue prefix. Each function claims for its worker, and returns false if the worker cannot do so right now. */
+const idleWorkers = new WeakMap<InternalCalls, Map<string, Set<() => boolean>>>();
+
 export class QueueCalls {
   readonly #calls: InternalCalls;
   /** The queue's prefix in the whole store. */
   readonly #key: Uint8Array;
+  readonly #keyText: string;
+  readonly #idleWorkers: Map<string, Set<() => boolean>>;
 
   constructor(calls: InternalCalls, key: Uint8Array) {
     this.#calls = calls;
     this.#key = key;
+    this.#keyText = mapKey(key);
+    if (!idleWorkers.has(calls)) idleWorkers.set(calls, new Map());
+    this.#idleWorkers = idleWorkers.get(calls)!;
   }
 
   /** Resolves with whether the command had an effect. */
@@ -64,10 +72,23 @@ export class QueueCalls {
     return await context.withFeatureLevel(featureLevel, { signal, timeoutMs: context.timeout(timeoutMs, signal) }, send);
   }
 
+  /**
+   * An idle worker of this client claims in the same batch. The job then starts a write sooner, and no other member wakes a worker
+   * in vain.
+   */
   add(id: string, command: AddCommand, options?: CallOptions): Promise<AddResult> {
-    return this.#send(command, options, (other) =>
+    const added = this.#send(command, options, (other) =>
       other === true ? { id, added: true } : { id: decodeText(other) || id, added: false },
     );
+    const workers = command.delayMs === 0 ? this.#idleWorkers.get(this.#keyText) : undefined;
+    for (const claim of workers ?? []) {
+      if (!claim()) continue;
+      // Workers take turns.
+      workers!.delete(claim);
+      workers!.add(claim);
+      break;
+    }
+    return added;
   }
 
   /** Rejects with `mayHaveApplied` if the result is lost. */
@@ -125,9 +146,20 @@ export class QueueCalls {
     };
   }
 
-  /** Resolves with whether the worker should claim. */
-  async waitForJobs(query: QueueLookup & { readonly kind: "claimable" }, options: LookupOptions): Promise<boolean> {
-    return (await this.#lookUpJson<unknown[]>(query, options))[0] === true;
+  /** Resolves with whether the worker should claim. Until then, add() may call `claim`. */
+  async waitForJobs(
+    query: QueueLookup & { readonly kind: "claimable" },
+    options: LookupOptions,
+    claim = () => false,
+  ): Promise<boolean> {
+    const workers = this.#idleWorkers.get(this.#keyText) ?? new Set();
+    this.#idleWorkers.set(this.#keyText, workers.add(claim));
+    try {
+      return (await this.#lookUpJson<unknown[]>(query, options))[0] === true;
+    } finally {
+      workers.delete(claim);
+      if (workers.size === 0) this.#idleWorkers.delete(this.#keyText);
+    }
   }
 
   waitForWorker(query: QueueLookup & { readonly kind: "worker" }, options: LookupOptions): Promise<WorkerState> {

@@ -90,6 +90,7 @@ export const LIMITER_COMMANDS: FamilyDeclaration<LimiterCommand, LimiterResults>
   name: "rateLimit",
   noun: "rate limiter",
   overheadBytes: UNVERSIONED_RECORD_OVERHEAD_BYTES,
+  isUnobserved: true,
   rejections: {},
   commands: {
     consume: { ...HIT, code: 0, featureLevel: 1, layout: { ...CREATING, cost: POSITIVE, max: COUNT, windowMs: WINDOW } },
