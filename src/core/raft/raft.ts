@@ -55,6 +55,7 @@ import {
   isRecentlyActive,
   retryReplication,
   sendDeadline,
+  retryDeadline,
 } from "./replication.ts";
 import { appendAsLeader, becomeFollower } from "./roles.ts";
 import { onLeaderDown, shortenElectionTimer, resetElectionTimer } from "./election-timer.ts";
@@ -63,6 +64,7 @@ import { RaftState } from "./state.ts";
 import { canClaim, neededTiebreak, nextTiebreaker, onTiebreak, pruneTiebreaks, type Tiebreak } from "./tiebreak.ts";
 import { winsOf } from "./tiebreak-state.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
+import { onDurableIndex, commitOnFollower, needsDurableIndex } from "./follower-commit.ts";
 
 /**
  * How many bytes of applied entries stay in memory even if no peer needs them, so that a new leader
@@ -120,6 +122,14 @@ export class Raft {
 
   get commitIndex(): number {
     return this.#state.commitIndex;
+  }
+
+  /**
+   * The index that a read under the leader lease must reflect. It is ahead of `commitIndex` while a follower may have
+   * committed more by itself.
+   */
+  get readIndex(): number {
+    return this.#state.readIndex;
   }
 
   get lastIndex(): number {
@@ -252,7 +262,7 @@ export class Raft {
       readsDeadline,
       transferDeadline,
       state.heartbeatDue,
-      state.retryDue,
+      retryDeadline(state),
       sendDeadline(state),
       checkQuorumAt(state),
     );
@@ -280,6 +290,7 @@ export class Raft {
         return onReadIndexReply(state, message);
       case "AppendEntries":
       case "Heartbeat":
+      case "DurableIndex":
       case "InstallSnapshot":
       case "TimeoutNow":
         return this.#onLeaderMessage(message);
@@ -347,6 +358,7 @@ export class Raft {
     if (state.role === "leader" || (state.leader !== undefined && state.leader !== message.from)) return;
     onLeaderContact(state, message.from);
     if (message.kind === "Heartbeat") onHeartbeat(state, message);
+    else if (message.kind === "DurableIndex") onDurableIndex(state, message);
     else if (message.kind === "TimeoutNow") onTimeoutNow(state);
     else if (message.kind === "InstallSnapshot") onInstallSnapshot(state, message);
     else if (message.kind === "AppendEntries" && !state.installingSnapshot) onAppendEntries(state, message);
@@ -362,11 +374,12 @@ export class Raft {
    * proposalRejection().
    *
    * `record` must reserve ENTRY_HEADER_BYTES before its payload for the header. The log takes
-   * ownership of the record, and the caller must not modify it afterward.
+   * ownership of the record, and the caller must not modify it afterward. Unless `isObserved`, followers that
+   * do not wait for the entry learn of its commit only from the next append or heartbeat.
    */
-  propose(record: Uint8Array, kind: "command" | "empty"): Entry | undefined {
+  propose(record: Uint8Array, kind: "command" | "empty", isObserved = true): Entry | undefined {
     if (this.proposalRejection() !== undefined) return undefined;
-    return appendAsLeader(this.#state, record, kind, undefined);
+    return appendAsLeader(this.#state, record, kind, undefined, isObserved);
   }
 
   /**
@@ -375,6 +388,11 @@ export class Raft {
    */
   awaitCommit(peer: MemberId, index: number): void {
     this.#state.awaitCommit(peer, index);
+  }
+
+  /** Makes later reads wait for an entry that this leader has proposed. */
+  coverInReads({ index }: Entry): void {
+    this.#state.minReadIndex = Math.max(this.#state.minReadIndex, index);
   }
 
   /**
@@ -495,8 +513,8 @@ export class Raft {
   /**
    * Requests a read index. Within electionTimeoutMs, a Ready delivers the result under the same
    * `requestId`, which must not be reused. The index is undefined if there was no leader or the
-   * leader could not confirm its leadership in time. With `allowsLease`, a follower's request is
-   * served under the leader lease, if there is one.
+   * leader could not confirm its leadership in time. With `allowsLease`, the request is served under the leader
+   * lease, if there is one.
    */
   requestRead(requestId: number, allowsLease = false): void {
     requestRead(this.#state, requestId, allowsLease);
@@ -541,6 +559,8 @@ export class Raft {
     const state = this.#state;
     state.log.onPersisted(persisted);
     state.settle();
+    if (state.role !== "leader") return commitOnFollower(state);
+    for (const progress of state.progress.values()) if (needsDurableIndex(state, progress)) state.flushNeeded = true;
     advanceCommit(state);
   }
 
@@ -549,11 +569,13 @@ export class Raft {
    * anything nor involve a committed entry, so it can wait for the next iteration.
    */
   get awaitsDisk(): boolean {
-    const { role, commitIndex, log, progress, id } = this.#state;
-    if (commitIndex > log.persistedIndex) return true;
-    if (role !== "leader") return false;
-    for (const { matchIndex } of progress.values()) if (matchIndex > commitIndex) return true;
-    return isSoleVoter(this.#state.voters, id);
+    const state = this.#state;
+    const { commitIndex } = state;
+    if (commitIndex > state.log.persistedIndex) return true;
+    if (state.role !== "leader") return state.leaderDurableIndex > commitIndex;
+    for (const progress of state.progress.values())
+      if (progress.matchIndex > commitIndex || needsDurableIndex(state, progress)) return true;
+    return isSoleVoter(state.voters, state.id);
   }
 
   /** Reports that a Ready's vote is persisted. Only then does a candidate count its own vote. */
@@ -676,6 +698,11 @@ export class Raft {
     if (progress === undefined) return undefined;
     const { matchIndex, nextIndex, state } = progress;
     return { id, matchIndex, nextIndex, state, active: isRecentlyActive(this.#state, progress) };
+  }
+
+  /** When this member last became leader, on the monotonic clock. */
+  get electedAt(): number {
+    return this.#state.electedAt;
   }
 
   /** The last heartbeat round that this member sent. */

@@ -57,6 +57,7 @@ export function becomeLeader(state: RaftState): void {
   // appends an empty entry in its own term, and committing that commits the earlier ones.
   const entry = appendAsLeader(state, termStartRecord(state.machineTime), "empty", undefined);
   state.termStartIndex = entry.index;
+  state.minReadIndex = Math.min(state.minReadIndex, entry.index);
   state.electedAt = state.now;
   state.retryDue = state.now + state.timing.heartbeatMs;
   startRound(state);
@@ -71,12 +72,14 @@ export function appendAsLeader(
   record: Uint8Array,
   kind: EntryKind,
   configuration: Configuration | undefined,
+  isObserved = true,
 ): Entry {
   assert(state.role === "leader", "only the leader may append its own entries");
   const clockMs = state.leaseClock.now(state.now);
   const { featureLevel } = configuration ?? state.configuration;
   const entry = sealEntry(record, { index: state.log.lastIndex + 1, term: state.term, clockMs, kind, featureLevel });
   state.append(entry, configuration);
+  if (isObserved) state.lastObservedIndex = entry.index;
   state.leaseClock.onProposed(clockMs);
   state.flushNeeded = true;
   if (configuration !== undefined) syncProgress(state);
