@@ -27,7 +27,7 @@ async function prepareCalls(): Promise<Calls> {
   const redis = new Redis({ host: "127.0.0.1", port: Number(process.env["REDIS_PORT"]) });
   const store = createExpressSessionStore(engine);
   const cookie = { expires: new Date(Date.now() + 1_000 * DAY_SECONDS), originalMaxAge: 1_000 * DAY_SECONDS };
-  const session = { cookie, profile: VALUE } as SessionData;
+  const session = { cookie, profile: VALUE } as unknown as SessionData;
   await promisify(store.set.bind(store))("session", session);
   await Promise.all([engine.put("key", VALUE), redis.set("key", VALUE), redis.set("session", JSON.stringify(session))]);
   const getSession = promisify(store.get.bind(store));
