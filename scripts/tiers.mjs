@@ -40,7 +40,7 @@ export function testFiles(words) {
 export function groupByDirectory(files) {
   const groups = new Map();
   for (const file of files) {
-    const directory = /^(?:src\/core|\w+)\/(?:[^/]+\/)?/.exec(file.source)[0];
+    const directory = /^(?:src\/(?:core|features)|\w+)\/(?:[^/]+\/)?/.exec(file.source)[0];
     groups.set(directory, [...(groups.get(directory) ?? []), file]);
   }
   return [...groups]

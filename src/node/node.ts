@@ -466,7 +466,7 @@ export class Node {
       }
       for (const peer of redialFailed.splice(0)) raft.onRedialFailed(peer, roundTripMs);
       for (const peer of connected.splice(0)) {
-        raft.onUnreachable(peer); // Messages on the old connection may be lost, so Raft probes the peer.
+        raft.onConnected(peer); // Messages on the old connection may be lost, so Raft probes the peer.
         this.#components.proposals.onPeerConnected(peer, now);
         this.#components.channels.onConnected(peer);
       }

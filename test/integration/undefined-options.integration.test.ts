@@ -532,16 +532,19 @@ test("connect() ignores undefined options", async () => {
 test("the adapters ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const open = () => engine.namespace("app/");
-  const sessions: Undefined<ExpressSessionStoreOptions<SessionData> & SessionStoreOptions<SessionData>> = {
+  const common: Undefined<SessionStoreOptions<SessionData>> = {
+    name: undefined,
+    defaultTtlMs: undefined,
     disableTouch: undefined,
     consistency: undefined,
     userOf: undefined,
+    timeoutMs: undefined,
+  };
+  const sessions: Undefined<ExpressSessionStoreOptions<SessionData>> = {
+    ...common,
     ttlMs: undefined,
     disableTTL: undefined,
     serializer: undefined,
-    name: undefined,
-    defaultTtlMs: undefined,
-    timeoutMs: undefined,
   };
   assert.ifError(await new Promise((resolve) => createExpressSessionStore(engine, sessions).get("a", resolve)));
   const store: Undefined<RateLimitStoreOptions> = {

@@ -65,7 +65,7 @@ test("every options type is tested with all options undefined", () => {
   const tested = readText("test/integration/undefined-options.integration.test.ts");
   const types = ENTRY_POINTS.flatMap((entry) => entry.exports.filter((name) => name.endsWith("Options")));
   assert.deepEqual(
-    types.filter((name) => !tested.includes(` Undefined<${name}>`)),
+    types.filter((name) => !new RegExp(` Undefined<${name}[<>]`).test(tested)),
     [],
   );
 });

@@ -23,7 +23,7 @@ test("jobs and runs store an error's name, code, causes and nested errors, and n
   const { id } = await queue.add(null, { maxAttempts: 2 });
   await assert.rejects(queue.waitForResult(id), /fetch failed, caused by .*ECONNREFUSED/);
   const errors = (await queue.get(id))!.errors.map(
-    ({ stack: _stack, startedAt: _startedAt, failedAt: _failedAt, ...error }) => error,
+    ({ stack: _stack, startedAt: _startedAt, failedAt: _failedAt, worker: _worker, ...error }) => error,
   );
   assert.deepEqual(errors, [expected, expected]);
 

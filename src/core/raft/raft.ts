@@ -49,6 +49,7 @@ import {
   flushReplication,
   onAppendEntriesReply,
   onHeartbeatReply,
+  onConnected,
   onLogRead,
   onSnapshotSent,
   onUnreachable,
@@ -624,6 +625,11 @@ export class Raft {
   /** Reports that the connection to this peer went down or came up. */
   onUnreachable(peer: MemberId): void {
     onUnreachable(this.#state, peer);
+  }
+
+  /** Like onUnreachable(), for a new connection. */
+  onConnected(peer: MemberId): void {
+    onConnected(this.#state, peer);
   }
 
   /**

@@ -129,6 +129,16 @@ export function onUnreachable(state: RaftState, peer: MemberId): void {
   state.flushNeeded = true;
 }
 
+/**
+ * Handles a new peer connection. A peer that has restarted needs a heartbeat to learn the lease clock and how far it must catch
+ * up, and its first read may not cause a round.
+ */
+export function onConnected(state: RaftState, peer: MemberId): void {
+  onUnreachable(state, peer);
+  const progress = state.progress.get(peer);
+  if (progress !== undefined) sendNotice(state, progress, Math.min(progress.matchIndex, state.commitIndex));
+}
+
 /** Returns whether the leader has heard from the member within the last election timeout. */
 export function isRecentlyActive({ now, timing }: RaftState, { heardAt }: Progress): boolean {
   return heardAt + timing.electionTimeoutMs > now;
@@ -331,6 +341,11 @@ function sendCommit(state: RaftState, progress: Progress): void {
   }
   progress.commitDue = Number.POSITIVE_INFINITY;
   progress.commitIndexSent = commitIndex;
+  sendNotice(state, progress, commitIndex);
+}
+
+/** Sends a heartbeat that requests no reply. */
+function sendNotice(state: RaftState, progress: Progress, commitIndex: number): void {
   const { id: from, term, commitIndex: leaderCommitIndex } = state;
   const clockMs = state.leaseClock.heartbeatReading(state.now);
   state.send({ kind: "Heartbeat", from, to: progress.id, term, commitIndex, leaderCommitIndex, round: 0, clockMs });

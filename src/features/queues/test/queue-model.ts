@@ -183,6 +183,8 @@ export class QueueModel {
   /** Returns the code of the rejection, apart from those of a registration's lease. */
   check(command: QueueCommand, isInTxn: boolean): string | undefined {
     const job = "id" in command ? this.jobs.get(mapKey(command.id)) : undefined;
+    if (this.featureLevel < 2 && ["pauseSchedule", "runSchedule", "retryEdited", "report", "confirm"].includes(command.kind))
+      return "malformed";
     switch (command.kind) {
       case "add": {
         const settings = { ...this.settings, ...command.settings };
@@ -196,7 +198,6 @@ export class QueueModel {
       }
       case "pauseSchedule":
       case "runSchedule": {
-        if (this.featureLevel < 2) return "malformed";
         const schedule = this.schedules.get(mapKey(command.name));
         return schedule && command.kind === "runSchedule" ? this.check(addOf(schedule, command.jobId), false) : undefined;
       }
@@ -481,7 +482,11 @@ export class QueueModel {
       if (job.lease !== lease) continue;
       if (!worker.isConfirmed && job.maxStalls > 0 && job.deferrals < 20) job.deferrals++;
       else if (!worker.isClosing && !isBlameless)
-        Object.assign(job, { stalls: job.stalls + 1, wasStalled: true, errors: [...job.errors, worker.info] });
+        Object.assign(job, {
+          stalls: job.stalls + 1,
+          wasStalled: true,
+          errors: [...job.errors, this.featureLevel < 2 ? "" : worker.info],
+        });
       this.#interrupt(job);
     }
   }
