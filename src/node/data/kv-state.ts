@@ -154,7 +154,7 @@ export class KvState implements ReplicatedState {
     this.#readers = [this.#ranges, this.#leases, this.#lookups, this.#maintenance];
     this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
     this.#authSubscribers = new AuthSubscribers(host, machine);
-    this.#pinnedHistory = new PinnedHistoryLimiter([this.#maintenance, this.#ranges], options.minPinnedHistoryBytes);
+    this.#pinnedHistory = new PinnedHistoryLimiter(this.#maintenance, this.#ranges, options.minPinnedHistoryBytes);
     this.handlers = this.#createHandlers();
   }
 

@@ -59,6 +59,7 @@ interface PendingHash {
 
 interface Snapshot {
   readonly reader: SnapshotSerializer | SnapshotFileWriter;
+  readonly pinnedRevision: number;
   isFinished: boolean;
   usedAt: number;
 }
@@ -111,10 +112,10 @@ export class MaintenanceCalls {
     return this.#snapshots.size;
   }
 
-  /** Aborts the oldest snapshot (pinned-history.ts). Returns false if there is none. */
-  abortOldest(max: number): boolean {
-    for (const [id, { isFinished }] of this.#snapshots) {
-      if (isFinished) continue;
+  /** See LongReaders. */
+  abortOldest(revision: number, max: number): boolean {
+    for (const [id, { isFinished, pinnedRevision }] of this.#snapshots) {
+      if (isFinished || pinnedRevision > revision) continue;
       const requests = this.#chunkRequests.filter(({ call }) => call.snapshot === id);
       this.cancel(id);
       this.#abortedSnapshots.set(id, max);
@@ -200,7 +201,7 @@ export class MaintenanceCalls {
     const { etcdClusterId: clusterId } = call;
     const reader =
       clusterId === undefined ? readSnapshot(machine) : new SnapshotFileWriter(machine.copy(), { clusterId, ...description });
-    this.#snapshots.set(call.call, { reader, isFinished: false, usedAt: now });
+    this.#snapshots.set(call.call, { reader, pinnedRevision: compactRevision, isFinished: false, usedAt: now });
     this.#context.post({ kind: "snapshot", call: call.call, description, bytes: new Uint8Array(0), last: false });
   }
 

@@ -12,6 +12,7 @@ import type { FromNode } from "../../protocol/messages.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
 import { createReadContext } from "./test/read-context.ts";
+import { RangeReads } from "./range-reads.ts";
 
 const KEY = new TextEncoder().encode("k");
 const VALUE_BYTES = 10_000;
@@ -45,7 +46,7 @@ test("a snapshot that pins too much history is aborted with an error, and the hi
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const posted: FromNode[] = [];
   const calls = new MaintenanceCalls(createReadContext(machine, posted), () => 1);
-  const pinned = new PinnedHistoryLimiter([calls], 50 * VALUE_BYTES);
+  const pinned = new PinnedHistoryLimiter(calls, new RangeReads(createReadContext(machine)), 50 * VALUE_BYTES);
   overwrite(machine, 2);
   for (const call of [1, 2]) {
     calls.onSnapshot({ kind: "snapshot", call, snapshot: 0, timeoutMs: 10 }, 0);
@@ -80,14 +81,42 @@ test("a snapshot that pins too much history is aborted with an error, and the hi
 test("no further reader is aborted while the pinned history is shrinking", () => {
   let aborted = 0;
   const readers = { abortOldest: (): boolean => (aborted += 1) > 0 };
-  const pinned = new PinnedHistoryLimiter([readers], 10);
-  const poll = (retainedBytes: number, now: number): void => pinned.poll({ retainedBytes, usedBytes: 0 }, now);
+  const pinned = new PinnedHistoryLimiter(readers, readers, 10);
+  const poll = (retainedBytes: number, now: number, usedBytes = 0): void =>
+    pinned.poll({ retainedBytes, retainedHistoryBytes: retainedBytes, lowestPinnedRevision: 1, usedBytes }, now);
   poll(100, 0);
   poll(90, CHECK_INTERVAL_MS);
   poll(80, 2 * CHECK_INTERVAL_MS);
   assert.equal(aborted, 1);
   poll(85, 3 * CHECK_INTERVAL_MS);
   assert.equal(aborted, 2);
-  pinned.poll({ retainedBytes: 1_000, usedBytes: 1_000 }, 4 * CHECK_INTERVAL_MS);
+  poll(1_000, 4 * CHECK_INTERVAL_MS, 1_000);
   assert.equal(aborted, 2, "readers may pin as many bytes as the data uses");
 });
+
+for (const oldest of ["a scan", "a snapshot", "the node itself"]) {
+  test(`newer readers are not aborted for the history that ${oldest} pins`, () => {
+    const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
+    const snapshots = new MaintenanceCalls(createReadContext(machine), () => 1);
+    const scans = new RangeReads(createReadContext(machine));
+    const limiter = new PinnedHistoryLimiter(snapshots, scans, 50 * VALUE_BYTES);
+    const startSnapshot = (call: number): void => {
+      snapshots.onSnapshot({ kind: "snapshot", call, snapshot: 0, timeoutMs: 10 }, 0);
+      while (snapshots.step(0));
+    };
+    overwrite(machine, 2);
+    if (oldest === "a snapshot") startSnapshot(1);
+    else if (oldest === "a scan") scans.pinValues(1, machine.pin()!, 0);
+    else machine.holdHistory();
+    overwrite(machine, 48);
+    startSnapshot(2);
+    scans.pinValues(3, machine.pin()!, 0);
+    overwrite(machine, 5);
+    for (let check = 1; check <= 3; check++) {
+      limiter.poll(machine, check * CHECK_INTERVAL_MS);
+      while (!machine.maintain(1_000));
+    }
+    assert.deepEqual([snapshots.snapshots, scans.pinned], [1, 1]);
+    assert.equal(machine.retainedBytes < 10 * VALUE_BYTES, oldest !== "the node itself");
+  });
+}

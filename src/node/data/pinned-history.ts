@@ -1,7 +1,7 @@
 /**
  * Limits the compacted history that snapshots and scans keep from being freed. The quota does not
  * count it, so a slow or malicious reader could otherwise make it grow for as long as others write.
- * Above the limit, snapshots and scans are aborted one at a time, oldest first.
+ * Above the limit, those that pin the oldest history are aborted one at a time. Aborting a newer one would free nothing.
  */
 import { PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
@@ -14,24 +14,27 @@ const PINNED_HISTORY_CHECK_MS = 1_000;
 
 /** A set of long-running readers of the state. */
 export interface LongReaders {
-  /** Aborts the oldest reader. Returns false if there is none. */
-  abortOldest(max: number): boolean;
+  /** Aborts the oldest reader that pins this revision or an earlier one. Returns false if there is none. */
+  abortOldest(revision: number, max: number): boolean;
 }
 
+type PinnedState = Pick<KvMachine, "retainedBytes" | "retainedHistoryBytes" | "usedBytes" | "lowestPinnedRevision">;
+
 export class PinnedHistoryLimiter {
-  readonly #readers: readonly LongReaders[];
+  readonly #snapshots: LongReaders;
+  readonly #scans: LongReaders;
   readonly #minBytes: number;
   #nextCheckAt = 0;
   #previousBytes = 0;
 
-  /** Readers earlier in the list are aborted first. */
-  constructor(readers: readonly LongReaders[], minBytes: number = PINNED_HISTORY_BYTES_MIN) {
-    this.#readers = readers;
+  constructor(snapshots: LongReaders, scans: LongReaders, minBytes: number = PINNED_HISTORY_BYTES_MIN) {
+    this.#snapshots = snapshots;
+    this.#scans = scans;
     this.#minBytes = minBytes;
   }
 
   /** Called once per iteration while there are readers. */
-  poll(state: Pick<KvMachine, "retainedBytes" | "usedBytes">, now: number): void {
+  poll(state: PinnedState, now: number): void {
     if (now < this.#nextCheckAt) return;
     this.#nextCheckAt = now + PINNED_HISTORY_CHECK_MS;
     const { retainedBytes, usedBytes } = state;
@@ -39,6 +42,8 @@ export class PinnedHistoryLimiter {
     this.#previousBytes = retainedBytes;
     const max = Math.max(this.#minBytes, usedBytes);
     if (retainedBytes <= max || isFalling) return;
-    for (const readers of this.#readers) if (readers.abortOldest(max)) return;
+    // Most of it may be superseded unversioned records, which only snapshots pin, whatever their revision.
+    if (state.retainedHistoryBytes < retainedBytes / 2) this.#snapshots.abortOldest(Number.POSITIVE_INFINITY, max);
+    else [this.#scans, this.#snapshots].some((readers) => readers.abortOldest(state.lowestPinnedRevision, max));
   }
 }

@@ -284,10 +284,11 @@ test("abortOldest() releases the oldest scan first, and the values of writes las
     [3, 1],
     [1, 0],
   ] as const) {
-    assert.ok(ranges.abortOldest());
+    assert.equal(ranges.abortOldest(machine.revision - 1), false);
+    assert.ok(ranges.abortOldest(machine.revision));
     // This would release a second pin if the wrong one had been aborted.
     ranges.cancel(id);
     assert.equal(ranges.pinned, remaining);
   }
-  assert.equal(ranges.abortOldest(), false);
+  assert.equal(ranges.abortOldest(machine.revision), false);
 });

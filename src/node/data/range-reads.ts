@@ -191,9 +191,9 @@ export class RangeReads {
     this.#context.post({ kind: "range", call: call.call, kvs, returned, count, more, revision, storeRevision });
   }
 
-  /** Aborts the oldest scan (pinned-history.ts), which ends with COMPACTED. */
-  abortOldest(): boolean {
-    return this.#scanPins.releaseOldest() || this.#valuePins.releaseOldest();
+  /** See LongReaders. The scan ends with COMPACTED. */
+  abortOldest(revision: number): boolean {
+    return this.#scanPins.releaseOldest(revision) || this.#valuePins.releaseOldest(revision);
   }
 
   /** Cancels the read and releases any pin that it took. */

@@ -77,9 +77,9 @@ export class ScanPins {
     for (const scan of [...this.#pins.keys()]) this.release(scan);
   }
 
-  /** Releases the oldest pin, so that its scan ends with COMPACTED. Returns false if there is none. */
-  releaseOldest(): boolean {
-    const [oldest] = this.#pins.keys();
+  /** Releases the oldest pin at or below a revision, so that its scan ends with COMPACTED. Returns false if there is none. */
+  releaseOldest(revision: number): boolean {
+    const oldest = [...this.#pins].find(([, { pin }]) => pin.revision <= revision)?.[0];
     if (oldest !== undefined) this.release(oldest);
     return oldest !== undefined;
   }

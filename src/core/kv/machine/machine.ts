@@ -142,10 +142,15 @@ export class KvMachine {
    * they are pinned or have not been freed yet.
    */
   get retainedBytes(): number {
-    return this.#retainedHistoryBytes + (this.data.unversioned.table?.historyBytes ?? 0);
+    return this.retainedHistoryBytes + (this.data.unversioned.table?.historyBytes ?? 0);
   }
 
-  get #retainedHistoryBytes(): number {
+  /** Infinity if nothing is pinned. */
+  get lowestPinnedRevision(): number {
+    return this.#pins.lowestRevision;
+  }
+
+  get retainedHistoryBytes(): number {
     return Math.max(0, this.table.historyBytes - this.data.history.historyBytes);
   }
 
@@ -406,7 +411,7 @@ export class KvMachine {
    * (HistoryTracker.forcedFreeRevision).
    */
   forcedFreeRevision(limits: HistoryLimits): number {
-    if (this.#retainedHistoryBytes <= limits.maxBytes) return Math.max(0, this.compactRevision - limits.maxRevisions);
+    if (this.retainedHistoryBytes <= limits.maxBytes) return Math.max(0, this.compactRevision - limits.maxRevisions);
     return this.data.history.forcedFreeRevision(limits);
   }
 
