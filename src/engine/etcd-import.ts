@@ -18,6 +18,7 @@ import { parseSegmentNumber } from "../storage/log/segment.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { restoreEngine } from "./restore.ts";
 import { renameSync, rmSync } from "../host/node-files.ts";
+import { GITIGNORE_FILE } from "./gitignore.ts";
 
 export { readRestoredMembers } from "../snapshot-file/restored-directory.ts";
 
@@ -45,7 +46,7 @@ export async function importEtcdDirectory(
       renameSync(dataDir, staged);
       fileSystem.syncDirectory(directory);
     }
-    const files = readdirSync(staged).filter((name) => name !== IDENTITY_FILE.name);
+    const files = readdirSync(staged).filter((name) => name !== IDENTITY_FILE.name && name !== GITIGNORE_FILE);
     for (const names of [files, [IDENTITY_FILE.name]]) {
       for (const name of names) renameSync(join(staged, name), join(directory, name));
       fileSystem.syncDirectory(directory);

@@ -15,6 +15,7 @@ import type { EngineOptions } from "./options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "./options/resolve-options.ts";
 import { internalsOf } from "./engine-internals.ts";
 import { warnOfErrors } from "./urgent-log.ts";
+import { withGitignore } from "./gitignore.ts";
 
 /** Like Engine.open with `exclusive`. */
 export async function openEngine(options: EngineOptions): Promise<Engine> {
@@ -45,9 +46,11 @@ export async function openResolvedEngine(resolved: ResolvedOptions): Promise<Emb
     if (startBackup !== undefined) EmbeddedEngine.startBackup(engine, startBackup);
     return engine;
   };
-  const engine = await (resolved.discovery === undefined
-    ? open(resolved.node)
-    : (await import("./discovery/open-replica.ts")).openReplica(resolved, open));
+  const engine = await withGitignore(resolved.node.directory, async () =>
+    resolved.discovery === undefined
+      ? open(resolved.node)
+      : (await import("./discovery/open-replica.ts")).openReplica(resolved, open),
+  );
   warnOfErrors(internalsOf(engine)!.status);
   return engine;
 }

@@ -29,6 +29,7 @@ import { rmSync } from "../host/node-files.ts";
 import { onAbort } from "../host/cancellation.ts";
 import { checkedLater, integerIn, readOptions, type OptionRules } from "../client/option-rules.ts";
 import { bestEffort } from "../host/best-effort.ts";
+import { withGitignore, GITIGNORE_FILE } from "./gitignore.ts";
 
 const clock: Clock = createNodeClock();
 const OPTIONS: OptionRules<RestoreOptions> = {
@@ -68,14 +69,14 @@ export async function restoreEngine(options: RestoreOptions): Promise<RestoreRes
 /** Creates a new data directory and returns its revision. Leaves nothing behind on failure. */
 export async function createMemberDirectory(directory: string, member: MemberSeed): Promise<Revision> {
   const existed = checkEmptyDirectory(directory);
-  try {
-    return await writeMember(directory, member);
-  } catch (error) {
-    // On IN_USE the directory belongs to another process or call, so leave its files alone.
-    // If the disk has failed, opening will reject the leftover files.
-    if (!EngineError.is(error, "IN_USE")) bestEffort(() => removeCreatedFiles(directory, existed));
-    throw asEngineError(error);
-  }
+  return await withGitignore(directory, () =>
+    writeMember(directory, member).catch((error: unknown) => {
+      // On IN_USE the directory belongs to another process or call, so leave its files alone.
+      // If the disk has failed, opening will reject the leftover files.
+      if (!EngineError.is(error, "IN_USE")) bestEffort(() => removeCreatedFiles(directory, existed));
+      throw asEngineError(error);
+    }),
+  );
 }
 
 /** Reads a whole backup and describes its contents. Rejects as a restore would. */
@@ -156,7 +157,7 @@ export function checkEmptyDirectory(directory: string): boolean {
 }
 
 function listContents(directory: string): string[] {
-  return readdirSync(directory).filter((name) => name !== PROCESSES_DIRECTORY && name !== LOCK_FILE);
+  return readdirSync(directory).filter((name) => ![PROCESSES_DIRECTORY, LOCK_FILE, GITIGNORE_FILE].includes(name));
 }
 
 async function writeMember(directory: string, { signal, ...member }: MemberSeed): Promise<Revision> {

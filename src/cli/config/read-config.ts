@@ -19,6 +19,7 @@ import { discoverMembers } from "./discovery.ts";
 import { DEFAULT_SOURCE, loadConfig, withSettings, type NoticedConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
 import type { MemberAddressList } from "../../engine/settings/peer-settings.ts";
+import { GITIGNORE_FILE } from "../../engine/gitignore.ts";
 
 interface ValidatedConfig extends NoticedConfig {
   readonly settings: NodeConfig;
@@ -92,7 +93,7 @@ async function withRestoredMembers(config: Config, dataDir: string): Promise<Con
 
 function hasData(directory: string): boolean {
   try {
-    return readdirSync(directory).some((name) => name !== SELF_SIGNED_DIRECTORY);
+    return readdirSync(directory).some((name) => name !== SELF_SIGNED_DIRECTORY && name !== GITIGNORE_FILE);
   } catch (error) {
     // An unreadable directory is not an empty one, and opening it reports why.
     return (error as NodeJS.ErrnoException).code !== "ENOENT";

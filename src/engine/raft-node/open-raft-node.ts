@@ -22,6 +22,7 @@ import { openNodeClient, NodeClient } from "../node-client.ts";
 import { OpaqueCalls } from "./opaque-calls.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { NodePort, Opened, ToNode, FromNode } from "../../protocol/messages.ts";
+import { withGitignore } from "../gitignore.ts";
 
 const KNOWN_MODULE: ReadonlySet<string> = new Set(["module", "options"]);
 const KNOWN_READ: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "maxStalenessMs"]);
@@ -35,7 +36,8 @@ const KNOWN_LIMITS: ReadonlySet<string> = new Set(["maxRequestBytes", "maxPendin
  */
 export async function openRaftNode(options: RaftNodeOptions): Promise<RaftNode> {
   const resolved = resolveRaftOptions(options);
-  return openEmbeddedRaftNode(await openNode(resolved, resolved.openMachine), createNodeClock(), resolved.settings);
+  const port = await withGitignore(resolved.node.directory, () => openNode(resolved, resolved.openMachine));
+  return openEmbeddedRaftNode(port, createNodeClock(), resolved.settings);
 }
 
 /** Validates the options of RaftNode.open. Throws INVALID_ARGUMENT. */

@@ -1,0 +1,25 @@
+/** Keeps a new data directory out of Git. By default, it is created inside the application's project. */
+import { existsSync, readdirSync } from "node:fs";
+import { join } from "node:path";
+import { writeFileSync } from "../host/node-files.ts";
+import { bestEffort } from "../host/best-effort.ts";
+import { IDENTITY_FILE } from "../storage/identity-file.ts";
+
+export const GITIGNORE_FILE = ".gitignore";
+/** What a directory may contain before its first member: locks, sockets, the CLI's certificates, and a file system's own. */
+const NOT_CONTENT = /^(?:lock(?:$|[-.])|(?:processes|fixtures|lost\+found)$)/;
+
+/**
+ * Adds the file if `create` creates the first member in an empty directory. Among other files, it would hide the user's own.
+ * It never precedes the identity, because 1.0.0-rc.1 would take it for data.
+ */
+export async function withGitignore<T>(directory: string | undefined, create: () => Promise<T>): Promise<T> {
+  const isEmpty =
+    directory !== undefined && (bestEffort(() => readdirSync(directory)) ?? []).every((name) => NOT_CONTENT.test(name));
+  try {
+    return await create();
+  } finally {
+    if (isEmpty && existsSync(join(directory, IDENTITY_FILE.name)))
+      bestEffort(() => writeFileSync(join(directory, GITIGNORE_FILE), "*\n", { flag: "wx", mode: 0o600 }));
+  }
+}
