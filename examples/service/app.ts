@@ -88,7 +88,10 @@ export function createApp(
   app.get("/api/exports/:id/events", async (req, res) => {
     const closed = new AbortController();
     res.on("close", () => closed.abort());
-    res.type("text/event-stream");
+    // By default, nginx buffers a response, and ends it after a silent minute.
+    res.type("text/event-stream").set("x-accel-buffering", "no");
+    const ping = setInterval(() => res.writableEnded || res.write(":\n\n"), 15_000);
+    res.on("close", () => clearInterval(ping));
     const jobs = exports.watchJob(req.params.id, { signal: closed.signal });
     for await (const { state, progress, addedAt } of jobs)
       res.write(`data: ${JSON.stringify({ state, progress, addedAt })}\n\n`);

@@ -1,7 +1,11 @@
 /** connect() behind real proxies: with the configurations of docs/proxies.md, and with nginx's defaults. */
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
+import { once } from "node:events";
+import type { AddressInfo } from "node:net";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { waitUntil } from "../adapters/replicas.ts";
 import { test, type TestContext } from "node:test";
 import { TOKEN_LENGTH_MAX } from "../../src/wire/limits.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";
@@ -159,4 +163,45 @@ test("with etcd's protocol, no write fails when nginx retires a connection after
   await Promise.all(Array.from({ length: 8 }, (_, i) => write(`k${i}`)));
   assert.ok(disconnects() >= 2);
   await client.close();
+});
+
+test("behind nginx's defaults, event streams deliver at once and outlive its read timeout", WITH_NGINX, async (context) => {
+  const [port] = (await freePorts(1)) as [number];
+  const { address, engine } = await startServed(context);
+  // The examples are compiled separately.
+  const { createApp } = await import(new URL("../../examples/service/app.js", import.meta.url).href);
+  const application = createApp(engine, "replica", "secret").listen(0, "127.0.0.1");
+  context.after(() => application.close().closeAllConnections());
+  await once(application, "listening");
+  const exports = engine.queue("exports");
+  await exports.pause();
+  const locations = `location / { proxy_pass http://${address}; } location /api/ { proxy_pass http://127.0.0.1:${(application.address() as AddressInfo).port}; }`;
+  startProxy(context, NGINX, `server { listen 127.0.0.1:${port}; ${locations} }`);
+  const url = `http://127.0.0.1:${port}`;
+  await waitUntil(() =>
+    fetch(`${url}/readyz`).then(
+      ({ ok }) => ok,
+      () => false,
+    ),
+  );
+  const follow = async (target: string, init?: RequestInit): Promise<(text: string) => Promise<void>> => {
+    const reader = (await fetch(url + target, init)).body!.pipeThrough(new TextDecoderStream()).getReader();
+    return async (text) => {
+      for (let received = ""; !received.includes(text);)
+        received += (await reader.read()).value ?? assert.fail(`${target} has ended`);
+    };
+  };
+
+  const etcdWatch = await follow("/v3/watch", { method: "POST", body: JSON.stringify({ create_request: { key: btoa("a") } }) });
+  await etcdWatch("created");
+  const post = (target: string, cookie: string): Promise<Response> =>
+    fetch(url + target, { method: "POST", headers: { cookie, "content-type": "application/json" }, body: '{"user":"ann"}' });
+  const cookie = (await post("/api/login", "")).headers.get("set-cookie")!.split(";")[0]!;
+  const { id } = (await (await post("/api/exports", cookie)).json()) as { id: string };
+  const job = await follow(`/api/exports/${id}/events`, { headers: { cookie } });
+  await job("waiting");
+  const [watch, channel] = [await follow("/kv/a?watch"), await follow("/v1/channels/news/messages")];
+  await sleep(63_000);
+  await Promise.all([engine.put("a", "1"), engine.channel("news").publish(1), exports.cancel(id)]);
+  await Promise.all([watch("event: put"), channel("event: message"), job("canceled")]);
 });

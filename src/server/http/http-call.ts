@@ -35,6 +35,9 @@ export abstract class HttpHead {
   abstract header(name: string): string | undefined;
 }
 
+/** By default, nginx holds back a streamed response until its buffer is full. */
+const UNBUFFERED = { "x-accel-buffering": "no" };
+
 /** A request and its response, as seen by routes. */
 export interface HttpCall extends HttpHead {
   readonly body: Uint8Array;
@@ -187,7 +190,7 @@ class Http1Call extends Http1Head implements HttpCall {
 
   writeHead(status: number, headers: Readonly<Record<string, string>>): void {
     assert(!this.#response.headersSent, "a request gets one response");
-    this.#response.writeHead(status, headers);
+    this.#response.writeHead(status, { ...headers, ...UNBUFFERED });
     this.#response.flushHeaders();
   }
 
@@ -279,7 +282,7 @@ export class Http2Call extends HttpHead implements HttpCall {
   }
 
   writeHead(status: number, headers: Readonly<Record<string, string>>): void {
-    this.#exchange.respond(status, headers);
+    this.#exchange.respond(status, { ...headers, ...UNBUFFERED });
   }
 
   write(chunk: string | Uint8Array): boolean {

@@ -19,6 +19,7 @@ test("HTTP clients publish and subscribe until their permission is revoked", TES
     fetch(url("rooms/1"), { method: "POST", headers: { ...headers, ...extra }, body });
   const stream = await fetch(`${url("rooms/")}&prefix=true`, { headers: { ...headers, "last-event-id": "1" } });
   assert.equal(stream.headers.get("content-type"), "text/event-stream");
+  assert.equal(stream.headers.get("x-accel-buffering"), "no");
   const remote = await connect({ endpoints: [address], auth: { username: "ann", password: "ann" }, thread: "inline" });
   context.after(() => remote.close());
   const subscription = remote.namespace("a/").channel("rooms/1").subscribe();
