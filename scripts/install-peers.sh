@@ -95,7 +95,8 @@ install_redis() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge redis-server=8.8
   # Their peer dependencies resolve to the repository's own. One of them does not declare support for its NestJS.
   npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
-    rate-limit-redis@6.0.1 express-slow-down@3.1.1 express-rate-limit@8.7.6 @nest-lab/throttler-storage-redis@1.2.0
+    rate-limit-redis@6.0.1 express-slow-down@3.1.1 express-rate-limit@8.7.6 @nest-lab/throttler-storage-redis@1.2.0 \
+    @socket.io/redis-emitter@5.1.0
   provide "REDIS_SERVER=$PWD/conda/bin/redis-server" "REDIS_STORES=$PWD"
 }
 

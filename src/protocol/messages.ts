@@ -517,7 +517,9 @@ export type FromNode =
   /** The lease that this call keeps alive is gone or can no longer be relied on. */
   | { readonly kind: "lost"; readonly call: CallId }
   | { readonly kind: "failed"; readonly call: CallId; readonly error: WireError }
-  | { readonly kind: "publish" | "subscribe"; readonly call: CallId }
+  /** `subscribers` counts those of the channel on all members, except to prefixes. A member of 1.0.0-rc.1 omits it. */
+  | { readonly kind: "publish"; readonly call: CallId; readonly subscribers?: number }
+  | { readonly kind: "subscribe"; readonly call: CallId }
   /**
    * Subscriptions share these bytes, so they are not transferred. With `isPartial`, there is only a part of one batch. The
    * next response starts with more of it, or with a gap.

@@ -49,9 +49,12 @@ export function generateScenarios(seed: number, count: number): readonly Scenari
   return fc.sample(fc.array(operation, { minLength: 40, maxLength: 40 }), { seed, numRuns: count });
 }
 
-export async function listen(adapter: unknown): Promise<{ readonly server: Server; readonly port: number }> {
+export async function listen(
+  adapter: unknown,
+  options: Partial<ServerOptions> = {},
+): Promise<{ readonly server: Server; readonly port: number }> {
   const http = createServer().listen(0, "127.0.0.1");
-  const server = new Server(http, (adapter === undefined ? {} : { adapter }) as ServerOptions);
+  const server = new Server(http, (adapter === undefined ? options : { ...options, adapter }) as ServerOptions);
   await once(http, "listening");
   return { server, port: (http.address() as AddressInfo).port };
 }
@@ -61,7 +64,7 @@ export async function observe(
   scenario: Scenario,
   adapters: readonly unknown[] | undefined,
 ): Promise<Record<"events" | "results", object>> {
-  const servers = await Promise.all((adapters ?? [undefined]).map(listen));
+  const servers = await Promise.all((adapters ?? [undefined]).map((adapter) => listen(adapter)));
   const serverOf = (client: number): (typeof servers)[number] => servers[client % servers.length]!;
   const events: Record<string, unknown[]> = {};
   const results: unknown[] = [];

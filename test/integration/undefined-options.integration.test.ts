@@ -74,7 +74,7 @@ import { createExpressStore, type RateLimitStoreOptions } from "d-engine/express
 import { createExpressSessionStore, type ExpressSessionStoreOptions, type SessionStoreOptions } from "d-engine/express-session";
 import { dEnginePlugin, type DEnginePluginOptions } from "d-engine/fastify";
 import { D_ENGINE, DEngineModule, type DEngineModuleOptions } from "d-engine/nestjs";
-import { createAdapter, type SocketIoAdapterOptions } from "d-engine/socket.io";
+import { createAdapter, createEmitter, type SocketIoAdapterOptions, type SocketIoEmitterOptions } from "d-engine/socket.io";
 import { NestFactory } from "@nestjs/core";
 import type { SessionData } from "express-session";
 import { fastify } from "fastify";
@@ -293,6 +293,8 @@ test("an engine and its calls ignore undefined options", async () => {
   await engine.channel("c", channel).publish(1, call);
   const adapter: Undefined<SocketIoAdapterOptions> = { name: undefined, onGap: undefined, onError: undefined };
   createAdapter(engine, adapter);
+  const emitter: Undefined<SocketIoEmitterOptions> = { name: undefined, onError: undefined };
+  await createEmitter(engine, emitter).emit("event");
   const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
   const importOptions: Undefined<ImportOptions> = { ...call, ifExists: undefined, dryRun: undefined };
   assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);

@@ -1,45 +1,38 @@
 /**
- * d-engine/socket.io: an adapter that connects Socket.IO servers through a channel.
+ * d-engine/socket.io: an adapter that connects Socket.IO servers through a channel, and an emitter.
  *
  * All namespaces, requests and responses share the channel, so everything that one server sends stays in order.
- * Each message on it has a header: the IDs of the sending and, for a response, the receiving adapter, then the number of
- * this part and of all parts, each a u16. A header with no parts reports that the sender has failed to publish something.
  */
 import {
   Adapter,
   ClusterAdapterWithHeartbeat,
   MessageType,
+  type BroadcastFlags,
   type BroadcastOptions,
   type ClusterMessage,
   type ClusterResponse,
   type Room,
 } from "socket.io-adapter";
-import type { Channel, Subscription } from "../api.ts";
 import type { Client } from "../../../client/client.ts";
-import { checkOptions } from "../../../client/validation.ts";
-import { EngineError, invalidArgument, messageOf } from "../../../errors.ts";
+import { checkOptions, timeoutError } from "../../../client/validation.ts";
+import { EngineError, invalidArgument } from "../../../errors.ts";
 import { createNodeClock } from "../../../host/node-clock.ts";
-import { emitProcessWarning } from "../../../host/node-process.ts";
-import { invokeCallback } from "../../../client/scope/recipe-errors.ts";
+import { closedError } from "../../../client/scope/recipe-errors.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
-import { decodeClusterMessage, encodeClusterMessage } from "./socket-io-codec.ts";
-import { SOCKET_IO_MESSAGE_BYTES_MAX } from "../limits.ts";
+import { toSocketIoEmitter, type SocketIoEmitter } from "./socket-io-emitter.ts";
+import {
+  SOCKET_IO_TIMEOUT_MS,
+  SocketIoLink,
+  type SocketIoAdapterOptions,
+  type SocketIoEmitterOptions,
+} from "./socket-io-link.ts";
+import { withUnrefTimers, type Timer } from "../../../host/clock.ts";
+import { scopeOf } from "../../../client/scope/scope.ts";
 
-/** A Socket.IO message is published in parts of this size, because the result of fetchSockets() can exceed any limit. */
-const SOCKET_IO_PART_BYTES = 64 << 10;
-/** Limit on the incomplete messages of all other servers, which holds eight of the largest. */
-const SOCKET_IO_PARTIAL_BYTES_MAX = 8 * SOCKET_IO_MESSAGE_BYTES_MAX;
-/** After a gap, a server that does not respond within this time no longer counts. Socket.IO's requests time out after 5 s. */
-const SOCKET_IO_ROLL_CALL_MS = 2_000;
+export type { SocketIoAdapterOptions, SocketIoEmitter, SocketIoEmitterOptions };
 
-export interface SocketIoAdapterOptions {
-  /** The name of the channel. Defaults to "socket.io". Applications that share a cluster need different names. */
-  readonly name?: string | undefined;
-  /** Called when this server's clients may have missed events from other servers, so that you can have them reload. */
-  readonly onGap?: (() => unknown) | undefined;
-  /** Called when an event could not be sent to other servers, or handled here. Defaults to a process warning. */
-  readonly onError?: ((error: unknown) => void) | undefined;
-}
+/** While a request waits, a roll call at this interval finds the servers that have gone. */
+const SOCKET_IO_ROLL_CALL_INTERVAL_MS = 500;
 
 /** What the adapter uses of Socket.IO's Namespace. */
 interface IoNamespace {
@@ -47,28 +40,36 @@ interface IoNamespace {
   readonly server: { readonly _opts: { readonly connectionStateRecovery?: unknown } };
 }
 
-const OPTIONS: ReadonlySet<string> = new Set(["name", "onGap", "onError"]);
-const ID_BYTES = 16;
-const HEADER_BYTES = 2 * ID_BYTES + 4;
-const EVERYONE = "*".repeat(ID_BYTES);
-const BYTES = { encode: (bytes: unknown) => bytes as Buffer, decode: (bytes: Uint8Array) => bytes };
+/** The adapter of a namespace, such as `io.of("/").adapter`. */
+export interface SocketIoAdapter extends Adapter {
+  /** Resolves with the namespace's rooms on all servers, including each socket's own. Rejects with TIMEOUT after 5 s. */
+  allRooms(): Promise<Set<Room>>;
+}
+
+interface PendingRequest {
+  /** The adapters that every roll call since the request has found. Undefined until one has completed. */
+  expected: readonly string[] | undefined;
+  readonly responded: Set<string>;
+  /** Returns whether the sender has now responded in full. */
+  readonly onResponse: (response: ClusterResponse) => boolean;
+  readonly resolve: () => void;
+}
+
+const EMITTER_OPTIONS: ReadonlySet<string> = new Set(["name", "onError"]);
+const ADAPTER_OPTIONS: ReadonlySet<string> = new Set([...EMITTER_OPTIONS, "onGap"]);
 const PUBLISHED = Promise.resolve("");
 
 /**
- * Creates an adapter for Socket.IO 4.8 or later. Close the server before the client. Connection state recovery is not
+ * Creates an adapter for Socket.IO 4.8 or later. It closes with its server or its client. Connection state recovery is not
  * supported, and a server that enables it throws UNSUPPORTED.
  *
  * @example
  * const io = new Server(3000, { adapter: createAdapter(engine) });
  * io.to("lobby").emit("hello");
  */
-export function createAdapter(client: Client, options: SocketIoAdapterOptions = {}): (namespace: unknown) => Adapter {
-  checkClient(client);
-  checkOptions(options, OPTIONS, "options");
-  for (const name of ["onGap", "onError"] as const)
-    if (options[name] !== undefined && typeof options[name] !== "function") throw invalidArgument(name, "must be a function");
-  const channel = client.channel<Buffer>(options.name ?? "socket.io", { codec: BYTES });
-  const links = new WeakMap<object, ServerLink>();
+export function createAdapter(client: Client, options: SocketIoAdapterOptions = {}): (namespace: unknown) => SocketIoAdapter {
+  checkArguments(client, options, ADAPTER_OPTIONS);
+  const links = new WeakMap<object, SocketIoLink>();
   // Socket.IO calls it with `new`, which an arrow function does not allow.
   return function (namespace) {
     const { server } = namespace as IoNamespace;
@@ -76,188 +77,178 @@ export function createAdapter(client: Client, options: SocketIoAdapterOptions = 
       const message = "connection state recovery is not supported: remove connectionStateRecovery, and reload in onGap instead";
       throw new EngineError("UNSUPPORTED", message, { feature: "connectionStateRecovery", server: "d-engine" });
     }
-    if (links.get(server)?.isClosed !== false) links.set(server, new ServerLink(channel, options));
+    // A socket may still create a dynamic namespace after the client has closed, which must not throw.
+    if (!links.has(server) || (links.get(server)!.isClosed && !scopeOf(client).isClosed))
+      links.set(server, new SocketIoLink(client, options, "server"));
     return new ChannelAdapter(namespace as IoNamespace, links.get(server)!);
   };
 }
 
-/** One server's subscription. It closes with the last of the server's adapters. */
-class ServerLink {
-  readonly ready: Promise<void>;
-  isClosed = false;
-  readonly #channel: Channel<Buffer>;
-  readonly #options: SocketIoAdapterOptions;
-  readonly #subscription: Subscription<Buffer>;
-  readonly #byId = new Map<string, ChannelAdapter>();
-  readonly #byNamespace = new Map<string, ChannelAdapter>();
-  /** The parts received so far, by sender. */
-  readonly #partial = new Map<string, { readonly parts: Buffer[]; bytes: number }>();
-  #partialBytes = 0;
-  #lastPublished: Promise<void> | undefined;
-  /** Set from a failure to publish until the next message, which is at the latest a heartbeat. */
-  #isGapDue = false;
+/**
+ * Creates an emitter for a worker or a script. It is not a server, so no request waits for it, and it needs no closing.
+ *
+ * @example
+ * await createEmitter(engine).to("user-7").emit("report ready");
+ */
+export function createEmitter(client: Client, options: SocketIoEmitterOptions = {}): SocketIoEmitter {
+  checkArguments(client, options, EMITTER_OPTIONS);
+  return toSocketIoEmitter(new SocketIoLink(client, options, "emitter"));
+}
 
-  constructor(channel: Channel<Buffer>, options: SocketIoAdapterOptions) {
-    this.#channel = channel;
-    this.#options = options;
-    this.#subscription = channel.subscribe();
-    this.ready = this.#subscription.ready().catch(() => {}); // The loop reports it.
-    this.#receiveAll().catch(this.#onError);
-  }
-
-  add(id: string, namespace: string, adapter: ChannelAdapter): void {
-    this.#byId.set(id, adapter);
-    this.#byNamespace.set(namespace, adapter);
-  }
-
-  delete(id: string, namespace: string): void {
-    if (!this.#byId.delete(id)) return;
-    this.#byNamespace.delete(namespace);
-    this.isClosed = this.#byId.size === 0;
-    if (this.isClosed) void this.#subscription.close();
-  }
-
-  /** Serializes the message before it returns, so that later changes to a payload do not show. Never throws. */
-  publish(message: ClusterMessage | ClusterResponse, to: string): void {
-    try {
-      if (this.#isGapDue) {
-        this.#isGapDue = false;
-        this.#publishPart(Buffer.from(`${message.uid}${EVERYONE}\0\0\0\0`, "latin1"));
-      }
-      const bytes = encodeClusterMessage(message);
-      const count = Math.ceil(bytes.length / SOCKET_IO_PART_BYTES);
-      for (let index = 0; index < count; index++) {
-        const start = index * SOCKET_IO_PART_BYTES;
-        const part = Buffer.allocUnsafe(HEADER_BYTES + Math.min(SOCKET_IO_PART_BYTES, bytes.length - start));
-        part.write(message.uid + to, "latin1");
-        part.writeUInt16LE(index, 2 * ID_BYTES);
-        part.writeUInt16LE(count, 2 * ID_BYTES + 2);
-        bytes.copy(part, HEADER_BYTES, start);
-        this.#publishPart(part);
-      }
-    } catch (error) {
-      // An oversized event still reaches this server's clients, unlike one that cannot be serialized.
-      this.#isGapDue ||= EngineError.is(error);
-      this.#onError(error);
-    }
-  }
-
-  #publishPart(part: Buffer): void {
-    const published = this.#channel.publish(part);
-    // The messages of a batch share a promise, and so an error.
-    if (published === this.#lastPublished) return;
-    this.#lastPublished = published;
-    published.catch((error: unknown) => {
-      this.#isGapDue = true;
-      this.#onError(error);
-    });
-  }
-
-  async #receiveAll(): Promise<void> {
-    for await (const event of this.#subscription) {
-      try {
-        if (event.kind === "message") this.#onPart(event.data);
-        else this.#onGap();
-      } catch (error) {
-        this.#onError(error);
-      }
-    }
-  }
-
-  #onPart(part: Buffer): void {
-    const from = part.toString("latin1", 0, ID_BYTES);
-    if (this.#byId.has(from)) return;
-    if (part[ID_BYTES] !== EVERYONE.charCodeAt(0) && !this.#byId.has(part.toString("latin1", ID_BYTES, 2 * ID_BYTES))) return;
-    const [index, count] = [part.readUInt16LE(2 * ID_BYTES), part.readUInt16LE(2 * ID_BYTES + 2)];
-    if (count === 0) return this.#onGap();
-    let bytes = part.subarray(HEADER_BYTES);
-    if (count > 1) {
-      const previous = this.#partial.get(from);
-      this.#partial.delete(from);
-      this.#partialBytes -= previous?.bytes ?? 0;
-      const partial = index === 0 ? { parts: [], bytes: 0 } : previous;
-      if (partial?.parts.length !== index) return;
-      if (partial.parts.push(bytes) < count) {
-        // A short part is charged in full, which also limits their number.
-        partial.bytes += Math.max(bytes.length, SOCKET_IO_PART_BYTES);
-        this.#partial.set(from, partial);
-        this.#partialBytes += partial.bytes;
-        if (this.#partialBytes > SOCKET_IO_PARTIAL_BYTES_MAX) this.#onGap();
-        return;
-      }
-      bytes = Buffer.concat(partial.parts);
-    }
-    const message = decodeClusterMessage(bytes) as ClusterMessage;
-    this.#byNamespace.get(message.nsp)?.onMessage(message);
-  }
-
-  #onGap(): void {
-    this.#partial.clear();
-    this.#partialBytes = 0;
-    for (const adapter of this.#byId.values()) adapter.callRoll();
-    invokeCallback(() => this.#options.onGap?.(), this.#onError);
-  }
-
-  readonly #onError = (error: unknown): void => {
-    // An application that shuts down may close its client first.
-    if (EngineError.is(error, "CLOSED")) return;
-    const warn = (cause: unknown): void => emitProcessWarning(new Error(`Socket.IO adapter: ${messageOf(cause)}`, { cause }));
-    invokeCallback(() => (this.#options.onError ?? warn)(error), warn);
-  };
+function checkArguments(client: Client, options: SocketIoAdapterOptions, known: ReadonlySet<string>): void {
+  checkClient(client);
+  checkOptions(options, known, "options");
+  for (const name of ["onGap", "onError"] as const)
+    if (options[name] !== undefined && typeof options[name] !== "function") throw invalidArgument(name, "must be a function");
+  if (options.name !== undefined) client.channel(options.name);
 }
 
 /**
- * The base class acts on local sockets only after it has published, so a direct emit would overtake a broadcast, and a
- * socket that leaves a room right after one would miss it. This class acts on them at once, like the built-in adapter.
+ * The base class responds to requests, and sends the heartbeats that 1.0.0-rc.1 relies on. This class replaces the rest:
+ *
+ * - It acts on local sockets at once, like the built-in adapter. Otherwise a direct emit would overtake a broadcast, and a
+ *   socket that leaves a room right after one would miss it.
+ * - Its requests wait for the servers of a roll call. Heartbeats omit those that are busy, or not yet known in a new namespace.
  */
-class ChannelAdapter extends ClusterAdapterWithHeartbeat {
+class ChannelAdapter extends ClusterAdapterWithHeartbeat implements SocketIoAdapter {
+  readonly id: string = this.uid;
   readonly #namespace: string;
-  readonly #link: ServerLink;
-  /** The other servers, each with the number of the last roll call that had started when it was heard. */
-  readonly #heardIn = new Map<string, number>();
+  readonly #link: SocketIoLink;
   readonly #clock = createNodeClock();
-  #rollCalls = 0;
+  readonly #requests = new Map<string, PendingRequest>();
+  /** The requests of this tick, which share a roll call. */
+  readonly #newRequests: PendingRequest[] = [];
+  #rollCallTimer: Timer | undefined;
+  #lastRequestId = 0;
   #isClosed = false;
 
-  constructor(namespace: IoNamespace, link: ServerLink) {
+  constructor(namespace: IoNamespace, link: SocketIoLink) {
     super(namespace, {});
     this.#namespace = namespace.name;
     this.#link = link;
-    link.add(this.uid, namespace.name, this);
-  }
-
-  override init(): void {
-    void this.#link.ready.then(() => this.callRoll());
+    link.add(this, namespace.name);
   }
 
   override close(): void {
+    if (this.#isClosed) return;
     this.#isClosed = true;
     super.close();
-    this.#link.delete(this.uid, this.#namespace);
-  }
-
-  /** Asks all servers for a heartbeat. Otherwise, requests would wait for a dead one until it expires, and time out. */
-  callRoll(): void {
-    if (this.#isClosed) return;
-    super.init();
-    this.#dropSilentServers();
-  }
-
-  #dropSilentServers(): void {
-    const rollCall = ++this.#rollCalls;
-    const timer = this.#clock.setTimer(SOCKET_IO_ROLL_CALL_MS, () => {
-      for (const [uid, heardIn] of this.#heardIn)
-        if (heardIn < rollCall) this.onMessage({ type: MessageType.ADAPTER_CLOSE, uid, nsp: this.#namespace });
-    });
-    timer.unref?.();
+    this.#link.deleteNamespace(this.#namespace);
+    if (this.#requests.size === 0) this.#link.delete(this);
   }
 
   override onMessage(message: ClusterMessage): void {
-    // All servers respond to another's roll call too. A replacement thus evicts a server that died without causing a gap.
-    if (message.type === MessageType.INITIAL_HEARTBEAT) this.#dropSilentServers();
-    if (message.type === MessageType.ADAPTER_CLOSE) this.#heardIn.delete(message.uid);
-    else this.#heardIn.set(message.uid, this.#rollCalls);
-    super.onMessage(message);
+    if (message.type !== MessageType.FETCH_SOCKETS || !("isForRooms" in message.data)) return super.onMessage(message);
+    const data = { requestId: message.data.requestId, sockets: [{ rooms: [...this.rooms.keys()] }] };
+    this.publishResponse(message.uid, { type: MessageType.FETCH_SOCKETS_RESPONSE, data });
+  }
+
+  override onResponse(response: ClusterResponse): void {
+    const request = this.#requests.get(response.data.requestId);
+    if (request?.onResponse(response) !== true) return;
+    request.responded.add(response.uid);
+    resolveIfComplete(request);
+  }
+
+  /** Resolves once every server has responded or is gone. Rejects with TIMEOUT, or if the request cannot be sent. */
+  #request(
+    type: MessageType,
+    data: object,
+    onResponse: PendingRequest["onResponse"],
+    timeoutMs = SOCKET_IO_TIMEOUT_MS,
+  ): Promise<void> {
+    const requestId = String(++this.#lastRequestId);
+    let timer: Timer | undefined;
+    return new Promise<void>((resolve, reject) => {
+      if (this.#link.isClosed) throw closedError("Socket.IO server");
+      // An empty dynamic namespace closes just before the listeners of its last socket's "disconnect" run.
+      this.#link.add(this);
+      const request = { expected: undefined, responded: new Set<string>(), onResponse, resolve };
+      this.#requests.set(requestId, request);
+      if (this.#newRequests.push(request) === 1) queueMicrotask(() => this.#callRoll(this.#newRequests.splice(0)));
+      const message = `timeout reached: a Socket.IO server did not respond within ${timeoutMs} ms; try again`;
+      timer = this.#clock.setTimer(timeoutMs, () => reject(timeoutError(message, timeoutMs, "queue")));
+      this.#link.send({ type, uid: this.uid, nsp: this.#namespace, data: { ...data, requestId } }).catch(reject);
+    }).finally(() => {
+      timer?.cancel();
+      if (this.#requests.delete(requestId) && this.#isClosed && this.#requests.size === 0) this.#link.delete(this);
+    });
+  }
+
+  #callRoll(requests: readonly PendingRequest[]): void {
+    if (requests.length === 0) return;
+    this.#rollCallTimer ??= withUnrefTimers(this.#clock).setTimer(SOCKET_IO_ROLL_CALL_INTERVAL_MS, () => {
+      this.#rollCallTimer = undefined;
+      this.#callRoll([...this.#requests.values()]);
+    });
+    const onRollCall = (present: ReadonlySet<string> | undefined): void => {
+      if (present === undefined) return;
+      for (const request of requests) {
+        request.expected = (request.expected ?? [...present]).filter((id) => present.has(id));
+        resolveIfComplete(request);
+      }
+    };
+    this.#link.callRoll(this.#namespace, this.uid).then(onRollCall, () => {}); // The next one may succeed.
+  }
+
+  override async fetchSockets(options: BroadcastOptions): Promise<unknown[]> {
+    const local = Adapter.prototype.fetchSockets.call(this, options);
+    const remote =
+      options.flags?.local === true ? [] : await this.#fetch({ opts: encodeOptions(options) }, options.flags?.timeout);
+    return [...(await local), ...remote];
+  }
+
+  /** A server of 1.0.0-rc.1 ignores the flag, and responds with its sockets, which also have their rooms. */
+  async allRooms(): Promise<Set<Room>> {
+    const remote = await this.#fetch({ opts: { rooms: [], except: [] }, isForRooms: true });
+    return new Set([...this.rooms.keys(), ...remote.flatMap((socket) => (socket as { rooms: Room[] }).rooms)]);
+  }
+
+  async #fetch(data: object, timeoutMs?: number): Promise<unknown[]> {
+    const sockets: unknown[][] = [];
+    const onResponse = (response: ClusterResponse): boolean =>
+      "sockets" in response.data && sockets.push(response.data.sockets) > 0;
+    await this.#request(MessageType.FETCH_SOCKETS, data, onResponse, timeoutMs);
+    return sockets.flat();
+  }
+
+  override serverSideEmit(packet: unknown[]): Promise<void> {
+    if (typeof packet.at(-1) !== "function") return super.serverSideEmit(packet);
+    const ack = packet.pop() as (error: unknown, replies: unknown[]) => void;
+    const replies: unknown[] = [];
+    const onResponse = ({ data }: ClusterResponse): boolean => replies.push((data as { packet?: unknown }).packet) > 0;
+    return this.#request(MessageType.SERVER_SIDE_EMIT, { packet }, onResponse).then(
+      () => ack(null, replies),
+      (error: unknown) => ack(error, replies),
+    );
+  }
+
+  /** Socket.IO waits for serverCount() reports of how many clients will acknowledge. They are held back until all have. */
+  override broadcastWithAck(
+    packet: unknown,
+    options: BroadcastOptions,
+    report: (clients: number) => void,
+    ack: (reply: unknown) => void,
+  ): void {
+    const { local, timeout, expectSingleResponse }: BroadcastFlags & { expectSingleResponse?: boolean } = options.flags ?? {};
+    const owed = new Map<string, number>();
+    let clients = 0;
+    const onResponse = ({ type, uid, data }: ClusterResponse): boolean => {
+      const isCount = type === MessageType.BROADCAST_CLIENT_COUNT;
+      owed.set(uid, (owed.get(uid) ?? 0) + (isCount ? data.clientCount : -1));
+      // The clients of a server that has gone are not waited for, except the one socket that the caller has addressed.
+      if (expectSingleResponse === true) clients += isCount ? data.clientCount : 0;
+      else if (!isCount) clients++;
+      if (type === MessageType.BROADCAST_ACK) ack(data.packet);
+      return owed.get(uid) === 0;
+    };
+    const data = { packet, opts: encodeOptions(options) };
+    const responded = local === true ? undefined : this.#request(MessageType.BROADCAST, data, onResponse, timeout);
+    const reportAll = ([servers]: [number, unknown]): void => {
+      for (let at = 0; at < servers; at++) report(at === 0 ? clients : 0);
+    };
+    Promise.all([this.serverCount(), responded]).then(reportAll, () => {}); // Socket.IO reports its own timeout.
+    Adapter.prototype.broadcastWithAck.call(this, packet, options, (count) => (clients += count), ack);
   }
 
   override broadcast(packet: unknown, options: BroadcastOptions): Promise<void> {
@@ -280,18 +271,25 @@ class ChannelAdapter extends ClusterAdapterWithHeartbeat {
     return Promise.resolve(Adapter.prototype.disconnectSockets.call(this, options, close));
   }
 
-  #forward(type: MessageType, { rooms, except = new Set(), flags }: BroadcastOptions, fields: object): void {
-    if (flags?.local === true) return;
-    const data = { opts: { rooms: [...rooms], except: [...except], flags }, ...fields };
-    this.publish({ type, data } as ClusterMessage);
+  #forward(type: MessageType, options: BroadcastOptions, fields: object): void {
+    if (options.flags?.local !== true)
+      this.publish({ type, data: { opts: encodeOptions(options), ...fields } } as ClusterMessage);
   }
 
   protected override doPublish(message: ClusterMessage): Promise<string> {
-    this.#link.publish(message, EVERYONE);
+    void this.#link.send(message);
     return PUBLISHED;
   }
 
   protected override doPublishResponse(requester: string, response: ClusterResponse): Promise<void> {
-    return Promise.resolve(this.#link.publish(response, requester));
+    return Promise.resolve(this.#link.respond(requester, response));
   }
+}
+
+function encodeOptions({ rooms, except = new Set(), flags }: BroadcastOptions): object {
+  return { rooms: [...rooms], except: [...except], flags };
+}
+
+function resolveIfComplete({ expected, responded, resolve }: PendingRequest): void {
+  if (expected?.every((id) => responded.has(id)) === true) resolve();
 }

@@ -33,6 +33,7 @@ class PendingBatch {
   /** Text is encoded when the batch is sent, and its size is known. */
   readonly fields: (string | Uint8Array)[];
   bytes: number;
+  subscribers: number | undefined;
 
   constructor(key: string, timeoutMs: number, now: number) {
     this.key = key;
@@ -85,20 +86,21 @@ export class Publisher implements ScopedResource {
     this.#window = new FlowWindow(minBytes, PUBLISHER_WINDOW_BYTES_MAX);
   }
 
-  /** `bytes` is the size of the message, which must not change afterward. Throws OVERLOADED or CLOSED. */
-  add(key: string, message: string | Uint8Array, bytes: number, timeoutMs: number): Promise<void> {
+  /** `bytes` is the size of the message, which must not change afterward. Throws OVERLOADED. */
+  add(key: string, message: string | Uint8Array, bytes: number, timeoutMs: number, startsBatch = false): Promise<void> {
     const max = PUBLISHER_PENDING_BYTES_MAX;
     if (this.#pendingBytes + bytes > max) {
       const text = `pending messages exceed ${max} bytes; await publish() to slow down`;
       throw overLimitError(text, "pendingMessageBytes", max, RETRY_AFTER_QUEUE_MS);
     }
     if (this.#sending === undefined) {
-      this.#scope.register(this);
+      // Another resource of a closing client may publish its last messages, and waits for them itself.
+      if (!this.#scope.isClosed) this.#scope.register(this);
       this.#sending = Promise.resolve().then(() => this.#sendAll());
     }
     let batch = this.#queue.at(-1);
     const maxBytes = Math.min(this.#window.bytes, PUBLISHER_BATCH_BYTES_MAX, this.#scope.host.maxRequestBytes);
-    if (batch?.key !== key || batch.timeoutMs !== timeoutMs || !batch.hasSpace(bytes, maxBytes)) {
+    if (startsBatch || batch?.key !== key || batch.timeoutMs !== timeoutMs || !batch.hasSpace(bytes, maxBytes)) {
       this.#queue.push((batch = new PendingBatch(key, timeoutMs, this.#scope.host.clock.now())));
       this.#pendingBytes += batch.bytes + PUBLISHER_BATCH_OVERHEAD_BYTES;
     }
@@ -106,6 +108,14 @@ export class Publisher implements ScopedResource {
     batch.bytes += 4 + bytes;
     this.#pendingBytes += 4 + bytes;
     return batch.accepted;
+  }
+
+  /** Publishes a few small messages, which arrive together or not at all. Resolves with the number of subscribers, if known. */
+  async addBatch(key: string, messages: readonly Uint8Array[], timeoutMs: number): Promise<number | undefined> {
+    const accepted = messages.map(async (message, at) => this.add(key, message, message.length, timeoutMs, at === 0));
+    const batch = this.#queue.at(-1);
+    await Promise.all(accepted);
+    return batch!.subscribers;
   }
 
   /** A closing client first sends what is pending. */
@@ -136,7 +146,8 @@ export class Publisher implements ScopedResource {
       if (remainingMs < 0) throw timeoutError(`publish timed out after ${timeoutMs} ms`, timeoutMs, "queue");
       const fields = { batch: batch.pack(), timeoutMs: Math.min(remainingMs, Number.MAX_SAFE_INTEGER) };
       const { calls } = this.#scope.internalCalls.context;
-      await calls.request(fields.timeoutMs, (call) => ({ kind: "publish", call, ...fields }), true).reply;
+      const { reply } = calls.request<"publish">(fields.timeoutMs, (call) => ({ kind: "publish", call, ...fields }), true);
+      batch.subscribers = (await reply).subscribers;
       batch.resolve();
       return true;
     } catch (error) {

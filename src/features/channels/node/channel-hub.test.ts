@@ -8,6 +8,8 @@ import { createTestCluster, type TestCluster, type TestClusterOptions } from "..
 import { CHANNEL_BACKLOGS_BYTES_MAX } from "./backlogs.ts";
 import { CHANNEL_SUBSCRIPTIONS_MAX } from "./channel-hub.ts";
 import { RELAYED_WAITS_MAX } from "../../../server/remote/remote-stream.ts";
+import { scopeOf } from "../../../client/scope/scope.ts";
+import { publisherOf } from "../client/publisher.ts";
 
 async function open(context: TestContext, options: TestClusterOptions = {}): Promise<TestCluster> {
   const cluster = await createTestCluster({ seed: 1, ...options });
@@ -176,4 +178,25 @@ test("a subscriber whose poll is rejected as overload tries again, without a gap
   await assert.rejects(engine.put("k", ""), { code: "OVERLOADED" });
   assert.equal(await read(), 1);
   await blocked;
+});
+
+test("a publisher learns how many subscribers there are, and a member that may only be paused still counts", async (context) => {
+  const cluster = await open(context);
+  const count = async (): Promise<number | undefined> => {
+    const counted = publisherOf(scopeOf(cluster.engine("n1"))).addBatch("__d-engine/channels/news", [Buffer.from("0")], 1_000);
+    await cluster.clock.advance(10);
+    return await counted;
+  };
+  for (const name of ["n1", "n2", "n3"]) await cluster.engine(name).channel("news").subscribe().ready();
+  await cluster.engine("n2").channel("news").subscribe({ prefix: true }).ready();
+  assert.equal(await count(), 3);
+  cluster.pause("n3");
+  await cluster.clock.advance(5_000);
+  assert.equal(await count(), 3);
+  await cluster.clock.advance(15_000);
+  assert.equal(await count(), 2);
+  await cluster.engine("n2").close();
+  await cluster.clock.advance(500);
+  assert.equal(await count(), 1);
+  cluster.resume("n3");
 });

@@ -10,7 +10,7 @@
  *
  * Subscribers fetch their messages with long polls, so nothing is pushed to one that is not reading.
  */
-import type { KeyInterval } from "../../../core/bytes.ts";
+import { singleKeyInterval, type KeyInterval } from "../../../core/bytes.ts";
 import { channelKeyOf, countMessages } from "../../../core/message-batch.ts";
 import type { Configuration, MemberId } from "../../../core/raft/configuration.ts";
 import { invalidArgument, overLimitError, toWire, type EngineError } from "../../../errors.ts";
@@ -110,7 +110,16 @@ export class ChannelHub implements MessageRouter {
     for (const { stream, subscriptions } of this.#peers.values()) if (subscriptions.find(key).length > 0) stream.write(record);
     this.#deliver(record, messages, this.#lastSubscriptionId);
     this.#publishedMessages += messages;
-    this.#context.post({ kind: "publish", call });
+    this.#context.post({ kind: "publish", call, subscribers: this.#countSubscribers(singleKeyInterval(key)) });
+  }
+
+  /** Counts one more for each member whose subscriptions are unknown, so that nobody mistakes a part of them for all. */
+  #countSubscribers(channel: KeyInterval): number {
+    let count = this.#subscriptions.count(channel) + Number(this.#configuration === undefined);
+    // A peer announces its own subscriptions before it confirms any.
+    for (const { stream, subscriptions, confirmedId } of this.#peers.values())
+      count += subscriptions.count(channel) + Number(confirmedId === 0 && !stream.isGone);
+    return count;
   }
 
   subscribe({ call, interval }: Call<"subscribe">): void {
@@ -177,7 +186,8 @@ export class ChannelHub implements MessageRouter {
   flush(now: number): void {
     if (this.#byCall.size === 0 && this.#peers.size === 0) return void (this.tickAt = Number.POSITIVE_INFINITY);
     this.#updatePeers();
-    if (this.#disconnected.length > 0) for (const member of this.#disconnected.splice(0)) this.#peers.get(member)?.stream.reset();
+    if (this.#disconnected.length > 0)
+      for (const member of this.#disconnected.splice(0)) this.#peers.get(member)?.stream.onDisconnected();
     if (now >= this.tickAt) this.#tick(now);
     if (this.#fanOut.flush()) this.#context.wake();
     let isInUse = this.#byCall.size > 0;

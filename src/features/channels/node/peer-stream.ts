@@ -24,6 +24,8 @@ import { assert } from "../../../core/assert.ts";
 const CHANNEL_WINDOW_BYTES_MAX = 256 << 10;
 /** After this many silent ticks, subscribers are notified of a gap. It is well beyond a pause for garbage collection. */
 const CHANNEL_SILENT_TICKS_MAX = 6;
+/** A peer that falls silent without closing its connection may only be paused. It counts as gone after this many ticks. */
+const CHANNEL_PAUSED_TICKS_MAX = 30;
 
 export interface PeerStreamHost {
   /** Returns a positive integer that this member has not used before. */
@@ -69,6 +71,7 @@ export class PeerStream {
   #end: StreamEnd;
   /** Silence is counted in ticks, so that a pause of this thread does not count against the peer. */
   #silentTicks = 0;
+  #goneAfterTicks = CHANNEL_WAIT_TICKS;
   #isReplyDue = false;
   #isProbeDue = false;
   /** Set from a failure to send until the next probe. */
@@ -85,6 +88,10 @@ export class PeerStream {
 
   get isSilent(): boolean {
     return this.#silentTicks >= CHANNEL_WAIT_TICKS;
+  }
+
+  get isGone(): boolean {
+    return this.#silentTicks >= this.#goneAfterTicks;
   }
 
   /** Whether the peer has yet to acknowledge something. */
@@ -106,6 +113,12 @@ export class PeerStream {
     this.#end = new StreamEnd(this.#host.newId());
     this.probe();
     if (isOpen) this.#host.onReset();
+  }
+
+  onDisconnected(): void {
+    // The transport also closes the connection of a peer that is paused.
+    if (!this.isSilent) this.#goneAfterTicks = 0;
+    this.reset();
   }
 
   /** Asks the peer for a frame. The probe's offset also shows the peer whether it has received everything. */
@@ -130,6 +143,7 @@ export class PeerStream {
     if (frame.destination !== end.id) return;
     if (!end.isOpen) {
       end.isOpen = true;
+      this.#goneAfterTicks = CHANNEL_PAUSED_TICKS_MAX;
       this.#host.onOpen();
     }
     if (frame.offset > end.received || frame.acknowledged > end.sent) return this.reset();

@@ -28,6 +28,11 @@ export class SubscriptionIndex<T extends { readonly interval: KeyInterval }> {
     if (sameInterval.size === 0) this.#byInterval.remove(subscription.interval);
   }
 
+  /** Returns the number of subscriptions to exactly this interval. */
+  count(interval: KeyInterval): number {
+    return this.#byInterval.get(interval)?.size ?? 0;
+  }
+
   /** Returns the subscriptions that cover the key, in one set per interval. */
   find(key: Uint8Array): readonly ReadonlySet<T>[] {
     const matches: Set<T>[] = [];

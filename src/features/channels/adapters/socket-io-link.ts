@@ -1,0 +1,275 @@
+/**
+ * Connects a Socket.IO server or emitter to its channel, and finds out which servers there are (decision 165).
+ *
+ * Silence cannot tell a busy server from a dead one, but each has one subscription, which the members count. A roll call is
+ * complete once that many servers have responded. It is a fetchSockets() that matches nothing, so 1.0.0-rc.1 responds too.
+ */
+import { MessageType, type ClusterMessage, type ClusterResponse } from "socket.io-adapter";
+import type { Channel, Subscription } from "../api.ts";
+import type { Client } from "../../../client/client.ts";
+import { scopeOf, type Scope, type ScopedResource } from "../../../client/scope/scope.ts";
+import { SOCKET_IO_HEADER_BYTES, SOCKET_IO_ID_BYTES, SocketIoOutbox } from "./socket-io-outbox.ts";
+import { invokeCallback } from "../../../client/scope/recipe-errors.ts";
+import { EngineError, messageOf } from "../../../errors.ts";
+import { decodeClusterMessage } from "./socket-io-codec.ts";
+import { SOCKET_IO_MESSAGE_BYTES_MAX, SOCKET_IO_PART_BYTES } from "../limits.ts";
+import { withUnrefTimers, type Timer } from "../../../host/clock.ts";
+import { createNodeClock } from "../../../host/node-clock.ts";
+import { emitProcessWarning } from "../../../host/node-process.ts";
+import { randomId } from "../../../host/random.ts";
+
+/** Limit on the incomplete messages of all other servers. */
+const SOCKET_IO_PARTIAL_BYTES_MAX = 2 * SOCKET_IO_MESSAGE_BYTES_MAX;
+/** A server that has lost its subscription still counts for this long, because it may be failing over to another member. */
+const SOCKET_IO_RESUBSCRIBE_MS = 2_000;
+/** The timeout of a roll call, and Socket.IO's default for requests. */
+export const SOCKET_IO_TIMEOUT_MS = 5_000;
+/** Socket.IO's cluster adapter does not count this sender as a server. */
+export const SOCKET_IO_EMITTER_ID = "emitter";
+/** Every server has this namespace. */
+const MAIN = "/";
+const ROLL_CALL = "roll-call-";
+const BYTES = { encode: (bytes: unknown) => bytes as Buffer, decode: (bytes: Uint8Array) => bytes };
+
+export interface SocketIoEmitterOptions {
+  /** The name of the channel. Defaults to "socket.io". Applications that share a cluster need different names. */
+  readonly name?: string | undefined;
+  /** Called when an event could not be sent to other servers, or handled here. Defaults to a process warning. */
+  readonly onError?: ((error: unknown) => void) | undefined;
+}
+
+export interface SocketIoAdapterOptions extends SocketIoEmitterOptions {
+  /** Called when this server's clients may have missed events from other servers, so that you can have them reload. */
+  readonly onGap?: (() => unknown) | undefined;
+}
+
+interface LinkedAdapter {
+  readonly id: string;
+  onMessage(message: ClusterMessage | ClusterResponse): void;
+  close(): void;
+}
+
+interface RollCall {
+  readonly namespace: string;
+  /** The adapters that have responded, in the main namespace and in the one that was asked. */
+  readonly servers: Set<string>;
+  readonly adapters: Set<string>;
+  /** Infinity until the member has counted them. */
+  subscribers: number;
+  /** Whether this link has received the call too, which proves that it was counted and can receive responses. */
+  isEchoed: boolean;
+  readonly resolve: (adapters: ReadonlySet<string> | undefined) => void;
+}
+
+/** A server's link closes with the last of its adapters. */
+export class SocketIoLink implements ScopedResource {
+  isClosed = false;
+  readonly #scope: Scope;
+  readonly #channel: Channel<Buffer>;
+  readonly #options: SocketIoAdapterOptions;
+  /** Undefined for an emitter. */
+  readonly #subscription: Subscription<Buffer> | undefined;
+  readonly #ready: Promise<unknown>;
+  readonly #outbox: SocketIoOutbox;
+  readonly #clock = withUnrefTimers(createNodeClock());
+  /** The adapters that are open, or still wait for responses. */
+  readonly #byId = new Map<string, LinkedAdapter>();
+  readonly #byNamespace = new Map<string, LinkedAdapter>();
+  readonly #rollCalls = new Map<string, RollCall>();
+  /** The other servers, each with the number of the last round that had started when it was heard. */
+  readonly #heardIn = new Map<string, number>();
+  #rounds = 0;
+  /** The parts received so far, by sender. */
+  readonly #partial = new Map<string, { readonly parts: Buffer[]; bytes: number }>();
+  #partialBytes = 0;
+
+  constructor(client: Client, options: SocketIoAdapterOptions, role: "server" | "emitter") {
+    this.#scope = scopeOf(client);
+    this.#channel = client.channel<Buffer>(options.name ?? "socket.io", { codec: BYTES });
+    this.#options = options;
+    if (role === "server") {
+      this.#scope.register(this);
+      this.#subscription = this.#channel.subscribe();
+      this.#receiveAll(this.#subscription).catch(this.#onError);
+    }
+    this.#ready = Promise.allSettled([this.#subscription?.ready()]);
+    const host = { ready: this.#ready, confirm: () => this.#confirm(), onError: this.#onError };
+    this.#outbox = new SocketIoOutbox(this.#scope, this.#channel.name, host);
+  }
+
+  add(adapter: LinkedAdapter, namespace?: string): void {
+    this.#byId.set(adapter.id, adapter);
+    if (namespace !== undefined) this.#byNamespace.set(namespace, adapter);
+  }
+
+  /** The main namespace stays, because it responds to roll calls for as long as the subscription is counted. */
+  deleteNamespace(namespace: string): void {
+    if (namespace !== MAIN) this.#byNamespace.delete(namespace);
+  }
+
+  delete(adapter: LinkedAdapter): void {
+    this.#byId.delete(adapter.id);
+    this.isClosed = this.#byId.size === 0;
+    if (!this.isClosed) return;
+    this.#scope.unregister(this);
+    void this.#outbox.close().then(() => this.#subscription?.close());
+  }
+
+  /** A closing client takes its adapters with it, which notify the other servers. */
+  async close(): Promise<void> {
+    for (const adapter of this.#byId.values()) adapter.close();
+    this.#cancelRollCalls();
+    await this.#outbox.close();
+  }
+
+  /** Never throws, and the caller may ignore a rejection. */
+  send(message: object): Promise<void> {
+    return this.#outbox.send(message);
+  }
+
+  respond(requester: string, response: ClusterResponse): void {
+    // In the queue, two servers that both send a burst would wait for each other. A lost response is asked for again.
+    if (response.data.requestId.startsWith(ROLL_CALL))
+      this.#outbox.sendNow([response], this.#outbox.id, requester).catch(() => {});
+    else void this.#outbox.send(response, requester);
+  }
+
+  /** Resolves with the other servers' adapters of a namespace, or with undefined after a gap. Rejects if it takes too long. */
+  async callRoll(namespace: string = MAIN, uid: string = this.#mainId): Promise<ReadonlySet<string> | undefined> {
+    await this.#ready;
+    const id = randomId(this.#scope.host.random);
+    const data = { requestId: ROLL_CALL + id, opts: { rooms: [ROLL_CALL + id], except: [] } };
+    // The main namespace comes last, so that its response shows whether the server has the other one.
+    const messages = [{ type: MessageType.FETCH_SOCKETS, uid, nsp: namespace, data }];
+    if (namespace !== MAIN) messages.push({ ...messages[0]!, uid: this.#mainId, nsp: MAIN });
+    this.#dropSilentServers();
+    let timer: Timer | undefined;
+    return await new Promise<ReadonlySet<string> | undefined>((resolve, reject) => {
+      const call: RollCall = {
+        namespace,
+        servers: new Set(),
+        adapters: new Set(),
+        subscribers: Infinity,
+        isEchoed: false,
+        resolve,
+      };
+      this.#rollCalls.set(id, call);
+      timer = this.#clock.setTimer(SOCKET_IO_TIMEOUT_MS, () => reject(new Error("a server missed the roll call")));
+      // A member of 1.0.0-rc.1 does not count, which leaves the servers that have been heard.
+      this.#outbox.sendNow(messages, id).then((subscribers = 0) => this.#check(Object.assign(call, { subscribers })), reject);
+    }).finally(() => {
+      timer?.cancel();
+      this.#rollCalls.delete(id);
+    });
+  }
+
+  get #mainId(): string {
+    return this.#byNamespace.get(MAIN)?.id ?? SOCKET_IO_EMITTER_ID;
+  }
+
+  #check({ servers, adapters, subscribers, isEchoed, resolve }: RollCall): void {
+    const isServer = this.#subscription !== undefined;
+    if (servers.size + Number(isServer) < subscribers || (isServer && !isEchoed)) return;
+    if ([...this.#heardIn.keys()].every((server) => servers.has(server))) resolve(adapters);
+  }
+
+  /** An emitter listens only for the responses. It subscribes to the name as a prefix, which the members do not count. */
+  async #confirm(): Promise<unknown> {
+    if (this.#subscription !== undefined) return await this.callRoll();
+    const subscription = this.#channel.subscribe({ prefix: true });
+    this.#receiveAll(subscription).catch(() => this.#cancelRollCalls()); // Without it, the emitter only loses its pacing.
+    try {
+      await subscription.ready({ timeoutMs: SOCKET_IO_TIMEOUT_MS });
+      return await this.callRoll();
+    } finally {
+      await subscription.close();
+    }
+  }
+
+  /** Forgets the servers that do not respond to a roll call in time. The members still count one that is only busy. */
+  #dropSilentServers(): void {
+    const round = ++this.#rounds;
+    this.#clock.setTimer(SOCKET_IO_RESUBSCRIBE_MS, () => {
+      for (const [uid, heardIn] of this.#heardIn)
+        if (heardIn < round) this.#onMessage({ type: MessageType.ADAPTER_CLOSE, uid, nsp: MAIN });
+    });
+  }
+
+  async #receiveAll(subscription: Subscription<Buffer>): Promise<void> {
+    for await (const event of subscription) {
+      try {
+        if (event.kind !== "message") this.#onGap();
+        else if (event.channel === this.#channel.name) this.#onPart(event.data);
+      } catch (error) {
+        this.#onError(error);
+      }
+    }
+  }
+
+  #onPart(part: Buffer): void {
+    const from = part.toString("latin1", 0, SOCKET_IO_ID_BYTES);
+    if (from === this.#outbox.id) return;
+    const echoed = this.#rollCalls.get(from);
+    if (echoed !== undefined) return this.#check(Object.assign(echoed, { isEchoed: true }));
+    const to = part.toString("latin1", SOCKET_IO_ID_BYTES, 2 * SOCKET_IO_ID_BYTES);
+    const isForAll = to[0] === "*" && this.#subscription !== undefined;
+    if (!isForAll && !this.#byId.has(to) && !to.startsWith(this.#mainId)) return;
+    const [index, count] = [part.readUInt16LE(2 * SOCKET_IO_ID_BYTES), part.readUInt16LE(2 * SOCKET_IO_ID_BYTES + 2)];
+    if (count === 0) return this.#onGap();
+    let bytes = part.subarray(SOCKET_IO_HEADER_BYTES);
+    if (count > 1) {
+      const previous = this.#partial.get(from);
+      this.#partial.delete(from);
+      this.#partialBytes -= previous?.bytes ?? 0;
+      const partial = index === 0 ? { parts: [], bytes: 0 } : previous;
+      if (partial?.parts.length !== index) return;
+      if (partial.parts.push(bytes) < count) {
+        // A short part is charged in full, which also limits their number.
+        partial.bytes += Math.max(bytes.length, SOCKET_IO_PART_BYTES);
+        this.#partial.set(from, partial);
+        this.#partialBytes += partial.bytes;
+        if (this.#partialBytes > SOCKET_IO_PARTIAL_BYTES_MAX) this.#onGap();
+        return;
+      }
+      bytes = Buffer.concat(partial.parts);
+    }
+    this.#onMessage(decodeClusterMessage(bytes) as ClusterMessage | ClusterResponse, this.#byId.get(to));
+  }
+
+  #onMessage(message: ClusterMessage | ClusterResponse, requester?: LinkedAdapter): void {
+    const { type, uid, nsp } = message;
+    if (nsp === MAIN && uid !== SOCKET_IO_EMITTER_ID && uid !== this.#mainId) {
+      // All servers respond to a new one. A replacement thus evicts a server that died without causing a gap.
+      if (type === MessageType.INITIAL_HEARTBEAT) this.#dropSilentServers();
+      if (type !== MessageType.ADAPTER_CLOSE) this.#heardIn.set(uid, this.#rounds);
+      else if (this.#heardIn.delete(uid)) for (const call of this.#rollCalls.values()) this.#check(call);
+    }
+    (requester ?? this.#byNamespace.get(nsp))?.onMessage(message);
+    if (type !== MessageType.FETCH_SOCKETS_RESPONSE) return;
+    const call = this.#rollCalls.get(message.data.requestId.slice(ROLL_CALL.length));
+    if (call === undefined) return;
+    if (nsp === call.namespace) call.adapters.add(uid);
+    if (nsp === MAIN) call.servers.add(uid);
+    this.#check(call);
+  }
+
+  #onGap(): void {
+    this.#partial.clear();
+    this.#partialBytes = 0;
+    this.#cancelRollCalls();
+    // A gap may be a server's death, which the next request should not have to wait for.
+    if (this.#subscription !== undefined) this.callRoll().catch(() => {});
+    invokeCallback(() => this.#options.onGap?.(), this.#onError);
+  }
+
+  #cancelRollCalls(): void {
+    for (const call of this.#rollCalls.values()) call.resolve(undefined);
+  }
+
+  readonly #onError = (error: unknown): void => {
+    // A server that shuts down may close its client first.
+    if (this.#subscription !== undefined && EngineError.is(error, "CLOSED")) return;
+    const warn = (cause: unknown): void => emitProcessWarning(new Error(`Socket.IO adapter: ${messageOf(cause)}`, { cause }));
+    invokeCallback(() => (this.#options.onError ?? warn)(error), warn);
+  };
+}
