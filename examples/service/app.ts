@@ -90,7 +90,10 @@ export function createApp(
     res.on("close", () => closed.abort());
     // By default, nginx buffers a response, and ends it after a silent minute.
     res.type("text/event-stream").set("x-accel-buffering", "no");
-    const ping = setInterval(() => res.writableEnded || res.write(":\n\n"), 15_000);
+    const ping = setInterval(
+      () => res.writableEnded || res.write(":\n\n"),
+      15_000,
+    );
     res.on("close", () => clearInterval(ping));
     const jobs = exports.watchJob(req.params.id, { signal: closed.signal });
     for await (const { state, progress, addedAt } of jobs)

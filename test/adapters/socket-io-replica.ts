@@ -57,8 +57,13 @@ async function handle(command: SocketIoCommand): Promise<unknown> {
     case "ask": {
       const namespace = server.of(command.namespace ?? "/");
       const timed = namespace.timeout(command.timeoutMs ?? 30_000);
-      const rooms = (namespace.adapter as Partial<SocketIoAdapter>).allRooms?.().then((names) => [...names]);
-      const requests: (Promise<{ length: number }> | undefined)[] = [timed.fetchSockets(), timed.emitWithAck("ask"), namespace.serverSideEmitWithAck("count"), rooms];
+      const rooms = (namespace.adapter as Partial<Pick<SocketIoAdapter, "allRooms">>).allRooms?.().then((names) => [...names]);
+      const requests: (Promise<{ length: number }> | undefined)[] = [
+        timed.fetchSockets(),
+        timed.emitWithAck("ask"),
+        namespace.serverSideEmitWithAck("count"),
+        rooms,
+      ];
       return Promise.all(
         requests.map((request) =>
           request?.then(

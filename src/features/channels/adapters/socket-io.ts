@@ -110,7 +110,7 @@ function checkArguments(client: Client, options: SocketIoAdapterOptions, known: 
  *   socket that leaves a room right after one would miss it.
  * - Its requests wait for the servers of a roll call. Heartbeats omit those that are busy, or not yet known in a new namespace.
  */
-class ChannelAdapter extends ClusterAdapterWithHeartbeat implements SocketIoAdapter {
+class ChannelAdapter extends ClusterAdapterWithHeartbeat {
   readonly id: string = this.uid;
   readonly #namespace: string;
   readonly #link: SocketIoLink;
@@ -118,7 +118,7 @@ class ChannelAdapter extends ClusterAdapterWithHeartbeat implements SocketIoAdap
   readonly #requests = new Map<string, PendingRequest>();
   /** The requests of this tick, which share a roll call. */
   readonly #newRequests: PendingRequest[] = [];
-  #rollCallTimer: Timer | undefined;
+  #isRollCallScheduled = false;
   #lastRequestId = 0;
   #isClosed = false;
 
@@ -177,10 +177,12 @@ class ChannelAdapter extends ClusterAdapterWithHeartbeat implements SocketIoAdap
 
   #callRoll(requests: readonly PendingRequest[]): void {
     if (requests.length === 0) return;
-    this.#rollCallTimer ??= withUnrefTimers(this.#clock).setTimer(SOCKET_IO_ROLL_CALL_INTERVAL_MS, () => {
-      this.#rollCallTimer = undefined;
-      this.#callRoll([...this.#requests.values()]);
-    });
+    if (!this.#isRollCallScheduled)
+      withUnrefTimers(this.#clock).setTimer(SOCKET_IO_ROLL_CALL_INTERVAL_MS, () => {
+        this.#isRollCallScheduled = false;
+        this.#callRoll([...this.#requests.values()]);
+      });
+    this.#isRollCallScheduled = true;
     const onRollCall = (present: ReadonlySet<string> | undefined): void => {
       if (present === undefined) return;
       for (const request of requests) {
