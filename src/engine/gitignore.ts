@@ -1,4 +1,5 @@
 /** Keeps a new data directory out of Git. By default, it is created inside the application's project. */
+// oxlint-disable-next-line no-restricted-imports -- runs once, around the start of the disk thread
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { writeFileSync } from "../host/node-files.ts";
