@@ -225,6 +225,9 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   }
 
   cancel(call: CallId): void {
+    const bytes = this.#held.get(call)?.results.length;
+    // The results count as unread, but the caller will never receive them.
+    if (bytes !== undefined) this.#context.state.handlers.consumed?.({ kind: "consumed", reader: call, bytes }, 0);
     this.#held.delete(call);
   }
 
@@ -240,7 +243,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   }
 
   #fail(call: CallId, error: EngineError): void {
-    this.#held.delete(call);
+    this.cancel(call);
     this.#context.post({ kind: "failed", call, error: toWire(error) });
   }
 }

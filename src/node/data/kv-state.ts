@@ -382,11 +382,16 @@ export class KvState implements ReplicatedState {
       this.#shareGrowth("records", records);
       this.#host.post({ kind: "shared", shared: this.shared() });
     }
-    const clusterMs = kv.data.wallMsAt(Math.max(kv.clockMs, this.#host.leaseClock()));
-    table.setShared(SHARED_CLUSTER_TIME_OFFSET, clusterMs - this.#clock.now());
+    this.#publishClusterTime();
     table.setShared(SHARED_READ_LEASE_INDEX, index);
     table.setShared(SHARED_READ_LEASE_UNTIL, until);
     table.setShared(SHARED_READ_LEASE_WALL_UNTIL, wallUntil);
+  }
+
+  #publishClusterTime(): void {
+    const { table, kv } = this.#machine;
+    const clusterMs = kv.data.wallMsAt(Math.max(kv.clockMs, this.#host.leaseClock()));
+    table.setShared(SHARED_CLUSTER_TIME_OFFSET, clusterMs - this.#clock.now());
   }
 
   onRaftAdvanced(raft: Raft): void {
@@ -399,6 +404,8 @@ export class KvState implements ReplicatedState {
   }
 
   onApplied(): void {
+    // A read lease may cover a time mark that has only now been applied.
+    if (this.#sharedTables.records !== undefined) this.#publishClusterTime();
     this.#machine.table.setShared(SHARED_APPLIED_INDEX, this.#machine.kv.appliedIndex);
     this.#compactor.observe(this.#machine.kv);
   }

@@ -100,8 +100,8 @@ export class TimeMarks implements PolledComponent {
     if (!isWallMs(wallMs) || (isMarked && Math.abs(wallMs - replicatedMs!) <= toleranceMs)) return true;
     const mark = raft.propose(timeMarkRecord(wallMs), "empty");
     if (mark === undefined) return false;
-    // The cluster has been down, and a read before the mark would return records that have expired since.
-    if (wallMs > (replicatedMs ?? wallMs) + WALL_CLOCK_STEP_MS_MIN) raft.coverInReads(mark);
+    // The cluster may have been down, and a read before the mark would return records that have expired since.
+    if (wallMs > (replicatedMs ?? 0) + WALL_CLOCK_STEP_MS_MIN) raft.coverInReads(mark);
     this.#marked = { term, offsetMs: wallMs - now };
     return true;
   }
