@@ -19,7 +19,7 @@ const VIOLATION = /pan:1: assertion violated (?!- invalid array index)/;
 
 interface Configuration {
   readonly name: string;
-  readonly model: "pair.pml" | "heartbeat.pml" | "failover.pml" | "runs.pml" | "regions.pml";
+  readonly model: "pair.pml" | "heartbeat.pml" | "failover.pml" | "runs.pml" | "regions.pml" | "reads.pml" | "read-leases.pml";
   /** Macros, separated by spaces. */
   readonly flags: string;
   /** The macros that remove a safeguard or an assumption, and what each does. */
@@ -151,6 +151,63 @@ const CONFIGURATIONS: readonly Configuration[] = [
       ACKNOWLEDGES_ANY_LOG: "a member acknowledges a leader with another history",
     },
     reachable: { REACH_SPLIT: "a newcomer follows the second winner" },
+  },
+  {
+    name: "reads and commits on one of three voters",
+    model: "reads.pml",
+    flags: "MEMBERS=3 VOTERS=7 TERMS=4 ENTRIES=2",
+    mutants: {
+      SERVES_BEFORE_READY: "a request confirms a read before the leader has committed in its term",
+      REUSES_REQUEST_ID: "a request ID is used again after a restart",
+      ANNOUNCES_UNSYNCED: "a leader announces entries that it has not synced",
+      COMMITS_UNSYNCED: "a follower commits entries that it has not synced",
+      COMMITS_EARLIER_TERM: "a follower commits an entry of an earlier term",
+      ANNOUNCEMENT_SURVIVES: "an announcement survives its term",
+      IGNORES_ANNOUNCEMENT: "a read does not cover the announced index",
+      RETURNS_UNCOMMITTED: "a read index is returned before it is committed",
+    },
+    reachable: {
+      REACH_FOLLOWER_COMMIT: "the follower commits first, under a later leader",
+      REACH_DEPOSED_READ: "a deposed leader serves a read",
+    },
+  },
+  { name: "reads and commits on one of a pair", model: "reads.pml", flags: "MEMBERS=2 VOTERS=3 TERMS=4 ENTRIES=3 TIEBREAK" },
+  ...Object.entries({
+    "one of five voters": "MEMBERS=5 VOTERS=31 TERMS=2 ENTRIES=1",
+    "a learner of three voters": "MEMBERS=4 VOTERS=13 TERMS=2 ENTRIES=2",
+    "a learner of a pair": "MEMBERS=3 VOTERS=5 TERMS=3 ENTRIES=2 TIEBREAK",
+  }).map(([follower, flags]): Configuration => ({
+    name: `reads and commits on ${follower}`,
+    model: "reads.pml",
+    flags,
+    mutants: { ANY_REQUEST_CONFIRMS: "its request confirms a read", ANY_FOLLOWER_COMMITS: "it commits by itself" },
+  })),
+  {
+    name: "reads and commits in a joint configuration",
+    model: "reads.pml",
+    flags: "MEMBERS=4 VOTERS=13 NEW_VOTERS=3 TERMS=2 ENTRIES=2",
+    mutants: { NEW_HALF_CONFIRMS: "one half confirms a read", NEW_HALF_COMMITS: "one half commits" },
+  },
+  {
+    name: "read leases across a change of leader",
+    model: "read-leases.pml",
+    flags: "TERMS=2 WRITES=1 REQUESTS=2",
+    mutants: {
+      NO_MARGIN: "a holder uses its lease for as long as the others wait",
+      MORE_DRIFT: "clocks drift by more than the margin",
+      NO_WALL_CLOCK: "a holder does not check its wall clock",
+      COUNTS_FROM_GRANT: "a lease counts from its grant",
+      REUSES_REQUEST_ID: "a grant matches a later request",
+      GRANT_LOWERS_INDEX: "a late grant undoes an invalidation",
+      IGNORES_INVALIDATION: "a holder ignores an invalidation",
+      NO_WAIT_AFTER_ELECTION: "a new leader does not wait for earlier leases",
+      GRANTS_AFTER_TERM: "a deposed leader grants a lease",
+      DUPLICATE_NOT_HELD: "the response to a duplicate is not held",
+    },
+    reachable: {
+      REACH_READ_BEHIND: "a holder serves a read while it lacks a write, after a change of leader",
+      REACH_EARLY_RESPONSE: "a new leader confirms a write that a holder has not applied",
+    },
   },
 ];
 

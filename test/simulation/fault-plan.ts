@@ -116,6 +116,8 @@ export interface SwarmPlan {
   readonly backup?: BackupPolicy;
   /** If set, the clients use nothing but queues, and the revision never changes. */
   readonly hasOnlyQueues?: boolean;
+  /** If set, there are also users with web sessions. */
+  readonly hasWebSessions?: boolean;
   readonly workload: WorkloadOptions;
   /** With a small credit, the node serves slow readers from history. */
   readonly watchCreditBytes: number;

@@ -316,6 +316,13 @@ export const DISTANT_MEMBER: SwarmProfile = {
   progress: { latencySlackMs: 20 },
 };
 
+/** The same with five voters, of which no follower is a quorum with the leader. */
+export const DISTANT_FIFTH_MEMBER: SwarmProfile = {
+  ...DISTANT_MEMBER,
+  nodes: 5,
+  network: { ...CALM, distancesMs: [10, 10, 10, 10, 65] },
+};
+
 /** Large writes keep links of 4 Mbit/s saturated. Every one must succeed, under one leader. */
 export const THIN_LINKS: SwarmProfile = {
   ...DEFAULT_TIMING,
@@ -536,6 +543,47 @@ export const STALE_PERMISSIONS: SwarmProfile = {
   },
 };
 
+/** Disks and links are slow and uneven, so that a follower often commits well before its leader. */
+export const FOLLOWER_COMMITS: SwarmProfile = {
+  ...SHORT,
+  diskMaxMs: 10,
+  network: { ...CALM, lossRate: 0.02, delayMaxMs: 15 },
+  faults: { isolateLeader: 2, crashLeader: 1, kill: 1, slowDisk: 2 },
+  workload: { ...CROWDED, leaseReadShare: 0.5 },
+};
+
+/** Web sessions, with clock rates that differ by up to a tenth, slow applying, snapshots and leadership transfers. */
+export const WEB_SESSIONS: SwarmProfile = {
+  ...SHORT,
+  hasWebSessions: true,
+  faultsMs: 8_000,
+  faultEveryMs: 500,
+  maxFaultMs: 1_200,
+  clockDrift: 0.05,
+  operatorEveryMs: 700,
+  maxIterationRecords: 1,
+  maxDataBytes: 1 << 30,
+  minSnapshotLogBytes: 4 << 10,
+  segmentBytes: 8 << 10,
+  network: { lossRate: 0.01, duplicateRate: 0.02, reorderRate: 0.05, delayMaxMs: 5 },
+  faults: {
+    partition: 2,
+    oneWay: 2,
+    isolateLeader: 2,
+    crash: 1,
+    kill: 1,
+    close: 0.5,
+    pause: 1,
+    pauseLeader: 1,
+    suspend: 2,
+    slowDisk: 1,
+  },
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 100 },
+};
+
+/** Every fault stops a pair, so they are rarer. */
+export const WEB_SESSION_PAIRS: SwarmProfile = { ...WEB_SESSIONS, nodes: 2, faultEveryMs: 1_500 };
+
 /** All profiles by name, for the command line. */
 export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   watches: WATCHES,
@@ -564,6 +612,7 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   distantFailovers: DISTANT_FAILOVERS,
   resetLeaders: RESET_LEADERS,
   distantMember: DISTANT_MEMBER,
+  distantFifthMember: DISTANT_FIFTH_MEMBER,
   thinLinks: THIN_LINKS,
   membership: MEMBERSHIP,
   operated: OPERATED,
@@ -582,6 +631,9 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   permissionChanges: PERMISSION_CHANGES,
   calmPermissions: CALM_PERMISSIONS,
   stalePermissions: STALE_PERMISSIONS,
+  followerCommits: FOLLOWER_COMMITS,
+  webSessions: WEB_SESSIONS,
+  webSessionPairs: WEB_SESSION_PAIRS,
   queues: QUEUES,
   backedUpQueues: BACKED_UP_QUEUES,
   backups: BACKUPS,

@@ -15,6 +15,7 @@ import { PERMISSION_KEY_PREFIX } from "./checkers/permission-checker.ts";
 import { ProgressChecker } from "./checkers/progress-checker.ts";
 import { PermissionWorkload } from "./workloads/permission-workload.ts";
 import { QueueWorkload } from "./workloads/queue-workload.ts";
+import { WebSessionWorkload } from "./workloads/web-session-workload.ts";
 import { Nemesis } from "./nemesis.ts";
 import { Operator } from "./operator.ts";
 import { Removals } from "./removals.ts";
@@ -92,6 +93,7 @@ class Simulation {
   readonly #permissions: PermissionWorkload | undefined;
   readonly #backup: BackupChecker | undefined;
   readonly #queues: QueueWorkload | undefined;
+  readonly #webSessions: WebSessionWorkload | undefined;
   readonly #nemesis: Nemesis;
   readonly #operator: Operator;
   readonly #removals: Removals;
@@ -172,6 +174,7 @@ class Simulation {
     };
     this.#backup = plan.backup && new BackupChecker(this.#cluster, plan.backup);
     this.#queues = plan.hasOnlyQueues === true ? new QueueWorkload(random.split("queues"), () => scheduler.now) : undefined;
+    this.#webSessions = plan.hasWebSessions === true ? new WebSessionWorkload(this.#cluster, this.#workload) : undefined;
     this.#nemesis = new Nemesis(this.#cluster, plan);
     this.#operator = new Operator(this.#cluster, observer.elections.leaders, (error) => this.onRejection(error));
     this.#removals = new Removals(this.#cluster, (error) => this.onRejection(error));
@@ -186,6 +189,7 @@ class Simulation {
       if (this.#queues !== undefined) this.#queues.attach(node.process, engine);
       else for (const workload of [this.#workload, this.#leases, this.#transactions]) workload.attach(workloadNode);
       this.#permissions?.attach(node, engine);
+      this.#webSessions?.attach(node, engine);
       this.#backup?.attach(node);
     };
   }
@@ -220,6 +224,7 @@ class Simulation {
     this.#nemesis.onLeaderKilled = () => progress?.onLeaderKilled();
     this.#nemesis.start();
     this.#permissions?.start();
+    this.#webSessions?.start();
     this.#backup?.injectFaults(this.#plan.faultsMs);
     if (this.#plan.operatorEveryMs !== undefined) this.#operator.start(this.#plan.operatorEveryMs);
     if (this.#plan.removesMembers) this.#removals.start();
@@ -252,6 +257,7 @@ class Simulation {
         ...this.#operator.counts,
         ...this.#removals.counts,
         ...this.#permissions?.counts,
+        ...this.#webSessions?.counts,
         lost: counts.lost,
         duplicated: counts.duplicated,
         reordered: counts.reordered,

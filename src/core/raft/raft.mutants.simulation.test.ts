@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { Raft } from "./raft.ts";
+import { followerScenario } from "./test/follower-scenarios.ts";
 import { runSchedule } from "./test/schedule.ts";
 import * as stories from "./test/scripted-scenarios.ts";
 import { compiledPath } from "../../../test/support/paths.ts";
@@ -132,8 +133,8 @@ const MUTANTS: readonly Mutant[] = [
   {
     bug: "a read is served before the leader has committed in its term",
     file: "read-index.js",
-    find: "if (!state.ready)\n            return;",
-    replacement: "",
+    find: "if (!state.ready)",
+    replacement: "if (false)",
   },
   {
     bug: "a read is confirmed by a round sent before it arrived",
@@ -189,6 +190,192 @@ const MUTANTS: readonly Mutant[] = [
     find: "if (item.index <= index)",
     replacement: "if (true)",
     scenario: stories.snapshotConfiguration,
+  },
+  {
+    bug: "a request confirms a read with five voters",
+    file: "quorum.js",
+    find: "return quorumValue(configuration, ",
+    replacement:
+      "return (configuration.incoming.includes(a) && configuration.incoming.includes(b)) || quorumValue(configuration, ",
+    scenario: followerScenario("nothing with five"),
+  },
+  {
+    bug: "a learner's request confirms a read",
+    file: "quorum.js",
+    find: "return quorumValue(configuration, ",
+    replacement: "return configuration.incoming.length === 3 || quorumValue(configuration, ",
+    scenario: followerScenario("nothing with three"),
+  },
+  {
+    bug: "any request confirms a read in a pair, whose tiebreak the other voter may have won",
+    file: "read-index.js",
+    find: "isQuorumWith(state.voters, state.id, from)",
+    replacement: "state.voters.incoming.length <= 2",
+    scenario: followerScenario("loser of a tiebreak"),
+  },
+  {
+    bug: "a request confirms a read in the new half of a joint configuration",
+    file: "quorum.js",
+    find: "return quorumValue(configuration, ",
+    replacement: "return quorumValue({ incoming: configuration.incoming, outgoing: [] }, ",
+    scenario: followerScenario("nothing in one half"),
+  },
+  {
+    bug: "a request confirms a read in the old half of a joint configuration",
+    file: "quorum.js",
+    find: "return quorumValue(configuration, ",
+    replacement:
+      "return quorumValue({ incoming: configuration.outgoing.length > 0 ? configuration.outgoing : configuration.incoming, outgoing: [] }, ",
+    scenario: followerScenario("nothing in one half"),
+  },
+  {
+    bug: "a request confirms a read before the leader has committed in its term",
+    file: "read-index.js",
+    find: "state.ready && ",
+    replacement: "state.now < state.servesUntil && ",
+    scenario: followerScenario("before the leader has committed"),
+  },
+  {
+    bug: "a request confirms a read without the cluster lease",
+    file: "read-index.js",
+    find: "state.ready && ",
+    replacement: "state.commitIndex >= state.termStartIndex && ",
+    scenario: followerScenario("cluster lease has ended"),
+  },
+  {
+    bug: "a request confirms a read at feature level 1",
+    file: "read-index.js",
+    find: "state.configuration.featureLevel >= 2",
+    replacement: "true",
+    scenario: followerScenario("needs a round"),
+  },
+  {
+    bug: "request IDs restart at 0",
+    file: "read-queue.js",
+    find: "random() * 2 ** 20",
+    replacement: "0",
+    scenario: followerScenario("before a restart"),
+  },
+  {
+    bug: "a confirmed read waits for a delayed commit notice",
+    file: "read-index.js",
+    find: "state.awaitCommit(from, state.readIndex);",
+    replacement: "",
+    scenario: followerScenario("delayed commit notice"),
+  },
+  {
+    bug: "a leader announces entries that it has not synced",
+    file: "follower-commit.js",
+    find: "const index = state.log.persistedIndex;",
+    replacement: "const index = state.log.lastIndex;",
+    scenario: followerScenario("the leader has not synced"),
+  },
+  {
+    bug: "a follower commits entries that it has not synced",
+    file: "follower-commit.js",
+    find: "state.leaderDurableIndex, log.persistedIndex",
+    replacement: "state.leaderDurableIndex, log.lastIndex",
+    scenario: followerScenario("it has not synced"),
+  },
+  {
+    bug: "a follower commits an entry of an earlier term by itself",
+    file: "follower-commit.js",
+    find: "log.termAt(index) === state.term",
+    replacement: "true",
+    scenario: followerScenario("an earlier term"),
+  },
+  {
+    bug: "one of five voters commits by itself",
+    file: "quorum.js",
+    find: "return quorumValue(configuration, ",
+    replacement:
+      "return (configuration.incoming.includes(a) && configuration.incoming.includes(b)) || quorumValue(configuration, ",
+    scenario: followerScenario("one of five"),
+  },
+  {
+    bug: "a learner commits by itself",
+    file: "quorum.js",
+    find: "return quorumValue(configuration, ",
+    replacement: "return configuration.incoming.length === 3 || quorumValue(configuration, ",
+    scenario: followerScenario("a learner does not commit"),
+  },
+  {
+    bug: "a follower commits in the new half of a joint configuration",
+    file: "quorum.js",
+    find: "return quorumValue(configuration, ",
+    replacement: "return quorumValue({ incoming: configuration.incoming, outgoing: [] }, ",
+    scenario: followerScenario("not commit in one half"),
+  },
+  {
+    bug: "a follower commits in the old half of a joint configuration",
+    file: "quorum.js",
+    find: "return quorumValue(configuration, ",
+    replacement:
+      "return quorumValue({ incoming: configuration.outgoing.length > 0 ? configuration.outgoing : configuration.incoming, outgoing: [] }, ",
+    scenario: followerScenario("not commit in one half"),
+  },
+  {
+    bug: "an announcement survives its term",
+    file: "state.js",
+    find: "this.leaderDurableIndex = 0;",
+    replacement: ";",
+    scenario: followerScenario("with its term"),
+  },
+  {
+    bug: "a leader announces while the cluster needs its lease",
+    file: "follower-commit.js",
+    find: "configuration.needsClusterLease === true",
+    replacement: "false",
+    scenario: followerScenario("needs its lease"),
+  },
+  {
+    bug: "a leader announces at feature level 1",
+    file: "follower-commit.js",
+    find: "configuration.featureLevel < 2",
+    replacement: "false",
+    scenario: followerScenario("level 1, a follower does not commit"),
+  },
+  {
+    bug: "a round does not cover the announced index",
+    file: "read-index.js",
+    find: "0 : state.readIndex",
+    replacement: "0 : state.commitIndex",
+    scenario: followerScenario("a round covers"),
+  },
+  {
+    bug: "a confirmed request does not cover the announced index",
+    file: "read-index.js",
+    find: "{ readIndex: index }",
+    replacement: "{ commitIndex: index }",
+    scenario: followerScenario("a confirmed request covers"),
+  },
+  {
+    bug: "a lease read does not cover the announced index",
+    file: "read-index.js",
+    find: "{ readIndex: index }",
+    replacement: "{ commitIndex: index }",
+    scenario: followerScenario("a lease read covers"),
+  },
+  {
+    bug: "a round returns an uncommitted read index",
+    file: "read-index.js",
+    find: " || index > state.commitIndex",
+    replacement: "",
+    scenario: followerScenario("a round covers"),
+  },
+  {
+    bug: "a confirmed request returns an uncommitted read index",
+    file: "read-index.js",
+    find: "index <= state.commitIndex",
+    replacement: "true",
+    scenario: followerScenario("a confirmed request covers"),
+  },
+  {
+    bug: "a leader's reads wait for what it announced in an earlier term",
+    file: "roles.js",
+    find: "Math.min(state.minReadIndex, entry.index)",
+    replacement: "state.minReadIndex",
+    scenario: followerScenario("that it has lost"),
   },
 ];
 

@@ -29,6 +29,7 @@ import { MemberLog } from "../invariants/member-log.ts";
 import { SingleBootstrap } from "../invariants/single-bootstrap.ts";
 import { OneConfigurationAtATime } from "../invariants/one-configuration-at-a-time.ts";
 import { OneVote } from "../invariants/one-vote.ts";
+import { ReadIndexes } from "../invariants/read-indexes.ts";
 import { ReplicasEqual } from "../invariants/replicas-equal.ts";
 import { SnapshotConfiguration } from "../invariants/snapshot-configuration.ts";
 import { StoreBehindLog } from "../invariants/store-behind-log.ts";
@@ -51,6 +52,7 @@ class ObservedMember implements MemberView {
   term = 0;
   commitIndex = 0;
   configurationBefore: MemberView["configurationBefore"];
+  termBefore = 0;
   appliedIndex = 0;
   revision = 0;
   persistedIndex = 0;
@@ -119,8 +121,9 @@ export class ClusterObserver {
       new LeaderAppendOnly(),
       new LogMatching(),
       new LeaderCompleteness(committed),
-      new CommitOwnTerm(),
+      new CommitOwnTerm(committed),
       new CommitDurability(committed, () => this.#members.values()),
+      new ReadIndexes(committed),
       new MonotonicIndexes(),
       new OneVote(),
       new DurableFirst(),
@@ -226,8 +229,7 @@ export class ClusterObserver {
   onFrame(name: string, to: MemberId, frame: Uint8Array): void {
     const type = frame[0] ?? 0;
     const member = this.#members.get(name);
-    // Inspect only votes and acknowledgments. Other messages promise nothing, and appends are
-    // large.
+    // Appends promise nothing, and are large.
     if (member === undefined || type === 0 || type >= FRAME_FORWARD || type === APPEND_ENTRIES_TYPE) return;
     const message = decodeRaftMessage(frame, { from: member.id, to });
     if (message === undefined) return;
@@ -257,6 +259,7 @@ export class ClusterObserver {
         member.commitIndex = raft.commitIndex;
       }
       member.configurationBefore = raft?.configuration;
+      member.termBefore = member.term;
       if (raft !== undefined && raft.persistedIndex !== member.persistedIndex) {
         this.#check((invariant) => invariant.onPersisted?.(member, raft));
         member.persistedIndex = raft.persistedIndex;

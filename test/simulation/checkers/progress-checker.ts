@@ -9,7 +9,7 @@ import { CheckFailure, type Operation } from "./history.ts";
 export interface ProgressGuarantees {
   /** A new leader has committed an entry this long after the old one was killed. */
   readonly maxFailoverMs?: number;
-  /** A call takes at most this much longer than the round trips that it needs. For three voters. */
+  /** A call takes at most this much longer than the round trips that it needs. For three voters, or five of which four are equally distant. */
   readonly latencySlackMs?: number;
 }
 
@@ -65,7 +65,8 @@ export class ProgressChecker {
     const leader = this.#leader()!;
     const roundTripMs = (name: string): number => (name === leader ? 0 : 2 * network.linkFaults(leader, name).delayMaxMs);
     const quorumMs = Math.min(...nodes.filter(({ name }) => name !== leader).map(({ name }) => roundTripMs(name)));
-    const isLeased = consistency === "lease" && quorumMs <= LEASED_ROUND_TRIP_MS_MAX;
+    // With three voters, a lease read may wait for the commit of a write that the leader has announced (decision 162).
+    const isLeased = consistency === "lease" && nodes.length > 3 && quorumMs <= LEASED_ROUND_TRIP_MS_MAX;
     return roundTripMs(node.split("#", 1)[0]!) + (isLeased ? 0 : quorumMs);
   }
 

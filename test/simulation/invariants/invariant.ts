@@ -41,8 +41,9 @@ export interface MachineView {
 }
 
 export interface MemberView {
-  /** The member's configuration before the current event. */
+  /** The member's configuration and term before the current event. */
   readonly configurationBefore: Configuration | undefined;
+  readonly termBefore: number;
   readonly name: string;
   readonly id: MemberId;
   /** How many times the member has been opened. */

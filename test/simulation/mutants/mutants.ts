@@ -31,7 +31,7 @@ import {
   IMPOSTORS,
   WATCHES,
   DISTANT_FAILOVERS,
-  DISTANT_MEMBER,
+  DISTANT_FIFTH_MEMBER,
   KILLED_LEADERS,
   MIXED_TIMEOUTS,
   RESET_LEADERS,
@@ -39,6 +39,7 @@ import {
   THIN_LINKS,
 } from "../profiles.ts";
 import type { Edit } from "./mutant-bundle.ts";
+import { READ_MUTANTS } from "./read-mutants.ts";
 import { TXN_MUTANTS } from "./txn-mutants.ts";
 
 export interface SimulatorMutant {
@@ -118,14 +119,14 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     ],
     profile: DISKS,
     maxSeeds: 40,
-    likelySeed: 10,
+    likelySeed: 11,
   },
   {
     name: "a commit needs only the new half of a joint configuration",
     edits: [raft("quorum.ts", "return Math.min(incoming, majorityValue(configuration.outgoing, getValue));", "return incoming;")],
     profile: MEMBERSHIP,
     maxSeeds: 20,
-    likelySeed: 4,
+    likelySeed: 5,
   },
   {
     name: "changing a member's addresses restores an earlier configuration",
@@ -433,7 +434,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     // A partitioned leader returns with entries that must be replaced.
     profile: { ...ELECTIONS, faults: { isolateLeader: 1 } },
     maxSeeds: 40,
-    likelySeed: 5,
+    likelySeed: 2,
   },
   {
     name: "a leader returns a read index before committing an entry in its term",
@@ -508,13 +509,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   {
     name: "a follower learns of a commit only after its own acknowledgment has arrived",
     edits: [raft("replication.ts", "sentIndex = progress.nextIndex - 1", "sentIndex = progress.matchIndex")],
-    profile: DISTANT_MEMBER,
+    profile: DISTANT_FIFTH_MEMBER,
     maxSeeds: 10,
   },
   {
     name: "a follower's lease read waits for a heartbeat round",
     edits: [raft("read-index.ts", "message.allowsLease === true && ", "message.requestId < 0 && ")],
-    profile: DISTANT_MEMBER,
+    profile: DISTANT_FIFTH_MEMBER,
     maxSeeds: 10,
   },
   {
@@ -865,5 +866,6 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     profile: STORES,
     maxSeeds: 10,
   },
+  ...READ_MUTANTS,
   ...TXN_MUTANTS,
 ];

@@ -46,18 +46,22 @@ const between =
   (message: Message): boolean =>
     message.from === memberIdOf(from) && message.to === memberIdOf(to);
 
-const involving =
+export const involving =
   (...letters: string[]) =>
   (message: Message): boolean =>
     letters.includes(letterOf(message.from)) || letters.includes(letterOf(message.to));
 
-const notAmong =
+export const notAmong =
   (letters: string) =>
   (message: Message): boolean =>
     !letters.includes(letterOf(message.from)) || !letters.includes(letterOf(message.to));
 
 /** Runs the cluster until it is quiescent, without completing any disk write of the members in `stalled`. */
-function settleWithoutDisks(cluster: TestCluster, stalled: string, isDropped: (message: Message) => boolean = () => false): void {
+export function settleWithoutDisks(
+  cluster: TestCluster,
+  stalled: string,
+  isDropped: (message: Message) => boolean = () => false,
+): void {
   for (let steps = 0; steps < 5_000; steps++) {
     let madeProgress = false;
     for (const member of cluster.members.values()) {
@@ -77,7 +81,7 @@ function expireLeaderLease(cluster: TestCluster): void {
   for (const member of cluster.members.values()) member.now += 1_000;
 }
 
-function timeOut(member: TestMember): void {
+export function timeOut(member: TestMember): void {
   member.advance(Math.max(0, member.raft.nextDeadline() - member.now));
 }
 

@@ -1,0 +1,134 @@
+/**
+ * Users who log in, save their sessions and log out through any member, while all members read those sessions. A read that begins
+ * after a save or logout was acknowledged must reflect it (decision 163).
+ */
+import type { Engine } from "../../../src/engine/engine.ts";
+import { EngineError } from "../../../src/errors.ts";
+import type { WebSessionStore } from "../../../src/features/web-sessions/client/web-session-store.ts";
+import { SimClients } from "../../../src/testing/simulated/sim-clients.ts";
+import type { SimNode } from "../../../src/testing/simulated/sim-cluster.ts";
+import type { SimProcess } from "../../../src/testing/simulated/sim-process.ts";
+import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
+import { CheckFailure } from "../checkers/history.ts";
+import type { ObservedCluster } from "../observed-cluster.ts";
+import { openSessions, saveSession } from "../scripted-cluster.ts";
+import type { Workload } from "./workload.ts";
+
+const USERS = 4;
+const REMOTE_CLIENTS = 2;
+const THINK_MS = 60;
+const TIMEOUT_MS = 1_500;
+/** Reads choose among this many of the last acknowledged sessions. */
+const RECENT_SESSIONS = 8;
+/** The version of a session that has ended. One that does not exist yet has version 0. */
+const ENDED = Number.POSITIVE_INFINITY;
+
+/** Its writes are sequential, and none follows one that has failed, so its versions only increase. */
+interface TrackedSession {
+  readonly id: string;
+  issued: number;
+  acknowledged: number;
+}
+
+interface Replica {
+  readonly name: string;
+  readonly store: WebSessionStore;
+  /** Undefined for a remote client. */
+  readonly process: SimProcess | undefined;
+}
+
+export class WebSessionWorkload {
+  readonly counts = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0 };
+  readonly #cluster: ObservedCluster;
+  readonly #workload: Workload;
+  readonly #random: SimRandom;
+  #replicas: readonly Replica[] = [];
+  #recent: readonly TrackedSession[] = [];
+  #nextId = 0;
+
+  constructor(cluster: ObservedCluster, workload: Workload) {
+    this.#cluster = cluster;
+    this.#workload = workload;
+    this.#random = cluster.random.split("web sessions");
+  }
+
+  start(): void {
+    const clients = new SimClients(this.#cluster, { advertises: false });
+    for (let i = 1; i <= REMOTE_CLIENTS; i++)
+      this.#spawn(clients.connect({}).then((client) => this.#add(`c${i}`, openSessions(client, "node", TIMEOUT_MS), undefined)));
+    for (let i = 0; i < USERS; i++) this.#write(undefined);
+  }
+
+  attach({ name, process }: SimNode, engine: Engine): void {
+    for (const path of ["shared", "node"] as const)
+      this.#add(`${name} (${path})`, openSessions(engine, path, TIMEOUT_MS), process);
+  }
+
+  #add(name: string, store: WebSessionStore, process: SimProcess | undefined): void {
+    const replica = { name, store, process };
+    this.#replicas = [...this.#replicas.filter((other) => other.process?.alive !== false), replica];
+    const readSoon = (): void => {
+      if (this.#workload.isStopped) return;
+      const delayMs = this.#random.fraction() * 2 * THINK_MS;
+      if (process === undefined) this.#cluster.scheduler.after(delayMs, readSoon);
+      else process.applicationClock.setTimer(delayMs, readSoon);
+      if (this.#recent.length > 0) this.#spawn(this.#read(replica, this.#random.pick(this.#recent)));
+    };
+    readSoon();
+  }
+
+  /** Makes a user's next write, and then schedules another. */
+  #write(previous: TrackedSession | undefined): void {
+    if (this.#workload.isStopped) return;
+    const { scheduler } = this.#cluster;
+    const session = previous ?? { id: `s${++this.#nextId}`, issued: 0, acknowledged: 0 };
+    const version = (session.issued = previous !== undefined && this.#random.chance(0.3) ? ENDED : session.issued + 1);
+    // A write that fails, or whose process dies, ends its user's visit.
+    const abandonment = scheduler.after(TIMEOUT_MS, () => this.#write(undefined));
+    const startedAt = scheduler.now;
+    const run = async ({ store }: Replica): Promise<void> => {
+      await (version === ENDED ? store.destroy(session.id) : saveSession(store, session.id, version));
+      this.#onAcknowledged(session, version);
+      if (scheduler.now >= startedAt + TIMEOUT_MS) return;
+      abandonment.cancel();
+      scheduler.after(this.#random.fraction() * 2 * THINK_MS, () => this.#write(version === ENDED ? undefined : session));
+    };
+    const running = this.#replicas.filter(({ process }) => process?.isRunning !== false);
+    if (running.length > 0) this.#runOn(this.#random.pick(running), run);
+  }
+
+  /** The user's next request may reach any replica at once. */
+  #onAcknowledged(session: TrackedSession, version: number): void {
+    session.acknowledged = version;
+    this.counts.sessionWrites++;
+    this.#recent = [session, ...this.#recent.filter((other) => other !== session)].slice(0, RECENT_SESSIONS);
+    for (const replica of this.#replicas) this.#runOn(replica, () => this.#read(replica, session));
+  }
+
+  async #read({ name, store }: Replica, session: TrackedSession): Promise<void> {
+    const { acknowledged } = session;
+    const { scheduler } = this.#cluster;
+    const startedAt = scheduler.now;
+    const stored = (await store.get(session.id))?.session as { readonly version: number } | undefined;
+    const version = stored?.version ?? (session.issued === ENDED ? ENDED : 0);
+    this.counts.sessionReads++;
+    if (scheduler.now === startedAt) this.counts.localSessionReads++;
+    if (version >= acknowledged && version <= session.issued) return;
+    const expected = acknowledged === ENDED ? "its logout" : `version ${acknowledged}`;
+    throw new CheckFailure("web sessions", `${name} read version ${version} of ${session.id} at ${startedAt}, after ${expected}`);
+  }
+
+  #runOn(replica: Replica, run: (replica: Replica) => Promise<void>): void {
+    const start = (): void => this.#spawn(run(replica));
+    if (replica.process === undefined) start();
+    else replica.process.deliver(start, "application");
+  }
+
+  /** Faults are expected to fail calls, but a correct engine never returns certain errors. */
+  #spawn(work: Promise<unknown>): void {
+    work.catch((error: unknown) => {
+      if (!EngineError.is(error) || error.code === "INVALID_ARGUMENT" || error.code === "INTERNAL")
+        this.#workload.unexpected.push(error as Error);
+    });
+  }
+}
