@@ -27,6 +27,7 @@ export default {
   ignoreExportsUsedInFile: true,
   ignoreDependencies: ["@arethetypeswrong/cli", "@grpc/proto-loader", "oxlint", "oxlint-tsgolint", "publint"],
   ignoreBinaries: [
+    "cc",
     "taskset",
     "h2load",
     "chromium",

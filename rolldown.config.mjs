@@ -194,10 +194,10 @@ export default [
       format: "cjs",
       codeSplitting: { groups: commonJsGroups() },
       minifyInternalExports: true,
-      // This copy is a third of the package. It keeps its names and line breaks, for the sake of stack traces.
+      // This copy is a third of the package. It keeps its line breaks and its public names, for the sake of stack traces.
       minify: {
         compress: { target: "es2023", keepNames: { function: true, class: true } },
-        mangle: false,
+        mangle: { toplevel: false, keepNames: { function: true, class: true } },
         codegen: { removeWhitespace: false },
       },
       strict: true,

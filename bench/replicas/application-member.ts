@@ -66,10 +66,10 @@ async function listen({ sessions, limits, addJob }: Backend): Promise<number> {
     Object.assign(request.session, { user: request.get("x-user") });
     response.end();
   });
-  app.get("/:action", async (request, response) => {
+  app.get("/:action", (request, response, next) => {
     const { user } = request.session as { user?: string };
-    if (request.params["action"] === "job") await addJob({ user });
-    response.json({ user });
+    if (request.params["action"] === "job") addJob({ user }).then(() => response.json({ user }), next);
+    else response.json({ user });
   });
   const server = app.listen(0, "127.0.0.1");
   server.keepAliveTimeout = 600_000;

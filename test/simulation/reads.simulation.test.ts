@@ -124,14 +124,14 @@ testMutants("test/simulation/read-scenarios.ts", [
     "a lease is granted after the term has changed",
     "a leader that is deposed",
     /stale session/,
-    [LEASES, 'raft.role === "leader" && raft.term === term && ', ""],
+    [LEASES, 'raft.role !== "leader" || raft.term !== term || ', ""],
   ],
   ["the IDs of lease requests restart at 0", "a grant from before", /stale session/, [LEASES, "context.bootId * 2 ** 20", "0"]],
   [
     "a lease is granted at feature level 1",
     "no lease is granted",
     /stale session/,
-    [LEASES, " && raft.configurationAt(index).featureLevel >= 2", ""],
+    [LEASES, " || raft.configurationAt(index).featureLevel < 2", ""],
     [LEASES, " || raft.configuration.featureLevel < 2", ""],
   ],
   [
