@@ -74,6 +74,27 @@ export class Figures {
 const EMBEDDED_AND_REMOTE = { embedded: "embedded", "connect()": "connect()" };
 const OURS_AND_ETCD = [{ "d-engine": "this" }, { etcd: "etcd" }] as const;
 
+function renderReplicas(figures: Figures): string {
+  const application: readonly Workload[] = [
+    ["median latency", "application, median latency", "ms"],
+    ["CPU time per request", "application, CPU time per request", "ms"],
+  ];
+  const calls = (["session", "get", "put", "lock"] as const).map((kind): Workload => [kind, `follower's ${kind}, cloud`, "/s"]);
+  const idle = (side: string): string => figure(figures.median("application, idle CPU time", side));
+  return `## Replicas
+
+Two Express replicas serve 100 requests per second. Each has a session and a rate limit, and every tenth adds a job. Redis has its defaults, and CPU time
+counts all processes. Without a [\`tolerance\`](guides/rate-limiting.md#cost), every request is a replicated write.
+
+${figures.compare("application", "An application relative to Redis", application, { "with tolerance": "tolerance", without: "defaults" }, { Redis: "Redis" })}
+
+When idle, they use ${idle("defaults")} ms of CPU time per second, against ${idle("Redis")}.
+
+Here one caller runs on a follower of three, with round trips of 1 ms and syncs of 2 ms. Redis has \`everysec\`, so it waits for no disk:
+
+${figures.tabulate(calls, { "d-engine": "d-engine", Redis: "Redis" })}`;
+}
+
 function renderLocks(figures: Figures): string {
   const waits = ["embedded", "connect()", "redis-semaphore", "redlock", "Postgres"].map((side) => [
     side === "Postgres" ? "Postgres advisory locks, which are not durable" : side,
@@ -135,9 +156,7 @@ Three embedded replicas are compared with three that use connect-redis, ioredis 
 Sessions and messages are 200 bytes, and the Express requests leave their sessions unchanged. A message counts once for each of its three
 subscribers, and Socket.IO has one client per replica.
 
-${figures.compare("sessions", "Speed of sessions and channels relative to Redis", workloads, { "d-engine": "d-engine" }, { Redis: "Redis" })}
-
-Reading a [session](guides/sessions.md) waits for a quorum, so that a logout takes effect everywhere at once. Concurrent requests share that round trip.`;
+${figures.compare("sessions", "Speed of sessions and channels relative to Redis", workloads, { "d-engine": "d-engine" }, { Redis: "Redis" })}`;
 }
 
 function renderKeys(figures: Figures): string {
@@ -258,16 +277,21 @@ Passwords are hashed at low priority. During those logins, another client's p99 
 export function renderPage(recording: Recording): Page {
   const { version, commit, date, machine, peers, remark } = recording;
   const figures = new Figures(recording);
-  // A recording that is older than this part lacks it.
-  const takeover = "bench --only takeover" in recording.parts ? [renderTakeover] : [];
-  const sections = [renderLocks, renderQueues, renderWebWorkloads, renderKeys, renderFailover, ...takeover, renderEtcd].map(
-    (render) => render(figures),
-  );
+  const renderers = [
+    renderReplicas,
+    renderLocks,
+    renderQueues,
+    renderWebWorkloads,
+    renderKeys,
+    renderFailover,
+    renderTakeover,
+    renderEtcd,
+  ];
+  const sections = renderers.map((render) => render(figures));
   const markdown = `# Performance
 
-**With many concurrent callers, one node is about as fast as Redis at locks and rate limits, and faster at queues. A single caller that waits for
-each result is usually slower. Three nodes on one machine have a third to a half of one node's write throughput under load, and as little as a sixth for
-a single caller.** Every write is synced before it is acknowledged, and concurrent calls share a sync and a trip between threads.
+**A web application on two replicas responds faster than on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU time
+either way.** Sessions are read from memory, whereas every write is synced on a quorum. Concurrent writes share that cost.
 
 In the charts, a bar to the right means that d-engine is that many times as fast, or as frugal. A bar to the left is a comparison that it loses.
 

@@ -19,6 +19,7 @@ export interface Recording {
 /** Each is a script of package.json, and its arguments. */
 export const PARTS: readonly string[] = [
   ...[
+    "application,follower",
     "redis,signal,waits",
     "queues",
     "groups",
