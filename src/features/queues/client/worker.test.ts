@@ -43,6 +43,23 @@ test("idle workers write nothing, one job causes at most one claim per member, a
   assert.ok(workers.every(({ stats }) => stats.completed > 0));
 });
 
+test("an idle worker of the client that adds a job claims it in the same entry, and other members' workers stay asleep", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const local = cluster.engines.find((engine) => engine !== leader)!;
+  const workers = cluster.engines.map((engine) => engine.queue("q").work({ ttlMs: 600_000 }, () => cluster.clock.sleep(1_000)));
+  await untilCount(cluster, local.queue("q"), "workers", 3);
+  await cluster.clock.advance(1_000);
+  const { commitIndex } = await leader.maintenance.status();
+  await local.queue("q").add(null);
+  await cluster.clock.advance(500);
+  assert.equal((await leader.maintenance.status()).commitIndex, commitIndex + 1);
+  assert.deepEqual(
+    workers.map(({ active, stats }) => [active, stats.claims]),
+    cluster.engines.map((engine) => (engine === local ? [1, 1] : [0, 0])),
+  );
+});
+
 test("a partitioned worker's job is aborted before it is requeued once, with a higher token", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
