@@ -88,6 +88,7 @@ const CHUNKS = {
     "cli/config/listener-config",
     "cli/root-recovery",
   ],
+  "web-sessions": ["features/web-sessions/client/web-session-store"],
 };
 
 /** The module that looks for the worker bundles in its own directory. */

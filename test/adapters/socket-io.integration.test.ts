@@ -133,3 +133,18 @@ test("a closing client sends what was emitted and leaves no server, and an emitt
   await assert.rejects(emitter.emit("late"), { code: "CLOSED" });
   assert.equal(errors.length, 1);
 });
+
+test("closing a server waits for the requests of its disconnect listeners", TEST_TIMEOUT, async (context) => {
+  const { clients } = await openReplicas(context);
+  const [closing, other] = await Promise.all(clients.map((client) => listen(createAdapter(client))));
+  context.after(() => other!.server.close());
+  let fetched: unknown;
+  closing!.server.on("connection", (socket) =>
+    socket.on("disconnect", async () => (fetched = await closing!.server.fetchSockets())),
+  );
+  const socket = io(`http://127.0.0.1:${closing!.port}`, { transports: ["websocket"], reconnection: false });
+  context.after(() => socket.close());
+  await waitUntil(() => socket.connected);
+  await closing!.server.close();
+  assert.deepEqual(fetched, []);
+});

@@ -24,7 +24,7 @@ import { DEngineModule, D_ENGINE } from "d-engine/nestjs";
 import { createThrottlerStorage } from "d-engine/nestjs-throttler";
 import { createRunCoordinator } from "d-engine/node-cron";
 import { RateLimiterDEngine } from "d-engine/rate-limiter-flexible";
-import { createAdapter } from "d-engine/socket.io";
+import { createAdapter, createEmitter } from "d-engine/socket.io";
 import { Server } from "socket.io";
 type Work = (...args: unknown[]) => Promise<void>;
 declare const engine: Engine, client: Client, receipts: Queue<unknown>, stage: QueueJobContext["stage"];

@@ -112,7 +112,9 @@ export function toJsonRoutes(service: ServiceName, operations: OperationTable, m
     assert(served !== undefined, "a translated operation is a method of its service");
     return toRoute(name, operation, "write", async ({ call, context }, parameters) => {
       const isDropped = call.isBodyDropped === true;
-      const text = call.body.length === 0 ? "{}" : (decodeText(call.body) ?? "");
+      // A report must end its attempt even if its message, such as a program's output, is not UTF-8.
+      const decoded = operation.fallbackBody === undefined ? decodeText(call.body) : new TextDecoder().decode(call.body);
+      const text = call.body.length === 0 ? "{}" : (decoded ?? "");
       const body = isDropped ? operation.fallbackBody : readJsonRequest(operation.body, text);
       if (served.mayBlock) call.onHalfClosed(() => call.abort());
       try {

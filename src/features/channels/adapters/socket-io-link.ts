@@ -46,7 +46,7 @@ export interface SocketIoAdapterOptions extends SocketIoEmitterOptions {
 interface LinkedAdapter {
   readonly id: string;
   onMessage(message: ClusterMessage | ClusterResponse): void;
-  close(): void;
+  close(): Promise<void>;
 }
 
 interface RollCall {
@@ -92,7 +92,8 @@ export class SocketIoLink implements ScopedResource {
       this.#subscription = this.#channel.subscribe();
       this.#receiveAll(this.#subscription).catch(this.#onError);
     }
-    this.#ready = Promise.allSettled([this.#subscription?.ready()]);
+    // A member that has just started knows where to send events only once a subscription of its own is ready.
+    this.#ready = Promise.allSettled([this.#subscription?.ready() ?? this.#whileSubscribed(() => undefined)]);
     const host = { ready: this.#ready, confirm: () => this.#confirm(), onError: this.#onError };
     this.#outbox = new SocketIoOutbox(this.#scope, this.#channel.name, host);
   }
@@ -117,7 +118,7 @@ export class SocketIoLink implements ScopedResource {
 
   /** A closing client takes its adapters with it, which notify the other servers. */
   async close(): Promise<void> {
-    for (const adapter of this.#byId.values()) adapter.close();
+    for (const adapter of this.#byId.values()) void adapter.close();
     this.#cancelRollCalls();
     await this.#outbox.close();
   }
@@ -173,14 +174,17 @@ export class SocketIoLink implements ScopedResource {
     if ([...this.#heardIn.keys()].every((server) => servers.has(server))) resolve(adapters);
   }
 
-  /** An emitter listens only for the responses. It subscribes to the name as a prefix, which the members do not count. */
-  async #confirm(): Promise<unknown> {
-    if (this.#subscription !== undefined) return await this.callRoll();
+  #confirm(): Promise<unknown> {
+    return this.#subscription === undefined ? this.#whileSubscribed(() => this.callRoll()) : this.callRoll();
+  }
+
+  /** An emitter listens only for responses. It subscribes to the name as a prefix, which the members do not count. */
+  async #whileSubscribed(run: () => unknown): Promise<unknown> {
     const subscription = this.#channel.subscribe({ prefix: true });
     this.#receiveAll(subscription).catch(() => this.#cancelRollCalls()); // Without it, the emitter only loses its pacing.
     try {
       await subscription.ready({ timeoutMs: SOCKET_IO_TIMEOUT_MS });
-      return await this.callRoll();
+      return await run();
     } finally {
       await subscription.close();
     }

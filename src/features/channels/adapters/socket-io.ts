@@ -33,6 +33,8 @@ export type { SocketIoAdapterOptions, SocketIoEmitter, SocketIoEmitterOptions };
 
 /** While a request waits, a roll call at this interval finds the servers that have gone. */
 const SOCKET_IO_ROLL_CALL_INTERVAL_MS = 500;
+/** Well within the five seconds that the least patient platforms give a process to stop. */
+const SOCKET_IO_CLOSE_WAIT_MS = 2_000;
 
 /** What the adapter uses of Socket.IO's Namespace. */
 interface IoNamespace {
@@ -121,6 +123,7 @@ class ChannelAdapter extends ClusterAdapterWithHeartbeat {
   #isRollCallScheduled = false;
   #lastRequestId = 0;
   #isClosed = false;
+  #onDrained: (() => void) | undefined;
 
   constructor(namespace: IoNamespace, link: SocketIoLink) {
     super(namespace, {});
@@ -129,12 +132,17 @@ class ChannelAdapter extends ClusterAdapterWithHeartbeat {
     link.add(this, namespace.name);
   }
 
-  override close(): void {
+  /** Waits briefly for the requests of "disconnect" listeners, because the application closes its client next. */
+  override async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
     super.close();
     this.#link.deleteNamespace(this.#namespace);
-    if (this.#requests.size === 0) this.#link.delete(this);
+    if (this.#requests.size === 0) return this.#link.delete(this);
+    await new Promise<void>((resolve) => {
+      this.#onDrained = resolve;
+      withUnrefTimers(this.#clock).setTimer(SOCKET_IO_CLOSE_WAIT_MS, resolve);
+    });
   }
 
   override onMessage(message: ClusterMessage): void {
@@ -171,7 +179,9 @@ class ChannelAdapter extends ClusterAdapterWithHeartbeat {
       this.#link.send({ type, uid: this.uid, nsp: this.#namespace, data: { ...data, requestId } }).catch(reject);
     }).finally(() => {
       timer?.cancel();
-      if (this.#requests.delete(requestId) && this.#isClosed && this.#requests.size === 0) this.#link.delete(this);
+      if (!this.#requests.delete(requestId) || !this.#isClosed || this.#requests.size > 0) return;
+      this.#link.delete(this);
+      this.#onDrained?.();
     });
   }
 

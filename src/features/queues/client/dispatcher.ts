@@ -2,6 +2,7 @@
  * Talks to the queue for one worker tenure. Each exchange settles the runs that have ended since the last one, and claims
  * jobs for the free slots. Few are in flight at a time, so a busy worker batches by itself.
  */
+import { AsyncResource } from "node:async_hooks";
 import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { processName } from "../../../host/node-process.ts";
@@ -74,6 +75,7 @@ export function workerOwner(): string {
 export class Dispatcher {
   readonly isolation: SuspectIsolation;
   isRegistered = false;
+  readonly #asyncResource = new AsyncResource("d-engine");
   readonly #host: DispatcherHost;
   readonly #worker: WorkerContext;
   #pending: PendingSettlement[] = [];
@@ -160,7 +162,9 @@ export class Dispatcher {
     const query = { kind: "claimable", lease: lease.id, capacity, wantsSuspect: !this.isolation.hasSuspects } as const;
     try {
       const options = { waitMs: QUEUE_WAIT_MS, signal: waiting.signal };
-      if (await queue.calls.waitForJobs(query, options, () => this.#claimIfIdle())) this.#isWoken = true;
+      // Otherwise the handlers would run in the AsyncLocalStorage context of whichever request has added a job.
+      const claim = (): boolean => this.#asyncResource.runInAsyncScope(() => this.#claimIfIdle());
+      if (await queue.calls.waitForJobs(query, options, claim)) this.#isWoken = true;
       this.#host.notify();
     } catch (error) {
       if (!waiting.isCancelled()) throw error;

@@ -71,7 +71,7 @@ import { packScheduleDefinition, type QueueCommand } from "../commands/queue-com
 import type { QueueListingItems } from "../state/queue-listings.ts";
 import type { BackgroundOptions, BackgroundWork } from "../../../client/background-work.ts";
 import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
-import { DECLARED_NAMES_KEY, ScheduleSet, type ScheduleWriter } from "./schedule-set.ts";
+import { DECLARED_NAMES_KEY, ScheduleSet, takeOverIfDeclared, type ScheduleWriter } from "./schedule-set.ts";
 import { dateOf } from "../../../host/clock.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
@@ -254,7 +254,9 @@ export class JobQueue implements Queue {
     if (options === undefined) checkNotOptions(data);
     checkOptions(options, KNOWN_SCHEDULE, "options");
     const { signal, timeoutMs, ...rest } = options ?? {};
-    return await this.#storeSchedule(name, await this.#defineSchedule({ name, when, data, ...rest }), { signal, timeoutMs });
+    const definition = await this.#defineSchedule({ name, when, data, ...rest });
+    await takeOverIfDeclared(this.#queue, name, { signal, timeoutMs });
+    return await this.#storeSchedule(name, definition, { signal, timeoutMs });
   }
 
   async declareSchedules(schedules: readonly DeclaredSchedule[], options: BackgroundOptions = {}): Promise<BackgroundWork> {
@@ -272,7 +274,9 @@ export class JobQueue implements Queue {
           await this.#storeSchedule(name, definition, { signal });
       });
     }
-    const set = new ScheduleSet(this.#queue, writers, options);
+    const isPaused = async (name: string, signal: AbortSignal): Promise<boolean> =>
+      (await this.getSchedule(name, { signal }))?.isPaused === true;
+    const set = new ScheduleSet(this.#queue, writers, isPaused, options);
     await set.started;
     return set;
   }

@@ -59,8 +59,8 @@ async function* followJob(
       do found = await read(QUEUE_WAIT_MS, version);
       while (found.version === version);
       if (found.payload.length > 0) continue;
-      // A wait omits a large payload, which a debounced add can replace until the job starts.
-      if (record.key.length === 0 || record.startedAt > 0) found = { ...found, payload };
+      // A wait omits a large payload, which a debounced add can replace whenever the job is not running.
+      if (record.key.length === 0) found = { ...found, payload };
       else if (found.record.extraBytes > 0) found = await read(0);
     }
   } catch (error) {

@@ -33,11 +33,17 @@ function findLoss(given: unknown): { readonly value: unknown; readonly path: str
   return undefined;
 }
 
-/** An instance of a class counts, unless it is built in or keeps all of its data behind getters. */
+/** An instance of a class counts, unless it is built in or has all of its data in its prototypes, such as behind getters. */
 function isRecord(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype === Object.prototype || prototype === null) return true;
   if (Object.prototype.toString.call(value) !== "[object Object]") return false;
-  const isGetter = ([name, member]: [string, PropertyDescriptor]): boolean => "get" in member && name !== "__proto__";
-  return Object.keys(value).length > 0 || !Object.entries(Object.getOwnPropertyDescriptors(prototype)).some(isGetter);
+  if (Object.keys(value).length > 0) return true;
+  for (let base = prototype; base !== null; base = Object.getPrototypeOf(base))
+    if (Object.entries(Object.getOwnPropertyDescriptors(base)).some(isData)) return false;
+  return true;
+}
+
+function isData([name, member]: [string, PropertyDescriptor]): boolean {
+  return name !== "__proto__" && typeof member.value !== "function";
 }

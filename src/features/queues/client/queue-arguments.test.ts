@@ -20,7 +20,16 @@ test("a payload, result or progress that JSON would change is rejected, and a Da
     }
   }
   const builtIn = [new Set([1]), new Map(), /a/, new Error("e"), Promise.resolve(), Buffer.from("a"), new Uint8Array(1)];
-  const others = [new Date(Number.NaN), Number.NaN, Infinity, Symbol("s"), () => {}, [undefined], new Hidden()];
+  const others = [
+    new Date(Number.NaN),
+    Number.NaN,
+    Infinity,
+    Symbol("s"),
+    () => {},
+    [undefined],
+    new Hidden(),
+    new (class extends Hidden {})(),
+  ];
   for (const value of [...builtIn, ...others, { toJSON: () => new Set() }])
     await assert.rejects(queue.add({ list: [{ value }] }), { code: "INVALID_VALUE", message: / at list\.0\.value/ });
   assert.throws(() => queue.addOp(new Set()), { code: "INVALID_VALUE" });

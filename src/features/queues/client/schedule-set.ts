@@ -10,27 +10,49 @@ import { decodeJson } from "../../../host/text.ts";
 import type { QueueContext } from "./queue-options.ts";
 import { toNameBytes } from "./queue-pages.ts";
 import type { Lease } from "../../../client/lease.ts";
+import type { CallOptions } from "../../../client/common-types.ts";
 
 /** A schedule is removed once two rounds in a row have found it undeclared. That outlasts a replica's change of lease. */
 const SCHEDULE_SET_ROUND_MS = 10_000;
 /** Below the queue's prefix: a key per replica, and one with the names of all schedules that a declaration may have stored. */
 const SCHEDULE_SET_PREFIX = "declared-schedules/";
 export const DECLARED_NAMES_KEY: string = `${SCHEDULE_SET_PREFIX}all`;
+/** A key without a lease, in the format of a replica's, by which upsertSchedule() takes a declared name over. */
+const UPSERTED_PREFIX = `${SCHEDULE_SET_PREFIX}upserted/`;
 
 /** Stores a schedule if it is missing, or with `mayReplace` if it differs. */
 export type ScheduleWriter = (mayReplace: boolean, signal: AbortSignal) => Promise<void>;
+
+/** Keeps declarations that are older than this call from replacing or removing the schedule. */
+export async function takeOverIfDeclared({ prefix, scope }: QueueContext, name: string, call: CallOptions): Promise<void> {
+  try {
+    const declared = await scope.client.get(prefix + DECLARED_NAMES_KEY, call);
+    if (namesIn(declared?.value).includes(name))
+      await scope.client.put(prefix + UPSERTED_PREFIX + name, JSON.stringify([name]), call);
+  } catch (error) {
+    // Replicas must still start in a full store, and a producer may have only the permission to write.
+    if (!EngineError.is(error, "NO_SPACE") && !EngineError.is(error, "PERMISSION_DENIED")) throw error;
+  }
+}
 
 export class ScheduleSet extends Supervisor {
   /** Settles with the first round. An error closes the set, unless the store is full: replicas must still start then. */
   readonly started: Promise<void>;
   readonly #queue: QueueContext;
   readonly #writers: ReadonlyMap<string, ScheduleWriter>;
+  readonly #isPaused: (name: string, signal: AbortSignal) => Promise<boolean>;
   #starting: { resolve(): void; reject(error: unknown): void } | undefined;
 
-  constructor(queue: QueueContext, writers: ReadonlyMap<string, ScheduleWriter>, options: BackgroundOptions) {
+  constructor(
+    queue: QueueContext,
+    writers: ReadonlyMap<string, ScheduleWriter>,
+    isPaused: (name: string, signal: AbortSignal) => Promise<boolean>,
+    options: BackgroundOptions,
+  ) {
     super(queue.scope, "scheduleSet", queue.name, options);
     this.#queue = queue;
     this.#writers = writers;
+    this.#isPaused = isPaused;
     this.started = new Promise((resolve, reject) => (this.#starting = { resolve, reject }));
     this.start(["scheduleSet", queue.scope.namespace, queue.name]);
     // A framework may hold back background work until the code that awaits this has returned.
@@ -94,23 +116,26 @@ export class ScheduleSet extends Supervisor {
     if (!kvs.some((kv) => kv.key === ownKey))
       throw new EngineError("LOST", `the key ${ownKey} has expired or was deleted`, { resource: "lease", name: ownKey });
     const stored = kvs.find((kv) => kv.key === key);
-    const replicas = kvs.filter((kv) => kv !== stored).toSorted((a, b) => a.createRevision - b.createRevision);
+    const replicas = kvs.filter((kv) => kv !== stored).toSorted((a, b) => a.modRevision - b.modRevision);
     // The newest replica that declares a name defines its schedule.
     const owners = new Map(replicas.flatMap((kv) => namesIn(kv.value).map((name) => [name, kv.key] as const)));
     const undeclared = new Set(namesIn(stored?.value).filter((name) => !owners.has(name)));
     for (const name of undeclared) {
-      if (before?.has(name) === false) continue;
+      // A paused schedule adds no jobs, and must still be paused if the service that declares it is only restarting.
+      if (before?.has(name) === false || (await this.#isPaused(name, signal))) continue;
       if (await calls.run({ kind: "removeSchedule", name: toNameBytes(name, "name") }, { signal }))
         this.scope.host.log?.({ level: "info", message: "removed an undeclared schedule", fields: { queue: this.name, name } });
       undeclared.delete(name);
     }
     // The names are recorded before their schedules are stored, so that a crash cannot leave one behind.
-    const value = JSON.stringify([...owners.keys(), ...undeclared].toSorted());
+    const takeovers = replicas.filter((kv) => kv.key.startsWith(prefix + UPSERTED_PREFIX));
+    const declared = new Set(replicas.flatMap((kv) => (takeovers.includes(kv) ? [] : namesIn(kv.value))));
+    const value = JSON.stringify([...declared, ...undeclared].toSorted());
+    // A takeover is needed only while it overrules a declaration.
+    const spent = takeovers.find((kv) => !namesIn(kv.value).some((name) => declared.has(name) && owners.get(name) === kv.key));
     const compare = [{ key, modRevision: stored?.modRevision ?? 0 }];
-    if (
-      value !== (stored?.text() ?? "[]") &&
-      !(await client.txn({ compare, success: [{ put: key, value }] }, { signal })).succeeded
-    )
+    const success = [{ put: key, value }, ...(spent ? [{ delete: spent.key }] : [])];
+    if ((value !== (stored?.text() ?? "[]") || spent) && !(await client.txn({ compare, success }, { signal })).succeeded)
       return await this.#reconcile(ownKey, minRevision, before);
     await Promise.all(Array.from(this.#writers, ([name, write]) => write(owners.get(name) === ownKey, signal)));
     return undeclared;

@@ -155,8 +155,11 @@ test("a hung job's skipped occurrences are logged and counted, and canceling it 
     [['schedule "billing" of queue "reports" skipped an occurrence', "its last job has not finished"]],
   );
   assert.match(await engine.metrics(), /^d_engine_queue_schedule_skips_total\{queue="reports"\} 3$/m);
+  await queue.waitForResult((await queue.runSchedule("billing")).id);
+  await cluster.clock.advance(3_000);
+  assert.equal(runs.length, 2);
   await queue.cancel(runs[0]!);
-  await untilCount(cluster, queue, "completed", 1);
+  await untilCount(cluster, queue, "completed", 2);
   hang.abort();
 });
 
@@ -207,10 +210,32 @@ test("overlapping releases keep each other's schedules, and those of the release
   assert.equal((await queue.getSchedule("both"))!.isPaused, true);
   await next.close();
   await expectAfter(21_000, "both:v2 new:v2 user:api");
+  await queue.resumeSchedule("both");
   await queue.declareSchedules([{ name: "old", when: "@yearly", data: "v1" }]);
   await expectAfter(0, "old:v1 user:api");
   await queue.declareSchedules([]);
   await expectAfter(0, "user:api");
+});
+
+test("a schedule that is no longer declared stays if it was upserted since, or is paused", async (context) => {
+  const cluster = await openCluster(context);
+  const [engine, old] = [cluster.engine("n1"), await cluster.connect()];
+  const queue = engine.queue("q");
+  const describe = async (): Promise<string[]> =>
+    (await queue.listSchedules()).schedules.map(({ name, data, isPaused }) => `${name}:${String(data)}:${isPaused}`);
+  await old.queue("q").declareSchedules(["gone", "moved", "paused"].map((name) => ({ name, when: "@yearly", data: 1 })));
+  await queue.pauseSchedule("paused");
+  await queue.upsertSchedule("moved", "@yearly", 2);
+  await queue.declareSchedules([]);
+  await cluster.clock.advance(21_000);
+  await old.close();
+  await cluster.clock.advance(31_000);
+  assert.deepEqual(await describe(), ["moved:2:false", "paused:1:true"]);
+  const { kvs } = await engine.range({ all: true });
+  assert.ok(!kvs.some(({ key }) => key.includes("upserted")));
+  await queue.resumeSchedule("paused");
+  await cluster.clock.advance(21_000);
+  assert.deepEqual(await describe(), ["moved:2:false"]);
 });
 
 test("a declaration outlasts the loss of its lease, and an invalid or denied one is rejected", async (context) => {

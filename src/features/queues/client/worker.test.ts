@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { test } from "node:test";
 import { numberedJobs, openCluster, until, untilAborted, untilCount, workerLeases } from "../test/queue-fixture.ts";
 
@@ -58,6 +59,17 @@ test("an idle worker of the client that adds a job claims it in the same entry, 
     workers.map(({ active, stats }) => [active, stats.claims]),
     cluster.engines.map((engine) => (engine === local ? [1, 1] : [0, 0])),
   );
+});
+
+test("a handler does not run in the asynchronous context of the request that has added its job", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1 });
+  const queue = cluster.engine("n1").queue("q");
+  const storage = new AsyncLocalStorage<string>();
+  context.after(() => storage.disable());
+  storage.run("worker", () => queue.work(() => storage.getStore()));
+  await cluster.clock.advance(1_000);
+  const { id } = await storage.run("request", () => queue.add(null));
+  assert.equal(await queue.waitForResult(id), "worker");
 });
 
 test("a partitioned worker's job is aborted before it is requeued once, with a higher token", async (context) => {

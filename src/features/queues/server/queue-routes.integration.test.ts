@@ -269,6 +269,14 @@ void test("a report ends its attempt, whatever its message or the size of its re
     const { message, worker } = (await queue.get(id))!.errors[0]!;
     assert.ok(expected.test(message) && worker === "me", message);
   }
+  const latin1 = await start();
+  const init = {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: Buffer.from('{"message":"é"}', "latin1"),
+  };
+  await (await fetch(`http://${address}/v1/queues/q/claims/${latin1.claim}/fail`, init)).text();
+  assert.equal((await queue.get(latin1.id))!.errors[0]?.message, "\uFFFD");
   const session = connectHttp2(`http://${address}`);
   context.after(() => session.destroy());
   const senders: readonly ((claim: string) => Promise<any>)[] = [

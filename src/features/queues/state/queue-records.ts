@@ -194,7 +194,7 @@ export function isSuspect({ stalls, maxStalls }: Pick<JobRecord, "stalls" | "max
 
 /** The ID under which a canceled run ends if a new job has taken its own. Replicated. */
 export function canceledRunId(token: number): Uint8Array {
-  return mapKeyToBytes(`canceled-${token}`);
+  return mapKeyToBytes(`__d-engine/canceled-${token}`);
 }
 
 /** A job's counters stop at the largest u32. */

@@ -109,9 +109,11 @@ export class StoredSchedules {
     return schedule && toScheduledAdd(decodeDefinition(schedule.definition)!, jobId);
   }
 
-  /** Records a job that was added on request, so that no occurrence overlaps it. */
+  /** Records a job that was added on request, so that no occurrence overlaps it. An unfinished one may be hung, and stays. */
   onRun(queue: StoredQueue, name: Uint8Array, lastJob: Uint8Array): void {
-    this.#save(queue, name, { ...this.find(queue.prefix, name)!, lastFiredAt: this.#store.wallMs, lastJob });
+    const schedule = this.find(queue.prefix, name)!;
+    if (this.#store.isUnfinished(queue, schedule.lastJob) && !this.#store.findCanceling(queue, schedule.lastJob)) return;
+    this.#save(queue, name, { ...schedule, lastFiredAt: this.#store.wallMs, lastJob });
   }
 
   remove(queue: StoredQueue, ref: RecordRef): void {

@@ -321,9 +321,11 @@ export class QueueModel {
       }
       case "runSchedule": {
         const schedule = this.schedules.get(mapKey(command.name));
-        if (schedule !== undefined && this.#add(addOf(schedule, command.jobId)))
+        if (schedule === undefined || !this.#add(addOf(schedule, command.jobId))) return schedule !== undefined;
+        const last = this.jobs.get(schedule.lastJob);
+        if (last === undefined || isFinished(last) || this.#yields(last))
           Object.assign(schedule, { version: undefined, lastFiredAt: this.wallMs, lastJob: mapKey(command.jobId) });
-        return schedule !== undefined;
+        return true;
       }
       case "advanceSchedule":
         return this.#advanceSchedule(command, hasSpace);
@@ -346,7 +348,7 @@ export class QueueModel {
     }
     const canceled = this.jobs.get(id);
     if (canceled?.state === "canceling") {
-      const run = { ...canceled, id: `canceled-${canceled.token}`, key: "", payload: "", isCharged: false };
+      const run = { ...canceled, id: `__d-engine/canceled-${canceled.token}`, key: "", payload: "", isCharged: false };
       this.jobs.set(run.id, run);
       this.#finish(canceled, "canceled");
     }
@@ -415,7 +417,7 @@ export class QueueModel {
 
   #finish(job: ModelJob, state: "completed" | "failed" | "canceled"): SettlementResult {
     const wasBlocked = job.state === "blocked";
-    if (job.id === `canceled-${job.token}`) this.jobs.delete(job.id);
+    if (job.id === `__d-engine/canceled-${job.token}`) this.jobs.delete(job.id);
     job.isCharged = false;
     Object.assign(job, { state, since: ++this.#counter, finishedAt: this.wallMs, holdsSlot: false, isSuperseded: wasBlocked });
     const throttle = this.throttles.get(job.key);
@@ -529,7 +531,9 @@ export class QueueModel {
 
   #isIdTaken(id: string, settings: StoredSettings): boolean {
     const job = this.jobs.get(id);
-    return job !== undefined && !this.isExpired(job, settings) && (!this.#yields(job) || id === `canceled-${job.token}`);
+    return (
+      job !== undefined && !this.isExpired(job, settings) && (!this.#yields(job) || id === `__d-engine/canceled-${job.token}`)
+    );
   }
 
   #unfinishedWith(key: string): ModelJob[] {
@@ -551,7 +555,7 @@ export class QueueModel {
   }
 
   #findClaimed(lease: string, { id, token }: Pick<Settlement, "id" | "token">): ModelJob | undefined {
-    const job = this.jobs.get(`canceled-${token}`) ?? this.jobs.get(mapKey(id));
+    const job = this.jobs.get(`__d-engine/canceled-${token}`) ?? this.jobs.get(mapKey(id));
     return job !== undefined && isRunning(job) && job.lease === lease && job.token === token ? job : undefined;
   }
 

@@ -28,8 +28,8 @@ export class RateLimiterDEngine extends StoreBase {
 
   constructor(settings: FlexibleLimiterSettings) {
     super(settings);
-    const { storeClient, name, maxKeys, ifFull, timeoutMs, keyPrefix, inMemoryBlockOnConsumed = 0 } = settings;
-    const counters = new HitCounters(storeClient, "rate-limiter-flexible", { name, maxKeys, ifFull, timeoutMs });
+    const { storeClient, name, maxKeys, ifFull, tolerance, timeoutMs, keyPrefix, inMemoryBlockOnConsumed = 0 } = settings;
+    const counters = new HitCounters(storeClient, "rate-limiter-flexible", { name, maxKeys, ifFull, tolerance, timeoutMs });
     const isAnonymous = name === undefined && keyPrefix === undefined;
     this.#counter = isAnonymous
       ? counters.separate(describeLimit(this.points, this.duration * 1_000))

@@ -6,6 +6,7 @@ import { createTestCluster } from "../../../testing/test-cluster.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
 import { createExpressStore } from "../adapters/express-rate-limit.ts";
 import { endsWithItsWindow, neverDeniesEarly, staysWithinTolerance, TOLERANT } from "../test/tolerance-scenarios.ts";
+import { RateLimiterDEngine } from "../adapters/rate-limiter-flexible.ts";
 
 const logLength = async (client: Client): Promise<number> => (await client.maintenance.status()).appliedIndex;
 
@@ -73,4 +74,13 @@ test("a tolerance is a fraction, and only fixed windows have one", async (contex
   const engine = (await openCluster(context)).engine("n1");
   assert.throws(() => engine.rateLimiter("api", { ...TOLERANT, tolerance: 10 }), { code: "INVALID_ARGUMENT" });
   assert.throws(() => engine.rateLimiter("api", { ...TOLERANT, algorithm: "tokenBucket" } as never), /tolerance/);
+});
+
+test("rate-limiter-flexible's limiter decides hits locally within a tolerance", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const limiter = new RateLimiterDEngine({ storeClient: cluster.engine("n2"), points: 10_000, duration: 60, tolerance: 0.1 });
+  await limiter.consume("ann");
+  const startedAt = Number(cluster.clock.now());
+  for (const used of [2, 3, 4]) assert.equal((await limiter.consume("ann")).consumedPoints, used);
+  assert.equal(Number(cluster.clock.now()), startedAt);
 });

@@ -7,7 +7,8 @@ import { POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 
 const EXAMPLE = 'engine.rateLimiter("logins", { max: 5, windowMs: 60_000 })';
-const HIDDEN = "Only IP addresses are shown, because any other key may be a session ID or a token.";
+const HIDDEN =
+  "Only IP addresses are shown, because any other key may be a session ID or a token. `d-engine rate-limit top` shows all.";
 
 export const RATE_LIMIT_UI: UiFeature = {
   screen: { id: "limits", title: "Limits and sessions", icon: "gauge", shortcut: "i", Screen: LimitsScreen },

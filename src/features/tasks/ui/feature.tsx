@@ -66,7 +66,7 @@ function SchedulesScreen() {
   const selected = query.data?.schedules.find((schedule) => schedule.name === name);
   const empty = (
     <Empty icon="calendar" title={name || prefix ? "No matching schedules" : "No schedules"} example={EXAMPLE}>
-      A schedule appears here once a replica has declared it.
+      A schedule appears here once a replica has called schedule(). A queue's schedules are on that queue's page.
     </Empty>
   );
   return (

@@ -37,7 +37,7 @@ export function createFastifySessionStore(
     const origin = [origins.get(session), findOrigin(session)].find((each) => each?.id === id) ?? { id, creation: CREATED };
     if (generation !== expected || session.isModified?.() !== false)
       return await backend.saveChanges(origin, session, generation, expected);
-    return await backend.extend(origin, session, generation, backend.touches);
+    return await backend.extend(origin, session, generation);
   }
 
   return {

@@ -1,4 +1,5 @@
 /** Adapts a WebSessionStore to the conventions that express-session and @fastify/session share. */
+import { isDeepStrictEqual } from "node:util";
 import type { Client } from "../../../client/client.ts";
 import {
   checkNumber,
@@ -41,6 +42,7 @@ export interface SessionOrigin {
   creation: Promise<unknown> | undefined;
   /** What the request has loaded or last saved, which shows what it has changed since. Unknown while a save is in flight. */
   body?: Pick<WebSessionBody, "cookie" | "data"> | undefined;
+  original?: WebSession | undefined;
   isEmpty?: boolean | undefined;
   lastSave?: EncodedWebSession;
   /** Known from the session's read until its next write. */
@@ -61,8 +63,8 @@ export const SESSION_STORE_OPTIONS: ReadonlySet<string> = new Set([
 const EXPRESS_OPTIONS: ReadonlySet<string> = new Set([...SESSION_STORE_OPTIONS, "ttlMs", "disableTTL", "serializer"]);
 const DESTROY_OPTIONS: ReadonlySet<string> = new Set(["except"]);
 
-export function originOfLoaded(id: string, { session, body, deadline }: StoredWebSession): SessionOrigin {
-  return { id, creation: CREATED, body, isEmpty: isEmptySession(session), deadline };
+export function originOfLoaded(id: string, { session, original, body, deadline }: StoredWebSession): SessionOrigin {
+  return { id, creation: CREATED, body, original, isEmpty: isEmptySession(session), deadline };
 }
 
 export class SessionBackend extends WebSessionStore {
@@ -132,12 +134,18 @@ export class SessionBackend extends WebSessionStore {
     generation: string,
     expected: string | undefined,
   ): Promise<boolean> {
-    const { id, body, isEmpty: wasEmpty } = origin;
+    const { id, body, original, isEmpty: wasEmpty } = origin;
     const encoded = this.encode(session);
-    if (expected === generation && body !== undefined && equalBytes(body.data, encoded.data))
-      return await this.extend(origin, session, generation);
+    const isUnchanged = original ? haveSameData(original, session) : body !== undefined && equalBytes(body.data, encoded.data);
+    if (expected === generation && isUnchanged) return await this.extend(origin, session, generation);
     const isEmpty = encoded.contents === "empty";
-    Object.assign(origin, { body: undefined, deadline: undefined, isEmpty: wasEmpty && isEmpty, lastSave: encoded });
+    Object.assign(origin, {
+      body: undefined,
+      original: undefined,
+      deadline: undefined,
+      isEmpty: wasEmpty && isEmpty,
+      lastSave: encoded,
+    });
     const isSaved = await this.save(id, encoded, this.ttlOf(session), { generation, expected, wasEmpty });
     if (isSaved && origin.lastSave === encoded) Object.assign(origin, { body: encoded, isEmpty });
     return isSaved;
@@ -147,7 +155,7 @@ export class SessionBackend extends WebSessionStore {
    * Ends a request that has changed no data. It stores the cookie only if the request has changed that, or if the session is due
    * for an extension that undoes no other request's change. Resolves with whether the session still exists.
    */
-  async extend(origin: SessionOrigin, { cookie }: WebSession, generation = "", touches = true): Promise<boolean> {
+  async extend(origin: SessionOrigin, { cookie }: WebSession, generation = ""): Promise<boolean> {
     const { id, body } = origin;
     const stored = await this.get(id);
     if (stored === undefined || !equalBytes(stored.body.generation, encodeKey(generation))) return false;
@@ -156,7 +164,7 @@ export class SessionBackend extends WebSessionStore {
     const isChanged = isOvertaken ? !haveSameSettings(decodeJson(body.cookie), cookie) : differs;
     const ttlMs = this.ttlOf({ ...stored.session, cookie });
     const wouldUndo = isOvertaken && (differs || ttlMs < this.remainingMs(stored.deadline));
-    if (!isChanged && (wouldUndo || !touches || !this.isTouchDue(stored.deadline, ttlMs))) return true;
+    if (!isChanged && (wouldUndo || !this.touches || !this.isTouchDue(stored.deadline, ttlMs))) return true;
     origin.deadline = undefined;
     const encoded = encodeCookie(cookie);
     const exists = await this.touch(id, stored, encoded, ttlMs, isChanged);
@@ -196,6 +204,10 @@ export class SessionBackend extends WebSessionStore {
 function expiryOf(cookie: WebSessionCookie | undefined): number {
   // oxlint-disable-next-line no-restricted-globals -- this reads no clock
   return cookie?.expires ? new Date(cookie.expires).getTime() : Number.NaN;
+}
+
+function haveSameData(a: WebSession, b: WebSession): boolean {
+  return isDeepStrictEqual({ ...a, cookie: undefined }, { ...b, cookie: undefined });
 }
 
 /** Returns whether two cookies differ in nothing but when their maxAge began. */

@@ -483,3 +483,23 @@ test("an error of the application's functions reaches the callback", async (cont
   await assert.rejects(store.touch("a", loaded), { code: "INVALID_ARGUMENT" });
   await assert.rejects(open(engine, { userOf }).set("b", session({ user: {} })), { code: "INVALID_ARGUMENT" });
 });
+
+test("a resave that changes nothing undoes no change despite an encrypting serializer, and respects disableTouch", async (context) => {
+  const cluster = await openCluster(context, SLOW_HEARTBEATS);
+  let nonce = 0;
+  const serializer = {
+    stringify: (data: unknown) => JSON.stringify([++nonce, data]),
+    parse: (text: string) => JSON.parse(text)[1],
+  };
+  const store = open(cluster.engine("n1"), { serializer, disableTouch: true });
+  await store.set("a", session({ role: "admin" }));
+  const [slow, fast] = [await store.get("a"), await store.get("a")];
+  await store.set("a", Object.assign(fast!, { role: "guest" }));
+  await cluster.clock.advance(0.6 * TTL_MS);
+  await store.set("a", slow);
+  const current = await store.get("a");
+  assert.equal(current?.["role"], "guest");
+  await store.set("a", current);
+  await cluster.clock.advance(0.6 * TTL_MS);
+  assert.equal(await store.get("a"), null);
+});

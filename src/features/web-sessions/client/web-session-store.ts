@@ -47,6 +47,8 @@ export type EncodedWebSession = Pick<WebSessionBody, "cookie" | "data"> & WebSes
 
 export interface StoredWebSession {
   readonly session: WebSession;
+  /** A second copy, if there is a serializer. Its output cannot show changes, because it includes the cookie and may be encrypted. */
+  readonly original?: WebSession;
   readonly body: WebSessionBody;
   /** On the client's monotonic clock. */
   readonly deadline: number;
@@ -91,7 +93,8 @@ export class WebSessionStore {
     const body = leased === undefined ? await this.#read(mapKey(name)) : toTimedBody(leased);
     if (body === undefined || body.remainingMs <= 0) return undefined;
     const deadline = host.clock.now() + body.remainingMs;
-    return { session: serializer ? await this.#parse(body) : toSession(body), body, deadline };
+    if (serializer === undefined) return { session: toSession(body), body, deadline };
+    return { session: await this.#parse(body), original: await this.#parse(body), body, deadline };
   }
 
   /** Reads of one tick share a lookup. None joins a lookup that has been sent, which could miss a logout. */
