@@ -26,7 +26,7 @@ const list = recipeCommand("schedule list [prefix]")
   });
 
 function notFound(name: string): ExitError {
-  return negativeError(`schedule ${JSON.stringify(name)} not found`);
+  return negativeError(`schedule ${JSON.stringify(name)} not found (list those of a queue with queue list-schedules)`);
 }
 
 const runs = recipeCommand("schedule list-runs <name>")

@@ -29,8 +29,9 @@ const clear = recipeCommand("session-store clear <store>")
       const ended = await sessions.destroyByUser(user);
       return { json: { ended }, text: `ended ${formatCountOf(ended, "session")}\n` };
     }
+    const hint = (await sessions.list().next()).done ? " (it had no sessions; check its name with session-store list)" : "";
     await sessions.clear();
-    return { json: { cleared: store }, text: `session store ${JSON.stringify(store)} is empty\n` };
+    return { json: { cleared: store }, text: `session store ${JSON.stringify(store)} is empty${hint}\n` };
   });
 
 export const webSessionsCli: FeatureCli = { inspection: [list, clear] };

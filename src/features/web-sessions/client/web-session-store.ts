@@ -210,7 +210,7 @@ export class WebSessionStore {
     if (isEmptySession(session)) return { contents: "empty", user: EMPTY };
     if (userOf === undefined) return { contents: "unindexed", user: EMPTY };
     const user = userOf(session) ?? "";
-    return { contents: "indexed", user: user === "" ? EMPTY : encodeUser(user) };
+    return { contents: "indexed", user: user === "" ? EMPTY : encodeUser(user, "the result of userOf") };
   }
 
   /** Below feature level 2, it sends the command as one of `plainKind`, without its label. */
@@ -259,9 +259,9 @@ export function isEmptySession(session: WebSession): boolean {
   return Object.keys(session).every((name) => name === "cookie" || name === "__fastifySessionMetadata");
 }
 
-function encodeUser(user: string | number): Uint8Array {
+function encodeUser(user: string | number, argument = "user"): Uint8Array {
   if ((typeof user === "string" && user !== "") || Number.isFinite(user)) return encodeKey(String(user));
-  throw invalidArgument("user", `must be a non-empty string or a number, got ${describeValue(user)}`);
+  throw invalidArgument(argument, `must be a non-empty string or a number, got ${describeValue(user)}`);
 }
 
 export function encodeCookie(cookie: WebSessionCookie | undefined): Uint8Array {
