@@ -23,6 +23,7 @@ export const ENTRY_POINTS = {
     nestjs: "src/adapters/nestjs.ts",
     "nestjs-throttler": "src/features/rate-limits/adapters/nestjs-throttler.ts",
     "node-cron": "src/features/tasks/adapters/node-cron.ts",
+    postgres: "src/postgres.ts",
     "rate-limiter-flexible": "src/features/rate-limits/adapters/rate-limiter-flexible.ts",
     "socket.io": "src/features/channels/adapters/socket-io.ts",
   },
@@ -36,6 +37,7 @@ export const ENTRY_POINTS = {
     "load-aws-credentials": "src/backup/buckets/load-aws-credentials.cts",
     "load-croner": "src/host/load-croner.cts",
     "load-opentelemetry": "src/host/load-opentelemetry.cts",
+    "load-postgres-driver": "src/postgres/load-postgres-driver.cts",
     "load-ws": "src/server/http/load-ws.cts",
   },
   workers: {

@@ -45,6 +45,7 @@ minio       micromamba
 flawed-s3   micromamba
 redis       micromamba
 libraries   micromamba
+postgres    micromamba
 tinyproxy   apt-get
 dnsmasq     apt-get
 chromium    apt-get
@@ -104,6 +105,17 @@ install_libraries() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge postgresql=18
   npm install --prefix . --ignore-scripts --no-audit --no-fund redlock@5.0.0-beta.2 cron@4.4 pg@8
   provide "MIGRATION_LIBRARIES=$PWD" "POSTGRES_BIN=$PWD/conda/bin"
+}
+
+install_postgres() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge postgresql=18
+  # Unpacked rather than installed, because the package starts a service. Only its libraries are installed.
+  apt-get download pgbouncer || { as_root apt-get update -q && apt-get download pgbouncer; }
+  dpkg --extract pgbouncer_*.deb .
+  # shellcheck disable=SC2046 # one word for each package
+  usr/sbin/pgbouncer --version || as_root env DEBIAN_FRONTEND=noninteractive apt-get install -yq --no-install-recommends \
+    $(dpkg --field pgbouncer_*.deb Depends | grep -oE '(^|, )lib[a-z0-9.+-]+' | tr -d ,)
+  provide "POSTGRES_BIN=$PWD/conda/bin" "PGBOUNCER=$PWD/usr/sbin/pgbouncer"
 }
 
 install_tinyproxy() {

@@ -75,6 +75,8 @@ const LINKED_PACKAGES: readonly string[] = [
   "express-session",
   "fastify",
   "node-cron",
+  "pg",
+  "postgres",
   "rate-limiter-flexible",
   "socket.io",
   "lru-cache",

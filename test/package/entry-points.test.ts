@@ -47,6 +47,7 @@ test("the package has exactly these entry points", () => {
     "./nestjs",
     "./nestjs-throttler",
     "./node-cron",
+    "./postgres",
     "./rate-limiter-flexible",
     "./socket.io",
     "./worker",
