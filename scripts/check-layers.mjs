@@ -21,13 +21,13 @@ const LAYERS = {
   transport: "errors.ts core core/raft host",
   protocol: "errors.ts core core/raft core/kv host storage transport",
   client:
-    "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol features/api.ts features/commands.ts",
+    "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol features/api.ts features/commands.ts",
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
   node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts",
-  backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol node client",
+  backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol node client",
   doctor: "protocol client",
   engine:
-    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client backup features/client.ts features/metrics.ts",
+    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup features/client.ts features/metrics.ts",
   wire: "errors.ts core core/kv host rpc protocol",
   remote:
     "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
@@ -35,12 +35,12 @@ const LAYERS = {
   dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor engine wire features/dashboard.ts",
   server:
     "dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts",
-  sharing: "errors.ts version.ts thread-files.ts core core/kv host storage protocol node client engine wire remote",
+  sharing: "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup engine wire remote",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",
-  "postgres.ts": "postgres",
+  "postgres.ts": "host postgres client backup",
   adapters: "errors.ts host client engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc client backup doctor engine wire remote sharing server features/cli.ts",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts",
   testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server",
 };
 

@@ -74,6 +74,7 @@ export type {
   RestoreResult,
 } from "./engine/restore-options.ts";
 export type { BackupLocation, BackupOptions, S3Credentials } from "./backup/options.ts";
+export type { StoreSource, ListedObject, ObjectStore } from "./client/backup-access.ts";
 export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
 export type { AuditOptions, AuditOutcome, AuditRule } from "./engine/audit/audit-options.ts";
 export type { EngineOptions, HistoryOptions, PeerOptions } from "./engine/options/engine-options.ts";

@@ -1,8 +1,9 @@
 /** The options of continuous backup, and their validation. Unlike the rest of this directory, this file is loaded at startup. */
-import type { BackupLocation, S3Credentials } from "../client/backup-access.ts";
+import type { BackupLocation, ObjectStore, S3Credentials } from "../client/backup-access.ts";
 import { checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
 import { DAY_MS } from "../host/time-units.ts";
+import { isPostgresConnection, isPostgresUrl, POSTGRES_URL_PROBLEM, redactPostgresUrl } from "../postgres/connection.ts";
 
 /** Default time between increments. With up to three seconds for the upload, a disaster loses at most five. */
 const BACKUP_INTERVAL_MS_DEFAULT = 2_000;
@@ -43,6 +44,7 @@ export interface ResolvedBackup {
 
 const KNOWN_LOCATION: ReadonlySet<string> = new Set(["url", "encryptionKey", "credentials"]);
 const KNOWN_BACKUP: ReadonlySet<string> = new Set([...KNOWN_LOCATION, "intervalMs", "baseIntervalMs", "retentionMs"]);
+const STORE_METHODS: readonly string[] = ["create", "get", "has", "list", "delete"];
 const S3_PARAMETERS: readonly string[] = ["endpoint", "region", "pathStyle", "consistent", "serverSideEncryption", "kmsKeyId"];
 const S3_ENCRYPTIONS: readonly string[] = ["AES256", "aws:kms", "aws:kms:dsse"];
 
@@ -69,7 +71,7 @@ export function checkBackupLocation(
 ): BackupLocation {
   checkOptions(location, known, argument);
   const { url, encryptionKey, credentials } = location;
-  const problem = findBucketUrlProblem(url);
+  const problem = findBucketProblem(url);
   if (problem !== undefined) throw invalidArgument(`${argument}.url`, problem);
   const key = typeof encryptionKey === "string" ? encryptionKey.trim() : undefined;
   if (encryptionKey !== undefined && (key === undefined || key.length < BACKUP_KEY_LENGTH_MIN || /\s/.test(key))) {
@@ -81,17 +83,30 @@ export function checkBackupLocation(
   return { url, encryptionKey: key, credentials };
 }
 
-/** Returns why a text is not the URL of a bucket, or undefined if it is one. */
-export function findBucketUrlProblem(text: string): string | undefined {
-  const expected = "must be s3://BUCKET/PREFIX or file:///DIRECTORY";
-  if (typeof text !== "string") return `${expected}, got ${describeValue(text)}`;
+/** Returns whether any thread can open the bucket from this alone. */
+export function isPortableBucket(source: unknown): source is `${"s3" | "file"}:${string}` {
+  return typeof source === "string" && /^(?:s3|file):/.test(source);
+}
+
+export function isObjectStore(value: unknown): value is ObjectStore {
+  const store = (value ?? {}) as Readonly<Record<string, unknown>>;
+  return typeof store["url"] === "string" && STORE_METHODS.every((name) => typeof store[name] === "function");
+}
+
+/** Returns why a value is not a StoreSource, or undefined if it is one. */
+export function findBucketProblem(text: unknown): string | undefined {
+  const expected = "must be s3://BUCKET/PREFIX, postgres://HOST/DATABASE or file:///DIRECTORY";
+  if (isObjectStore(text) || isPostgresConnection(text)) return undefined;
+  if (typeof text !== "string")
+    return `${expected}, a PostgreSQL pool, or an ObjectStore with url, ${STORE_METHODS.join(", ")}; got ${describeValue(text)}`;
+  if (isPostgresUrl(text)) return redactPostgresUrl(text) === undefined ? POSTGRES_URL_PROBLEM : undefined;
   if (/^[^?]*\/\/[^/]*@|^s3:\/\/[^/]*:.*@/.test(text)) return "must not contain credentials; pass them in the environment";
   if (
     !/^(?:s3:\/\/[\w.-]+(?:[/?]|$)|file:\/\/\/.)/.test(text) ||
     !URL.canParse(text) ||
     /%(?![0-9a-f]{2})|%2f|#/i.test(text.split("?")[0]!)
   )
-    return `${expected}, got ${describeValue(text)}`;
+    return /@|password/i.test(text) ? expected : `${expected}, got ${describeValue(text)}`;
   const { protocol, searchParams } = new URL(text);
   for (const [name, value] of searchParams) {
     if (protocol === "file:") return "a file: URL has no parameters";

@@ -7,8 +7,6 @@ import type { KvMachine } from "../core/kv/machine/machine.ts";
 import { decodeKv, writeKv, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
-import { createCredentialsLoader, resolveBucketAddress } from "./buckets/bucket-environment.ts";
-import { openBucket } from "./buckets/open-bucket.ts";
 import { ObjectCodec } from "./object-codec.ts";
 import { checkBackupLocation, type BackupLocation } from "./options.ts";
 import { BackupReader, type BackupReaderOptions } from "./restore/backup-reader.ts";
@@ -16,6 +14,7 @@ import { checkNoLaterWrites } from "./restore/later-writes.ts";
 import { replayPlan } from "./restore/replay.ts";
 import { planRestore } from "./restore/restore-plan.ts";
 import { readTimelines } from "./timeline.ts";
+import { prepareBucket } from "./buckets/bucket-source.ts";
 
 export type BackupReadOptions = Pick<BackupReaderOptions, "signal" | "onProgress">;
 
@@ -27,7 +26,7 @@ export async function withBackupReader<T>(
 ): Promise<T> {
   const { url, encryptionKey, credentials } = checkBackupLocation(from, "from");
   const clock = createNodeClock();
-  const bucket = openBucket(resolveBucketAddress(url), createCredentialsLoader(credentials), clock);
+  const bucket = (await prepareBucket(url, "from.url", credentials))(clock);
   const close = (): void => bucket.close();
   signal?.addEventListener("abort", close);
   try {

@@ -12,7 +12,7 @@ export const BACKUP_LOCATION_OPTIONS: readonly Option[] = [
 ];
 
 export function isBackupUrl(text: string): boolean {
-  return /^(?:s3|file):\/\//.test(text);
+  return /^(?:s3|file|postgres|postgresql):\/\//.test(text);
 }
 
 export function readBackupLocation(url: string, line: CommandLine): BackupLocation {
@@ -33,7 +33,7 @@ export async function withBackupFile<T>(file: string, use: (file: string) => Pro
     if (syscall === undefined) throw error;
     const hint =
       code === "EISDIR" || file.includes("://")
-        ? "; a continuous backup is specified as s3://BUCKET/PREFIX or file:///DIRECTORY"
+        ? "; a continuous backup is specified as s3://BUCKET/PREFIX, postgres://HOST/DATABASE or file:///DIRECTORY"
         : "";
     throw new ExitError(EXIT.usage, `failed to read ${file}: ${errnoOf(error)}${hint}`, { cause: error });
   }

@@ -10,6 +10,7 @@ import {
   type CommandOutcome,
 } from "./command.ts";
 import { EXIT, toExitError, type ExitCode, usageError } from "./exit.ts";
+import { maskPostgresPasswords } from "../postgres/connection.ts";
 
 /** The verbs of read-only commands, for which a lost response cannot hide an applied change. */
 const READ_ONLY_VERB =
@@ -61,7 +62,7 @@ function withHint({ message, command }: ParseError): string {
 async function reportFailure(error: unknown, command: CliCommand, args: readonly string[], io: ProcessIo): Promise<ExitCode> {
   const { code, message } = toExitError(error, !READ_ONLY_VERB.test(command.name()));
   if ((await command.fail?.(message, args, io)) === true) return code;
-  io.printStderr(`d-engine: ${message}`);
+  io.printStderr(`d-engine: ${maskPostgresPasswords(message)}`);
   if (code === EXIT.usage) io.printStderr(`run ${`d-engine ${command.path}`.trimEnd()} --help for usage`);
   return code;
 }

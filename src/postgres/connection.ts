@@ -19,14 +19,19 @@ const POSTGRES_URL =
 export const POSTGRES_URL_PROBLEM =
   "must be postgres://USER:PASSWORD@HOST:PORT/DATABASE, with special characters percent-encoded";
 
-export function isPostgresUrl(value: unknown): value is string {
-  return typeof value === "string" && /^postgres(?:ql)?:/i.test(value);
+export function isPostgresUrl(text: string): boolean {
+  return /^postgres(?:ql)?:/i.test(text);
 }
 
 /** Returns the URL without its user, password and parameters, or undefined if it is malformed. */
 export function redactPostgresUrl(url: string): string | undefined {
   const [, location] = POSTGRES_URL.exec(url) ?? [];
   return location === undefined ? undefined : `postgres://${location}`;
+}
+
+/** Masks the passwords of the PostgreSQL URLs in a text, also of malformed ones. */
+export function maskPostgresPasswords(text: string): string {
+  return text.replace(/(postgres\S{0,20}:\/\/[^:\s]*:)\S*@/gi, "$1***@").replace(/([?&]\w*password=)[^&\s]+/gi, "$1***");
 }
 
 export function isPostgresConnection(value: unknown): value is PostgresConnection {

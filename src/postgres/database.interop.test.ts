@@ -93,7 +93,7 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
 
     test(`from ${name} replaces connections that do not respond, and aborts statements when it closes`, async () => {
       const database = open(server.url);
-      const hang = (timeoutMs: number) => database.query("SELECT pg_sleep(600)", [], timeoutMs);
+      const hang = (timeoutMs: number) => database.query("DO $$ BEGIN PERFORM pg_sleep(600); END $$", [], timeoutMs);
       await Promise.all(
         [300, 60_000, 60_000].map((ms) => assert.rejects(hang(ms), { code: "UNAVAILABLE", mayHaveApplied: true })),
       );

@@ -61,7 +61,7 @@ export class Database {
       try {
         return await this.#run(text, values, timeoutMs);
       } catch (cause) {
-        const error = EngineError.is(cause) ? cause : toDatabaseError(this.url, cause);
+        const error = EngineError.is(cause) ? cause : toDatabaseError(this.url, cause, !text.startsWith("SELECT"));
         // The address may lead to the primary by now.
         if (READ_ONLY_STATES.has(sqlStateOf(error))) this.#disconnect(cause as Error);
         if (sqlStateOf(error) !== SQL_STATES.serializationFailure || attempt === POSTGRES_ATTEMPTS_MAX) throw error;
@@ -125,7 +125,7 @@ export function sqlStateOf(error: unknown): string | undefined {
 }
 
 /** Keeps only the message and the code, because a driver's error may refer to its settings. */
-function toDatabaseError(url: string, error: unknown): EngineError {
+function toDatabaseError(url: string, error: unknown, mayHaveApplied: boolean): EngineError {
   const { code } = (error ?? {}) as { readonly code?: string };
   // A failure to connect to several addresses has no message.
   const reason = messageOf(error) || String(code);
@@ -141,5 +141,5 @@ function toDatabaseError(url: string, error: unknown): EngineError {
   if (code === "53100") return new EngineError("NO_SPACE", message, { resource: "disk", used: 0, max: 0 }, options);
   if (code === "0A000" || code === "42883")
     return new EngineError("UNSUPPORTED", message, { feature: reason, server: url }, options);
-  return new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" }, { ...options, mayHaveApplied: true });
+  return new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" }, { ...options, mayHaveApplied });
 }

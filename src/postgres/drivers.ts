@@ -1,6 +1,6 @@
 /** Hides the differences between `pg` and postgres.js (docs/decisions/166-keep-the-bucket-in-postgresql.md). */
 import { invalidArgument } from "../errors.ts";
-import { POSTGRES_URL_PROBLEM, redactPostgresUrl, type PostgresConnection } from "./connection.ts";
+import { POSTGRES_URL_PROBLEM, redactPostgresUrl, isPostgresConnection, type PostgresConnection } from "./connection.ts";
 import loadPostgresDriver from "./load-postgres-driver.cts";
 
 /** Maximum connections of one pool. Small databases allow about 20 in all. */
@@ -67,11 +67,11 @@ export function createPoolFactory(source: string | PostgresConnection, argument:
     if (url === undefined) throw invalidArgument(argument, POSTGRES_URL_PROBLEM);
     return { url, create: () => createPoolFromUrl(source, argument) };
   }
-  if ("unsafe" in source && "options" in source) {
+  if (isPostgresConnection(source) && "unsafe" in source && "options" in source) {
     const { options } = source as PostgresJs;
     return { url: formatUrl(options), create: async () => createPostgresJsPool(await requirePostgresJs(argument), options) };
   }
-  if (!("Client" in source && "options" in source))
+  if (!(isPostgresConnection(source) && "Client" in source && "options" in source))
     throw invalidArgument(argument, "must be a URL, a Pool of pg or an instance of postgres.js, not a single connection");
   const pool = source as PgPool;
   // The password is not enumerable.

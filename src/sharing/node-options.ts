@@ -2,6 +2,8 @@
 import type { LogRecord } from "../client/settings.ts";
 import type { EngineOptions } from "../engine/options/engine-options.ts";
 import { invalidArgument } from "../errors.ts";
+import { isObjectStore } from "../backup/options.ts";
+import { isPostgresConnection } from "../postgres/connection.ts";
 
 /** Options by path, such as "peer.listen". */
 export type NodeOptionValues = Readonly<Record<string, string>>;
@@ -23,6 +25,8 @@ export function describeNodeOptions(options: EngineOptions): NodeOptionValues {
   );
   return Object.fromEntries(
     entries
+      // A pool or a store has circular references, and state that differs between processes.
+      .map(([name, each]) => [name, isObjectStore(each) ? each.url : isPostgresConnection(each) ? "postgres:" : each] as const)
       .filter(([name, value]) => !PER_PROCESS.test(name) && !DEFAULTS.has(value) && typeof value !== "function")
       .map(([name, value]) => [name, describeValue(name, value)]),
   );

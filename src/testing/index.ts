@@ -1,8 +1,9 @@
 /**
  * `d-engine/testing`, for application tests: a single-threaded cluster with virtual time and fault
- * injection, and the conformance suite for record stores.
+ * injection, and the conformance suites for record stores and object stores.
  */
 export { createTestCluster } from "./test-cluster.ts";
+export { objectStoreSuite } from "./object-store-suite.ts";
 export { recordStoreSuite } from "../storage/records/record-store-suite.ts";
 export type { SuiteCase } from "../storage/log-store-suite.ts";
 export type { RecordStoreCapabilities } from "../storage/records/record-store-suite.ts";

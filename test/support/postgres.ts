@@ -43,7 +43,10 @@ abstract class Daemon {
   readonly url: string;
   #child: ChildProcess | undefined;
   #closed: Promise<unknown> | undefined;
-  readonly #onExit = (): void => void this.#child?.kill("SIGQUIT");
+  readonly #onExit = (): void => {
+    this.#child?.kill("SIGQUIT");
+    rmSync(this.directory, { recursive: true, force: true, maxRetries: 5 });
+  };
 
   constructor(port: number) {
     this.port = port;

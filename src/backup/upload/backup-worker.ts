@@ -1,6 +1,6 @@
 /**
  * Entry point of the backup thread, which compresses, encrypts and uploads. It has its own port to the node,
- * and needs the application's thread only for logging and for new credentials.
+ * and needs the application's thread only for logging, new credentials and a forwarded bucket.
  */
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import { Calls } from "../../client/calls/calls.ts";
@@ -16,8 +16,11 @@ import { createUploader, type UploadTarget } from "./create-uploader.ts";
 import type { FlushOptions } from "./upload-term.ts";
 import type { Uploader } from "./uploader.ts";
 import { createBufferCollector } from "../../host/buffer-collector.ts";
+import { openBucket, type BucketAddress } from "../buckets/open-bucket.ts";
+import { openForwardedBucket, type ForwardedBucket } from "./forwarded-bucket.ts";
 
-export interface BackupWorkerStart extends Omit<UploadTarget, "loadCredentials"> {
+export interface BackupWorkerStart extends Omit<UploadTarget, "bucket"> {
+  readonly address: BucketAddress | ForwardedBucket;
   readonly version: string;
   /** From NodePort.attach(). */
   readonly nodePort: MessagePort;
@@ -62,7 +65,9 @@ function run(parent: MessagePort, { version, nodePort, address, encryptionKey, p
           const limits = { maxPendingCalls: PENDING_CALLS_DEFAULT, maxRequestBytes: REQUEST_BYTES_MAX };
           calls = new Calls({ clock, ...limits, firstCall: message.firstCall! + 1, post: port.post });
           const log = (record: LogRecord): void => post({ kind: "log", record });
-          resolve(createUploader({ address, loadCredentials, encryptionKey, policy }, { calls, clock, log }));
+          const bucket =
+            address.kind === "forwarded" ? openForwardedBucket(address) : openBucket(address, loadCredentials, clock);
+          resolve(createUploader({ bucket, encryptionKey, policy }, { calls, clock, log }));
         }
       }
     });

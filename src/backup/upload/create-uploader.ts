@@ -1,27 +1,25 @@
 /** Connects an uploader to a real bucket, on whichever thread runs the backup. */
 import { createNodeRandom } from "../../host/node-random.ts";
-import { openBucket, type BucketAddress } from "../buckets/open-bucket.ts";
 import { ObjectCodec } from "../object-codec.ts";
-import type { BackupPolicy, S3Credentials } from "../options.ts";
+import type { BackupPolicy } from "../options.ts";
 import { Uploader, type UploaderOptions } from "./uploader.ts";
 import { usableMemory } from "../../host/node-memory.ts";
 import { BACKUP_PART_BYTES } from "../limits.ts";
+import type { Bucket } from "../buckets/bucket.ts";
 
 /** Parts are smaller in a small container, because a base and an increment each hold up to four copies of one. */
 const BACKUP_PART_MEMORY_DIVISOR = 128;
 
 export interface UploadTarget {
-  readonly address: BucketAddress;
-  readonly loadCredentials: () => Promise<S3Credentials>;
+  readonly bucket: Bucket;
   readonly encryptionKey: string | undefined;
   readonly policy: BackupPolicy;
 }
 
 export function createUploader(
-  { address, loadCredentials, encryptionKey, policy }: UploadTarget,
+  { bucket, encryptionKey, policy }: UploadTarget,
   { calls, clock, log }: Pick<UploaderOptions, "calls" | "clock" | "log">,
 ): Uploader {
-  const bucket = openBucket(address, loadCredentials, clock);
   const partBytes = Math.min(BACKUP_PART_BYTES, usableMemory() / BACKUP_PART_MEMORY_DIVISOR);
   const codec = new ObjectCodec(encryptionKey);
   return new Uploader({ calls, partBytes, bucket, codec, policy, clock, random: createNodeRandom(), log });

@@ -10,11 +10,16 @@ import type { NodePort } from "../../protocol/messages.ts";
 import { backupThreadFile, checkThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 import { createCredentialsLoader, resolveBucketAddress } from "../buckets/bucket-environment.ts";
-import type { ResolvedBackup } from "../options.ts";
+import { isPortableBucket, type ResolvedBackup } from "../options.ts";
 import type { BackupWorkerStart, FromBackupWorker, ToBackupWorker } from "./backup-worker.ts";
 import { threadHeapLimits } from "../../host/node-memory.ts";
 import type { UploadTarget } from "./create-uploader.ts";
 import type { FlushOptions } from "./upload-term.ts";
+import { prepareBucket } from "../buckets/bucket-source.ts";
+import type { Bucket } from "../buckets/bucket.ts";
+import type { BucketAddress } from "../buckets/open-bucket.ts";
+import { forwardBucket } from "./forwarded-bucket.ts";
+import type { S3Credentials } from "../../client/backup-access.ts";
 
 /** Delay before a backup thread that has crashed is replaced. */
 const BACKUP_THREAD_RESTART_MS = 5_000;
@@ -41,38 +46,47 @@ export async function prepareBackup(
   { location, policy }: ResolvedBackup,
   { thread, workerUrl }: { readonly thread: "worker" | "inline"; readonly workerUrl: URL | undefined },
 ): Promise<(host: BackupHost) => RunningBackup> {
-  const { encryptionKey } = location;
-  const address = resolveBucketAddress(location.url);
-  const target = { address, loadCredentials: createCredentialsLoader(location.credentials), encryptionKey, policy };
-  let start: (host: BackupHost) => RunningBackup;
+  const { url, encryptionKey, credentials } = location;
+  // An engine that rejoins starts its backup again, so each start needs a bucket of its own.
+  const open = await prepareBucket(url, "backup.url", credentials);
+  let start: (bucket: Bucket, host: BackupHost) => RunningBackup;
   if (thread === "worker") {
     const file =
       workerUrl === undefined
         ? backupThreadFile()
         : new URL(`backup-worker${/\.\w+$/.exec(workerUrl.pathname)?.[0] ?? ""}`, workerUrl);
     checkThreadFile(file);
-    start = (host) => new BackupThread(file, target, host);
+    const address = isPortableBucket(url) ? resolveBucketAddress(url) : undefined;
+    const loadCredentials = createCredentialsLoader(credentials);
+    start = (bucket, host) => new BackupThread(file, { bucket, address, loadCredentials, encryptionKey, policy }, host);
   } else {
     const { createUploader } = await import("./create-uploader.ts");
-    start = (host) => createUploader(target, host);
+    start = (bucket, host) => createUploader({ bucket, encryptionKey, policy }, host);
   }
   return (host) => {
-    const warning = unencryptedBackupWarning({ url: address.url, isEncrypted: encryptionKey !== undefined });
+    const bucket = open(host.clock);
+    const warning = unencryptedBackupWarning({ url: bucket.url, isEncrypted: encryptionKey !== undefined });
     if (warning !== undefined) host.log({ level: "warn", message: warning, fields: {} });
-    return start(host);
+    return start(bucket, host);
   };
+}
+
+interface ThreadTarget extends UploadTarget {
+  /** With an address, the thread opens the bucket itself. */
+  readonly address: BucketAddress | undefined;
+  readonly loadCredentials: () => Promise<S3Credentials>;
 }
 
 /** Keeps a backup thread running until it is stopped. It does not keep the process alive. */
 class BackupThread implements RunningBackup {
   readonly #file: URL;
-  readonly #target: UploadTarget;
+  readonly #target: ThreadTarget;
   readonly #host: BackupHost;
   #worker: Worker | undefined;
   #restart: Timer | undefined;
   readonly #flushes: ((isComplete: boolean) => void)[] = [];
 
-  constructor(file: URL, target: UploadTarget, host: BackupHost) {
+  constructor(file: URL, target: ThreadTarget, host: BackupHost) {
     this.#file = file;
     this.#target = target;
     this.#host = host;
@@ -89,14 +103,16 @@ class BackupThread implements RunningBackup {
     this.#restart?.cancel();
     void this.#worker?.terminate();
     this.#worker = undefined;
+    this.#target.bucket.close();
   }
 
   #spawn(): void {
     try {
       const nodePort = this.#host.attach!();
-      const { address, encryptionKey, policy } = this.#target;
+      const { bucket, address = forwardBucket(bucket), encryptionKey, policy } = this.#target;
+      const transferList = address.kind === "forwarded" ? [nodePort, address.port] : [nodePort];
       const workerData: BackupWorkerStart = { version: VERSION, nodePort, address, encryptionKey, policy };
-      const options = { workerData, transferList: [nodePort], execArgv: [], env: threadEnvironment(), name: "d-engine backup" };
+      const options = { workerData, transferList, execArgv: [], env: threadEnvironment(), name: "d-engine backup" };
       const worker = (this.#worker = new Worker(this.#file, { ...options, resourceLimits: threadHeapLimits() }));
       worker.on("message", (message: FromBackupWorker) => this.#onMessage(message));
       worker.on("error", (error) => this.#worker === worker && this.#onFailed(error));

@@ -129,8 +129,9 @@ export class UploadTerm {
   #checker: ChainChecker | undefined;
   #checksDue = 0;
   #checkAt = 0;
-  /** False from the start of a flush until a listing has shown the whole chain, or a new base has replaced it. */
+  /** False from the start of a flush or an epoch until a listing has shown the whole chain, or a new base has replaced it. */
   #isVerified = true;
+  #epoch: string | undefined;
   #isBaseRequested = false;
   #hasUploadedBase = false;
   #prunedBy: Upload | undefined;
@@ -308,6 +309,7 @@ export class UploadTerm {
   }
 
   async #stepChecks(): Promise<number> {
+    if (this.#context.bucket.readEpoch !== undefined) await this.#checkEpoch();
     if (!this.#isListed) await this.#list();
     if (this.#isForkCheckDue) await this.#checkForFork();
     const { clock } = this.#context;
@@ -323,6 +325,12 @@ export class UploadTerm {
     if (damaged !== undefined) this.#onDamaged(damaged);
     else if (isFull) this.#onVerified();
     return 0;
+  }
+
+  /** A failover of the store loses the newest objects, which the checks in rotation would reach last. */
+  async #checkEpoch(): Promise<void> {
+    const epoch = await this.#context.bucket.readEpoch!();
+    if (epoch !== this.#epoch) [this.#epoch, this.#isVerified] = [epoch, false];
   }
 
   #onVerified(): void {

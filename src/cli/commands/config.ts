@@ -5,6 +5,7 @@ import { SETTINGS } from "../config/settings.ts";
 import { EXIT } from "../exit.ts";
 import { serve } from "./serve.ts";
 import { joinLines } from "../output.ts";
+import { maskPostgresPasswords } from "../../postgres/connection.ts";
 
 const options = [...serve.options, OUTPUT_OPTION];
 
@@ -30,6 +31,7 @@ export const configPrint: CliCommand = defineCommand("config print", options)
     const entries = SETTINGS.flatMap(({ name, kind, isSecret }) => {
       const entry = config.get(name);
       if (entry === undefined || isSecret === true) return [];
+      if (kind === "text") return { name, source: entry.source, value: maskPostgresPasswords(String(entry.value)) };
       // Durations get a unit because, as in etcd, a bare number in a file means nanoseconds.
       return { name, source: entry.source, value: kind === "duration" ? `${String(entry.value)}ms` : entry.value };
     });

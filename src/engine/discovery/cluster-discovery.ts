@@ -25,7 +25,7 @@ import {
   LEADER_SILENCE_MS,
 } from "../limits.ts";
 import { LeaderWatch, type ClusterPhase } from "./leader-watch.ts";
-import { withoutSocketPaths, type Generation, type GenerationClaim, type Ledger, type MemberRun } from "./ledger.ts";
+import { withoutSocketPaths, type Generation, type GenerationClaim, Ledger, type MemberRun } from "./ledger.ts";
 import {
   isPrepared,
   preparedRevision,
@@ -51,6 +51,8 @@ const ADMISSION_POLL_MS = 10;
 const FENCE_COPY_WAIT_MS = 120_000;
 /** Minimum time between repairs of a sealed backup, each of which uploads a base, in case they do not help. */
 const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
+/** After a failover of the bucket, a claim waits this long. A running cluster records itself again after a timeout and a poll. */
+const DISCOVERY_FAILOVER_WAIT_MS = 15_000;
 
 export interface DiscoveryHost extends WaitReporterHost, Pick<PredecessorReaderOptions, "random"> {
   readonly backup: (PredecessorReaderOptions["backup"] & ReplicaContext["backup"]) | undefined;
@@ -97,6 +99,9 @@ class ClusterDiscovery {
   #hasReplacedLedger = false;
   #waiting: AwaitedCluster | undefined;
   #repairedAt = Number.NEGATIVE_INFINITY;
+  /** The bucket's epoch when the newest generation was last read, and when this process first saw it. */
+  #epoch: string | undefined;
+  #epochSeenAt = Number.NEGATIVE_INFINITY;
 
   constructor(host: DiscoveryHost) {
     this.#host = host;
@@ -186,6 +191,9 @@ class ClusterDiscovery {
     }
     if (isPrepared(identity)) {
       if (!isVacant || identity.generation !== number + 1) return this.#directory.discard(identity);
+      const mayHaveForgotten = newest?.sealedIndex !== undefined && newest.sealedEpoch !== this.#epoch;
+      if (mayHaveForgotten && this.#host.clock.now() < this.#epochSeenAt + DISCOVERY_FAILOVER_WAIT_MS)
+        throw new Wait(`${ledger.url} has failed over since the last seal, and may have forgotten a cluster that is running`);
       const { clusterId, initialBase, recovery } = identity;
       if (initialBase!.configuration.needsClusterLease === true)
         await remote(ledger.addHeartbeat(clusterId, { number: 1, term: 0, isLeased: true }));
@@ -414,6 +422,7 @@ class ClusterDiscovery {
       backup,
       store: this.#store,
       generation,
+      epoch: this.#epoch,
       recoversAutomatically: discovery.recoversAutomatically,
       run: run.catch(() => undefined),
       author: randomId(random),
@@ -536,8 +545,16 @@ class ClusterDiscovery {
   }
 
   #readNewest(ledger: Ledger): Promise<Generation | undefined> {
+    const read = ledger.bucket.readEpoch?.().then((epoch) => {
+      if (epoch !== this.#epoch) [this.#epoch, this.#epochSeenAt] = [epoch, this.#host.clock.now()];
+      return new Ledger(ledger.bucket, epoch).readNewest();
+    });
     // If the claim has succeeded, only this replica can seal that cluster.
-    return this.waits.watchRead(ledger.url, ledger.readNewest(), this.#mayHaveCluster ? undefined : this.#host.discovery.signal);
+    return this.waits.watchRead(
+      ledger.url,
+      read ?? ledger.readNewest(),
+      this.#mayHaveCluster ? undefined : this.#host.discovery.signal,
+    );
   }
 
   /** Like remote(), but rejects what only other settings can fix, unless the cluster may depend on this process by now. */

@@ -14,7 +14,7 @@ import type { NodeStatus } from "../../protocol/messages.ts";
 import type { EngineInternals } from "../engine-internals.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, LEADER_SILENCE_MS } from "../limits.ts";
 import { LeaderWatch } from "./leader-watch.ts";
-import { withoutSocketPaths, type Generation, type HeartbeatRecord, type Ledger, type MemberRun } from "./ledger.ts";
+import { withoutSocketPaths, type Generation, type HeartbeatRecord, Ledger, type MemberRun } from "./ledger.ts";
 import { isSuperseded } from "./run-claim.ts";
 import type { StoreVerifier } from "./store-verifier.ts";
 import { assert } from "../../core/assert.ts";
@@ -38,6 +38,8 @@ const SHARE = "confirm that the replicas share the discovery bucket";
 export interface LedgerAgentOptions {
   readonly ledger: Ledger;
   readonly generation: Generation;
+  /** The epoch in which the generation was read, if the bucket has epochs. */
+  readonly epoch: string | undefined;
   readonly recoversAutomatically: boolean;
   /** Resolves once this run of the member is the one in the ledger. Until then it may be a copy, and writes nothing. */
   readonly run: Promise<MemberRun | undefined>;
@@ -50,6 +52,8 @@ export interface LedgerAgentOptions {
 export class LedgerAgent {
   /** Changes if an operator records the cluster again in a bucket that was lost. */
   generation: Generation;
+  /** Bound to one epoch, and replaced when the bucket has failed over. */
+  ledger: Ledger;
   readonly #options: LedgerAgentOptions;
   readonly #internals: EngineInternals;
   readonly #clock: Clock;
@@ -70,10 +74,12 @@ export class LedgerAgent {
   #run: MemberRun | undefined;
   #hasLost = false;
   #checkAt: number;
+  #epochAt = 0;
 
   /** Starts at once, because a restarted member may need the ledger to become ready. */
   constructor(internals: EngineInternals, options: LedgerAgentOptions) {
     this.generation = options.generation;
+    this.ledger = new Ledger(options.ledger.bucket, options.epoch);
     this.#options = options;
     this.#internals = internals;
     this.#clock = internals.context.clock;
@@ -88,6 +94,7 @@ export class LedgerAgent {
     void this.#repeat("claim the tiebreaker", () => this.#claimTiebreaker());
     void this.#repeat("record a heartbeat", () => this.#recordHeartbeat());
     void this.#repeat("check the discovery bucket", () => this.#check());
+    if (this.ledger.epoch !== undefined) void this.#repeat("reach the discovery database", () => this.#checkEpoch());
   }
 
   /** Whether the node has been stopped because a claim names another replica. */
@@ -97,7 +104,7 @@ export class LedgerAgent {
 
   /** Stops the node if the bucket names another winner of a tiebreak that its log relies on. Rejects as the ledger does. */
   async checkWins(): Promise<void> {
-    const { ledger } = this.#options;
+    const { ledger } = this;
     const checks = (this.#status.ledgerRequests?.wins ?? []).map(async ({ tiebreaker, winner, revision }) => {
       const recorded = await ledger.readTiebreaker(this.generation.clusterId, tiebreaker);
       if (recorded === undefined || recorded === winner) return;
@@ -150,7 +157,7 @@ export class LedgerAgent {
     let unfinished = 0;
     while (!this.#isStopped) {
       if (unfinished >= LEDGER_ATTEMPTS_MAX) {
-        this.#setProblem(action, `${this.#options.ledger.url} does not respond`);
+        this.#setProblem(action, `${this.ledger.url} does not respond`);
         await wakeup.wait(LEDGER_RETRY_MS);
         continue;
       }
@@ -181,22 +188,48 @@ export class LedgerAgent {
   #claimTiebreaker(): number | Promise<void> {
     const tiebreak = this.#status.ledgerRequests?.tiebreak;
     if (tiebreak === undefined || this.#store?.isFlawed === true || this.#problems.has(SHARE)) return Number.POSITIVE_INFINITY;
-    return this.#options.ledger
-      .claimTiebreaker(this.generation.clusterId, tiebreak)
-      .then(() => this.#readWinner(tiebreak.tiebreaker));
+    return this.ledger.claimTiebreaker(this.generation.clusterId, tiebreak).then(() => this.#readWinner(tiebreak.tiebreaker));
   }
 
   /** A bucket that was emptied, or is not mounted, accepts a second winner. So one counts only if the ledger is still there afterward. */
   async #readWinner(tiebreaker: string): Promise<void> {
-    const { ledger } = this.#options;
+    const { ledger } = this;
     const winner = await ledger.readTiebreaker(this.generation.clusterId, tiebreaker);
     if (winner === undefined || !(await this.#isCurrent()) || !tiebreaker.startsWith(ledger.idOf(this.generation))) return;
+    // That check must have been made in the tiebreaker's epoch.
+    if (ledger !== this.ledger) return;
     // A mount may have returned just before that check.
     if ((await ledger.readTiebreaker(this.generation.clusterId, tiebreaker)) !== winner) return;
     if (this.#store?.isFlawed === true) return;
     this.#report({ kind: "tiebreak", tiebreaker, winner });
     const message = "the bucket has broken the tie between two voters; only the winner can continue alone";
     if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0) this.#internals.status.log("warn", message, { winner });
+  }
+
+  #checkEpoch(): number | Promise<void> {
+    const now = this.#clock.now();
+    if (now < this.#epochAt) return this.#epochAt - now;
+    this.#epochAt = now + DISCOVERY_POLL_MS_MAX;
+    return this.ledger.bucket.readEpoch!().then((epoch) => (epoch === this.ledger.epoch ? undefined : this.#bind(epoch)));
+  }
+
+  /**
+   * Restores the claims that a failover may have lost. The ledger's ID changes, so this member claims no earlier tiebreaker, and the
+   * leader proposes a new one. That needs the pair's old quorum: both voters, or the winner on the old server.
+   */
+  async #bind(epoch: string): Promise<void> {
+    const ledger = new Ledger(this.ledger.bucket, epoch);
+    const { number, clusterId, address, revision, nonce, recovery } = this.generation;
+    await ledger.claim(number, { clusterId, address, revision, nonce, recovery });
+    if (this.#run!.number > 0) await ledger.claimRun(this.#run!);
+    // This read rejects if the writes may have gone to another server.
+    await ledger.readClaim(number);
+    if (this.#isStopped || epoch === this.ledger.epoch) return;
+    [this.ledger, this.#heartbeat, this.#checkAt] = [ledger, undefined, 0];
+    const message = "the discovery database has failed over; a pair needs both voters until it has a new tiebreaker";
+    this.#internals.status.log("warn", message, { url: ledger.url });
+    this.#reportState();
+    for (const wakeup of this.#wakeups) wakeup.notify();
   }
 
   #recordHeartbeat(): number | Promise<void> {
@@ -298,7 +331,7 @@ export class LedgerAgent {
 
   /** A replica that uses a copy of the bucket would have a tiebreaker of its own, so both of a pair could win. */
   async #checkSharing(): Promise<void> {
-    const { ledger } = this.#options;
+    const { ledger } = this;
     const seen = this.#unconfirmed;
     // A check that fails is repeated sooner.
     if (seen === undefined || this.#clock.now() < seen.lookAt) return;
@@ -329,7 +362,7 @@ export class LedgerAgent {
 
   /** Returns false if the cluster or this run has a successor. Rejects like #verifyLedger(). */
   async #isCurrent(): Promise<boolean> {
-    const { ledger } = this.#options;
+    const { ledger } = this;
     assert(this.#run !== undefined, "a member relies on the ledger only once its run is recorded there");
     const [hasSuccessor, hasTwin, isRecorded] = await Promise.all([
       ledger.has(this.generation.number + 1, "claim"),
@@ -378,7 +411,7 @@ export class LedgerAgent {
 
   /** Returns false, and stops the node, if the generation names another cluster. Rejects if the bucket has no claim for it. */
   async #verifyLedger(): Promise<boolean> {
-    const { ledger } = this.#options;
+    const { ledger } = this;
     const { number, nonce, clusterId, revision, storedAtMs } = this.generation;
     const claim = await ledger.readClaim(number).catch((error: unknown) => {
       if (EngineError.is(error, "CORRUPT")) return undefined;
@@ -415,7 +448,7 @@ export class LedgerAgent {
   #reportState(): void {
     const { generation } = this;
     const [problem] = this.#problems.values();
-    this.#report({ kind: "state", ledgerId: this.#options.ledger.idOf(generation), problem, recovery: generation.recovery });
+    this.#report({ kind: "state", ledgerId: this.ledger.idOf(generation), problem, recovery: generation.recovery });
   }
 
   #report(report: LedgerReport): void {

@@ -71,6 +71,8 @@ interface GenerationSeal {
   readonly index: number;
   /** The wall-clock time at which the backup was complete. */
   readonly timeMs: number;
+  /** The bucket's epoch at that time, if it has one. */
+  readonly epoch?: string | undefined;
 }
 
 export interface Generation extends GenerationClaim {
@@ -78,6 +80,7 @@ export interface Generation extends GenerationClaim {
   readonly number: number;
   /** The log index of the cluster's seal, once its backup includes that. */
   readonly sealedIndex: number | undefined;
+  readonly sealedEpoch?: string | undefined;
   /** When the bucket stored the claim, if it says. A copy in another bucket usually has a later time. */
   readonly storedAtMs: number | undefined;
 }
@@ -88,9 +91,12 @@ const FORMAT_VERSION = 4;
 /** Every method rejects as the bucket does, or with CORRUPT or INCOMPATIBLE for an object that it cannot read. */
 export class Ledger {
   readonly bucket: Bucket;
+  /** If set, reading an entry rejects once the bucket has failed over (docs/decisions/166-keep-the-bucket-in-postgresql.md). */
+  readonly epoch: string | undefined;
 
-  constructor(bucket: Bucket) {
+  constructor(bucket: Bucket, epoch?: string) {
     this.bucket = bucket;
+    this.epoch = epoch;
   }
 
   get url(): string {
@@ -110,13 +116,14 @@ export class Ledger {
     if (number === 0) return undefined;
     const claim = { ...(await this.readClaim(number)), storedAtMs: claimStoredAtMs };
     if (newest.seal < number) return { ...claim, number, sealedIndex: undefined };
-    return { ...claim, number, sealedIndex: (await this.readSeal(number)).index };
+    const { index, epoch } = await this.readSeal(number);
+    return { ...claim, number, sealedIndex: index, sealedEpoch: epoch };
   }
 
   async readSeal(number: number): Promise<GenerationSeal> {
-    const { index, timeMs } = await this.#read(nameOf(number, "seal"));
+    const { index, timeMs, epoch } = await this.#read(nameOf(number, "seal"));
     if (!isCount(index) || !isCount(timeMs)) throw this.#corruptError(nameOf(number, "seal"));
-    return { index, timeMs };
+    return { index, timeMs, epoch: typeof epoch === "string" ? epoch : undefined };
   }
 
   async readClaim(number: number): Promise<GenerationClaim> {
@@ -127,9 +134,9 @@ export class Ledger {
     return { clusterId, address, revision, nonce, recovery: parseRecovery(recovery) };
   }
 
-  /** Returns an ID that replicas share only if they use the same claim in the same bucket. A directory may have several paths. */
+  /** Returns an ID that replicas share only if they use the same claim in the same bucket and epoch. A directory may have several paths. */
   idOf({ nonce }: GenerationClaim): string {
-    const location = this.url.startsWith("file:") ? "" : this.url;
+    const location = this.epoch ?? (this.url.startsWith("file:") ? "" : this.url);
     return nonce.slice(0, 8) + crc32(encodeJson({ location })).toString(16).padStart(8, "0");
   }
 
@@ -150,7 +157,8 @@ export class Ledger {
   }
 
   async seal(number: number, seal: GenerationSeal): Promise<void> {
-    await this.#create(nameOf(number, "seal"), seal);
+    const epoch = this.bucket.readEpoch && (await this.bucket.readEpoch());
+    await this.#create(nameOf(number, "seal"), { ...seal, epoch });
   }
 
   /** Only readTiebreaker() shows who won. */
@@ -266,7 +274,7 @@ export class Ledger {
   }
 
   async #readIfPresent(name: string): Promise<Readonly<Record<string, unknown>> | undefined> {
-    const bytes = await this.bucket.get(name);
+    const bytes = await this.bucket.get(name, this.epoch);
     if (bytes === undefined) return undefined;
     if (bytes.length > LEDGER_ENTRY_BYTES_MAX) throw this.#corruptError(name);
     const fields = decodeFields(bytes);

@@ -1,8 +1,6 @@
 /** Implements Engine.open with `discovery`, on the real clock, disk and buckets. */
 import type { Storage } from "../../storage/storage.ts";
-import { createCredentialsLoader, resolveBucketAddress } from "../../backup/buckets/bucket-environment.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
-import { openBucket } from "../../backup/buckets/open-bucket.ts";
 import type { Clock } from "../../host/clock.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
@@ -22,6 +20,9 @@ import { watchRegions } from "./region-watch.ts";
 import { type MemberOpening, openRejoiningEngine } from "./rejoining-port.ts";
 import type { Replica } from "./replica.ts";
 import { findUnsafeSettings } from "./unsafe-settings.ts";
+import { prepareBucket } from "../../backup/buckets/bucket-source.ts";
+import { invalidArgument } from "../../errors.ts";
+import type { StoreSource } from "../../client/backup-access.ts";
 
 type OpenMember = (node: ResolvedOptions["node"], opening?: MemberOpening) => Promise<EmbeddedEngine>;
 
@@ -56,15 +57,19 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
   const { unsafeNoFsync, waitForDirMs } = node;
   const [discovery, directory, location] = [options.discovery!, node.directory!, options.backup?.location];
   const [clock, random] = [createNodeClock(), createNodeRandom()];
-  const connect = (url: string): Bucket =>
-    openBucket(resolveBucketAddress(url), createCredentialsLoader(location?.credentials), clock);
+  const connect = async (source: StoreSource, argument: string): Promise<Bucket> =>
+    (await prepareBucket(source, argument, location?.credentials))(clock);
   const backup = location && {
-    bucket: connect(location.url),
+    bucket: await connect(location.url, "backup.url"),
     encryptionKey: location.encryptionKey,
     retentionMs: options.backup!.policy.retentionMs,
   };
-  const bucket = discovery.bucketUrl === undefined ? backup?.bucket : connect(discovery.bucketUrl);
-  const regions = bucket && watchRegions({ bucket, url: discovery.bucketUrl ?? location!.url, clock, log: settings.log });
+  const bucket = discovery.bucketUrl === undefined ? backup?.bucket : await connect(discovery.bucketUrl, "discovery");
+  // The leader could renew its lease on a new primary while a successor fences it on the old one.
+  if (discovery.recoversAutomatically && bucket!.readEpoch !== undefined)
+    throw invalidArgument("ifQuorumLost", `"recover" could run two clusters if ${bucket!.url} fails over; use "wait" or S3`);
+  const url = discovery.bucketUrl ?? location?.url;
+  const regions = typeof url === "string" ? watchRegions({ bucket: bucket!, url, clock, log: settings.log }) : undefined;
   const closeBuckets = (): void => [regions, bucket, backup?.bucket].forEach((each) => each?.close());
   const openStorage = async (): Promise<Storage> => {
     const { openDiskStorage } = await import("../../storage/thread/disk-storage.ts");

@@ -28,7 +28,7 @@ const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
 /** How long an uncaught exception may wait for the replica to hand over its vote or seal. The application runs on meanwhile. */
 const DISCOVERY_RESIGN_MS_MAX = 5_000;
 
-export interface ReplicaContext extends Pick<LedgerAgentOptions, "recoversAutomatically" | "run" | "author"> {
+export interface ReplicaContext extends Pick<LedgerAgentOptions, "epoch" | "recoversAutomatically" | "run" | "author"> {
   readonly node: NodeOptions;
   /** Undefined with DNS and no backup. */
   readonly ledger: Ledger | undefined;
@@ -265,7 +265,7 @@ export class Replica implements Departure {
     if (this.status.leader === undefined && (await ledger.has(number, "seal")))
       return this.#close("its cluster was sealed", this.onSucceeded);
     const { clusterId, members } = this.status;
-    const version = `${this.#agent!.generation.nonce} ${members.index}`;
+    const version = `${this.#agent!.generation.nonce} ${this.#agent!.ledger.epoch} ${members.index}`;
     if (!this.engine.isLeader() || version === this.#published) return;
     const current = members.members.map(({ peerAddress }) => peerAddress).filter((address) => address !== "");
     const published = await ledger.readAddresses(clusterId);

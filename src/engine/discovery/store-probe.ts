@@ -13,7 +13,7 @@ export const DISCOVERY_PROBE_ROUNDS = 8;
 const DISCOVERY_PROBE_HOLD_MS = 50;
 
 export interface StoreProbeOptions {
-  readonly bucket: Bucket;
+  readonly bucket: Omit<Bucket, "close">;
   readonly clock: Clock;
   readonly random: Random;
 }

@@ -46,6 +46,10 @@ test("invalid discovery options are rejected by name, without showing a password
   for (const [options, message] of [
     [{ discovery: "https://user:secret@example.com" }, /^(?!.*secret).*discovery.*dns:NAME/],
     [{ discovery: "s3://user:secret@bucket" }, /^(?!.*secret).*discovery.*credentials/],
+    [{ discovery: "postgres://user:1/secret@host/db" }, /^(?!.*secret).*discovery.*percent-encoded/],
+    [{ discovery: "postgres://user:secret" }, /^(?!.*secret).*discovery.*percent-encoded/],
+    [{ backup: { url: "password=secret host=db" } }, /^(?!.*secret).*backup\.url/],
+    [{ discovery: { url: "custom://store" } }, /discovery.*ObjectStore with url, create/],
     [{ discovery: "dns:app:99999" }, /discovery/],
     [{ discovery: 1 }, /discovery/],
     [{ join: ["a:1"] }, /cannot be combined with `join`/],

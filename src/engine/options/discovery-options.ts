@@ -1,6 +1,6 @@
 /** Validates the `discovery` option, and fills in the defaults that let every replica have the same options. */
 import { hostname, networkInterfaces, type NetworkInterfaceInfo } from "node:os";
-import { findBucketUrlProblem } from "../../backup/options.ts";
+import { findBucketProblem, isPortableBucket } from "../../backup/options.ts";
 import { describeValue } from "../../client/validation.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
@@ -10,6 +10,8 @@ import type { HostingPlatform } from "../../host/hosting-platform.ts";
 import { DISCOVERY_PEER_PORT } from "../limits.ts";
 import type { DefinedOptions } from "../../client/option-rules.ts";
 import type { EngineOptions } from "./engine-options.ts";
+import { isPostgresUrl } from "../../postgres/connection.ts";
+import type { StoreSource } from "../../client/backup-access.ts";
 
 /** How many of its machine's addresses a replica advertises per IP family. The list must fit in the name of a file. */
 const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;
@@ -18,7 +20,7 @@ const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
 
 export interface ResolvedDiscovery {
   /** Exactly one of the two is set. `dnsAddress` is "name:port". */
-  readonly bucketUrl: string | undefined;
+  readonly bucketUrl: StoreSource | undefined;
   readonly dnsAddress: string | undefined;
   readonly defaultName: string;
   readonly abandonCluster: string | undefined;
@@ -90,16 +92,19 @@ function checkCombination({ dataDir, bootstrap, join, ifWiped, store, peer }: Re
     throw invalidArgument("peer", `must be an object, got ${describeValue(peer)}`);
 }
 
-function parseDiscoveryUrl(url: string, port: number): Pick<ResolvedDiscovery, "bucketUrl" | "dnsAddress"> {
-  const isBucket = typeof url === "string" && /^(?:s3|file):/.test(url);
-  const problem = isBucket ? findBucketUrlProblem(url) : undefined;
+function parseDiscoveryUrl(url: StoreSource, port: number): Pick<ResolvedDiscovery, "bucketUrl" | "dnsAddress"> {
+  const isBucket = typeof url !== "string" || isPortableBucket(url) || isPostgresUrl(url);
+  const problem = isBucket ? findBucketProblem(url) : undefined;
   if (problem !== undefined) throw invalidArgument("discovery", problem);
   if (isBucket) return { bucketUrl: url, dnsAddress: undefined };
-  const [, name, givenPort = port] = (typeof url === "string" && /^dns:([\w.-]{1,253})(?::([1-9]\d*))?$/.exec(url)) || [];
+  const [, name, givenPort = port] = /^dns:([\w.-]{1,253})(?::([1-9]\d*))?$/.exec(url) ?? [];
   const dnsAddress = `${name}:${givenPort}`;
   // The value is not shown, because a URL of another scheme may contain a password.
   if (name === undefined || parseAddress(dnsAddress) === undefined)
-    throw invalidArgument("discovery", "must be s3://BUCKET/PREFIX, file:///DIRECTORY or dns:NAME[:PORT]");
+    throw invalidArgument(
+      "discovery",
+      "must be s3://BUCKET/PREFIX, postgres://HOST/DATABASE, file:///DIRECTORY or dns:NAME[:PORT]",
+    );
   return { bucketUrl: undefined, dnsAddress };
 }
 

@@ -5,6 +5,7 @@ import type { PeerTlsOptions } from "../certificates/peer-certificate.ts";
 import type { Consistency } from "../../protocol/public-types.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
 import type { LogRecord } from "../../client/settings.ts";
+import type { StoreSource } from "../../client/backup-access.ts";
 
 /** Where a node listens for other members, and how they authenticate. */
 export interface PeerOptions {
@@ -154,11 +155,12 @@ export interface EngineOptions {
    */
   readonly join?: readonly string[] | undefined;
   /**
-   * Lets identical replicas form one cluster: "s3://bucket/prefix", "file:///directory" or "dns:name[:port]". It
+   * Lets identical replicas form one cluster: "s3://bucket/prefix", "postgres://…", "file:///directory" or
+   * "dns:name[:port]", or a `pg` pool, a postgres.js instance or an ObjectStore, as in `backup.url`. It
    * replaces `bootstrap` and `join`. Engine.open then resolves only once this replica is ready, and close() leaves
    * the cluster. See docs/guides/discovery.md. Not available with "memory:" or a custom `store`.
    */
-  readonly discovery?: string | undefined;
+  readonly discovery?: StoreSource | undefined;
   /**
    * With `discovery`, the ID of a cluster that vanished without being sealed. If it stays unreachable, a new cluster
    * starts from the backup, and later writes are lost. It has no effect on other clusters. It also ends the wait for
@@ -170,6 +172,7 @@ export interface EngineOptions {
    * its only replica. "wait", the default, never loses an acknowledged write, and may need an operator. "recover" starts a
    * new cluster from the most recent copy on a replica or in the backup, and loses later writes. Survivors rejoin it, and
    * lose their leases. With this setting, the cluster stops serving when it cannot reach the bucket for 17 to 27 seconds. The leader's setting applies.
+   * "recover" is rejected if discovery uses PostgreSQL.
    */
   readonly ifQuorumLost?: "wait" | "recover" | undefined;
   /** With `discovery`, aborts the wait for a cluster, so that Engine.open rejects with ABORTED. It has no effect afterward. */

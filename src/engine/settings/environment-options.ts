@@ -71,9 +71,11 @@ function mergeVariables(
       const text = variables.get(source);
       if (text !== undefined) config.set(setting.name, { value: parseSettingValue(setting, text, source), source });
     }
-    if (typeof options.discovery === "string") config.set("discovery", { value: options.discovery, source: "options" });
+    // The option overrides this value later.
+    const present = { value: "option", source: "options" };
+    if (options.discovery !== undefined) config.set("discovery", present);
     // The other variables of these two groups require them.
-    if (typeof options.backup?.url === "string") config.set("backup-url", { value: options.backup.url, source: "options" });
+    if (options.backup?.url !== undefined) config.set("backup-url", present);
     if (options.audit?.to !== undefined) config.set("audit-log", { value: String(options.audit.to), source: "options" });
     const settings = new SettingsReader(config);
     return { merged: mergeSettings(options, settings), settings };

@@ -55,7 +55,7 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
   text(
     "discovery",
     "URL",
-    "Form a cluster with identical replicas through s3://BUCKET/PREFIX, file:///DIRECTORY or dns:NAME[:PORT]",
+    "Form a cluster with identical replicas through s3://BUCKET/PREFIX, postgres://HOST/DATABASE, file:///DIRECTORY or dns:NAME[:PORT]",
   ),
   choice(
     "if-quorum-lost",
@@ -146,7 +146,11 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     "Certificate revocation list (PEM or DER) for peer certificates. Reloaded in the same way as certificates",
   ),
   flag("insecure", "Suppress the warning about listeners without TLS that are reachable from other machines"),
-  text("backup-url", "URL", "Back up continuously to s3://BUCKET/PREFIX or file:///DIRECTORY. Set it on every member"),
+  text(
+    "backup-url",
+    "URL",
+    "Back up continuously to s3://BUCKET/PREFIX, postgres://HOST/DATABASE or file:///DIRECTORY. Set it on every member",
+  ),
   file("backup-encryption-key-file", "Random secret of at least 32 characters that encrypts the backup"),
   secret("backup-encryption-key", "The contents of backup-encryption-key-file"),
   duration("backup-interval", "Time between backup increments while there are writes. Default: 2s"),

@@ -1,0 +1,180 @@
+/** Discovery and backup on real PostgreSQL servers that fail over. `npm run chaos -- --pair --postgres` adds load and other faults. */
+import assert from "node:assert/strict";
+import path from "node:path";
+import { describe, test, type TestContext } from "node:test";
+import { Engine } from "d-engine";
+import { run } from "../../src/cli/test/run-cli.ts";
+import { until } from "../../src/host/test/until.ts";
+import { createPostgresStore } from "../../src/postgres.ts";
+import { MemoryStore } from "../support/memory-store.ts";
+import { PostgresProxy } from "../support/postgres-proxy.ts";
+import { Replicas, untilRedundant } from "../support/postgres-replicas.ts";
+import { POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+async function createDeployment(context: TestContext) {
+  const replicas = new Replicas(context);
+  const keep = <T extends { close(): unknown }>(resource: T): T => (context.after(() => resource.close()), resource);
+  const primary = keep(await PostgresServer.start());
+  const routes = [keep(await PostgresProxy.start(primary)), keep(await PostgresProxy.start(primary))] as const;
+  /** Returns a second primary that gets none of the later writes. */
+  const fork = async (): Promise<PostgresServer> => {
+    const standby = keep(await primary.startStandby());
+    await standby.stopReplication();
+    await standby.promote();
+    return standby;
+  };
+  const openPair = async (): Promise<readonly [Engine, Engine]> => {
+    const pair = await Promise.all([replicas.open(routes[0].url), replicas.open(routes[1].url)]);
+    await untilRedundant(...pair);
+    return pair;
+  };
+  return { replicas, primary, routes, keep, fork, openPair };
+}
+
+const REBOUND = /discovery database has failed over/;
+const restore = (url: string) =>
+  Engine.restore({ from: { url }, dataDir: path.join(temporaryDirectory(), "data"), dryRun: true });
+
+describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
+  test("a promoted standby that has forgotten the winner of a pair accepts no second one", async (context) => {
+    const { replicas, routes, fork, openPair } = await createDeployment(context);
+    const [a, b] = await openPair();
+    const promoted = await fork();
+    routes[1].switchTo(promoted);
+    replicas.setPartitioned(true);
+    await a.put("won", "1");
+    await until(() => replicas.countLogs(REBOUND) === 1);
+    await assert.rejects(b.put("lost", "1", { timeoutMs: 6_000 }));
+    routes[0].switchTo(promoted);
+    replicas.setPartitioned(false);
+    assert.equal((await b.get("won"))?.text(), "1");
+  });
+
+  test("a healthy pair writes while the database is down, and can fail over again after a promotion", async (context) => {
+    const { replicas, primary, routes, fork, openPair } = await createDeployment(context);
+    const [a, b] = await openPair();
+    const promoted = await fork();
+    await primary.kill();
+    await b.put("k", "1");
+    for (const route of routes) route.switchTo(promoted);
+    await until(() => replicas.countLogs(REBOUND) === 2);
+    await b.put("k", "2");
+    await untilRedundant(a, b);
+    await a.close({ leave: false });
+    await b.put("k", "3");
+  });
+
+  test("a crash of the database is no failover, so a survivor continues when it is back", async (context) => {
+    const { replicas, primary, openPair } = await createDeployment(context);
+    const [a, b] = await openPair();
+    await primary.kill();
+    await a.close({ leave: false });
+    await primary.start();
+    await b.put("k", "1");
+    assert.equal(replicas.countLogs(REBOUND), 0);
+  });
+
+  test("a cluster that a failover has forgotten records itself and its backup again, before a new replica starts another", async (context) => {
+    const { replicas, primary, routes, fork } = await createDeployment(context);
+    await (await replicas.open(primary.url)).close();
+    const promoted = await fork();
+    const running = await replicas.open(routes[0].url);
+    await running.put("k", "1");
+    const newcomer = replicas.open(promoted.url);
+    await until(() => replicas.countLogs(/may have forgotten a cluster/) > 0);
+    routes[0].switchTo(promoted);
+    assert.equal((await newcomer).clusterId, running.clusterId);
+    const { revision } = await running.put("k", "2");
+    await until(async () => (await restore(promoted.url).catch(() => undefined))?.source.revision === revision);
+  });
+
+  test("the backup replaces the increments that a failover has lost at once", async (context) => {
+    const { replicas, primary, routes, fork } = await createDeployment(context);
+    const engine = await replicas.open(routes[0].url, { backup: { url: routes[0].url, intervalMs: 10 } });
+    const countObjects = async (): Promise<number> => (await primary.query("SELECT FROM d_engine_objects")).length;
+    // The checks in rotation would need many more increments to reach the gap.
+    while ((await countObjects()) < 100) await engine.put("k", "0");
+    const promoted = await fork();
+    const lost = await engine.put("k", "1");
+    await until(async () => (await restore(primary.url)).source.revision === lost.revision);
+    routes[0].switchTo(promoted);
+    const { revision } = await engine.put("k", "2");
+    await until(async () => (await restore(promoted.url).catch(() => undefined))?.source.revision === revision);
+  });
+
+  test("each promoted standby and each restored table has its own epoch, also on the same timeline", async (context) => {
+    const { primary, keep, fork } = await createDeployment(context);
+    const readEpoch = ({ url }: PostgresServer) => keep(createPostgresStore(url)).readEpoch!();
+    const epochs = [await readEpoch(primary), await readEpoch(await fork()), await readEpoch(await fork())];
+    await primary.query(`ALTER TABLE d_engine_objects RENAME TO dumped; CREATE TABLE d_engine_objects (LIKE dumped INCLUDING ALL);
+      INSERT INTO d_engine_objects TABLE dumped`);
+    assert.equal(new Set([...epochs, await readEpoch(primary)]).size, 4);
+  });
+
+  test("a standby, a wrong password and automatic recovery are rejected, and a limited role gets the SQL that it needs", async (context) => {
+    const { replicas, primary, keep } = await createDeployment(context);
+    await primary.query(`CREATE ROLE app LOGIN PASSWORD '${POSTGRES_PASSWORD}'`);
+    const standby = keep(await primary.startStandby());
+    const asStandby = { code: "PERMISSION_DENIED", message: /is a standby.*use the address of the primary/ };
+    await assert.rejects(replicas.open(standby.url), asStandby);
+    await assert.rejects(replicas.open(primary.url.replace("@", "x@")), { code: "PERMISSION_DENIED", message: /password auth/ });
+    await assert.rejects(replicas.open(primary.url, { ifQuorumLost: "recover" }), {
+      code: "INVALID_ARGUMENT",
+      message: /two clusters/,
+    });
+    const url = postgresUrl(primary.port, { user: "app" });
+    const message = await replicas.open(url).then(() => "", String);
+    await primary.query(/CREATE TABLE.*TO app;/.exec(message)![0]);
+    await (await replicas.open(url)).close();
+    await standby.catchUp(primary);
+    await assert.rejects(replicas.open(standby.url), asStandby);
+    await assert.rejects(restore(standby.url), asStandby);
+  });
+
+  test("retention keeps the table bounded, and prefixes separate deployments", async (context) => {
+    const { replicas, primary } = await createDeployment(context);
+    const url = `${primary.url}?prefix=staging`;
+    const other = await replicas.open(primary.url);
+    const engine = await replicas.open(url, { backup: { url, intervalMs: 10, baseIntervalMs: 200, retentionMs: 0 } });
+    assert.notEqual(engine.clusterId, other.clusterId);
+    const seen = new Set<string>();
+    const readNames = () => primary.query<{ name: string }>("SELECT name FROM d_engine_objects WHERE prefix = 'staging'");
+    await until(async () => {
+      await engine.put("k", "v");
+      const rows = await readNames();
+      for (const { name } of rows) seen.add(name);
+      return seen.size > 100 && rows.length < 30;
+    });
+  });
+
+  test("the CLI takes the URL, and never prints its password", async (context) => {
+    const { replicas, primary } = await createDeployment(context);
+    const engine = await replicas.open(primary.url);
+    await engine.put("k", "1");
+    await engine.close();
+    const dataDir = path.join(temporaryDirectory(), "data");
+    for (const [args, expected] of [
+      [["backup", "list", primary.url], new RegExp(engine.clusterId)],
+      [["backup", "list", `${primary.url}?prefix=empty`], /has no restorable backup/],
+      [["backup", "list", postgresUrl(1)], /ECONNREFUSED/],
+      [["backup", "list", primary.url.replace("@", "/x@")], /percent-encoded/],
+      [["backup", "verify", primary.url], /verified/],
+      [["snapshot", "restore", primary.url, "--data-dir", dataDir], /restored 1 keys/],
+      [["snapshot", "status", primary.url], /failed to read/],
+      [["config", "print", "--backup-url", primary.url], /backup-url: postgres:\/\/test:\*\*\*@/],
+    ] as const) {
+      const { stdout, stderr } = await run(args);
+      assert.match(stdout + stderr, expected);
+      assert.ok(!(stdout + stderr).includes(POSTGRES_PASSWORD), stdout + stderr);
+    }
+  });
+});
+
+test("replicas form a cluster and scale to zero through the application's own store", async (context) => {
+  const [replicas, store] = [new Replicas(context), new MemoryStore()];
+  const pair = await Promise.all([replicas.open(store), replicas.open(store, { thread: "inline" })]);
+  await pair[0].put("k", "1");
+  await Promise.all(pair.map((engine) => engine.close()));
+  assert.equal((await (await replicas.open(store)).get("k"))?.text(), "1");
+});
