@@ -97,6 +97,17 @@ const CONFIGURATIONS: readonly Configuration[] = [
     },
   },
   {
+    name: "late claims in a database that fails over",
+    model: "pair.pml",
+    flags: "MEMBERS=2 VOTERS=3 TERMS=2 ENTRIES=4 WRITES=0 CHANGES=1 PROMOTION",
+    mutants: {
+      UNBOUND_TIMELINE: "a tiebreaker is not bound to the timeline",
+      EPOCH_READ_SEPARATELY: "the winner and the timeline are read in separate statements",
+      REBIND_WITHOUT_JOINT: "a leader binds the pair to the new timeline without its old quorum",
+    },
+    reachable: { REACH_NEW_LEDGER: "a member wins on the new timeline" },
+  },
+  {
     name: "the lease in the bucket",
     model: "heartbeat.pml",
     flags: "TERMS=3",

@@ -67,11 +67,13 @@
  *   CLAIMS          claiming, reading the winner and checking the ledger are separate steps
  *   EMPTIED_BUCKET  the bucket is emptied once, and may be registered again under a new identity
  *   OTHER_BUCKET    any member may use a second bucket, which has a ledger of its own
+ *   PROMOTION       the bucket is a database (decision 166). Its standby receives claims late or never, and is promoted
+ *                   at any time. The old primary keeps accepting claims, and each request may reach either server
  *
  * The bucket must lose its ledger no later than a tiebreaker, and must not accept a claim while it is
  * not mounted. LEDGER_DELETED_LAST and REMOUNT show that the ledger check cannot replace these assumptions.
  */
-#if defined(EMPTIED_BUCKET) || defined(OTHER_BUCKET)
+#if defined(EMPTIED_BUCKET) || defined(OTHER_BUCKET) || defined(PROMOTION)
 #define CLAIMS
 #endif
 
@@ -132,7 +134,7 @@ byte promised;
 bool isLeaseConfirmed;
 
 #ifdef CLAIMS
-/* The identities of ledgers. The second one is that of the other bucket, or of the new registration. */
+/* The identities of ledgers. The second one is that of the other bucket, the new registration or the new epoch. */
 #define NO_LEDGER 0
 #define FIRST_LEDGER 1
 #define SECOND_LEDGER 2
@@ -435,6 +437,9 @@ active [MEMBERS] proctype member() provided (HAS(everVoters, _pid)) {
         d_step {
           if
           :: choice == voters[CURRENT] && SIZE(choice) != 2
+#ifdef REBIND_WITHOUT_JOINT
+          :: choice == voters[CURRENT] && namedLedger[changes + 1] != namedLedger[CURRENT] -> appendChange(choice, 0)
+#endif
 #ifdef RENEW_WITHOUT_JOINT
           :: choice == voters[CURRENT] && winners[CURRENT] != 0 -> appendChange(choice, 0)
 #endif
@@ -479,7 +484,7 @@ active [MEMBERS] proctype member() provided (HAS(everVoters, _pid)) {
 #define IS_LEDGER_VALID true
 #elif defined(UNBOUND_NAME)
 #define IS_LEDGER_VALID (ledger[b] != NO_LEDGER)
-#elif defined(REMOUNT)
+#elif defined(REMOUNT) || defined(EPOCH_READ_SEPARATELY)
 /* The object is read in one place, and the ledger in another. */
 #define IS_LEDGER_VALID (ledger[0] == namedLedger[change] || ledger[1] == namedLedger[change])
 #else
@@ -489,8 +494,14 @@ active [MEMBERS] proctype member() provided (HAS(everVoters, _pid)) {
 inline chooseClaim() {
   select (change : 0 .. CHANGES);
   select (m : 0 .. 2);
-#ifdef OTHER_BUCKET
+#if defined(OTHER_BUCKET)
   select (b : 0 .. 1)
+#elif defined(PROMOTION)
+  /* A standby rejects every request. */
+  if
+  :: b = 0
+  :: ledger[1] != NO_LEDGER -> b = 1
+  fi
 #endif
 }
 
@@ -526,6 +537,19 @@ active proctype bucket() provided (everVoters != 0) {
       skip
     }
   :: d_step { ledger[0] == NO_LEDGER -> ledger[0] = SECOND_LEDGER }
+#endif
+#ifdef PROMOTION
+  :: d_step {
+      ledger[1] == NO_LEDGER ->
+      for (i : 0 .. CHANGES) { OBJECT(1, i) = OBJECT(0, i) }
+      skip
+    }
+#ifdef UNBOUND_TIMELINE
+  /* The standby has the generation's claim, and so the same identity. */
+  :: d_step { ledger[1] == NO_LEDGER -> ledger[1] = FIRST_LEDGER }
+#else
+  :: d_step { ledger[1] == NO_LEDGER -> ledger[1] = SECOND_LEDGER }
+#endif
 #endif
   od
 }

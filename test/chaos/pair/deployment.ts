@@ -6,13 +6,13 @@ import { CheckFailure, isWrite } from "../../simulation/checkers/history.ts";
 import { LOADING_MS_MAX, REJOIN_MS_MAX, SERVICE_MS_MAX, TICK_MS } from "./limits.ts";
 import { contendForLock, runCalls } from "./load.ts";
 import { createFacts, lastRedundantAt, type Facts } from "./oracle.ts";
-import { RegionalBucket } from "./regional-bucket.ts";
+import type { RoundStore } from "./regional-bucket.ts";
 import { Replica, type Boot, type ReplicaContext } from "./replica.ts";
 
 export class Deployment implements ReplicaContext {
   readonly directory: string;
   readonly facts: Facts = createFacts();
-  readonly bucket: RegionalBucket = new RegionalBucket();
+  readonly bucket: RoundStore;
   /** Two, and for a while a twin. */
   replicas: readonly Replica[] = [];
   /** How long each wait for an acknowledged write took. */
@@ -24,7 +24,8 @@ export class Deployment implements ReplicaContext {
   #isLoadStopped = false;
   #isClosed = false;
 
-  constructor(directory: string) {
+  constructor(directory: string, bucket: RoundStore) {
+    this.bucket = bucket;
     this.directory = directory;
   }
 
@@ -119,6 +120,7 @@ export class Deployment implements ReplicaContext {
     this.#isClosed = this.#isLoadStopped = true;
     clearInterval(this.#timer);
     await Promise.all(this.#all.map((replica) => replica.retire()));
+    await this.bucket.close?.();
   }
 
   #probe(): void {

@@ -7,6 +7,8 @@ import type { Deployment } from "./deployment.ts";
 import { LONG_FAULT_MS, REJOIN_MS_MAX, SERVICE_MS_MAX, SETTLE_MS, STAND_DOWN_MS_MAX } from "./limits.ts";
 import type { Replica } from "./replica.ts";
 import type { Blockage, Fault, FaultKind, Target } from "./schedule.ts";
+import type { PostgresStore } from "./postgres-store.ts";
+import type { RegionalBucket } from "./regional-bucket.ts";
 
 type FaultOf<Kind extends FaultKind> = Fault & { readonly kind: Kind };
 
@@ -65,7 +67,13 @@ export class FaultInjector {
         return deployment.during(0, () => this.#regionalStart(fault));
       case "regionalPartition":
         return deployment.during(SETTLE_MS, () => this.#regionalPartition(fault));
+      case "promotion":
+        return deployment.during(SETTLE_MS, () => this.#promotion(fault));
     }
+  }
+
+  get #regions(): RegionalBucket {
+    return this.#deployment.bucket as RegionalBucket;
   }
 
   #otherThan(target: Target): Replica {
@@ -109,7 +117,7 @@ export class FaultInjector {
     const replicas = target === "both" ? this.#deployment.replicas : [this.#roles[target]];
     const set = (fault: typeof mode | undefined): void => {
       this.#deployment.log(`the bucket is ${fault ?? "back"} for ${replicas.map(({ name }) => name).join(" and ")}`);
-      for (const { bucket } of replicas) bucket.s3.fault = fault;
+      for (const { bucket } of replicas) bucket.setFault(fault);
     };
     return this.#deployment.during(0, async () => {
       set(mode);
@@ -150,7 +158,7 @@ export class FaultInjector {
     });
     await deployment.expectRedundancy();
     // If the restart has spent a tiebreaker, the loss of its winner is the harder case.
-    const winner = deployment.bucket.ledger.tiebreakers.findLast(({ sentAt }) => sentAt > stoppedAt)?.winner;
+    const winner = (await deployment.bucket.readLedger()).tiebreakers.findLast(({ sentAt }) => sentAt > stoppedAt)?.winner;
     const victim = deployment.replicas.find(({ boot }) => boot?.health?.memberId === winner) ?? this.#roles[target];
     await deployment.during(0, () => victim.crash("emptyDisk", 0));
   }
@@ -237,8 +245,50 @@ export class FaultInjector {
       throw new CheckFailure("identity", `${replica.name} has not kept its files in abandoned-${formerId}`);
   }
 
+  async #promotion({ target, situation, lagMs }: FaultOf<"promotion">): Promise<void> {
+    const deployment = this.#deployment;
+    const store = deployment.bucket as PostgresStore;
+    const [chosen, other] = [this.#roles[target], this.#otherThan(target)];
+    const [deposed, promoted] = [store.primary, await store.startStaleStandby()];
+    await sleep(lagMs);
+    await promoted.promote();
+    const promotedAt = performance.now();
+    const route = (replica: Replica): void => {
+      deployment.log(`${replica.name} now reaches the promoted standby`);
+      store.route(replica.bucket, promoted);
+    };
+    if (situation === "split" || situation === "afterWin") {
+      if (situation === "split") route(other);
+      else other.bucket.setFault("unreachable");
+      await this.#block(deployment.replicas, "held", async () => {
+        await deployment.expectService(chosen);
+        if (situation === "afterWin") {
+          await deposed.kill();
+          other.bucket.setFault(undefined);
+          deployment.replicas.forEach(route);
+        }
+        await this.#last(LONG_FAULT_MS, chosen);
+      });
+    }
+    store.primary = promoted;
+    deployment.replicas.forEach(route);
+    await Promise.all([deposed.kill(), situation === "kill" ? chosen.crash("newAddress", lagMs) : undefined]);
+    await deployment.expectRedundancy();
+    // Until they have noticed, the replicas count on the old tiebreaker.
+    const hasNoticed = ({ boot }: Replica): boolean =>
+      boot !== undefined &&
+      (boot.startedAt > promotedAt || boot.logLines.some((line) => line.includes("database has failed over")));
+    await deployment.expect("both replicas notice the promotion", REJOIN_MS_MAX, () => deployment.replicas.every(hasNoticed));
+    const able = new Set<Replica>();
+    await deployment.expect("the pair has a new tiebreaker", REJOIN_MS_MAX, () => {
+      for (const replica of deployment.replicas)
+        void replica.boot?.attempt<boolean>({ kind: "canFailOver" }).then((can) => can === true && able.add(replica));
+      return able.size === deployment.replicas.length;
+    });
+  }
+
   async #regionalStart({ lagMs }: FaultOf<"regionalStart">): Promise<void> {
-    const { bucket, replicas } = this.#deployment;
+    const [bucket, { replicas }] = [this.#regions, this.#deployment];
     bucket.split();
     for (const replica of replicas) replica.start("newAddress");
     await this.#deployment.expect("each region has a cluster", REJOIN_MS_MAX, () => replicas.every(isReady));
@@ -247,7 +297,7 @@ export class FaultInjector {
   }
 
   async #regionalPartition({ blockage, lagMs, heals }: FaultOf<"regionalPartition">): Promise<void> {
-    const { bucket, replicas } = this.#deployment;
+    const [bucket, { replicas }] = [this.#regions, this.#deployment];
     const healIf = (moment: typeof heals): void => (heals === moment ? this.#setBlockage(replicas, undefined) : undefined);
     bucket.split();
     this.#setBlockage(replicas, blockage);
@@ -263,12 +313,12 @@ export class FaultInjector {
   /** The replica whose claim is overwritten must fail, say what it alone has, and join the winner after its restart. */
   async #converge(onMoment: (moment: "atConvergence" | "afterStandDown") => void): Promise<void> {
     const deployment = this.#deployment;
-    const claim = deployment.bucket.losingClaim!;
+    const claim = this.#regions.losingClaim!;
     const loser = deployment.replicas.find(({ region }) => region === claim.region)!;
     const boot = loser.bootAt(claim.at);
     const { memberId } = boot.health!;
     deployment.log(`the bucket converges, and ${boot.name} loses`);
-    deployment.bucket.converge();
+    this.#regions.converge();
     deployment.facts.losers.push({ node: boot.name, claimedAt: claim.at, convergedAt: performance.now() });
     onMoment("atConvergence");
     await deployment.expect(`the loser ${boot.name} has failed`, STAND_DOWN_MS_MAX, () => boot.health!.state === "failed");

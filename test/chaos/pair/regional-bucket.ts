@@ -2,7 +2,7 @@
  * A bucket with two regions. They are consistent until split(). From then on each checks conditions against its own
  * objects only, until converge() lets the last writer of each object win.
  */
-import { startMemoryS3, type MemoryS3 } from "../../support/memory-s3.ts";
+import { startMemoryS3 } from "../../support/memory-s3.ts";
 import { BUCKET_DELAY_MS } from "./limits.ts";
 import type { Ledger } from "./oracle.ts";
 
@@ -18,9 +18,18 @@ interface Write {
 
 /** One replica's way to the bucket. */
 export interface BucketEndpoint {
-  readonly s3: MemoryS3;
+  readonly url: string;
   /** Delays a request until the result resolves. */
   hold: ((isClaim: boolean) => Promise<void> | undefined) | undefined;
+  setFault(fault: "slow" | "unreachable" | undefined): void;
+  close(): void;
+}
+
+/** Where a round keeps its ledger and its backup. */
+export interface RoundStore {
+  openEndpoint(region: number): Promise<BucketEndpoint>;
+  readLedger(): Promise<Ledger>;
+  close?(): Promise<void>;
 }
 
 const TIEBREAKER = /^discovery\/tiebreakers\//;
@@ -53,7 +62,7 @@ class Region extends Map<string, Body> {
   }
 }
 
-export class RegionalBucket {
+export class RegionalBucket implements RoundStore {
   readonly #regions = [0, 1].map(
     (region) => new Region((name, body) => this.#write({ region, name, body, at: performance.now() })),
   );
@@ -63,7 +72,12 @@ export class RegionalBucket {
 
   async openEndpoint(region: number): Promise<BucketEndpoint> {
     const s3 = await startMemoryS3(this.#regions[region]);
-    const endpoint: BucketEndpoint = { s3, hold: undefined };
+    const endpoint: BucketEndpoint = {
+      url: s3.url,
+      hold: undefined,
+      setFault: (fault) => (s3.fault = fault),
+      close: () => s3.close(),
+    };
     s3.delayMs = BUCKET_DELAY_MS;
     s3.onRequest = (method, name, body) => {
       this.#sentAt.set(body, performance.now());
@@ -72,7 +86,7 @@ export class RegionalBucket {
     return endpoint;
   }
 
-  get ledger(): Ledger {
+  async readLedger(): Promise<Ledger> {
     const find = (pattern: RegExp) => [...this.#regions[0]!].filter(([name]) => pattern.test(name));
     return {
       tiebreakers: find(TIEBREAKER).map(([name, body]) => {

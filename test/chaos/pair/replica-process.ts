@@ -15,7 +15,7 @@ export type ReplicaCommand =
   | { readonly kind: "changes"; readonly through: number }
   | { readonly kind: "lock"; readonly name: string }
   /** "stop" closes without leaving the cluster. */
-  | { readonly kind: "health" | "isHeld" | "unlock" | "stop" };
+  | { readonly kind: "health" | "canFailOver" | "isHeld" | "unlock" | "stop" };
 
 let lock: Lock | undefined;
 const engine = await serveCommands(
@@ -38,6 +38,8 @@ async function execute(command: ReplicaCommand | CommonCommand): Promise<unknown
       const { live, ready } = engine.health();
       return { live, ready, state: engine.state.kind, memberId: engine.memberId, isLeader: engine.isLeader() } satisfies Health;
     }
+    case "canFailOver":
+      return /^d_engine_failures_tolerated 1$/m.test(await engine.metrics());
     case "lock":
       lock = await engine.lock(command.name, { ttlMs: LOCK_TTL_MS });
       return lock.token;

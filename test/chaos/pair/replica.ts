@@ -176,7 +176,7 @@ export class Replica {
     this.#isRetired = true;
     const killed = this.kill();
     this.proxy.close();
-    this.bucket.s3.close();
+    this.bucket.close();
     return killed;
   }
 
@@ -194,7 +194,7 @@ export class Replica {
       this.#peer = { advertise: `127.0.0.1:${ports[0]}`, listen: `127.0.0.1:${ports[1]}`, joinKey: "0f".repeat(32) };
       this.proxy.moveTo(ports[0]!, ports[1]!);
     }
-    const { url } = this.bucket.s3;
+    const { url } = this.bucket;
     const options: EngineOptions = { dataDir: this.disk, discovery: url, backup: { url }, peer: this.#peer };
     const logLines: string[] = [];
     const child = new NodeProcess<ReplicaCommand>(`${this.name}#${this.#boots.length + 1}`, {

@@ -10,10 +10,14 @@ import { Deployment } from "./deployment.ts";
 import { FaultInjector } from "./faults.ts";
 import { OPERATOR_DELAY_MS, REJOIN_MS_MAX } from "./limits.ts";
 import { checkData, checkLock, checkReadiness, EXCEPTIONS, findException, lastRedundantAt, type Exception } from "./oracle.ts";
-import { describeStep, drawSchedule, OPENING_KINDS, type Step } from "./schedule.ts";
+import { describeStep, drawSchedule, OPENING_KINDS, type Step, type StoreKind } from "./schedule.ts";
+import { PostgresStore } from "./postgres-store.ts";
+import { RegionalBucket } from "./regional-bucket.ts";
+import { PostgresServer } from "../../support/postgres.ts";
 
 export interface RoundResult {
   readonly seed: number;
+  readonly store: StoreKind;
   readonly steps: readonly Step[];
   readonly violations: readonly string[];
   /** Has the disks, the log and the recorded facts. It is kept only after a violation. */
@@ -29,11 +33,12 @@ export interface RoundResult {
 }
 
 /** Reports a violation in its result, and does not reject. */
-export async function runRound(seed: number): Promise<RoundResult> {
+export async function runRound(seed: number, store: StoreKind = "s3"): Promise<RoundResult> {
   const startedAt = performance.now();
-  const steps = drawSchedule(seed);
+  const steps = drawSchedule(seed, store);
   const directory = mkdtempSync(path.join(tmpdir(), `d-engine-pair-${seed}-`));
-  const deployment = new Deployment(directory);
+  const bucket = store === "s3" ? new RegionalBucket() : new PostgresStore(await PostgresServer.start());
+  const deployment = new Deployment(directory, bucket);
   const { facts } = deployment;
   const removeDirectory = (): void => rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
   const onExit = (): void => {
@@ -66,13 +71,24 @@ export async function runRound(seed: number): Promise<RoundResult> {
   });
   await check(() => checkLock(facts));
   await check(() => checkReadiness(facts));
+  const ledger = await bucket.readLedger().catch(() => undefined); // A violation may have left the database down.
   await deployment.close();
   process.off("exit", onExit);
   if (violations.length === 0) removeDirectory();
-  else writeFileSync(path.join(directory, "facts.json"), JSON.stringify({ ...facts, ...deployment.bucket.ledger }));
+  else writeFileSync(path.join(directory, "facts.json"), JSON.stringify({ ...facts, ...ledger }));
   const { restarts, serviceMs } = deployment;
   const counts = { operations: facts.operations.length, holds: facts.holds.length, restarts };
-  return { seed, steps, violations, directory, exceptions, ...counts, serviceMs, durationMs: performance.now() - startedAt };
+  return {
+    seed,
+    store,
+    steps,
+    violations,
+    directory,
+    exceptions,
+    ...counts,
+    serviceMs,
+    durationMs: performance.now() - startedAt,
+  };
 }
 
 async function runStep(deployment: Deployment, step: Step): Promise<void> {
@@ -87,7 +103,7 @@ async function recover(deployment: Deployment): Promise<Exception | undefined> {
   const { facts, bucket, replicas } = deployment;
   let since = performance.now();
   const isServing = await deployment.poll(OPERATOR_DELAY_MS, () => deployment.hasServed(since));
-  const exception = isServing ? undefined : findException(facts, bucket.ledger);
+  const exception = isServing ? undefined : findException(facts, await bucket.readLedger());
   if (exception !== undefined) {
     deployment.log(`the operator steps in, because ${EXCEPTIONS[exception]}`);
     const redundantAt = lastRedundantAt(facts);

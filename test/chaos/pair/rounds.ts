@@ -3,7 +3,8 @@ import { parseArgs } from "node:util";
 import { quantile } from "../soak/soak-checks.ts";
 import { EXCEPTIONS, type Exception } from "./oracle.ts";
 import { runRound, type RoundResult } from "./round.ts";
-import { describeStep, drawSchedule, FAULT_KINDS, faultsOf, type Step } from "./schedule.ts";
+import { describeStep, drawSchedule, FAULT_KINDS, faultsOf, faultKindsOf, type Step, type StoreKind } from "./schedule.ts";
+import { WITHOUT_POSTGRES } from "../../support/postgres.ts";
 
 const USAGE = `usage: npm run chaos -- --pair [OPTIONS]
 
@@ -16,10 +17,13 @@ acknowledged writes, reads, fencing tokens, readiness and the return to service.
   --seed S      first seed (default: random); the next round uses S + 1. The seed
                 determines the faults, their durations and their targets
   --fault KIND  skip the seeds that lack this fault
+  --postgres    use a real PostgreSQL server, and promote a standby in each round.
+                Requires scripts/install-peers.sh postgres
   --help        print this help
 
 Faults:
   ${FAULT_KINDS.join("\n  ")}
+  promotion (only with --postgres, which lacks the regional faults)
 
 Exit status:
   0    all guarantees held
@@ -32,11 +36,14 @@ const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`;
 const hasFault = (steps: readonly Step[], kind: string): boolean => faultsOf(steps).some((fault) => fault.kind === kind);
 
 /** Returns undefined for --help. Throws a TypeError or RangeError with a user-facing message. */
-function parseArguments(args: readonly string[]): { readonly seeds: readonly number[]; readonly parallel: number } | undefined {
+function parseArguments(
+  args: readonly string[],
+): { readonly seeds: readonly number[]; readonly parallel: number; readonly store: StoreKind } | undefined {
   const { values } = parseArgs({
     args: [...args],
     options: {
       pair: { type: "boolean" },
+      postgres: { type: "boolean", default: false },
       rounds: { type: "string", default: "8" },
       parallel: { type: "string", default: "4" },
       seed: { type: "string", default: String(1 + Math.floor(Math.random() * 1e6)) },
@@ -50,14 +57,26 @@ function parseArguments(args: readonly string[]): { readonly seeds: readonly num
     return Number(values[name]);
   }) as [number, number, number];
   const { fault } = values;
-  if (fault !== undefined && !FAULT_KINDS.some((kind) => kind === fault)) throw new RangeError(`there is no fault "${fault}"`);
+  const store = values.postgres ? "postgres" : "s3";
+  if (values.postgres && WITHOUT_POSTGRES !== false) throw new RangeError(WITHOUT_POSTGRES);
+  if (fault !== undefined && !faultKindsOf(store).some((kind) => kind === fault))
+    throw new RangeError(`there is no fault "${fault}" with ${store}`);
   const seeds: number[] = [];
   for (let seed = first; seeds.length < rounds; seed++)
-    if (fault === undefined || hasFault(drawSchedule(seed), fault)) seeds.push(seed);
-  return { seeds, parallel };
+    if (fault === undefined || hasFault(drawSchedule(seed, store), fault)) seeds.push(seed);
+  return { seeds, parallel, store };
 }
 
-export function formatRound({ seed, steps, violations, directory, exceptions, operations, durationMs }: RoundResult): string {
+export function formatRound({
+  seed,
+  store,
+  steps,
+  violations,
+  directory,
+  exceptions,
+  operations,
+  durationMs,
+}: RoundResult): string {
   if (violations.length === 0) {
     const faults = steps.map((step) =>
       faultsOf([step])
@@ -72,7 +91,7 @@ export function formatRound({ seed, steps, violations, directory, exceptions, op
     ...steps.map((step, i) => `  step ${i + 1}: ${describeStep(step)}`),
     ...violations.map((violation) => `  ${violation}`),
     `  The disks, round.log and facts.json are in ${directory}`,
-    `  To repeat it: npm run chaos -- --pair --rounds 1 --seed ${seed}`,
+    `  To repeat it: npm run chaos -- --pair${store === "postgres" ? " --postgres" : ""} --rounds 1 --seed ${seed}`,
   ].join("\n");
 }
 
@@ -97,7 +116,7 @@ function formatSummary(results: readonly RoundResult[]): string {
   return [
     line("", ["", "", "", "", "needed an", "supervisor", "return to", "service"]),
     line("fault", ["rounds", "operations", "lock holds", "violations", "operator", "restarts", "median", "max"]),
-    ...FAULT_KINDS.map((kind) =>
+    ...faultKindsOf(results[0]!.store).map((kind) =>
       row(
         kind,
         results.filter(({ steps }) => hasFault(steps, kind)),
@@ -125,13 +144,13 @@ export async function runPairRounds(args: readonly string[]): Promise<number> {
     process.stdout.write(USAGE);
     return 0;
   }
-  // Each round has an exit handler.
-  process.setMaxListeners(process.getMaxListeners() + options.parallel);
+  // Each round has an exit handler, and so has each of its database servers.
+  process.setMaxListeners(process.getMaxListeners() + 3 * options.parallel);
   const seeds = options.seeds.values();
   const results: RoundResult[] = [];
   const work = async (): Promise<void> => {
     for (const seed of seeds) {
-      const result = await runRound(seed);
+      const result = await runRound(seed, options.store);
       results.push(result);
       print(formatRound(result));
     }

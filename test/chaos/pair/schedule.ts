@@ -43,7 +43,20 @@ export type Fault =
       readonly blockage: Blockage;
       readonly lagMs: number;
       readonly heals: "beforeConvergence" | "atConvergence" | "afterStandDown";
+    }
+  | {
+      readonly kind: "promotion";
+      readonly target: Target;
+      /**
+       * What else happens: nothing; the target is killed and returns with its disk; the pair is partitioned while the target stays on the
+       * old primary; or the target has just won a tiebreak, which the standby never gets.
+       */
+      readonly situation: "healthy" | "kill" | "split" | "afterWin";
+      /** For how long the standby has missed writes. */
+      readonly lagMs: number;
     };
+
+export type StoreKind = "s3" | "postgres";
 
 export type FaultKind = Fault["kind"];
 
@@ -61,7 +74,9 @@ const drawDuration = (random: SimRandom): number =>
   random.chance(0.5) ? drawMs(random, 300, 2_500) : drawMs(random, LONG_FAULT_MS, LONG_FAULT_MS + 2_000);
 const drawDelay = (random: SimRandom, maxMs: number): number => (random.chance(0.5) ? 0 : drawMs(random, 1, maxMs));
 
-const DRAW: { readonly [Kind in FaultKind]: (random: SimRandom, target: Target) => Fault & { readonly kind: Kind } } = {
+const DRAW: {
+  readonly [Kind in Exclude<FaultKind, "promotion">]: (random: SimRandom, target: Target) => Fault & { readonly kind: Kind };
+} = {
   kill: (random, target) => ({
     kind: "kill",
     target,
@@ -114,13 +129,14 @@ const DRAW: { readonly [Kind in FaultKind]: (random: SimRandom, target: Target) 
   }),
 };
 
-export const FAULT_KINDS = Object.keys(DRAW) as readonly FaultKind[];
+export const FAULT_KINDS = Object.keys(DRAW) as readonly (keyof typeof DRAW)[];
+const isRegional = (kind: FaultKind): boolean => kind === "regionalStart" || kind === "regionalPartition";
 /** These start the replicas themselves, so they can only come first. */
 export const OPENING_KINDS: readonly FaultKind[] = ["twinOfSole", "regionalStart"];
 /** Kinds with many variants are drawn more often. */
-const WEIGHTED_KINDS: readonly FaultKind[] = [...FAULT_KINDS, "kill", "kill", "partition", "partition", "oneWay", "twin"];
+const WEIGHTED_KINDS: typeof FAULT_KINDS = [...FAULT_KINDS, "kill", "kill", "partition", "partition", "oneWay", "twin"];
 /** What may begin during a fault. The two never set the same proxy. */
-const OVERLAPS: Partial<Record<FaultKind, readonly FaultKind[]>> = {
+const OVERLAPS: Partial<Record<FaultKind, typeof FAULT_KINDS>> = {
   kill: ["kill", "kill", "kill", "pause", "partition"],
   close: ["kill", "bucketOutage"],
   pause: ["kill", "partition", "bucketOutage"],
@@ -133,8 +149,26 @@ export function faultsOf(steps: readonly Step[]): readonly Fault[] {
   return steps.flatMap(({ fault, overlap }) => (overlap === undefined ? [fault] : [fault, overlap.fault]));
 }
 
-/** Returns one to three faults. */
-export function drawSchedule(seed: number): readonly Step[] {
+export function faultKindsOf(store: StoreKind): readonly FaultKind[] {
+  return store === "s3" ? FAULT_KINDS : [...FAULT_KINDS.filter((kind) => !isRegional(kind)), "promotion"];
+}
+
+/** Returns one to three faults. With PostgreSQL it adds a promotion, and a kill that shows whether the pair can fail over again. */
+export function drawSchedule(seed: number, store: StoreKind = "s3"): readonly Step[] {
+  if (store === "s3") return drawCommonSteps(seed);
+  const random = new SimRandom(seed).split("promotion");
+  const steps = drawCommonSteps(seed).filter(({ fault }) => !isRegional(fault.kind));
+  const first = steps.some(({ fault }) => OPENING_KINDS.includes(fault.kind)) ? 1 : 0;
+  const situation = (["healthy", "kill", "split", "afterWin"] as const)[seed % 4]!;
+  return steps.toSpliced(
+    first + random.below(steps.length + 1 - first),
+    0,
+    { fault: { kind: "promotion", target: random.pick(TARGETS), situation, lagMs: drawDelay(random, 3_000) } },
+    { fault: { kind: "kill", target: random.pick(TARGETS), comeback: "emptyDisk", downMs: 1_000 } },
+  );
+}
+
+function drawCommonSteps(seed: number): readonly Step[] {
   const random = new SimRandom(seed).split("pair");
   const steps: Step[] = [];
   const count = random.pick([1, 2, 2, 3, 3]);

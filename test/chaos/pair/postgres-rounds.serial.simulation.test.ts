@@ -1,0 +1,20 @@
+/** A few rounds of `npm run chaos -- --pair --postgres`. Set D_ENGINE_SEEDS to a range such as 1-20 for others. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { WITHOUT_POSTGRES } from "../../support/postgres.ts";
+import { requestedSeeds } from "../../support/seeds.ts";
+import { runRound } from "./round.ts";
+import { formatRound } from "./rounds.ts";
+
+/** A promotion in each situation. */
+const SEEDS = [12, 1, 6, 15];
+
+test("a pair loses nothing while its database fails over", { concurrency: 2, skip: WITHOUT_POSTGRES }, async (context) => {
+  const check = (seed: number): Promise<void> =>
+    context.test(`seed ${seed}`, async () => {
+      const result = await runRound(seed, "postgres");
+      assert.ok(result.violations.length === 0, formatRound(result));
+      assert.ok(result.operations > 0 && result.holds > 0);
+    });
+  await Promise.all((requestedSeeds() ?? SEEDS).map(check));
+});
