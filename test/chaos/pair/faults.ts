@@ -18,6 +18,7 @@ export class FaultInjector {
   readonly #roles: Readonly<Record<Target, Replica>>;
   /** While two faults overlap, the pair need not serve. */
   readonly #isAlone: boolean;
+  #promotedAt = 0;
 
   constructor(deployment: Deployment, { isAlone }: { readonly isAlone: boolean }) {
     this.#deployment = deployment;
@@ -68,7 +69,7 @@ export class FaultInjector {
       case "regionalPartition":
         return deployment.during(SETTLE_MS, () => this.#regionalPartition(fault));
       case "promotion":
-        return deployment.during(SETTLE_MS, () => this.#promotion(fault));
+        return deployment.during(SETTLE_MS, () => this.#promotion(fault)).then(() => this.#expectNewTiebreaker());
     }
   }
 
@@ -252,7 +253,7 @@ export class FaultInjector {
     const [deposed, promoted] = [store.primary, await store.startStaleStandby()];
     await sleep(lagMs);
     await promoted.promote();
-    const promotedAt = performance.now();
+    this.#promotedAt = performance.now();
     const route = (replica: Replica): void => {
       deployment.log(`${replica.name} now reaches the promoted standby`);
       store.route(replica.bucket, promoted);
@@ -273,11 +274,15 @@ export class FaultInjector {
     store.primary = promoted;
     deployment.replicas.forEach(route);
     await Promise.all([deposed.kill(), situation === "kill" ? chosen.crash("newAddress", lagMs) : undefined]);
+  }
+
+  async #expectNewTiebreaker(): Promise<void> {
+    const deployment = this.#deployment;
     await deployment.expectRedundancy();
     // Until they have noticed, the replicas count on the old tiebreaker.
     const hasNoticed = ({ boot }: Replica): boolean =>
       boot !== undefined &&
-      (boot.startedAt > promotedAt || boot.logLines.some((line) => line.includes("database has failed over")));
+      (boot.startedAt > this.#promotedAt || boot.logLines.some((line) => line.includes("database has failed over")));
     await deployment.expect("both replicas notice the promotion", REJOIN_MS_MAX, () => deployment.replicas.every(hasNoticed));
     const able = new Set<Replica>();
     await deployment.expect("the pair has a new tiebreaker", REJOIN_MS_MAX, () => {
