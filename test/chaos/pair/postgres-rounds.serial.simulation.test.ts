@@ -7,7 +7,7 @@ import { runRound } from "./round.ts";
 import { formatRound } from "./rounds.ts";
 
 /** A promotion in each situation. */
-const SEEDS = [12, 1, 6, 15];
+const SEEDS = [12, 1, 6, 7];
 
 test("a pair loses nothing while its database fails over", { concurrency: 2, skip: WITHOUT_POSTGRES }, async (context) => {
   const check = (seed: number): Promise<void> =>
