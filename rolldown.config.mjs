@@ -23,6 +23,7 @@ export const ENTRY_POINTS = {
     nestjs: "src/adapters/nestjs.ts",
     "nestjs-throttler": "src/features/rate-limits/adapters/nestjs-throttler.ts",
     "node-cron": "src/features/tasks/adapters/node-cron.ts",
+    postgres: "src/postgres.ts",
     "rate-limiter-flexible": "src/features/rate-limits/adapters/rate-limiter-flexible.ts",
     "socket.io": "src/features/channels/adapters/socket-io.ts",
   },
@@ -36,6 +37,7 @@ export const ENTRY_POINTS = {
     "load-aws-credentials": "src/backup/buckets/load-aws-credentials.cts",
     "load-croner": "src/host/load-croner.cts",
     "load-opentelemetry": "src/host/load-opentelemetry.cts",
+    "load-postgres-driver": "src/postgres/load-postgres-driver.cts",
     "load-ws": "src/server/http/load-ws.cts",
   },
   workers: {
@@ -75,7 +77,7 @@ const CHUNKS = {
   ],
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them.
-  "engine-limits": ["engine/limits"],
+  "engine-limits": ["engine/limits", "postgres/connection"],
   settings: ["engine/settings/setting", "engine/settings/member-settings", "engine/settings/peer-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   engine: ["sharing/open-shared-engine", "engine/factory"],
