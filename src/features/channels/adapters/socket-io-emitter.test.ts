@@ -18,5 +18,5 @@ test("the first event of an emitter on a member that has just started arrives", 
   await cluster.restart(script);
   await Promise.all([createEmitter(cluster.engine(script)).emit("report ready"), cluster.clock.advance(4_000)]);
   await channel.publish(Uint8Array.of(0));
-  for await (const event of subscription) if (event.kind === "message") return assert.ok(event.data.length > 1);
+  for await (const event of subscription) if (event.kind === "message") return assert.ok((event.data as Uint8Array).length > 1);
 });

@@ -4,17 +4,17 @@ import { setImmediate } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import pg from "pg";
 import postgres from "postgres";
-import { skipWithout, startS3Server } from "../../test/interop/s3-servers.ts";
-import { MemoryStore } from "../../test/support/memory-store.ts";
-import { PgBouncer, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../../test/support/postgres.ts";
-import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
-import { resolveBucketAddress } from "../backup/buckets/bucket-environment.ts";
-import { FileBucket } from "../backup/buckets/file-bucket.ts";
-import { openBucket } from "../backup/buckets/open-bucket.ts";
-import type { ObjectStore } from "../client/backup-access.ts";
-import { createNodeClock } from "../host/node-clock.ts";
-import { createPostgresStore } from "../postgres.ts";
-import { objectStoreSuite } from "./object-store-suite.ts";
+import { skipWithout, startS3Server } from "./s3-servers.ts";
+import { MemoryStore } from "../support/memory-store.ts";
+import { PgBouncer, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { resolveBucketAddress } from "../../src/backup/buckets/bucket-environment.ts";
+import { FileBucket } from "../../src/backup/buckets/file-bucket.ts";
+import { openBucket } from "../../src/backup/buckets/open-bucket.ts";
+import type { ObjectStore } from "../../src/client/backup-access.ts";
+import { createNodeClock } from "../../src/host/node-clock.ts";
+import { createPostgresStore } from "../../src/postgres.ts";
+import { objectStoreSuite } from "../../src/testing/object-store-suite.ts";
 
 async function runSuite(context: TestContext, open: () => ObjectStore & { close(): void }): Promise<void> {
   const openUntilEnd = (): ObjectStore => {

@@ -3,11 +3,11 @@ import { after, before, describe, test } from "node:test";
 import { inspect } from "node:util";
 import pg from "pg";
 import postgres from "postgres";
-import { PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../../test/support/postgres.ts";
-import { createNodeClock } from "../host/node-clock.ts";
-import type { PostgresConnection } from "./connection.ts";
-import { Database } from "./database.ts";
-import { runStatement } from "./drivers.ts";
+import { PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
+import { createNodeClock } from "../../src/host/node-clock.ts";
+import type { PostgresConnection } from "../../src/postgres/connection.ts";
+import { Database } from "../../src/postgres/database.ts";
+import { runStatement } from "../../src/postgres/drivers.ts";
 
 type Source = string | (PostgresConnection & { end(): Promise<void> });
 
