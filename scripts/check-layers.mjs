@@ -35,7 +35,8 @@ const LAYERS = {
   dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor engine wire features/dashboard.ts",
   server:
     "dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts",
-  sharing: "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup engine wire remote",
+  sharing:
+    "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup engine wire remote",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",
   "postgres.ts": "host postgres client backup",

@@ -30,7 +30,10 @@ export const POSTGRES_PASSWORD = "secret-of-the-database";
 /** Neither program runs as root. */
 const USER = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
 
-export function postgresUrl(port: number, { user = "test", database = "postgres" } = {}): string {
+export function postgresUrl(
+  port: number,
+  { user = "test", database = "postgres" }: { readonly user?: string; readonly database?: string } = {},
+): string {
   return `postgres://${user}:${POSTGRES_PASSWORD}@127.0.0.1:${port}/${database}`;
 }
 

@@ -133,6 +133,7 @@ class ChannelAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   /** Waits briefly for the requests of "disconnect" listeners, because the application closes its client next. */
+  // oxlint-disable-next-line typescript/no-misused-promises -- Socket.IO awaits it, as Adapter declares
   override async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
