@@ -53,6 +53,7 @@ import { measure, type Measurement } from "./measure.ts";
 import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row, type Series } from "./report.ts";
 import { compareDistantJoin, compareDistantMember, compareFailover, compareThinLinks } from "./server/network.ts";
 import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./protocol.ts";
+import { measureOutbox } from "./outbox.ts";
 
 const { values: flags } = parseArgs({
   options: {
@@ -522,6 +523,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   signal: () => measureLockSignals(context),
   waits: () => measureLockWaits(context),
   queues: () => measureQueues(context),
+  outbox: () => measureOutbox(context),
   channels: () => measureChannels(context),
   backlog: () => measureBacklog(context),
   groups: () => measureJobGroups(context),

@@ -60,7 +60,7 @@ const ROLES = {
   dashboard: ["limits api client", "errors.ts core core/kv host client engine dashboard"],
   ui: ["limits api dashboard", "core host client dashboard dashboard/ui"],
   cli: ["limits api commands state client", "errors.ts core core/kv host rpc client backup engine wire remote index.ts cli"],
-  adapters: ["limits api commands state client", "errors.ts core host client engine adapters"],
+  adapters: ["limits api commands state client", "errors.ts core host postgres client engine adapters"],
 };
 /** The registries that list parts of another role. */
 const REGISTRY_ROLES = { inspection: "client" };

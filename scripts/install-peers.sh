@@ -46,6 +46,7 @@ flawed-s3   micromamba
 redis       micromamba
 libraries   micromamba
 postgres    micromamba
+outbox      micromamba
 tinyproxy   apt-get
 dnsmasq     apt-get
 chromium    apt-get
@@ -117,6 +118,18 @@ install_postgres() {
   usr/sbin/pgbouncer --version || as_root env DEBIAN_FRONTEND=noninteractive apt-get install -yq --no-install-recommends \
     $(dpkg --field pgbouncer_*.deb Depends | grep -oE '(^|, )lib[a-z0-9.+-]+' | tr -d ,)
   provide "POSTGRES_BIN=$PWD/conda/bin" "PGBOUNCER=$PWD/usr/sbin/pgbouncer"
+}
+
+# The queues that the outbox is compared with, which need a newer Node.js, and the one ORM that is not a development dependency.
+install_outbox() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge nodejs=24
+  npm install --prefix . --ignore-scripts --no-audit --no-fund \
+    pg-boss@12.40.0 graphile-worker@0.18.0 prisma@7.10.1 @prisma/client@7.10.1 @prisma/adapter-pg@7.10.1
+  # Generating a client does not use the schema engine, which Prisma would download.
+  printf 'generator client {\n  provider = "prisma-client-js"\n}\ndatasource db {\n  provider = "postgresql"\n}\n' >schema.prisma
+  printf 'model Order {\n  id Int @id\n  @@map("orders")\n}\n' >>schema.prisma
+  CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=$(type -P true) node_modules/.bin/prisma generate --schema schema.prisma
+  provide "OUTBOX_LIBRARIES=$PWD" "OUTBOX_NODE=$PWD/conda/bin/node"
 }
 
 install_tinyproxy() {

@@ -20,6 +20,7 @@ const SECTIONS = [
       "queues",
       ["guides/job-groups", "Job groups"],
       ["guides/controlling-jobs", "Controlling jobs"],
+      ["guides/outbox", "Jobs in SQL transactions"],
       ["guides/other-languages", "Other languages"],
       ["guides/distribution", "Distributing work"],
       ["guides/background-work", "Closing and errors"],

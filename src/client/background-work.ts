@@ -16,7 +16,7 @@ export type ShutdownHandler = (context: { readonly signal: AbortSignal }) => unk
 
 /** Where an error in background work occurred. */
 export interface ErrorContext {
-  readonly kind: "singleton" | "schedule" | "distribution" | "queue" | "scheduleSet" | "presence";
+  readonly kind: "singleton" | "schedule" | "distribution" | "queue" | "scheduleSet" | "outbox" | "presence";
   readonly name: string;
   /** Set if the error concerns one job of a queue. */
   readonly jobId?: string;

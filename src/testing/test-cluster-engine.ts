@@ -8,14 +8,16 @@ import type { Client } from "../client/client.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { EngineError } from "../errors.ts";
-import { WORK_CONTROL, type WorkControl } from "../client/work-control.ts";
+import { WORK_CONTROL } from "../client/work-control.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
 import { isResolvedHandle, isService, findCrashRule, type StreamMethod, type CrashRule } from "./crash-rules.ts";
+import type { Scope } from "../client/scope/scope.ts";
 
 /** The path from a client to the calls of a session store, which no public type describes. */
 const INTERNAL_SERVICES: ReadonlySet<string | symbol> = new Set([WORK_CONTROL, "internalCalls"]);
 /** These succeed after a crash, which has left nothing to close. */
-const CLOSING_METHODS: ReadonlySet<string | symbol> = new Set<keyof (Client & WorkControl)>([
+const CLOSING_METHODS: ReadonlySet<string | symbol> = new Set<keyof (Client & Scope)>([
+  "awaitClose",
   "close",
   "closeWork",
   Symbol.asyncDispose,

@@ -1,8 +1,8 @@
-/** Runs the code of the guides and reference pages. The README's code runs in the quick tier. */
+/** Runs the code of the guides and reference pages. The README's code runs in the quick tier, and the outbox's needs PostgreSQL. */
 import { test } from "node:test";
 import { DOCUMENTS, extractBlocks, runBlocks } from "./documents.ts";
 
-for (const document of DOCUMENTS.filter((name) => name !== "README.md")) {
+for (const document of DOCUMENTS.filter((name) => name !== "README.md" && name !== "docs/guides/outbox.md")) {
   const blocks = extractBlocks(document).filter(({ isRunnable }) => isRunnable);
   if (blocks.length > 0) test(`the code in ${document} runs`, { timeout: 60_000 }, (context) => runBlocks(context, blocks));
 }

@@ -80,6 +80,8 @@ const LINKED_PACKAGES: readonly string[] = [
   "rate-limiter-flexible",
   "socket.io",
   "lru-cache",
+  "drizzle-orm",
+  "kysely",
 ];
 
 /** Creates a temporary project in which "d-engine" resolves to this package. */
@@ -123,7 +125,11 @@ export function assertCompiles(blocks: readonly Omit<Block, "isRunnable">[]): vo
 }
 
 /** Runs blocks one after another, each in its own directory. They share a process, which must exit by itself with status 0. */
-export async function runBlocks(context: TestContext, blocks: readonly Block[]): Promise<void> {
+export async function runBlocks(
+  context: TestContext,
+  blocks: readonly Block[],
+  environment: Readonly<Record<string, string>> = {},
+): Promise<void> {
   const cwd = createApplication();
   const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
   const steps = blocks.map(({ line, code }) => {
@@ -134,7 +140,7 @@ export async function runBlocks(context: TestContext, blocks: readonly Block[]):
     return `process.chdir(${JSON.stringify(directory)}); await import("./line-${line}/block.js");\n`;
   });
   writeFileSync(path.join(cwd, "main.js"), steps.join(""));
-  const program = new CliProcess(context, ["main.js"], { command: [process.execPath], cwd });
+  const program = new CliProcess(context, ["main.js"], { command: [process.execPath], cwd, environment });
   assert.equal(await program.exited, 0, `${program.stdout}\n${program.stderr}`);
   assert.doesNotMatch(program.stderr, /DEngineWarning/, "background work failed");
 }

@@ -10,8 +10,8 @@ import { freePorts } from "../../src/host/node-free-ports.ts";
 import { ROOT } from "./paths.ts";
 
 /** Only the interop tier gets the variables of the peers, so the others read them from the file. */
-function findPeer(variable: string): string | undefined {
-  const file = path.join(ROOT, ".peers/postgres/env");
+export function findPeer(variable: string, peer = "postgres"): string | undefined {
+  const file = path.join(ROOT, ".peers", peer, "env");
   return (
     process.env[variable] ??
     (existsSync(file) ? new RegExp(`^${variable}=(.*)$`, "m").exec(readFileSync(file, "utf8"))?.[1] : undefined)

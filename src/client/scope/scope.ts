@@ -228,6 +228,11 @@ export class Scope implements WorkControl {
     this.#resources.add({ close: async () => void (await drained) });
   }
 
+  /** For work that an adapter has created. A test cluster advances its time while this is pending. */
+  awaitClose(closing: Promise<void>): Promise<void> {
+    return closing;
+  }
+
   /** A framework's shutdown begins here, so this counts toward the deadline. */
   async closeWork(options: CloseOptions): Promise<void> {
     if (this.references <= 1) await this.#closeWork(this.#limitGrace(options));

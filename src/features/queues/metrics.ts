@@ -2,7 +2,7 @@
 import { escapeLabel, type MetricSample } from "../../engine/metrics/prometheus-format.ts";
 import type { Lister } from "../../client/listings/lister.ts";
 import { metricsOf } from "../../client/scope/scope.ts";
-import { scrapeRequest, labelsOf, metricIfAny } from "../../engine/metrics/scrape.ts";
+import { scrapeRequest, labelsOf, metricIfAny, usageMetrics } from "../../engine/metrics/scrape.ts";
 import { createQueueTotals } from "./client/worker.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "./limits.ts";
 import { readQueues } from "./client/queue-pages.ts";
@@ -33,8 +33,8 @@ export async function queueMetrics(lister: Lister): Promise<string> {
   ].join("");
 }
 
-export function localQueueMetrics({ scope }: Lister): string {
-  const totals = [...(metricsOf(scope.host, createQueueTotals) ?? [])].map(([name, counters]) => ({
+export function localQueueMetrics(lister: Lister): string {
+  const totals = [...(metricsOf(lister.scope.host, createQueueTotals) ?? [])].map(([name, counters]) => ({
     queue: escapeLabel(name),
     counters,
   }));
@@ -50,5 +50,10 @@ export function localQueueMetrics({ scope }: Lister): string {
     metricIfAny("counter", "queue_runs_total", "Total number of runs whose outcome this engine's workers recorded.", runs),
     metricIfAny("counter", "queue_claims_total", "Total number of claims by this engine's workers.", totalOf("claims")),
     metricIfAny("counter", "queue_wasted_claims_total", "Total number of those claims that got no job.", totalOf("wastedClaims")),
+    usageMetrics(lister, "outbox", [
+      ["rows", "rows", "The number of committed rows that are not jobs yet."],
+      ["heldRows", "held_rows", "The number of those rows that were rejected, or wait behind one that was."],
+      ["lagSeconds", "lag_seconds", "The age of the oldest row, or 0."],
+    ]),
   ].join("");
 }

@@ -127,6 +127,11 @@ export class JobQueue implements Queue {
     return this.#producer.addOp(data, options);
   }
 
+  /** For the outbox, which may come from another copy of the package, and so cannot use contextOf(). */
+  async prepareRow(data: unknown, options: AddOptions): Promise<{ id: string; command: Uint8Array; context: QueueContext }> {
+    return { ...(await inSpan(startSendSpan(this.#queue), () => this.#producer.pack(data, options))), context: this.#queue };
+  }
+
   work(...rest: CallbackLast<WorkOptions, QueueHandler>): QueueWorker {
     return new Worker(this.#queue, ...withOptions(rest));
   }

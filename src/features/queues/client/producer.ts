@@ -13,6 +13,7 @@ import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
 import type { JobTemplate, AddCommand } from "../commands/queue-command.ts";
 import { encodeLossless } from "./lossless-json.ts";
+import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 
 /** Default number of attempts, enough to outlast a brief failure of a dependency. */
 const QUEUE_ATTEMPTS_DEFAULT = 3;
@@ -98,6 +99,13 @@ export class Producer {
     const { id, command, validation } = this.#prepare(data, options);
     if (validation !== undefined) throw invalidArgument("schema", "must be synchronous for addOp(); use add() instead");
     return this.#queue.calls.toOp(id, command);
+  }
+
+  /** Validates a job that is added later, and encodes it without the queue's settings. */
+  async pack(data: unknown, options: AddOptions): Promise<{ readonly id: string; readonly command: Uint8Array }> {
+    const { id, command, validation } = this.#prepare(data, options);
+    await validation;
+    return { id, command: QUEUE_FAMILY.pack({ ...command, settings: undefined }).slice() };
   }
 
   /** Validates the job of a schedule. It has no trace context, which would make every upsert differ. */

@@ -1,0 +1,435 @@
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { pathToFileURL } from "node:url";
+import { after, before, describe, test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { connect, Engine, EngineError, type Client, type EngineOptions, type Queue } from "d-engine";
+import { openOutbox, type Outbox, type OutboxOptions, type OutboxTransaction } from "d-engine/postgres";
+import { serve } from "d-engine/server";
+import type { createTestCluster } from "d-engine/testing";
+import { drizzle } from "drizzle-orm/node-postgres";
+import { drizzle as drizzleOnPostgresJs } from "drizzle-orm/postgres-js";
+import { CamelCasePlugin, Kysely, PostgresDialect } from "kysely";
+import pg from "pg";
+import postgres from "postgres";
+import { z } from "zod";
+import { extractBlocks, runBlocks } from "../../../../test/docs/documents.ts";
+import {
+  findPeer,
+  PgBouncer,
+  POSTGRES_PASSWORD,
+  PostgresServer,
+  postgresUrl,
+  WITHOUT_POSTGRES,
+} from "../../../../test/support/postgres.ts";
+import { buildEdited } from "../../../../test/simulation/mutants/mutant-bundle.ts";
+import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
+import { until as untilTrue } from "../../../host/test/until.ts";
+
+const LIBRARIES = findPeer("OUTBOX_LIBRARIES", "outbox");
+const WITHOUT_PRISMA = LIBRARIES === undefined && "run scripts/install-peers.sh outbox";
+const NOT_OPEN = { code: "INVALID_ARGUMENT", message: /is not an open transaction/ };
+
+const START_AT_LEVEL_1 = {
+  file: "node/membership/bootstrap.ts",
+  find: "const commonLevel = Math.min(FEATURE_LEVEL,",
+  replace: "const commonLevel = Math.min(1,",
+};
+
+type Work = (transaction: OutboxTransaction) => Promise<unknown>;
+
+/** `root` is what a careless caller passes instead of the transaction. */
+interface Library {
+  readonly root: unknown;
+  transact(work: Work): Promise<unknown>;
+  end(): Promise<unknown>;
+}
+
+async function transact<T>(pool: pg.Pool, work: (client: pg.PoolClient) => Promise<T>): Promise<T> {
+  const client = await pool.connect();
+  try {
+    await client.query("BEGIN");
+    return await work(client).then(
+      (result) => client.query("COMMIT").then(() => result),
+      (error: unknown) => client.query("ROLLBACK").then(() => Promise.reject(error as Error)),
+    );
+  } finally {
+    client.release();
+  }
+}
+
+const openPool = (connectionString: string): pg.Pool => new pg.Pool({ connectionString }).on("error", () => {});
+
+const OPEN_LIBRARY: Readonly<Record<string, (url: string) => Library>> = {
+  pg: (url, root = openPool(url)) => ({ root, transact: (work) => transact(root, work), end: () => root.end() }),
+  "postgres.js": (url, root = postgres(url, { prepare: false, transform: postgres.camel })) => {
+    return { root, transact: (work) => root.begin(work), end: () => root.end() };
+  },
+  Drizzle: (url, root = drizzle(openPool(url))) => {
+    return { root, transact: (work) => root.transaction((outer) => outer.transaction(work)), end: () => root.$client.end() };
+  },
+  "Drizzle on postgres.js": (url, root = drizzleOnPostgresJs(postgres(url, { prepare: false }))) => {
+    return { root, transact: (work) => root.transaction(work), end: () => root.$client.end() };
+  },
+  Kysely: (url) => {
+    const root = new Kysely({ dialect: new PostgresDialect({ pool: openPool(url) }), plugins: [new CamelCasePlugin()] });
+    return { root, transact: (work) => root.transaction().execute(work), end: () => root.destroy() };
+  },
+  Prisma: (connectionString) => {
+    type Constructor = new (options: object) => { $transaction(work: Work): Promise<unknown>; $disconnect(): Promise<void> };
+    const load = createRequire(`${LIBRARIES}/`) as (name: string) => Record<"PrismaClient" | "PrismaPg", Constructor>;
+    const root = new (load("@prisma/client").PrismaClient)({
+      adapter: new (load("@prisma/adapter-pg").PrismaPg)({ connectionString }),
+    });
+    return { root, transact: (work) => root.$transaction(work), end: () => root.$disconnect() };
+  },
+};
+
+/** It leaves the CPU to the database between its polls. */
+const until = (condition: () => boolean | Promise<boolean>): Promise<void> =>
+  untilTrue(async () => (await condition()) || sleep(2, false));
+const payloadsOf = async (queue: Pick<Queue, "list">): Promise<unknown[]> =>
+  (await queue.list({ limit: 1_000 })).jobs.map(({ data }) => data);
+const untilBacklog = (outbox: Outbox, rows = 0): Promise<void> =>
+  until(async () =>
+    outbox.getBacklog().then(
+      (backlog) => backlog.rows === rows && backlog.heldRows === rows,
+      () => false,
+    ),
+  );
+
+describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
+  let server: PostgresServer;
+  let bouncer: PgBouncer;
+  let databases = 0;
+  before(async () => {
+    server = await PostgresServer.start();
+    bouncer = await PgBouncer.start(server);
+  });
+  after(() => Promise.all([bouncer.close(), server.close()]));
+
+  /** Each test has a database of its own, behind PgBouncer. */
+  async function setUp(context: TestContext, options: Partial<EngineOptions> = {}) {
+    const database = `test${++databases}`;
+    await server.query(`CREATE DATABASE ${database}`);
+    const url = postgresUrl(bouncer.port, { database });
+    const [pool, errors, warnings] = [openPool(url), [] as EngineError[], [] as string[]];
+    const closers: (() => Promise<unknown>)[] = [() => pool.end()];
+    context.after(async () => {
+      for (const close of closers.toReversed()) await close();
+      await server.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1", [database]);
+    });
+    const openEngine = async (): Promise<Engine> => {
+      const log: EngineOptions["log"] = ({ message }) => void (message.startsWith("outbox") && warnings.push(message));
+      const opened = await Engine.open({ dataDir: "memory:", thread: "inline", log, ...options });
+      closers.push(() => opened.close());
+      return opened;
+    };
+    const open = (client: Client, more: Partial<OutboxOptions> = {}): Promise<Outbox> =>
+      openOutbox(client, { database: pool, onError: (error) => errors.push(error as EngineError), ...more });
+    const engine = await openEngine();
+    const outbox = await open(engine);
+    await until(() => outbox.state === "running");
+    const commit: (...rest: [Queue, unknown, object?]) => Promise<{ readonly id: string }> = (...rest) =>
+      transact(pool, (client) => outbox.add(client, ...rest));
+    return { database, url, pool, engine, outbox, errors, warnings, closers, open, openEngine, commit };
+  }
+
+  for (const [name, openLibrary] of Object.entries(OPEN_LIBRARY)) {
+    const skip = name === "Prisma" && WITHOUT_PRISMA;
+    test(`adds a job if a transaction of ${name} commits, and rejects its pool`, { skip }, async (context) => {
+      const { url, engine, outbox, errors, closers } = await setUp(context);
+      const [library, queue] = [openLibrary(url), engine.queue("q")];
+      closers.push(() => library.end());
+      const rolledBack = library.transact((tx) => outbox.add(tx, queue, "rolled back").then(() => assert.fail("rollback")));
+      await assert.rejects(rolledBack, { message: "rollback" });
+      await assert.rejects(outbox.add(library.root as never, queue, "pool"), NOT_OPEN);
+      await library.transact((tx) => outbox.add(tx, queue, { text: "é\0'\\" }, { group: "\0" }));
+      await untilBacklog(outbox);
+      assert.deepEqual([await payloadsOf(queue), errors], [[{ text: "é\0'\\" }], []]);
+    });
+  }
+
+  test("runs the code of its guide", { skip: WITHOUT_PRISMA }, async (context) => {
+    await server.query("CREATE TABLE orders (id int PRIMARY KEY)");
+    await runBlocks(context, extractBlocks("docs/guides/outbox.md"), { DATABASE_URL: server.url, OUTBOX_LIBRARIES: LIBRARIES! });
+  });
+
+  test("rejects a client without BEGIN, and an add that a ROLLBACK overtakes", async (context) => {
+    const { pool, engine, outbox } = await setUp(context);
+    const [client, queue] = [await pool.connect(), engine.queue("q")];
+    await assert.rejects(outbox.add(client, queue, 1), NOT_OPEN);
+    await client.query("BEGIN");
+    await Promise.all([assert.rejects(outbox.add(client, queue, 2), NOT_OPEN), client.query("ROLLBACK")]);
+    client.release();
+    await assert.rejects(outbox.add(undefined as never, queue, 3), { code: "INVALID_ARGUMENT", message: /^transaction/ });
+    await untilBacklog(outbox);
+    assert.deepEqual(await payloadsOf(queue), []);
+  });
+
+  test("applies the queue's schema, defaults, settings and options, and a rejected add leaves the transaction usable", async (context) => {
+    const { pool, engine, outbox, openEngine } = await setUp(context, { limits: { maxRequestBytes: 50_000 } });
+    const schema = z.object({ to: z.string().refine(async (to) => to !== "") });
+    const queue = engine.namespace("tenant/").queue("q", { schema, defaults: { maxAttempts: 7 }, maxBacklog: 9 });
+    const foreign = (await openEngine()).queue("q");
+    const { id } = await transact(pool, async (tx) => {
+      await assert.rejects(outbox.add(tx, queue, { to: "" }), { code: "INVALID_VALUE" });
+      // @ts-expect-error -- the payload has the queue's type
+      await assert.rejects(outbox.add(tx, queue, { to: 1 }), { code: "INVALID_VALUE" });
+      await assert.rejects(outbox.add(tx, queue, { to: "a" }, { delayMs: -1 }), { message: /^delayMs/ });
+      await assert.rejects(outbox.add(tx, queue, { to: "a".repeat(50_000) }), { message: /^data/ });
+      await assert.rejects(outbox.add(tx, foreign, 1), { message: /^queue: must belong/ });
+      await assert.rejects(outbox.add(tx, "q" as never, 1), { message: /^queue: must be a Queue/ });
+      const added = await outbox.add(tx, queue, { to: "ann" }, { delayMs: 60_000, priority: 3, unique: { key: "k" } });
+      await outbox.add(tx, queue, { to: "duplicate" }, { unique: { key: "k" } });
+      await until(async () => (await queue.getSettings()).maxBacklog === 9);
+      await queue.configure({ maxBacklog: 10 });
+      return added;
+    });
+    await untilBacklog(outbox);
+    const { state, priority, maxAttempts } = (await queue.get(id))!;
+    assert.deepEqual([state, priority, maxAttempts, await payloadsOf(queue)], ["delayed", 3, 7, [{ to: "ann" }]]);
+    assert.equal((await queue.getSettings()).maxBacklog, 10);
+  });
+
+  test("relays a row that commits after later ones", async (context) => {
+    const { pool, engine, outbox, commit } = await setUp(context);
+    const queue = engine.queue("q");
+    await transact(pool, async (tx) => {
+      await outbox.add(tx, queue, "slow");
+      await commit(queue, "fast");
+      await untilBacklog(outbox);
+    });
+    await untilBacklog(outbox);
+    assert.deepEqual(await payloadsOf(queue), ["fast", "slow"]);
+  });
+
+  test("splits large and numerous rows to fit the engine's limits, and keeps their order", async (context) => {
+    const { pool, engine, outbox, errors } = await setUp(context, { limits: { maxRequestBytes: 50_000, maxTxnOps: 16 } });
+    const queue = engine.queue<string>("q");
+    const payloads = Array.from({ length: 400 }, (_, at) => String(at).padEnd(at % 9 === 0 ? 40_000 : 0));
+    await transact(pool, async (tx) => {
+      for (const payload of payloads) await outbox.add(tx, queue, payload);
+    });
+    await untilBacklog(outbox);
+    assert.deepEqual([await payloadsOf(queue), errors], [payloads, []]);
+  });
+
+  test("adds no second job for a row that outlives its relay and its job", async (context) => {
+    const { pool, engine, outbox, commit, open, openEngine } = await setUp(context, { dataDir: temporaryDirectory() });
+    await pool.query(`CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'unavailable'; END $$;
+      CREATE TRIGGER fail BEFORE DELETE ON d_engine_outbox FOR EACH ROW EXECUTE FUNCTION fail()`);
+    const queue = engine.queue("q", { keepCompleted: { maxCount: 0 } });
+    const worker = queue.work(() => {});
+    const { id } = await commit(queue, "once");
+    await until(() => worker.stats.completed === 1);
+    assert.deepEqual([await queue.get(id), (await outbox.getBacklog()).rows], [undefined, 1]);
+    await engine.close();
+    await pool.query("DROP TRIGGER fail ON d_engine_outbox");
+    const restarted = await openEngine();
+    await untilBacklog(await open(restarted));
+    assert.deepEqual(await payloadsOf(restarted.queue("q")), []);
+  });
+
+  test("keeps a bounded number of receipts, which recognize the rows that a database failover brings back", async (context) => {
+    const { pool, engine, outbox, commit } = await setUp(context);
+    await pool.query(`CREATE TABLE deleted (LIKE d_engine_outbox);
+      CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO deleted SELECT OLD.*; RETURN OLD; END $$;
+      CREATE TRIGGER keep BEFORE DELETE ON d_engine_outbox FOR EACH ROW EXECUTE FUNCTION keep()`);
+    const queue = engine.queue("q", { keepCompleted: { maxCount: 0 } });
+    const worker = queue.work(() => {});
+    for (let count = 1; count <= 270; count++)
+      await commit(queue, count).then(() => until(() => worker.stats.completed === count));
+    await worker.close();
+    await untilBacklog(outbox);
+    assert.equal(await engine.count({ prefix: "__d-engine/outboxes/default/receipts/" }), 256);
+    await pool.query("INSERT INTO d_engine_outbox OVERRIDING SYSTEM VALUE SELECT * FROM deleted WHERE position > 14");
+    // A restored database also issues its positions again.
+    await untilBacklog(outbox);
+    await pool.query("ALTER TABLE d_engine_outbox ALTER position RESTART 270");
+    await commit(queue, "new");
+    await untilBacklog(outbox);
+    assert.deepEqual(await payloadsOf(queue), ["new"]);
+  });
+
+  test("holds back and reports only the rows of a full queue or group, and adds them in order once there is space", async (context) => {
+    const { pool, engine, outbox, errors, commit, open } = await setUp(context);
+    const [full, shared, other] = [engine.queue("full"), engine.queue("shared"), engine.queue("other")];
+    await Promise.all([full.configure({ maxBacklog: 1 }), shared.configure({ maxBacklog: 4 })]);
+    await Promise.all([full.add(-1), ...[-3, -2, -1].map((data) => shared.add(data, { group: "greedy" }))]);
+    const numbers = Array.from({ length: 250 }, (_, at) => at);
+    await transact(pool, async (tx) => {
+      for (const data of numbers) await outbox.add(tx, full, data, { group: `g${data % 2}` });
+      await outbox.add(tx, shared, 0, { group: "greedy" });
+      await outbox.add(tx, shared, "modest", { group: "modest" });
+      await outbox.add(tx, other, "free");
+    });
+    await untilBacklog(outbox, 251);
+    assert.deepEqual([await payloadsOf(other), (await payloadsOf(shared)).includes("modest")], [["free"], true]);
+    assert.deepEqual(
+      errors.map(({ code }) => code),
+      ["OVERLOADED", "OVERLOADED", "OVERLOADED"],
+    );
+    assert.match(errors[0]!.message, /is held.*backlog of queue full is full/);
+
+    // A new relay finds the held rows, and a new row does not overtake them.
+    await outbox.close();
+    const successor = await open(engine);
+    await until(async () => /^d_engine_outbox_rows\{outbox="default"\} 251$/m.test(await engine.metrics()));
+    assert.match(await engine.metrics(), /^d_engine_outbox_held_rows\S+ 251$[^]*^d_engine_outbox_lag_seconds\S+ \d+\.\d/m);
+    await full.configure({ maxBacklog: 1_000 });
+    await commit(full, 250, { group: "g0" });
+    await untilBacklog(successor, 1);
+    const added = (await payloadsOf(full)) as number[];
+    assert.deepEqual(
+      added.filter((data) => data % 2 === 0),
+      [...numbers.filter((data) => data % 2 === 0), 250],
+    );
+    assert.equal(added.length, 252);
+  });
+
+  test("reports a row that it did not write, runs no command from it, and continues", async (context) => {
+    const { pool, engine, outbox, errors, warnings, commit, open } = await setUp(context);
+    const queue = engine.queue("q");
+    const { id } = await transact(pool, async (tx) => {
+      for (const data of ["garbage", "delete", "elsewhere"]) await outbox.add(tx, queue, data);
+      await tx.query(`UPDATE d_engine_outbox SET added_at = added_at - interval '2 minutes',
+        job = CASE position WHEN 1 THEN 'garbage' WHEN 2 THEN '\\x0600' ELSE job END,
+        queue = CASE position WHEN 3 THEN '__d-engine/rate-limits/r/' ELSE queue END`);
+      return await outbox.add(tx, queue, "valid");
+    });
+    await commit(queue, "later");
+    await untilBacklog(outbox, 3);
+    assert.deepEqual([await payloadsOf(queue), (await queue.get(id))?.data], [["valid", "later"], "valid"]);
+    assert.deepEqual(
+      errors.map(({ code }) => code),
+      ["INVALID_ARGUMENT", "INVALID_ARGUMENT", "INVALID_ARGUMENT"],
+    );
+    await open(engine);
+    await until(() => warnings.some((warning) => /waited for over a minute/.test(warning)));
+  });
+
+  test("relays on one client at a time, promptly for the others, and fences a deposed relay", async (context) => {
+    const { pool, engine, outbox, errors, closers, open } = await setUp(context);
+    const listener = await serve(engine, { listen: "127.0.0.1:0" });
+    const remote = await connect({ endpoints: [...listener.addresses] });
+    closers.push(
+      () => listener.close(),
+      () => remote.close(),
+    );
+    const [standby, queue] = [await open(remote), remote.queue("q", { keepCompleted: { maxCount: 0 } })];
+    const started: number[] = [];
+    const worker = queue.work(() => started.push(performance.now()));
+    const latencies = [];
+    for (let at = 0; at < 15; at++) {
+      await transact(pool, (tx) => standby.add(tx, queue, at).then(() => sleep(20)));
+      const committedAt = performance.now();
+      await until(() => worker.stats.completed > at);
+      latencies.push(started[at]! - committedAt);
+    }
+    // Without hints, each would wait for most of the polling interval.
+    assert.ok(Math.min(...latencies.slice(1)) < 100, latencies.join());
+    assert.deepEqual([outbox.state, standby.state], ["running", "waiting"]);
+
+    // The relay's read returns only after it has been deposed.
+    await transact(pool, async (tx) => {
+      await tx.query("LOCK d_engine_outbox");
+      await standby.add(tx, queue, "once");
+      await until(async () => (await pool.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount! > 0);
+      await engine.leases.revoke((await engine.election("__d-engine/outboxes/default/relay").leader())!.lease!);
+    });
+    await until(() => standby.state === "running" && outbox.state === "waiting" && worker.stats.completed > 15);
+    await untilBacklog(standby);
+    assert.deepEqual([await payloadsOf(queue), started.length, errors], [[], 16, []]);
+  });
+
+  test("relays what was committed before it closes, and warns if later rows have no relay", async (context) => {
+    const { engine, outbox, warnings, commit, open } = await setUp(context);
+    const queue = engine.queue("q");
+    await commit(queue, 1);
+    await outbox.close();
+    assert.deepEqual([await payloadsOf(queue), warnings], [[1], []]);
+    await commit(queue, 2);
+    await until(() => warnings.some((warning) => /has no relay/.test(warning)));
+    await untilBacklog(await open(engine));
+    assert.deepEqual(await payloadsOf(queue), [1, 2]);
+    await engine.close();
+    await assert.rejects(commit(queue, 3), { code: "CLOSED" });
+  });
+
+  test("reports a name that serves two databases, or two clusters", async (context) => {
+    const { pool, engine, errors, warnings, commit, open, openEngine } = await setUp(context);
+    const other = await open(await openEngine());
+    await until(() => other.state === "running");
+    await pool.query(`CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(1); RETURN OLD; END $$;
+      CREATE TRIGGER slow BEFORE DELETE ON d_engine_outbox FOR EACH ROW EXECUTE FUNCTION slow()`);
+    await commit(engine.queue("q"), 1);
+    await until(() => warnings.some((warning) => /another cluster/.test(warning)));
+    await open(engine, { database: server.url });
+    assert.match(errors[0]!.message, /^name: is now used for .*\/postgres, so/);
+  });
+
+  test("gives a role without privileges the SQL to run, and rejects bad options", async (context) => {
+    const { database, pool, engine, open } = await setUp(context);
+    await pool.query(`CREATE ROLE limited LOGIN PASSWORD '${POSTGRES_PASSWORD}'; DROP TABLE d_engine_outbox`);
+    const limited = openPool(postgresUrl(server.port, { user: "limited", database }));
+    const options = { database: limited, name: "limited" };
+    await pool.query((await open(engine, options).then(() => "", String)).split("database: ")[1]!);
+    const outbox = await open(engine, options);
+    await transact(limited, (tx) => outbox.add(tx, engine.queue("q"), 1));
+    await untilBacklog(outbox);
+    await limited.end();
+    for (const bad of [{ database: undefined }, { database: new pg.Client() }, { name: "a/b" }, { relay: false }])
+      await assert.rejects(open(engine, bad as never), { code: "INVALID_ARGUMENT" });
+    await assert.rejects(open(engine, { database: postgresUrl(1) }), { code: "UNAVAILABLE" });
+  });
+
+  test("needs the permissions that the documentation lists, and holds the rows of a forbidden queue", async (context) => {
+    const { pool, engine, outbox: unrestricted, errors, closers, open } = await setUp(context);
+    await unrestricted.close();
+    const permissions = ["outboxes/default/", "channels/__d-engine/outboxes/default/", "queues/allowed/"].map((prefix) => {
+      return { target: { prefix: `__d-engine/${prefix}` }, access: "readwrite" } as const;
+    });
+    await engine.auth.addRole({ name: "app", permissions });
+    for (const name of ["root", "app"]) await engine.auth.addUser({ name, password: name, roles: [name] });
+    await engine.auth.enable();
+    const listener = await serve(engine, { listen: "127.0.0.1:0" });
+    const remote = await connect({ endpoints: [...listener.addresses], auth: { username: "app", password: "app" } });
+    closers.push(
+      () => listener.close(),
+      () => remote.close(),
+    );
+    const outbox = await open(remote);
+    await transact(pool, async (tx) => {
+      for (const name of ["forbidden", "allowed"]) await outbox.add(tx, remote.queue(name), name);
+    });
+    await untilBacklog(outbox, 1);
+    assert.deepEqual(
+      [await payloadsOf(engine.queue("allowed")), errors.map(({ code }) => code)],
+      [["allowed"], ["PERMISSION_DENIED"]],
+    );
+  });
+
+  test("works in a test cluster at feature level 1, also while that has no quorum, and lets its time stand still", async (context) => {
+    const { pool, closers, open } = await setUp(context);
+    const { file, close } = await buildEdited([START_AT_LEVEL_1], "src/testing/test-cluster.ts");
+    const built = (await import(pathToFileURL(file).href)) as { readonly createTestCluster: typeof createTestCluster };
+    const cluster = await built.createTestCluster({ seed: 1 });
+    closers.push(close, () => cluster.close());
+    const queue = cluster.engine("n1").queue("q");
+    const outbox = await open(cluster.engine("n1"), { name: "virtual" });
+    const drain = (): Promise<void> =>
+      until(() => cluster.clock.advance(50).then(async () => (await outbox.getBacklog()).rows === 0));
+    await transact(pool, (tx) => outbox.add(tx, queue, 1));
+    await drain();
+    for (const name of ["n2", "n3"]) await cluster.crash(name);
+    const now = cluster.clock.now();
+    await transact(pool, (tx) => outbox.add(tx, queue, 2));
+    assert.deepEqual(cluster.clock.now(), now);
+    await cluster.clock.advance(30_000);
+    await cluster.restart("n2");
+    await drain();
+    await outbox.close();
+    assert.deepEqual(await payloadsOf(queue), [1, 2]);
+  });
+});
