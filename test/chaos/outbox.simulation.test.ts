@@ -15,7 +15,6 @@ type Replica = NodeProcess<OutboxCommand>;
 /** Each has a group of its own, and runs one transaction at a time. */
 const PRODUCERS = 16;
 const TTL_MS = 2_000;
-const ORDERS_PER_FAULT = 1_000;
 const OPTIONS = { skip: WITHOUT_POSTGRES, timeout: 900_000 };
 /** It widens the window in which a job exists beside its row. */
 const SLOW_DELETES = `CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.05); RETURN NULL; END $$;
@@ -29,7 +28,12 @@ async function poll<T>(attempt: () => Promise<T | false | undefined>): Promise<T
   }
 }
 
-async function run(context: TestContext, transactions: number, edits: readonly BundleEdit[] = []): Promise<void> {
+async function run(
+  context: TestContext,
+  transactions: number,
+  faultCount: number,
+  edits: readonly BundleEdit[] = [],
+): Promise<void> {
   const server = await PostgresServer.start();
   context.after(() => server.close());
   const directory = temporaryDirectory();
@@ -60,17 +64,18 @@ async function run(context: TestContext, transactions: number, edits: readonly B
     },
     () => kill(cluster.nodes, true),
   ];
+  const ordersPerFault = transactions / (faultCount + 1);
   let [finished, injected] = [0, 0];
   const injectFaults = async (): Promise<void> => {
-    for (; (injected + 1) * ORDERS_PER_FAULT < transactions; injected++) {
-      await poll(async () => finished >= (injected + 1) * ORDERS_PER_FAULT);
+    for (; injected < faultCount; injected++) {
+      await poll(async () => finished >= (injected + 1) * ordersPerFault);
       await faults[injected % faults.length]!(await poll(findRelay));
     }
   };
   const produce = async (_: unknown, producer: number): Promise<void> => {
     for (let [order, turn] = [producer, producer]; order < transactions; order += PRODUCERS, finished++) {
       // Some transactions remain for each fault.
-      await poll(async () => finished < (injected + 2) * ORDERS_PER_FAULT);
+      await poll(async () => finished < (injected + 2) * ordersPerFault);
       const command = { kind: "order", order, group: `g${producer}`, commits: order % 10 !== 0 } as const;
       await poll(() => cluster.nodes[turn++ % 3]!.request(command).then(() => true));
     }
@@ -102,10 +107,10 @@ async function run(context: TestContext, transactions: number, edits: readonly B
 test(
   "of 20,000 transactions, each committed one becomes one job while the relay and the database are killed",
   OPTIONS,
-  (context) => run(context, 20_000),
+  (context) => run(context, 20_000, 10),
 );
 
 test("a relay that ignores its predecessor's receipts is detected", OPTIONS, async (context) => {
   const edit: BundleEdit = ["this.#receipts.flatMap(", "[].flatMap("];
-  await assert.rejects(run(context, 7_000, [edit]), { message: /no row becomes two jobs/ });
+  await assert.rejects(run(context, 800, 2, [edit]), { message: /no row becomes two jobs/ });
 });

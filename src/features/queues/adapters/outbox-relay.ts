@@ -25,20 +25,14 @@ import { QUEUES_PREFIX } from "../client/queue-options.ts";
 const OUTBOX_RECEIPTS = 256;
 /** The codes with which the engine rejects the rows, rather than the relay. */
 const ROW_REJECTIONS: ReadonlySet<string> = new Set(["OVERLOADED", "NO_SPACE", "PERMISSION_DENIED", "INVALID_ARGUMENT"]);
-
 const QUEUE_PREFIX = new RegExp(`${QUEUES_PREFIX}[^/]+/$`);
-
-interface Receipt {
-  readonly key: string;
-  readonly ids: readonly string[];
-}
 
 export class OutboxRelay {
   readonly #outbox: Supervisor;
   readonly #table: OutboxTable;
   readonly #leadership: LockContext;
   /** Oldest first. */
-  #receipts: Receipt[] = [];
+  #receipts: { readonly key: string; readonly ids: readonly string[] }[] = [];
   /** The IDs in all receipts. */
   #relayed = new Set<string>();
   /** The lanes in which rows of the current batch are to be held, by ID. */
@@ -73,10 +67,7 @@ export class OutboxRelay {
     if (done.length > 0 && (await this.#table.delete(done)) < done.length) {
       // A successor may have deleted them, too.
       await this.#leadership.txn({});
-      this.#outbox.warn(
-        "shares its rows with another cluster, so jobs run twice; join the clusters, or give each its own name",
-        {},
-      );
+      this.#outbox.warn("shares its rows with another cluster, so jobs run twice; join them, or give each its own name", {});
     }
     const held = rows.filter(({ id }) => this.#holds.has(id));
     if (held.some(({ id, heldIn }) => this.#holds.get(id) !== heldIn)) await this.#table.hold(this.#holds);

@@ -35,8 +35,11 @@ const select = (range: string): string => `SELECT id::text, queue, lane, held_in
 
 const HOLD = `UPDATE d_engine_outbox SET held_in = held.value FROM json_each_text($1::text::json) held WHERE id = held.key::uuid`;
 
-/** A receipt may be replaced once this returns, so it must be durable whatever the application's default is. */
-const DELETE = `WITH deleted AS (DELETE FROM d_engine_outbox WHERE id = ANY ($1::text::uuid[]) RETURNING 1)
+/**
+ * A receipt may be replaced once this returns, so it must be durable whatever the application's default is. A cast from text to
+ * uuid[] is not immutable, so a scan would repeat it for every row.
+ */
+const DELETE = `WITH deleted AS (DELETE FROM d_engine_outbox WHERE id = ANY (string_to_array($1::text, ',')::uuid[]) RETURNING 1)
   SELECT count(*)::text, set_config('synchronous_commit', 'on', true) FROM deleted`;
 
 const COUNT = `SELECT count(*)::text, count(nullif(held_in, ''))::text,
@@ -54,6 +57,7 @@ export interface OutboxRow {
   readonly isLaneHeld: boolean;
 }
 
+type SelectedRow = readonly [string, string, string, string, string, string | null];
 export type NewOutboxRow = Pick<OutboxRow, "queue" | "lane" | "job">;
 
 export class OutboxTable {
@@ -84,15 +88,8 @@ export class OutboxTable {
   async read(heldAfter?: string): Promise<OutboxRow[]> {
     const range = heldAfter === undefined ? "held_in = $2" : "held_in > $2";
     const rows = await this.#query(select(range), [this.#outbox, heldAfter ?? ""]);
-    return rows.map(([id, queue, lane, heldIn, job, blocker]) => {
-      return {
-        id: id!,
-        queue: queue!,
-        lane: lane!,
-        heldIn: heldIn!,
-        job: Buffer.from(job!, "base64"),
-        isLaneHeld: blocker !== null,
-      };
+    return (rows as readonly SelectedRow[]).map(([id, queue, lane, heldIn, job, blocker]) => {
+      return { id, queue, lane, heldIn, job: Buffer.from(job, "base64"), isLaneHeld: blocker !== null };
     });
   }
 
@@ -103,7 +100,7 @@ export class OutboxTable {
 
   /** Resolves with the number of rows that still existed. */
   async delete(ids: readonly string[]): Promise<number> {
-    return Number((await this.#query(DELETE, [`{${ids.join(",")}}`]))[0]![0]);
+    return Number((await this.#query(DELETE, [ids.join(",")]))[0]![0]);
   }
 
   async count(): Promise<OutboxBacklog> {

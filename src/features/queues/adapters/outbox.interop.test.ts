@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { createRequire } from "node:module";
 import { pathToFileURL } from "node:url";
 import { after, before, describe, test, type TestContext } from "node:test";
@@ -250,6 +251,18 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await commit(queue, "new");
     await untilBacklog(outbox);
     assert.deepEqual(await payloadsOf(queue), ["new"]);
+  });
+
+  test("recovers from full receipts beside a large backlog", async (context) => {
+    const { pool, engine, outbox, commit, open } = await setUp(context);
+    const queue = engine.queue("q");
+    await outbox.close();
+    await commit(queue, 1);
+    await pool.query(`INSERT INTO d_engine_outbox (outbox, queue, lane, job)
+      SELECT outbox, queue, lane, job FROM d_engine_outbox, generate_series(1, 5000); ANALYZE d_engine_outbox`);
+    for (let slot = 0; slot < 256; slot++)
+      await engine.put(`__d-engine/outboxes/default/receipts/${slot}`, Array.from({ length: 100 }, () => randomUUID()).join());
+    await untilBacklog(await open(engine));
   });
 
   test("holds back and reports only the rows of a full queue or group, and adds them in order once there is space", async (context) => {

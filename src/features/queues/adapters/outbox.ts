@@ -45,8 +45,7 @@ export async function openOutbox(client: Client, options: OutboxOptions): Promis
   checkOptions(options, KNOWN_OPTIONS, "options");
   const { database: source, name = "default" } = options ?? {};
   checkSegment(name);
-  if (typeof source !== "string" && !isPostgresConnection(source))
-    throw invalidArgument("database", `must be a URL, a Pool of pg or an instance of postgres.js, got ${describeValue(source)}`);
+  if (typeof source !== "string" && !isPostgresConnection(source)) throw invalidArgument("database", "must be a URL or a pool");
   const { host, namespace } = scopeOf(client);
   rejectIfEtcd(host, "outbox", "etcd has no queues");
   const table = new OutboxTable(new Database(source, "database", createNodeClock()), JSON.stringify([namespace, name]));
