@@ -13,7 +13,7 @@ import { serveCommands, type CommonCommand } from "../test/support/process-clust
 export type OutboxSide = keyof typeof SIDES;
 
 export type OutboxLoad =
-  | { readonly kind: "load"; readonly jobs: number; readonly clients: number; readonly pauseMs: number }
+  | { readonly kind: "load"; readonly durationMs: number; readonly clients: number; readonly pauseMs: number }
   | { readonly kind: "work" | "isRelay" };
 
 export interface OutboxResult {
@@ -80,15 +80,14 @@ const SIDES = {
 async function handle(command: OutboxLoad | CommonCommand): Promise<unknown> {
   if (command.kind === "work") return void startWorker();
   if (command.kind !== "load") return isRelay();
-  const { jobs, clients, pauseMs } = command;
+  const { durationMs, clients, pauseMs } = command;
   const [committedAt, latenciesMs, startedAt] = [[] as number[], [] as number[], performance.now()];
-  const allStarted = new Promise<void>((resolve) => {
-    onStarted = (order) => void (latenciesMs.push(performance.now() - committedAt[order]!) === jobs && resolve());
-  });
+  onStarted = (order) => void latenciesMs.push(performance.now() - committedAt[order]!);
   let next = 0;
   const produce = async (): Promise<void> => {
     const client = await pool.connect();
-    for (let order = next++; order < jobs; order = next++) {
+    while (performance.now() < startedAt + durationMs) {
+      const order = next++;
       await client.query("BEGIN");
       await client.query("INSERT INTO orders DEFAULT VALUES");
       await addJob(client, { order });
@@ -99,7 +98,8 @@ async function handle(command: OutboxLoad | CommonCommand): Promise<unknown> {
     }
     client.release();
   };
-  await Promise.all([allStarted, ...Array.from({ length: clients }, produce)]);
+  await Promise.all(Array.from({ length: clients }, produce));
+  while (latenciesMs.length < next) await sleep(1);
   return { seconds: (performance.now() - startedAt) / 1_000, latenciesMs } satisfies OutboxResult;
 }
 

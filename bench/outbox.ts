@@ -20,8 +20,8 @@ const SIDES: readonly OutboxSide[] = [
   "graphile-worker, batching",
   "pg-boss, notify and batches",
 ];
-const IDLE = { kind: "load", jobs: 30, clients: 1, pauseMs: 25 } as const;
-const BUSY = { kind: "load", jobs: 2_000, clients: 16, pauseMs: 0 } as const;
+const IDLE = { kind: "load", durationMs: 1_000, clients: 1, pauseMs: 25 } as const;
+const BUSY = { kind: "load", durationMs: 2_500, clients: 16, pauseMs: 0 } as const;
 /** For completions that follow the last handler. */
 const SETTLE_MS = 100;
 const CLOCK_TICK_US = 10_000;
@@ -71,18 +71,19 @@ export async function measureOutbox({ directoryPrefix, quick, print, goals }: Be
     const cpuUs = databaseCpuUs(server.pid!);
     const { seconds, latenciesMs } = await member.request<OutboxResult>(load);
     await sleep(SETTLE_MS);
+    const jobs = latenciesMs.length;
     const sortedUs = latenciesMs.map((ms) => 1_000 * ms).toSorted((a, b) => a - b);
-    const [p50Us, p99Us] = [median(sortedUs), sortedUs[Math.floor(0.99 * load.jobs)]!];
-    const cpuPerOperationUs = (databaseCpuUs(server.pid!) - cpuUs) / load.jobs;
-    return { name, perSecond: load.jobs / seconds, p50Us, p99Us, cpuPerOperationUs, failures: 0 };
+    const [p50Us, p99Us] = [median(sortedUs), sortedUs[Math.floor(0.99 * jobs)]!];
+    const cpuPerOperationUs = (databaseCpuUs(server.pid!) - cpuUs) / jobs;
+    return { name, perSecond: jobs / seconds, p50Us, p99Us, cpuPerOperationUs, failures: 0 };
   };
   const [idle, busy]: [Row[], Row[]] = [[], []];
   try {
     await server.query("CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY)");
     await server.query("CREATE DATABASE copy TEMPLATE postgres");
     const members = await Promise.all(SIDES.map(start));
-    for (const member of members) await member.request(BUSY);
-    for (let turn = 0; turn < (quick ? 1 : 3); turn++) {
+    for (const member of members) await member.request({ ...BUSY, durationMs: quick ? 3_000 : 10_000 });
+    for (let turn = 0; turn < (quick ? 2 : 5); turn++) {
       for (const [at, side] of SIDES.entries()) {
         if (side !== "no job") idle.push(await measure(side, members[at]!, IDLE));
         busy.push(await measure(side, members[at]!, BUSY));

@@ -106,7 +106,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
   }
 
   override onReplaced(successor: Supervisor): void {
-    const { url } = (successor as Partial<PostgresOutbox>).table!.database;
+    const { url } = (successor as PostgresOutbox).table.database;
     if (url !== this.table.database.url && !this.shutdown.stopping.isCancelled())
       this.report(invalidArgument("name", `is now used for ${url}, so ${this.table.database.url} needs an outbox with another`));
     super.onReplaced(successor);
@@ -147,7 +147,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
   protected override async cleanUp(): Promise<void> {
     if (this.shutdown.aborting.isCancelled()) return;
     const check = this.getBacklog().then(({ rows }) => (rows > 0 ? this.#warnIfAbandoned() : undefined));
-    await this.shutdown.aborting.race(check).catch(() => {}); // An outage must not hold up close().
+    await this.shutdown.aborting.race(check).catch(() => {}); // Only the warning depends on it.
   }
 
   async #toRow(queue: JobQueue, data: unknown, options: AddOptions): Promise<NewOutboxRow & { readonly jobId: string }> {
@@ -200,8 +200,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
       try {
         const { rows, heldRows, lagMs } = await this.getBacklog();
         values = { rows, heldRows, lagSeconds: lagMs / 1_000 };
-        const advice =
-          heldRows > 0 ? "some were rejected; see the relay's errors" : "check that its name serves only one database";
+        const advice = heldRows > 0 ? "see the relay's errors" : "check the cluster, and that this name serves one database";
         if (lagMs > OUTBOX_LAG_WARNING_MS) this.warn(`has rows that have waited for over a minute: ${advice}`, {});
       } catch (error) {
         values = {};
