@@ -23,7 +23,8 @@ export interface OutboxResult {
 
 type AddJob = (client: pg.PoolClient, data: { readonly order: number }) => Promise<unknown>;
 
-const CONCURRENCY = 24;
+/** Each job of graphile-worker needs a connection. Ours and those of pg-boss are claimed in batches. */
+const [CONCURRENCY, BATCH_SIZE] = [24, 100];
 const { DATABASE_URL: connectionString, OUTBOX_LIBRARIES, OUTBOX_SIDE } = process.env;
 const load = createRequire(`${OUTBOX_LIBRARIES}/`);
 const pool = new pg.Pool({ connectionString, max: 16, idleTimeoutMillis: 0 });
@@ -36,7 +37,7 @@ async function openEngine(name: string): Promise<AddJob> {
   const queue = engine.queue<{ order: number }>("jobs");
   const outbox = await openOutbox(engine, { database: pool, name });
   isRelay = () => outbox.state === "running";
-  startWorker = () => queue.work({ concurrency: CONCURRENCY }, ({ data }) => onStarted(data.order));
+  startWorker = () => queue.work({ concurrency: BATCH_SIZE }, ({ data }) => onStarted(data.order));
   return (client, data) => outbox.add(client, queue, data);
 }
 
@@ -59,7 +60,12 @@ async function openPgBoss(): Promise<AddJob> {
   });
   await boss.start();
   await boss.createQueue("jobs", { notify: true });
-  const options = { batchSize: 100, burstWhenBatchFull: true, pollingIntervalSeconds: 0.5, notifyPollingIntervalSeconds: 0.5 };
+  const options = {
+    batchSize: BATCH_SIZE,
+    burstWhenBatchFull: true,
+    pollingIntervalSeconds: 0.5,
+    notifyPollingIntervalSeconds: 0.5,
+  };
   await boss.work("jobs", options, async (jobs: { data: { order: number } }[]) =>
     jobs.forEach(({ data }) => onStarted(data.order)),
   );

@@ -17,6 +17,7 @@ import { decodeId } from "../client/job-records.ts";
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 import type { OutboxRow, OutboxTable } from "./outbox-table.ts";
 import { QUEUES_PREFIX } from "../client/queue-options.ts";
+import { QueueCalls } from "../client/queue-calls.ts";
 
 /**
  * The number of receipts, of which a new one replaces the oldest. It exceeds what one batch can write. The others recognize the
@@ -107,7 +108,10 @@ export class OutboxRelay {
   async #send(rows: readonly OutboxRow[]): Promise<EngineError | undefined> {
     const [oldest, ids] = [this.#receipts.shift()!, rows.map(({ id }) => id)];
     try {
-      await this.#leadership.txn({ success: [{ put: oldest.key, value: ids.join(",") }, ...rows.map((row) => this.#toOp(row))] });
+      const adds = rows.map((row) => this.#toOp(row));
+      const added = this.#leadership.txn({ success: [{ put: oldest.key, value: ids.join(",") }, ...adds] });
+      new QueueCalls(this.#outbox.scope.internalCalls, toRecordPrefix(rows[0]!.queue)).claimIfIdle();
+      await added;
     } catch (error) {
       if (!EngineError.is(error) || error.mayHaveApplied || !ROW_REJECTIONS.has(error.code)) throw error;
       this.#receipts.unshift(oldest);

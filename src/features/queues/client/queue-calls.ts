@@ -72,15 +72,20 @@ export class QueueCalls {
     return await context.withFeatureLevel(featureLevel, { signal, timeoutMs: context.timeout(timeoutMs, signal) }, send);
   }
 
-  /**
-   * An idle worker of this client claims in the same batch. The job then starts a write sooner, and no other member wakes a worker
-   * in vain.
-   */
   add(id: string, command: AddCommand, options?: CallOptions): Promise<AddResult> {
     const added = this.#send(command, options, (other) =>
       other === true ? { id, added: true } : { id: decodeText(other) || id, added: false },
     );
-    const workers = command.delayMs === 0 ? this.#idleWorkers.get(this.#keyText) : undefined;
+    if (command.delayMs === 0) this.claimIfIdle();
+    return added;
+  }
+
+  /**
+   * After an add, an idle worker of this client claims in the same batch. The job then starts a write sooner, and no other member
+   * wakes a worker in vain.
+   */
+  claimIfIdle(): void {
+    const workers = this.#idleWorkers.get(this.#keyText);
     for (const claim of workers ?? []) {
       if (!claim()) continue;
       // Workers take turns.
@@ -88,7 +93,6 @@ export class QueueCalls {
       workers!.add(claim);
       break;
     }
-    return added;
   }
 
   /** Rejects with `mayHaveApplied` if the result is lost. */
