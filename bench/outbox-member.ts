@@ -80,7 +80,7 @@ const SIDES = {
   "graphile-worker": (): Promise<AddJob> => openGraphileWorker({}),
   "graphile-worker, batching": (): Promise<AddJob> =>
     openGraphileWorker({ localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 }),
-  "pg-boss, notify and batches": openPgBoss,
+  "pg-boss, notify and batches": (): Promise<AddJob> => openPgBoss(),
 };
 
 async function handle(command: OutboxLoad | CommonCommand): Promise<unknown> {

@@ -38,7 +38,7 @@ for (const [name, profile, violation, file, find, replace] of [
   [
     "a snapshot omits the records",
     QUEUES,
-    /a snapshot rebuilds|was lost|diverged|replicas equal/,
+    /a snapshot rebuilds|was lost|diverged|replicas equal|job tokens/,
     "core/kv/snapshots/snapshot-serializer.ts",
     "recordsOf(unversioned)",
     "[]",

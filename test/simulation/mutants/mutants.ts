@@ -126,7 +126,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [raft("quorum.ts", "return Math.min(incoming, majorityValue(configuration.outgoing, getValue));", "return incoming;")],
     profile: MEMBERSHIP,
     maxSeeds: 20,
-    likelySeed: 5,
+    likelySeed: 8,
   },
   {
     name: "changing a member's addresses restores an earlier configuration",

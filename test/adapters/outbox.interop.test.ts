@@ -14,18 +14,11 @@ import { CamelCasePlugin, Kysely, PostgresDialect } from "kysely";
 import pg from "pg";
 import postgres from "postgres";
 import { z } from "zod";
-import { extractBlocks, runBlocks } from "../../../../test/docs/documents.ts";
-import {
-  findPeer,
-  PgBouncer,
-  POSTGRES_PASSWORD,
-  PostgresServer,
-  postgresUrl,
-  WITHOUT_POSTGRES,
-} from "../../../../test/support/postgres.ts";
-import { buildEdited } from "../../../../test/simulation/mutants/mutant-bundle.ts";
-import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
-import { until as untilTrue } from "../../../host/test/until.ts";
+import { extractBlocks, runBlocks } from "../docs/documents.ts";
+import { findPeer, PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
+import { buildEdited } from "../simulation/mutants/mutant-bundle.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { until as untilTrue } from "../../src/host/test/until.ts";
 
 const LIBRARIES = findPeer("OUTBOX_LIBRARIES", "outbox");
 const WITHOUT_PRISMA = LIBRARIES === undefined && "run scripts/install-peers.sh outbox";
