@@ -54,10 +54,8 @@ async function openGraphileWorker(tuning: object): Promise<AddJob> {
 
 async function openPgBoss(): Promise<AddJob> {
   type Boss = Record<"start" | "createQueue" | "work" | "send", (...values: unknown[]) => Promise<unknown>>;
-  const boss = new (load("pg-boss") as { PgBoss: new (options: object) => Boss }).PgBoss({
-    connectionString,
-    useListenNotify: true,
-  });
+  const { PgBoss } = load("pg-boss") as { PgBoss: new (options: object) => Boss };
+  const boss = new PgBoss({ connectionString, useListenNotify: true });
   await boss.start();
   await boss.createQueue("jobs", { notify: true });
   const options = {

@@ -312,6 +312,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     ],
     profile: STORES,
     maxSeeds: 20,
+    likelySeed: 8,
   },
   {
     name: "a store removes data that history still needs",
@@ -378,6 +379,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [{ file: "storage/log/wal-recovery.ts", find: " && groupNumber >= recorded) return", replace: ") return" }],
     profile: CORRUPTIONS,
     maxSeeds: 60,
+    likelySeed: 7,
   },
   {
     name: "a restarted member serves eventual reads before it has caught up",

@@ -127,7 +127,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       transactions: { ...STALE.transactions!, clientsPerNode: 5, thinkMs: 5, pastShare: 0 },
     },
     maxSeeds: 60,
-    likelySeed: 7,
+    likelySeed: 11,
   },
   {
     name: "a read does not wait for its minimum revision",
