@@ -6,7 +6,7 @@ export interface ListedObject {
   readonly name: string;
   readonly bytes: number;
   /** When it was stored, by the server's or the file system's clock, perhaps in whole seconds. Undefined if unknown. */
-  readonly storedAtMs?: number | undefined;
+  readonly storedAt?: Date | undefined;
 }
 
 /**

@@ -232,7 +232,7 @@ test("a listing has the server's timestamps, unless they are missing or have no 
     response.end(`<ListBucketResult>${items.join("")}</ListBucketResult>`),
   );
   const times: (number | undefined)[] = [];
-  await bucket.list("", ({ storedAtMs }) => times.push(storedAtMs));
+  await bucket.list("", ({ storedAt }) => times.push(storedAt?.getTime()));
   assert.deepEqual(times, [Date.UTC(2026, 0, 2, 3, 4, 5), undefined, undefined]);
 });
 

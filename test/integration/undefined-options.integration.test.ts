@@ -74,6 +74,7 @@ import { createExpressStore, type RateLimitStoreOptions } from "d-engine/express
 import { createExpressSessionStore, type ExpressSessionStoreOptions, type SessionStoreOptions } from "d-engine/express-session";
 import { dEnginePlugin, type DEnginePluginOptions } from "d-engine/fastify";
 import { D_ENGINE, DEngineModule, type DEngineModuleOptions } from "d-engine/nestjs";
+import { openOutbox, type OutboxOptions } from "d-engine/postgres";
 import { createAdapter, createEmitter, type SocketIoAdapterOptions, type SocketIoEmitterOptions } from "d-engine/socket.io";
 import { NestFactory } from "@nestjs/core";
 import type { SessionData } from "express-session";
@@ -300,6 +301,9 @@ test("an engine and its calls ignore undefined options", async () => {
   createAdapter(engine, adapter);
   const emitter: Undefined<SocketIoEmitterOptions> = { name: undefined, onError: undefined };
   await createEmitter(engine, emitter).emit("event");
+  const outbox: Undefined<OutboxOptions> = { name: undefined, onError: undefined, signal: undefined };
+  // The options are checked before the database turns out to be unreachable.
+  await assert.rejects(openOutbox(engine, { ...outbox, database: "postgres://127.0.0.1:1/none" }), { code: "UNAVAILABLE" });
   const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
   const importOptions: Undefined<ImportOptions> = { ...call, ifExists: undefined, dryRun: undefined };
   assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);

@@ -155,8 +155,8 @@ const MUTANTS = [
     "a lease outlives",
     /wrong expiry/,
     AGE,
-    "Math.max(latest, storedAtMs), 0",
-    "Math.min(latest, storedAtMs), nowMs",
+    "Math.max(latest, storedAt?.getTime() ?? nowMs), 0",
+    "Math.min(latest, storedAt?.getTime() ?? nowMs), nowMs",
   ],
   [
     "the timestamps of different hosts are compared",

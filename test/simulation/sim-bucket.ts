@@ -31,7 +31,7 @@ export class SimBucket {
   /** How far the bucket's own clock is ahead. */
   clockOffsetMs = 0;
   readonly #random: SimRandom;
-  readonly #storedAtMs = new WeakMap<Uint8Array, number>();
+  readonly #storedAt = new WeakMap<Uint8Array, Date>();
   /** A second region, with its own copy of the objects, and the objects that either has stored since they last agreed, oldest first. */
   #region:
     | {
@@ -108,7 +108,7 @@ export class SimBucket {
         ? process.machine.wallNow()
         : WALL_EPOCH_MS + process.machine.scheduler.now + this.clockOffsetMs;
       // S3 reports whole seconds.
-      this.#storedAtMs.set(bytes, nowMs - (nowMs % 1_000));
+      this.#storedAt.set(bytes, new Date(nowMs - (nowMs % 1_000)));
       return true;
     };
     return {
@@ -120,7 +120,7 @@ export class SimBucket {
         const listed = await send("list", () =>
           this.#random.shuffle(
             [...objects()].flatMap(([name, object]) =>
-              name.startsWith(prefix) ? [{ name, bytes: object.length, storedAtMs: this.#storedAtMs.get(object) }] : [],
+              name.startsWith(prefix) ? [{ name, bytes: object.length, storedAt: this.#storedAt.get(object) }] : [],
             ),
           ),
         );

@@ -23,7 +23,7 @@ test("a listing has each file's modification time", async () => {
   utimesSync(join(directory, "a"), 1_700_000_000, 1_600_000_000);
   const listed: ListedObject[] = [];
   await bucket.list("", (object) => listed.push(object));
-  assert.deepEqual(listed, [{ name: "a", bytes: 1, storedAtMs: 1_600_000_000_000 }]);
+  assert.deepEqual(listed, [{ name: "a", bytes: 1, storedAt: new Date(1_600_000_000_000) }]);
 });
 
 test("a file that is larger than any object is not read", async () => {

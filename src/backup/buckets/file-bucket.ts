@@ -60,7 +60,7 @@ export class FileBucket implements Bucket {
           if (entry.isDirectory() && name !== "lost+found") directories.push(`${name}/`);
           if (entry.isDirectory() || name.endsWith(TEMPORARY_SUFFIX)) continue;
           const stats = await unlessMissing(stat(join(this.#root, name)));
-          if (stats !== undefined) visit({ name, bytes: stats.size, storedAtMs: stats.mtimeMs });
+          if (stats !== undefined) visit({ name, bytes: stats.size, storedAt: stats.mtime });
         }
       }
     });

@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import type { ListedObject } from "../../client/backup-access.ts";
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import { dateOf, type Clock } from "../../host/clock.ts";
 import type { PostgresConnection } from "../../postgres/connection.ts";
 import { Database, sqlStateOf, SQL_STATES, type TableDefinition } from "../../postgres/database.ts";
 import { createPoolFactory, type SqlRow, type SqlValue } from "../../postgres/drivers.ts";
@@ -88,7 +88,8 @@ export class PostgresBucket implements Bucket {
       AND name > $3 AND name < $2 || chr(127) ORDER BY name LIMIT ${POSTGRES_LIST_ROWS}`;
     for (let after: string | null | undefined = prefix; typeof after === "string";) {
       const rows = await this.#query(prefix, text, [after]);
-      for (const [name, bytes, storedAtMs] of rows) visit({ name: name!, bytes: Number(bytes), storedAtMs: Number(storedAtMs) });
+      for (const [name, bytes, storedAtMs] of rows)
+        visit({ name: name!, bytes: Number(bytes), storedAt: dateOf(Number(storedAtMs)) });
       after = rows[POSTGRES_LIST_ROWS - 1]?.[0];
     }
   }

@@ -9,7 +9,7 @@ import { createHash } from "node:crypto";
 import type { IncomingHttpHeaders, OutgoingHttpHeaders } from "node:http";
 import { AwsV4Signer } from "aws4fetch";
 import { EngineError, messageOf } from "../../errors.ts";
-import { type Clock, raceTimer } from "../../host/clock.ts";
+import { raceTimer, dateOf, type Clock } from "../../host/clock.ts";
 import type { ProxyVariables } from "../../host/node-proxy.ts";
 import { BACKUP_OBJECT_BYTES_MAX } from "../limits.ts";
 import { isS3Region, type S3Credentials } from "../options.ts";
@@ -150,7 +150,8 @@ export class S3Bucket implements Bucket {
         const bytes = Number(xmlField(item, "Size")) || 0;
         const storedAtMs = parseTimestamp(xmlField(item, "LastModified"));
         // A substring would keep its whole page in memory.
-        if (key.startsWith(prefix + name)) visit({ name: Buffer.from(key.slice(prefix.length)).toString(), bytes, storedAtMs });
+        const storedAt = storedAtMs === undefined ? undefined : dateOf(storedAtMs);
+        if (key.startsWith(prefix + name)) visit({ name: Buffer.from(key.slice(prefix.length)).toString(), bytes, storedAt });
       }
       checkListingSize(this.url, tokenDigests.size);
       if (xmlField(xml, "IsTruncated") !== "true") return;

@@ -18,7 +18,7 @@ export async function measureAge(
 ): Promise<number> {
   const nowMs = await readBucketTime(reader);
   if (nowMs === undefined || clockId !== reader.options.bucket.clockId?.()) return 0;
-  const endMs = objects.reduce((latest, { storedAtMs = nowMs }) => Math.max(latest, storedAtMs), 0);
+  const endMs = objects.reduce((latest, { storedAt }) => Math.max(latest, storedAt?.getTime() ?? nowMs), 0);
   return Math.max(0, Math.floor(nowMs - endMs - BACKUP_TIMESTAMP_MARGIN_MS));
 }
 
@@ -27,7 +27,7 @@ async function readBucketTime(reader: BackupReader): Promise<number | undefined>
   const name = `probes/${randomId(random)}`;
   try {
     await reader.request(() => bucket.create(name, Uint8Array.of(0x0a)));
-    return (await reader.list("probes/")).find((object) => object.name === name)?.storedAtMs;
+    return (await reader.list("probes/")).find((object) => object.name === name)?.storedAt?.getTime();
   } catch (error) {
     // A full or read-only backup must not keep the cluster from starting. Its uploader reports the problem.
     if (EngineError.is(error, "ABORTED")) throw error;

@@ -107,10 +107,10 @@ export class Ledger {
   async readNewest(): Promise<Generation | undefined> {
     const newest = { claim: 0, seal: 0 };
     let claimStoredAtMs: number | undefined;
-    await this.bucket.list(GENERATIONS, ({ name, storedAtMs }) => {
+    await this.bucket.list(GENERATIONS, ({ name, storedAt }) => {
       const [, number, kind] = /^(\d{10})_(claim|seal)$/.exec(name.slice(GENERATIONS.length)) ?? [];
       if (kind === "claim" || kind === "seal") newest[kind] = Math.max(newest[kind], Number(number));
-      if (kind === "claim" && Number(number) === newest.claim) claimStoredAtMs = storedAtMs;
+      if (kind === "claim" && Number(number) === newest.claim) claimStoredAtMs = storedAt?.getTime();
     });
     const number = Math.max(newest.claim, newest.seal);
     if (number === 0) return undefined;
