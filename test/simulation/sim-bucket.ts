@@ -3,6 +3,7 @@ import type { Bucket } from "../../src/backup/buckets/bucket.ts";
 import { EngineError } from "../../src/errors.ts";
 import { WALL_EPOCH_MS, type SimProcess } from "../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
+import { dateOf } from "../../src/host/clock.ts";
 
 export class SimBucket {
   readonly objects: Map<string, Uint8Array> = new Map();
@@ -108,7 +109,7 @@ export class SimBucket {
         ? process.machine.wallNow()
         : WALL_EPOCH_MS + process.machine.scheduler.now + this.clockOffsetMs;
       // S3 reports whole seconds.
-      this.#storedAt.set(bytes, new Date(nowMs - (nowMs % 1_000)));
+      this.#storedAt.set(bytes, dateOf(nowMs - (nowMs % 1_000)));
       return true;
     };
     return {
