@@ -386,7 +386,9 @@ export class QueueModel {
       if (!isFinished(job)) this.#finish(job, "canceled");
       this.jobs.delete(job.id);
     } else if (command.kind.startsWith("retry") && (job.state === "failed" || job.state === "canceled")) {
-      if (command.kind === "retryEdited") Object.assign(job, { payload: mapKey(command.payload), progress: "" });
+      // A new payload is charged like a new job.
+      const isCharged = job.group !== "" && this.#isCrowded(this.settings);
+      if (command.kind === "retryEdited") Object.assign(job, { payload: mapKey(command.payload), progress: "", isCharged });
       this.#takeUniqueKey(job.key);
       const counters = { attemptsMade: 0, stalls: 0, deferrals: 0, errors: [], wasStalled: false };
       this.#enqueue(Object.assign(job, { order: 0, finishedAt: 0, hasStarted: false }, counters), 0);
