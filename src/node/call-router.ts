@@ -20,6 +20,7 @@ import type { DiagnosticsCalls } from "./diagnostics/diagnostics-calls.ts";
 import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
 import type { PendingWrite } from "./consensus/proposals.ts";
 import type { ReadLeases } from "./consensus/read-leases.ts";
+import type { Housekeeping } from "./housekeeping.ts";
 
 /**
  * The granularity of call deadlines, so that thousands of pending calls are scanned infrequently.
@@ -32,6 +33,7 @@ export interface CallRouterOptions extends InspectionSources {
   readonly transfers: LeadershipTransfers;
   readonly diagnostics: DiagnosticsCalls;
   /** Every component that may hold pending calls. */
+  readonly housekeeping: Housekeeping;
   readonly parts: readonly NodeComponent[];
   /** Returns the node's clock in the current iteration. */
   now(): number;
@@ -77,6 +79,7 @@ export class CallRouter {
 
   route(call: ToNode, now: number): void {
     const { phase, raft } = this.#context;
+    this.#options.housekeeping.onCall(call.kind);
     if (phase !== "open" && call.kind !== "close" && call.kind !== "cancel") return this.reject(call);
     if (raft?.configuration.isSealed === true && !SEALING_CALLS.has(call.kind)) return this.reject(call);
     // A leader may have emerged in this very iteration.

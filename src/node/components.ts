@@ -43,6 +43,7 @@ import type { MessageRouter } from "./feature-hooks.ts";
 import { ReadLeases } from "./consensus/read-leases.ts";
 import { FRAME_READ_LEASE } from "./frames/read-lease-frames.ts";
 import { isObserved } from "../core/kv/commands/no-space.ts";
+import { Housekeeping } from "./housekeeping.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
@@ -54,6 +55,8 @@ export interface ComponentHost {
   readonly isBetweenEntries: () => boolean;
   readonly install: (restored: StateRestorer, meta: SnapshotMeta) => void;
   readonly close: (timeoutMs: number) => void;
+  /** Schedules an iteration for a log write that Raft is waiting for. */
+  readonly onLogPersisted: () => void;
 }
 
 /** The components that the node's loop calls directly. */
@@ -68,6 +71,7 @@ export interface Components {
   readonly status: StatusReporter;
   readonly monitor: Monitor;
   readonly channels: MessageRouter;
+  readonly housekeeping: Housekeeping;
   /** Unknown frames are ignored, because a newer member may send them. */
   readonly frameHandlers: FrameHandlers;
   /** All components except the applier, which exists only once Raft has started. */
@@ -122,7 +126,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     onIndexKnown: (call) => monitor.onReadIndex(call),
   });
   const readLeases = new ReadLeases(context, (call, at, serve) => calls.read(call, at, serve));
-  const output = new RaftOutput(context, reads, snapshots, monitor);
+  const output = new RaftOutput(context, { reads, snapshots, monitor, wake: host.onLogPersisted });
   monitor.writingSince = () => output.writingSince;
   const transfers = new LeadershipTransfers(context, (call, timeoutMs, done) =>
     calls.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now(), done),
@@ -138,9 +142,10 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     peerProblem: (id) => membership.peerProblems.problemWith(id),
   });
 
+  const housekeeping = new Housekeeping(context, membership.parts);
   const beforeApplying: readonly NodeComponent[] = [
     transfers,
-    ...membership.parts,
+    housekeeping,
     // Must determine whether a quorum has space before anything is proposed.
     spaceAlarms,
     // A time mark must precede the writes that it timestamps.
@@ -168,8 +173,8 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     diagnostics,
     state,
   ];
-  const parts = [...beforeApplying, ...afterApplying, channels];
-  const shared = { proposals, reads, status, monitor, channels, parts };
+  const parts = [...membership.parts, ...beforeApplying, ...afterApplying, channels];
+  const shared = { proposals, reads, status, monitor, channels, housekeeping, parts };
   const calls: CallRouter = new CallRouter(context, {
     ...shared,
     readLeases,

@@ -27,7 +27,7 @@ import type { Environment } from "./context/environment.ts";
 import { Inbox, type PeerFrame } from "./context/inbox.ts";
 import type { Identity, LifecyclePhase, NodeContext } from "./context/node-context.ts";
 import type { NodeOptions } from "./context/node-options.ts";
-import type { PolledComponent } from "./context/node-component.ts";
+import { earliestDeadline, type PolledComponent } from "./context/node-component.ts";
 import { createOpenProgressLogger } from "./context/open-progress.ts";
 import type { ReplicatedState, StateHost, StateRestorer } from "./context/replicated-state.ts";
 import { IterationTimer } from "./context/iteration-timer.ts";
@@ -73,6 +73,8 @@ export class Node {
   #applier: Applier | undefined;
   /** The components that run in every iteration. Empty until Raft starts. */
   #polledComponents: readonly PolledComponent[] = [];
+  /** Those of them that have deadlines. */
+  #timedComponents: readonly PolledComponent[] = [];
 
   readonly #inbox = new Inbox();
   #outbox: FromNode[] = [];
@@ -142,6 +144,7 @@ export class Node {
       isBetweenEntries: () => this.#applier!.isBetweenEntries,
       install: (restored, meta) => this.#install(restored, meta),
       close: (timeoutMs) => this.#close(timeoutMs),
+      onLogPersisted: () => this.#wake(),
     });
   }
 
@@ -161,7 +164,7 @@ export class Node {
       readonly post = post;
       readonly log: NodeContext["log"] = (level, message, fields) => post({ kind: "log", level, message, fields });
       readonly send: NodeContext["send"] = (to, lane, frame) => node.#membership.relay.send(to, lane, frame);
-      readonly wake = () => node.#wake();
+      readonly wake = () => node.#wakeForNews();
       readonly defer = defer;
       readonly fail = (error: EngineError) => node.#fail(error);
       get state() {
@@ -337,6 +340,7 @@ export class Node {
     snapshots.start(raft, recovered.base.lastIncludedIndex);
     this.#membership.onRaftStarted(raft);
     this.#polledComponents = this.#components.getPolledComponents(this.#applier);
+    this.#timedComponents = [...new Set(this.#polledComponents)].filter((component) => component.deadline !== undefined);
   }
 
   /** The latest applied revision. */
@@ -393,6 +397,12 @@ export class Node {
     if (this.#isIterationScheduled || this.#phase === "closed") return;
     this.#isIterationScheduled = true;
     this.#environment.clock.defer(this.#runIteration);
+  }
+
+  /** Schedules an iteration in which every component runs. */
+  #wakeForNews(): void {
+    (this.#components as Components | undefined)?.housekeeping.expedite();
+    this.#wake();
   }
 
   readonly #runIteration = (): void => {
@@ -458,6 +468,7 @@ export class Node {
   #processEvents(raft: Raft, now: number): void {
     const { connected, disconnected, redialFailed } = this.#inbox;
     if (connected.length + disconnected.length + redialFailed.length > 0) {
+      this.#components.housekeeping.expedite();
       const followers = raft.configuration.incoming.filter((id) => id !== raft.leader);
       const roundTripMs = Math.max(0, ...followers.map((id) => this.#transport?.roundTripMs(id) ?? 0));
       for (const peer of disconnected.splice(0)) {
@@ -479,7 +490,10 @@ export class Node {
     const raft = this.#raft;
     if (type === undefined || raft === undefined) return;
     this.#membership.links.onHeard(from, now);
-    if (type >= FRAME_FORWARD) return this.#components.frameHandlers[type]?.(from, bytes, raft, now);
+    if (type >= FRAME_FORWARD) {
+      this.#components.housekeeping.onFrame(type);
+      return this.#components.frameHandlers[type]?.(from, bytes, raft, now);
+    }
     const message = decodeRaftMessage(bytes, { from, to: raft.id });
     if (message === undefined || this.#membership.levels.isTooNew(from, levelOfEntries(message))) return;
     if (this.#components.fullDisk.accepts(message)) raft.step(message);
@@ -495,7 +509,7 @@ export class Node {
       } catch (error) {
         this.#fail(asEngineError(error));
       }
-      this.#wake();
+      this.#wakeForNews();
     });
   }
 
@@ -520,12 +534,8 @@ export class Node {
     const raft = this.#raft;
     const { calls, channels } = this.#components;
     let deadline = Math.min(this.#state.deadline?.() ?? Number.POSITIVE_INFINITY, calls.expireAt, channels.tickAt);
-    if (raft !== undefined) {
-      deadline = Math.min(deadline, raft.nextDeadline());
-      for (const component of this.#polledComponents)
-        if (component.deadline !== undefined && !component.isIdle(raft))
-          deadline = Math.min(deadline, component.deadline(raft, now));
-    }
+    if (raft !== undefined)
+      deadline = Math.min(deadline, raft.nextDeadline(), earliestDeadline(this.#timedComponents, raft, now));
     if (this.#phase === "closing") deadline = Math.min(deadline, this.#shutdown!.deadline);
     this.#dueAt = Math.max(deadline, now);
     this.#timer.set(this.#phase === "closed" ? Number.POSITIVE_INFINITY : deadline, now);

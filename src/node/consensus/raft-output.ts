@@ -54,11 +54,20 @@ interface PendingWrite {
   peerMs: number;
 }
 
+interface RaftOutputOptions {
+  readonly reads: Reads;
+  readonly snapshots: RaftSnapshots;
+  readonly monitor: Monitor;
+  /** Schedules an iteration that may skip the housekeeping. */
+  readonly wake: () => void;
+}
+
 export class RaftOutput implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reads: Reads;
   readonly #snapshots: RaftSnapshots;
   readonly #monitor: Monitor;
+  readonly #wake: () => void;
   #persistedWrites: PersistedWrite[] = [];
   /** Oldest first. Storage limits their number. */
   readonly #pendingWrites: PendingWrite[] = [];
@@ -67,11 +76,12 @@ export class RaftOutput implements PolledComponent {
   #heldMessages: Message[] = [];
   #lastWarnedSyncMs = 0;
 
-  constructor(context: NodeContext, reads: Reads, snapshots: RaftSnapshots, monitor: Monitor) {
+  constructor(context: NodeContext, { reads, snapshots, monitor, wake }: RaftOutputOptions) {
     this.#context = context;
     this.#reads = reads;
     this.#snapshots = snapshots;
     this.#monitor = monitor;
+    this.#wake = wake;
   }
 
   /** Start time of the oldest in-flight write, or Infinity if there is none. */
@@ -203,7 +213,7 @@ export class RaftOutput implements PolledComponent {
       return this.#context.fail(asEngineError(error));
     }
     this.#warnIfSyncSlow();
-    if (persisted.vote !== undefined || this.#context.raft?.awaitsDisk === true) this.#context.wake();
+    if (persisted.vote !== undefined || this.#context.raft?.awaitsDisk === true) this.#wake();
   }
 
   /** Warns once per slow sync, even if several writes shared it. */

@@ -42,6 +42,14 @@ export interface PolledComponent {
   deadline?(raft: Raft, now: number): number;
 }
 
+/** Returns the latest time for the next poll() of any of the components. */
+export function earliestDeadline(components: readonly PolledComponent[], raft: Raft, now: number): number {
+  let deadline = Number.POSITIVE_INFINITY;
+  for (const component of components)
+    if (component.deadline !== undefined && !component.isIdle(raft)) deadline = Math.min(deadline, component.deadline(raft, now));
+  return deadline;
+}
+
 /** A component that holds local callers' pending calls. It is consulted for as long as the node is open. */
 export interface PendingCalls {
   /** Drops an abandoned call without responding. Ignores calls that are not pending here. */

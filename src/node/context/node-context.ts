@@ -36,7 +36,7 @@ export interface NodeContext {
   readonly log: StateHost["log"];
   /** Sends a frame to a member. Returns false if the connection is down or its send buffer is full. */
   readonly send: (to: MemberId, lane: Lane, frame: readonly Uint8Array[]) => boolean;
-  /** Schedules an iteration. */
+  /** Schedules an iteration in which every component runs. */
   readonly wake: () => void;
   /** Runs a function in the next iteration. For events that occur between iterations. */
   readonly defer: (callback: () => void) => void;

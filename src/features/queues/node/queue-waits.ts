@@ -148,7 +148,8 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     const machine = this.#context.machine.features.queues;
     for (const wait of this.#changedWorkers)
       if (wait.query.kind === "worker" && !machine.store.findLiveWorker(wait.call.key, wait.query.lease)) this.#end(wait);
-    this.#changedWorkers.clear();
+    // This runs in every iteration, and clear() allocates even when empty.
+    if (this.#changedWorkers.size > 0) this.#changedWorkers.clear();
     for (const { prefix, workers } of this.#canceling) {
       for (const [lease, waits] of workers) {
         // Read once, because it takes a step per canceled run, and anyone who may read the queue can add waits.
@@ -156,7 +157,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
         for (const wait of waits) if (wait.query.kind === "worker" && hasWorkerChanged(state, wait.query)) this.#end(wait);
       }
     }
-    this.#canceling.clear();
+    if (this.#canceling.size > 0) this.#canceling.clear();
     if (now >= this.#scanAt) this.#endExpired(now);
     this.deadline = Math.min(this.#scanAt, this.activity.step(now));
     for (const queue of this.#changed) {

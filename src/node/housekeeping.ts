@@ -1,0 +1,93 @@
+/**
+ * Runs the components that manage membership, but not in every iteration. A write takes about five iterations across a
+ * cluster, and polling these components in each of them cost a tenth of one writer's throughput.
+ *
+ * An iteration skips them only if it can bring them no news: the cluster is steady, its input is reads, writes and replication,
+ * and no deadline of theirs has come. Whatever else they observe, such as a peer's progress, they see with the next heartbeat.
+ */
+import type { Configuration, MemberId } from "../core/raft/configuration.ts";
+import type { Raft } from "../core/raft/raft.ts";
+import type { ToNode } from "../protocol/messages.ts";
+import { earliestDeadline, isPolled, type NodeComponent, type PolledComponent } from "./context/node-component.ts";
+import type { NodeContext } from "./context/node-context.ts";
+import { FRAME_FORWARD, FRAME_FORWARD_ACK } from "./frames/peer-frames.ts";
+import { FRAME_READ_LEASE } from "./frames/read-lease-frames.ts";
+import { isConfigurationSettled } from "./membership/member-changes.ts";
+
+const ROUTINE_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
+  "write",
+  "read",
+  "readTxn",
+  "range",
+  "query",
+  "lookup",
+  "watchCredit",
+  "consumed",
+  "publish",
+  "receive",
+] as const);
+
+export class Housekeeping implements PolledComponent {
+  readonly #context: NodeContext;
+  readonly #components: readonly PolledComponent[];
+  /** The cluster when the components last ran, if it was steady. */
+  #steady: { readonly term: number; readonly leader: MemberId; readonly configuration: Configuration } | undefined;
+  /** When the components run even without news. */
+  #dueAt = 0;
+  /** Their earliest deadline. Undefined from when they run until it is next needed. */
+  #deadline: number | undefined;
+
+  constructor(context: NodeContext, components: readonly NodeComponent[]) {
+    this.#context = context;
+    this.#components = components.filter(isPolled);
+  }
+
+  /** Makes the components run at the next opportunity. */
+  expedite(): void {
+    this.#steady = this.#deadline = undefined;
+  }
+
+  onCall(kind: ToNode["kind"]): void {
+    if (!ROUTINE_CALLS.has(kind)) this.expedite();
+  }
+
+  /** Called for each frame that is not a Raft message. */
+  onFrame(type: number): void {
+    if (type !== FRAME_FORWARD && type !== FRAME_FORWARD_ACK && type !== FRAME_READ_LEASE) this.expedite();
+  }
+
+  isIdle(): boolean {
+    return false;
+  }
+
+  poll(raft: Raft, now: number): void {
+    if (now < this.#dueAt && now < (this.#deadline ?? 0) && this.#isUnchanged(raft)) return;
+    const { term, leader, configuration } = raft;
+    this.#steady = leader !== undefined && this.#isSteady(raft) ? { term, leader, configuration } : undefined;
+    this.#dueAt = now + this.#context.options.heartbeatMs / 2;
+    this.#deadline = undefined;
+    for (const component of this.#components) {
+      // A component may have stopped the node.
+      if (this.#context.raft === undefined) return;
+      if (!component.isIdle(raft)) component.poll(raft, now);
+    }
+  }
+
+  deadline(raft: Raft, now: number): number {
+    if (!this.#isUnchanged(raft)) this.expedite();
+    return (this.#deadline ??= earliestDeadline(this.#components, raft, now));
+  }
+
+  #isUnchanged({ term, leader, configuration }: Raft): boolean {
+    const steady = this.#steady;
+    return steady?.term === term && steady.leader === leader && steady.configuration === configuration;
+  }
+
+  /** A learner's promotion and the next step of a change wait for progress, which every message may bring. */
+  #isSteady(raft: Raft): boolean {
+    const { phase, state } = this.#context;
+    const isSettled = isConfigurationSettled(raft) && state.appliedIndex >= raft.configurationIndex;
+    const hasCommittedInTerm = raft.termAt(raft.commitIndex) === raft.term;
+    return phase === "open" && isSettled && hasCommittedInTerm && raft.hasCaughtUp && raft.configuration.learners.length === 0;
+  }
+}
