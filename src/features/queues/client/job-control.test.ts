@@ -220,6 +220,22 @@ test("a watched job shows the large payload that a debounced add has given it", 
   await watch.return!();
 });
 
+test("a watched job that has run before shows the large payload that a debounced add has given it", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q");
+  const debounce = { key: "k", delayMs: 100 };
+  const { id } = await queue.add("old", { debounce });
+  const worker = queue.work((_, { snooze }) => snooze(60_000));
+  await until(cluster, async () => (await queue.get(id))?.startedAt !== undefined);
+  await worker.close();
+  const watch = queue.watchJob(id)[Symbol.asyncIterator]();
+  await watch.next();
+  const data = "new".repeat(1_000);
+  assert.equal((await queue.add(data, { debounce })).id, id);
+  assert.ok(((await watch.next()).value as JobInfo).data === data);
+  await watch.return!();
+});
+
 test("retryAll() repeats the retries that did not fit into a log entry", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");

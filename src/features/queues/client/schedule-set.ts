@@ -11,6 +11,7 @@ import type { QueueContext } from "./queue-options.ts";
 import { toNameBytes } from "./queue-pages.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { CallOptions } from "../../../client/common-types.ts";
+import { emitProcessWarning } from "../../../host/node-process.ts";
 
 /** A schedule is removed once two rounds in a row have found it undeclared. That outlasts a replica's change of lease. */
 const SCHEDULE_SET_ROUND_MS = 10_000;
@@ -24,7 +25,11 @@ const UPSERTED_PREFIX = `${SCHEDULE_SET_PREFIX}upserted/`;
 export type ScheduleWriter = (mayReplace: boolean, signal: AbortSignal) => Promise<void>;
 
 /** Keeps declarations that are older than this call from replacing or removing the schedule. */
-export async function takeOverIfDeclared({ prefix, scope }: QueueContext, name: string, call: CallOptions): Promise<void> {
+export async function takeOverIfDeclared(
+  { name: queue, prefix, scope }: QueueContext,
+  name: string,
+  call: CallOptions,
+): Promise<void> {
   try {
     const declared = await scope.client.get(prefix + DECLARED_NAMES_KEY, call);
     if (namesIn(declared?.value).includes(name))
@@ -32,6 +37,9 @@ export async function takeOverIfDeclared({ prefix, scope }: QueueContext, name: 
   } catch (error) {
     // Replicas must still start in a full store, and a producer may have only the permission to write.
     if (!EngineError.is(error, "NO_SPACE") && !EngineError.is(error, "PERMISSION_DENIED")) throw error;
+    const message = `if schedule ${name} is also declared, its declaration may replace or remove this upsert: ${error.message}`;
+    if (scope.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
+    else scope.host.log({ level: "warn", message, fields: { queue, name } });
   }
 }
 

@@ -238,6 +238,20 @@ test("a schedule that is no longer declared stays if it was upserted since, or i
   assert.deepEqual(await describe(), ["moved:2:false"]);
 });
 
+test("an upsert that may not read the declarations warns that they can overrule it", async (context) => {
+  const warnings: string[] = [];
+  const log = ({ level, message }: LogRecord): void => void (level === "warn" && warnings.push(message));
+  const engine = (await openCluster(context, { nodes: 1, engine: { log } })).engine("n1");
+  await engine.auth.addRole({
+    name: "producer",
+    permissions: [{ target: { prefix: engine.queue("q").prefix }, access: "write" }],
+  });
+  for (const name of ["root", "producer"]) await engine.auth.addUser({ name, roles: [name] });
+  await engine.auth.enable();
+  assert.equal(await engine.as("producer").queue("q").upsertSchedule("s", "@yearly", 1), true);
+  assert.match(warnings.join("\n"), /^if schedule s is also declared, its declaration may replace or remove this upsert: ./m);
+});
+
 test("a declaration outlasts the loss of its lease, and an invalid or denied one is rejected", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
