@@ -166,3 +166,11 @@ groups:
         annotations:
           summary: "The queue {{ $labels.queue }} has waiting jobs and no workers."
           description: "Start a worker for it."
+
+      - alert: DEngineOutboxIsBehind
+        expr: max by (job, outbox) (d_engine_outbox_lag_seconds{job=~".*d-engine.*"}) > 2 * 60
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A row of the outbox {{ $labels.outbox }} has been waiting for more than two minutes to become a job."
+          description: "If d_engine_outbox_held_rows is above 0, the outbox's errors name the full queue or the invalid row. Otherwise run `d-engine doctor`."

@@ -1,15 +1,23 @@
 /** Injects one fault after another into three servers, while `d-engine doctor` and a real Prometheus watch them. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { once } from "node:events";
 import { readdirSync } from "node:fs";
+import { createServer } from "node:https";
+import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Engine } from "d-engine";
+import { openOutbox } from "d-engine/postgres";
+import postgres from "postgres";
 import { EXIT } from "../../src/cli/exit.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import type { SlowRequest } from "../../src/client/diagnostics.ts";
 import type { Finding } from "../../src/doctor/diagnose.ts";
+import { createCertificate, generatePrivateKey } from "../../src/host/node-x509.ts";
 import { DAY_MS } from "../../src/host/time-units.ts";
 import { readText } from "../support/paths.ts";
+import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { NAMES, QUOTA_BYTES, startMonitoredCluster, type MonitoredCluster } from "./monitored-cluster.ts";
 import { JOB, startPrometheus, type Prometheus } from "./prometheus.ts";
 
@@ -120,6 +128,32 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
     isBroken = false;
     await queue.retry(id);
     await expectHealthy(fixture);
+  },
+
+  // Only an application has an outbox, so it gets a Prometheus of its own.
+  "an outbox whose queue is full": async (fixture, context) => {
+    if (WITHOUT_POSTGRES) {
+      fixture.fired.add("DEngineOutboxIsBehind");
+      return context.skip(WITHOUT_POSTGRES);
+    }
+    const [database, engine] = [await PostgresServer.start(), await Engine.open({ dataDir: "memory:" })];
+    const sql = postgres(database.url);
+    const key = generatePrivateKey();
+    const cert = createCertificate({ name: "application", kind: "ca", hosts: [], validityMs: DAY_MS }, key);
+    const server = createServer({ key, cert }, (_, response) => void engine.metrics().then((text) => response.end(text), ignore));
+    context.after(async () => {
+      server.close().closeAllConnections();
+      await Promise.all([engine.close(), sql.end()]);
+      await database.close();
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    const prometheus = await startPrometheus(context, PROMETHEUS!, [`127.0.0.1:${(server.address() as AddressInfo).port}`]);
+    const [outbox, queue] = [await openOutbox(engine, { database: sql, onError: ignore }), engine.queue("q", { maxBacklog: 1 })];
+    await queue.add(1);
+    await sql.begin((transaction) => outbox.add(transaction, queue, 2));
+    await expectAlerts({ ...fixture, prometheus }, "OutboxIsBehind");
+    queue.work(ignore);
+    await eventually(async () => assert.deepEqual(await prometheus.query('ALERTS{alertname="DEngineOutboxIsBehind"}'), []));
   },
 
   "a low file descriptor limit": async (fixture) => {
