@@ -3,7 +3,10 @@ import assert from "node:assert/strict";
 import path from "node:path";
 import { describe, test, type TestContext } from "node:test";
 import { Engine } from "d-engine";
+import { openOutbox } from "d-engine/postgres";
+import { serve } from "d-engine/server";
 import { run } from "../../src/cli/test/run-cli.ts";
+import { CALL_CONTENT_TYPE } from "../../src/dashboard/protocol.ts";
 import { until } from "../../src/host/test/until.ts";
 import { createPostgresStore } from "../../src/postgres.ts";
 import { MemoryStore } from "../support/memory-store.ts";
@@ -146,6 +149,39 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
       for (const { name } of rows) seen.add(name);
       return seen.size > 100 && rows.length < 30;
     });
+  });
+
+  test("neither the dashboard nor the doctor shows the password, even while they report the database's errors", async (context) => {
+    const { replicas, primary, keep } = await createDeployment(context);
+    await primary.query(`CREATE ROLE app SUPERUSER LOGIN PASSWORD '${POSTGRES_PASSWORD}'`);
+    const url = postgresUrl(primary.port, { user: "app" });
+    const engine = await replicas.open(`${url}?password=${POSTGRES_PASSWORD}`);
+    await openOutbox(engine, { database: url });
+    const [address] = keep(await serve(engine, { listen: "127.0.0.1:0" })).addresses;
+    const doctor = async (...flags: string[]): Promise<string> =>
+      JSON.stringify(await run(["doctor", "--endpoints", address!, ...flags]));
+    const call = async (name: string, params: object): Promise<string> => {
+      const request = { method: "POST", headers: { "content-type": CALL_CONTENT_TYPE }, body: JSON.stringify(params) };
+      const response = await fetch(`http://${address}/?call=${name}`, request);
+      assert.equal(response.status, 200, name);
+      return await response.text();
+    };
+    const readAll = async (): Promise<string> => {
+      const calls = { session: {}, members: {}, diagnostics: { sinceMs: 0 }, leases: {}, locks: { prefix: "" } };
+      const responses = await Promise.all(Object.entries(calls).map(([name, params]) => call(name, params)));
+      // The dashboard shows keys and values, but sends them encoded.
+      const stored = (await engine.range({ all: true })).kvs.map(({ key, value }) => key + Buffer.from(value).toString());
+      return [await doctor(), await doctor("-o", "json"), ...responses, ...stored].join();
+    };
+    const healthy = await readAll();
+    await primary.query("ALTER ROLE app PASSWORD 'changed'");
+    await primary.restart();
+    await engine.put("k", "1");
+    const ERROR = /postgres:\/\/127[^"]*password authentication failed/;
+    await until(async () => ERROR.test(await call("diagnostics", { sinceMs: 0 })));
+    assert.match(await doctor(), ERROR);
+    assert.doesNotMatch([healthy, await readAll(), ...replicas.logs].join(), new RegExp(POSTGRES_PASSWORD));
+    await primary.query(`ALTER ROLE app PASSWORD '${POSTGRES_PASSWORD}'`);
   });
 
   test("the CLI takes the URL, and never prints its password", async (context) => {
