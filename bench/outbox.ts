@@ -1,7 +1,7 @@
 /**
  * Measures the time from a commit to the start of its job's handler, beside graphile-worker and pg-boss, on one durable PostgreSQL
- * server. It needs the peers "postgres" and "outbox" of scripts/install-peers.sh, and Linux. With two replicas, the one that does
- * not relay adds and runs all jobs, which is the longest path.
+ * server. It needs the peers "postgres" and "outbox" of scripts/install-peers.sh, and Linux. With two replicas, the one that is
+ * not elected adds and runs all jobs.
  */
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";

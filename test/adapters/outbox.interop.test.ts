@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import { pathToFileURL } from "node:url";
 import { after, before, describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { connect, Engine, EngineError, type Client, type EngineOptions, type Queue } from "d-engine";
+import { connect, Engine, EngineError, type Client, type ConnectOptions, type EngineOptions, type Queue } from "d-engine";
 import { openOutbox, type Outbox, type OutboxOptions, type OutboxTransaction } from "d-engine/postgres";
 import { serve } from "d-engine/server";
 import type { createTestCluster } from "d-engine/testing";
@@ -22,6 +22,7 @@ import { until as untilTrue } from "../../src/host/test/until.ts";
 
 const LIBRARIES = findPeer("OUTBOX_LIBRARIES", "outbox");
 const WITHOUT_PRISMA = LIBRARIES === undefined && "run scripts/install-peers.sh outbox";
+const PREFIX = "__d-engine/outboxes/default/";
 const NOT_OPEN = { code: "INVALID_ARGUMENT", message: /is not an open transaction/ };
 
 const START_AT_LEVEL_1 = {
@@ -126,7 +127,14 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await until(() => outbox.state === "running");
     const commit: (...rest: [Queue, unknown, object?]) => Promise<{ readonly id: string }> = (...rest) =>
       transact(pool, (client) => outbox.add(client, ...rest));
-    return { database, url, pool, engine, outbox, errors, warnings, closers, open, openEngine, commit };
+    const openRemote = async (more: Partial<ConnectOptions> = {}): Promise<Client> => {
+      const listener = await serve(engine, { listen: "127.0.0.1:0" });
+      closers.push(() => listener.close());
+      const remote = await connect({ endpoints: [...listener.addresses], ...more });
+      closers.push(() => remote.close());
+      return remote;
+    };
+    return { database, url, pool, engine, outbox, errors, warnings, closers, open, openEngine, openRemote, commit };
   }
 
   for (const [name, openLibrary] of Object.entries(OPEN_LIBRARY)) {
@@ -186,6 +194,16 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.equal((await queue.getSettings()).maxBacklog, 10);
   });
 
+  test("continues after the key of its turn has been deleted", async (context) => {
+    const { engine, outbox, commit } = await setUp(context);
+    for (const data of [1, 2]) {
+      await commit(engine.queue("q"), data);
+      await untilBacklog(outbox);
+      await engine.delete(`${PREFIX}turn`);
+    }
+    assert.deepEqual(await payloadsOf(engine.queue("q")), [1, 2]);
+  });
+
   test("relays a row that commits after later ones", async (context) => {
     const { pool, engine, outbox, commit } = await setUp(context);
     const queue = engine.queue("q");
@@ -236,7 +254,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
       await commit(queue, count).then(() => until(() => worker.stats.completed === count));
     await worker.close();
     await untilBacklog(outbox);
-    assert.equal(await engine.count({ prefix: "__d-engine/outboxes/default/receipts/" }), 256);
+    assert.equal(await engine.count({ prefix: `${PREFIX}receipts/` }), 256);
     await pool.query("INSERT INTO d_engine_outbox OVERRIDING SYSTEM VALUE SELECT * FROM deleted WHERE position > 14");
     // A restored database also issues its positions again.
     await untilBacklog(outbox);
@@ -246,16 +264,73 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual(await payloadsOf(queue), ["new"]);
   });
 
-  test("recovers from full receipts beside a large backlog", async (context) => {
+  test("replaces a receipt only after its rows are gone, also beside a large backlog", async (context) => {
     const { pool, engine, outbox, commit, open } = await setUp(context);
     const queue = engine.queue("q");
     await outbox.close();
     await commit(queue, 1);
     await pool.query(`INSERT INTO d_engine_outbox (outbox, queue, lane, job)
       SELECT outbox, queue, lane, job FROM d_engine_outbox, generate_series(1, 5000); ANALYZE d_engine_outbox`);
-    for (let slot = 0; slot < 256; slot++)
-      await engine.put(`__d-engine/outboxes/default/receipts/${slot}`, Array.from({ length: 100 }, () => randomUUID()).join());
+    // The first batch replaces the receipt of the last row.
+    await commit(queue, "relayed");
+    const { rows } = await pool.query<{ id: string }>("SELECT id FROM d_engine_outbox ORDER BY position DESC LIMIT 1");
+    await engine.put(`${PREFIX}receipts/0`, rows[0]!.id);
+    for (let slot = 1; slot < 256; slot++)
+      await engine.put(`${PREFIX}receipts/${slot}`, Array.from({ length: 100 }, () => randomUUID()).join());
+    await engine.put(`${PREFIX}turn`, "of a crashed replica");
     await untilBacklog(await open(engine));
+    assert.deepEqual(await payloadsOf(queue), [1]);
+  });
+
+  test("continues through the promotion of a standby, repeats no job, and keeps those of undone transactions", async (context) => {
+    const { engine, closers, open } = await setUp(context);
+    const keep = <T extends { close(): Promise<void> }>(resource: T): T => (closers.unshift(() => resource.close()), resource);
+    const primary = keep(await PostgresServer.start());
+    const [standby, route] = [keep(await primary.startStandby()), keep(await PgBouncer.start(primary))];
+    const [pool, queue] = [openPool(route.url), engine.queue("q", { keepCompleted: { maxCount: 0 } })];
+    closers.push(() => pool.end());
+    const runs: unknown[] = [];
+    const worker = queue.work(({ data }) => runs.push(data));
+    const options = { database: pool, name: "promoted" };
+    const closed = await open(engine, options);
+    await closed.close();
+    await transact(pool, (tx) => closed.add(tx, queue, "returns"));
+    await standby.catchUp(primary);
+    await standby.stopReplication();
+
+    const outbox = await open(engine, options);
+    await transact(pool, (tx) => outbox.add(tx, queue, "undone"));
+    await until(() => worker.stats.completed === 2);
+    await untilBacklog(outbox);
+    await primary.kill();
+    await standby.promote();
+    assert.equal((await standby.query("SELECT FROM d_engine_outbox")).length, 1);
+    await route.switchTo(standby);
+    await untilBacklog(outbox);
+    await transact(pool, (tx) => outbox.add(tx, queue, "after"));
+    await until(() => runs.includes("after"));
+    assert.deepEqual(runs, ["returns", "undone", "after"]);
+  });
+
+  test("adds each row once, and in the order of its group, while clients race for the turn", async (context) => {
+    const { pool, engine, outbox, errors, warnings, open, openRemote } = await setUp(context);
+    const clients = [engine, await openRemote(), await openRemote()];
+    const outboxes = [outbox, await open(clients[1]!), await open(clients[2]!)];
+    const numbers = Array.from({ length: 40 }, (_, at) => at);
+    const runs = Array.from({ length: 6 }, (): number[] => []);
+    const queue = engine.queue<number>("q", { keepCompleted: { maxCount: 0 }, groupConcurrency: 1 });
+    await queue.configure({});
+    queue.work({ concurrency: 6 }, ({ group, data }) => runs[Number(group)]!.push(data));
+    const produce = async (_: unknown, group: number): Promise<void> => {
+      for (const data of numbers) {
+        const at = (group + data) % 3;
+        await transact(pool, (tx) => outboxes[at]!.add(tx, clients[at]!.queue("q"), data, { group: String(group) }));
+      }
+    };
+    await Promise.all(runs.map(produce));
+    await untilBacklog(outbox);
+    await until(async () => (await payloadsOf(queue)).length === 0);
+    assert.deepEqual([runs, errors, warnings], [runs.map(() => numbers), [], []]);
   });
 
   test("holds back and reports only the rows of a full queue or group, and adds them in order once there is space", async (context) => {
@@ -315,14 +390,9 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await until(() => warnings.some((warning) => /waited for over a minute/.test(warning)));
   });
 
-  test("relays on one client at a time, promptly for the others, and fences a deposed relay", async (context) => {
-    const { pool, engine, outbox, errors, closers, open } = await setUp(context);
-    const listener = await serve(engine, { listen: "127.0.0.1:0" });
-    const remote = await connect({ endpoints: [...listener.addresses] });
-    closers.push(
-      () => listener.close(),
-      () => remote.close(),
-    );
+  test("elects one client, relays promptly on the others, and adds a row once although the elected one is deposed", async (context) => {
+    const { pool, engine, outbox, errors, open, openRemote } = await setUp(context);
+    const remote = await openRemote();
     const [standby, queue] = [await open(remote), remote.queue("q", { keepCompleted: { maxCount: 0 } })];
     const started: number[] = [];
     const worker = queue.work(() => started.push(performance.now()));
@@ -342,11 +412,23 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
       await tx.query("LOCK d_engine_outbox");
       await standby.add(tx, queue, "once");
       await until(async () => (await pool.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount! > 0);
-      await engine.leases.revoke((await engine.election("__d-engine/outboxes/default/relay").leader())!.lease!);
+      await engine.leases.revoke((await engine.election(`${PREFIX}relay`).leader())!.lease!);
     });
     await until(() => standby.state === "running" && outbox.state === "waiting" && worker.stats.completed > 15);
     await untilBacklog(standby);
     assert.deepEqual([await payloadsOf(queue), started.length, errors], [[], 16, []]);
+  });
+
+  test("relays a row that commits after its hint has expired, or on a client that has closed its outbox", async (context) => {
+    const { pool, engine, outbox, open, openRemote } = await setUp(context);
+    const remote = await openRemote();
+    const other = await open(remote);
+    await transact(pool, (tx) => other.add(tx, remote.queue("q"), "slow").then(() => sleep(2_500)));
+    await untilBacklog(outbox);
+    await other.close();
+    await transact(pool, (tx) => other.add(tx, remote.queue("q"), "closed"));
+    await untilBacklog(outbox);
+    assert.deepEqual(await payloadsOf(engine.queue("q")), ["slow", "closed"]);
   });
 
   test("relays what was committed before it closes, and warns if later rows have no relay", async (context) => {
@@ -391,20 +473,15 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
   });
 
   test("needs the permissions that the documentation lists, and holds the rows of a forbidden queue", async (context) => {
-    const { pool, engine, outbox: unrestricted, errors, closers, open } = await setUp(context);
+    const { pool, engine, outbox: unrestricted, errors, open, openRemote } = await setUp(context);
     await unrestricted.close();
-    const permissions = ["outboxes/default/", "channels/__d-engine/outboxes/default/", "queues/allowed/"].map((prefix) => {
+    const permissions = ["outboxes/default/", "queues/allowed/"].map((prefix) => {
       return { target: { prefix: `__d-engine/${prefix}` }, access: "readwrite" } as const;
     });
     await engine.auth.addRole({ name: "app", permissions });
     for (const name of ["root", "app"]) await engine.auth.addUser({ name, password: name, roles: [name] });
     await engine.auth.enable();
-    const listener = await serve(engine, { listen: "127.0.0.1:0" });
-    const remote = await connect({ endpoints: [...listener.addresses], auth: { username: "app", password: "app" } });
-    closers.push(
-      () => listener.close(),
-      () => remote.close(),
-    );
+    const remote = await openRemote({ auth: { username: "app", password: "app" } });
     const outbox = await open(remote);
     await transact(pool, async (tx) => {
       for (const name of ["forbidden", "allowed"]) await outbox.add(tx, remote.queue(name), name);

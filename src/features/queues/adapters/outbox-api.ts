@@ -27,7 +27,7 @@ export interface OutboxBacklog {
   readonly lagMs: number;
 }
 
-/** It is "running" on the one replica that relays, and "waiting" on the others. All of them can add jobs. */
+/** It is "running" on the one replica that polls for the others' rows, and "waiting" on those. All of them can add jobs. */
 export interface Outbox extends BackgroundWork {
   /**
    * Inserts a row, which becomes exactly one job if the transaction commits. It does not wait for the cluster. The job does not

@@ -1,18 +1,19 @@
 /**
- * Moves an outbox's rows into their queues, for one term of leadership (docs/decisions/167-relay-an-outbox-with-receipts.md).
+ * Moves an outbox's rows into their queues (docs/decisions/167-relay-an-outbox-with-receipts.md). Only the replica that has the
+ * *turn* can write, and it takes the turn with its first batch.
  *
- *   1. Read a batch. There is no cursor, so a row that commits late is read like any other.
- *   2. In one fenced transaction, add the jobs and write a receipt with the IDs of their rows.
- *   3. Delete the rows.
+ *   1. If another replica has had the turn, read its receipts.
+ *   2. Read a batch. There is no cursor, so a row that commits late is read like any other.
+ *   3. In one transaction, which fails if anyone else has written since step 1, add the jobs and a receipt with the IDs of their rows.
+ *   4. Delete the rows.
  *
- * An error that leaves an outcome unknown ends the term, which fences step 2. The next relay starts by repeating step 3 for all
- * receipts. A receipt is thus replaced only after its rows are gone.
+ * A receipt is replaced only after its rows are gone, so a row of step 2 that has a job is in one of the receipts of step 1.
  */
+import { randomUUID } from "node:crypto";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
-import type { JobOp } from "../../../client/transaction.ts";
+import type { JobOp, Op } from "../../../client/transaction.ts";
 import { toRecordPrefix } from "../../../client/scope/record-names.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
-import type { LockContext } from "../../locks/api.ts";
 import { decodeId } from "../client/job-records.ts";
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 import type { OutboxRow, OutboxTable } from "./outbox-table.ts";
@@ -28,46 +29,69 @@ const OUTBOX_RECEIPTS = 256;
 const ROW_REJECTIONS: ReadonlySet<string> = new Set(["OVERLOADED", "NO_SPACE", "PERMISSION_DENIED", "INVALID_ARGUMENT"]);
 const QUEUE_PREFIX = new RegExp(`${QUEUES_PREFIX}[^/]+/$`);
 
+/** Discard it after any error but LOST, which alone leaves no outcome unknown. */
 export class OutboxRelay {
   readonly #outbox: Supervisor;
   readonly #table: OutboxTable;
-  readonly #leadership: LockContext;
-  /** Oldest first. */
-  #receipts: { readonly key: string; readonly ids: readonly string[] }[] = [];
+  readonly #turnKey: string;
+  readonly #receiptPrefix: string;
+  /** The IDs in each receipt, by key, oldest first. */
+  readonly #receipts = new Map<string, readonly string[]>();
   /** The IDs in all receipts. */
-  #relayed = new Set<string>();
+  readonly #relayed = new Set<string>();
+  /** The keys of the receipts whose rows may still exist. */
+  readonly #uncleared = new Set<string>();
+  /** The keys that the current batch may replace. */
+  #spareKeys: string[] = [];
   /** The lanes in which rows of the current batch are to be held, by ID. */
   readonly #holds = new Map<string, string>();
+  /** The value of the turn's key, while this relay has the turn. */
+  #token: string | undefined;
+  /** The revisions up to which the receipts have been read, and of the last transaction. */
+  #readRevision = 0;
+  #txnRevision = 0;
 
-  constructor(outbox: Supervisor, table: OutboxTable, leadership: LockContext) {
+  constructor(outbox: Supervisor, table: OutboxTable, prefix: string) {
     this.#outbox = outbox;
     this.#table = table;
-    this.#leadership = leadership;
+    this.#turnKey = `${prefix}turn`;
+    this.#receiptPrefix = `${prefix}receipts/`;
+    for (let slot = 0; slot < OUTBOX_RECEIPTS; slot++) this.#receipts.set(this.#receiptPrefix + slot, []);
   }
 
-  /** Must be called first. */
-  async recover(prefix: string): Promise<void> {
-    // During an outage of the database, terms end here, before they have read a megabyte.
-    await this.#table.delete([]);
-    const keys = Array.from({ length: OUTBOX_RECEIPTS }, (_, slot) => `${prefix}receipts/${slot}`);
-    const stored = await this.#outbox.scope.client.getMany(keys, { consistency: "linearizable" });
-    this.#receipts = keys
-      .map((key, slot) => ({ key, ids: stored[slot]?.text().split(",") ?? [], revision: stored[slot]?.modRevision ?? 0 }))
-      .toSorted((a, b) => a.revision - b.revision);
-    this.#relayed = new Set(this.#receipts.flatMap(({ ids }) => ids));
-    await this.#table.delete([...this.#relayed]);
+  hasRelayed(rowId: string): boolean {
+    return this.#relayed.has(rowId);
   }
 
-  /** Adds or holds each of the rows. Resolves with those that are held now. */
+  /** Must precede the read of a batch. Resolves with whether another relay has written. A stale read can only cause LOST. */
+  async catchUp(): Promise<boolean> {
+    const { client, host } = this.#outbox.scope;
+    const consistency = host.cheapestConsistency;
+    const turn = await client.get(this.#turnKey, { consistency, minRevision: this.#txnRevision });
+    if (turn !== undefined && turn.text() === this.#token) return false;
+    this.#token = undefined;
+    const revision = turn?.modRevision ?? 0;
+    if (revision === this.#readRevision) return false;
+    const options = { consistency, minRevision: revision, minModRevision: this.#readRevision + 1 };
+    const { kvs } = await client.range({ prefix: this.#receiptPrefix }, options);
+    for (const kv of kvs.toSorted((a, b) => a.modRevision - b.modRevision)) this.#remember(kv.key, kv.text().split(","));
+    this.#readRevision = revision;
+    return true;
+  }
+
+  /** Adds or holds each of the rows. Resolves with those that are held now. Rejects with LOST if another relay was faster. */
   async relay(rows: readonly OutboxRow[]): Promise<readonly OutboxRow[]> {
     this.#holds.clear();
     const unsent = rows.filter(({ id }) => !this.#relayed.has(id));
     for (const { id, lane, heldIn, isLaneHeld } of unsent) if (isLaneHeld && heldIn === "") this.#holds.set(id, lane);
+    this.#spareKeys = [...this.#receipts.keys()].slice(0, unsent.length);
+    const mustClear = this.#spareKeys.some((key) => this.#uncleared.has(key));
+    if (mustClear) await this.#deleteRelayed([...this.#relayed]).then(() => this.#uncleared.clear());
     await this.#add(unsent.filter(({ id }) => !this.#holds.has(id)));
     const done = rows.map(({ id }) => id).filter((id) => !this.#holds.has(id));
-    if (done.length > 0 && (await this.#table.delete(done)) < done.length) {
-      // A successor may have deleted them, too.
-      await this.#leadership.txn({});
+    if (done.length > 0 && (await this.#deleteRelayed(done)) < unsent.length - this.#holds.size) {
+      // A replica that has taken the turn may have deleted them, too.
+      await this.#commit([]);
       this.#outbox.warn("shares its rows with another cluster, so jobs run twice; join them, or give each its own name", {});
     }
     const held = rows.filter(({ id }) => this.#holds.has(id));
@@ -81,8 +105,11 @@ export class OutboxRelay {
     if (error === undefined) return true;
     const lanes = new Set(rows.map(laneOf));
     if (lanes.size > 1) {
-      const outcomes = await Promise.all([...lanes].map((lane) => this.#add(rows.filter((row) => laneOf(row) === lane))));
-      return !outcomes.includes(false);
+      // Concurrent transactions cannot all take the turn, and none may outlive its batch.
+      if (this.#token === undefined) await this.#commit([]);
+      const outcomes = [...lanes].map((lane) => this.#add(rows.filter((row) => laneOf(row) === lane)));
+      await Promise.allSettled(outcomes);
+      return !(await Promise.all(outcomes)).includes(false);
     }
     if (rows.length === 1) return this.#onRejected(rows[0]!, error);
     const [head, tail] = [rows.slice(0, rows.length >> 1), rows.slice(rows.length >> 1)];
@@ -106,21 +133,45 @@ export class OutboxRelay {
 
   /** Resolves with the error if the rows were rejected. */
   async #send(rows: readonly OutboxRow[]): Promise<EngineError | undefined> {
-    const [oldest, ids] = [this.#receipts.shift()!, rows.map(({ id }) => id)];
+    const [key, ids] = [this.#spareKeys.shift()!, rows.map(({ id }) => id)];
     try {
-      const adds = rows.map((row) => this.#toOp(row));
-      const added = this.#leadership.txn({ success: [{ put: oldest.key, value: ids.join(",") }, ...adds] });
+      const added = this.#commit([{ put: key, value: ids.join(",") }, ...rows.map((row) => this.#toOp(row))]);
       new QueueCalls(this.#outbox.scope.internalCalls, toRecordPrefix(rows[0]!.queue)).claimIfIdle();
       await added;
     } catch (error) {
       if (!EngineError.is(error) || error.mayHaveApplied || !ROW_REJECTIONS.has(error.code)) throw error;
-      this.#receipts.unshift(oldest);
+      this.#spareKeys.unshift(key);
       return error;
     }
-    for (const id of oldest.ids) this.#relayed.delete(id);
-    for (const id of ids) this.#relayed.add(id);
-    this.#receipts.push({ key: oldest.key, ids });
+    this.#remember(key, ids);
     return undefined;
+  }
+
+  /** Takes the turn unless anyone has written since catchUp(), or keeps it. Rejects with LOST. */
+  async #commit(ops: readonly Op[]): Promise<void> {
+    const [key, token] = [this.#turnKey, this.#token ?? randomUUID()];
+    const compare = [token === this.#token ? { key, value: token } : { key, modRevision: this.#readRevision }];
+    const { succeeded, revision } = await this.#outbox.scope.client.txn({
+      compare,
+      success: [{ put: key, value: token }, ...ops],
+    });
+    this.#txnRevision = revision;
+    if (!succeeded) throw new EngineError("LOST", "another replica is relaying", { resource: "key", name: key });
+    this.#token = token;
+  }
+
+  /** Takes the turn first, so that a relay that misses its rows can tell a successor from another cluster. */
+  async #deleteRelayed(ids: readonly string[]): Promise<number> {
+    if (this.#token === undefined) await this.#commit([]);
+    return await this.#table.delete(ids);
+  }
+
+  #remember(key: string, ids: readonly string[]): void {
+    for (const id of this.#receipts.get(key) ?? []) this.#relayed.delete(id);
+    for (const id of ids) this.#relayed.add(id);
+    this.#receipts.delete(key);
+    this.#receipts.set(key, ids);
+    this.#uncleared.add(key);
   }
 
   /** Whoever can write to the table may add jobs in the outbox's namespace, and nothing else. */

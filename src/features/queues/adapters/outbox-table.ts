@@ -11,6 +11,8 @@ import type { OutboxBacklog, OutboxTransaction } from "./outbox-api.ts";
 
 /** Limits on a batch, which fits into one transaction of the engine by default. It ends with the first row beyond the size. */
 const OUTBOX_BATCH = { maxRows: 100, maxBytes: 262_144 };
+/** A row of this age is relayed by any replica that reads it. */
+const OUTBOX_OVERDUE_MS = 100;
 /** Counting reads every row, and a timeout would also drop the relay's connection. */
 const OUTBOX_COUNT_TIMEOUT_MS = 60_000;
 
@@ -28,7 +30,8 @@ const INSERT = `INSERT INTO d_engine_outbox (outbox, queue, lane, job) SELECT $1
 
 /** With ORDER BY, the planner probes a lane through the index even if its statistics are stale. */
 const select = (range: string): string => `SELECT id::text, queue, lane, held_in, encode(job, 'base64'),
-    (SELECT position FROM d_engine_outbox WHERE outbox = $1 AND held_in = page.lane ORDER BY position LIMIT 1)::text AS blocker
+    (SELECT position FROM d_engine_outbox WHERE outbox = $1 AND held_in = page.lane ORDER BY position LIMIT 1)::text AS blocker,
+    (added_at < now() - interval '${OUTBOX_OVERDUE_MS} ms')::text AS overdue
   FROM (SELECT *, sum(length(job)) OVER (ORDER BY held_in, position ROWS UNBOUNDED PRECEDING) - length(job) AS bytes
     FROM d_engine_outbox WHERE outbox = $1 AND ${range} ORDER BY held_in, position LIMIT ${OUTBOX_BATCH.maxRows}) page
   WHERE bytes < ${OUTBOX_BATCH.maxBytes} ORDER BY held_in, position`;
@@ -55,9 +58,10 @@ export interface OutboxRow {
   /** The queue's command. */
   readonly job: Uint8Array;
   readonly isLaneHeld: boolean;
+  readonly isOverdue: boolean;
 }
 
-type SelectedRow = readonly [string, string, string, string, string, string | null];
+type SelectedRow = readonly [string, string, string, string, string, string | null, string];
 export type NewOutboxRow = Pick<OutboxRow, "queue" | "lane" | "job">;
 
 export class OutboxTable {
@@ -88,8 +92,16 @@ export class OutboxTable {
   async read(heldAfter?: string): Promise<OutboxRow[]> {
     const range = heldAfter === undefined ? "held_in = $2" : "held_in > $2";
     const rows = await this.#query(select(range), [this.#outbox, heldAfter ?? ""]);
-    return (rows as readonly SelectedRow[]).map(([id, queue, lane, heldIn, job, blocker]) => {
-      return { id, queue, lane, heldIn, job: Buffer.from(job, "base64"), isLaneHeld: blocker !== null };
+    return (rows as readonly SelectedRow[]).map(([id, queue, lane, heldIn, job, blocker, overdue]) => {
+      return {
+        id,
+        queue,
+        lane,
+        heldIn,
+        job: Buffer.from(job, "base64"),
+        isLaneHeld: blocker !== null,
+        isOverdue: overdue === "true",
+      };
     });
   }
 

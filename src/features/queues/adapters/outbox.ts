@@ -1,4 +1,4 @@
-/** Implements Outbox. Every open outbox campaigns to be the relay, so there is no relay that one could forget to start. */
+/** Implements Outbox. Each replica relays after its own adds, and an elected one polls for the rows that are left. */
 import { checkClient } from "../../../adapters/client-argument.ts";
 import type { Client } from "../../../client/client.ts";
 import { closedError, isOutage, rejectIfEtcd } from "../../../client/scope/recipe-errors.ts";
@@ -7,7 +7,7 @@ import { scopeOf, usageSourcesOf, type Scope, type UsageSample } from "../../../
 import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
 import { checkOptions, checkSegment, describeValue } from "../../../client/validation.ts";
 import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
-import { invalidArgument, messageOf } from "../../../errors.ts";
+import { invalidArgument, messageOf, EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { createNodeClock } from "../../../host/node-clock.ts";
 import { isPostgresConnection } from "../../../postgres/connection.ts";
@@ -18,20 +18,23 @@ import type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./
 import { OutboxRelay } from "./outbox-relay.ts";
 import { OutboxTable, type NewOutboxRow } from "./outbox-table.ts";
 import type { CloseOptions } from "../../../client/background-work.ts";
+import type { Leadership } from "../../locks/api.ts";
 
 /**
- * The relay cannot see a commit, so add() sends it a hint. Until it has read that row, it polls after this share of the hint's
- * age. The maximum also applies while there is no hint, and thus bounds the delay if one is lost.
+ * A commit cannot be seen, so add() leaves a hint. Its replica polls without a pause for as long as a prompt commit takes, and then
+ * after a share of the hint's age, until the row is relayed or the hint expires. The elected replica polls at least every `maxMs`.
  */
-const OUTBOX_POLL = { ageShare: 1 / 8, minMs: 1, maxMs: 250 };
-/** Maximum number of hints whose rows have not been read. Those of rolled-back rows never are. */
+const OUTBOX_POLL = { immediateMs: 2, ageShare: 1 / 8, maxMs: 250, hintTtlMs: 2_000 };
+/** A replica that has lost a race for the turn leaves its rows to the others, until they have written nothing for this long. */
+const OUTBOX_YIELD_MS = 20;
+/** Maximum number of hints whose rows have not been relayed. Those of rolled-back rows never are. */
 const OUTBOX_HINTS_MAX = 1_000;
 /** Delay between the passes over the held rows. */
 const OUTBOX_RETRY_MS = 1_000;
 /** Interval at which each replica reads the backlog, and the lag at which it warns. */
 const OUTBOX_SAMPLE_MS = 10_000;
 const OUTBOX_LAG_WARNING_MS = 60_000;
-/** What the relay's transaction adds to a job: the receipt, the fence and three keys. */
+/** What the relay's transaction adds to a job: the receipt, the turn and four keys. */
 const OUTBOX_TXN_OVERHEAD_BYTES = 2_048;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", ...BACKGROUND_OPTIONS]);
 
@@ -67,11 +70,10 @@ class PostgresOutbox extends Supervisor implements Outbox {
   readonly #prefix: string;
   /** The database runs in real time, even beside a test cluster. */
   readonly #clock = createNodeClock();
-  readonly #channel: ReturnType<Client["channel"]>;
-  /** When each hint arrived, by the ID of its row, oldest first. */
+  /** When each hint was left, by the ID of its row, oldest first. */
   readonly #hints = new Map<string, number>();
   #wakeup = new Cancellation();
-  #isRelaying = false;
+  #leadership: Leadership | undefined;
 
   constructor(scope: Scope, name: string, table: OutboxTable, options: OutboxOptions) {
     super(scopeOf(scope.client), "outbox", name, options);
@@ -79,7 +81,6 @@ class PostgresOutbox extends Supervisor implements Outbox {
     this.#callerScope = scope;
     this.#client = scope.client as Client;
     this.#prefix = `${RESERVED_SEGMENT}outboxes/${name}/`;
-    this.#channel = this.#client.channel(this.#prefix);
     this.shutdown.stopping.onCancel(() => this.#wake());
     this.shutdown.ended.onCancel(() => table.database.close());
     this.start(["outbox", this.scope.namespace, name]);
@@ -89,9 +90,9 @@ class PostgresOutbox extends Supervisor implements Outbox {
   async add(transaction: OutboxTransaction, queue: unknown, data: unknown, options: AddOptions = {}): Promise<{ id: string }> {
     if (this.scope.isClosed) throw closedError("client");
     const row = this.#toRow(queue as JobQueue, data, options);
-    const rowId = await this.table.insert(transaction, row);
-    if (this.#isRelaying) this.#onHint(rowId);
-    else this.#inBackground(this.#channel.publish(rowId));
+    this.#hints.set(await this.table.insert(transaction, row), this.#clock.now());
+    if (this.#hints.size > OUTBOX_HINTS_MAX) this.#hints.delete(this.#hints.keys().next().value!);
+    this.#wake();
     // Requests that are still being served may add jobs, which is fine as long as some replica relays.
     if (this.shutdown.stopping.isCancelled()) this.#inBackground(this.#warnIfAbandoned());
     return { id: (await row).jobId };
@@ -113,35 +114,60 @@ class PostgresOutbox extends Supervisor implements Outbox {
   }
 
   protected isRunning(): boolean {
-    return this.#isRelaying;
+    return this.#leadership !== undefined;
   }
 
   protected async runTenure(): Promise<void> {
     const { stopping } = this.shutdown;
-    const leadership = await this.#client.election(`${this.#prefix}relay`).campaign({ signal: stopping.signal });
+    // A replica that cannot reach the database must not be elected, nor read a megabyte of receipts for each attempt.
+    await this.table.delete([]);
+    const [relay, tenure] = [new OutboxRelay(this, this.table, this.#prefix), new Cancellation()];
+    const campaign = this.#client
+      .election(`${this.#prefix}relay`)
+      .campaign({ signal: tenure.signal })
+      .then(
+        (leadership) => ((this.#leadership = leadership), this.#wake()),
+        (error: unknown) => tenure.cancel(() => error as EngineError),
+      );
     try {
-      const relay = new OutboxRelay(this, this.table, leadership);
-      await relay.recover(this.#prefix);
-      this.#isRelaying = true;
-      this.#inBackground(this.#receiveHints(leadership.signal));
       let retry = { afterLane: "", dueAt: 0 };
       // The batch that starts after close() has what this replica committed before it.
-      for (let isLast = false; !isLast; leadership.throwIfLost()) {
+      for (let [isLast, hadRows] = [false, false]; !isLast; this.#leadership?.throwIfLost()) {
         isLast = stopping.isCancelled();
-        this.#wakeup = new Cancellation();
-        const rows = await this.table.read();
-        for (const { id } of rows) this.#hints.delete(id);
-        await relay.relay(rows);
-        if (this.#clock.now() >= retry.dueAt) {
-          const held = await this.table.read(retry.afterLane);
-          const afterLane = (await relay.relay(held)).at(-1)?.heldIn ?? retry.afterLane;
-          retry = held.length > 0 ? { afterLane, dueAt: 0 } : { afterLane: "", dueAt: this.#clock.now() + OUTBOX_RETRY_MS };
-        } else if (rows.length === 0 && !isLast) await this.#waitForCommit();
+        if (!isLast) tenure.throwIfCancelled();
+        try {
+          hadRows = await this.#relayBatch(relay, hadRows || isLast);
+          // A busy replica may keep the turn for good, so it retries the held rows too.
+          if ((hadRows || this.isRunning()) && this.#clock.now() >= retry.dueAt) {
+            const held = await this.table.read(retry.afterLane);
+            const afterLane = (await relay.relay(held)).at(-1)?.heldIn ?? retry.afterLane;
+            retry = held.length > 0 ? { afterLane, dueAt: 0 } : { afterLane: "", dueAt: this.#clock.now() + OUTBOX_RETRY_MS };
+          } else if (!hadRows && !isLast) await this.#waitForCommit();
+        } catch (error) {
+          if (!EngineError.is(error, "LOST")) throw error;
+          while (!stopping.isCancelled() && (await relay.catchUp())) await stopping.sleep(this.#clock, OUTBOX_YIELD_MS);
+        }
       }
     } finally {
-      this.#isRelaying = false;
-      await leadership.close();
+      tenure.cancel(() => closedError("wait"));
+      await campaign;
+      const closed = this.#leadership?.close();
+      this.#leadership = undefined;
+      await closed;
     }
+  }
+
+  /** Resolves with whether it has relayed any rows. Unless `isEager`, it leaves recent ones to the replicas that added them. */
+  async #relayBatch(relay: OutboxRelay, isEager: boolean): Promise<boolean> {
+    this.#wakeup = new Cancellation();
+    if (!isEager && !this.isRunning() && this.#hints.size === 0) return false;
+    await relay.catchUp();
+    const expiredAt = this.#clock.now() - OUTBOX_POLL.hintTtlMs;
+    for (const [rowId, at] of this.#hints) if (at < expiredAt || relay.hasRelayed(rowId)) this.#hints.delete(rowId);
+    const rows = await this.table.read();
+    if (!isEager && !rows.some(({ id, isOverdue }) => isOverdue || this.#hints.has(id))) return false;
+    for (const { id } of await relay.relay(rows)) this.#hints.delete(id);
+    return rows.length > 0;
   }
 
   protected override async cleanUp(): Promise<void> {
@@ -164,31 +190,14 @@ class PostgresOutbox extends Supervisor implements Outbox {
     return { jobId: id, queue: prefix, lane: shortened(JSON.stringify([prefix, options.group])), job: command };
   }
 
-  async #receiveHints(signal: AbortSignal): Promise<void> {
-    try {
-      for await (const event of this.#channel.subscribe({ signal }))
-        if (event.kind === "message" && typeof event.data === "string") this.#onHint(shortened(event.data));
-    } catch (error) {
-      if (!signal.aborted) throw error;
-    }
-  }
-
-  #onHint(rowId: string): void {
-    this.#hints.set(rowId, this.#clock.now());
-    if (this.#hints.size > OUTBOX_HINTS_MAX) this.#hints.delete(this.#hints.keys().next().value!);
-    this.#wake();
-  }
-
   #wake(): void {
     this.#wakeup.cancel(() => closedError("wait"));
   }
 
   async #waitForCommit(): Promise<void> {
-    const { ageShare, minMs, maxMs } = OUTBOX_POLL;
     const ageMs = this.#clock.now() - ([...this.#hints.values()].at(-1) ?? Number.NEGATIVE_INFINITY);
-    await this.#wakeup.sleep(this.#clock, Math.min(maxMs, Math.max(minMs, ageMs * ageShare)));
-    // A hint precedes its commit, so polling at once would be in vain.
-    if (this.#wakeup.isCancelled()) await this.shutdown.stopping.sleep(this.#clock, minMs);
+    const { immediateMs, ageShare, maxMs } = OUTBOX_POLL;
+    if (ageMs > immediateMs) await this.#wakeup.sleep(this.#clock, Math.min(maxMs, Math.floor(ageMs * ageShare)));
   }
 
   /** Runs on every replica, so that it also notices a relay that is stuck, or that reads another database. */
