@@ -312,6 +312,27 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual(runs, ["returns", "undone", "after"]);
   });
 
+  test("adds no second job for a row that a slow relay read before another took the turn", async (context) => {
+    const { url, pool, engine, outbox, open, openRemote } = await setUp(context);
+    const queue = engine.queue("q", { keepCompleted: { maxCount: 0 } });
+    const worker = queue.work(() => {});
+    /** Delays a batch until its job has completed and been removed. */
+    class SlowPool extends pg.Pool {}
+    SlowPool.prototype.query = async function (this: pg.Pool, statement: pg.QueryConfig) {
+      const result = await pg.Pool.prototype.query.bind(this)(statement);
+      if (statement.text.startsWith("SELECT id") && result.rows.length > 0) await until(() => worker.stats.completed > 0);
+      return result;
+    } as never;
+    const remote = await openRemote();
+    const slow = await open(remote, { database: new SlowPool({ connectionString: url }) });
+    await transact(pool, (tx) => slow.add(tx, remote.queue("q"), "once"));
+    await until(() => worker.stats.completed > 0);
+    await slow.close();
+    await untilBacklog(outbox);
+    await worker.close();
+    assert.deepEqual([await payloadsOf(queue), worker.stats.completed], [[], 1]);
+  });
+
   test("adds each row once, and in the order of its group, while clients race for the turn", async (context) => {
     const { pool, engine, outbox, errors, warnings, open, openRemote } = await setUp(context);
     const clients = [engine, await openRemote(), await openRemote()];

@@ -114,8 +114,3 @@ test("a relay that ignores its predecessor's receipts is detected", OPTIONS, asy
   const edit: BundleEdit = ["this.#relayed.add(", "String("];
   await assert.rejects(run(context, 800, 2, [edit]), { message: /no row becomes two jobs/ });
 });
-
-test("relays that write without the turn are detected", OPTIONS, async (context) => {
-  const edit: BundleEdit = ["const compare = [token ===", "const compare = true ? [] : [token ==="];
-  await assert.rejects(run(context, 800, 0, [edit]), { message: /no row becomes two jobs/ });
-});

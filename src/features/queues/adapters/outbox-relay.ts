@@ -9,11 +9,11 @@
  *
  * A receipt is replaced only after its rows are gone, so a row of step 2 that has a job is in one of the receipts of step 1.
  */
-import { randomUUID } from "node:crypto";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { JobOp, Op } from "../../../client/transaction.ts";
 import { toRecordPrefix } from "../../../client/scope/record-names.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
+import { randomId } from "../../../host/random.ts";
 import { decodeId } from "../client/job-records.ts";
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 import type { OutboxRow, OutboxTable } from "./outbox-table.ts";
@@ -149,7 +149,7 @@ export class OutboxRelay {
 
   /** Takes the turn unless anyone has written since catchUp(), or keeps it. Rejects with LOST. */
   async #commit(ops: readonly Op[]): Promise<void> {
-    const [key, token] = [this.#turnKey, this.#token ?? randomUUID()];
+    const [key, token] = [this.#turnKey, this.#token ?? randomId(this.#outbox.scope.host.random)];
     const compare = [token === this.#token ? { key, value: token } : { key, modRevision: this.#readRevision }];
     const { succeeded, revision } = await this.#outbox.scope.client.txn({
       compare,
