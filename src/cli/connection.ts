@@ -1,4 +1,5 @@
 /** The options that say how to reach the servers and how to authenticate, with their environment variables and prompts. */
+import { isSharedDirectory } from "../sharing/shared-directory.ts";
 import { readFileSync } from "../host/node-files.ts";
 import { Option } from "commander";
 import { OUTPUT_OPTION, defineCommand, type CommandLine, type ProcessIo, type CliCommand, type Run } from "./command.ts";
@@ -26,7 +27,7 @@ export const CREDENTIAL_OPTIONS: readonly Option[] = [
 
 export const DATA_DIR_OPTION: Option = new Option(
   "--data-dir <directory>",
-  "Data directory of an application running on this host, instead of --endpoints",
+  "Data directory of an application running on this host, instead of --endpoints. Default: D_ENGINE_DATA_DIR",
 );
 
 /** Options shared by all commands that contact a server. */
@@ -71,6 +72,14 @@ export function connectionOf(
     credentials: resolveCliCredentials(line, environment),
     timeoutMs: parseTimeoutMs(line),
   };
+}
+
+/** The variable applies only if nothing points to a server. `serve` reads it too, but does not share its directory. */
+export function dataDirOf(line: CommandLine, environment: ProcessIo["environment"]): string | undefined {
+  if (line.has("data-dir")) return line.text("data-dir");
+  const { D_ENGINE_DATA_DIR: dataDir, D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS } = environment;
+  if (!dataDir || line.has("endpoints") || D_ENGINE_ENDPOINTS || ETCDCTL_ENDPOINTS) return undefined;
+  return isSharedDirectory(dataDir) && readTlsOptions(line, environment) === undefined ? dataDir : undefined;
 }
 
 export const splitEndpoints = (list: string): string[] =>

@@ -6,7 +6,7 @@ import { promptCommands } from "./commands/index.ts";
 import { CliCommand, type ProcessIo } from "./command.ts";
 import { isEtcdCommandLine } from "./config/settings.ts";
 import type { ExitCode } from "./exit.ts";
-import { withPassword, DATA_DIR_OPTION, REQUEST_OPTIONS } from "./connection.ts";
+import { withPassword, DATA_DIR_OPTION, REQUEST_OPTIONS, dataDirOf } from "./connection.ts";
 import { runCommand } from "./run-command.ts";
 import { serve } from "./commands/serve.ts";
 import { createDevCommand } from "./commands/dev.ts";
@@ -36,7 +36,7 @@ export function runProgram(args: readonly string[], io: ProcessIo): Promise<Exit
   return runCommand(program, withImpliedCommand(args), io, async (command, parsed) => {
     if (!command.options.includes(DATA_DIR_OPTION)) return await command.run(parsed, io);
     const line = await withPassword(parsed, io);
-    const dataDir = line.text("data-dir");
+    const dataDir = dataDirOf(line, io.environment);
     if (dataDir === undefined) return await command.run(line, io);
     const { withDataDirectoryEndpoint } = await import("./data-directory-endpoint.ts");
     return await withDataDirectoryEndpoint(line, dataDir, (local) => command.run(local, io));

@@ -7,7 +7,9 @@ import { compiledUrl } from "../../../test/support/paths.ts";
 import type { SlowRequest } from "../../client/diagnostics.ts";
 import { Engine } from "../../index.ts";
 import { serve } from "../../server/index.ts";
+import { dataDirOf } from "../connection.ts";
 import { EXIT } from "../exit.ts";
+import { program } from "../program.ts";
 import { CliProcess } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
@@ -67,4 +69,25 @@ test("doctor, slow-requests and events require the root role, and reject invalid
     await expectOutput(`${command} --user ann:secret`, /^d-engine: .*permission denied/, EXIT.rejected);
   await expectOutput("doctor", /specify --user/, EXIT.rejected);
   await expectOutput("doctor --user root:secret --fail-on critical -o json", /^\{"examined":\["\w+"\],"findings":\[/);
+});
+
+test("doctor attaches to the application in D_ENGINE_DATA_DIR, unless something points to a server", async (context) => {
+  const dataDir = path.join(temporaryDirectory(), "data");
+  const engine = await Engine.open({ dataDir, name: "embedded" });
+  const other = await Engine.open({ dataDir: "memory:", name: "served" });
+  const server = await serve(other, { listen: "127.0.0.1:0" });
+  context.after(() => server.close().then(() => Promise.all([engine.close(), other.close()])));
+  const examine = async (flags: readonly string[], variables: object = {}): Promise<string> => {
+    const environment = { D_ENGINE_DATA_DIR: dataDir, ...variables };
+    const { stdout, stderr } = await run(["doctor", "-o", "json", "--timeout", "30s", ...flags], { environment });
+    return stdout + stderr;
+  };
+  assert.match(await examine([]), /"examined":\["embedded"\]/);
+  assert.match(await examine(["--endpoints", server.addresses[0]!]), /"examined":\["served"\]/);
+  assert.match(await examine([], { D_ENGINE_ENDPOINTS: server.addresses[0] }), /"examined":\["served"\]/);
+
+  // The image of `d-engine serve` sets the variable too, and its commands must keep using the default endpoint.
+  const exclusive = await Engine.open({ dataDir: `${dataDir}-exclusive`, exclusive: true });
+  context.after(() => exclusive.close());
+  assert.equal(dataDirOf(program.parseLine(["doctor"]).line, { D_ENGINE_DATA_DIR: `${dataDir}-exclusive` }), undefined);
 });
