@@ -6,7 +6,7 @@ import { authCommands } from "./auth.ts";
 import { backupCommands } from "./backup.ts";
 import { bootstrap } from "./bootstrap.ts";
 import { certsCommands } from "./certs.ts";
-import { checkPerf } from "./check-perf.ts";
+import { checkDeployment, checkPerf } from "./check.ts";
 import { compact } from "./compact.ts";
 import { compare } from "./compare.ts";
 import { doctorCommands } from "./doctor.ts";
@@ -36,5 +36,5 @@ export const promptCommands: readonly CliCommand[] = [
   [bootstrap, memberCommands, endpointCommands, moveLeader, upgradeFinish],
   [snapshotCommands, compare, backupCommands, survivorInspect, recover, compact],
   [userCommands, roleCommands, authCommands, authRecover, limitCommands, certsCommands],
-  [checkPerf, version],
+  [checkDeployment, checkPerf, version],
 ].flat(2);

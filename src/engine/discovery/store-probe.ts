@@ -16,6 +16,8 @@ export interface StoreProbeOptions {
   readonly bucket: Omit<Bucket, "close">;
   readonly clock: Clock;
   readonly random: Random;
+  /** Whether the probe waits for its objects to be deleted, and rejects if that fails. */
+  readonly checksDeletes?: boolean;
 }
 
 /** What each of the two writers stores. */
@@ -54,6 +56,7 @@ export class StoreProbe {
     try {
       const flaw = await this.#findFlaw(name);
       this.#flaw ??= flaw;
+      if (this.#options.checksDeletes === true) await bucket.delete(name);
       this.#roundsLeft--;
     } finally {
       const deletion = bucket.delete(name).catch(() => {}); // A leftover is harmless.

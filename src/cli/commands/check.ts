@@ -1,11 +1,11 @@
-/** `check perf` runs a short write load against a cluster and reports whether it is fast enough. */
+/** `check deployment` tries a store and a network before a cluster exists, and `check perf` whether a cluster is fast enough. */
 import { encodeText } from "../../host/text.ts";
 import { messageOf } from "../../errors.ts";
-import { parseInteger, type CliCommand } from "../command.ts";
-import { usageError } from "../exit.ts";
+import { parseInteger, defineCommand, type CliCommand } from "../command.ts";
+import { usageError, EXIT } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { remoteCommand, withRemote } from "../remote.ts";
-import { abortableSleep } from "../waiting.ts";
+import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
 
 /** Maximum duration of a performance check, which keeps every latency sample in memory. */
 const CHECK_PERF_SECONDS_MAX = 3_600;
@@ -26,6 +26,16 @@ const CHECK_PERF_SAMPLES_MAX = 1_000_000;
 /** Delay after a failed write, so that clients do not spin against an unavailable cluster. */
 const CHECK_PERF_RETRY_MS = 50;
 const PROGRESS_BAR_WIDTH = 30;
+
+export const checkDeployment: CliCommand = defineCommand("check deployment")
+  .description("Test the stores and the peer port that the D_ENGINE_ variables name. It needs no cluster, and starts none.")
+  .option("--wait <time>", "For this long, also try to reach every other machine that runs this check with the same store")
+  .runs(async (line, io) => {
+    const signal = line.has("wait") ? withTimeoutSignal(io.signal, line.durationMs("wait")!) : undefined;
+    const { checkReplica } = await import("../deployment-check.ts");
+    for await (const step of checkReplica(io.environment, signal)) await io.print(`ok: ${step}\n`);
+    return EXIT.ok;
+  });
 
 export const checkPerf: CliCommand = remoteCommand("check perf")
   .description("Measure write performance with small values, then delete them. Exits with status 1 if the cluster is too slow.")

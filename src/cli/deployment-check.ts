@@ -1,0 +1,67 @@
+/** Tries a replica's stores and peer port without starting it. It writes only temporary objects, so its cluster may be running. */
+import { connect, createServer, type Server, type Socket } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+import { prepareBucket } from "../backup/buckets/bucket-source.ts";
+import { invalidArgument } from "../errors.ts";
+import { parseMemberEndpoints } from "../host/address.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { listenAt } from "../host/node-listener.ts";
+import { createNodeRandom } from "../host/node-random.ts";
+import { resolveOptions } from "../engine/options/resolve-options.ts";
+import { withEnvironment } from "../engine/settings/with-environment.ts";
+import { Ledger, withoutSocketPaths } from "../engine/discovery/ledger.ts";
+import { StoreProbe } from "../engine/discovery/store-probe.ts";
+
+/** Checks that run at the same time publish their addresses under this cluster ID. */
+const CHECK_CLUSTER_ID = "0000000000000000";
+/** Timeout for reaching a check, and the interval at which others are looked for. */
+const CHECK_DIAL_MS = 1_000;
+
+/** Yields a line for each step that passes, and rejects at the first that fails. It also tries other checks until `stop` aborts. */
+export async function* checkReplica(env: NodeJS.ProcessEnv, stop: AbortSignal | undefined): AsyncGenerator<string> {
+  const { node, discovery, backup } = await withEnvironment({ env }, async (options, host) => resolveOptions(options, host));
+  if (discovery?.bucketUrl === undefined) throw invalidArgument("D_ENGINE_DISCOVERY", "must be the URL of a bucket or database");
+  const [clock, random, { listen, advertise }] = [createNodeClock(), createNodeRandom(), node.peer!];
+  const sources = [...new Set([discovery.bucketUrl, backup?.location.url ?? discovery.bucketUrl])];
+  const buckets = await Promise.all(sources.map(async (source) => (await prepareBucket(source, "env", undefined))(clock)));
+  const servers: Server[] = [];
+  try {
+    for (const bucket of buckets) {
+      await Promise.all([bucket.readEpoch?.(), new Ledger(bucket).readNewest()]);
+      const flaw = await new StoreProbe({ bucket, clock, random, checksDeletes: true }).run();
+      if (bucket === buckets[0] && flaw !== undefined) throw new Error(`${bucket.url} ${flaw}; use another server for discovery`);
+      yield `${bucket.url} is readable and writable${flaw === undefined ? ", and its conditional writes are atomic" : ""}`;
+    }
+    const greet = (socket: Socket): void => void socket.on("error", () => {}).end(advertise, () => socket.destroy());
+    for (const endpoint of parseMemberEndpoints(listen ?? "") ?? [])
+      servers.push(...(await listenAt(() => createServer(greet), endpoint)).servers);
+    if (listen !== undefined && !(await canReach(advertise))) throw new Error(`${advertise} does not lead to ${listen}`);
+    yield listen === undefined ? "this replica only dials" : `listening on ${listen}, and advertising ${advertise}`;
+    if (stop !== undefined) yield* reachOthers(new Ledger(buckets[0]!), advertise, stop);
+  } finally {
+    for (const each of [...servers, ...buckets]) each.close();
+  }
+}
+
+/** Continues until `signal` aborts, because the others may still have to reach this check. */
+async function* reachOthers(ledger: Ledger, own: string, signal: AbortSignal): AsyncGenerator<string> {
+  const isReached = new Map<string, boolean>();
+  await ledger.addAddress(CHECK_CLUSTER_ID, own);
+  for (let isLast = false; !isLast; isLast = await sleep(CHECK_DIAL_MS, false, { signal }).catch(() => true))
+    for (const address of (await ledger.readAddresses(CHECK_CLUSTER_ID)).flatMap(withoutSocketPaths)) {
+      if (address === own || isReached.get(address) === true) continue;
+      isReached.set(address, await canReach(address));
+      if (isReached.get(address) === true) yield `reached ${address}`;
+    }
+  const missed = [...isReached.keys()].filter((address) => isReached.get(address) === false);
+  for (const address of [own, ...missed]) await ledger.removeAddress(CHECK_CLUSTER_ID, address); // A killed check leaves its own.
+  if (missed.length > 0) throw new Error(`failed to reach ${missed.join(" and ")}; open that port, or advertise another address`);
+  if (isReached.size === 0) throw new Error(`found no other check in ${ledger.url}; run this on two machines at the same time`);
+}
+
+/** Machines may share an endpoint, such as an alias, so each check responds with its whole address. */
+async function canReach(address: string): Promise<boolean> {
+  const sockets = parseMemberEndpoints(address)!.map((to) => connect({ ...to, signal: AbortSignal.timeout(CHECK_DIAL_MS) }));
+  const greetings = await Promise.allSettled(sockets.map((socket) => socket.take(1).toArray()));
+  return greetings.some((greeting) => greeting.status === "fulfilled" && String(greeting.value) === address);
+}
