@@ -1,7 +1,7 @@
 FROM node:24-slim
 ENV NODE_ENV=production
 WORKDIR /app
-COPY package*.json d-engine.tgz ./
+COPY package*.json d-engine*.tgz ./
 RUN npm install --omit=dev
 COPY . .
 # Compose mounts a volume at /bucket, which inherits this owner.

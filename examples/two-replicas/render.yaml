@@ -1,4 +1,5 @@
-# Render asks for the values marked `sync: false`. It has no buckets, so use one at another provider.
+# Render asks for the values marked `sync: false`. Set both URLs to your database's internal URL.
+# With a bucket instead, add AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to both services.
 services:
   - type: web
     name: two-replicas
@@ -14,8 +15,6 @@ services:
       - { key: D_ENGINE_DISCOVERY, sync: false }
       - { key: D_ENGINE_BACKUP_URL, sync: false }
       - { key: D_ENGINE_BACKUP_ENCRYPTION_KEY, sync: false }
-      - { key: AWS_ACCESS_KEY_ID, sync: false }
-      - { key: AWS_SECRET_ACCESS_KEY, sync: false }
 
   # Optional. A worker can only dial out, so it runs jobs but never votes.
   - type: worker
@@ -26,5 +25,3 @@ services:
     envVars:
       - { key: D_ENGINE_JOIN_KEY, fromService: { type: web, name: two-replicas, envVarKey: D_ENGINE_JOIN_KEY } }
       - { key: D_ENGINE_DISCOVERY, fromService: { type: web, name: two-replicas, envVarKey: D_ENGINE_DISCOVERY } }
-      - { key: AWS_ACCESS_KEY_ID, fromService: { type: web, name: two-replicas, envVarKey: AWS_ACCESS_KEY_ID } }
-      - { key: AWS_SECRET_ACCESS_KEY, fromService: { type: web, name: two-replicas, envVarKey: AWS_SECRET_ACCESS_KEY } }

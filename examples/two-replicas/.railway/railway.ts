@@ -1,14 +1,13 @@
-// Set the secrets of README.md on the service, and run `railway config apply`. It needs `npm install --save-dev railway`.
+// Set these variables on the service, and run `railway config apply`. It needs `npm install --save-dev railway`.
 import { defineRailway, preserve, project, service } from "railway/iac";
 
+// Set both URLs to ${{Postgres.DATABASE_URL}}. With a bucket instead, add AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 const SECRETS = [
   "SESSION_SECRET",
   "D_ENGINE_JOIN_KEY",
   "D_ENGINE_DISCOVERY",
   "D_ENGINE_BACKUP_URL",
   "D_ENGINE_BACKUP_ENCRYPTION_KEY",
-  "AWS_ACCESS_KEY_ID",
-  "AWS_SECRET_ACCESS_KEY",
 ];
 
 const app = service("two-replicas", {
