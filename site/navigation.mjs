@@ -6,7 +6,7 @@ import path from "node:path";
  * section with its `directory`.
  */
 const SECTIONS = [
-  { label: "Start here", items: ["tutorial", "comparison", "server"] },
+  { label: "Start here", items: ["tutorial", "guides/deploy", "comparison", "server"] },
   {
     label: "How-to guides",
     directory: "guides",
@@ -52,7 +52,6 @@ const SECTIONS = [
     label: "Operations",
     directory: "operations",
     items: [
-      "guides/deploy",
       "production",
       "operations/capacity",
       "operations/tls",

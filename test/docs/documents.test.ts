@@ -31,10 +31,22 @@ const visibleText = (page: string): string =>
 /** Counts prose and code, but not punctuation such as the borders of tables. */
 const countWords = (page: string): number => visibleText(page).match(/\S*[\p{L}\d]\S*/gu)!.length;
 
-test("the pages for users have at most 50,000 words, and the guarantees 3,200", () => {
+test("the pages for users have at most 45,500 words, and the guarantees 3,200", () => {
   const total = USER_PAGES.reduce((sum, page) => sum + countWords(page), 0);
-  assert.ok(total <= 50_000, `${total} words: shorten a page, or move details to doc comments or the pages for contributors`);
+  assert.ok(total <= 45_500, `${total} words: shorten a page, or move details to doc comments or the pages for contributors`);
   assert.ok(countWords("docs/guarantees.md") <= 3_200);
+});
+
+test("at most five pages and 2,200 words lead from the README to a deployed pair, each ending with a link to the next", () => {
+  const pages = ["README.md"];
+  while (pages.at(-1) !== "docs/guides/deploy.md") {
+    const page = pages.at(-1)!;
+    const [, next] = /\*\*Next: \[[^\]]+\]\(([^)]+)\)\.\*\*\n$/.exec(readText(page)) ?? [];
+    assert.ok(next !== undefined, `${page} does not end with a link to the next page`);
+    assert.ok(pages.push(path.posix.join(path.posix.dirname(page), next)) <= 5, pages.join(", "));
+  }
+  const total = pages.reduce((sum, page) => sum + countWords(page), 0);
+  assert.ok(total <= 2_200, `${total} words: move what a newcomer does not need to another page`);
 });
 
 /** What the site's column shows without scrolling, in a window that is 1,280 pixels wide. */

@@ -5,13 +5,14 @@
  */
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
-import { cpSync, existsSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync } from "node:fs";
 import { createServer } from "node:net";
 import path from "node:path";
 import { test } from "node:test";
+import { pathToFileURL } from "node:url";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { isPortFree } from "../../src/host/node-free-ports.ts";
-import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
+import { COMMANDS, Tutorial } from "./walkthrough.ts";
 import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { NO_POSIX_SHELL } from "../support/platform.ts";
@@ -91,38 +92,22 @@ test(
       assert.equal(dev.stdout, "greeting\nhello\n");
     }
 
-    const replicas: CliProcess[] = [];
-
-    /** The end of the tutorial. */
-    async function stopReplicas(): Promise<void> {
-      const worker = await findWorker(replicas);
-      interrupt(worker);
-      await checkFailover(replicas, worker);
-      for (const replica of replicas) interrupt(replica);
-      for (const replica of replicas) assert.equal(await replica.exited, 0, replica.stderr);
+    async function checkTutorial(): Promise<void> {
+      const tutorial = await Tutorial.create(context, cwd, pathToFileURL(path.join(home, "bucket")).href);
+      await tutorial.runAlone();
+      await tutorial.restartFromBackup(await tutorial.crashOneOfTwo());
     }
 
-    const replicaCommands = COMMANDS.filter(({ command }) => command.startsWith("node replica.mjs"));
-    let crashed: CliProcess | undefined;
     let server: CliProcess | undefined;
     for (const { command, output } of COMMANDS) {
       // Skip the quick tier, which runs separately.
       if (command.startsWith("npm test")) continue;
-      const [, file] = /^node (\S+\.mjs)/.exec(command) ?? [];
-      if (file !== undefined && !existsSync(path.join(cwd, file))) writeFileSync(path.join(cwd, file), FILES.get(file)!);
       if (command.startsWith("npm start")) await checkStart(command);
       else if (command.startsWith("cd ")) cwd = (await runToCompletion(`${command} && pwd`)).trimEnd();
-      else if (file === "replica.mjs") {
-        if (replicas.push(startShell(command)) === 3) await findWorker(replicas);
-      } else if (command.startsWith("kill ")) {
-        crashed = await findWorker(replicas);
-        await runToCompletion(command);
-        await checkFailover(replicas, crashed);
-        const index = replicas.indexOf(crashed);
-        replicas[index] = startShell(replicaCommands[index]!.command);
-        await findWorker(replicas);
+      else if (command.endsWith(" server.mjs")) {
+        // The first of these commands stands for all.
+        if (output !== undefined) await checkTutorial();
       } else if (command.startsWith("d-engine serve")) {
-        await stopReplicas();
         server = startShell(command);
         await server.waitForOutput(/ready to serve client requests/);
       } else if (command === "d-engine dev") {
@@ -134,7 +119,7 @@ test(
         if (output !== undefined) assert.equal(stdout.trimEnd(), output.trimEnd(), command);
       }
     }
-    assert.equal(await crashed?.exited, "SIGKILL");
+    assert.ok(existsSync(path.join(cwd, "data-one")), "the tutorial has run");
   },
 );
 

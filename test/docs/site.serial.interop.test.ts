@@ -132,9 +132,9 @@ test("the documentation site", { timeout: 1_100_000 }, async (context) => {
     await inner.test("copying a terminal transcript omits its prompt and output", async () => {
       await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
       await page.goto("/tutorial/");
-      await page.locator("figure", { hasText: "$ node app.mjs" }).getByRole("button").click();
+      await page.locator("figure", { hasText: "$ node --env-file=.env server.mjs" }).getByRole("button").click();
       await page.getByText("Copied!").waitFor();
-      assert.equal(await page.evaluate("navigator.clipboard.readText()"), "node app.mjs");
+      assert.equal(await page.evaluate("navigator.clipboard.readText()"), "node --env-file=.env server.mjs");
     });
 
     await inner.test("the header leads to a running playground", async () => {

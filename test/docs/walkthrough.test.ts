@@ -3,14 +3,14 @@
  * integration tier runs their commands exactly as written.
  */
 import assert from "node:assert/strict";
-import { readdirSync, statSync, writeFileSync } from "node:fs";
+import { readdirSync, statSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
+import { pathToFileURL } from "node:url";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
 import { VERSION } from "../../src/version.ts";
 import { DOCUMENTS, extractBlocks, createApplication, runBlocks } from "./documents.ts";
-import { COMMANDS, FILES, checkFailover, findWorker } from "./walkthrough.ts";
+import { COMMANDS, Tutorial } from "./walkthrough.ts";
 import { readText, repoPath } from "../support/paths.ts";
 
 const options = { timeout: 280_000 };
@@ -26,17 +26,10 @@ test("the README fits on two screens, and has the two commands of a fresh clone 
 
 test("the code in README.md runs", options, (context) => runBlocks(context, runnable));
 
-test("the tutorial's replicas form one cluster, and their singleton fails over", options, async (context) => {
-  const ports = await freePorts(3);
-  const onFreePorts = (text: string): string => text.replaceAll(/:710([123])\b/g, (_, n: string) => `:${ports[Number(n) - 1]}`);
+test("the tutorial's replicas share sessions, a limit and jobs, and one survives the other's crash", options, async (context) => {
   const cwd = createApplication();
-  writeFileSync(path.join(cwd, "replica.mjs"), onFreePorts(FILES.get("replica.mjs")!));
-  const replicas = COMMANDS.filter(({ command }) => command.startsWith("node replica.mjs")).map(
-    ({ command }) => new CliProcess(context, onFreePorts(command).split(" ").slice(1), { command: [process.execPath], cwd }),
-  );
-  const worker = await findWorker(replicas);
-  worker.child.kill("SIGINT");
-  await checkFailover(replicas, worker);
+  const tutorial = await Tutorial.create(context, cwd, pathToFileURL(path.join(cwd, "bucket")).href);
+  await tutorial.crashOneOfTwo();
 });
 
 test("the server page's commands print the documented output when run in order on a new server", options, async (context) => {
