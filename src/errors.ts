@@ -184,6 +184,15 @@ export function invalidArgument(argument: string, reason: string): EngineError<"
   return new EngineError("INVALID_ARGUMENT", `${argument}: ${reason}`, { argument, reason });
 }
 
+/** Reports whatever `use` throws as INVALID_ARGUMENT. The reason is the error's message, after `context` if there is one. */
+export function blameArgument<T>(argument: string, use: () => T, context?: string): T {
+  try {
+    return use();
+  } catch (error) {
+    throw invalidArgument(argument, context === undefined ? messageOf(error) : `${context}: ${messageOf(error)}`);
+  }
+}
+
 export function rejectUnknownOptions(options: object, known: ReadonlySet<string>, argument: string): void {
   for (const name of Object.keys(options)) {
     if (!known.has(name)) throw invalidArgument(argument, `unknown option ${name}; valid options are ${[...known].join(", ")}`);

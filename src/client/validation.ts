@@ -166,3 +166,8 @@ export function withOptions<Options, Callback>(rest: CallbackLast<Options, Callb
   const [options = {}, callback] = rest;
   return [(rest.length > 2 ? callback : options) as Partial<Options>, callback];
 }
+
+/** Returns whether the value is an object other than an array. */
+export function isPlainRecord(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}

@@ -12,3 +12,13 @@ export function systemErrorCode(error: unknown): string | undefined {
   const code = (error as { readonly code?: unknown } | null | undefined)?.code;
   return typeof code === "string" ? code : undefined;
 }
+
+/** Returns undefined if `operation` fails with this system error. */
+export function ignoreSystemError<T>(code: string, operation: () => T): T | undefined {
+  try {
+    return operation();
+  } catch (error) {
+    if (systemErrorCode(error) !== code) throw error;
+    return undefined;
+  }
+}

@@ -16,7 +16,7 @@ import { dirname, resolve } from "node:path";
 import { FileError, type FileHandle, type FileSystem } from "./file-system.ts";
 import { sleep } from "./node-busy-files.ts";
 import { openSync, renameSync, rmSync, unlinkSync } from "./node-files.ts";
-import { systemErrorCode } from "./best-effort.ts";
+import { systemErrorCode, ignoreSystemError } from "./best-effort.ts";
 
 /**
  * Delay between retries of a file operation while file descriptors are exhausted. Whatever
@@ -104,11 +104,7 @@ class NodeFileSystem implements FileSystem {
   }
 
   remove(path: string): void {
-    try {
-      unlinkSync(path);
-    } catch (error) {
-      if (systemErrorCode(error) !== "ENOENT") throw fileError("remove", path, error);
-    }
+    withFileError("remove", path, () => ignoreSystemError("ENOENT", () => unlinkSync(path)));
   }
 
   removeDirectory(path: string): void {
@@ -171,12 +167,7 @@ class NodeFileHandle implements FileHandle {
   }
 
   dataSync(): void {
-    if (!this.#sync) return;
-    try {
-      fdatasyncSync(this.#descriptor);
-    } catch (error) {
-      throw fileError("dataSync", this.path, error);
-    }
+    if (this.#sync) withFileError("dataSync", this.path, () => fdatasyncSync(this.#descriptor));
   }
 
   close(): void {

@@ -3,6 +3,7 @@ import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { loadCrypto } from "./node-builtins.ts";
+import { ignoreSystemError } from "./best-effort.ts";
 
 /**
  * Creates the secret if it is missing or damaged, and throws the OS error if that fails. Do not cache
@@ -16,12 +17,7 @@ export function loadUserSecret(): string {
 }
 
 function readSecret(file: string): string | undefined {
-  try {
-    return /^[\da-f]{64}$/.exec(readFileSync(file, "latin1"))?.[0];
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return undefined;
-    throw error;
-  }
+  return ignoreSystemError("ENOENT", () => /^[\da-f]{64}$/.exec(readFileSync(file, "latin1"))?.[0]);
 }
 
 function createSecret(file: string): string {

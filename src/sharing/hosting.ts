@@ -23,7 +23,7 @@ import { lockOnThisHost, type DataDirectoryLock } from "../storage/data-director
 import { VERSION } from "../version.ts";
 import type { NodeOptionValues } from "./node-options.ts";
 import { LeaseReaper } from "./process-leases.ts";
-import { bestEffort } from "../host/best-effort.ts";
+import { bestEffort, ignoreSystemError } from "../host/best-effort.ts";
 
 /** How often a process checks on another that is starting or stopping the node. */
 export const HOST_POLL_MS = 10;
@@ -52,11 +52,7 @@ export async function tryBecomeHost(directory: string): Promise<DataDirectoryLoc
 }
 
 async function runElection(directory: string): Promise<DataDirectoryLock | undefined> {
-  try {
-    mkdirSync(directory, 0o700);
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== "EEXIST") throw error;
-  }
+  ignoreSystemError("EEXIST", () => mkdirSync(directory, 0o700));
   let stats: Stats | undefined;
   try {
     stats = lstatSync(directory);

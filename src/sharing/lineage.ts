@@ -4,6 +4,7 @@
  */
 import { join } from "node:path";
 import { readFileSync, renameSync, writeFileSync } from "../host/node-files.ts";
+import { ignoreSystemError } from "../host/best-effort.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { randomId } from "../host/random.ts";
 
@@ -14,12 +15,7 @@ const fileOf = (dataDir: string): string => join(dataDir, "lineage");
 
 /** Returns node IDs, oldest first. Throws the OS error if the file exists but cannot be read. */
 export function readLineage(dataDir: string): readonly string[] {
-  try {
-    return readFileSync(fileOf(dataDir), "latin1").match(/^[\da-f]{16}$/gm) ?? [];
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return [];
-    throw error;
-  }
+  return ignoreSystemError("ENOENT", () => readFileSync(fileOf(dataDir), "latin1"))?.match(/^[\da-f]{16}$/gm) ?? [];
 }
 
 /** Returns whether the node is now listed. It needs no sync, because no engine outlives its machine. */
