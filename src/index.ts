@@ -3,7 +3,6 @@ import type { Engine as EngineInterface } from "./engine/engine.ts";
 import { createFactory } from "./engine/factory.ts";
 import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
 import { openApplicationEngine } from "./sharing/open-shared-engine.ts";
-import type { OpenOptions } from "./engine/options/open-options.ts";
 import type {
   BucketRestoreOptions,
   BucketRestoreResult,
@@ -12,6 +11,7 @@ import type {
   RestoreOptions,
   RestoreResult,
 } from "./engine/restore-options.ts";
+import type { OpenOptions } from "./engine/options/engine-options.ts";
 
 export type Engine = EngineInterface;
 export const Engine: {
@@ -78,7 +78,7 @@ export type { StoreSource, ListedObject, ObjectStore } from "./client/backup-acc
 export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
 export type { AuditOptions, AuditOutcome, AuditRule } from "./engine/audit/audit-options.ts";
 export type { EngineOptions, HistoryOptions, PeerOptions } from "./engine/options/engine-options.ts";
-export type { OpenOptions } from "./engine/options/open-options.ts";
+export type { OpenOptions } from "./engine/options/engine-options.ts";
 export type { LogRecord } from "./client/settings.ts";
 export type { ModuleRef } from "./storage/records/record-store.ts";
 export type * from "./client/kv.ts";

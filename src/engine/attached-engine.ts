@@ -44,7 +44,6 @@ export function createEngineHandle(engine: Engine): EngineHandle {
   return { port: internals.attach(), settings: { ...settings, meterMemory, audit: audit && attachAuditLog(audit) } };
 }
 
-/** Returns a handle's ports, for the transfer list. */
 export function getHandleTransferList({ port, settings }: EngineHandle): MessagePort[] {
   return settings.audit?.link === undefined ? [port] : [port, settings.audit.link.port];
 }

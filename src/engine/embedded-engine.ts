@@ -26,7 +26,6 @@ import { createCaller } from "../core/kv/auth/caller.ts";
 import { checkUserOrRoleName } from "../client/auth/auth-calls.ts";
 import { auditedWaiter } from "./audit/audited-calls.ts";
 import { AuthCache } from "./auth/auth-cache.ts";
-import { startThreadReporter } from "./thread-reporter.ts";
 import { createUserClient } from "./user-client.ts";
 import { CALL_IDS_PER_THREAD } from "../protocol/call-ids.ts";
 import { UsageMeters } from "./auth/usage-meters.ts";
@@ -37,12 +36,14 @@ import { CertificateManager } from "./certificates/certificate-manager.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import type { ShutdownHandler } from "../client/background-work.ts";
 import { CloseDeadline } from "../client/close-deadline.ts";
-import { featureMetrics } from "./feature-metrics.ts";
 import { traceOperations } from "../client/traced-operations.ts";
 import { findTracing } from "../host/node-tracing.ts";
 import { InternalCalls } from "../client/internal-calls.ts";
 import { assert } from "../core/assert.ts";
 import type { LocalReads } from "../client/data/reads.ts";
+import type { ClientContext } from "../client/calls/client-context.ts";
+import { EventLoopProbe } from "../host/event-loop-probe.ts";
+import { featureMetrics } from "./feature-metrics.ts";
 
 /** A blocked destination of the audit log must not use up `closeTimeoutMs`. */
 const AUDIT_FLUSH_MS_MAX = 1_000;
@@ -318,4 +319,28 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 function share(reads: LocalReads, { keys, records }: SharedMemory): void {
   reads.shared = new SharedTableReader(keys);
   reads.sharedRecords = records && new SharedTableReader(records);
+}
+
+/** A thread reports to the node at most once per interval, and only if it has served reads or was delayed this long. */
+const THREAD_REPORT_INTERVAL_MS = 1_000;
+const THREAD_REPORT_DELAY_MS_MIN = 10;
+/** An idle thread still reports this often, so that the node knows that it exists. Must be less than a minute. */
+const THREAD_REPORT_IDLE_MS = 30_000;
+
+/** Reports to the node what only a caller's thread knows: its event-loop delay, and the reads that it served from shared memory. */
+function startThreadReporter({ calls, clock }: ClientContext, reads: LocalReads): EventLoopProbe {
+  let delayMs = 0;
+  let reportedAt = Number.NEGATIVE_INFINITY;
+  let interval = 0;
+  return new EventLoopProbe(clock, (latestDelayMs, now) => {
+    delayMs = Math.max(delayMs, latestDelayMs);
+    // Aligned to the wall clock, like the node's samples, so that each of those gets the same number of reports.
+    const currentInterval = Math.floor(clock.wallNow() / THREAD_REPORT_INTERVAL_MS);
+    if (currentInterval === interval) return;
+    interval = currentInterval;
+    if (reads.sharedReadCount === 0 && delayMs < THREAD_REPORT_DELAY_MS_MIN && now - reportedAt < THREAD_REPORT_IDLE_MS) return;
+    calls.send({ kind: "threadReport", sender: calls.newId(), reads: reads.sharedReadCount, delayMs });
+    reads.sharedReadCount = delayMs = 0;
+    reportedAt = now;
+  });
 }

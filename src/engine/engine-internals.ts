@@ -12,8 +12,6 @@ import type { EngineSettings } from "./options/resolve-options.ts";
 import type { ClientCore } from "../client/client-core.ts";
 import type { LogRecord } from "../client/settings.ts";
 
-export { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../core/latency-histogram.ts";
-
 export interface EngineInternals extends Pick<ClientCore, "context" | "status" | "reads" | "watches" | "heldLeases"> {
   readonly settings: EngineSettings;
   /** Authorizes users' calls on this thread. */

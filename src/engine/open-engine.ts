@@ -1,6 +1,6 @@
 /** Starts a node, on its own thread or inline, and returns an engine backed by it. */
 import { warnIfTtlIsShort } from "../client/settings.ts";
-import { EngineError, asEngineError, invalidArgument, messageOf } from "../errors.ts";
+import { EngineError, asEngineError, invalidArgument, blameArgument } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
 import { withJoinKeyCertificate } from "./certificates/runtime-certificate.ts";
@@ -28,11 +28,8 @@ export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
   // A node without peers never fails over.
   if (options.ttlMs !== undefined && resolved.node.peer !== undefined)
     warnIfTtlIsShort(options.ttlMs, resolved.node.electionTimeoutMs, options.log);
-  try {
-    if (resolved.settings.audit !== undefined) checkLineDestination(resolved.settings.audit.to);
-  } catch (cause) {
-    throw invalidArgument("audit.to", messageOf(cause));
-  }
+  const { audit } = resolved.settings;
+  if (audit !== undefined) blameArgument("audit.to", () => checkLineDestination(audit.to));
   return resolved;
 }
 

@@ -7,9 +7,8 @@ import { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf, loggerOf } from "../engine/engine-internals.ts";
 import { checkEngineOptions, openResolvedEngine } from "../engine/open-engine.ts";
-import type { EngineOptions } from "../engine/options/engine-options.ts";
+import type { EngineOptions, OpenOptions } from "../engine/options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
-import type { OpenOptions } from "../engine/options/open-options.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
@@ -21,13 +20,14 @@ import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
-import { acquireLocalEngines, type LocalEngine, type LocalEngines } from "./local-engines.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
 import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost, HOST_POLL_MS } from "./hosting.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
 import { logOrWarn } from "../engine/urgent-log.ts";
 import { describeMissingNetwork, type HostingPlatform } from "../host/hosting-platform.ts";
 import type { Successor } from "./process-port.ts";
+import type { Declarations } from "../client/scope/declarations.ts";
+import { assert } from "../core/assert.ts";
 
 /**
  * How long Engine.open waits for a process that is starting or stopping the node, unless
@@ -41,6 +41,41 @@ const HOST_DENIALS_MAX = 20;
  * per edit and closes none, so further calls of Engine.open return the newest again.
  */
 export const ENGINES_PER_PROCESS_MAX = 16;
+
+interface LocalEngine {
+  readonly engine: Engine;
+  readonly options: NodeOptionValues;
+  /** The engine then takes one more close(). */
+  retain(): void;
+}
+
+/**
+ * What the engines of one thread have in common if they use the same data directory. It is a
+ * global, because bundlers and hot reloading evaluate this module many times. Other versions of the
+ * package use it too, so its shape may only grow.
+ */
+interface LocalEngines {
+  readonly declarations: Declarations;
+  /** Those that are not closing, oldest first. */
+  readonly engines: Set<LocalEngine>;
+  /** Number of engines that are opening, open or closing. */
+  users: number;
+}
+
+const REGISTRY = Symbol.for("d-engine.localEngines");
+
+/** `directory` must be a real path. Call `release` once, when the engine has closed or has failed to open. */
+function acquireLocalEngines(directory: string): { readonly local: LocalEngines; release(): void } {
+  const registry = ((globalThis as { [REGISTRY]?: Map<string, LocalEngines> })[REGISTRY] ??= new Map<string, LocalEngines>());
+  const local = registry.get(directory) ?? { declarations: new Map(), engines: new Set(), users: 0 };
+  registry.set(directory, local);
+  local.users++;
+  const release = (): void => {
+    assert(local.users > 0, "each engine releases its directory once");
+    if (--local.users === 0) registry.delete(directory);
+  };
+  return { local, release };
+}
 
 /** Adds the environment and the signals of the process to openSharedEngine(). */
 export async function openApplicationEngine(input?: OpenOptions): Promise<Engine> {

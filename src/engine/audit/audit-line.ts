@@ -34,7 +34,6 @@ export interface AuditEvent {
   /** The store revision after the change. */
   readonly revision?: number | undefined;
   readonly outcome: AuditOutcome;
-  /** The error code. */
   readonly code?: string | undefined;
 }
 

@@ -24,7 +24,6 @@ export interface AuditLink {
 /** Per-thread settings. Only attached threads have a `link`. */
 export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditLink };
 
-/** Dependencies that the engine provides to its audit log. */
 export interface AuditDependencies {
   readonly clock: Clock;
   /** The name of this member. */
@@ -32,7 +31,6 @@ export interface AuditDependencies {
   readonly warn: (message: string, fields: Readonly<Record<string, string | number>>) => void;
 }
 
-/** Creates this thread's audit log. */
 export function createAuditLog({ link, ...settings }: ThreadAuditSettings, deps: AuditDependencies): AuditLog {
   if (link !== undefined) {
     const { counts, port } = link;

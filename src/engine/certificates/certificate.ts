@@ -5,7 +5,7 @@
 import type { X509Certificate } from "node:crypto";
 import { createPrivateKey, createSecureContext, isIP, parseX509 } from "../../host/node-builtins.ts";
 import { allowsPurpose } from "../../host/der.ts";
-import { invalidArgument, messageOf } from "../../errors.ts";
+import { invalidArgument, blameArgument } from "../../errors.ts";
 import { parseRevokedSerials } from "./crl.ts";
 import { readPem } from "../../host/node-pem.ts";
 
@@ -78,12 +78,8 @@ export function checkCertificate(pems: CertificatePems, source: CertificateSourc
   const [leaf, ...intermediates] = parseCertificates(pems.cert, `${option}.cert`);
   const cas = pems.ca === undefined ? [] : parseCertificates(pems.ca, `${option}.ca`);
   checkKey(leaf!, pems.key, option);
-  try {
-    // Also validate with the TLS library that will use the parts.
-    createSecureContext({ cert: pems.cert, key: pems.key, ca: pems.ca });
-  } catch (cause) {
-    throw invalidArgument(option, messageOf(cause));
-  }
+  // Also validate with the TLS library that will use the parts.
+  blameArgument(option, () => createSecureContext({ cert: pems.cert, key: pems.key, ca: pems.ca }));
   const revoked =
     pems.crl === undefined ? new Set<string>() : parseRevokedSerials(pems.crl, pems.ca ?? pems.cert, `${option}.crl`);
   const chain = buildChain(leaf!, [...intermediates, ...cas]);
@@ -120,22 +116,11 @@ export function parseCertificates(pem: string, argument: string): readonly X509C
   const headerCount = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----/g)?.length ?? 0;
   if (headerCount === 0) throw invalidArgument(argument, "no certificate found");
   if (blocks.length < headerCount) throw invalidArgument(argument, "certificate is truncated");
-  return blocks.map((block, i) => {
-    try {
-      return parseX509(block);
-    } catch (cause) {
-      throw invalidArgument(argument, `cannot parse certificate ${i + 1}: ${messageOf(cause)}`);
-    }
-  });
+  return blocks.map((block, i) => blameArgument(argument, () => parseX509(block), `cannot parse certificate ${i + 1}`));
 }
 
 function checkKey(leaf: X509Certificate, key: string, option: string): void {
-  let matches: boolean;
-  try {
-    matches = leaf.checkPrivateKey(createPrivateKey(key));
-  } catch (cause) {
-    throw invalidArgument(`${option}.key`, `cannot parse private key: ${messageOf(cause)}`);
-  }
+  const matches = blameArgument(`${option}.key`, () => leaf.checkPrivateKey(createPrivateKey(key)), "cannot parse private key");
   if (!matches) throw invalidArgument(`${option}.key`, "private key does not match the certificate");
 }
 

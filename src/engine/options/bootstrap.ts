@@ -9,7 +9,7 @@ import { invalidArgument } from "../../errors.ts";
 import { INITIAL_MEMBERS_MAX } from "../../node/limits.ts";
 import type { PeerListener } from "../../node/context/node-options.ts";
 import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../../host/address.ts";
-import { describeValue } from "../../client/validation.ts";
+import { describeValue, isPlainRecord } from "../../client/validation.ts";
 import { mustBe } from "../../client/option-rules.ts";
 
 /** Throws INVALID_ARGUMENT. */
@@ -40,7 +40,7 @@ export function checkJoin(join: unknown, peer: PeerListener | undefined, bootstr
 
 /** Throws INVALID_ARGUMENT. */
 export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, name?: string, peer?: PeerListener): void {
-  if (typeof bootstrap !== "object" || bootstrap === null || Array.isArray(bootstrap))
+  if (!isPlainRecord(bootstrap))
     throw invalidArgument("bootstrap", `must be { name: "host:port", ... }, got ${describeValue(bootstrap)}`);
   const entries = Object.entries(bootstrap);
   if (entries.length === 0 || entries.length > INITIAL_MEMBERS_MAX)

@@ -34,6 +34,7 @@ import {
   describeValue,
   checkSignal,
   checkChoice,
+  isPlainRecord,
 } from "../../client/validation.ts";
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
 import { resolveDiscovery, type ResolvedDiscovery } from "./discovery-options.ts";
@@ -216,7 +217,7 @@ export function resolveOptions(
   const { maxDataBytes = memory.maxDataBytes, maxWatches = memory.maxWatches, maxRequestBytes = REQUEST_BYTES_MAX } = limits;
   const directory = resolveDirectory(options.dataDir!);
   const { listener: peer, certificate: peerCertificate } = options.peer === undefined ? {} : resolvePeer(options.peer);
-  const bootstrap = isRecord(options.bootstrap) ? { ...options.bootstrap } : options.bootstrap;
+  const bootstrap = isPlainRecord(options.bootstrap) ? { ...options.bootstrap } : options.bootstrap;
   const join = options.join === undefined ? [] : checkJoin(options.join, peer, bootstrap);
   const onlyDials = peer?.advertise === "";
   if (onlyDials && ((discovery ?? options.join) === undefined || options.role === "voter"))
@@ -309,10 +310,6 @@ function getPeerAdmission(peer: PeerOptions | undefined): PeerAdmission {
   if (peer === undefined || peer.joinKey !== undefined) return "members";
   if (peer.tls === undefined || peer.tls.rejectUnauthorized === false || peer.tls.optional === true) return "anyone";
   return (peer.tls.certNames ?? peer.tls.certHosts ?? peer.tls.certUris) === undefined ? "ca" : "members";
-}
-
-function isRecord(value: unknown): boolean {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 type HistorySettings = Pick<NodeOptions, "historyMs" | "minHistoryRevisions" | "maxHistoryRevisions" | "maxHistoryBytes">;

@@ -3,13 +3,14 @@ import { EngineError, invalidArgument } from "../../errors.ts";
 import { closestMatch } from "../../host/closest-match.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
 import { resolveDirectory } from "../options/resolve-options.ts";
-import type { OpenOptions } from "../options/open-options.ts";
 import { parseMemberOptions } from "./member-options.ts";
 import { MEMBER_SETTINGS } from "./member-settings.ts";
 import { parseInitialCluster, parseJoinAddresses, parsePeerSettings } from "./peer-settings.ts";
 import { isServiceLink, parseBooleanFlag, parseSettingValue, SettingError, variableName, type ConfigEntry } from "./setting.ts";
 import { SettingsReader } from "./settings-reader.ts";
 import { callLogger } from "../../client/settings.ts";
+import { isPlainRecord } from "../../client/validation.ts";
+import type { OpenOptions } from "../options/engine-options.ts";
 
 /** The edit distance up to which an unknown variable counts as mistyped. The server's own variables are further away. */
 const VARIABLE_TYPOS_MAX = 2;
@@ -102,7 +103,7 @@ function mergeSettings(options: OpenOptions, settings: SettingsReader): OpenOpti
   for (const name of MERGED_OPTIONS) {
     const [fromVariables, fromCode] = [base[name], options[name]];
     // A value of the wrong type stays as it is, for `open` to reject.
-    if (fromVariables !== undefined && typeof fromCode === "object" && fromCode !== null && !Array.isArray(fromCode))
+    if (fromVariables !== undefined && isPlainRecord(fromCode))
       Object.assign(merged, { [name]: overlay(fromVariables, fromCode) });
   }
   if (isSecure && (merged.peer?.tls ?? merged.peer?.joinKey) === undefined)

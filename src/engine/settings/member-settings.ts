@@ -5,32 +5,9 @@
  */
 import { TXN_OPS_CEILING } from "../../core/limits.ts";
 import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_REJECTIONS_PER_SECOND_DEFAULT } from "../limits.ts";
-import type { Setting, SettingKind } from "./setting.ts";
+import { SETTING_CONSTRUCTORS, type Setting } from "./setting.ts";
 
-type Default = Setting["defaultValue"];
-
-/** `value` is the placeholder in the usage text. */
-function setting(kind: SettingKind, name: string, value: string | undefined, help: string, defaultValue?: Default): Setting {
-  return { name, kind, help, ...(value === undefined ? {} : { value }), ...(defaultValue === undefined ? {} : { defaultValue }) };
-}
-
-const text = (name: string, value: string, help: string, initial?: string): Setting =>
-  setting("text", name, value, help, initial);
-const list = (name: string, value: string, help: string): Setting => setting("list", name, value, help);
-const number = (name: string, value: string, help: string, initial?: number): Setting =>
-  setting("number", name, value, help, initial);
-const flag = (name: string, help: string): Setting => setting("flag", name, undefined, help);
-const file = (name: string, help: string): Setting => text(name, "FILE", help);
-const secret = (name: string, help: string): Setting => ({ name, kind: "text", help, isSecret: true });
-const duration = (name: string, help: string, initial?: string): Setting => setting("duration", name, undefined, help, initial);
-const milliseconds = (name: string, help: string, initial: number): Setting => setting("milliseconds", name, "MS", help, initial);
-const choice = (name: string, choices: readonly string[], help: string, defaultValue: string): Setting => ({
-  name,
-  kind: "text",
-  choices,
-  help,
-  defaultValue,
-});
+const { text, list, number, flag, file, secret, duration, milliseconds, choice } = SETTING_CONSTRUCTORS;
 
 export const MEMBER_SETTINGS: readonly Setting[] = [
   text("name", "NAME", "Name of this member, stored with its data", "default"),

@@ -12,11 +12,12 @@ export interface Setting {
   readonly name: string;
   readonly kind: SettingKind;
   readonly help: string;
-  readonly value?: string;
+  /** The placeholder in the usage text. */
+  readonly value?: string | undefined;
   readonly choices?: readonly string[];
   /** Other values that etcd accepts, each mapped to one of `choices`. */
   readonly synonyms?: Readonly<Record<string, string>>;
-  readonly defaultValue?: string | number | boolean;
+  readonly defaultValue?: string | number | boolean | undefined;
   /** Why the setting has no effect here. Included in the log message. */
   readonly ignoredReason?: string;
   /** With `ignoredReason`: values that match what this server does anyway, and are not logged. */
@@ -28,6 +29,34 @@ export interface Setting {
   /** Aliases, for example from older versions of etcd. */
   readonly aliases?: readonly string[];
 }
+
+type Default = Setting["defaultValue"];
+type Constructor<Details extends unknown[] = []> = (
+  name: string,
+  ...details: [...Details, help: string, defaultValue?: Default]
+) => Setting;
+
+const withPlaceholder =
+  (kind: SettingKind): Constructor<[value: string]> =>
+  (name, value, help, defaultValue) => ({ name, kind, value, help, defaultValue });
+const plain =
+  (fields: Omit<Setting, "name" | "help">): Constructor =>
+  (name, help, defaultValue) => ({ name, ...fields, help, defaultValue });
+
+/** The rows of the tables of settings. */
+export const SETTING_CONSTRUCTORS: Record<"text" | "list" | "number", Constructor<[value: string]>> &
+  Record<"flag" | "file" | "secret" | "duration" | "milliseconds", Constructor> &
+  Record<"choice", Constructor<[choices: readonly string[]]>> = {
+  text: withPlaceholder("text"),
+  list: withPlaceholder("list"),
+  number: withPlaceholder("number"),
+  flag: plain({ kind: "flag" }),
+  file: plain({ kind: "text", value: "FILE" }),
+  secret: plain({ kind: "text", isSecret: true }),
+  duration: plain({ kind: "duration" }),
+  milliseconds: plain({ kind: "milliseconds", value: "MS" }),
+  choice: (name, choices, help, defaultValue) => ({ name, kind: "text", choices, help, defaultValue }),
+};
 
 export type SettingValue = string | number | boolean | readonly string[];
 

@@ -4,8 +4,7 @@ import { describeValue } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
 import { detectHostingPlatform, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
-import type { EngineOptions } from "../options/engine-options.ts";
-import type { OpenOptions } from "../options/open-options.ts";
+import type { EngineOptions, OpenOptions } from "../options/engine-options.ts";
 
 /** Not "data", which many applications have for their own files. Relative to the working directory. */
 const DATA_DIR_DEFAULT = "d-engine-data";
