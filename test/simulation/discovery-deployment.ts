@@ -36,9 +36,9 @@ import { SimNetwork } from "../../src/testing/simulated/sim-network.ts";
 import { SimMachine, SimProcess } from "../../src/testing/simulated/sim-process.ts";
 import { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { SimScheduler } from "../../src/testing/simulated/sim-scheduler.ts";
-import { delayPort } from "../../src/testing/simulated/sim-thread-boundary.ts";
 import type { Transport, TransportEvents } from "../../src/transport/transport.ts";
 import { SimBucket } from "./sim-bucket.ts";
+import { delayPort } from "../../src/testing/simulated/sim-cluster.ts";
 
 export interface DeploymentOptions {
   readonly seed: number;

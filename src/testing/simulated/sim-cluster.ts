@@ -10,7 +10,7 @@ import type { EngineOptions } from "../../engine/options/engine-options.ts";
 import { resolveOptions, type EngineSettings, type ResolvedOptions } from "../../engine/options/resolve-options.ts";
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { NodePort } from "../../protocol/messages.ts";
+import type { NodePort, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { Environment, NodeInternals } from "../../node/context/environment.ts";
 import { decodeIdentity } from "../../node/membership/identity.ts";
 import type { Identity } from "../../node/context/node-context.ts";
@@ -19,7 +19,6 @@ import type { StateMachine } from "../../node/context/state-machine.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import { loadIdentity } from "../../storage/identity-file.ts";
 import { openStorage } from "../../storage/thread/disk-client.ts";
-import { delayPort } from "./sim-thread-boundary.ts";
 import { DISK_DIRECTORY, SimDisk } from "./sim-disk.ts";
 import { SimNetwork } from "./sim-network.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
@@ -256,4 +255,38 @@ export class SimCluster<E extends SimNodeClient = Engine> {
 
 export function addressOf(name: string): string {
   return `${name}:${PORT}`;
+}
+
+/** Short, but long enough for messages to arrive together and for the process to be paused in between. */
+const SIM_THREAD_DELAY_MS_MAX = 0.1;
+
+/**
+ * Simulates the boundary between the application thread and the node thread, in virtual time.
+ * Messages are briefly delayed, arrive in order, and can arrive together. The process may be paused
+ * in the meantime.
+ * Wraps a port to delay its messages in both directions. All pending messages arrive together.
+ */
+export function delayPort(port: NodePort, process: SimProcess, random: SimRandom): NodePort {
+  const delayed = <T>(deliver: (messages: readonly T[]) => void): ((messages: readonly T[]) => void) => {
+    let pending: T[] = [];
+    return (messages) => {
+      const isFirst = pending.length === 0;
+      pending.push(...messages);
+      if (!isFirst) return;
+      process.deliverAfter(random.fraction() * SIM_THREAD_DELAY_MS_MAX, () => {
+        const arrived = pending;
+        pending = [];
+        deliver(arrived);
+      });
+    };
+  };
+  const toNode = delayed<ToNode>((messages) => port.post(messages));
+  return {
+    post: toNode,
+    onMessages: (receive) => port.onMessages(delayed<FromNode>(receive)),
+    onExit: (listener) => port.onExit((reason) => process.deliverAfter(SIM_THREAD_DELAY_MS_MAX, () => listener(reason))),
+    ref: () => port.ref(),
+    unref: () => port.unref(),
+    terminate: () => port.terminate(),
+  };
 }

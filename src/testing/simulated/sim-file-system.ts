@@ -261,7 +261,6 @@ export class SimFileSystem implements FileSystem {
     this.#directories = copy.#directories;
   }
 
-  /** Returns the paths of all files, sorted. */
   paths(): readonly string[] {
     return [...this.#entries.keys()].sort();
   }
