@@ -1,8 +1,7 @@
 /** Locates a continuous backup, and reads a backup file. */
 import { Option } from "commander";
 import type { BackupLocation } from "../backup/options.ts";
-import { messageOf } from "../errors.ts";
-import { usageError, ExitError, EXIT, errnoOf } from "./exit.ts";
+import { ExitError, EXIT, errnoOf, blameUsage } from "./exit.ts";
 import { readFileSync } from "../host/node-files.ts";
 import type { CommandLine } from "./command.ts";
 
@@ -17,11 +16,8 @@ export function isBackupUrl(text: string): boolean {
 
 export function readBackupLocation(url: string, line: CommandLine): BackupLocation {
   const file = line.text("encryption-key-file");
-  try {
-    return { url, encryptionKey: file === undefined ? undefined : readFileSync(file, "utf8") };
-  } catch (error) {
-    throw usageError(`failed to read --encryption-key-file: ${messageOf(error)}`);
-  }
+  if (file === undefined) return { url, encryptionKey: undefined };
+  return { url, encryptionKey: blameUsage("failed to read --encryption-key-file", () => readFileSync(file, "utf8")) };
 }
 
 /** Reports a system error of `use` as a usage error that names the file. */

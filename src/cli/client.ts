@@ -8,7 +8,7 @@ import type { ConnectOptions } from "../remote/options.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { GrpcStatus, RpcError } from "../rpc/index.ts";
 import { parseInteger, CliCommand, type CommandLine, type ProcessIo, type CommandOutcome, type Run } from "./command.ts";
-import { EXIT, usageError } from "./exit.ts";
+import { EXIT, usageError, blameUsage } from "./exit.ts";
 import { connectionOf, REQUEST_OPTIONS } from "./connection.ts";
 import { ON_CONNECTION_EVENT, type ConnectionEvent, type ConnectionEventOptions } from "../remote/connection-events.ts";
 
@@ -151,11 +151,7 @@ function toConnectOptions(line: CommandLine, io: ProcessIo): ConnectOptions {
 }
 
 function isSecure(endpoint: string): boolean {
-  try {
-    return parseEndpoint(endpoint, true).isTls;
-  } catch (error) {
-    throw usageError(`--endpoints: ${messageOf(error)}`);
-  }
+  return blameUsage("--endpoints", () => parseEndpoint(endpoint, true).isTls);
 }
 
 function unavailable(reason: string, mayHaveRun = false): RpcError {

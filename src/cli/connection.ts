@@ -2,7 +2,7 @@
 import { readFileSync } from "../host/node-files.ts";
 import { Option } from "commander";
 import { OUTPUT_OPTION, defineCommand, type CommandLine, type ProcessIo, type CliCommand, type Run } from "./command.ts";
-import { usageError, errnoOf } from "./exit.ts";
+import { usageError, errnoOf, blameUsage } from "./exit.ts";
 import { readPassword } from "./input.ts";
 
 /** Default of --timeout, the same as etcdctl's command timeout. */
@@ -92,11 +92,8 @@ function readTlsOptions(line: CommandLine, environment: ProcessIo["environment"]
     const fromFlag = line.text(option);
     const file = fromFlag ?? environment[variable];
     if (file === undefined || file === "") return undefined;
-    try {
-      return readFileSync(file);
-    } catch (error) {
-      throw usageError(`${fromFlag === undefined ? variable : `--${option}`}: failed to read ${file}: ${errnoOf(error)}`);
-    }
+    const source = fromFlag === undefined ? variable : `--${option}`;
+    return blameUsage(`${source}: failed to read ${file}`, () => readFileSync(file), errnoOf);
   };
   const [ca, cert, key] = ["cacert", "cert", "key"].map(read);
   const skipsVerification = line.flag("insecure-skip-tls-verify");

@@ -47,6 +47,15 @@ export function errnoOf(error: unknown): string {
   return (error as NodeJS.ErrnoException).code ?? String(error);
 }
 
+/** Reports whatever `use` throws as a usage error, described after `context`. */
+export function blameUsage<T>(context: string, use: () => T, describe: (error: unknown) => string = messageOf): T {
+  try {
+    return use();
+  } catch (error) {
+    throw usageError(`${context}: ${describe(error)}`);
+  }
+}
+
 /** Hints for those of etcd's messages that do not say what to do, by how they end. */
 const ETCD_ERROR_HINTS = [
   ["user name is empty", "authentication is enabled: specify --user or --token"],

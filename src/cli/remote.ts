@@ -11,16 +11,15 @@
  * - `txn`, `upgrade finish`: it words the rejections of an invalid transaction, and of an upgrade of etcd, differently.
  * - `compare`, `check perf`: they examine what etcd's clients see, without batching, retries or small pages.
  */
-import { LOCAL_STATUS_HEADER } from "../wire/schema/metadata.ts";
-import { messageOf } from "../errors.ts";
 import { CliCommand, type ProcessIo, type CommandLine, type CommandOutcome, type Run } from "./command.ts";
-import { clientMethod, untypedMethod } from "../wire/codec/client-methods.ts";
-import type { ProtoMessage, MessageInit, MessageName } from "../wire/schema/messages.ts";
+import { clientMethod, untypedMethod, type RowRequest, type RowResponse } from "../wire/codec/client-methods.ts";
+import type { MessageInit } from "../wire/schema/messages.ts";
 import type { SERVICES } from "../wire/schema/tables.ts";
 import { RpcClient, RpcError, type Method, type MethodKind } from "../rpc/index.ts";
-import { usageError } from "./exit.ts";
+import { blameUsage } from "./exit.ts";
 import { connectionOf, REQUEST_OPTIONS, type Connection } from "./connection.ts";
 import { isInvalidTokenError, isAuthDisabledError, isPermissionDeniedError } from "../wire/auth-errors.ts";
+import { LOCAL_STATUS_HEADER } from "../wire/schema/services.ts";
 
 /**
  * Maximum size of a gRPC message. It is far above the request limit because etcd allows larger
@@ -36,17 +35,9 @@ const CLI_CONNECT_TIMEOUT_MS = 2_000;
 const CLI_TOKEN_ATTEMPTS_MAX = 3;
 
 type Services = typeof SERVICES;
-type Row<Service extends keyof Services, Name extends keyof Services[Service]> = Services[Service][Name] extends readonly [
-  infer Kind extends MethodKind,
-  infer Request extends MessageName,
-  infer Response extends MessageName,
-  ...unknown[],
-]
-  ? readonly [Kind, Request, Response]
-  : never;
 /** The names of a service's methods of one kind. */
 type MethodOf<Service extends keyof Services, Kind extends MethodKind> = {
-  [Name in keyof Services[Service]]: Row<Service, Name>[0] extends Kind ? Name : never;
+  [Name in keyof Services[Service]]: Services[Service][Name] extends readonly [Kind, ...unknown[]] ? Name : never;
 }[keyof Services[Service]];
 
 /** A client for one or more servers of a cluster. Its calls fail with an RpcError. */
@@ -61,18 +52,15 @@ export class Remote {
   constructor(connection: Connection, signal: AbortSignal) {
     this.#connection = connection;
     this.#signal = signal;
-    try {
-      this.#client = new RpcClient({
-        endpoints: connection.endpoints,
-        connectTimeoutMs: CLI_CONNECT_TIMEOUT_MS,
-        maxMessageBytes: CLI_MESSAGE_BYTES_MAX,
-        maxMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
-        maxConnectionMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
-        tls: connection.tls,
-      });
-    } catch (error) {
-      throw usageError(`--endpoints: ${messageOf(error)}`);
-    }
+    const options = {
+      endpoints: connection.endpoints,
+      connectTimeoutMs: CLI_CONNECT_TIMEOUT_MS,
+      maxMessageBytes: CLI_MESSAGE_BYTES_MAX,
+      maxMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
+      maxConnectionMemoryBytes: CLI_MESSAGE_BYTES_MAX * 2,
+      tls: connection.tls,
+    };
+    this.#client = blameUsage("--endpoints", () => new RpcClient(options));
   }
 
   get endpoints(): readonly string[] {
@@ -82,9 +70,9 @@ export class Remote {
   call<Service extends keyof Services, Name extends MethodOf<Service, "unary"> & string>(
     service: Service,
     name: Name,
-    request: MessageInit<Row<Service, Name>[1]>,
-  ): Promise<ProtoMessage<Row<Service, Name>[2]>> {
-    const method = untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "unary">;
+    request: RowRequest<Services[Service][Name]>,
+  ): Promise<RowResponse<Services[Service][Name]>> {
+    const method = untypedMethod(service, name) as Method<unknown, RowResponse<Services[Service][Name]>, "unary">;
     const options = { timeoutMs: this.#connection.timeoutMs, signal: this.#signal };
     const ownHeaders = name === "Status" ? [LOCAL_STATUS_HEADER, "true"] : [];
     return this.#withToken((headers) =>
@@ -95,9 +83,9 @@ export class Remote {
   async *stream<Service extends keyof Services, Name extends MethodOf<Service, "serverStream"> & string>(
     service: Service,
     name: Name,
-    request: MessageInit<Row<Service, Name>[1]>,
-  ): AsyncGenerator<ProtoMessage<Row<Service, Name>[2]>, void> {
-    const method = untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "serverStream">;
+    request: RowRequest<Services[Service][Name]>,
+  ): AsyncGenerator<RowResponse<Services[Service][Name]>, void> {
+    const method = untypedMethod(service, name) as Method<unknown, RowResponse<Services[Service][Name]>, "serverStream">;
     // A rejected token fails the first response, which also ends that call.
     const { call, responses, first } = await this.#withToken(async (headers) => {
       const call = this.#client.serverStream(method, request, { signal: this.#signal, headers });

@@ -39,7 +39,7 @@ export type { HttpExchange } from "./grpc/http-exchange.ts";
 export { DeferredResponse, type DeferredResponseListener } from "./grpc/deferred-response.ts";
 export { LongMessage } from "./grpc/long-message.ts";
 export { RpcClient } from "./grpc/client.ts";
-export type { RpcCallOptions } from "./grpc/call-options.ts";
+export type { RpcCallOptions } from "./grpc/client-call.ts";
 export type { ClientCall } from "./grpc/client-call.ts";
 export { MessageQueue, type MessageListener } from "./grpc/message-queue.ts";
 export { parseTimeout } from "./grpc/timeout.ts";

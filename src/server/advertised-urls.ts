@@ -4,7 +4,7 @@
  */
 import { CLIENT_ADDRESS_BYTES_MAX, CLIENT_ADDRESSES_MAX, isClientAddress } from "../engine/client-addresses.ts";
 import { describeValue } from "../client/validation.ts";
-import { invalidArgument, messageOf } from "../errors.ts";
+import { invalidArgument, blameArgument } from "../errors.ts";
 import { formatAddress, isWildcard, parseAddress, parseMemberEndpoints } from "../host/address.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 
@@ -17,12 +17,8 @@ export function validateAdvertisedUrls(urls: readonly string[]): void {
     const rule = `a URL must be at most ${CLIENT_ADDRESS_BYTES_MAX} bytes and contain no whitespace`;
     if (!isClientAddress(url))
       throw invalidArgument("advertise", `${rule}: ${JSON.stringify(String(url).slice(0, CLIENT_ADDRESS_BYTES_MAX))}`);
-    try {
-      // etcd accepts port 0, which scripts use along with an ephemeral listener.
-      parseEndpoint(url.replace(/:0$/, ":1"), false);
-    } catch (error) {
-      throw invalidArgument("advertise", `not a dialable endpoint: ${messageOf(error)}`);
-    }
+    // etcd accepts port 0, which scripts use along with an ephemeral listener.
+    blameArgument("advertise", () => parseEndpoint(url.replace(/:0$/, ":1"), false), "not a dialable endpoint");
   }
 }
 

@@ -8,8 +8,8 @@
  * start.
  */
 
-import { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../engine/engine-internals.ts";
 import { assert } from "../core/assert.ts";
+import { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../core/latency-histogram.ts";
 
 /** Number of gRPC status codes, from OK to UNAUTHENTICATED. */
 export const STATUS_CODE_COUNT = 17;

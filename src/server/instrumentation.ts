@@ -7,25 +7,17 @@ import type { ServedMethod } from "./grpc/handlers.ts";
 import { GrpcStatus, DeferredResponse, RpcError, type DeferredResponseListener } from "../rpc/index.ts";
 import { Total, STATUS_CODE_COUNT, type CallCounters } from "./call-counters.ts";
 
+let cachedNow = 0;
+let isFresh = false;
+const invalidate = (): void => void (isFresh = false);
+
 /** A millisecond clock that is read at most once per event-loop tick. */
-class CachedClock {
-  #now = 0;
-  #isFresh = false;
-  readonly #invalidate = (): void => {
-    this.#isFresh = false;
-  };
-
-  now(): number {
-    if (!this.#isFresh) {
-      this.#now = performance.now();
-      this.#isFresh = true;
-      process.nextTick(this.#invalidate);
-    }
-    return this.#now;
-  }
+function now(): number {
+  if (isFresh) return cachedNow;
+  isFresh = true;
+  process.nextTick(invalidate);
+  return (cachedNow = performance.now());
 }
-
-const clock = new CachedClock();
 
 /** A call that completes asynchronously. */
 class CallObserver implements DeferredResponseListener {
@@ -50,7 +42,7 @@ class CallObserver implements DeferredResponseListener {
 
   #finish(code: number): void {
     this.#counters.recordHandled(this.#method, code);
-    if (this.#startedAt !== undefined) this.#counters.recordLatency(this.#method, clock.now() - this.#startedAt);
+    if (this.#startedAt !== undefined) this.#counters.recordLatency(this.#method, now() - this.#startedAt);
   }
 }
 
@@ -75,7 +67,7 @@ export function instrumentMethod(served: ServedMethod, methodIndex: number, coun
     },
     handler: (input, call) => {
       counters.recordStarted(methodIndex);
-      const observer = new CallObserver(counters, methodIndex, isUnary ? clock.now() : undefined);
+      const observer = new CallObserver(counters, methodIndex, isUnary ? now() : undefined);
       let result: unknown;
       try {
         result = handler(input, call);

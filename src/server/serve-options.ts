@@ -6,7 +6,7 @@ import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls
 import { readCertificate, type Certificate, type CertificateSource } from "../engine/certificates/certificate.ts";
 import { checkCertNames, checkCertUris } from "../engine/certificates/peer-certificate.ts";
 import { computeMemoryLimits } from "../engine/options/memory-budget.ts";
-import { invalidArgument, messageOf } from "../errors.ts";
+import { invalidArgument, blameArgument } from "../errors.ts";
 import { certificateRules, type CertificateRules } from "../host/certificate-rules.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { usableMemory } from "../host/node-memory.ts";
@@ -285,11 +285,7 @@ function resolveTls(tls: ServerTlsOptions): ServerCertificate {
   const checks = { mustChainToCa: false, uses: ["server"], host: undefined } as const;
   const source: CertificateSource = { option: "tls", cert, key, ca, crl, ...checks };
   const versions = { minVersion, maxVersion, ciphers };
-  try {
-    createSecureContext(versions);
-  } catch (cause) {
-    throw invalidArgument("tls", messageOf(cause));
-  }
+  blameArgument("tls", () => createSecureContext(versions));
   return { source, current: readCertificate(source), policy: { requireClientCert, certNames, certHosts, certUris, ...versions } };
 }
 

@@ -15,13 +15,11 @@ import { serverThreadFile, hasThreadFile } from "../thread-files.ts";
 import { ServerStack } from "./threads/server-stack.ts";
 import { ServerWorkerPool } from "./threads/server-worker-pool.ts";
 import { canSharePort, findSharedPort } from "./listeners.ts";
-import { setServerRoutes } from "./server-routes.ts";
 import { formatListenAddress, sharePort, type ListenAddress } from "./listen-addresses.ts";
 import {
   toListenerTls,
   resolveServeOptions,
   type ServerCertificate,
-  type ListenerTls,
   type ResolvedServeOptions,
   type ServeOptions,
 } from "./serve-options.ts";
@@ -30,6 +28,7 @@ import { checkCloseOptions } from "../client/shutdown.ts";
 import { onAbort } from "../host/cancellation.ts";
 import { GRACE_MS_DEFAULT } from "../client/limits.ts";
 import type { ServerThreadLog } from "./server-thread-log.ts";
+import { SERVER_INTERNALS, type PresentedCertificate } from "./server-internals.ts";
 
 export type { ServeOptions, ServerTlsOptions } from "./serve-options.ts";
 
@@ -91,8 +90,7 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
   const certificate = resolved.certificate && watchCertificate(engine, resolved.certificate, presented);
   const stacks = threads === undefined ? [mainStack] : [mainStack, threads];
   const server = new RunningServer(addresses.map(formatListenAddress), serverThreads, { stacks, certificate, withdrawAddresses });
-  setServerRoutes(server, mainStack.routes);
-  presentedCertificates.set(server, presented);
+  SERVER_INTERNALS.set(server, { routes: mainStack.routes, certificate: presented });
   return server;
 }
 
@@ -113,24 +111,6 @@ function watchCertificate(engine: Engine, certificate: ServerCertificate, presen
  */
 function supportsMultipleThreads(engine: Engine, { listen }: ResolvedServeOptions): boolean {
   return canAttach(engine) && canSharePort() && hasThreadFile(serverThreadFile()) && listen.some(({ kind }) => kind === "tcp");
-}
-
-/** The certificate presented to clients. Other listeners in the process can present it too. */
-interface PresentedCertificate {
-  tls: ListenerTls | undefined;
-  readonly onRenewed: ((tls: ListenerTls) => void)[];
-}
-
-const presentedCertificates = new WeakMap<Server, PresentedCertificate>();
-
-/**
- * Returns the certificate presented by a server from this copy of the package, or undefined without
- * TLS. `onRenewed` is called with each new certificate.
- */
-export function subscribeToServerTls(server: Server, onRenewed: (tls: ListenerTls) => void): ListenerTls | undefined {
-  const presented = presentedCertificates.get(server)!;
-  presented.onRenewed.push(onRenewed);
-  return presented.tls;
 }
 
 /** Returns the client URLs. Unix domain sockets are omitted because other machines cannot reach them. */

@@ -12,15 +12,8 @@ import type { Socket } from "node:net";
 import { FairShare, type Share } from "../host/fair-share.ts";
 import { getCallPeer, type CallPeer } from "../rpc/index.ts";
 
-/** Deadlines for an unauthenticated connection, measured from when it was opened. */
-interface UnauthenticatedTimeouts {
-  readonly drainAfterMs: number;
-  readonly closeAfterMs: number;
-  readonly checkIntervalMs: number;
-}
-
-/** An idle HTTP/1.1 connection times out between the two deadlines. */
-const DEFAULT_TIMEOUTS: UnauthenticatedTimeouts = { drainAfterMs: 60_000, closeAfterMs: 150_000, checkIntervalMs: 5_000 };
+/** Deadlines, measured from when a connection was opened. An idle HTTP/1.1 connection times out between the two. */
+const DEFAULT_TIMEOUTS = { drainAfterMs: 60_000, closeAfterMs: 150_000, checkIntervalMs: 5_000 };
 
 interface TrackedConnection {
   readonly socket: Socket;
@@ -41,13 +34,13 @@ interface UnauthenticatedConnectionsOptions {
 export class UnauthenticatedConnections {
   readonly maxCount: number;
   readonly #options: UnauthenticatedConnectionsOptions;
-  readonly #timeouts: UnauthenticatedTimeouts;
+  readonly #timeouts: typeof DEFAULT_TIMEOUTS;
   /** Oldest first. */
   readonly #connections = new Map<CallPeer, TrackedConnection>();
   readonly #budget: FairShare;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(options: UnauthenticatedConnectionsOptions, timeouts: UnauthenticatedTimeouts = DEFAULT_TIMEOUTS) {
+  constructor(options: UnauthenticatedConnectionsOptions, timeouts: typeof DEFAULT_TIMEOUTS = DEFAULT_TIMEOUTS) {
     this.maxCount = options.maxCount;
     this.#options = options;
     this.#timeouts = timeouts;

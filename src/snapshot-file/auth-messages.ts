@@ -3,8 +3,7 @@ import { mapKey } from "../core/bytes.ts";
 import { asciiJson } from "../core/ascii-json.ts";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
 import type { Grant } from "../core/kv/auth/grants.ts";
-import { MalformedMessage } from "../wire/codec/malformed-message.ts";
-import { ProtoReader } from "../wire/codec/proto-reader.ts";
+import { MalformedMessage, ProtoReader } from "../wire/codec/proto-reader.ts";
 import { ETCD_ACCESS_TYPES } from "./format.ts";
 
 /** Calls `read` with each field's tag. A field for which it returns false is skipped. */

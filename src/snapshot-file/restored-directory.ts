@@ -6,10 +6,10 @@
 import { closeSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { decodeJson } from "../host/text.ts";
-import { MalformedMessage } from "../wire/codec/malformed-message.ts";
 import { forEachField } from "./auth-messages.ts";
 import { OpenFile } from "./snapshot-input.ts";
 import { openSync } from "../host/node-files.ts";
+import { MalformedMessage } from "../wire/codec/proto-reader.ts";
 
 /** Bytes read from etcd's WAL. `etcdutl snapshot restore` writes a few hundred per member. */
 const ETCD_WAL_READ_BYTES = 1 << 20;

@@ -24,8 +24,7 @@ import { createHash } from "../host/node-builtins.ts";
 import type { Random } from "../host/random.ts";
 import { decodeJson } from "../host/text.ts";
 import { newerFeatureLevelError, formatVersionError } from "../storage/storage-errors.ts";
-import { MalformedMessage } from "../wire/codec/malformed-message.ts";
-import { ProtoReader } from "../wire/codec/proto-reader.ts";
+import { MalformedMessage, ProtoReader } from "../wire/codec/proto-reader.ts";
 import { NO_ID } from "../wire/schema/messages.ts";
 import { forEachField, roleRecordText, userRecordText } from "./auth-messages.ts";
 import {

@@ -12,7 +12,6 @@ import { after, before, test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { WebSocket } from "ws";
 import { RULES } from "../../src/server/method-permissions.ts";
-import { maxRequestFields } from "../../src/wire/codec/request-limits.ts";
 import { fieldsOf, fieldTypeOf } from "../../src/wire/schema/messages.ts";
 import { gatewayPathsOf } from "../../src/wire/schema/services.ts";
 import { UNAUTHENTICATED_MESSAGES_MAX } from "../../src/rpc/index.ts";
@@ -22,6 +21,7 @@ import { RPCS, type Call } from "../../src/server/test/auth/transports.ts";
 import type { Cost } from "../../src/server/test/measured-server.ts";
 import { compiledUrl } from "../support/paths.ts";
 import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX } from "../../src/server/admission.ts";
+import { maxRequestFields } from "../../src/wire/codec/message-codec.ts";
 
 const WITH_TIMEOUT = { timeout: 300_000 };
 const REQUEST_BYTES_MAX = 256 << 10;

@@ -22,7 +22,6 @@ import { DAY_MS } from "../../host/time-units.ts";
 /** Validity of the CA that `d-engine cert` creates: ten years, because replacing it takes a three-step rotation. */
 const CA_VALIDITY_MS = 3650 * DAY_MS;
 
-/** A certificate in the directory. */
 export interface IssuedCertificate {
   readonly name: string;
   readonly kind: "server" | "client";

@@ -1,10 +1,15 @@
-/** `auth enable`, `auth disable` and `auth status` toggle auth and show its state. */
+/** The `auth` commands toggle auth, show its state, and reset the root password through a member's data directory. */
+import { randomUUID } from "node:crypto";
+import path from "node:path";
 import { RpcError } from "../../rpc/index.ts";
-import type { CliCommand } from "../command.ts";
+import { defineCommand, OUTPUT_OPTION, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { withClient } from "../client.ts";
-import { serverCommand } from "../connection.ts";
+import { serverCommand, parseTimeoutMs } from "../connection.ts";
 import { remoteCommand } from "../remote.ts";
+import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest } from "../root-recovery.ts";
+import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
+import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
 
 const hasMessage = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
 
@@ -44,3 +49,59 @@ export const authCommands: readonly CliCommand[] = [
       };
     }),
 ];
+
+/** Default time that `auth recover` waits for a running member, which must notice the request and commit it. */
+const AUTH_RECOVER_TIMEOUT_MS = 20_000;
+/**
+ * Interval at which `auth recover` checks for the member's response file. It is short because an
+ * operator is waiting.
+ */
+const AUTH_RECOVER_POLL_MS = 50;
+
+export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPTION])
+  .description("Reset the root password without authenticating. Requires access to one member's data directory.")
+  .notes(
+    "Run as the owner of the data directory or as the superuser. The root user is created if missing and granted the root role.",
+    "A running member applies the change immediately if the cluster has quorum; a stopped one does so if started within an hour.",
+  )
+  .requiredOption("--data-dir <directory>", "Data directory of a member run by d-engine serve")
+  .addOptions(PASSWORD_OPTIONS)
+  .option("--timeout <time>", "Time to wait for a running member. Default: 20s")
+  .runs(async (line, io) => {
+    const directory = path.resolve(line.text("data-dir")!);
+    const timeoutMs = parseTimeoutMs(line, AUTH_RECOVER_TIMEOUT_MS);
+    // Loaded lazily, so that other commands start faster.
+    const [{ readMemberIdentity }, { checkDirectoryInUse }, { hashPassword }] = await Promise.all([
+      import("../../engine/member-identity.ts"),
+      import("../../engine/directory-in-use.ts"),
+      import("../../client/auth/passwords.ts"),
+    ]);
+    if (readMemberIdentity(directory) === undefined)
+      throw new ExitError(EXIT.rejected, `${directory} contains no member data, or is not readable by this user`);
+    const hash = await hashPassword(await readNewPassword("root", line, io));
+    if ((await checkDirectoryInUse(directory)) === undefined) {
+      await writeRecoveryRequest(directory, { hash });
+      const text = "member is stopped: the new root password takes effect if you start it with d-engine serve within an hour\n";
+      return { json: { user: "root", applied: false }, text };
+    }
+    const id = randomUUID();
+    await writeRecoveryRequest(directory, { hash, id });
+    await waitForResponse(directory, id, withTimeoutSignal(io.signal, timeoutMs));
+    return { json: { user: "root", applied: true }, text: "user root: password reset and role root granted\n" };
+  });
+
+async function waitForResponse(directory: string, id: string, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    await abortableSleep(AUTH_RECOVER_POLL_MS, signal);
+    const response = await consumeRecoveryResponse(directory, id);
+    if (response?.problem !== undefined)
+      throw new ExitError(EXIT.mayHaveApplied, `${response.problem} (the change may have been applied)`);
+    if (response !== undefined) return;
+  }
+  if (!(await withdrawRecoveryRequest(directory)))
+    throw new ExitError(EXIT.mayHaveApplied, "the member accepted the request but did not respond: check its log");
+  throw new ExitError(
+    EXIT.unavailable,
+    "the member did not pick up the request: its cluster has no quorum, or it is embedded in an application, which must use engine.auth",
+  );
+}

@@ -110,11 +110,8 @@ async function startNode(node: DevNode): Promise<void> {
   const [{ Engine }, { serve }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
   const engine = await Engine.open(node.options);
   try {
-    node.running = {
-      engine,
-      server: await serve(engine, { listen: node.client, serverThreads: 1 }),
-      demo: new AbortController(),
-    };
+    const server = await serve(engine, { listen: node.client, serverThreads: 1 });
+    node.running = { engine, server, demo: new AbortController() };
     if (node.isDemo) startDemoReplica(engine, node.running.demo.signal);
   } catch (error) {
     await engine.close();

@@ -1,18 +1,16 @@
 /** The commands that the prompt of `dev` also accepts, in help order. */
 import { FEATURE_CLIS } from "../../features/cli.ts";
 import type { CliCommand, FeatureCli } from "../command.ts";
-import { authRecover } from "./auth-recover.ts";
-import { authCommands } from "./auth.ts";
+import { authRecover, authCommands } from "./auth.ts";
 import { backupCommands } from "./backup.ts";
 import { bootstrap } from "./bootstrap.ts";
 import { certsCommands } from "./certs.ts";
 import { checkPerf } from "./check-perf.ts";
-import { compact } from "./compact.ts";
 import { compare } from "./compare.ts";
 import { doctorCommands } from "./doctor.ts";
 import { endpointCommands } from "./endpoint.ts";
 import { history } from "./history.ts";
-import { kvCommands } from "./kv.ts";
+import { compact, kvCommands } from "./kv.ts";
 import { leaseCommands } from "./lease.ts";
 import { limitCommands } from "./limit.ts";
 import { memberCommands, moveLeader, upgradeFinish } from "./member.ts";

@@ -1,4 +1,4 @@
-/** `put`, `get` and `del` write, read and delete keys. */
+/** `put`, `get` and `del` write, read and delete keys, and `compact` discards their history. */
 import { formatBytes, formatPair, jsonKeyValue } from "../output.ts";
 import { withClient } from "../client.ts";
 import { parseInteger, choiceOption, isJson, type CommandLine, type ProcessIo, type CliCommand } from "../command.ts";
@@ -12,6 +12,7 @@ import { isKey } from "../../client/validation.ts";
 import { keyAfter } from "../../core/bytes.ts";
 import { etcdError } from "../../server/grpc/etcd-errors.ts";
 import { NO_ID } from "../../wire/schema/messages.ts";
+import { remoteCommand } from "../remote.ts";
 
 /** The client's name for each choice of --sort-by. */
 const SORT_FIELDS: Readonly<Record<string, RangeOptions["sortBy"]>> = {
@@ -135,3 +136,12 @@ const del = serverCommand("del [key] [end]")
   });
 
 export const kvCommands: readonly CliCommand[] = [put, get, del];
+
+export const compact: CliCommand = remoteCommand("compact <revision>")
+  .description("Discard the history before REVISION.")
+  .option("--physical", "Wait until the space has been reclaimed")
+  .runs(async (remote, line) => {
+    const revision = line.positivePositional("revision");
+    await remote.call("etcdserverpb.KV", "Compact", { revision, physical: line.flag("physical") });
+    return { json: { compactRevision: revision }, text: `compacted to revision ${revision}\n` };
+  });

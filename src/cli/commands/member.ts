@@ -113,12 +113,12 @@ function memberCommand(usage: string): CliCommand<MemberChange> {
 
 /** Makes a membership change that etcd's API does not offer. `by` names a replacement. */
 async function changeMember(remote: Remote, line: CommandLine, change: string, by?: string): Promise<MemberList> {
-  const request = {
+  const id = await selectedId(remote, line);
+  await remote.call(CLUSTER_SERVICE, "ChangeMember", {
     change,
-    id: await selectedId(remote, line),
+    id,
     by: by === undefined ? NO_ID : await resolveMemberId(remote, by),
-  };
-  await remote.call(CLUSTER_SERVICE, "ChangeMember", request);
+  });
   return remote.call("etcdserverpb.Cluster", "MemberList", {});
 }
 

@@ -10,7 +10,7 @@ import {
   type CommandLine,
   type CommandResult,
 } from "../command.ts";
-import { EXIT, ExitError, usageError, errnoOf } from "../exit.ts";
+import { EXIT, ExitError, usageError, errnoOf, blameUsage } from "../exit.ts";
 import { formatSize, withProgressBar, formatTable } from "../output.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { messageOf } from "../../errors.ts";
@@ -28,12 +28,7 @@ const save = remoteCommand("snapshot save <file>")
     const file = line.positional("file");
     const partial = `${file}.partial`;
     let bytes = 0;
-    let fd: number;
-    try {
-      fd = openSync(partial, "w", 0o600);
-    } catch (error) {
-      throw usageError(`failed to write ${partial}: ${errnoOf(error)}`);
-    }
+    const fd = blameUsage(`failed to write ${partial}`, () => openSync(partial, "w", 0o600), errnoOf);
     try {
       await withProgressBar("saving", io, async (onProgress) => {
         const chunks = remote.stream("etcdserverpb.Maintenance", "Snapshot", {});

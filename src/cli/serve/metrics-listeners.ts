@@ -12,16 +12,16 @@ import { BodyBudget } from "../../server/http/body-budget.ts";
 import { ResponseBacklogBudget } from "../../server/http/response-backlog.ts";
 import { HandshakeTracker } from "../../server/handshake-tracker.ts";
 import { allowHalfClose, stopParsing } from "../../server/node-internals.ts";
-import { readHttp1Request } from "../../server/http/http-call.ts";
+import { readHttp1Request, TEXT_HEADERS } from "../../server/http/http-call.ts";
 import { checkRequestOrigin } from "../../server/http/origin-guard.ts";
 import { respondError } from "../../server/http/http-errors.ts";
 import { listenAt } from "../../host/node-listener.ts";
 import { formatListenAddress, parseListenAddress } from "../../server/listen-addresses.ts";
 import { rejectByCertificateRules } from "../../server/listeners.ts";
-import { subscribeToServerTls, type Server } from "../../server/serve.ts";
-import { getServerRoutes } from "../../server/server-routes.ts";
+import type { Server } from "../../server/serve.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { listenFailure } from "./port-check.ts";
+import { SERVER_INTERNALS } from "../../server/server-internals.ts";
 
 /** Maximum size of a request body. Monitoring requests need none. */
 const METRICS_BODY_BYTES_MAX = 1_024;
@@ -38,7 +38,6 @@ const METRICS_CONNECTIONS_MAX = 1_000;
 const METRICS_PIPELINED_MAX = 16;
 /** Time limit for receiving a request and its headers, so that slow clients cannot hold connections. */
 const METRICS_REQUEST_TIMEOUT_MS = 20_000;
-const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 const HTTP_SERVER_OPTIONS = {
   headersTimeout: METRICS_REQUEST_TIMEOUT_MS,
   requestTimeout: METRICS_REQUEST_TIMEOUT_MS,
@@ -84,21 +83,21 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
         .catch(() => call.abort());
     });
   };
-  const routes = getServerRoutes(server);
+  const { routes, certificate } = SERVER_INTERNALS.get(server)!;
   const secureServers: HttpsServer[] = [];
-  let tls = subscribeToServerTls(server, (renewed) => {
-    tls = renewed;
-    for (const listener of secureServers) listener.setSecureContext(renewed);
-  });
+  certificate.onRenewed.push((renewed) => secureServers.forEach((listener) => listener.setSecureContext(renewed)));
   const create = (isSecure: boolean): HttpServer => {
     const server = isSecure
-      ? createHttpsServer({ ...HTTP_SERVER_OPTIONS, ...tls, allowHalfOpen: true }, onRequest)
+      ? createHttpsServer({ ...HTTP_SERVER_OPTIONS, ...certificate.tls, allowHalfOpen: true }, onRequest)
       : nodeHttp.createServer(HTTP_SERVER_OPTIONS, onRequest);
     if (server instanceof HttpsServer) {
       secureServers.push(server);
       handshakes.push(new HandshakeTracker(server));
       // Must run before the listener that reads requests. Also records the peer.
-      server.prependListener("secureConnection", (socket) => rejectByCertificateRules(socket, tls) || getCallPeer(socket));
+      server.prependListener(
+        "secureConnection",
+        (socket) => rejectByCertificateRules(socket, certificate.tls) || getCallPeer(socket),
+      );
     }
     allowHalfClose(server);
     // At the connection limit, evict an existing connection. Rejecting the new one would let idle connections lock out health

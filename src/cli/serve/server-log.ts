@@ -56,7 +56,6 @@ function formatLine(format: LogFormat, level: LogLevel, message: string, fields:
   return `${ts} ${level.padEnd(5)} ${escapeControlChars(message).replaceAll("\n", "\n    ")}${pairs.join("")}`;
 }
 
-/** The default format: text on a terminal, otherwise JSON. */
 function defaultLogFormat(io: ProcessIo): LogFormat {
   return io.isTerminal.stderr ? "text" : "json";
 }

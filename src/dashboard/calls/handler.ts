@@ -6,7 +6,7 @@ import { AFTER_ALL_KEYS, type Span } from "../../core/key-spans.ts";
 import { isKeyBound } from "../../core/kv/auth/grants.ts";
 import { KEY_BYTES_MAX } from "../../core/limits.ts";
 import type { Engine } from "../../engine/engine.ts";
-import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
+import { EngineError, invalidArgument, blameArgument } from "../../errors.ts";
 import { encodeText } from "../../host/text.ts";
 import { parseJson } from "../../wire/codec/json-codec.ts";
 import type { Base64, ByteString } from "../protocol.ts";
@@ -55,12 +55,7 @@ export class CallParams<Name extends string> {
   readonly #values: ReadonlyMap<string, unknown>;
 
   constructor(body: Uint8Array) {
-    let values: unknown;
-    try {
-      values = parseJson(Buffer.from(body).toString(), DASHBOARD_BODY_FIELDS_MAX);
-    } catch (error) {
-      throw invalidArgument("body", messageOf(error));
-    }
+    const values = blameArgument("body", () => parseJson(Buffer.from(body).toString(), DASHBOARD_BODY_FIELDS_MAX));
     if (typeof values !== "object" || values === null) throw invalidArgument("body", "must be a JSON object");
     this.#values = new Map(Object.entries(values));
   }

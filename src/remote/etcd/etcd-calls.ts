@@ -1,6 +1,5 @@
 /** etcd's RPC methods, and what the translation layer needs to call them. */
-import { untypedMethod } from "../../wire/codec/client-methods.ts";
-import type { MessageInit, MessageName, ProtoMessage } from "../../wire/schema/messages.ts";
+import { untypedMethod, type RowRequest, type RowResponse } from "../../wire/codec/client-methods.ts";
 import type { SERVICES } from "../../wire/schema/tables.ts";
 import { messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
@@ -14,8 +13,6 @@ const ETCD_RETRY_MS = 50;
 
 type Service = "KV" | "Watch" | "Lease" | "Cluster" | "Maintenance" | "Auth";
 type Methods<S extends Service> = (typeof SERVICES)[`etcdserverpb.${S}`];
-type RequestOf<Row> = Row extends readonly [unknown, infer Name extends MessageName, unknown] ? MessageInit<Name> : never;
-type ResponseOf<Row> = Row extends readonly [unknown, unknown, infer Name extends MessageName] ? ProtoMessage<Name> : never;
 
 /** State shared by all calls on one connection. */
 export interface EtcdConnection {
@@ -50,23 +47,23 @@ export class EtcdCalls {
   async request<S extends Service, Name extends keyof Methods<S> & string>(
     service: S,
     name: Name,
-    message: RequestOf<Methods<S>[Name]>,
+    message: RowRequest<Methods<S>[Name]>,
     headers: readonly string[] = [],
-  ): Promise<ResponseOf<Methods<S>[Name]>> {
+  ): Promise<RowResponse<Methods<S>[Name]>> {
     const { connection } = this;
     const { channel } = connection;
     const method = untypedMethod(`etcdserverpb.${service}`, name) as Method<unknown, WithResponseHeader, "unary">;
     const response = await channel.withTokenRetry(() => channel.unary(method, message, { timeoutMs: this.remainingMs, headers }));
     connection.revision = Math.max(connection.revision, revisionOfResponse(response));
-    return response as unknown as ResponseOf<Methods<S>[Name]>;
+    return response as unknown as RowResponse<Methods<S>[Name]>;
   }
 
   open<S extends Service, Name extends keyof Methods<S> & string>(
     service: S,
     name: Name,
-  ): ClientCall<RequestOf<Methods<S>[Name]>, ResponseOf<Methods<S>[Name]>> {
+  ): ClientCall<RowRequest<Methods<S>[Name]>, RowResponse<Methods<S>[Name]>> {
     type Row = Methods<S>[Name];
-    const method = untypedMethod(`etcdserverpb.${service}`, name) as Method<RequestOf<Row>, ResponseOf<Row>, "bidi">;
+    const method = untypedMethod(`etcdserverpb.${service}`, name) as Method<RowRequest<Row>, RowResponse<Row>, "bidi">;
     return this.connection.channel.stream(method, { timeoutMs: this.remainingMs });
   }
 

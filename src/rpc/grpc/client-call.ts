@@ -8,7 +8,6 @@ import { QUEUED_MESSAGE_OVERHEAD_BYTES } from "../limits.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
-import type { RpcCallOptions } from "./call-options.ts";
 import type { ClientConnection } from "./client-connection.ts";
 import type { Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./message-queue.ts";
@@ -23,6 +22,18 @@ import { errorFromHead, parseGrpcHead } from "./grpc-head.ts";
  * not process the request.
  */
 const GRPC_CALL_ATTEMPTS_MAX = 4;
+
+export interface RpcCallOptions {
+  /**
+   * Timeout after which the call fails with DEADLINE_EXCEEDED. It is propagated to the server. If
+   * zero or negative, the call fails immediately. Default: none.
+   */
+  readonly timeoutMs?: number;
+  /** Aborting this signal fails the call with CANCELLED, with the signal's reason as the cause. */
+  readonly signal?: AbortSignal;
+  /** Extra request headers, as a flat list of alternating lowercase names and values. */
+  readonly headers?: readonly string[];
+}
 
 /** A call's interface to its client. */
 export interface CallDispatcher {

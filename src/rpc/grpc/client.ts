@@ -13,8 +13,7 @@ import {
 } from "../limits.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { parseEndpoint } from "./address.ts";
-import type { RpcCallOptions } from "./call-options.ts";
-import { ClientCall, type AnyClientCall, type CallDispatcher } from "./client-call.ts";
+import { ClientCall, type RpcCallOptions, type AnyClientCall, type CallDispatcher } from "./client-call.ts";
 import { ClientConnection, type ConnectionSettings } from "./client-connection.ts";
 import { Deadlines } from "./deadlines.ts";
 import { Endpoint } from "./endpoint.ts";

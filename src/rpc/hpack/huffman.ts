@@ -133,29 +133,14 @@ export function huffmanEncode(text: string, target: Uint8Array, at: number): num
   let heldBits = 0;
   for (let i = 0; i < text.length; i++) {
     const symbol = text.charCodeAt(i) & 0xff;
-    let code = codes[symbol]!;
-    let length = lengths[symbol]!;
-    // At most 7 bits are left over from the last code, so 24 more fit. A longer code is written in
-    // two parts.
-    if (length > 24) {
-      const upper = length - 16;
-      held = (held << upper) | (code >>> 16);
-      heldBits += upper;
-      while (heldBits >= 8) {
-        heldBits -= 8;
-        target[at++] = held >>> heldBits;
-      }
+    // At most 7 bits are left over from the last code, so 24 more fit. A longer code is written in two parts.
+    for (let remaining = lengths[symbol]!; remaining > 0;) {
+      const bits = Math.min(remaining, 24);
+      remaining -= bits;
+      held = (held << bits) | ((codes[symbol]! >>> remaining) & ((1 << bits) - 1));
+      for (heldBits += bits; heldBits >= 8; heldBits -= 8) target[at++] = held >>> (heldBits - 8);
       held &= (1 << heldBits) - 1;
-      code &= 0xffff;
-      length = 16;
     }
-    held = (held << length) | code;
-    heldBits += length;
-    while (heldBits >= 8) {
-      heldBits -= 8;
-      target[at++] = held >>> heldBits;
-    }
-    held &= (1 << heldBits) - 1;
   }
   if (heldBits > 0) target[at++] = (held << (8 - heldBits)) | ((1 << (8 - heldBits)) - 1);
   return at;

@@ -44,7 +44,6 @@ export const Http2ErrorCode = {
 
 const ERROR_NAMES: readonly string[] = Object.keys(Http2ErrorCode);
 
-/** Returns the name of an error code, for messages. */
 export function errorCodeName(code: number): string {
   return ERROR_NAMES[code] ?? `code ${code}`;
 }

@@ -10,8 +10,7 @@ import { raceTimer, type Clock, type Timer } from "../../host/clock.ts";
 import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { fetchDocument, resolveSecureUrl, readDocument, type JsonDocument } from "./oidc-http.ts";
 import type { ResolvedOidcOptions } from "./auth-options.ts";
-import { loadJose } from "./signature-queue.ts";
-import type { AuthWarningLogger } from "./tokens.ts";
+import { loadJose, type AuthWarningLogger } from "./tokens.ts";
 import { JWKS_REFRESH_MS } from "../limits.ts";
 import { createReadStream } from "../../host/node-files.ts";
 

@@ -25,9 +25,9 @@ import { ManualClock } from "../../transport/test/manual-clock.ts";
 import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { OidcVerifier } from "./oidc-verifier.ts";
 import { resolveAuthOptions, type OidcOptions } from "./auth-options.ts";
-import { SignatureQueue } from "./signature-queue.ts";
 import { setUpAuth, BAD_TOKEN, DENIED, logIn, logOut, readWith, startWithAuth } from "./test/auth-server.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
+import { SignatureQueue } from "./tokens.ts";
 
 const PAIRS = {
   one: generateKeyPairSync("ec", { namedCurve: "P-256" }),

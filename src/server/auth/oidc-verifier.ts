@@ -12,9 +12,15 @@ import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { JWKS_REFRESH_MS } from "../limits.ts";
 import { JwksCache } from "./jwks-cache.ts";
 import type { ResolvedOidcOptions } from "./auth-options.ts";
-import { loadJose, type SignatureQueue } from "./signature-queue.ts";
 import { TOKEN_ALGORITHMS } from "./token-keys.ts";
-import { invalidTokenError, digestOfJwt, type VerifiedToken, type AuthWarningLogger } from "./tokens.ts";
+import {
+  loadJose,
+  invalidTokenError,
+  digestOfJwt,
+  type SignatureQueue,
+  type VerifiedToken,
+  type AuthWarningLogger,
+} from "./tokens.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 
 /** Tolerated clock skew when the issuer is ahead. It never extends a token's lifetime. */

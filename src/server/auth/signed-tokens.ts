@@ -10,12 +10,12 @@ import { isAuthName, type Caller } from "../../core/kv/auth/caller.ts";
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { etcdError } from "../grpc/etcd-errors.ts";
-import type { SignatureQueue } from "./signature-queue.ts";
 import { TokenKeys, type AcceptedKey, type KeySource } from "./token-keys.ts";
 import {
   invalidTokenError,
   digestOfJwt,
   withToken,
+  type SignatureQueue,
   type VerifiedToken,
   type AuthWarningLogger,
   type TokenProvider,

@@ -7,7 +7,7 @@ import { statSync } from "node:fs";
 import path from "node:path";
 import { isPem } from "../../host/node-pem.ts";
 import { checkChoice, checkOptions } from "../../client/validation.ts";
-import { invalidArgument, messageOf } from "../../errors.ts";
+import { invalidArgument, messageOf, blameArgument } from "../../errors.ts";
 import { readFileSync } from "../../host/node-files.ts";
 
 /** Maximum size of a key file for signed tokens. The file is read synchronously at every reload. */
@@ -129,12 +129,7 @@ function parseKeys({ algorithm, privateKey, publicKey }: KeySource): { signing: 
 }
 
 function parseKey(algorithm: TokenAlgorithm, name: string, parse: () => KeyObject): KeyObject {
-  let key: KeyObject;
-  try {
-    key = parse();
-  } catch (cause) {
-    throw invalidArgument(`${OPTION}.${name}`, `failed to parse PEM key: ${messageOf(cause)}`);
-  }
+  const key = blameArgument(`${OPTION}.${name}`, parse, "failed to parse PEM key");
   const { namedCurve, modulusLength = TOKEN_RSA_BITS_MIN } = key.asymmetricKeyDetails ?? {};
   const keyType = namedCurve ?? key.asymmetricKeyType;
   if (keyType !== KEY_TYPES[algorithm])

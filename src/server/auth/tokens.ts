@@ -1,9 +1,10 @@
-/** Types shared by all kinds of tokens. */
+/** What all kinds of tokens share: their types, their digests and the queue for their signatures. */
 import { createHash } from "node:crypto";
-import type { Requester } from "../../client/auth/fair-queue.ts";
+import { FairQueue, type Requester } from "../../client/auth/fair-queue.ts";
 import { createCaller, type Caller, type CallerAttributes } from "../../core/kv/auth/caller.ts";
 import { TOKEN_ID_LENGTH } from "../../core/kv/limit-checks.ts";
 import { EngineError } from "../../errors.ts";
+import type * as Jose from "jose";
 
 /** A verified token. Whether its user still exists is checked on every call. */
 export interface VerifiedToken {
@@ -43,4 +44,34 @@ export function digestOfJwt(token: string): string {
 /** Returns the caller with the ID by which its token can be revoked. */
 export function withToken(identity: CallerAttributes, digest: string): Caller {
   return createCaller({ ...identity, token: digest.slice(0, TOKEN_ID_LENGTH) });
+}
+
+const SIGNATURE_CONCURRENCY_MAX = 2;
+/**
+ * Maximum number of queued signature operations, which unauthenticated clients can cause. Further
+ * ones are rejected with OVERLOADED.
+ */
+const SIGNATURE_QUEUE_MAX = 4_096;
+
+let josePromise: Promise<typeof Jose> | undefined;
+
+/** Loads jose lazily, when the first token needs it. */
+export function loadJose(): Promise<typeof Jose> {
+  return (josePromise ??= import("jose"));
+}
+
+/**
+ * A fair queue for signature operations. jose runs them in libuv's thread pool, which belongs to
+ * the application, so unauthenticated clients may occupy only half of its default four threads.
+ */
+export class SignatureQueue {
+  readonly #queue = new FairQueue({
+    limit: "waitingSignatures",
+    maxRunning: SIGNATURE_CONCURRENCY_MAX,
+    maxWaiting: SIGNATURE_QUEUE_MAX,
+  });
+
+  run<T>(requester: Requester, work: (jose: typeof Jose) => Promise<T>): Promise<T> {
+    return this.#queue.run(requester, async () => work(await loadJose()));
+  }
 }

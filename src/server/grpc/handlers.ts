@@ -13,14 +13,13 @@ import type {
 } from "../../rpc/index.ts";
 import { etcdError } from "./etcd-errors.ts";
 import { decodePutRequest, decodeRangeRequest } from "../../wire/codec/fast-decoders.ts";
-import { decodeProto, encodeProto } from "../../wire/codec/message-codec.ts";
-import { maxRequestFields } from "../../wire/codec/request-limits.ts";
+import { decodeProto, encodeProto, maxRequestFields } from "../../wire/codec/message-codec.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../../wire/schema/messages.ts";
 import type { MethodRow, ServiceName } from "../../wire/schema/services.ts";
 import type { SERVICES } from "../../wire/schema/tables.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { RpcError, GrpcStatus } from "../../rpc/grpc/status.ts";
-import { TooManyFields, MalformedMessage } from "../../wire/codec/malformed-message.ts";
+import { TooManyFields, MalformedMessage } from "../../wire/codec/proto-reader.ts";
 
 /** A response, either as a message or already encoded. */
 export type ServiceResponse<Name extends MessageName> = MessageInit<Name> | Uint8Array;

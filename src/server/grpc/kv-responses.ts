@@ -3,6 +3,7 @@
  * encoder computes the size first and then fills a single buffer, with no per-key objects. Fields
  * with default values are omitted, as proto3 requires.
  */
+import type { FromNode } from "../../protocol/messages.ts";
 import { KV_HEADER_BYTES, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { LeaseIds } from "../../core/kv/reads/lease-reads.ts";
 import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../core/varint.ts";
@@ -165,15 +166,7 @@ export function encodePointResponse(
 }
 
 /** A range result from the node, with its kvs packed back to back. */
-export interface PackedRange {
-  readonly kvs: Uint8Array;
-  readonly returned: number;
-  readonly count: number;
-  readonly more: boolean;
-  readonly revision: number;
-  /** The store's revision when the read began. Defaults to `revision`. */
-  readonly storeRevision?: number;
-}
+export type PackedRange = Omit<Extract<FromNode, { readonly kind: "range" }>, "kind" | "call">;
 
 export function encodeRangeResponse(
   headerEncoder: HeaderEncoder,

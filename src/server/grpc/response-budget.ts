@@ -18,7 +18,6 @@ const FIRST_PAGE_BYTES_MIN = 65_536;
 /** Initial allowance for a response that cannot be streamed. */
 const BUFFERED_RESPONSE_INITIAL_BYTES = 262_144;
 
-/** The response budget of one server thread. */
 export class ResponseBudget {
   readonly budget: ByteBudget;
   readonly #maxResponseBytes: number;

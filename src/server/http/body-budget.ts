@@ -11,7 +11,6 @@ const HTTP_BODY_PREFIX_BYTES = 16_384;
 /** Accounts for the bodies of requests that have not been responded to yet. */
 export class BodyBudget {
   readonly maxBodyBytes: number;
-  /** The budgets for all prefixes, and for the remainders of all bodies. */
   readonly #prefixBytes: ByteBudget;
   readonly #remainderBytes: ByteBudget;
 

@@ -1,5 +1,4 @@
 /** Adapts a gateway call, with JSON requests and responses, to the interface that handlers expect. */
-import { MalformedMessage } from "../../wire/codec/malformed-message.ts";
 import { decodeProto } from "../../wire/codec/message-codec.ts";
 import { messageToJson, messageToJsonBytes } from "../../wire/codec/json-codec.ts";
 import type { ServiceResponse, ServedMethod } from "../grpc/handlers.ts";
@@ -9,6 +8,7 @@ import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { DeferredResponse } from "../../rpc/grpc/deferred-response.ts";
 import { GuardedCall } from "./guarded-call.ts";
+import { MalformedMessage } from "../../wire/codec/proto-reader.ts";
 
 /** Length in characters from which a JSON line is too large to copy. */
 const GATEWAY_LARGE_LINE_LENGTH = 65_536;

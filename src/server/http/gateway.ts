@@ -4,14 +4,13 @@
  * calls the same handlers as gRPC.
  */
 import { messageFromJson, parseJson, findStringEnd } from "../../wire/codec/json-codec.ts";
-import { encodeProto } from "../../wire/codec/message-codec.ts";
-import { MalformedMessage } from "../../wire/codec/malformed-message.ts";
-import { maxRequestFields } from "../../wire/codec/request-limits.ts";
+import { encodeProto, maxRequestFields } from "../../wire/codec/message-codec.ts";
 import type { ServedMethod } from "../grpc/handlers.ts";
 import { RpcError, GrpcStatus, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "../../rpc/index.ts";
 import { GatewayCall, rejectGatewayCall, toGatewayError, type InternalErrorListener } from "./gateway-call.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { WebSocketCall } from "./web-socket.ts";
+import { MalformedMessage } from "../../wire/codec/proto-reader.ts";
 
 /** Maximum number of requests in one gateway body or WebSocket message, all of which are parsed at once. */
 const GATEWAY_REQUESTS_PER_BODY_MAX = 1_000;
@@ -46,7 +45,7 @@ export class Gateway {
   async handle(method: ServedMethod, call: HttpCall, ticket: Ticket | undefined): Promise<void> {
     if (call.method !== "POST") return call.respond(405, { ...JSON_TYPE, allow: "POST" }, METHOD_NOT_ALLOWED);
     await this.#run(method, call, (context) => {
-      const text = decodeBody(call.body);
+      const text = Buffer.from(call.body.buffer, call.body.byteOffset, call.body.byteLength).toString("utf8").trim();
       if (method.kind === "unary") return method.handler(this.#parseRequest(method, text || "{}"), context);
       const objects = splitJsonObjects(text);
       if (ticket !== undefined && objects.length > UNAUTHENTICATED_MESSAGES_MAX) throw ticket.deny();
@@ -146,8 +145,4 @@ function splitJsonObjects(text: string): string[] {
   }
   if (depth !== 0) throw new MalformedMessage("body is not valid JSON");
   return objects;
-}
-
-function decodeBody(body: Uint8Array): string {
-  return Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString("utf8").trim();
 }

@@ -192,7 +192,6 @@ export class HttpDispatcher {
     });
   }
 
-  /** Whether any HTTP/1.1 calls are in flight. */
   get hasCallsInFlight(): boolean {
     return this.#inFlight.size > 0;
   }

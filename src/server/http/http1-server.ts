@@ -18,20 +18,14 @@ const HTTP1_HEADER_BYTES_MAX = 16_384;
 /** Time for a client to read the response to an invalid request. */
 const HTTP1_LINGER_MS = 1_000;
 
-export interface Http1Timeouts {
-  /** Time from the first byte to the end of the headers, and to the end of the body. */
-  readonly headersMs: number;
-  readonly requestMs: number;
-  readonly checkIntervalMs: number;
-}
-
-const DEFAULT_TIMEOUTS: Http1Timeouts = { headersMs: 20_000, requestMs: 60_000, checkIntervalMs: 5_000 };
+/** The first two run from the first byte to the end of the headers, and to the end of the body. */
+const DEFAULT_TIMEOUTS = { headersMs: 20_000, requestMs: 60_000, checkIntervalMs: 5_000 };
 
 /**
  * Creates the server, which accepts connections through its "connection" event. Call close() to
  * stop its timer.
  */
-export function createHttp1Server(listener: RequestListener, timeouts: Http1Timeouts = DEFAULT_TIMEOUTS): Server {
+export function createHttp1Server(listener: RequestListener, timeouts: typeof DEFAULT_TIMEOUTS = DEFAULT_TIMEOUTS): Server {
   const server = nodeHttp.createServer(
     {
       headersTimeout: timeouts.headersMs,
@@ -57,7 +51,6 @@ export function createHttp1Server(listener: RequestListener, timeouts: Http1Time
   return server;
 }
 
-/** HTTP statuses for node:http error codes. */
 const STATUS_BY_ERROR_CODE: Readonly<Record<string, number>> = { HPE_HEADER_OVERFLOW: 431, ERR_HTTP_REQUEST_TIMEOUT: 408 };
 
 /** Responds to a request whose path may be unknown, and closes the connection, even if the client does not read the response. */

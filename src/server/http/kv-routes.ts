@@ -198,7 +198,7 @@ async function watchKeys(backend: Backend, { call, context, caller }: AdmittedRe
   } catch (error) {
     cancellation ??= error as Error;
   }
-  if (cancellation !== undefined) call.write(`event: error\ndata: ${jsonLine(toErrorBody(cancellation))}\n\n`);
+  if (cancellation !== undefined) call.write(`event: error\ndata: ${JSON.stringify(toErrorBody(cancellation))}\n\n\n`);
   call.end();
 }
 
@@ -221,23 +221,19 @@ async function checkHistory(client: Client, fromRevision: number): Promise<void>
  */
 function formatEvents(batch: WatchBatch): string {
   if (batch.kind !== "events")
-    return `event: ${batch.kind}\nid: ${batch.revision}\ndata: ${jsonLine({ revision: batch.revision })}\n\n`;
+    return `event: ${batch.kind}\nid: ${batch.revision}\ndata: ${JSON.stringify({ revision: batch.revision })}\n\n\n`;
   const last = batch.more === true ? -1 : batch.events.length - 1;
   const texts = batch.events.map((event, i) => {
     const data =
       event.kind === "put"
         ? { ...kvJson(event.kv), created: event.created }
         : { ...formatBytesField("key", event.keyBytes), modRevision: batch.revision, cause: event.cause };
-    const line = jsonLine({ ...data, prevKv: event.prevKv && kvJson(event.prevKv) });
-    return `event: ${event.kind}\n${i === last ? `id: ${batch.revision}\n` : ""}data: ${line}\n\n`;
+    const line = JSON.stringify({ ...data, prevKv: event.prevKv && kvJson(event.prevKv) });
+    return `event: ${event.kind}\n${i === last ? `id: ${batch.revision}\n` : ""}data: ${line}\n\n\n`;
   });
   return texts.join("");
 }
 
 function kvJson(kv: KeyValue): object {
   return formatKeyValueFields({ ...kv, key: kv.keyBytes, value: kv.value });
-}
-
-function jsonLine(value: object): string {
-  return `${JSON.stringify(value)}\n`;
 }

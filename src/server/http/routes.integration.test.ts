@@ -8,10 +8,10 @@ import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { createHash } from "node:crypto";
 import { WebSocket } from "ws";
-import { getServerRoutes } from "../server-routes.ts";
 import { certificateFor, startWithUsers, fetchAuthToken } from "../test/http-users.ts";
 import { startServed } from "../test/wire.ts";
 import { WEB_SOCKET_PING_INTERVAL_MS } from "./web-socket.ts";
+import { SERVER_INTERNALS } from "../server-internals.ts";
 
 type Headers = Readonly<Record<string, string>>;
 
@@ -82,7 +82,7 @@ test("every route enforces its rule for every kind of user", TEST_TIMEOUT, async
     assert.equal(statuses.join(" "), expected, request);
   }
   const covered = Object.keys(EXPECTED).map((request) => request.split(/[ ?]/));
-  for (const { method, path } of getServerRoutes(server).table)
+  for (const { method, path } of SERVER_INTERNALS.get(server)!.routes.table)
     assert.ok(
       covered.some(([rowMethod, rowPath = ""]) => rowMethod === method && path.test(rowPath)),
       `${method} ${String(path)} has no row in EXPECTED`,

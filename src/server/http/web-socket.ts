@@ -23,7 +23,6 @@ const WEB_SOCKET_SEND_BYTES_HIGH = 65_536;
 const WEB_SOCKET_MESSAGE_BYTES_MAX = 32_768;
 /** Ping interval. A client that vanishes without closing is detected after about twice this time. */
 export const WEB_SOCKET_PING_INTERVAL_MS = 30_000;
-/** The WebSocket close code for normal closure. */
 const CLOSE_NORMAL = 1_000;
 /** Headers stripped when an upgrade is declined and the request is served over HTTP/1.1. */
 const UPGRADE_HEADERS: ReadonlySet<string> = new Set(["upgrade", "connection", "http2-settings"]);

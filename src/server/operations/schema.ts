@@ -5,7 +5,7 @@
  * Payloads, results and progress stay text throughout, because JSON.parse() would round the 64-bit integers of other languages.
  */
 import { invalidArgument } from "../../errors.ts";
-import { checkChoice, checkFlag, checkNumber, describeValue, checkName } from "../../client/validation.ts";
+import { checkChoice, checkFlag, checkNumber, describeValue, checkName, isPlainRecord } from "../../client/validation.ts";
 import { findStringEnd } from "../../wire/codec/json-codec.ts";
 
 /** Maximum nesting of JSON in a request. Parsing deeper values is slow, and JSON.stringify() overflows the stack on them. */
@@ -35,10 +35,6 @@ export type Fields = Readonly<Record<string, unknown>>;
 
 const toProtoName = (name: string): string => name.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 
-function isObject(value: unknown): value is Fields {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
-
 /** Validates a request, and returns its fields under their JSON names, with defaults. Throws INVALID_ARGUMENT. */
 export function readRequest(schema: Schema, request: Fields, format: "json" | "proto", parent = ""): Fields {
   const properties = schema.properties!;
@@ -66,7 +62,7 @@ function toText(value: unknown): string | undefined {
 function readField(schema: Schema, value: unknown, format: "json" | "proto", path: string): unknown {
   const { type, minimum: min = 0, maximum: max = Number.MAX_SAFE_INTEGER, "x-max-bytes": maxBytes = Infinity } = schema;
   if (type === "object") {
-    if (!isObject(value)) throw invalidArgument(path, `must be an object, got ${describeValue(value)}`);
+    if (!isPlainRecord(value)) throw invalidArgument(path, `must be an object, got ${describeValue(value)}`);
     return readRequest(schema, value, format, `${path}.`);
   }
   if (type === "boolean") checkFlag(value as boolean, path);
@@ -102,7 +98,7 @@ function checkDepth(text: string, path: string): void {
 /** Parses and validates a JSON request. Throws INVALID_ARGUMENT. */
 export function readJsonRequest(schema: Schema, text: string): Fields {
   const request = parseJson(text, "body");
-  if (!isObject(request)) throw invalidArgument("body", `must be a JSON object, got ${describeValue(request)}`);
+  if (!isPlainRecord(request)) throw invalidArgument("body", `must be a JSON object, got ${describeValue(request)}`);
   const [name] = Object.entries(schema.properties!).find(([, field]) => field.type === undefined && !field["x-text"]) ?? [];
   if (name !== undefined) Object.assign(request, { [name]: findMemberText(text, name) });
   return readRequest(schema, request, "json");

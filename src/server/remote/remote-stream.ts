@@ -5,7 +5,7 @@
  */
 import type { EngineInternals } from "../../engine/engine-internals.ts";
 import { REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
-import { EngineError, invalidArgument, toWire } from "../../errors.ts";
+import { EngineError, invalidArgument, toWire, overLimitError } from "../../errors.ts";
 import type { CallId, FromNode, MembersState, NodeStatus, WatchUpdate } from "../../protocol/messages.ts";
 import {
   getResponseBytes,
@@ -232,8 +232,12 @@ export class RemoteStream {
     const maxWaits = call.kind === "receive" ? 2 * RELAYED_WAITS_MAX : RELAYED_WAITS_MAX;
     const isFull = isIdle ? this.#waits.size >= maxWaits : this.#calls.size - this.#waits.size >= RELAYED_CALLS_MAX;
     if (isFull || !this.#options.budget.reserveFairly(bytes)) {
-      const details = { limit: "remoteCalls", max: RELAYED_CALLS_MAX, retryAfterMs: RETRY_AFTER_CALLS_MS };
-      throw new EngineError("OVERLOADED", "too many remote calls in flight on this member", details);
+      throw overLimitError(
+        "too many remote calls in flight on this member",
+        "remoteCalls",
+        RELAYED_CALLS_MAX,
+        RETRY_AFTER_CALLS_MS,
+      );
     }
     const { tracing } = this.#engine.scope.host;
     const { traceparent } = request;

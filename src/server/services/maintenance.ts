@@ -7,7 +7,6 @@ import type { CallContext } from "../../rpc/index.ts";
 import { SERVER_CALL_OPTIONS } from "../limits.ts";
 import { ETCD_ERRORS, etcdError } from "../grpc/etcd-errors.ts";
 import type { ServiceHandlers, ServiceStream } from "../grpc/handlers.ts";
-import { LOCAL_STATUS_HEADER } from "../../wire/schema/metadata.ts";
 import { NO_ID, type MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../grpc/versions.ts";
@@ -18,6 +17,7 @@ import type { Backend } from "../grpc/backend.ts";
 import { fieldPrefix } from "../grpc/kv-responses.ts";
 import { databaseBytes } from "../../snapshot-file/format.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
+import { LOCAL_STATUS_HEADER } from "../../wire/schema/services.ts";
 
 /** Timeout of Hash and HashKV. Hashing the whole store may take longer than SERVER_REQUEST_TIMEOUT_MS. */
 const HASH_RPC_TIMEOUT_MS = 60_000;

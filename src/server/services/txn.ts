@@ -34,6 +34,7 @@ import { assert } from "../../core/assert.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { Consistency } from "../../protocol/public-types.ts";
 import type { Backend } from "../grpc/backend.ts";
+import { EMPTY_BYTES } from "../../core/bytes.ts";
 
 type TxnMessage = ProtoMessage<"etcdserverpb.TxnRequest">;
 type OpMessage = ProtoMessage<"etcdserverpb.RequestOp">;
@@ -44,7 +45,6 @@ const RESPONSES_TAG = 0x1a;
 /** A nested TxnResponse starts with an empty header, followed by `succeeded` if it is true. */
 const NESTED_FAILED = Uint8Array.of(0x0a, 0);
 const NESTED_SUCCEEDED = Uint8Array.of(0x0a, 0, 0x10, 1);
-const EMPTY = new Uint8Array(0);
 const RESULTS: readonly CompareResult[] = ["equal", "greater", "less", "not"];
 const TARGETS = ["version", "createRevision", "modRevision", "value", "lease"] as const;
 const NUMERIC_OPERANDS = { version: "version", createRevision: "create_revision", modRevision: "mod_revision" } as const;
@@ -114,12 +114,12 @@ function toTxnCompare(compare: CompareMessage): TxnCompare | undefined {
   // treats an unknown target as equal.
   if (result === undefined) {
     if (target !== "value") return undefined;
-    return { where, target: "version", result: "not", number: 0, value: EMPTY, lease: undefined };
+    return { where, target: "version", result: "not", number: 0, value: EMPTY_BYTES, lease: undefined };
   }
   if (target === undefined) {
     if (result === "equal") return undefined;
     // A comparison that is always false.
-    return { where, target: "version", result: "less", number: 0, value: EMPTY, lease: undefined };
+    return { where, target: "version", result: "less", number: 0, value: EMPTY_BYTES, lease: undefined };
   }
   // The operand defaults to 0 or empty if the request supplies one for a different target.
   const lease = target === "lease" ? compare.lease : undefined;
@@ -128,7 +128,7 @@ function toTxnCompare(compare: CompareMessage): TxnCompare | undefined {
     target,
     result,
     number: (target === "value" || target === "lease" ? 0 : compare[NUMERIC_OPERANDS[target]]) ?? 0,
-    value: (target === "value" ? compare.value : undefined) ?? EMPTY,
+    value: (target === "value" ? compare.value : undefined) ?? EMPTY_BYTES,
     lease: lease === NO_ID ? undefined : lease,
   };
 }

@@ -368,7 +368,6 @@ export class WatchStream implements ParentStream {
     return this.#blockedWatches !== undefined;
   }
 
-  /** Ends the stream with an error. */
   fail(error: unknown): void {
     if (this.#isEnded) return;
     this.#close();

@@ -1,17 +1,15 @@
 /** Turns the service table into method descriptors for the gRPC client. */
-import type { Method, MethodKind } from "../../rpc/index.ts";
+import type { Method } from "../../rpc/index.ts";
 import type { MessageInit, MessageName, ProtoMessage } from "../schema/messages.ts";
 import { SERVICES } from "../schema/tables.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
+import { type MethodRow } from "../schema/services.ts";
 
 type Services = typeof SERVICES;
-type MethodOfRow<Row> = Row extends readonly [
-  infer Kind extends MethodKind,
-  infer Request extends MessageName,
-  infer Response extends MessageName,
-]
-  ? Method<MessageInit<Request>, ProtoMessage<Response>, Kind>
-  : never;
+/** The request and the response of a method, from its row in the service table. */
+export type RowRequest<Row> = Row extends readonly [unknown, infer Name extends MessageName, unknown] ? MessageInit<Name> : never;
+export type RowResponse<Row> = Row extends readonly [...unknown[], infer Name extends MessageName] ? ProtoMessage<Name> : never;
+type MethodOfRow<Row> = Method<RowRequest<Row>, RowResponse<Row>, Extract<Row, MethodRow>[0]>;
 
 export function clientMethod<Service extends keyof Services, Name extends keyof Services[Service] & string>(
   service: Service,
@@ -24,7 +22,7 @@ export function clientMethod<Service extends keyof Services, Name extends keyof 
 export function untypedMethod(service: string, name: string): Method<unknown, unknown> {
   const row = (SERVICES as Readonly<Record<string, Readonly<Record<string, readonly string[]>>>>)[service]?.[name];
   if (row === undefined) throw new Error(`unknown method ${service}/${name}`);
-  const [kind, request, response] = row as readonly [MethodKind, MessageName, MessageName];
+  const [kind, request, response] = row as MethodRow;
   return {
     path: `/${service}/${name}`,
     kind,

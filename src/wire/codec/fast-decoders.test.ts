@@ -14,12 +14,12 @@ import {
   encodeRangeResponse,
   ResponseHeaderEncoder,
 } from "../../server/grpc/kv-responses.ts";
-import { MalformedMessage } from "./malformed-message.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
 import type { MessageName } from "../schema/messages.ts";
 import { createEventBatch, encodeEvents, splitIntoFragments, watchIdField } from "../../server/grpc/watch-responses.ts";
 import { WATCH_FRAGMENT_BYTES_MAX } from "../../server/limits.ts";
 import { messageArbitrary } from "../test/message-arbitraries.ts";
+import { MalformedMessage } from "./proto-reader.ts";
 
 const CLUSTER = "cdf818194e3a8c32";
 const MEMBER = "000000000000002a";

@@ -2,8 +2,7 @@
  * Hand-written decoders for the two most frequent requests. A test checks that they agree with the
  * table-driven decoder in message-codec.ts.
  */
-import { MalformedMessage, TooManyFields } from "./malformed-message.ts";
-import { ProtoReader } from "./proto-reader.ts";
+import { MalformedMessage, TooManyFields, ProtoReader } from "./proto-reader.ts";
 import { REQUEST_FIELDS_MAX } from "../limits.ts";
 import { NO_ID, type ProtoMessage } from "../schema/messages.ts";
 

@@ -6,10 +6,10 @@
  * be numbers. Unknown fields are ignored. Ambiguous input is rejected: a duplicate field, or two
  * fields of the same oneof.
  */
-import { MalformedMessage, TooManyFields } from "./malformed-message.ts";
 import { decodeProto, messageLayoutOf, isDefaultValue, type LayoutField } from "./message-codec.ts";
 import { MESSAGE_NESTING_MAX, REQUEST_FIELDS_MAX } from "../limits.ts";
 import { ENUMS, type ProtoMessage, type MessageName } from "../schema/messages.ts";
+import { MalformedMessage, TooManyFields } from "./proto-reader.ts";
 
 /** Size from which messageToJsonBytes() treats a bytes field as large. */
 const JSON_LARGE_FIELD_BYTES_MIN = 1_024;

@@ -10,12 +10,12 @@ import { FileDescriptorProtoSchema, FileDescriptorSetSchema, type FileDescriptor
 import fc from "fast-check";
 import { fileDescriptor } from "./file-descriptors.ts";
 import { messageFromJson, messageToJson, parseJson } from "./json-codec.ts";
-import { MalformedMessage } from "./malformed-message.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
 import { PROTO_FILES } from "../schema/tables.ts";
 import type { MessageName } from "../schema/messages.ts";
 import { messageArbitrary, SERVED_MESSAGES } from "../test/message-arbitraries.ts";
 import { repoPath } from "../../../test/support/paths.ts";
+import { MalformedMessage } from "./proto-reader.ts";
 
 /** The .proto files are in the source tree. */
 const PROTO_DIRECTORY = repoPath("src/wire/proto");

@@ -4,8 +4,7 @@
  * Decoded bytes fields alias the input. The most frequent messages have hand-written codecs
  * (fast-decoders.ts, kv-responses.ts, watch-responses.ts), which a test checks against this one.
  */
-import { MalformedMessage, TooManyFields } from "./malformed-message.ts";
-import { ProtoReader, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT } from "./proto-reader.ts";
+import { MalformedMessage, TooManyFields, ProtoReader, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT } from "./proto-reader.ts";
 import { ProtoWriter } from "./proto-writer.ts";
 import {
   fieldsOf,
@@ -17,7 +16,8 @@ import {
   type MessageName,
   type ScalarKind,
 } from "../schema/messages.ts";
-import { MESSAGE_NESTING_MAX } from "../limits.ts";
+import { MESSAGE_NESTING_MAX, READ_KEYS_MAX, REQUEST_FIELDS_MAX } from "../limits.ts";
+import { TXN_OPS_CEILING } from "../../core/limits.ts";
 
 /** The limit on fields for the message that is being decoded, and how many have been read. */
 let fieldLimit = 0;
@@ -98,7 +98,7 @@ function createLayout(message: string): MessageLayout {
   return { declared, fields, byNumber, byName, empty, repeated: fields.filter((field) => field.repeated) };
 }
 
-/** Decodes a message of at most `maxFields` fields (request-limits.ts). Throws only MalformedMessage. */
+/** Decodes a message of at most `maxFields` fields (see maxRequestFields). Throws only MalformedMessage. */
 export function decodeProto<Name extends MessageName>(
   name: Name,
   bytes: Uint8Array,
@@ -250,4 +250,20 @@ function encodeScalar(field: LayoutField, value: unknown, writer: ProtoWriter): 
     default:
       return writer.int64(value as number);
   }
+}
+
+/** The requests that have long lists. */
+const FIELDS_MAX_BY_MESSAGE: Readonly<Partial<Record<MessageName, number>>> = {
+  // Comparisons and operations have six fields each.
+  "etcdserverpb.TxnRequest": 6 * TXN_OPS_CEILING,
+  // Leave some slack, so that a request with slightly too many keys reaches the handler, which has a clearer error message.
+  "d_engine.client.ClientReadRequest": READ_KEYS_MAX + 512,
+};
+
+/**
+ * Limits the number of fields in a request while it is parsed. A field takes two bytes on the wire, less
+ * if it is compressed, but hundreds once it is decoded, so a limit on bytes bounds neither CPU nor memory.
+ */
+export function maxRequestFields(name: MessageName): number {
+  return FIELDS_MAX_BY_MESSAGE[name] ?? REQUEST_FIELDS_MAX;
 }

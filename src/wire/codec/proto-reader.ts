@@ -5,7 +5,6 @@
  */
 import { wordsToHex } from "../../core/bytes.ts";
 import { decodeText } from "../../host/text.ts";
-import { MalformedMessage } from "./malformed-message.ts";
 import { NO_ID } from "../schema/messages.ts";
 
 /** Maximum nesting depth of unknown protobuf groups. It bounds the recursion that skips them. */
@@ -16,6 +15,17 @@ export const WIRE_BYTES = 2;
 const WIRE_START_GROUP = 3;
 const WIRE_END_GROUP = 4;
 const WIRE_FIXED32 = 5;
+
+/** The only error that the decoders throw: the bytes are not a valid message of the expected type. */
+export class MalformedMessage extends Error {
+  override readonly name = "MalformedMessage";
+}
+
+export class TooManyFields extends MalformedMessage {
+  constructor(max: number) {
+    super(`request has more than ${max} fields and list elements`);
+  }
+}
 
 /** A cursor over the bytes of one message. */
 export class ProtoReader {

@@ -77,3 +77,10 @@ const GATEWAY_PATHS: Readonly<Partial<Record<MethodPath, readonly string[]>>> = 
 export function gatewayPathsOf(service: string, method: string): readonly string[] {
   return GATEWAY_PATHS[`${service}/${method}` as MethodPath] ?? [];
 }
+
+/**
+ * Request metadata for Maintenance.Status. With "true", a member that has not caught up since it
+ * started responds immediately and omits its revision, so that operators can diagnose a quorum
+ * loss.
+ */
+export const LOCAL_STATUS_HEADER = "d-engine-local-status";

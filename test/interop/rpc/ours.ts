@@ -1,7 +1,6 @@
 /** Interop adapter for this package. */
 import { RpcClient } from "../../../src/rpc/grpc/client.ts";
-import type { ClientCall } from "../../../src/rpc/grpc/client-call.ts";
-import type { RpcCallOptions } from "../../../src/rpc/grpc/call-options.ts";
+import type { ClientCall, RpcCallOptions } from "../../../src/rpc/grpc/client-call.ts";
 import { RpcError } from "../../../src/rpc/grpc/status.ts";
 import { ListeningServer } from "../../../src/rpc/test/listening-server.ts";
 import { interopMethod } from "../../../src/rpc/test/methods.ts";

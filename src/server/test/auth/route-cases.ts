@@ -3,10 +3,10 @@ import { request as httpRequest, type IncomingMessage } from "node:http";
 import { CALL_CONTENT_TYPE } from "../../../dashboard/protocol.ts";
 import { until } from "../../../host/test/until.ts";
 import type { HttpCall } from "../../http/http-call.ts";
-import { getServerRoutes } from "../../server-routes.ts";
 import { passwordOf } from "./auth-fixture.ts";
 import { ENDED_CLAIM, KEY, reseed, type Attempt, type Expectation, type SeededServer, type Reply } from "./permission-matrix.ts";
 import { DENIED, OK } from "./outcomes.ts";
+import { SERVER_INTERNALS } from "../../server-internals.ts";
 
 const reveals = { reveals: true };
 const LOGIN = JSON.stringify({ name: "plain", password: passwordOf("plain") });
@@ -100,7 +100,7 @@ export function routeAttempts(server: SeededServer): readonly Attempt[] {
 
 /** Returns the routes that no case reaches. The server uses the first matching route. */
 export function routesWithoutCase({ server }: SeededServer): readonly string[] {
-  const { table } = getServerRoutes(server);
+  const { table } = SERVER_INTERNALS.get(server)!.routes;
   const reached = CASES.map(([, request]) => {
     const [requestMethod, url] = request.split(" ");
     const { pathname, searchParams: query } = new URL(url!, "http://host");
