@@ -5,13 +5,13 @@ import { createServer } from "node:net";
 import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
-import { S3_ENVIRONMENT, startMemoryS3 } from "../../../test/support/memory-s3.ts";
-import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
-import { freePorts } from "../../host/node-free-ports.ts";
-import { until } from "../../host/test/until.ts";
-import { EXIT } from "../exit.ts";
-import { CliProcess } from "../test/processes.ts";
-import { run } from "../test/run-cli.ts";
+import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
+import { until } from "../../src/host/test/until.ts";
+import { EXIT } from "../../src/cli/exit.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
+import { run } from "../../src/cli/test/run-cli.ts";
 
 const CHECK = ["check", "deployment"];
 
