@@ -23,6 +23,10 @@ const DUPLICATE_STATES: ReadonlySet<string | undefined> = new Set(["23505", "42P
 /** A standby rejects writes with the first, and the WAL functions with the second. */
 const READ_ONLY_STATES: ReadonlySet<string | undefined> = new Set(["25006", "55000"]);
 
+/** A backend that waits for a lock does not notice that its client has gone, so each timeout would use up more of the server's connections. */
+const CANCEL = `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event_type = 'Lock'
+  AND usename = current_user AND datname = current_database() AND $1::text::jsonb ? query`;
+
 export interface TableDefinition {
   readonly name: string;
   /** A CREATE TABLE IF NOT EXISTS statement. */
@@ -37,8 +41,8 @@ export class Database {
   readonly #factory: PoolFactory;
   readonly #clock: Clock;
   #pool: Promise<DriverPool> | undefined;
-  /** Rejects each statement in flight. */
-  readonly #pending = new Set<(error: Error) => void>();
+  /** The text of each statement in flight, by the function that rejects it. */
+  readonly #pending = new Map<(error: Error) => void, string>();
   #isClosed = false;
 
   /** Loads no driver and opens no connection yet. Throws INVALID_ARGUMENT, which names `argument`. */
@@ -97,7 +101,7 @@ export class Database {
     if (this.#isClosed) throw new EngineError("CLOSED", `the connections to ${this.url} are closed`, {});
     const pool = (this.#pool ??= this.#factory.create());
     const result = new Promise<readonly SqlRow[]>((resolve, reject) => {
-      this.#pending.add(reject);
+      this.#pending.set(reject, text);
       pool
         .then(({ connection }) => (this.#pool === pool ? runStatement(connection, text, values) : []))
         .finally(() => this.#pending.delete(reject))
@@ -107,14 +111,16 @@ export class Database {
     if (rows !== undefined) return rows;
     // A server that has vanished leaves its connections open, and TCP takes many minutes to notice.
     const error = new Error(`no response within ${timeoutMs} ms`);
+    const abandoned = JSON.stringify([...this.#pending.values()]);
     this.#disconnect(error);
+    if (text !== CANCEL) this.query(CANCEL, [abandoned]).catch(() => {}); // The next timeout tries again.
     throw error;
   }
 
   #disconnect(reason: Error): void {
     this.#pool?.then((pool) => pool.end()).catch(() => {}); // Its statements have reported the error.
     this.#pool = undefined;
-    for (const reject of this.#pending) reject(reason);
+    for (const reject of this.#pending.keys()) reject(reason);
     this.#pending.clear();
   }
 }

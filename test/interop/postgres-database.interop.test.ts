@@ -4,6 +4,7 @@ import { inspect } from "node:util";
 import pg from "pg";
 import postgres from "postgres";
 import { PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
+import { until } from "../../src/host/test/until.ts";
 import { createNodeClock } from "../../src/host/node-clock.ts";
 import type { PostgresConnection } from "../../src/postgres/connection.ts";
 import { Database } from "../../src/postgres/database.ts";
@@ -101,6 +102,24 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
       const aborted = hang(60_000);
       database.close();
       await assert.rejects(aborted, { code: "CLOSED" });
+    });
+
+    test(`from ${name} leaves no backend behind that waits for a lock, and cancels nobody else's`, async (context) => {
+      const [table, database] = [tableOf("locked"), open(bouncer.url)];
+      const [holder, other] = [new pg.Client(server.url), new pg.Client(server.url)];
+      context.after(() => Promise.all([holder.end(), other.end()]));
+      await Promise.all([holder.connect(), other.connect(), server.query(table.sql)]);
+      await holder.query(`BEGIN; LOCK ${table.name}`);
+      const untilWaiting = (count: number): Promise<void> =>
+        until(async () => (await holder.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount === count);
+      const unrelated = other.query(`SELECT FROM ${table.name}`);
+      const abandoned = assert.rejects(database.query(`TABLE ${table.name}`, [], 60_000), { code: "UNAVAILABLE" });
+      await untilWaiting(2);
+      await assert.rejects(database.query(`SELECT id FROM ${table.name}`, [], 200), { code: "UNAVAILABLE" });
+      await abandoned;
+      await untilWaiting(1);
+      await holder.query("COMMIT");
+      await unrelated;
     });
 
     if (index > 0)
