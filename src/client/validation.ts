@@ -2,6 +2,7 @@
 import { types } from "node:util";
 import { TTL_MS_MAX } from "../core/limits.ts";
 import { invalidArgument, rejectUnknownOptions, EngineError, type ErrorDetails } from "../errors.ts";
+import { maskPostgresPasswords } from "../postgres/connection.ts";
 import type { Key, Target } from "./kv.ts";
 import { NAME_LENGTH_MAX } from "./limits.ts";
 import type { CallOptions } from "./common-types.ts";
@@ -90,8 +91,10 @@ export function describeValue(value: unknown): string {
   if (value === null || value === undefined) return String(value);
   if (typeof value === "object") return describeObject(value);
   if (typeof value === "function") return "a function";
-  if (typeof value === "string") return JSON.stringify(value.length > 40 ? `${value.slice(0, 40)}...` : value);
-  return `${typeof value} ${String(value)}`;
+  if (typeof value !== "string") return `${typeof value} ${String(value)}`;
+  // A password ends within this length, and masking takes more than linear time.
+  const text = maskPostgresPasswords(value.slice(0, 4_096));
+  return JSON.stringify(text.length > 40 ? `${text.slice(0, 40)}...` : text);
 }
 
 export function describeObject(value: object): string {
