@@ -15,6 +15,7 @@ import pg from "pg";
 import postgres from "postgres";
 import { z } from "zod";
 import { extractBlocks, runBlocks } from "../docs/documents.ts";
+import { copyPackage } from "../support/edited-package.ts";
 import { findPeer, PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { buildEdited } from "../simulation/mutants/mutant-bundle.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
@@ -127,10 +128,10 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await until(() => outbox.state === "running");
     const commit: (...rest: [Queue, unknown, object?]) => Promise<{ readonly id: string }> = (...rest) =>
       transact(pool, (client) => outbox.add(client, ...rest));
-    const openRemote = async (more: Partial<ConnectOptions> = {}): Promise<Client> => {
+    const openRemote = async (more: Partial<ConnectOptions> = {}, connectTo = connect): Promise<Client> => {
       const listener = await serve(engine, { listen: "127.0.0.1:0" });
       closers.push(() => listener.close());
-      const remote = await connect({ endpoints: [...listener.addresses], ...more });
+      const remote = await connectTo({ endpoints: [...listener.addresses], ...more });
       closers.push(() => remote.close());
       return remote;
     };
@@ -239,6 +240,8 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await engine.close();
     await pool.query("DROP TRIGGER fail ON d_engine_outbox");
     const restarted = await openEngine();
+    // The receipts count even without it.
+    await restarted.delete(`${PREFIX}turn`);
     await untilBacklog(await open(restarted));
     assert.deepEqual(await payloadsOf(restarted.queue("q")), []);
   });
@@ -312,25 +315,39 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual(runs, ["returns", "undone", "after"]);
   });
 
-  test("adds no second job for a row that a slow relay read before another took the turn", async (context) => {
+  /** `library` is the build that the slow relay runs. */
+  async function checkSlowRelay(context: TestContext, library = { connect, openOutbox }): Promise<void> {
     const { url, pool, engine, outbox, open, openRemote } = await setUp(context);
+    await outbox.close();
     const queue = engine.queue("q", { keepCompleted: { maxCount: 0 } });
     const worker = queue.work(() => {});
-    /** Delays a batch until its job has completed and been removed. */
+    /** Delays a batch until another relay has added its job, and that has completed and been removed. */
     class SlowPool extends pg.Pool {}
     SlowPool.prototype.query = async function (this: pg.Pool, statement: pg.QueryConfig) {
       const result = await pg.Pool.prototype.query.bind(this)(statement);
-      if (statement.text.startsWith("SELECT id") && result.rows.length > 0) await until(() => worker.stats.completed > 0);
+      if (!statement.text.startsWith("SELECT id") || result.rows.length === 0) return result;
+      await (await open(engine)).close();
+      await until(() => worker.stats.completed > 0);
       return result;
     } as never;
-    const remote = await openRemote();
-    const slow = await open(remote, { database: new SlowPool({ connectionString: url }) });
+    const remote = await openRemote({}, library.connect);
+    const slow = await library.openOutbox(remote, { database: new SlowPool({ connectionString: url }) });
     await transact(pool, (tx) => slow.add(tx, remote.queue("q"), "once"));
     await until(() => worker.stats.completed > 0);
     await slow.close();
-    await untilBacklog(outbox);
     await worker.close();
-    assert.deepEqual([await payloadsOf(queue), worker.stats.completed], [[], 1]);
+    const { rowCount } = await pool.query("SELECT FROM d_engine_outbox");
+    assert.deepEqual([await payloadsOf(queue), worker.stats.completed, rowCount], [[], 1, 0], "no row becomes two jobs");
+  }
+
+  test("adds no second job for a row that a slow relay read before another took the turn", (context) => checkSlowRelay(context));
+
+  test("is detected if its relay writes without comparing the turn", async (context) => {
+    const directory = temporaryDirectory();
+    copyPackage(directory, [["const compare = [token ===", "const compare = [], unused = [token ==="]]);
+    const load = (file: string): Promise<object> => import(pathToFileURL(`${directory}/dist/${file}`).href);
+    const mutant = { ...(await load("index.js")), ...(await load("postgres.js")) };
+    await assert.rejects(checkSlowRelay(context, mutant as never), { message: /no row becomes two jobs/ });
   });
 
   test("adds each row once, and in the order of its group, while clients race for the turn", async (context) => {
@@ -390,6 +407,47 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.equal(added.length, 252);
   });
 
+  test("retries a hundred groups of a full queue per second, in rotation, and does not delay another queue", async (context) => {
+    const { pool, engine, outbox: closed, commit, open } = await setUp(context);
+    await closed.close();
+    const [full, other] = [engine.queue("full"), engine.queue("other")];
+    for (const queue of [full, other]) await queue.configure({ maxBacklog: 1 }).then(() => queue.add("first"));
+    await commit(full, "held", { group: "g" });
+    await pool.query(`INSERT INTO d_engine_outbox (outbox, queue, lane, held_in, job)
+      SELECT outbox, queue, lane || at, lane || at, job FROM d_engine_outbox, generate_series(1000, 2999) at`);
+    // A retry moves an invalid row to a lane of its own. The second pass reaches one of these, and the twentieth the other.
+    await pool.query("UPDATE d_engine_outbox SET job = 'garbage' WHERE right(held_in, 4) IN ('1150', '2950')");
+    await commit(other, "held");
+    const outbox = await open(engine);
+    await untilBacklog(outbox, 2_002);
+    await other.configure({ maxBacklog: 2 });
+    await untilBacklog(outbox, 2_001);
+    const countInvalid = async () => (await pool.query("SELECT FROM d_engine_outbox WHERE held_in = id::text")).rowCount!;
+    await until(async () => (await countInvalid()) > 0);
+    assert.equal(await countInvalid(), 1);
+    await full.configure({ maxBacklog: 10_000 });
+    await untilBacklog(outbox, 2);
+  });
+
+  test("slows its polls down while a long transaction keeps adding rows", async (context) => {
+    const { url, pool, engine, open } = await setUp(context);
+    let reads = 0;
+    class CountingPool extends pg.Pool {}
+    CountingPool.prototype.query = function (this: pg.Pool, statement: pg.QueryConfig) {
+      if (statement.text.startsWith("SELECT id")) reads++;
+      return pg.Pool.prototype.query.bind(this)(statement);
+    } as never;
+    const outbox = await open(engine, { database: new CountingPool({ connectionString: url }) });
+    await transact(pool, async (tx) => {
+      const addUntil = (count: number) => until(() => outbox.add(tx, engine.queue("q"), 1).then(() => reads >= count));
+      await addUntil(80);
+      const startedAt = performance.now();
+      await addUntil(110);
+      assert.ok(performance.now() - startedAt > 500);
+    });
+    await untilBacklog(outbox);
+  });
+
   test("reports a row that it did not write, runs no command from it, and continues", async (context) => {
     const { pool, engine, outbox, errors, warnings, commit, open } = await setUp(context);
     const queue = engine.queue("q");
@@ -402,6 +460,8 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     });
     await commit(queue, "later");
     await untilBacklog(outbox, 3);
+    // It would wait behind itself, and be read again without a pause.
+    await assert.rejects(pool.query("UPDATE d_engine_outbox SET lane = '', held_in = ''"), { code: "23514" });
     assert.deepEqual([await payloadsOf(queue), (await queue.get(id))?.data], [["valid", "later"], "valid"]);
     assert.deepEqual(
       errors.map(({ code }) => code),
@@ -491,6 +551,8 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     for (const bad of [{ database: undefined }, { database: new pg.Client() }, { name: "a/b" }, { relay: false }])
       await assert.rejects(open(engine, bad as never), { code: "INVALID_ARGUMENT" });
     await assert.rejects(open(engine, { database: postgresUrl(1) }), { code: "UNAVAILABLE" });
+    for (const misuse of [() => openOutbox(engine, server.url as never), () => Engine.open(server.url as never)])
+      await assert.rejects(misuse, { code: "INVALID_ARGUMENT", message: /got "postgres:\/\/test:\*\*\*@/ });
   });
 
   test("needs the permissions that the documentation lists, and holds the rows of a forbidden queue", async (context) => {

@@ -16,7 +16,7 @@ import { EngineError, invalidArgument } from "../../../errors.ts";
 import { randomId } from "../../../host/random.ts";
 import { decodeId } from "../client/job-records.ts";
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
-import type { OutboxRow, OutboxTable } from "./outbox-table.ts";
+import type { OutboxRow, OutboxTable, QueueLanes } from "./outbox-table.ts";
 import { QUEUES_PREFIX } from "../client/queue-options.ts";
 import { QueueCalls } from "../client/queue-calls.ts";
 
@@ -25,6 +25,8 @@ import { QueueCalls } from "../client/queue-calls.ts";
  * rows that return when a database failover forgets their deletion.
  */
 const OUTBOX_RECEIPTS = 256;
+/** Each rejection is a write to the log, so a pass over the held rows leaves a queue after this many. The next continues there. */
+const OUTBOX_PASS_REJECTIONS_MAX = 100;
 /** The codes with which the engine rejects the rows, rather than the relay. */
 const ROW_REJECTIONS: ReadonlySet<string> = new Set(["OVERLOADED", "NO_SPACE", "PERMISSION_DENIED", "INVALID_ARGUMENT"]);
 const QUEUE_PREFIX = new RegExp(`${QUEUES_PREFIX}[^/]+/$`);
@@ -45,10 +47,12 @@ export class OutboxRelay {
   #spareKeys: string[] = [];
   /** The lanes in which rows of the current batch are to be held, by ID. */
   readonly #holds = new Map<string, string>();
+  /** The current pass over the held rows. For each queue, it counts the lanes that stay held, and has the last if it skips the rest. */
+  #pass = { afterLane: "", rejections: new Map<string, number>(), starts: {} as QueueLanes, skipped: {} as QueueLanes };
   /** The value of the turn's key, while this relay has the turn. */
   #token: string | undefined;
   /** The revisions up to which the receipts have been read, and of the last transaction. */
-  #readRevision = 0;
+  #readRevision: number | undefined;
   #txnRevision = 0;
 
   constructor(outbox: Supervisor, table: OutboxTable, prefix: string) {
@@ -72,7 +76,7 @@ export class OutboxRelay {
     this.#token = undefined;
     const revision = turn?.modRevision ?? 0;
     if (revision === this.#readRevision) return false;
-    const options = { consistency, minRevision: revision, minModRevision: this.#readRevision + 1 };
+    const options = { consistency, minRevision: revision, minModRevision: (this.#readRevision ?? 0) + 1 };
     const { kvs } = await client.range({ prefix: this.#receiptPrefix }, options);
     for (const kv of kvs.toSorted((a, b) => a.modRevision - b.modRevision)) this.#remember(kv.key, kv.text().split(","));
     this.#readRevision = revision;
@@ -97,6 +101,19 @@ export class OutboxRelay {
     const held = rows.filter(({ id }) => this.#holds.has(id));
     if (held.some(({ id, heldIn }) => this.#holds.get(id) !== heldIn)) await this.#table.hold(this.#holds);
     return held;
+  }
+
+  /** Relays the next batch of held rows. Resolves with false at the end of a pass. Rejects like relay(). */
+  async retryHeld(): Promise<boolean> {
+    const pass = this.#pass;
+    const rows = await this.#table.read(pass.afterLane, pass.starts, pass.skipped);
+    for (const { queue, heldIn } of await this.relay(rows)) {
+      if (heldIn !== pass.afterLane) pass.rejections.set(queue, (pass.rejections.get(queue) ?? 0) + 1);
+      if (pass.rejections.get(queue)! >= OUTBOX_PASS_REJECTIONS_MAX) pass.skipped[queue] = heldIn;
+      pass.afterLane = heldIn;
+    }
+    if (rows.length === 0) this.#pass = { afterLane: "", rejections: new Map(), starts: pass.skipped, skipped: {} };
+    return rows.length > 0;
   }
 
   /** Splits rejected rows by lane, and then into halves, to find those that are to blame. Resolves with false if their lane is held. */
@@ -150,7 +167,7 @@ export class OutboxRelay {
   /** Takes the turn unless anyone has written since catchUp(), or keeps it. Rejects with LOST. */
   async #commit(ops: readonly Op[]): Promise<void> {
     const [key, token] = [this.#turnKey, this.#token ?? randomId(this.#outbox.scope.host.random)];
-    const compare = [token === this.#token ? { key, value: token } : { key, modRevision: this.#readRevision }];
+    const compare = [token === this.#token ? { key, value: token } : { key, modRevision: this.#readRevision ?? 0 }];
     const { succeeded, revision } = await this.#outbox.scope.client.txn({
       compare,
       success: [{ put: key, value: token }, ...ops],

@@ -20,8 +20,9 @@ const TABLE: TableDefinition = {
   name: "d_engine_outbox",
   sql:
     "CREATE TABLE IF NOT EXISTS d_engine_outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), outbox text NOT NULL, " +
-    "position bigint GENERATED ALWAYS AS IDENTITY, queue text NOT NULL, lane text NOT NULL, held_in text NOT NULL DEFAULT '', " +
-    "job bytea NOT NULL, added_at timestamptz NOT NULL DEFAULT clock_timestamp(), UNIQUE (outbox, held_in, position))",
+    "position bigint GENERATED ALWAYS AS IDENTITY, queue text NOT NULL, lane text NOT NULL CHECK (lane <> ''), " +
+    "held_in text NOT NULL DEFAULT '', job bytea NOT NULL, added_at timestamptz NOT NULL DEFAULT clock_timestamp(), " +
+    "UNIQUE (outbox, held_in, position))",
   privileges: "SELECT, INSERT, UPDATE, DELETE",
 };
 
@@ -62,6 +63,7 @@ export interface OutboxRow {
 }
 
 type SelectedRow = readonly [string, string, string, string, string, string | null, string];
+export type QueueLanes = Record<string, string>;
 export type NewOutboxRow = Pick<OutboxRow, "queue" | "lane" | "job">;
 
 export class OutboxTable {
@@ -88,10 +90,11 @@ export class OutboxTable {
     throw invalidArgument("transaction", `is not an open transaction, so no job was added; ${advice}`);
   }
 
-  /** Returns the oldest rows that are not held, or with `heldAfter`, those of the held lanes that follow it. */
-  async read(heldAfter?: string): Promise<OutboxRow[]> {
-    const range = heldAfter === undefined ? "held_in = $2" : "held_in > $2";
-    const rows = await this.#query(select(range), [this.#outbox, heldAfter ?? ""]);
+  /** Returns the oldest rows that are not held, or with `heldAfter`, the next held ones. `starts` and `skipped` are by queue. */
+  async read(heldAfter?: string, starts: QueueLanes = {}, skipped: QueueLanes = {}): Promise<OutboxRow[]> {
+    const held = "held_in > $2 AND held_in > coalesce($3::text::jsonb ->> queue, '') AND NOT $4::text::jsonb ? queue";
+    const values = heldAfter === undefined ? [""] : [heldAfter, JSON.stringify(starts), JSON.stringify(skipped)];
+    const rows = await this.#query(select(heldAfter === undefined ? "held_in = $2" : held), [this.#outbox, ...values]);
     return (rows as readonly SelectedRow[]).map(([id, queue, lane, heldIn, job, blocker, overdue]) => {
       return {
         id,

@@ -25,6 +25,8 @@ import type { Leadership } from "../../locks/api.ts";
  * after a share of the hint's age, until the row is relayed or the hint expires. The elected replica polls at least every `maxMs`.
  */
 const OUTBOX_POLL = { immediateMs: 2, ageShare: 1 / 8, maxMs: 250, hintTtlMs: 2_000 };
+/** After more polls in vain than one hint causes, as during a long import or a series of rollbacks, each is followed by a pause. */
+const OUTBOX_MISSES = { max: 64, pauseMs: 20 };
 /** A replica that has lost a race for the turn leaves its rows to the others, until they have written nothing for this long. */
 const OUTBOX_YIELD_MS = 20;
 /** Maximum number of hints whose rows have not been relayed. Those of rolled-back rows never are. */
@@ -72,6 +74,8 @@ class PostgresOutbox extends Supervisor implements Outbox {
   readonly #clock = createNodeClock();
   /** When each hint was left, by the ID of its row, oldest first. */
   readonly #hints = new Map<string, number>();
+  /** The number of consecutive polls that have looked for the hints' rows in vain. */
+  #misses = 0;
   #wakeup = new Cancellation();
   #leadership: Leadership | undefined;
 
@@ -130,7 +134,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
         (error: unknown) => tenure.cancel(() => error as EngineError),
       );
     try {
-      let retry = { afterLane: "", dueAt: 0 };
+      let retryAt = 0;
       // The batch that starts after close() has what this replica committed before it.
       for (let [isLast, hadRows] = [false, false]; !isLast; this.#leadership?.throwIfLost()) {
         isLast = stopping.isCancelled();
@@ -138,10 +142,8 @@ class PostgresOutbox extends Supervisor implements Outbox {
         try {
           hadRows = await this.#relayBatch(relay, hadRows || isLast);
           // A busy replica may keep the turn for good, so it retries the held rows too.
-          if ((hadRows || this.isRunning()) && this.#clock.now() >= retry.dueAt) {
-            const held = await this.table.read(retry.afterLane);
-            const afterLane = (await relay.relay(held)).at(-1)?.heldIn ?? retry.afterLane;
-            retry = held.length > 0 ? { afterLane, dueAt: 0 } : { afterLane: "", dueAt: this.#clock.now() + OUTBOX_RETRY_MS };
+          if ((hadRows || this.isRunning()) && this.#clock.now() >= retryAt) {
+            if (!(await relay.retryHeld())) retryAt = this.#clock.now() + OUTBOX_RETRY_MS;
           } else if (!hadRows && !isLast) await this.#waitForCommit();
         } catch (error) {
           if (!EngineError.is(error, "LOST")) throw error;
@@ -165,7 +167,9 @@ class PostgresOutbox extends Supervisor implements Outbox {
     const expiredAt = this.#clock.now() - OUTBOX_POLL.hintTtlMs;
     for (const [rowId, at] of this.#hints) if (at < expiredAt || relay.hasRelayed(rowId)) this.#hints.delete(rowId);
     const rows = await this.table.read();
-    if (!isEager && !rows.some(({ id, isOverdue }) => isOverdue || this.#hints.has(id))) return false;
+    const isDue = isEager || rows.some(({ id, isOverdue }) => isOverdue || this.#hints.has(id));
+    this.#misses = isDue || this.#hints.size === 0 ? 0 : this.#misses + 1;
+    if (!isDue) return false;
     for (const { id } of await relay.relay(rows)) this.#hints.delete(id);
     return rows.length > 0;
   }
@@ -195,6 +199,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
   }
 
   async #waitForCommit(): Promise<void> {
+    if (this.#misses > OUTBOX_MISSES.max) await this.shutdown.stopping.sleep(this.#clock, OUTBOX_MISSES.pauseMs);
     const ageMs = this.#clock.now() - ([...this.#hints.values()].at(-1) ?? Number.NEGATIVE_INFINITY);
     const { immediateMs, ageShare, maxMs } = OUTBOX_POLL;
     if (ageMs > immediateMs) await this.#wakeup.sleep(this.#clock, Math.min(maxMs, Math.floor(ageMs * ageShare)));
