@@ -55,32 +55,33 @@ export const ENTRY_POINTS = {
  * import that is not in an earlier chunk. test/package/startup.integration.test.ts checks the result.
  */
 const CHUNKS = {
+  // What Engine.open needs of the client before it starts its threads. The rest loads while they start.
+  "client-base": [
+    ...["calls/client-context", "close-deadline", "option-rules", "scope/signal-handler", "settings"].map((name) => `client/${name}`),
+    ...["latency-histogram", "raft/configuration-codec", "raft/entry"].map((name) => `core/${name}`),
+    ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime"].map((name) => `host/node-${name}`),
+    ...["address", "backoff", "certificate-rules", "der", "log-rate-limiter", "time-units"].map((name) => `host/${name}`),
+    "protocol/call-table",
+    "protocol/limits",
+    "thread-files",
+  ],
   "client-core": [
     "client/client-core",
-    "client/close-deadline",
     "client/operations",
-    "client/option-rules",
     "client/traced-operations",
     "client/data/local-internal-calls",
     "core/key-spans",
     "client/scope/recipe-names",
-    "client/scope/signal-handler",
     "features/client",
-    "protocol/call-table",
-    ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime", "tracing"].map(
-      (name) => `host/node-${name}`,
-    ),
-    "host/address",
-    "host/der",
-    "host/certificate-rules",
-    "protocol/limits",
+    "host/node-tracing",
   ],
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them.
   "engine-limits": ["engine/limits", "postgres/connection"],
   settings: ["engine/settings/setting", "engine/settings/member-settings", "engine/settings/peer-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
-  engine: ["sharing/open-shared-engine", "engine/factory"],
+  "engine-open": ["sharing/open-shared-engine", "engine/factory"],
+  engine: ["engine/embedded-engine"],
   "data-directory": ["engine/directory-in-use", "engine/member-identity"],
   "server-core": ["server/serve"],
   "cli-core": [
@@ -89,6 +90,8 @@ const CHUNKS = {
     "cli/commands/serve-command",
     "cli/config/listener-config",
     "cli/root-recovery",
+    "cli/waiting",
+    "cli/certificates/pem-file",
   ],
   "web-sessions": ["features/web-sessions/client/web-session-store"],
 };
@@ -128,7 +131,8 @@ const keepCommonJs = {
 // Relative to build/, the comment that the bundler puts before each module names its source.
 const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: false };
 // Despite the option's name, "dce-only" is Rolldown's default: it drops dead code, and keeps names and line breaks.
-const output = { dir: path.join(root, "dist"), comments: false, minify: "dce-only" };
+// V8 stores a whole file with two bytes per character if one of them needs that.
+const output = { dir: path.join(root, "dist"), comments: false, minify: "dce-only", charset: "ascii" };
 // Chunks stay next to the worker bundles, which they locate by relative URL.
 const shared = { ...output, minifyInternalExports: false, postFooter: licenses };
 const codeSplitting = {

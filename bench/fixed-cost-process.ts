@@ -22,6 +22,26 @@ async function startup(): Promise<number[]> {
   return [cpuMs()];
 }
 
+/** The wall and CPU milliseconds since the process started. */
+const elapsed = (): number[] => [performance.now(), cpuMs()];
+
+async function firstPut(): Promise<number[]> {
+  await (await open()).put("key", "value");
+  return elapsed();
+}
+
+/** Returns the MiB of anonymous memory. Unlike the rest of the resident set, no other process shares it. Requires Linux. */
+function privateMemory(): number[] {
+  const summary = process.getBuiltinModule("node:fs").readFileSync("/proc/self/smaps_rollup", "utf8");
+  return [Number(/^Anonymous: +(\d+)/m.exec(summary)![1]) / 1024];
+}
+
+async function idleMemory(): Promise<number[]> {
+  await firstPut();
+  await new Promise((resolve) => setTimeout(resolve, 2_000));
+  return privateMemory();
+}
+
 /** Returns the resident megabytes that 10,000 different schedules add, once each holds its lock. */
 async function schedules(): Promise<number[]> {
   const count = 10_000;
@@ -95,6 +115,10 @@ async function disk(): Promise<number[]> {
 const measurements: Readonly<Record<string, () => number[] | Promise<number[]>>> = {
   empty: () => [cpuMs()],
   startup,
+  elapsed,
+  firstPut,
+  privateMemory,
+  idleMemory,
   schedules,
   waiters,
   disk,

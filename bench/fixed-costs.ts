@@ -1,5 +1,5 @@
 /**
- * Measures the fixed costs of a small deployment: CPU time at startup, memory for idle schedules,
+ * Measures the fixed costs of a small deployment: time and memory at startup, memory for idle schedules,
  * and disk space. Each figure comes from a fresh process. With other checkouts, the builds are
  * interleaved, and the goals are relative to the first of them.
  */
@@ -15,7 +15,7 @@ type Run = (name: string, flags?: readonly string[]) => readonly number[];
 interface FixedCost {
   readonly title: string;
   readonly unit: string;
-  /** The goal, relative to version 0.2.0. */
+  /** The goal, relative to the version that docs/decisions/benchmark-goals.md names. */
   readonly maxRatio: number;
   readonly rounds: { readonly quick: number; readonly full: number };
   measure(run: Run): { readonly value: number; readonly note?: string };
@@ -28,6 +28,27 @@ const FIXED_COSTS: Readonly<Record<string, FixedCost>> = {
     maxRatio: 0.5,
     rounds: { quick: 7, full: 21 },
     measure: (run) => ({ value: run("startup")[0]! - run("empty")[0]! }),
+  },
+  open: {
+    title: "time until the first put, less an empty process",
+    unit: "ms",
+    maxRatio: 0.85,
+    rounds: { quick: 7, full: 21 },
+    measure: (run) => ({ value: run("firstPut")[0]! - run("elapsed")[0]! }),
+  },
+  cpu: {
+    title: "CPU time until the first put, less an empty process",
+    unit: "ms",
+    maxRatio: 0.85,
+    rounds: { quick: 7, full: 21 },
+    measure: (run) => ({ value: run("firstPut")[1]! - run("elapsed")[1]! }),
+  },
+  footprint: {
+    title: "private memory 2 s after the first put, less an empty process",
+    unit: "MiB",
+    maxRatio: 0.95,
+    rounds: { quick: 1, full: 5 },
+    measure: (run) => ({ value: run("idleMemory")[0]! - run("privateMemory")[0]! }),
   },
   schedules: {
     title: "resident memory for 10,000 cron schedules",
@@ -58,9 +79,8 @@ const FIXED_COSTS: Readonly<Record<string, FixedCost>> = {
 
 /** Returns the benchmarks, keyed by name. */
 export function fixedCosts(context: BenchContext, checkouts: readonly string[]): Readonly<Record<string, () => Promise<void>>> {
-  return Object.fromEntries(
-    Object.entries(FIXED_COSTS).map(([name, cost]) => [name, () => Promise.resolve(compare(context, checkouts, cost))]),
-  );
+  const costs = Object.entries(FIXED_COSTS).filter(([name]) => name !== "footprint" || process.platform === "linux");
+  return Object.fromEntries(costs.map(([name, cost]) => [name, () => Promise.resolve(compare(context, checkouts, cost))]));
 }
 
 function compare({ directoryPrefix, quick, print, goals }: BenchContext, checkouts: readonly string[], cost: FixedCost): void {

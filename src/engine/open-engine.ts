@@ -7,10 +7,10 @@ import { withJoinKeyCertificate } from "./certificates/runtime-certificate.ts";
 import { checkLineDestination } from "../host/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
-import { openNodeThread } from "../node/threads/thread-port.ts";
+import { openNodeThread, preloadNodeThread } from "../node/threads/thread-port.ts";
 import type { MemberOpening } from "./discovery/rejoining-port.ts";
 import type { Engine } from "./engine.ts";
-import { EmbeddedEngine, openEmbeddedEngine } from "./embedded-engine.ts";
+import type { EmbeddedEngine } from "./embedded-engine.ts";
 import type { EngineOptions } from "./options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "./options/resolve-options.ts";
 import { internalsOf } from "./engine-internals.ts";
@@ -38,12 +38,29 @@ export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
 
 /** Starts the node in this process. Rejects like Engine.open. */
 export async function openResolvedEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
+  if (resolved.thread === "inline" || resolved.workerUrl !== undefined || resolved.standby !== undefined)
+    return await loadAndOpenEngine(resolved);
+  // The threads start while this one loads the client's code and discovers the cluster.
+  const standby = preloadNodeThread(undefined, resolved.node);
+  try {
+    return await loadAndOpenEngine({ ...resolved, standby });
+  } finally {
+    standby.close();
+  }
+}
+
+async function loadAndOpenEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
+  const embedded = await import("./embedded-engine.ts");
   const startBackup =
     resolved.backup && (await (await import("../backup/upload/start-backup.ts")).prepareBackup(resolved.backup, resolved));
   const open = async (node: ResolvedOptions["node"], member?: MemberOpening): Promise<EmbeddedEngine> => {
     const port = await openNode({ ...resolved, node });
-    const engine = await openEmbeddedEngine(member?.share(port) ?? port, createNodeClock(), (member ?? resolved).settings);
-    if (startBackup !== undefined) EmbeddedEngine.startBackup(engine, startBackup);
+    const engine = await embedded.openEmbeddedEngine(
+      member?.share(port) ?? port,
+      createNodeClock(),
+      (member ?? resolved).settings,
+    );
+    if (startBackup !== undefined) embedded.EmbeddedEngine.startBackup(engine, startBackup);
     return engine;
   };
   const engine = await withGitignore(resolved.node.directory, async () =>
@@ -57,15 +74,15 @@ export async function openResolvedEngine(resolved: ResolvedOptions): Promise<Emb
 
 /** `openMachine` opens a custom state machine on this thread. Rejects like Engine.open. */
 export async function openNode(
-  { node: requested, thread, workerUrl, openPort }: ResolvedOptions,
+  { node: requested, thread, workerUrl, openPort, standby }: ResolvedOptions,
   openMachine?: OpenStateMachine<void>,
 ): Promise<NodePort> {
   const node = RUNTIME === "Node.js" ? requested : await withJoinKeyCertificate(requested);
   try {
     // The dynamic imports keep the node's and the storage's code out of a thread that does not run them.
     if (node.replacesLostDisk && node.peer !== undefined) await (await import("./removed-member.ts")).replaceRemovedMember(node);
-    if (openPort !== undefined) return openPort((listener, standby) => openNodeThread(node, workerUrl, listener, standby));
-    if (thread === "worker") return openNodeThread(node, workerUrl);
+    if (openPort !== undefined) return openPort((listener) => openNodeThread(node, workerUrl, listener, standby));
+    if (thread === "worker") return openNodeThread(node, workerUrl, undefined, standby);
     const [{ openInlineNode }, { createInlineEnvironment }] = await Promise.all([
       import("../node/threads/inline-port.ts"),
       import("../node/real-environment.ts"),

@@ -19,6 +19,11 @@ const loadDns = (): typeof dns => process.getBuiltinModule("node:dns");
 const loadNet = (): typeof net => process.getBuiltinModule("node:net");
 const loadTls = (): typeof tls => process.getBuiltinModule("node:tls");
 
+/** For a thread that is about to need these, and has to wait for something else first. */
+export function preloadBuiltins(): void {
+  for (const name of ["node:crypto", "node:net", "node:perf_hooks"]) process.getBuiltinModule(name);
+}
+
 export const createHash: typeof crypto.createHash = lazy(() => loadCrypto().createHash);
 export const createHmac: typeof crypto.createHmac = lazy(() => loadCrypto().createHmac);
 export const createPrivateKey: typeof crypto.createPrivateKey = lazy(() => loadCrypto().createPrivateKey);

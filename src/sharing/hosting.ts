@@ -133,7 +133,7 @@ export async function openHost(
   };
   const openPort: ResolvedOptions["openPort"] = (open) => {
     succession = new Succession();
-    const port = (current = open({ directory, description, succession: succession.memory, isProvisional }, standby));
+    const port = (current = open({ directory, description, succession: succession.memory, isProvisional }));
     return {
       ...port,
       onMessages: (receive) =>
@@ -153,7 +153,7 @@ export async function openHost(
       handOver: () => succession.resign(),
       onRejoining,
     };
-    const hosted = { ...resolved, node: { ...node, waitForDirMs }, settings: { ...settings, sharing }, openPort };
+    const hosted = { ...resolved, node: { ...node, waitForDirMs }, settings: { ...settings, sharing }, openPort, standby };
     const engine = await openResolvedEngine(hosted);
     assert(current !== undefined, "the host's node listens for other processes");
     if (isProvisional) current.acceptProcesses!();

@@ -3,7 +3,7 @@ import { existsSync, realpathSync } from "node:fs";
 import { join } from "node:path";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { checkFlag } from "../client/validation.ts";
-import { EmbeddedEngine } from "../engine/embedded-engine.ts";
+import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf, loggerOf } from "../engine/engine-internals.ts";
 import { checkEngineOptions, openResolvedEngine } from "../engine/open-engine.ts";
@@ -88,10 +88,11 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
     // A symbolic link may point elsewhere by the time of a takeover.
     const node = { ...resolved.node, directory: realPath };
     const engine = await openOrAttach(directory, { ...options, dataDir }, { ...resolved, node, settings }, described);
+    const embedded = await import("../engine/embedded-engine.ts");
     if (settings.releaseOnExit) leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), loggerOf(engine));
     const entry: LocalEngine = { engine, options: described, retain: () => void internalsOf(engine)!.scope.references++ };
     local.engines.add(entry);
-    EmbeddedEngine.addCloseHooks(engine, { onClosing: () => void local.engines.delete(entry), onClosed });
+    embedded.EmbeddedEngine.addCloseHooks(engine, { onClosing: () => void local.engines.delete(entry), onClosed });
     return engine;
   } catch (error) {
     onClosed();

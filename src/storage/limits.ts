@@ -34,3 +34,6 @@ export const BATCH_PART_BYTES_MAX: number = 256 * 1024;
 export const SNAPSHOT_SLICE_BYTES: number = 256 * 1024;
 /** How often an idle disk checks for background work, which also detects files deleted while the node is running. */
 export const DISK_IDLE_CHECK_MS = 1_000;
+
+/** The disk thread has few live objects, and V8 would otherwise let its young generation grow to 48 MB. */
+export const DISK_THREAD_OPTIONS = { name: "disk", resourceLimits: { maxYoungGenerationSizeMb: 3 } } as const;

@@ -16,6 +16,11 @@ test("nothing in the package changes a V8 flag or caches code by itself", () => 
   assert.deepEqual(filesMatching(/setFlagsFromString|createCachedData/), []);
 });
 
+test("the code is ASCII, and no license has a character for which V8 would store a whole file with two bytes each", () => {
+  assert.deepEqual(filesMatching(/[^\0-\xff]/), []);
+  assert.deepEqual(filesMatching(/^(?!Copyright).*[^\0-\x7f]/m), []);
+});
+
 test("only the CLI enables the compile cache", () => {
   assert.deepEqual(filesMatching(/enableCompileCache/), [repoPath("dist/cli/main.js")]);
 });

@@ -5,9 +5,11 @@ import { existsSync, readdirSync } from "node:fs";
 import module from "node:module";
 import path from "node:path";
 import { test } from "node:test";
+import { pathToFileURL } from "node:url";
 import { bundledModules } from "../support/bundles.ts";
 import { ROOT, repoPath, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
 
 const runModule = (source: string): string =>
   execFileSync(process.execPath, ["--input-type=module", "--eval", source], { cwd: ROOT, encoding: "utf8", env: {} });
@@ -15,7 +17,8 @@ const runModule = (source: string): string =>
 const CHUNKS = readdirSync(repoPath("dist")).filter((name) => name.endsWith(".js"));
 
 for (const [entry, unneeded, maxFiles] of [
-  ["index", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/)/, 5],
+  ["index", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/|features\/client)/, 5],
+  ["engine/embedded-engine", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/)/, 5],
   ["remote/network-client", /^src\/(?:engine\/open-engine|server\/serve\.js|cli\/)/, 10],
   ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 15],
   ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 16],
@@ -40,6 +43,26 @@ for (const [entry, unneeded, maxFiles] of [
 test("the node's worker does not contain the disk's code", () => {
   assert.ok(bundledModules(repoPath("dist/disk-worker.mjs")).includes("src/storage/log/wal-recovery.js"));
   assert.ok(!bundledModules(repoPath("dist/worker.mjs")).includes("src/storage/log/wal-recovery.js"));
+});
+
+test("an import starts no thread, and an open that fails before it uses its thread stops it", async () => {
+  const directory = temporaryDirectory();
+  const output = runModule(`
+    import { once } from "node:events";
+    const exits = [];
+    const controller = new AbortController();
+    process.on("worker", (worker) => exits.push(once(worker, "exit")) && controller.abort());
+    const { Engine } = await import("d-engine");
+    await new Promise(setImmediate);
+    console.log(exits.length);
+    await Engine.open({
+      dataDir: ${JSON.stringify(path.join(directory, "data"))},
+      discovery: ${JSON.stringify(pathToFileURL(directory))},
+      peer: { listen: "127.0.0.1:${(await freePorts(1))[0]}", joinKey: "k".repeat(32) },
+      signal: controller.signal,
+    }).catch((error) => console.log(error.code));
+    console.log((await Promise.all(exits)).length);`);
+  assert.equal(output, "0\nABORTED\n1\n");
 });
 
 test("a restore from a stream that fails while the code is loading rejects instead of crashing", () => {

@@ -189,7 +189,9 @@ export interface ResolvedOptions {
   readonly backup?: ResolvedBackup | undefined;
   readonly discovery?: ResolvedDiscovery | undefined;
   /** Set if other processes may attach. Wraps the start of the node's thread. */
-  readonly openPort?: (open: (listener: ProcessListenerOptions, standby?: StandbyThread) => NodePort) => NodePort;
+  readonly openPort?: (open: (listener: ProcessListenerOptions) => NodePort) => NodePort;
+  /** The node's thread, if it has been started ahead of time. */
+  readonly standby?: StandbyThread | undefined;
 }
 
 /**

@@ -17,6 +17,19 @@ import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { ProcessListenerOptions } from "./process-listener.ts";
 import type { AcceptRequest, AttachRequest, StandbyStart, WorkerStart } from "./worker.ts";
 import { resolverEnvironment } from "../../host/node-package-resolver.ts";
+import { RUNTIME } from "../../host/node-runtime.ts";
+import { DISK_THREAD_OPTIONS } from "../../storage/limits.ts";
+
+/**
+ * Runs first in a standby thread. The disk thread must be the node's child, so that it stops with it, but would otherwise
+ * start only after the node's code has been compiled, which takes as long as starting a thread. The code is a string because
+ * bundlers would have to copy another file.
+ */
+const LAUNCHER = `
+import { Worker, workerData } from "node:worker_threads";
+workerData.diskThread = new Worker(new URL(workerData.diskWorkerUrl), { ...workerData.diskOptions, execArgv: [] });
+workerData.diskThread.on("error", () => {}).on("exit", () => delete workerData.diskThread).unref();
+await import(workerData.workerUrl);`;
 
 /** Throws INVALID_ARGUMENT if a worker file is missing. */
 export function openNodeThread(
@@ -32,7 +45,7 @@ export function openNodeThread(
   const writes = new Mailbox(mailboxes.writes);
   const responses = new Mailbox(mailboxes.responses);
   const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, listener, mailboxes };
-  const worker = standby?.activate(start) ?? spawnNodeThread(file, start);
+  const worker = standby?.activate(start) ?? spawnNodeThread(file, start, options);
   let reason: string | undefined;
   let onExit: ((reason: string | undefined) => void) | undefined;
   worker.on("error", (error) => (reason = String(error))).on("exit", () => onExit?.(reason));
@@ -65,23 +78,29 @@ export function openNodeThread(
   };
 }
 
-/** Loads the threads of a node and its disk for a later openNodeThread(). */
-export function preloadNodeThread(workerUrl: URL | undefined): StandbyThread {
+/** Loads the threads of a node and its disk for a later openNodeThread(). Without `options`, they suit any. */
+export function preloadNodeThread(workerUrl: URL | undefined, options?: NodeOptions): StandbyThread {
   const { file, diskFile } = locateThreadFiles(workerUrl);
-  return new StandbyThread(file, () => spawnNodeThread(file, { version: VERSION, diskWorkerUrl: diskFile.href }));
+  const hasDisk = options === undefined || options.directory !== undefined;
+  const start: StandbyStart = { version: VERSION, options: undefined, diskWorkerUrl: hasDisk ? diskFile.href : undefined };
+  if (!hasDisk || RUNTIME !== "Node.js" || file.protocol !== "file:")
+    return new StandbyThread(file, () => spawnNodeThread(file, start, options));
+  const launcher = new URL(`data:text/javascript,${encodeURIComponent(LAUNCHER)}`);
+  const workerData = { ...start, workerUrl: file.href, diskOptions: DISK_THREAD_OPTIONS };
+  return new StandbyThread(file, () => spawnNodeThread(launcher, workerData, options));
 }
 
-/** A custom state machine or store may have dependencies, and a standby does not know its options yet. */
-function mayImportModules(start: WorkerStart | StandbyStart): boolean {
-  return !("options" in start) || start.options.stateMachine !== undefined || typeof start.options.store === "object";
+/** A custom state machine or store may have dependencies. */
+function mayImportModules(options: NodeOptions | undefined): boolean {
+  return options === undefined || options.stateMachine !== undefined || typeof options.store === "object";
 }
 
-function spawnNodeThread(file: URL, workerData: WorkerStart | StandbyStart): Worker {
+function spawnNodeThread(file: URL, workerData: WorkerStart | StandbyStart, options: NodeOptions | undefined): Worker {
   return new Worker(file, {
     workerData,
     execArgv: [],
     resourceLimits: threadHeapLimits(),
-    env: { ...threadEnvironment(), ...(mayImportModules(workerData) ? resolverEnvironment() : {}) },
+    env: { ...threadEnvironment(), ...(mayImportModules(options) ? resolverEnvironment() : {}) },
     name: "d-engine",
   });
 }

@@ -2,7 +2,7 @@
  * Entry point of the node's thread. Connects the node to the real clock, the disk thread, its peers
  * and its callers' threads.
  */
-import { parentPort, workerData, type MessagePort } from "node:worker_threads";
+import { parentPort, workerData, type MessagePort, type Worker } from "node:worker_threads";
 import { closeParentPort } from "../../host/node-runtime.ts";
 import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import type { StandbyThread } from "../../host/node-standby-thread.ts";
@@ -17,6 +17,7 @@ import type { NodeOptions } from "../context/node-options.ts";
 import { Node } from "../node.ts";
 import { createThreadEnvironment } from "../real-environment.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
+import { preloadBuiltins } from "../../host/node-builtins.ts";
 
 export interface WorkerStart {
   /** Version of the package that starts the thread. */
@@ -30,7 +31,15 @@ export interface WorkerStart {
 }
 
 /** The startup data of a standby thread, whose first message is a WorkerStart. */
-export type StandbyStart = Pick<WorkerStart, "version" | "diskWorkerUrl">;
+export interface StandbyStart {
+  readonly version: string;
+  /** Present, because the worker file of 1.0.0-rc.1 then reports a version mismatch properly. */
+  readonly options: undefined;
+  /** Undefined if the node will have no disk. */
+  readonly diskWorkerUrl: string | undefined;
+  /** Added by the launcher in thread-port.ts. */
+  readonly diskThread?: Worker;
+}
 
 /** Attaches the thread at the other end of this port. */
 export interface AttachRequest {
@@ -46,10 +55,9 @@ if (parentPort !== null) {
   flushCompileCache();
   const port = parentPort;
   const data = workerData as WorkerStart | StandbyStart;
-  if ("options" in data) runNode(port, data);
+  if (data.options !== undefined) runNode(port, data);
   else {
-    checkThreadVersion(data.version);
-    const disk = preloadDiskThread(new URL(data.diskWorkerUrl));
+    const disk = data.diskWorkerUrl === undefined ? undefined : preloadDiskThread(new URL(data.diskWorkerUrl), data.diskThread);
     port.once("message", (start: WorkerStart) => runNode(port, start, disk));
   }
 }
@@ -97,6 +105,8 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
     },
     (error: unknown) => deliver([{ kind: "openFailed", error: toWire(asEngineError(error)) }, { kind: "closed" }]),
   );
+  // The disk thread is locking the directory meanwhile.
+  preloadBuiltins();
 }
 
 function attach(attachments: Attachments, attachedPort: MessagePort): void {

@@ -12,7 +12,7 @@ import type { DataDirectoryLock } from "../data-directory-lock.ts";
 import { createRingMemory, RequestSender, unpackReply, type DiskMessage, type PackedReply } from "./request-ring.ts";
 import type { DiskPort, DiskReply, DiskRequest } from "./disk-protocol.ts";
 import { DiskQueue } from "./disk-queue.ts";
-import { DISK_IDLE_CHECK_MS } from "../limits.ts";
+import { DISK_IDLE_CHECK_MS, DISK_THREAD_OPTIONS } from "../limits.ts";
 import type { DiskServer } from "./disk-server.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import type { DiskWorkerData, DiskWorkerStartup } from "./disk-worker.ts";
@@ -29,11 +29,6 @@ const DISK_THREAD_CLOSE_TIMEOUT_MS = 5000;
  * slices, in which the application runs.
  */
 const INLINE_DISK_IDLE_MS = 5;
-/**
- * Size of the disk thread's young generation. The thread has few live objects, and V8 would
- * otherwise let it grow to 48 MB.
- */
-const DISK_THREAD_YOUNG_GENERATION_MB = 3;
 
 /**
  * Starts the disk thread and locks the directory, creating it if needed. Rejects with IN_USE,
@@ -69,9 +64,9 @@ export async function openDiskThread(
   });
 }
 
-/** Loads the disk thread for a later openDiskThread(). */
-export function preloadDiskThread(file: URL): StandbyThread {
-  return new StandbyThread(file, () => spawnDiskThread(file, undefined));
+/** Loads the disk thread for a later openDiskThread(), unless it has been `started` already. */
+export function preloadDiskThread(file: URL, started?: Worker): StandbyThread {
+  return new StandbyThread(file, () => started ?? spawnDiskThread(file, undefined));
 }
 
 /** The thread inherits neither the application's loaders and agents nor its environment. */
@@ -79,10 +74,9 @@ function spawnDiskThread(file: URL, workerData: DiskWorkerData | undefined): Wor
   return new Worker(file, {
     workerData,
     transferList: workerData === undefined ? [] : [workerData.requests],
+    ...DISK_THREAD_OPTIONS,
     execArgv: [],
-    resourceLimits: { maxYoungGenerationSizeMb: DISK_THREAD_YOUNG_GENERATION_MB },
     env: { ...threadEnvironment(), ...resolverEnvironment() },
-    name: "disk",
   });
 }
 

@@ -79,7 +79,7 @@ export const SEGMENT_SLOTS_LOG2 = 11;
 export const SEGMENT_SLOTS: number = 1 << SEGMENT_SLOTS_LOG2;
 export const SEGMENT_WORDS: number = SEGMENT_SLOTS * 2;
 /** Segments per buffer of the hash index. */
-export const SEGMENTS_LOG2 = 6;
+export const SEGMENTS_LOG2 = 4;
 export const SEGMENTS_MASK: number = (1 << SEGMENTS_LOG2) - 1;
 export const DIRECTORY_DEPTH_MAX = 16;
 /**

@@ -236,6 +236,13 @@ describe("the packed table", () => {
     assert.equal(table.version(table.find(testKey(1))), 50_000);
   });
 
+  test("takes little memory for a few values of many sizes", () => {
+    const table = create();
+    for (let revision = 1; revision <= 100; revision++)
+      table.put({ key: testKey(revision), value: filledBytes(revision * 10, revision), revision, lease: undefined });
+    assert.ok(table.memoryBytes < 4 * 1_048_576, `${table.memoryBytes} bytes`);
+  });
+
   test("reuses the memory of large values, even for slightly larger ones", () => {
     const table = create();
     let buffers = 0;

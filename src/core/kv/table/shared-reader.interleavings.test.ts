@@ -12,7 +12,7 @@ async function build(...edits: Edit[]): Promise<typeof simulate> {
   const built = await buildSimulator<typeof simulate>(
     [
       edit("layout", "SEGMENT_SLOTS_LOG2 = 11", "SEGMENT_SLOTS_LOG2 = 4"),
-      edit("layout", "SEGMENTS_LOG2 = 6", "SEGMENTS_LOG2 = 3"),
+      edit("layout", "SEGMENTS_LOG2 = 4", "SEGMENTS_LOG2 = 3"),
       ...edits,
     ],
     "src/core/kv/table/test/reader-interleavings.ts",

@@ -94,11 +94,12 @@ describe("a reader of a shared table", () => {
     const table = createTable({ hashSeed });
     const growths: SharedTableGrowth[] = [];
     table.onSharedGrowth((growth) => growths.push(growth));
+    const isLarge = ({ buffer }: SharedTableGrowth): boolean => buffer !== undefined && buffer.byteLength > 1_048_576;
     // These values are too large for the pool of freed memory.
     put(table, 1, 2, 17_000_000);
     table.publish(2);
     const reader = new SharedTableReader(table.share());
-    const number = growths.find((growth) => growth.buffer?.byteLength !== 1_048_576)?.number;
+    const number = growths.find(isLarge)?.number;
     growths.length = 0;
     put(table, 1, 3, 1);
     table.publish(3);
@@ -106,7 +107,7 @@ describe("a reader of a shared table", () => {
     put(table, 2, 4, 18_000_000);
     table.publish(4);
     assert.ok(growths.some((growth) => growth.number === number && growth.buffer === undefined));
-    assert.equal(growths.find((growth) => growth.buffer !== undefined && growth.buffer.byteLength !== 1_048_576)?.number, number);
+    assert.equal(growths.find(isLarge)?.number, number);
     assert.equal(reader.get(testKey(2)), "retry");
     for (const growth of growths) reader.add(growth);
     const hit = reader.get(testKey(2));

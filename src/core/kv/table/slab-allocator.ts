@@ -1,6 +1,6 @@
 /**
  * The slab allocator for keys and records. Each 1 MiB slab is divided into slots of one size class,
- * and adjacent classes differ by about 12%.
+ * and adjacent classes differ by about 12%. The first slab of a class is smaller.
  *
  * A freed slot returns to its slab. An empty slab goes to a pool shared by all size classes, which
  * frees its oldest slabs when it grows too large. An allocation larger than a quarter of a slab
@@ -36,6 +36,8 @@ const SLAB_REUSE_SLACK = 1 / 4;
 /** Larger allocations get a dedicated slab. */
 const SLOT_UNITS_MAX = SLAB_UNITS / 4;
 const SIZE_CLASSES = 104;
+/** A small table uses a few slots of many classes, and malloc() often clears a new buffer, which makes all of it resident. */
+const FIRST_SLAB_BYTES = 64 << 10;
 /** Pseudo size classes for a slab that holds one large allocation, and for a pooled slab. */
 const LARGE = 254;
 const POOLED = 255;
@@ -91,6 +93,7 @@ export class SlabAllocator {
   readonly #previous: number[] = [0];
   /** Per size class: the head of the list of slabs with a free slot, or 0. */
   readonly #partialSlabs: Uint16Array = new Uint16Array(SIZE_CLASSES);
+  readonly #openedClasses = new Set<number>();
   /** Empty slabs, most recently emptied last. */
   readonly #pool: number[] = [];
   #pooledBytes = 0;
@@ -173,11 +176,13 @@ export class SlabAllocator {
   }
 
   #isFull(slab: number, slotUnits: number): boolean {
-    return this.#freeListHead[slab] === 0 && this.#firstUnusedUnit[slab]! + slotUnits > SLAB_UNITS;
+    return this.#freeListHead[slab] === 0 && this.#firstUnusedUnit[slab]! + slotUnits > this.words[slab]!.length >>> 1;
   }
 
   #openSlab(sizeClass: number): number {
-    const slab = this.#acquireSlab(SLAB_BYTES);
+    const isFirst = !this.#openedClasses.has(sizeClass) && sizeClassUnits(sizeClass) * 8 <= FIRST_SLAB_BYTES / 4;
+    this.#openedClasses.add(sizeClass);
+    const slab = this.#acquireSlab(isFirst && this.#pooledBytes < SLAB_BYTES ? FIRST_SLAB_BYTES : SLAB_BYTES);
     this.#sizeClass[slab] = sizeClass;
     this.#usedSlots[slab] = 0;
     this.#freeListHead[slab] = 0;
