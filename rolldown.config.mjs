@@ -37,6 +37,7 @@ export const ENTRY_POINTS = {
     "load-aws-credentials": "src/backup/buckets/load-aws-credentials.cts",
     "load-croner": "src/host/load-croner.cts",
     "load-opentelemetry": "src/host/load-opentelemetry.cts",
+    "load-package": "src/cli/load-package.cts",
     "load-postgres-driver": "src/postgres/load-postgres-driver.cts",
     "load-ws": "src/server/http/load-ws.cts",
   },
@@ -144,7 +145,7 @@ const codeSplitting = {
 };
 
 /** Returns the modules that entry points import statically, at any depth, except for the adapters' own. */
-function importsOf(sources) {
+export function importsOf(sources) {
   const entries = sources.map((source) => compiled(source));
   const modules = new Set(entries);
   for (const file of modules)

@@ -14,6 +14,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   service               runs an example web application on three replicas
   build [PRODUCT]       compiles into build/ and bundles the package into dist/, and then creates one of:
       api                 the report of the public API
+      executable          the CLI and this Node.js as one file, in release/
       site                the documentation site, in site/dist
       fixtures            this version's data directory, snapshot file and backup, in test/fixtures
   site [OPTIONS]        builds the documentation site and serves it: --port N
@@ -40,6 +41,7 @@ const programs = {
   dev: "dist/cli/main.js",
   demo: "build/examples/demo/main.js",
   service: "build/examples/service/main.js",
+  "build executable": "scripts/executable/build.mjs",
   "build fixtures": "build/test/fixtures/main.js",
   sim: "build/test/simulation/cli.js",
   chaos: "build/test/chaos/main.js",

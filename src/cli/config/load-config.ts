@@ -3,10 +3,10 @@
  * module knows the settings' types but not their meaning.
  */
 import { statSync } from "node:fs";
-import { createRequire } from "node:module";
 import path from "node:path";
 import type * as Toml from "smol-toml";
 import type * as Yaml from "yaml";
+import loadPackage from "../load-package.cts";
 import {
   isServiceLink,
   matchesBuiltInBehavior,
@@ -202,7 +202,7 @@ function parseFileValue(setting: Setting, value: unknown, origin: string): Setti
  * have no configuration file and `yaml` alone has more than 70 modules.
  */
 function parseFile(file: string, text: string): unknown {
-  const load = createRequire(import.meta.url);
+  const load = loadPackage as (name: string) => unknown;
   const parser = /\.toml$/i.test(file) ? (load("smol-toml") as typeof Toml) : (load("yaml") as typeof Yaml);
   try {
     return (parser.parse as (text: string) => unknown)(text);

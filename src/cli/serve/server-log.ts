@@ -2,12 +2,12 @@
  * The server's log: human-readable lines on a terminal, and otherwise one JSON object per line.
  * Written to stderr unless log-outputs says otherwise.
  */
-import { createRequire } from "node:module";
 import type { destination } from "pino";
 import { messageOf } from "../../errors.ts";
 import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError } from "../exit.ts";
+import loadPackage from "../load-package.cts";
 import { escapeControlChars } from "../output.ts";
 import type { LogRecord } from "../../client/settings.ts";
 
@@ -74,7 +74,7 @@ function openOutput(output: string, io: ProcessIo): LogOutput {
   if (output === "stdout") return { write: (line) => void io.print(`${line}\n`) };
   try {
     // Loaded lazily, because that takes 35 ms and most servers log to stderr.
-    const pino = createRequire(import.meta.url)("pino") as { readonly destination: typeof destination };
+    const pino = (loadPackage as (name: string) => unknown)("pino") as { readonly destination: typeof destination };
     const file = pino.destination({ dest: output, sync: true });
     // A full disk must not crash the server, so report the error on stderr.
     file.on("error", (error: Error) => io.printStderr(`failed to write log to ${output}: ${error.message}`));

@@ -83,8 +83,7 @@ export function preloadNodeThread(workerUrl: URL | undefined, options?: NodeOpti
   const { file, diskFile } = locateThreadFiles(workerUrl);
   const hasDisk = options === undefined || options.directory !== undefined;
   const start: StandbyStart = { version: VERSION, options: undefined, diskWorkerUrl: hasDisk ? diskFile.href : undefined };
-  if (!hasDisk || RUNTIME !== "Node.js" || file.protocol !== "file:")
-    return new StandbyThread(file, () => spawnNodeThread(file, start, options));
+  if (!hasDisk || RUNTIME !== "Node.js") return new StandbyThread(file, () => spawnNodeThread(file, start, options));
   const launcher = new URL(`data:text/javascript,${encodeURIComponent(LAUNCHER)}`);
   const workerData = { ...start, workerUrl: file.href, diskOptions: DISK_THREAD_OPTIONS };
   return new StandbyThread(file, () => spawnNodeThread(launcher, workerData, options));
