@@ -58,7 +58,9 @@ export const ENTRY_POINTS = {
 const CHUNKS = {
   // What Engine.open needs of the client before it starts its threads. The rest loads while they start.
   "client-base": [
-    ...["calls/client-context", "close-deadline", "option-rules", "scope/signal-handler", "settings"].map((name) => `client/${name}`),
+    ...["calls/client-context", "close-deadline", "option-rules", "scope/signal-handler", "settings"].map(
+      (name) => `client/${name}`,
+    ),
     ...["latency-histogram", "raft/configuration-codec", "raft/entry"].map((name) => `core/${name}`),
     ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime"].map((name) => `host/node-${name}`),
     ...["address", "backoff", "certificate-rules", "der", "log-rate-limiter", "time-units"].map((name) => `host/${name}`),

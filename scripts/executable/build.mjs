@@ -67,7 +67,9 @@ function createBlob(chunks, directory) {
   add("loader", readFileSync(here("loader.cjs")));
   for (const { fileName, code } of chunks) {
     add(fileName, code);
-    add(`${fileName}.cache`, compileFunction(code, ["exports", "require", "module", "__filename", "__dirname"], { produceCachedData: true }).cachedData);
+    const parameters = ["exports", "require", "module", "__filename", "__dirname"];
+    // oxlint-disable-next-line typescript/no-deprecated -- its replacement exists only for scripts
+    add(`${fileName}.cache`, compileFunction(code, parameters, { produceCachedData: true }).cachedData);
   }
   writeFileSync(path.join(directory, "start.cjs"), startScript("main"));
   const config = { main: "start.cjs", output: "blob", assets, disableExperimentalSEAWarning: true };
@@ -91,7 +93,9 @@ function collectLicenses(chunks) {
   return [
     readFileSync(path.join(root, "LICENSE"), "utf8"),
     licenses({ moduleIds: chunks.flatMap(({ moduleIds }) => moduleIds) }),
-    ofNode === undefined ? `Node.js: https://github.com/nodejs/node/blob/${process.version}/LICENSE` : readFileSync(ofNode, "utf8"),
+    ofNode === undefined
+      ? `Node.js: https://github.com/nodejs/node/blob/${process.version}/LICENSE`
+      : readFileSync(ofNode, "utf8"),
   ].join("\n\n");
 }
 

@@ -38,7 +38,7 @@ export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
 
 /** Starts the node in this process. Rejects like Engine.open. */
 export async function openResolvedEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
-  if (resolved.thread === "inline" || resolved.workerUrl !== undefined || resolved.standby !== undefined)
+  if (resolved.thread === "inline" || RUNTIME !== "Node.js" || (resolved.workerUrl ?? resolved.standby) !== undefined)
     return await loadAndOpenEngine(resolved);
   // The threads start while this one loads the client's code and discovers the cluster.
   const standby = preloadNodeThread(undefined, resolved.node);

@@ -16,7 +16,7 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { canSharePort } from "../../src/server/listeners.ts";
 import { startMemoryS3 } from "../support/memory-s3.ts";
-import { CLI, ROOT } from "../support/paths.ts";
+import { CLI, repoPath } from "../support/paths.ts";
 import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { run } from "../support/toolchain.ts";
@@ -41,7 +41,7 @@ let node = process.execPath;
 
 before(() => {
   const succeed = (command: string, ...args: string[]): void => {
-    const { status, output } = run(ROOT, command, args);
+    const { status, output } = run(files, command, args);
     assert.equal(status, 0, output);
   };
   const built = process.env["D_ENGINE_EXECUTABLE"];
@@ -50,7 +50,7 @@ before(() => {
     succeed("npm", "install", "--prefix", file("node"), "--ignore-scripts", "--no-audit", "--no-save", `${name}@24`);
     node = file(`node/node_modules/${name}/bin/node`);
   }
-  if (built === undefined) succeed(node, "scripts/executable/build.mjs", file("release"));
+  if (built === undefined) succeed(node, repoPath("scripts/executable/build.mjs"), file("release"));
   copyFileSync(built ?? file("release/d-engine"), executable);
   chmodSync(home, 0o555);
 }, OPTIONS);
@@ -92,28 +92,29 @@ async function peerUrls(count: number): Promise<string[]> {
 
 test("it is at most 15 MB larger than its Node.js, and starts no slower than the package", OPTIONS, async (t) => {
   const addedBytes = statSync(executable).size - statSync(node).size;
-  const commands = { executable: [executable], package: [node, CLI] };
-  const times: Record<string, number[]> = {};
-  for (let round = 0; round < 10; round++)
-    for (const [name, command] of Object.entries(commands))
-      for (const args of [
-        ["version"],
-        ["serve", "--data-dir", file(`${name}${round}`), "--listen-client-urls=http://127.0.0.1:0"],
-      ]) {
-        const startedAt = performance.now();
-        const child = new CliProcess(t, args, { command, environment: { NODE_COMPILE_CACHE: file("cache") } });
-        await child.waitForOutput(args[0] === "serve" ? READY : /d-engine/);
-        // The first round fills the package's compile cache.
-        if (round > 0) (times[`${args[0]} ${name}`] ??= []).push(performance.now() - startedAt);
-        child.child.kill();
-        await child.exited;
-      }
-  // Other load only ever adds time.
-  const best = Object.fromEntries(Object.entries(times).map(([name, values]) => [name, Math.round(Math.min(...values))]));
-  t.diagnostic(JSON.stringify({ addedBytes, ...best }));
-  assert.ok(addedBytes <= 15_000_000, `${addedBytes} bytes`);
-  for (const name of ["version", "serve"])
-    assert.ok(best[`${name} executable`]! <= best[`${name} package`]!, JSON.stringify(best));
+  t.diagnostic(`${addedBytes} bytes`);
+  assert.ok(addedBytes <= 15_000_000);
+  const measureMs = async (command: string[], args: string[]): Promise<number> => {
+    const startedAt = performance.now();
+    const child = new CliProcess(t, args, { command, environment: { NODE_COMPILE_CACHE: file("cache") } });
+    await child.waitForOutput(args[0] === "serve" ? READY : /d-engine/);
+    const elapsedMs = performance.now() - startedAt;
+    child.child.kill();
+    await child.exited;
+    return elapsedMs;
+  };
+  const serveArgs = () => ["serve", "--data-dir", temporaryDirectory(), "--listen-client-urls=http://127.0.0.1:0"];
+  for (const args of [() => ["version"], serveArgs]) {
+    // This fills the package's compile cache.
+    await measureMs([node, CLI], args());
+    const ratios: number[] = [];
+    const median = (): number => ratios.toSorted((a, b) => a - b)[ratios.length >> 1]!;
+    // A busy machine needs more rounds.
+    while (ratios.length < 9 || (median() > 1 && ratios.length < 61))
+      ratios.push((await measureMs([executable], args())) / (await measureMs([node, CLI], args())));
+    t.diagnostic(`${args()[0]}: ${median().toFixed(2)} of the package's time`);
+    assert.ok(median() <= 1);
+  }
 });
 
 test("it serves on several threads, with the dashboard, WebSockets, signed tokens and a log file", OPTIONS, async (t) => {

@@ -84,12 +84,14 @@ test(
     const source = `
       import module from "node:module";
       import { Engine } from "d-engine";
+      // This thread loads its own code first, which would otherwise be cached too.
+      await (await Engine.open({ dataDir: "memory:" })).close();
       module.enableCompileCache(${JSON.stringify(cache)});
       await Engine.open({ dataDir: ${JSON.stringify(path.join(directory, "data"))} });
       process.kill(process.pid, "SIGKILL");`;
     assert.throws(() => runModule(source), { signal: "SIGKILL" });
     assert.ok(existsSync(cache));
     const files = readdirSync(cache, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
-    assert.equal(files.length, 2, "one file for each worker");
+    assert.equal(files.length, 3, "one file for each worker, and one for the launcher");
   },
 );
