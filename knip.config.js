@@ -41,6 +41,7 @@ export default {
     "script",
     "mount",
     "umount",
+    "unshare",
     "systemd-analyze",
     "prlimit",
     "systemd-notify",

@@ -266,7 +266,7 @@ create, list, update and delete 6,000 objects of 2 KiB under one watch.
 
 ${figures.compare("etcd-serving", "A warm server relative to etcd", serving, ...OURS_AND_ETCD)}
 
-Embedded, an engine adds 33 MiB of private memory to a process, and 0.4 s until its first put. etcd starts faster and smaller, and has no JIT
+Embedded, an engine adds 34 MiB of private memory to a process, and 0.4 s until its first put. etcd starts faster and smaller, and has no JIT
 compiler to warm up. It sends its database as a file, whereas d-engine encodes and rebuilds its state:
 
 ${figures.compare("etcd-starting", "Startup, snapshots and logins relative to etcd", starting, ...OURS_AND_ETCD)}
