@@ -120,11 +120,11 @@ install_postgres() {
   provide "POSTGRES_BIN=$PWD/conda/bin" "PGBOUNCER=$PWD/usr/sbin/pgbouncer"
 }
 
-# The queues that the outbox is compared with, which need a newer Node.js, and the one ORM that is not a development dependency.
+# The queues that the outbox is compared with, which need a newer Node.js, and the database libraries that are not development dependencies.
 install_outbox() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge nodejs=24
   npm install --prefix . --ignore-scripts --no-audit --no-fund \
-    pg-boss@12.40.0 graphile-worker@0.18.0 prisma@7.10.1 @prisma/client@7.10.1 @prisma/adapter-pg@7.10.1
+    pg-boss@12.40.0 graphile-worker@0.18.0 knex@3.3.0 prisma@7.10.1 @prisma/client@7.10.1 @prisma/adapter-pg@7.10.1
   # Generating a client does not use the schema engine, which Prisma would download.
   printf 'generator client {\n  provider = "prisma-client-js"\n}\ndatasource db {\n  provider = "postgresql"\n}\n' >schema.prisma
   printf 'model Order {\n  id Int @id\n  @@map("orders")\n}\n' >>schema.prisma

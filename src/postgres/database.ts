@@ -82,7 +82,7 @@ export class Database {
     } catch (error) {
       if (sqlStateOf(error) !== SQL_STATES.insufficientPrivilege) throw error;
       const role = (await this.query("SELECT quote_ident(current_user)"))[0]![0]!;
-      const message = `${messageOf(error)}. Run this as the owner of the database: ${sql}; GRANT ${privileges} ON ${name} TO ${role};`;
+      const message = `${messageOf(error)}. The package's deploy/postgres/tables.sql creates all tables at once. For this one, run this as the owner of the database: ${sql}; GRANT ${privileges} ON ${name} TO ${role};`;
       throw new EngineError("PERMISSION_DENIED", message, { access: "write", target: name });
     }
   }

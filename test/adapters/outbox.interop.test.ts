@@ -21,7 +21,7 @@ import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { until as untilTrue } from "../../src/host/test/until.ts";
 
 const LIBRARIES = findPeer("OUTBOX_LIBRARIES", "outbox");
-const WITHOUT_PRISMA = LIBRARIES === undefined && "run scripts/install-peers.sh outbox";
+const WITHOUT_LIBRARIES = LIBRARIES === undefined && "run scripts/install-peers.sh outbox";
 const PREFIX = "__d-engine/outboxes/default/";
 const NOT_OPEN = { code: "INVALID_ARGUMENT", message: /is not an open transaction/ };
 
@@ -69,6 +69,11 @@ const OPEN_LIBRARY: Readonly<Record<string, (url: string) => Library>> = {
   Kysely: (url) => {
     const root = new Kysely({ dialect: new PostgresDialect({ pool: openPool(url) }), plugins: [new CamelCasePlugin()] });
     return { root, transact: (work) => root.transaction().execute(work), end: () => root.destroy() };
+  },
+  Knex: (connection) => {
+    type Knex = (options: object) => { transaction(work: Work): Promise<unknown>; destroy(): Promise<void> };
+    const root = (createRequire(`${LIBRARIES}/`)("knex") as Knex)({ client: "pg", connection });
+    return { root, transact: (work) => root.transaction(work), end: () => root.destroy() };
   },
   Prisma: (connectionString) => {
     type Constructor = new (options: object) => { $transaction(work: Work): Promise<unknown>; $disconnect(): Promise<void> };
@@ -138,7 +143,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
   }
 
   for (const [name, openLibrary] of Object.entries(OPEN_LIBRARY)) {
-    const skip = name === "Prisma" && WITHOUT_PRISMA;
+    const skip = ["Knex", "Prisma"].includes(name) && WITHOUT_LIBRARIES;
     test(`adds a job if a transaction of ${name} commits, and rejects its pool`, { skip }, async (context) => {
       const { url, engine, outbox, errors, closers } = await setUp(context);
       const [library, queue] = [openLibrary(url), engine.queue("q")];
@@ -152,7 +157,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     });
   }
 
-  test("runs the code of its guide", { skip: WITHOUT_PRISMA }, async (context) => {
+  test("runs the code of its guide", { skip: WITHOUT_LIBRARIES }, async (context) => {
     await server.query("CREATE TABLE orders (id int PRIMARY KEY)");
     await runBlocks(context, extractBlocks("docs/guides/outbox.md"), { DATABASE_URL: server.url, OUTBOX_LIBRARIES: LIBRARIES! });
   });

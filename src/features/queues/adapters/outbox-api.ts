@@ -11,10 +11,11 @@ export interface OutboxOptions extends BackgroundOptions {
   readonly name?: string | undefined;
 }
 
-/** A client of `pg` after BEGIN, or what postgres.js, Drizzle, Kysely or Prisma passes to the callback of a transaction. */
+/** A client of `pg` after BEGIN, or what postgres.js, Drizzle, Knex, Kysely or Prisma passes to the callback of a transaction. */
 export type OutboxTransaction =
   | PostgresConnection
   | { readonly rollback: unknown; readonly execute: unknown }
+  | { readonly raw: unknown }
   | { readonly executeQuery: unknown }
   | { readonly $queryRawUnsafe: unknown };
 

@@ -125,10 +125,11 @@ export class OutboxTable {
   }
 }
 
-/** The parts of Prisma's, Kysely's and Drizzle's transactions that lead to their connections. */
+/** The parts of Prisma's, Kysely's, Knex's and Drizzle's transactions that lead to their connections. */
 interface OrmTransaction {
   $queryRawUnsafe?(text: string, ...values: SqlValue[]): Promise<readonly object[]>;
   executeQuery?(query: object): Promise<{ readonly rows: readonly object[] }>;
+  raw?(text: string, values: readonly SqlValue[]): PromiseLike<{ readonly rows: readonly object[] }>;
   readonly _?: { readonly session?: { readonly client?: unknown } };
 }
 
@@ -141,8 +142,10 @@ async function selectValue(transaction: unknown, sql: string, parameters: readon
   else if (typeof orm.executeQuery === "function")
     ({ rows } = await orm.executeQuery({ sql, parameters, query: { kind: "RawNode", sqlFragments: [sql], parameters: [] } }));
   else if (isPostgresConnection(connection)) rows = await runStatement(connection, sql, parameters);
+  // Knex's placeholders have no numbers, so a statement must use each parameter once, in order.
+  else if (typeof orm.raw === "function") ({ rows } = await orm.raw(sql.replaceAll(/\$\d/g, "?"), parameters));
   else {
-    const reason = `must be a transaction of pg, postgres.js, Drizzle, Kysely or Prisma, got ${describeValue(transaction)}`;
+    const reason = `must be a transaction of pg, postgres.js, Drizzle, Knex, Kysely or Prisma, got ${describeValue(transaction)}`;
     throw invalidArgument("transaction", reason);
   }
   return Object.values(rows[0] ?? {})[0] as string | undefined;

@@ -1,0 +1,27 @@
+-- The tables of d-engine, for an application whose role may not create them. As the owner of the database, run:
+--
+--   psql --set role=ROLE --file tables.sql DATABASE
+
+-- For discovery and backup.
+CREATE TABLE IF NOT EXISTS d_engine_objects (
+  prefix text,
+  name text COLLATE "C",
+  body bytea NOT NULL,
+  stored_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+  PRIMARY KEY (prefix, name)
+);
+GRANT SELECT, INSERT, DELETE ON d_engine_objects TO :"role";
+
+-- For openOutbox().
+CREATE TABLE IF NOT EXISTS d_engine_outbox (
+  id uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+  outbox text NOT NULL,
+  position bigint GENERATED ALWAYS AS IDENTITY,
+  queue text NOT NULL,
+  lane text NOT NULL,
+  held_in text NOT NULL DEFAULT '',
+  job bytea NOT NULL,
+  added_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+  UNIQUE (outbox, held_in, position)
+);
+GRANT SELECT, INSERT, UPDATE, DELETE ON d_engine_outbox TO :"role";
