@@ -65,3 +65,19 @@ test("a member that restarts on a full disk is not ready until it serves reads",
   await until(cluster, () => member.health().ready);
   assert.equal(member.state.kind, "full");
 });
+
+test("all replicas stay ready through a leadership transfer", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const seen = new Set<string>();
+  for (const engine of ["n1", "n2", "n3"].map((name) => cluster.engine(name))) {
+    await engine.waitReady();
+    const observe = async (): Promise<void> => {
+      for await (const { kind } of engine.watchState()) seen.add(`${kind} ${engine.health().ready}`);
+    };
+    void observe();
+  }
+  await leader.cluster.moveLeader();
+  await leader.put("k", "1");
+  assert.deepEqual([...seen].sort(), ["noQuorum true", "ready true"]);
+});

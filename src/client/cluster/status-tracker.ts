@@ -39,6 +39,7 @@ export class StatusTracker {
   #electionTimer: Timer | undefined;
   /** When the node last lost its leader. */
   #leaderLostAt: number | undefined;
+  #wasTransfer = false;
 
   constructor(context: ClientContext, status: NodeStatus) {
     this.#context = context;
@@ -58,6 +59,11 @@ export class StatusTracker {
     return this.#leaderLostAt === undefined ? 0 : this.#context.clock.now() - this.#leaderLostAt;
   }
 
+  /** Whether a ready node has just entered the election of a leadership transfer, which only delays its calls. */
+  get isInTransfer(): boolean {
+    return this.#wasTransfer && this.state.value.kind === "noQuorum" && this.leaderlessMs < TRANSFER_ELECTION_WARNING_MS;
+  }
+
   /** Handles a status update from the node. Returns the error if the node has just failed. */
   onStatus(status: NodeStatus, isClosing: boolean): EngineError | undefined {
     const { state } = status;
@@ -66,6 +72,7 @@ export class StatusTracker {
     if (status.ready !== previous.ready) this.#leaderLostAt = status.ready ? undefined : this.#context.clock.now();
     // A leadership transfer starts an election and bumps the term immediately, whereas losing a
     // leader initially leaves the term unchanged.
+    if (state.kind !== previous.state.kind) this.#wasTransfer = previous.state.kind === "ready" && status.term > previous.term;
     const hasLostLeader =
       state.kind === "noQuorum" && status.leader === undefined && status.term === previous.term && this.#hadLeader;
     this.#hadLeader ||= status.leader !== undefined;
