@@ -6,6 +6,7 @@ import type { Clock } from "../../host/clock.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
 import { stackOf, toStoredError } from "./error-serializer.ts";
+import { EngineError } from "../../errors.ts";
 
 /** Each recipe has its own rate limit, so that a noisy one cannot hide the failures of another. */
 export class FailureLog {
@@ -24,7 +25,8 @@ export class FailureLog {
     const count = this.#limiter.record(reason, this.#clock.now());
     if (count === 0) return;
     const message = `${describeSubject(context)} failed${count > 1 ? ` (${count} times since the last report)` : ""}: ${reason}`;
-    const stack = stackOf(error);
+    // A lost claim is routine after a crash, and its stack shows only the worker.
+    const stack = EngineError.is(error, "LOST") && error.details.resource === "job" ? undefined : stackOf(error);
     if (this.#log !== undefined) this.#log({ level: "error", message, fields: { ...context, count, ...(stack && { stack }) } });
     else emitProcessWarning(Object.assign(new Error(message, { cause: error }), { name: "DEngineWarning", detail: stack }));
   }

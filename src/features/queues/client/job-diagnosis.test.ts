@@ -50,3 +50,21 @@ test("each failed attempt names its worker, and an edited retry is validated and
   assert.deepEqual(await queue.waitForResult("j"), [2_000, "none"]);
   assert.equal(await queue.retry("j", { data: "late" }), false);
 });
+
+test("a job that runs again after a stall is logged without the worker's stack", async (context) => {
+  const stacks = new Map<string, unknown>();
+  const cluster = await openCluster(context, { engine: { log: ({ message, fields }) => stacks.set(message, fields["stack"]) } });
+  const engine = cluster.engine("n1");
+  const queue = engine.queue("q");
+  let runs = 0;
+  queue.work((_, { signal }) => (++runs === 1 ? untilAborted(signal) : undefined));
+  await queue.add(1);
+  await untilCount(cluster, queue, "active", 1);
+  await cluster.clock.advance(100);
+  await engine.leases.revoke((await workerLeases(engine))[0]!);
+  await untilCount(cluster, queue, "completed", 1);
+  assert.deepEqual(
+    [...stacks].filter(([message]) => message.includes("so it runs again")).map(([, stack]) => stack),
+    [undefined],
+  );
+});
