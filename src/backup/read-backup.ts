@@ -10,10 +10,8 @@ import { createNodeRandom } from "../host/node-random.ts";
 import { ObjectCodec } from "./object-codec.ts";
 import { checkBackupLocation, type BackupLocation } from "./options.ts";
 import { BackupReader, type BackupReaderOptions } from "./restore/backup-reader.ts";
-import { checkNoLaterWrites } from "./restore/later-writes.ts";
+import { planCheckedRestore } from "./restore/later-writes.ts";
 import { replayPlan } from "./restore/replay.ts";
-import { planRestore } from "./restore/restore-plan.ts";
-import { readTimelines } from "./timeline.ts";
 import { prepareBucket } from "./buckets/bucket-source.ts";
 
 export type BackupReadOptions = Pick<BackupReaderOptions, "signal" | "onProgress">;
@@ -43,10 +41,7 @@ export async function withBackupReader<T>(
 /** Replays a backup to a revision or a time. It writes nothing, and rejects as a restore would. */
 export function readBackupAt(from: BackupLocation, options: BackupTarget & BackupReadOptions = {}): Promise<BackupState> {
   return withBackupReader(from, options, async (reader) => {
-    const { bucket, codec } = reader.options;
-    const timelines = readTimelines(await reader.list());
-    const plan = planRestore(bucket.url, timelines, codec.keyId, options);
-    await checkNoLaterWrites(reader, timelines, plan, options);
+    const plan = await planCheckedRestore(reader, await reader.list(), options);
     const { kv } = await replayPlan(reader, plan, options);
     return { revision: kv.revision, timeMs: kv.timeOf(kv.revision), range: (interval) => liveKeys(kv, interval) };
   });

@@ -3,20 +3,20 @@ import { Option } from "commander";
 import type { BackupLocation } from "../backup/options.ts";
 import { ExitError, EXIT, errnoOf, blameUsage } from "./exit.ts";
 import { readFileSync } from "../host/node-files.ts";
-import type { CommandLine } from "./command.ts";
+import type { CommandLine, ProcessIo } from "./command.ts";
 
 export const BACKUP_LOCATION_OPTIONS: readonly Option[] = [
-  new Option("--encryption-key-file <file>", "File with the key that the continuous backup is encrypted with"),
-  new Option("--timeline <id>", "Timeline of the backup, as backup list shows it. Default: the newest"),
+  new Option("--encryption-key-file <file>", "File with the backup's key. Default: D_ENGINE_BACKUP_ENCRYPTION_KEY or its _FILE"),
+  new Option("--timeline <id>", "Timeline, as in backup list. Default: the one with the time or revision, else the newest"),
 ];
 
 export function isBackupUrl(text: string): boolean {
   return /^(?:s3|file|postgres|postgresql):\/\//.test(text);
 }
 
-export function readBackupLocation(url: string, line: CommandLine): BackupLocation {
-  const file = line.text("encryption-key-file");
-  if (file === undefined) return { url, encryptionKey: undefined };
+export function readBackupLocation(url: string, line: CommandLine, { environment }: ProcessIo): BackupLocation {
+  const file = line.text("encryption-key-file") ?? (environment["D_ENGINE_BACKUP_ENCRYPTION_KEY_FILE"] || undefined);
+  if (file === undefined) return { url, encryptionKey: environment["D_ENGINE_BACKUP_ENCRYPTION_KEY"] || undefined };
   return { url, encryptionKey: blameUsage("failed to read --encryption-key-file", () => readFileSync(file, "utf8")) };
 }
 

@@ -9,6 +9,7 @@ const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[]
   [/`discovery`/g, "discovery"],
   [/\babandonCluster: "(\w+)"/g, "--abandon-cluster=$1"],
   [/\babandonCluster\b/g, "abandon-cluster"],
+  [/\brestoreTo\b/g, "restore-to"],
   [/\bifQuorumLost\b/g, "if-quorum-lost"],
   [/\bpeer\.zone\b/g, "zone"],
   [/`name`/g, "name"],

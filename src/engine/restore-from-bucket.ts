@@ -1,10 +1,8 @@
 /** Implements Engine.restore for a continuous backup. The state is rebuilt and verified in memory before anything is written. */
 import { withBackupReader } from "../backup/read-backup.ts";
-import { checkNoLaterWrites } from "../backup/restore/later-writes.ts";
+import { planCheckedRestore } from "../backup/restore/later-writes.ts";
 import { replayPlan } from "../backup/restore/replay.ts";
-import { planRestore } from "../backup/restore/restore-plan.ts";
 import { claimRevision } from "../backup/restore/revision-claim.ts";
-import { readTimelines } from "../backup/timeline.ts";
 import { checkFlag, checkNumber } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
 import { dateOf } from "../host/clock.ts";
@@ -31,9 +29,7 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
   const target = { toRevision, toTimeMs, timeline };
   return await withBackupReader(from, { signal, onProgress }, async (reader) => {
     const objects = await reader.list();
-    const timelines = readTimelines(objects);
-    const plan = planRestore(reader.options.bucket.url, timelines, reader.options.codec.keyId, target);
-    await checkNoLaterWrites(reader, timelines, plan, target);
+    const plan = await planCheckedRestore(reader, objects, target);
     const { kv, featureLevel } = await replayPlan(reader, plan, target);
     const digest = `${plan.timeline.id} ${kv.appliedIndex} ${kv.revision}`;
     const cluster = JSON.stringify([digest, Object.keys(bootstrap ?? { [name]: "" }).sort()]);

@@ -25,6 +25,8 @@ export interface Recovery {
   readonly revision: number;
   readonly lastWriteAtMs?: number | undefined;
   readonly recoveredAtMs: number;
+  /** Set if the `restoreTo` option chose the copy. */
+  readonly restoredToMs?: number | undefined;
 }
 
 export type LedgerReport =

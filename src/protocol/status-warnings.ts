@@ -60,8 +60,10 @@ export function describeUnsafeRegions(regions: readonly string[]): string {
 }
 
 /** Says what a recovery may have lost. */
-export function describeRecovery({ lostCluster, source, revision, lastWriteAtMs, recoveredAtMs }: Recovery): string {
+export function describeRecovery(recovery: Recovery): string {
+  const { lostCluster, source, revision, lastWriteAtMs, recoveredAtMs, restoredToMs } = recovery;
   const time = (ms: number): string => dateOf(ms).toISOString();
+  if (restoredToMs !== undefined) return `restored the backup to ${time(restoredToMs)}, in place of cluster ${lostCluster}`;
   const prefix = `${WARNING_PHRASES.recovery} ${lostCluster} at ${time(recoveredAtMs)}`;
   if (source === "none") return `${prefix}; no copy survived, so all of its data is lost`;
   const end = `revision ${revision}${lastWriteAtMs === undefined ? "" : ` (${time(lastWriteAtMs)})`}`;

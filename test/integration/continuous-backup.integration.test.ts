@@ -146,10 +146,19 @@ test("the CLI lists and verifies a backup, and restores it to a time", async (co
   const key = ["--encryption-key-file", at("key")];
   assert.match((await run(["backup", "list", from.url])).stdout, /1 to 3/);
   assert.match((await run(["backup", "verify", from.url, ...key])).stdout, new RegExp(`${hash} at revision 3`));
+  assert.match((await run(["backup", "verify", from.url])).stderr, /file: no key was given/);
+  for (const environment of [
+    { D_ENGINE_BACKUP_ENCRYPTION_KEY: encryptionKey },
+    { D_ENGINE_BACKUP_ENCRYPTION_KEY_FILE: at("key") },
+  ])
+    assert.match((await run(["backup", "verify", from.url], { environment })).stdout, /at revision 3/);
   const restore = ["snapshot", "restore", from.url, "--data-dir", at("new"), "--to-time", time!.toISOString(), ...key];
   assert.match((await run([...restore, "--dry-run"])).stdout, /would restore 1 keys at revision \d{16} /);
   assert.equal(existsSync(at("new")), false);
-  assert.match((await run(restore)).stdout, /restored 1 keys at revision \d{16} /);
+  assert.match(
+    (await run(restore)).stdout,
+    new RegExp(`restored 1 keys at revision \\d{16} [^]*RESTORE_TO=${time!.toISOString()}`),
+  );
 });
 
 test("the commands in the guide run", async (context) => {
@@ -157,7 +166,6 @@ test("the commands in the guide run", async (context) => {
   const engine = await open("old");
   await putEach(engine, "a");
   await engine.close();
-  writeFileSync(at("key"), encryptionKey);
   const guide = readText("docs/guides/backups.md");
   const commands = [...guide.matchAll(/`d-engine ([^`]* URL[^`]*)`/g)].map((match) => match[1]!);
   assert.ok(commands.length >= 5);
@@ -165,12 +173,14 @@ test("the commands in the guide run", async (context) => {
     // The backup is not ten minutes old yet.
     const values: Record<string, string> = {
       URL: from.url,
-      FILE: at("key"),
       DIRECTORY: at(`new${i}`),
       N: "2",
       '"10 minutes ago"': "0 seconds ago",
     };
-    const { code, stderr } = await run(command.match(/"[^"]*"|\S+/g)!.map((word) => values[word] ?? word));
+    const { code, stderr } = await run(
+      command.match(/"[^"]*"|\S+/g)!.map((word) => values[word] ?? word),
+      { environment: { D_ENGINE_BACKUP_ENCRYPTION_KEY: encryptionKey } },
+    );
     assert.equal(code, 0, `${command}: ${stderr}`);
   }
 });

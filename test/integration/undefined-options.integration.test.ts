@@ -189,6 +189,7 @@ const engineOptions: Undefined<EngineOptions> = {
   releaseOnExit: undefined,
   discovery: undefined,
   abandonCluster: undefined,
+  restoreTo: undefined,
   ifQuorumLost: undefined,
   signal: undefined,
   ...node,

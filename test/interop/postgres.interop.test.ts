@@ -14,6 +14,7 @@ import { PostgresProxy } from "../support/postgres-proxy.ts";
 import { Replicas, untilRedundant } from "../support/postgres-replicas.ts";
 import { POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { readText } from "../support/paths.ts";
 
 async function createDeployment(context: TestContext) {
   const replicas = new Replicas(context);
@@ -104,6 +105,39 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     routes[0].switchTo(promoted);
     const { revision } = await engine.put("k", "2");
     await until(async () => (await restore(promoted.url).catch(() => undefined))?.source.revision === revision);
+  });
+
+  test("two replicas without disks restore a time, given one variable that then stays set", async (context) => {
+    const { replicas, primary } = await createDeployment(context);
+    const openPair = (env = {}) => Promise.all([replicas.open(primary.url, { env }), replicas.open(primary.url, { env })]);
+    const stop = (pair: readonly Engine[]) => Promise.all(pair.map((engine) => engine.close()));
+    const old = await openPair();
+    await until(() => replicas.countLogs(/uploaded a backup base/) > 0);
+    const time = (await old[0].timeOf((await old[0].put("k", "good")).revision))!;
+    await until(async () => (await old[0].timeOf((await old[0].put("clock", "")).revision))! > time);
+    const damage = await old[0].put("k", "bad");
+    const env = { D_ENGINE_RESTORE_TO: time.toISOString() };
+    const opening = openPair(env);
+    await until(() => replicas.countLogs(/RESTORE_TO. waits until/) >= 2);
+    await stop(old);
+    const restored = await opening;
+    assert.equal((await restored[1].get("k"))?.text(), "good");
+    assert.ok((await restored[0].put("k", "new")).revision > damage.revision);
+    await stop(restored);
+    assert.equal((await (await openPair(env))[0].get("k"))?.text(), "new");
+  });
+
+  test("the package's SQL is what each table's error asks for, and all that a limited role needs", async (context) => {
+    const { replicas, primary } = await createDeployment(context);
+    await primary.query(`CREATE ROLE limited LOGIN PASSWORD '${POSTGRES_PASSWORD}'`);
+    const url = postgresUrl(primary.port, { user: "limited" });
+    await using alone = await Engine.open({ dataDir: "memory:" });
+    const errors = [await replicas.open(url).catch(String), await openOutbox(alone, { database: url }).catch(String)];
+    const sql = readText("deploy/postgres/tables.sql").replaceAll(/^--.*/gm, "").replaceAll(':"role"', "limited");
+    const asked = errors.map((error) => /tables\.sql.*(CREATE TABLE.*)/.exec(error as string)![1]).join("");
+    assert.equal(sql.replaceAll(/\s/g, ""), asked.replaceAll(/\s/g, ""));
+    await primary.query(sql);
+    await (await openOutbox(await replicas.open(url), { database: url })).close();
   });
 
   test("each promoted standby and each restored table has its own epoch, also on the same timeline", async (context) => {

@@ -79,7 +79,10 @@ export interface SimReplica {
   requestsLeft: number;
 }
 
-export interface ReplicaStart extends Pick<EngineOptions, "abandonCluster" | "closeTimeoutMs" | "ifQuorumLost" | "role"> {
+export interface ReplicaStart extends Pick<
+  EngineOptions,
+  "abandonCluster" | "closeTimeoutMs" | "ifQuorumLost" | "restoreTo" | "role"
+> {
   /** A disk that no running replica has. Default: a new one. */
   readonly disk?: SimDisk | undefined;
   /** Default: a new name, and with it a new address. */
@@ -186,7 +189,10 @@ export class SimDeployment {
       if (replica.isStopping) await close(replica);
       else void this.#work(replica, engine, random).catch((error: Error) => (this.#violation ??= error));
       for await (const _ of engine.watchState())
-        replica.readySince = engine.health().ready ? Math.min(replica.readySince, scheduler.now) : Number.POSITIVE_INFINITY;
+        replica.readySince =
+          engine.health().ready && engine.state.kind !== "noQuorum"
+            ? Math.min(replica.readySince, scheduler.now)
+            : Number.POSITIVE_INFINITY;
       await close(replica);
     };
     const onError = (error: Error): void => {

@@ -6,6 +6,7 @@ import { loadIdentity } from "../../src/storage/identity-file.ts";
 import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import { explainClosed } from "../../src/transport/socket-errors.ts";
 import { RETENTION_MS, SimDeployment, type DeploymentOptions, type SimReplica } from "./discovery-deployment.ts";
+import { formatTime } from "../../src/host/time-text.ts";
 
 export async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
   const deployment = new SimDeployment(options);
@@ -344,7 +345,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       );
       assert.deepEqual(found, generations, "the wrong timelines were deleted");
     };
-    // The first cluster is abandoned, so its timeline is left to the operator.
+    // The first cluster is abandoned instead of sealed.
     await scheduler.advance(3_000);
     deployment.crash(deployment.running[0]!);
     deployment.start({ abandonCluster: clusters[0] });
@@ -356,8 +357,96 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await deployment.scaleTo(0);
     await scheduler.advance(RETENTION_MS);
     for (const count of [1, 0, 1]) await deployment.scaleTo(count);
-    await expectTimelines([1, 5, 6, 7]);
+    await expectTimelines([5, 6, 7]);
     assert.ok(bucket.objects.has(foreign), "an object that no backup wrote was deleted");
+    await deployment.settle();
+  },
+
+  "the timelines of abandoned clusters age out too, except the last one that can be restored": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    const { bucket, clusters, scheduler } = deployment;
+    // The third cluster uploads nothing.
+    for (const maxObjectBytes of [Infinity, 400, Infinity, Infinity]) {
+      await scheduler.advance(3_000);
+      deployment.crash(deployment.running[0]!);
+      await scheduler.advance(100);
+      bucket.maxObjectBytes = maxObjectBytes;
+      const successor = deployment.start({ abandonCluster: clusters.at(-1) });
+      await deployment.settle();
+      assert.match(successor.warnings[0]!, /is to be abandoned .* about 40$/);
+      assert.doesNotMatch(successor.warnings.join(), /can reach each other/);
+    }
+    deployment.stop(deployment.running[0]!);
+    await deployment.settle();
+    await scheduler.advance(15_000);
+    await deployment.scaleTo(1);
+    await scheduler.advance(15_000);
+    const kept = clusters.map((id) => [...bucket.objects.keys()].some((name) => name.startsWith(`${id}/1/`)));
+    assert.deepEqual(kept, [false, true, false, true, true, true], "the wrong timelines were deleted");
+  },
+
+  "replicas restore a time once, after their cluster has stopped or been abandoned": async (seed) => {
+    for (const isKilled of [false, true]) {
+      const deployment = await deploy(2, withBucket(seed));
+      const { scheduler, acknowledged, clusters } = deployment;
+      await scheduler.advance(3_000);
+      deployment.isIdle = true;
+      await scheduler.advance(1_000);
+      const [old, before] = [deployment.running, new Set(acknowledged.keys())];
+      const restoreTo = formatTime(old[0]!.process.clock.wallNow());
+      await scheduler.advance(1_000);
+      deployment.isIdle = false;
+      const options = { restoreTo, abandonCluster: isKilled ? clusters[0] : undefined };
+      const added = [deployment.start(options), deployment.start(options)];
+      // The writes before the time must survive.
+      deployment.forgetAbandonment();
+      await expectWaiting(deployment, added, /RESTORE_TO. waits until cluster .* has stopped/);
+      for (const replica of old) deployment[isKilled ? "crash" : "stop"](replica);
+      await deployment.until("the old replicas are gone", () => deployment.running.length === 2);
+      const undone = [...acknowledged.keys()].filter((key) => !before.has(key));
+      for (const key of undone) acknowledged.delete(key);
+      await deployment.settle();
+      let found: unknown;
+      added[0]!.process.deliver(() => void added[0]!.engine!.get(undone[0]!).then((kv) => (found = kv !== undefined)));
+      await deployment.until("it has read", () => found !== undefined);
+      assert.equal(found, false, "a later write survived the restore");
+      // The option stays set, on old and new disks, and every later write is checked.
+      for (const keepsDisks of [true, false]) {
+        const disks = deployment.running.map(({ disk }) => (keepsDisks ? disk : undefined));
+        await deployment.scaleTo(0);
+        for (const disk of disks) deployment.start({ restoreTo, disk });
+        await deployment.settle();
+      }
+    }
+  },
+
+  "a restore whose cluster vanishes before its first base is not undone": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    const { scheduler, bucket, claims } = deployment;
+    await scheduler.advance(2_000);
+    const restoreTo = formatTime(deployment.leader.process.clock.wallNow());
+    await scheduler.advance(2_000);
+    await deployment.scaleTo(0);
+    deployment.markAbandoned(claims[0]!.clusterId);
+    bucket.maxObjectBytes = 400;
+    const restored = deployment.start({ restoreTo });
+    await deployment.settle();
+    deployment.crash(restored);
+    await scheduler.advance(100);
+    bucket.maxObjectBytes = Number.POSITIVE_INFINITY;
+    deployment.start({ restoreTo, abandonCluster: deployment.clusters[1] });
+    await deployment.settle();
+    const [, first, second] = deployment.claims.map(({ recovery }) => recovery?.revision);
+    assert.equal(second, first, "a later write survived the restore");
+  },
+
+  "a time that cannot be restored changes nothing": async (seed) => {
+    const deployment = await deploy(1, withBucket(seed));
+    await deployment.scaleTo(0);
+    const replica = deployment.start({ restoreTo: "2020-01-01T00:00:00Z" });
+    await expectWaiting(deployment, [replica], /cannot restore 2020.* its restorable revisions are/);
+    deployment.stop(replica);
+    deployment.start();
     await deployment.settle();
   },
 
@@ -390,7 +479,9 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await expectWaiting(
       deployment,
       added,
-      new RegExp(`abandonCluster: "${deployment.clusters[0]}". That loses any write after revision \\d+`),
+      new RegExp(
+        `abandonCluster: "${deployment.clusters[0]}" .D_ENGINE_ABANDON_CLUSTER.. That loses any write after revision \\d+`,
+      ),
     );
     await deployment.scheduler.advance(10_000);
     deployment.network.heal();

@@ -137,6 +137,24 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     ["engine/discovery/sealed-timelines.ts", "isSuperseded = false", "isSuperseded = true"],
   ],
   [
+    "a cluster that uploaded nothing supersedes the timeline before it",
+    "the timelines of abandoned clusters age out",
+    /wrong timelines/,
+    ["engine/discovery/sealed-timelines.ts", "recovery.revision > revision && ", ""],
+  ],
+  [
+    "a time is restored again after a later seal",
+    "replicas restore a time once",
+    /was lost|no progress/,
+    [DISCOVERY, "newest.number, this.#unsearched", "newest.number, newest.number"],
+  ],
+  [
+    "a restore that vanished is replaced by the newest state",
+    "a restore whose cluster vanishes",
+    /survived the restore/,
+    ["engine/discovery/predecessor-reader.ts", "toTimeMs = recovery?.restoredToMs;", ""],
+  ],
+  [
     "zones are ignored",
     "voters spread over zones",
     /not spread/,

@@ -2,9 +2,8 @@
 import assert from "node:assert/strict";
 import { NO_KEY_ID, ObjectCodec } from "../../src/backup/object-codec.ts";
 import { BackupReader } from "../../src/backup/restore/backup-reader.ts";
-import { checkNoLaterWrites } from "../../src/backup/restore/later-writes.ts";
+import { planCheckedRestore } from "../../src/backup/restore/later-writes.ts";
 import { replayPlan } from "../../src/backup/restore/replay.ts";
-import { planRestore } from "../../src/backup/restore/restore-plan.ts";
 import { verifyTimeline } from "../../src/backup/restore/verify.ts";
 import { readTimelines } from "../../src/backup/timeline.ts";
 import type { BackupTarget } from "../../src/client/backup-access.ts";
@@ -54,9 +53,7 @@ function readerOf({ bucket, random }: SimDeployment): BackupReader {
 
 async function restore(deployment: SimDeployment, target: BackupTarget): Promise<KvMachine> {
   const reader = readerOf(deployment);
-  const timelines = readTimelines(await reader.list());
-  const plan = planRestore("bucket", timelines, NO_KEY_ID, target);
-  await checkNoLaterWrites(reader, timelines, plan, target);
+  const plan = await planCheckedRestore(reader, await reader.list(), target);
   return (await replayPlan(reader, plan, target)).kv;
 }
 

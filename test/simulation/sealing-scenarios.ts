@@ -2,9 +2,8 @@
 import assert from "node:assert/strict";
 import { NO_KEY_ID, ObjectCodec } from "../../src/backup/object-codec.ts";
 import { BackupReader } from "../../src/backup/restore/backup-reader.ts";
-import { checkNoLaterWrites } from "../../src/backup/restore/later-writes.ts";
+import { planCheckedRestore } from "../../src/backup/restore/later-writes.ts";
 import { replayPlan } from "../../src/backup/restore/replay.ts";
-import { planRestore } from "../../src/backup/restore/restore-plan.ts";
 import { readTimelines } from "../../src/backup/timeline.ts";
 import { ChainChecker } from "../../src/backup/upload/chain-checker.ts";
 import type { BackupTarget } from "../../src/client/backup-access.ts";
@@ -94,9 +93,7 @@ async function restore({ bucket, random }: SimDeployment, target: BackupTarget):
   const codec = new ObjectCodec(undefined);
   const reader = new BackupReader({ bucket: bucket.open(), codec, clock: IMMEDIATE_CLOCK, random });
   try {
-    const timelines = readTimelines(await reader.list());
-    const plan = planRestore("bucket", timelines, codec.keyId, target);
-    await checkNoLaterWrites(reader, timelines, plan, target);
+    const plan = await planCheckedRestore(reader, await reader.list(), target);
     return (await replayPlan(reader, plan, target)).kv.revision;
   } catch (error) {
     if (EngineError.is(error, "NOT_FOUND")) return undefined;

@@ -121,8 +121,8 @@ const MUTANTS = [
     "a restore to a time",
     /older data/,
     LATER_WRITES,
-    "if (next === undefined) return;",
-    "return;",
+    "if (next === undefined) return plan;",
+    "return plan;",
   ],
   [
     "a restore rejects every time before a late base",

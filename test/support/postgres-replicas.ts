@@ -1,7 +1,7 @@
 /** Replicas in this process, whose peer connections can be cut. */
 import path from "node:path";
 import type { TestContext } from "node:test";
-import { Engine, type StoreSource, type EngineOptions } from "d-engine";
+import { Engine, type StoreSource } from "d-engine";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { PeerProxy } from "../chaos/pair/peer-proxy.ts";
@@ -20,7 +20,7 @@ export class Replicas {
   }
 
   /** Starts one with an empty disk. */
-  async open(url: StoreSource, options: Partial<EngineOptions> = {}): Promise<Engine> {
+  async open(url: StoreSource, options: Partial<Parameters<typeof Engine.open>[0]> = {}): Promise<Engine> {
     const [advertised, real] = (await freePorts(2)) as [number, number];
     const proxy = new PeerProxy((error) => this.logs.push(String(error)));
     this.#proxies.push(proxy);

@@ -2,34 +2,35 @@
  * A cluster can acknowledge writes before it takes its first base. By the names of the objects, the time of such a
  * write belongs to the previous timeline, which lacks it.
  */
-import type { BackupTarget } from "../../client/backup-access.ts";
+import type { BackupTarget, ListedObject } from "../../client/backup-access.ts";
 import { dateOf } from "../../host/clock.ts";
-import { hasSameData, type Timeline, type Upload } from "../timeline.ts";
+import { hasSameData, readTimelines, type Timeline, type Upload } from "../timeline.ts";
 import { backupNotFoundError, type BackupReader } from "./backup-reader.ts";
 import { replayPlan } from "./replay.ts";
-import { finishedUploads, type RestorePlan } from "./restore-plan.ts";
+import { finishedUploads, planRestore, type RestorePlan } from "./restore-plan.ts";
 
-/** Rejects with NOT_FOUND if a later timeline may have had writes by the target time, and otherwise as a replay does. */
-export async function checkNoLaterWrites(
+/** Plans from a listing. Rejects with NOT_FOUND if a later timeline may have had writes by the target time, and otherwise as a replay does. */
+export async function planCheckedRestore(
   reader: BackupReader,
-  timelines: readonly Timeline[],
-  plan: RestorePlan,
-  { toTimeMs, timeline: chosen }: BackupTarget,
-): Promise<void> {
+  objects: readonly ListedObject[],
+  target: BackupTarget,
+): Promise<RestorePlan> {
+  const [{ bucket, codec }, { toTimeMs, timeline: chosen }, timelines] = [reader.options, target, readTimelines(objects)];
+  const plan = planRestore(bucket.url, timelines, codec.keyId, target);
   const end = plan.chain.at(-1)!;
-  if (toTimeMs === undefined || chosen !== undefined || end.timeMs > toTimeMs) return;
+  if (toTimeMs === undefined || chosen !== undefined || end.timeMs > toTimeMs) return plan;
   const others = timelines.filter((timeline) => timeline !== plan.timeline);
   const next = findNextTimeline(others, end);
-  if (next === undefined) return;
-  const [base] = next.bases(reader.options.codec.keyId);
+  if (next === undefined) return plan;
+  const [base] = next.bases(codec.keyId);
   if (base !== undefined && base.timeMs > toTimeMs) {
-    if (hasSameData(base, end)) return;
+    if (hasSameData(base, end)) return plan;
     const { kv } = await replayPlan(reader, { timeline: next, chain: [base] }, {});
     const writtenAtMs = kv.lastWriteTimeAt(toTimeMs);
     const { firstWriteAtMs, lastWriteAtMs } = kv.unversioned;
     const hasRecordWrites = firstWriteAtMs > 0 && firstWriteAtMs <= toTimeMs && lastWriteAtMs > end.timeMs;
     // Timestamps begin later in an unrelated cluster, and once the history has been compacted.
-    if (!hasRecordWrites && (writtenAtMs === undefined ? kv.readableFrom <= 2 : writtenAtMs <= end.timeMs)) return;
+    if (!hasRecordWrites && (writtenAtMs === undefined ? kv.readableFrom <= 2 : writtenAtMs <= end.timeMs)) return plan;
   }
   const later = base === undefined ? "" : `restore to ${dateOf(base.timeMs).toISOString()} or later, or `;
   throw backupNotFoundError(

@@ -26,8 +26,8 @@ export function planRestore(url: string, timelines: readonly Timeline[], keyId: 
     keyIds.find((other) => findChain(timeline, other, target) !== undefined) ?? (keyIds.includes(keyId) ? undefined : keyIds[0]);
   if (needed === NO_KEY_ID) throw invalidArgument("encryptionKey", "this part of the backup is not encrypted; omit the key");
   if (needed !== undefined) {
-    const given = keyId === NO_KEY_ID ? "no key was given" : `the given key has ID ${keyId}`;
-    throw invalidArgument("encryptionKey", `wrong key: the backup is encrypted with the key with ID ${needed}, but ${given}`);
+    const problem = keyId === NO_KEY_ID ? "no key was given" : `wrong key with ID ${keyId}`;
+    throw invalidArgument("encryptionKey", `${problem}: the backup is encrypted with the key with ID ${needed}`);
   }
   const { toRevision, toTimeMs } = target;
   const goal =

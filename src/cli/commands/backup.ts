@@ -8,10 +8,8 @@ const backupList = defineCommand("backup list <url>", [OUTPUT_OPTION])
   .description("List the revisions and times that can be restored from the continuous backup at URL.")
   .runs(async (line, io) => {
     const url = line.positional("url");
-    const [{ withBackupReader }, { readTimelines }] = await Promise.all([
-      import("../../backup/read-backup.ts"),
-      import("../../backup/timeline.ts"),
-    ]);
+    const { withBackupReader } = await import("../../backup/read-backup.ts");
+    const { readTimelines } = await import("../../backup/timeline.ts");
     const timelines = readTimelines(await withBackupReader({ url }, { signal: io.signal }, (reader) => reader.list()));
     const ranges = timelines.flatMap((timeline) =>
       [...new Set(timeline.uploads.map(({ keyId }) => keyId))]
@@ -44,11 +42,9 @@ const backupVerify = defineCommand("backup verify <url>", [OUTPUT_OPTION])
   )
   .addOptions(BACKUP_LOCATION_OPTIONS)
   .runs(async (line, io) => {
-    const location = readBackupLocation(line.positional("url"), line);
-    const [{ withBackupReader }, { verifyTimeline }] = await Promise.all([
-      import("../../backup/read-backup.ts"),
-      import("../../backup/restore/verify.ts"),
-    ]);
+    const location = readBackupLocation(line.positional("url"), line, io);
+    const { withBackupReader } = await import("../../backup/read-backup.ts");
+    const { verifyTimeline } = await import("../../backup/restore/verify.ts");
     const result = await withProgressBar("verifying", io, (onProgress) =>
       withBackupReader(location, { signal: io.signal, onProgress }, (reader) => verifyTimeline(reader, line.text("timeline"))),
     );

@@ -148,7 +148,8 @@ async function restoreUrl(
   const [time, toRevision, dryRun] = [line.text("to-time"), line.number("to-revision"), line.flag("dry-run")];
   if (time !== undefined && toRevision !== undefined) throw usageError("--to-time cannot be combined with --to-revision");
   const toTime = time === undefined ? undefined : new Date(parsePastTime(time, "--to-time", Date.now()));
-  const options = { ...target, from: readBackupLocation(url, line), toRevision, toTime, timeline: line.text("timeline"), dryRun };
+  const from = readBackupLocation(url, line, io);
+  const options = { ...target, from, toRevision, toTime, timeline: line.text("timeline"), dryRun };
   const { Engine } = await import("../../index.ts");
   const restored = await withProgressBar("restoring", io, (onProgress) => Engine.restore({ ...options, onProgress }));
   const { source, keys, revision } = restored;
@@ -158,7 +159,8 @@ async function restoreUrl(
     ["objects", `the base at revision ${source.baseRevision} and ${source.increments} increments, ${formatSize(source.bytes)}`],
   ]);
   const outcome = `${dryRun ? "would restore" : "restored"} ${keys} keys at revision ${revision} to ${target.dataDir}\n`;
-  return { json: { dataDir: target.dataDir, dryRun, ...restored }, text: plan + outcome };
+  const next = `with discovery, no directory is needed: deploy with D_ENGINE_RESTORE_TO=${toTime?.toISOString() ?? "TIME"}, and stop the old replicas\n`;
+  return { json: { dataDir: target.dataDir, dryRun, ...restored }, text: plan + outcome + next };
 }
 
 export const snapshotCommands: readonly CliCommand[] = [save, status, restore];

@@ -300,6 +300,7 @@ const EFFECTS: Readonly<
   ],
   "if-quorum-lost": [["--if-quorum-lost", "recover"], ({ engine }) => engine.ifQuorumLost, "recover"],
   "abandon-cluster": [["--abandon-cluster", "0123456789abcdef"], ({ engine }) => engine.abandonCluster, "0123456789abcdef"],
+  "restore-to": [["--restore-to", "2026-03-01T14:02:00Z"], ({ engine }) => engine.restoreTo, "2026-03-01T14:02:00Z"],
   zone: [["--listen-peer-urls", "http://127.0.0.1:2", "--zone", "a"], ({ engine }) => engine.peer?.zone, "a"],
   learner: [["--learner"], ({ engine }) => engine.role, "learner"],
   "if-wiped": [["--if-wiped", "replace"], ({ engine }) => engine.ifWiped, "replace"],

@@ -68,14 +68,16 @@ export interface DiscoveryHost extends WaitReporterHost, Pick<PredecessorReaderO
 /** Resolves once the replica is ready. Rejects like Engine.open, and with ABORTED, UNSUPPORTED or the error of a misconfigured bucket. */
 export async function discoverCluster(host: DiscoveryHost): Promise<Replica> {
   const discovery = new ClusterDiscovery(host);
-  return await discovery.run().catch((error: unknown) => {
-    throw discovery.waits.explain(error);
-  });
+  const running = discovery.run().finally(() => discovery.waits.close());
+  return await running.catch((error: unknown) => Promise.reject(discovery.waits.explain(error) as Error));
 }
+
+const abandonOption = (clusterId: string): string => `abandonCluster: "${clusterId}" (D_ENGINE_ABANDON_CLUSTER)`;
 
 interface AwaitedCluster {
   readonly nonce: string;
   readonly watch: LeaderWatch;
+  readonly isAbandoned: boolean;
   /** When to ask its members for their leader, and when one last had one. */
   askAt: number;
   reachedAt: number;
@@ -97,6 +99,9 @@ class ClusterDiscovery {
   #inherited: string | undefined;
   /** Whether `abandonCluster` was used to replace a lost ledger. The cluster itself may be intact. */
   #hasReplacedLedger = false;
+  /** The time of `restoreTo` until a claim shows that it has been restored, and the first generation not yet searched for that. */
+  #restoreToMs: number | undefined;
+  #unsearched = 1;
   #waiting: AwaitedCluster | undefined;
   #repairedAt = Number.NEGATIVE_INFINITY;
   /** The bucket's epoch when the newest generation was last read, and when this process first saw it. */
@@ -105,6 +110,7 @@ class ClusterDiscovery {
 
   constructor(host: DiscoveryHost) {
     this.#host = host;
+    this.#restoreToMs = host.discovery.restoreToMs;
     this.waits = new WaitReporter(host, describeBootstrap(host.discovery, host.disk.path));
     this.#directory = new ReplicaDirectory(host.disk, host.random);
     this.#store = host.ledger && new StoreVerifier({ ...host, bucket: host.ledger.bucket });
@@ -157,8 +163,10 @@ class ClusterDiscovery {
     const newest = await this.#access(this.#readNewest(ledger));
     const number = newest?.number ?? 0;
     if (identity?.superseded !== undefined && newest !== undefined) return this.#setAside(ledger, newest, identity);
+    const find = (clusterId: string): Promise<number | undefined> =>
+      remote(ledger.find((claim) => claim.clusterId === clusterId, number));
     const recorded = this.#readRecordedCluster(identity);
-    if (recorded !== undefined && recorded !== newest?.clusterId && (await remote(ledger.find(recorded, number))) === undefined)
+    if (recorded !== undefined && recorded !== newest?.clusterId && (await find(recorded)) === undefined)
       return this.#handleMissingCluster(ledger, newest, identity, recorded);
     this.#store!.meet(newest);
     const isResumed = identity !== undefined && identity.clusterId === newest?.clusterId && newest.sealedIndex === undefined;
@@ -174,10 +182,11 @@ class ClusterDiscovery {
     // Another process may have run on this very directory meanwhile.
     if (run !== undefined && run.nonce !== this.#directory.readRun(run).nonce) return;
     if (!isLatest) return this.#supersede(identity!, "which has been restarted since");
+    if (this.#restoreToMs !== undefined) await this.#awaitRestore(ledger, newest, phase);
     const isVacant = phase === "vacant";
     if (phase === "fenced" && (identity === undefined || identity.phase === "joining" || isPrepared(identity)))
       throw new Wait(
-        `cluster ${newest!.clusterId} has been fenced; its successor waits for the copies of survivors and for old locks to expire`,
+        `cluster ${newest!.clusterId} has been fenced; its successor waits 5 seconds, or 30 with automatic recovery, for the copies of survivors and for old locks to expire`,
       );
     if (identity === undefined) return isVacant ? this.#prepare(ledger, newest) : this.#open(newest, identity);
     if (identity.phase === "joining")
@@ -190,7 +199,8 @@ class ClusterDiscovery {
       return this.#archive(identity);
     }
     if (isPrepared(identity)) {
-      if (!isVacant || identity.generation !== number + 1) return this.#directory.discard(identity);
+      const isWanted = isVacant && identity.recovery?.restoredToMs === this.#restoreToMs;
+      if (!isWanted || identity.generation !== number + 1) return this.#directory.discard(identity);
       const mayHaveForgotten = newest?.sealedIndex !== undefined && newest.sealedEpoch !== this.#epoch;
       if (mayHaveForgotten && this.#host.clock.now() < this.#epochSeenAt + DISCOVERY_FAILOVER_WAIT_MS)
         throw new Wait(`${ledger.url} has failed over since the last seal, and may have forgotten a cluster that is running`);
@@ -199,10 +209,23 @@ class ClusterDiscovery {
         await remote(ledger.addHeartbeat(clusterId, { number: 1, term: 0, isLeased: true }));
       return this.#claim(ledger, number + 1, { clusterId, revision: preparedRevision(identity), recovery });
     }
-    const older = await remote(ledger.find(identity.clusterId, number));
+    const older = await find(identity.clusterId);
     if (older === undefined) return this.#adopt(ledger, newest, identity, phase);
     if (await remote(ledger.has(older, "seal"))) return this.#directory.discard(identity);
     return this.#archive(identity);
+  }
+
+  /** Joining the cluster would leave the restore to whichever start follows its next stop, perhaps weeks later. */
+  async #awaitRestore(ledger: Ledger, newest: Generation | undefined, phase: ClusterPhase): Promise<void> {
+    const option = "restoreTo (D_ENGINE_RESTORE_TO)";
+    if (newest === undefined) throw new Wait(`${ledger.url} has no cluster to restore. Check the URL, or remove ${option}`);
+    const isRestore = ({ recovery }: GenerationClaim): boolean => recovery?.restoredToMs === this.#restoreToMs;
+    if (await remote(ledger.find(isRestore, newest.number, this.#unsearched))) this.#restoreToMs = undefined;
+    this.#unsearched = newest.number;
+    if (this.#restoreToMs === undefined || phase === "fenced" || phase === "vacant") return;
+    throw new Wait(
+      `${option} waits until cluster ${newest.clusterId} has stopped. Stop its replicas. If they were killed, also set ${abandonOption(newest.clusterId)}, which takes 40 seconds`,
+    );
   }
 
   #supersede(identity: Identity, evidence: string): Promise<void> {
@@ -218,7 +241,7 @@ class ClusterDiscovery {
       if (this.#waiting!.watch.evidenceAt === Number.NEGATIVE_INFINITY) {
         // The backup has more than an outdated copy.
         const recover = this.#host.backup === undefined ? "run `d-engine recover --from-survivor` on this directory, and " : "";
-        const advice = `. If its other replicas are gone for good, ${recover}start this one once with abandonCluster: "${clusterId}"`;
+        const advice = `. If its other replicas are gone for good, ${recover}start this one once with ${abandonOption(clusterId)}`;
         throw new Wait(
           `${identity.superseded}. Looking for the leader of cluster ${clusterId}${phase === "vanished" ? advice : ""}`,
         );
@@ -246,8 +269,8 @@ class ClusterDiscovery {
     if (clusterId !== this.#host.discovery.abandonCluster) {
       const remedy =
         newest === undefined
-          ? `If its contents are lost for good, start one replica once with abandonCluster: "${clusterId}"`
-          : `To give up this directory's data and join cluster ${newest.clusterId}, set abandonCluster: "${clusterId}"`;
+          ? `If its contents are lost for good, start one replica once with ${abandonOption(clusterId)}`
+          : `To give up this directory's data and join cluster ${newest.clusterId}, set ${abandonOption(clusterId)}`;
       throw new Wait(
         `the data directory was used with a bucket that recorded cluster ${clusterId}, but ${ledger.url} has no record of it. Check that this is the right bucket, and that it is mounted. ${remedy}`,
       );
@@ -275,7 +298,13 @@ class ClusterDiscovery {
       const mayFence = (isLeased: boolean): boolean =>
         !isDialOnly(this.#host.node) && (isAbandoned || (isLeased && discovery.recoversAutomatically));
       const watch = new LeaderWatch({ ledger, clusterId, clock, mayFence, log });
-      this.#waiting = { nonce, watch, reachedAt: Number.NEGATIVE_INFINITY, askAt: clock.now() + DISCOVERY_POLL_MS_MAX };
+      this.#waiting = {
+        nonce,
+        watch,
+        isAbandoned,
+        reachedAt: Number.NEGATIVE_INFINITY,
+        askAt: clock.now() + DISCOVERY_POLL_MS_MAX,
+      };
     }
     const waiting = this.#waiting;
     if (asksAtOnce || clock.now() >= waiting.askAt) {
@@ -318,13 +347,13 @@ class ClusterDiscovery {
     const { clusterId, sealedIndex } = newest;
     const isWatched = this.#waiting?.nonce === newest.nonce;
     assert(sealedIndex !== undefined || isWatched, "an unsealed cluster is watched before it is replaced");
-    const sealed =
-      sealedIndex === undefined ? undefined : (known ?? (await remote(predecessor.readSealed(clusterId, sealedIndex))));
-    if (sealed === undefined && sealedIndex !== undefined && clusterId !== discovery.abandonCluster) {
+    const continuesSeal = sealedIndex !== undefined && this.#restoreToMs === undefined;
+    const sealed = continuesSeal ? (known ?? (await remote(predecessor.readSealed(clusterId, sealedIndex)))) : undefined;
+    if (sealed === undefined && continuesSeal && clusterId !== discovery.abandonCluster) {
       const problem = backup === undefined ? "this replica has no backup settings" : `${backup.bucket.url} lacks its last writes`;
       const loss = await remote(predecessor.describeLoss(newest));
       throw new Wait(
-        `cluster ${clusterId} was sealed, but ${problem}. Fix that, start a replica with the data directory of its last member, or set abandonCluster: "${clusterId}", which loses ${loss}`,
+        `cluster ${clusterId} was sealed, but ${problem}. Fix that, start a replica with the data directory of its last member, or set ${abandonOption(clusterId)}, which loses ${loss}`,
       );
     }
     if (
@@ -333,7 +362,7 @@ class ClusterDiscovery {
       (await remote(predecessor.isCopyPending(newest)))
     )
       throw new Wait(`a survivor of cluster ${clusterId} is uploading the most recent copy`);
-    const state = sealed ?? (await remote(predecessor.readAbandoned(newest)));
+    const state = sealed ?? (await remote(predecessor.readAbandoned(newest, this.#restoreToMs)));
     const message = state.recovery === undefined ? "continuing from the sealed backup" : describeRecovery(state.recovery);
     const fields = { cluster: clusterId, revision: state.kv.revision };
     this.#host.log({ level: state.recovery === undefined ? "info" : "error", message, fields }, state.recovery && message);
@@ -380,7 +409,7 @@ class ClusterDiscovery {
     const message =
       clusterId === ""
         ? "the data directory was created for a `bootstrap` list, and its cluster has not formed yet: start it without `discovery` first"
-        : `the data directory belongs to cluster ${clusterId}, but ${ledger.url} belongs to cluster ${newest!.clusterId}: empty the directory to join that cluster, or stop its replicas and set abandonCluster: "${newest!.clusterId}" to replace it`;
+        : `the data directory belongs to cluster ${clusterId}, but ${ledger.url} belongs to cluster ${newest!.clusterId}. To replace that cluster with this directory, as after a restore, stop its replicas and set ${abandonOption(newest!.clusterId)}. To restore a time without a directory, set restoreTo (D_ENGINE_RESTORE_TO) on empty replicas. To give up this directory's data and join, empty it`;
     throw new EngineError("INCOMPATIBLE", message, { resource: "cluster", found: clusterId, supported: newest?.clusterId ?? "" });
   }
 
@@ -499,9 +528,9 @@ class ClusterDiscovery {
   }
 
   #inspect({ status }: Replica, generation: Generation | undefined, join: readonly string[]): WaitingNode {
-    const { watch, reachedAt = Number.NEGATIVE_INFINITY, vanished } = this.#waiting ?? {};
+    const { watch, reachedAt = Number.NEGATIVE_INFINITY, vanished, isAbandoned } = this.#waiting ?? {};
     const leaderAt = watch?.evidenceAt ?? Number.NEGATIVE_INFINITY;
-    const cluster = generation && { clusterId: generation.clusterId, leaderAt, reachedAt, advice: vanished?.advice };
+    const cluster = generation && { clusterId: generation.clusterId, leaderAt, reachedAt, advice: vanished?.advice, isAbandoned };
     return { status, join, cluster };
   }
 
@@ -569,7 +598,7 @@ class ClusterDiscovery {
   async #describeVanished(ledger: Ledger, generation: Generation): Promise<string> {
     const { clusterId } = generation;
     const loss = await (await this.#loadPredecessor(ledger)).describeLoss(generation);
-    return `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. If its replicas are gone for good, start one with abandonCluster: "${clusterId}". That loses ${loss}`;
+    return `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. If its replicas are gone for good, start one with ${abandonOption(clusterId)}. That loses ${loss}`;
   }
 
   async #loadPredecessor(ledger: Ledger): Promise<PredecessorReader> {

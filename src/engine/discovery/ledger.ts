@@ -140,9 +140,9 @@ export class Ledger {
     return nonce.slice(0, 8) + crc32(encodeJson({ location })).toString(16).padStart(8, "0");
   }
 
-  /** Returns the generation of a cluster, searching backward from `newest`, or undefined if it has none. */
-  async find(clusterId: string, newest: number): Promise<number | undefined> {
-    for (let number = newest; number > 0; number--) if ((await this.readClaim(number)).clusterId === clusterId) return number;
+  /** Returns the newest generation whose claim matches, or undefined if there is none. */
+  async find(matches: (claim: GenerationClaim) => boolean, newest: number, oldest = 1): Promise<number | undefined> {
+    for (let number = newest; number >= oldest; number--) if (matches(await this.readClaim(number))) return number;
     return undefined;
   }
 
@@ -296,10 +296,11 @@ function nameOf(number: number, kind: "claim" | "seal"): string {
 }
 
 function parseRecovery(value: unknown): Recovery | undefined {
-  const { lostCluster, source, revision, lastWriteAtMs, recoveredAtMs } = parsedFields(value);
+  const { lostCluster, source, revision, lastWriteAtMs, recoveredAtMs, restoredToMs } = parsedFields(value);
   if (!isMemberId(lostCluster) || !isCount(revision) || !isWallMs(recoveredAtMs)) return undefined;
   if (source !== "backup" && source !== "replica" && source !== "none") return undefined;
-  return { lostCluster, source, revision, lastWriteAtMs: isWallMs(lastWriteAtMs) ? lastWriteAtMs : undefined, recoveredAtMs };
+  const [written, restored] = [lastWriteAtMs, restoredToMs].map((time) => (isWallMs(time) ? time : undefined));
+  return { lostCluster, source, revision, lastWriteAtMs: written, recoveredAtMs, restoredToMs: restored };
 }
 
 /** It sorts after the generations, so a recursive deletion removes the claim that vouches for it first. */

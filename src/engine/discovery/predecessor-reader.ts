@@ -18,13 +18,15 @@ import type { Recovery } from "../../protocol/ledger-messages.ts";
 import type { Generation, Ledger } from "./ledger.ts";
 import type { StartingState } from "./replica-directory.ts";
 import { findOfferedBase } from "./surviving-copy.ts";
+import { planCheckedRestore } from "../../backup/restore/later-writes.ts";
+import type { BackupTarget } from "../../client/backup-access.ts";
 
 export interface PredecessorReaderOptions extends Pick<BackupReaderOptions, "clock" | "random" | "signal"> {
   readonly ledger: Ledger;
   readonly backup: { readonly bucket: Bucket; readonly encryptionKey: string | undefined } | undefined;
 }
 
-interface Copy {
+interface Copy extends BackupTarget {
   readonly plan: RestorePlan;
   readonly source: "backup" | "replica";
   /** The time of its last write, or 0. */
@@ -65,14 +67,14 @@ export class PredecessorReader {
     return { ...toStartingState(state, 0), sealedMs };
   }
 
-  /** Returns what is left of an unsealed cluster, at a revision above any that it can have reached. */
-  async readAbandoned(generation: Generation): Promise<StartingState> {
+  /** Returns what is left of an unsealed cluster, or the state at a time, at a revision above any that it can have reached. */
+  async readAbandoned(generation: Generation, toTimeMs?: number): Promise<StartingState> {
     const { random, clock } = this.#options;
-    const copy = await this.#findCopy(generation);
+    const copy = await this.#findCopy(generation, toTimeMs);
     const state =
       copy === undefined
         ? { kv: createMachine(random).kv, featureLevel: FEATURE_LEVEL }
-        : await replayPlan(this.#reader!, copy.plan, {});
+        : await replayPlan(this.#reader!, copy.plan, copy);
     const margin = RECOVERY_REVISION_BUMP;
     const minRevision = revisionAtTime(clock.wallNow());
     const request = { cluster: `after ${generation.clusterId}`, member: randomId(random), margin, minRevision, isDryRun: false };
@@ -84,6 +86,7 @@ export class PredecessorReader {
       revision: state.kv.revision,
       lastWriteAtMs: copy?.timeMs || undefined,
       recoveredAtMs: Math.floor(clock.wallNow()),
+      restoredToMs: toTimeMs,
     };
     const bumpRevision = Math.max(reserved, generation.revision + margin) - state.kv.revision;
     return { ...toStartingState(state, bumpRevision), isReserved: true, recovery };
@@ -104,12 +107,17 @@ export class PredecessorReader {
     return `any write after revision ${revision} (${dateOf(timeMs).toISOString()}), where the backup ends`;
   }
 
-  /** Returns the most recent state in the backup. A cluster that vanished before it had uploaded a base still has that of its predecessor. */
-  async #findCopy({ number: newest }: Generation): Promise<Copy | undefined> {
+  /** Returns the state at a time, or the most recent. A cluster that vanished before its first base still has the state that it started from. */
+  async #findCopy({ number: newest }: Generation, toTimeMs?: number): Promise<Copy | undefined> {
     const { ledger } = this.#options;
     for (let number = newest; number > 0 && this.#reader !== undefined; number--) {
-      const { clusterId } = await ledger.readClaim(number);
+      if (toTimeMs !== undefined) {
+        const plan = await planCheckedRestore(this.#reader, await this.#reader.list(), { toTimeMs });
+        return { plan, source: "backup", timeMs: toTimeMs, toTimeMs };
+      }
+      const { clusterId, recovery } = await ledger.readClaim(number);
       const timeline = await this.#findTimeline(clusterId);
+      toTimeMs = recovery?.restoredToMs;
       if (timeline === undefined) continue;
       const { bucket, codec } = this.#reader.options;
       for (const offer of await ledger.readCopyOffers(clusterId)) {

@@ -21,7 +21,7 @@ import { pruneSealedTimelines } from "./sealed-timelines.ts";
 import type { StoreVerifier } from "./store-verifier.ts";
 import { assert } from "../../core/assert.ts";
 
-/** How often the leader looks for expired timelines of sealed clusters, at two requests for each that is retained. */
+/** How often the leader looks for expired timelines of earlier clusters, at three requests for each that is retained. */
 const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
 /** How long a successor waits for its first base before it serves. A larger base takes longer, but has been started by then. */
 const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
@@ -238,7 +238,7 @@ export class Replica implements Departure {
       const { number } = this.#agent!.generation;
       await this.#warnOnFailure("check or update the discovery bucket", this.#check(ledger, number));
       // Deleting can take long, and must not delay the next check.
-      void this.#warnOnFailure("delete the timelines of sealed clusters", this.#pruneIfDue(ledger, number));
+      void this.#warnOnFailure("delete the timelines of earlier clusters", this.#pruneIfDue(ledger, number));
     }
   }
 
@@ -258,7 +258,7 @@ export class Replica implements Departure {
     this.#pruneAt = this.#clock.now() + DISCOVERY_PRUNE_INTERVAL_MS;
     const horizonMs = this.#clock.wallNow() - backup.retentionMs;
     const timelines = await pruneSealedTimelines(ledger, backup.bucket, { current, horizonMs });
-    if (timelines > 0) this.#internals.status.log("info", "deleted expired timelines of sealed clusters", { timelines });
+    if (timelines > 0) this.#internals.status.log("info", "deleted expired timelines of earlier clusters", { timelines });
   }
 
   async #check(ledger: Ledger, number: number): Promise<void> {

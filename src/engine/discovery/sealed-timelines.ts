@@ -1,4 +1,4 @@
-/** Applies the backup's retention period to the timelines that scaling to zero leaves behind. */
+/** Applies the backup's retention period to the timelines that scaling to zero, recoveries and restores leave behind. */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { isPartName } from "../../backup/timeline.ts";
 import type { Ledger } from "./ledger.ts";
@@ -7,9 +7,9 @@ import type { Ledger } from "./ledger.ts";
 const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
 
 /**
- * Deletes the timelines of the sealed generations that precede the last one sealed by `horizonMs`. That one
- * stays: its seal proves that it is complete, and it has the state at the horizon. Timelines are deleted
- * oldest first, so the search for them ends at one that is gone. Resolves with their number, and
+ * Deletes the timelines of the generations that precede the last one to end by `horizonMs`. That one stays: its seal
+ * or its successor proves that it is restorable, and it has the state at the horizon. Timelines are deleted
+ * oldest first, so the search for them ends at a sealed one that is gone. Resolves with their number, and
  * rejects as the buckets do.
  */
 export async function pruneSealedTimelines(
@@ -19,14 +19,16 @@ export async function pruneSealedTimelines(
 ): Promise<number> {
   const expired: string[] = [];
   for (let number = current - 1, isSuperseded = false; number > 0; number--) {
-    if (!(await ledger.has(number, "seal"))) continue;
-    if (!isSuperseded) {
-      isSuperseded = (await ledger.readSeal(number)).timeMs <= horizonMs;
-      continue;
+    const [isSealed, { clusterId, revision }] = await Promise.all([ledger.has(number, "seal"), ledger.readClaim(number)]);
+    if (isSuperseded) {
+      if ((await listSome(bucket, clusterId)).length > 0) expired.unshift(clusterId);
+      else if (isSealed) break;
+    } else if (isSealed) isSuperseded = (await ledger.readSeal(number)).timeMs <= horizonMs;
+    else {
+      // A cluster that vanished before it uploaded anything was recovered from its predecessor's timeline.
+      const { recovery } = await ledger.readClaim(number + 1);
+      isSuperseded = recovery !== undefined && recovery.revision > revision && recovery.recoveredAtMs <= horizonMs;
     }
-    const { clusterId } = await ledger.readClaim(number);
-    if ((await listSome(bucket, clusterId)).length === 0) break;
-    expired.unshift(clusterId);
   }
   for (const clusterId of expired) {
     for (let isDone = false; !isDone;) {

@@ -19,6 +19,8 @@ import { Wait } from "./wait.ts";
 
 /** After this long, a starting replica warns of what keeps it waiting. The next look at the ledger comes within the promised ten seconds. */
 const DISCOVERY_PATIENCE_MS = 7_000;
+/** After this long, it warns even if no cause has lasted. */
+const DISCOVERY_SILENCE_MS_MAX = 10_000;
 /** How long a cause must have lasted by then. A slow start passes through the same states, but only briefly. */
 const DISCOVERY_CAUSE_MS_MIN = 1_500;
 /** How often a starting replica examines its node's status, which costs no I/O. */
@@ -42,6 +44,8 @@ export interface ClusterEvidence {
   readonly reachedAt: number;
   /** What an operator can do, once the cluster has vanished. */
   readonly advice: string | undefined;
+  /** Whether this replica will replace it. */
+  readonly isAbandoned: boolean | undefined;
 }
 
 /** A node that is not ready yet. */
@@ -68,6 +72,7 @@ export class WaitReporter {
   readonly #startedAt: number;
   readonly #bootstrapAdvice: string;
   readonly #causes = new Map<string, { since: number; loggedAt: number; warnedAt: number }>();
+  readonly #silence: Timer;
   #last: Cause | undefined;
   #rejection = { problem: "", at: Number.NEGATIVE_INFINITY };
 
@@ -75,6 +80,15 @@ export class WaitReporter {
     this.#host = host;
     this.#startedAt = host.clock.now();
     this.#bootstrapAdvice = bootstrapAdvice;
+    this.#silence = host.clock.setTimer(DISCOVERY_SILENCE_MS_MAX, () => {
+      const message = `still starting after ${DISCOVERY_SILENCE_MS_MAX / 1_000} seconds, which a busy CPU, a slow store or much data can cause`;
+      const reason = this.#last?.reason ?? "reading the store and opening the node";
+      host.log({ level: "warn", message, fields: { reason } }, `${message}. Last step: ${reason}`);
+    });
+  }
+
+  close(): void {
+    this.#silence.cancel();
   }
 
   /** Call this repeatedly for as long as the cause lasts. */
@@ -89,6 +103,7 @@ export class WaitReporter {
     const lastAt = isOverdue ? "warnedAt" : "loggedAt";
     if ((isRoutine === true && !isOverdue) || now < times[lastAt] + DISCOVERY_LOG_INTERVAL_MS) return;
     times[lastAt] = now;
+    if (isOverdue) this.#silence.cancel();
     const message = "waiting for a cluster";
     this.#host.log({ level: "warn", message, fields: { reason } }, isOverdue ? `${message}: ${reason}` : undefined);
   }
@@ -189,6 +204,8 @@ export class WaitReporter {
     if (!hasJoined && problems.length === 0)
       return { reason: `${name} has not admitted this replica yet`, patienceMs: LEADER_SILENCE_MS, isRoutine: true };
     const hasLeader = this.#hasLeader(cluster);
+    const abandoning = `${name} is to be abandoned (D_ENGINE_ABANDON_CLUSTER), but must first show no leader for ${LEADER_SILENCE_MS / 1_000} seconds, so this start takes about 40`;
+    if (cluster.isAbandoned === true && !hasLeader) return { reason: abandoning };
     const reason = hasLeader
       ? `${name} is running with a quorum, so nothing may replace it, but this replica has no connection to its leader${details}. ${advice}`
       : `${name} has no reachable leader${details}; watching it for ${LEADER_SILENCE_MS / 1_000} seconds. ${advice}`;

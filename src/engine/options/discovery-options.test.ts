@@ -62,6 +62,11 @@ test("invalid discovery options are rejected by name, without showing a password
     [{ peer: { ...replica.peer, listen: false }, role: "voter" }, /is a learner/],
     [{ peer: { ...replica.peer, listen: false }, discovery: undefined }, /requires `discovery` or `join`/],
     [{ abandonCluster: "yes" }, /abandonCluster/],
+    [{ restoreTo: "2020-03-01T14:02:00Z" }, /restoreTo: requires `discovery` and `backup`/],
+    ...["10 minutes ago", "2020-03-01", "2020-03-01T14:02:00", new Date(0), 5].map(
+      (restoreTo) => [{ restoreTo, backup: { url: "s3://bucket" } }, /restoreTo.*with its zone/] as const,
+    ),
+    [{ restoreTo: "2999-03-01T14:02:00+01:00", backup: { url: "s3://bucket" } }, /restoreTo.*in the future/],
     [{ ifQuorumLost: true }, /ifQuorumLost.*"wait" or "recover"/],
     [{ ifQuorumLost: "recover" }, /ifQuorumLost.*requires `discovery` and `backup`/],
   ] as const)

@@ -12,6 +12,8 @@ import type { DefinedOptions } from "../../client/option-rules.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { isPostgresUrl } from "../../postgres/connection.ts";
 import type { StoreSource } from "../../client/backup-access.ts";
+import { createNodeClock } from "../../host/node-clock.ts";
+import { parsePastTime } from "../../host/time-text.ts";
 
 /** How many of its machine's addresses a replica advertises per IP family. The list must fit in the name of a file. */
 const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;
@@ -24,6 +26,7 @@ export interface ResolvedDiscovery {
   readonly dnsAddress: string | undefined;
   readonly defaultName: string;
   readonly abandonCluster: string | undefined;
+  readonly restoreToMs: number | undefined;
   /** Whether `ifQuorumLost` is "recover". */
   readonly recoversAutomatically: boolean;
   /** Whether the engine stays open when its cluster ends (discovery/rejoining-port.ts), and whether that has happened. */
@@ -40,7 +43,7 @@ export function resolveDiscovery(
   options: ReplicaOptions,
   platform: HostingPlatform | undefined,
 ): { readonly options: ReplicaOptions; readonly discovery: ResolvedDiscovery | undefined } {
-  const { discovery: url, abandonCluster, ifQuorumLost = "wait", signal, peer = {} } = options;
+  const { discovery: url, abandonCluster, restoreTo, ifQuorumLost = "wait", signal, peer = {} } = options;
   if (abandonCluster !== undefined && (url === undefined || !isMemberId(abandonCluster)))
     throw invalidArgument("abandonCluster", "requires `discovery`, and must be a cluster ID of 16 hexadecimal digits");
   if (ifQuorumLost !== "wait" && ifQuorumLost !== "recover")
@@ -48,6 +51,9 @@ export function resolveDiscovery(
   const recoversAutomatically = ifQuorumLost === "recover";
   if (recoversAutomatically && (url === undefined || options.backup === undefined))
     throw invalidArgument("ifQuorumLost", '"recover" requires `discovery` and `backup`, because it restores from the bucket');
+  // The time identifies the restore, so it must be the same on every replica and at every start.
+  if (restoreTo !== undefined && !(url && options.backup && /^\d{4}-.*:\d\d.*(?:z|[+-]\d\d:?\d\d)$/i.test(restoreTo)))
+    throw invalidArgument("restoreTo", 'requires `discovery` and `backup`, and a time with its zone: "2026-03-01T14:02:00Z"');
   if (url === undefined) return { options, discovery: undefined };
   checkCombination(options);
   const onlyDials = platform?.network === "dial-only" && peer.advertise === undefined;
@@ -70,6 +76,7 @@ export function resolveDiscovery(
       ...parseDiscoveryUrl(url, address.port),
       defaultName,
       abandonCluster,
+      restoreToMs: restoreTo === undefined ? undefined : parsePastTime(restoreTo, "restoreTo", createNodeClock().wallNow()),
       recoversAutomatically,
       rejoins: recoversAutomatically || listen === false,
       signal,

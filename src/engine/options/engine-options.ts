@@ -168,6 +168,11 @@ export interface EngineOptions {
    */
   readonly abandonCluster?: string | undefined;
   /**
+   * With `discovery` and `backup`, a time with its zone, such as "2026-03-01T14:02:00Z". The replica waits until the current cluster
+   * has stopped, and then starts one from the backup as it was at that time. Each time is restored only once.
+   */
+  readonly restoreTo?: string | undefined;
+  /**
    * With `discovery` and `backup`, what happens when the cluster has had no leader for 30 seconds, as after the loss of
    * its only replica. "wait", the default, never loses an acknowledged write, and may need an operator. "recover" starts a
    * new cluster from the most recent copy on a replica or in the backup, and loses later writes. Survivors rejoin it, and

@@ -129,6 +129,7 @@ const OPTIONS: OptionRules<EngineOptions> = {
   join: checkedLater,
   discovery: checkedLater,
   abandonCluster: checkedLater,
+  restoreTo: checkedLater,
   ifQuorumLost: checkedLater,
   signal: checkSignal,
   role: choiceOf("voter", "learner"),

@@ -76,6 +76,7 @@ export type RaftNodeOptions = Omit<
   | "buildStep"
   | "discovery"
   | "abandonCluster"
+  | "restoreTo"
   | "ifQuorumLost"
   | "signal"
 > & {

@@ -86,6 +86,7 @@ test("Engine.open and serve derive the same options from every variable", async 
   const discovery = {
     D_ENGINE_DISCOVERY: "s3://bucket/app",
     D_ENGINE_ABANDON_CLUSTER: "0123456789abcdef",
+    D_ENGINE_RESTORE_TO: "2026-03-01T14:02:00Z",
     D_ENGINE_ZONE: "a",
     D_ENGINE_IF_QUORUM_LOST: "recover",
   };

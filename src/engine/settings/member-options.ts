@@ -18,6 +18,7 @@ export function parseMemberOptions(
     bootstrapToken: settings.text("initial-cluster-token") || undefined,
     discovery: settings.text("discovery"),
     abandonCluster: settings.text("abandon-cluster"),
+    restoreTo: settings.text("restore-to"),
     ifQuorumLost: settings.text("if-quorum-lost") === "recover" ? "recover" : undefined,
     role: settings.flag("learner") ? "learner" : undefined,
     ifWiped: settings.text("if-wiped") === "replace" ? "replace" : undefined,

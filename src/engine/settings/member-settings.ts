@@ -45,6 +45,7 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     "ID",
     "With discovery, replace this cluster if it has vanished, and lose the writes that the backup lacks",
   ),
+  text("restore-to", "TIME", "With discovery, restore the backup to this ISO 8601 time, once, after the cluster has stopped"),
   text("zone", "NAME", "Availability zone of this member. Voters are spread over the zones"),
   choice(
     "initial-cluster-state",

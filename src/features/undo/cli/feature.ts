@@ -67,7 +67,7 @@ const revert = defineCommand("revert", CLIENT_OPTIONS)
     const to = line.text("to");
     if (to === undefined) throw usageError('specify --to, for example --to "10 minutes ago"');
     const source = line.text("from");
-    const backup = source !== undefined && isBackupUrl(source) ? readBackupLocation(source, line) : undefined;
+    const backup = source !== undefined && isBackupUrl(source) ? readBackupLocation(source, line, io) : undefined;
     for (const name of backup === undefined ? BACKUP_LOCATION_OPTIONS.map((option) => option.name()) : [])
       if (line.text(name) !== undefined) throw usageError(`--${name} requires the URL of a continuous backup in --from`);
     return withKeys(line, io, async (client, signal) => {
