@@ -18,7 +18,7 @@ CREATE TABLE IF NOT EXISTS d_engine_outbox (
   outbox text NOT NULL,
   position bigint GENERATED ALWAYS AS IDENTITY,
   queue text NOT NULL,
-  lane text NOT NULL,
+  lane text NOT NULL CHECK (lane <> ''),
   held_in text NOT NULL DEFAULT '',
   job bytea NOT NULL,
   added_at timestamptz NOT NULL DEFAULT clock_timestamp(),
