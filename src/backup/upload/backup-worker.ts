@@ -18,6 +18,7 @@ import type { Uploader } from "./uploader.ts";
 import { createBufferCollector } from "../../host/buffer-collector.ts";
 import { openBucket, type BucketAddress } from "../buckets/open-bucket.ts";
 import { openForwardedBucket, type ForwardedBucket } from "./forwarded-bucket.ts";
+import { closeParentPort } from "../../host/node-runtime.ts";
 
 export interface BackupWorkerStart extends Omit<UploadTarget, "bucket"> {
   readonly address: BucketAddress | ForwardedBucket;
@@ -57,7 +58,7 @@ function run(parent: MessagePort, { version, nodePort, address, encryptionKey, p
     port.onMessages((messages) => {
       collectGarbage?.();
       for (const message of messages) {
-        if (message.kind === "closed") parent.close();
+        if (message.kind === "closed") closeParentPort(parent);
         if (message.kind === "closed") calls?.close(() => new EngineError("CLOSED", "engine is closed", {}));
         else if (message.kind === "openFailed") throw fromWire(message.error);
         else if (message.kind !== "opened") calls?.receive(message);
