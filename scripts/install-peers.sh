@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the third-party programs that the interop tests run against, into .peers/.
+# Installs the third-party programs and the earlier release that the interop tests run against, into .peers/.
 #
 #   scripts/install-peers.sh [PEER...]    default: every peer
 #
@@ -14,6 +14,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 root=$PWD
 cache=$root/.peers
 peer_sources=$root/test/interop/peers
+rc1_commit=6c2f6a70b1a383afcc1d7c00e65daa08853bbac0
 
 # The peers are never debugged or profiled, and they compile faster without DWARF and inlining.
 export GOFLAGS="${GOFLAGS-} -modcacherw -trimpath '-gcflags=all=-dwarf=false -l' -ldflags=-w" GOGC=400
@@ -53,6 +54,7 @@ chromium    apt-get
 proxies     apt-get
 monitoring  apt-get
 spin        apt-get
+rc.1        git
 "
 
 # A recipe runs in its peer's empty directory and calls this with NAME=VALUE pairs.
@@ -130,6 +132,17 @@ install_outbox() {
   printf 'model Order {\n  id Int @id\n  @@map("orders")\n}\n' >>schema.prisma
   CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=$(type -P true) node_modules/.bin/prisma generate --schema schema.prisma
   provide "OUTBOX_LIBRARIES=$PWD" "OUTBOX_NODE=$PWD/conda/bin/node"
+}
+
+# d-engine 1.0.0-rc.1, from this repository's history. Its optional peer dependencies resolve to the repository's own.
+install_rc.1() {
+  mkdir checkout
+  git -C "$root" archive "$rc1_commit" | tar --extract --directory checkout
+  node checkout/scripts/run.mjs build
+  npm prune --prefix checkout --omit=dev --ignore-scripts --no-audit --no-fund
+  mv checkout/{package.json,dist,node_modules} .
+  rm -rf checkout
+  provide "D_ENGINE_PREVIOUS_DIST=$PWD/dist"
 }
 
 install_tinyproxy() {
@@ -309,6 +322,10 @@ install() {
   if [[ -f $directory/env && -f $directory/stamp && $(<"$directory/stamp") == "$stamp" ]]; then return 0; fi
   if ! command -v "$needs" >/dev/null; then
     echo "peer $peer: skipped, because $needs is not installed"
+    return 0
+  fi
+  if [[ $peer == rc.1 ]] && ! git cat-file -e "$rc1_commit" 2>/dev/null; then
+    echo "peer $peer: skipped, because this clone lacks its commit; if it is shallow, run git fetch --unshallow"
     return 0
   fi
   rm -rf "$directory"

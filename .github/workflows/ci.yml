@@ -58,6 +58,9 @@ jobs:
         tests: ["--tier simulation", "--tier interop", "--nodes"]
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The upgrade tests build an earlier release from the history.
+          fetch-depth: 0
       - uses: actions/setup-node@v5
         with:
           node-version: 20
