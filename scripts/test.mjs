@@ -73,7 +73,8 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
   const program =
     file.members === undefined ? [file.compiled] : ["scripts/test-group.mjs", ...file.members.map(({ source }) => source)];
   const reporters = (verbose ? [REPORTER, "spec"] : [REPORTER]).flatMap(toStdout);
-  const child = spawn(process.execPath, [...reporters, ...pattern, ...program], {
+  const { maxFileMinutes, v8Flags = [] } = TIERS[file.tier];
+  const child = spawn(process.execPath, [...v8Flags, ...reporters, ...pattern, ...program], {
     cwd: root,
     detached: process.platform !== "win32",
     stdio: ["ignore", "pipe", "pipe"],
@@ -152,7 +153,6 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
     else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
   });
 
-  const { maxFileMinutes } = TIERS[file.tier];
   const timeout = setTimeout(
     () => {
       result.isOutOfTime = deadlineMs < startedMs + maxFileMinutes * 60_000;

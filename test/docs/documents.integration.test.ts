@@ -1,6 +1,10 @@
-/** Runs the code of the guides and reference pages. The README's code runs in the quick tier, and the outbox's needs PostgreSQL. */
+/** Compiles and runs the code of the guides and reference pages. The README's code runs in the quick tier, and the outbox's needs PostgreSQL. */
 import { test } from "node:test";
-import { DOCUMENTS, extractBlocks, runBlocks } from "./documents.ts";
+import { DOCUMENTS, assertCompiles, extractBlocks, runBlocks } from "./documents.ts";
+
+test("every TypeScript block in the documentation compiles", () => {
+  assertCompiles(DOCUMENTS.flatMap(extractBlocks));
+});
 
 for (const document of DOCUMENTS.filter((name) => name !== "README.md" && name !== "docs/guides/outbox.md")) {
   const blocks = extractBlocks(document).filter(({ isRunnable }) => isRunnable);

@@ -1,4 +1,4 @@
-/** Tests that the documentation's code compiles, its links resolve, and every error code has a heading. */
+/** Tests that the documentation's code can be run, its links resolve, and every error code has a heading. */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync, readdirSync } from "node:fs";
 import path from "node:path";
@@ -6,7 +6,7 @@ import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
 import { MEMBER_SETTINGS } from "../../src/engine/settings/member-settings.ts";
 import { variableName } from "../../src/engine/settings/setting.ts";
-import { DOCUMENTS, USER_PAGES, assertCompiles, extractBlocks } from "./documents.ts";
+import { DOCUMENTS, USER_PAGES, extractBlocks } from "./documents.ts";
 import { ROOT, readText } from "../support/paths.ts";
 
 const blocks = DOCUMENTS.flatMap(extractBlocks);
@@ -18,10 +18,6 @@ test("each guide has code, and these tests run all of its blocks", () => {
     assert.ok(runnable.length > 0, `${guide} has no code`);
     assert.equal(fences.length, 2 * runnable.length, `${guide} has a block that does not run`);
   }
-});
-
-test("every TypeScript block in the documentation compiles", () => {
-  assertCompiles(blocks);
 });
 
 /** Returns a page without its comments and its generated tables. */

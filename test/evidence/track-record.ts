@@ -603,7 +603,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Channels and sessions",
     bug: "Some subscriptions of a remote client that had many restarted forever instead of receiving messages.",
-    file: "src/features/channels/node/channel-hub.test.ts",
+    file: "src/features/channels/node/channel-hub.integration.test.ts",
     test: "a remote client with as many subscriptions as it may have still receives their messages",
   },
   {
