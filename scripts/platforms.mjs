@@ -19,7 +19,7 @@ const USAGE = `usage: npm test -- --platforms [PLATFORM...] [--quick] [WORD...] 
 `;
 
 /** Selects the README's example, a failover, sharing, the CLI, and the layer that calls the operating system. */
-const CORE_TESTS = [
+export const CORE_TESTS = [
   "test/docs/walkthrough",
   "test/integration/smoke",
   "test/integration/sharing-smoke",
@@ -29,7 +29,7 @@ const CORE_TESTS = [
 ];
 
 /** These also depend on the operating system, but start too many processes and threads for QEMU, which is 15 times slower. */
-const PROCESS_TESTS = [
+export const PROCESS_TESTS = [
   "test/integration/shar",
   "src/cli/child-command",
   "src/cli/commands/snapshot-save.integration",

@@ -26,7 +26,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
   soak [ARGUMENTS]      three replicas in 512 MiB each, under load and killed every three minutes: --minutes N
-  evidence [ARGUMENTS]  the correctness campaign, which writes docs/evidence.md: --only PARTS, --minutes N
+  evidence [ARGUMENTS]  the correctness campaign, which writes docs/evidence.md: --profile full, --only PARTS, --minutes N
   bench [ARGUMENTS]     the benchmark (--quick, --json FILE, ...), or one of:
       rpc [N] [S]         the gRPC layer compared with grpc-js and node:http2: N rounds of S seconds
       etcd                the server compared with a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE

@@ -9,7 +9,7 @@ import { sumCounts, type Counts, type Outcome } from "./results.ts";
 /** Only guards against a hang. */
 const SEED_MS_MAX = 120_000;
 const PROGRAM_MS_MAX = 150 * 60_000;
-const MUTANT_TEST = /mutant|simulation detects|interleavings expose|Spin finds a violation/;
+const MUTANT_TEST = /mutant|^rejected: |simulation detects|interleavings expose|Spin finds a violation/;
 const FAILURE_CHARACTERS_MAX = 400;
 
 export interface BatchOptions {
@@ -18,12 +18,14 @@ export interface BatchOptions {
 }
 
 type Environment = Readonly<Record<string, string | number>>;
+/** See scripts/tiers.mjs. */
+type TestFile = Readonly<Record<"source" | "tier", string>>;
 /** See scripts/test-reporter.mjs. */
 type TestEvent = Readonly<Record<"kind" | "name" | "text" | "reason", string>>;
 
 const importScript = (name: string): Promise<unknown> => import(pathToFileURL(repoPath(`scripts/${name}.mjs`)).href);
 const { testFiles, peerEnvironment } = (await importScript("tiers")) as {
-  testFiles: (words: readonly string[]) => readonly object[];
+  testFiles: (words: readonly string[]) => readonly TestFile[];
   peerEnvironment: () => Environment;
 };
 const { runFile } = (await importScript("test")) as {
@@ -32,6 +34,16 @@ const { runFile } = (await importScript("test")) as {
     options: object,
   ) => Promise<{ isOutOfTime: boolean; failures: readonly { what: string; error: string }[] }>;
 };
+
+/** Listed once, because many parts look their files up. */
+export const TEST_FILES: readonly TestFile[] = testFiles([]);
+
+const { CORE_TESTS, PROCESS_TESTS } = (await importScript("platforms")) as Record<"CORE_TESTS" | "PROCESS_TESTS", string[]>;
+/** The files that `npm test -- --platforms` and `--nodes` can run. */
+export const PLATFORM_TESTS: readonly string[] = TEST_FILES.filter(
+  ({ source, tier }) =>
+    tier === "quick" || (tier === "integration" && [...CORE_TESTS, ...PROCESS_TESTS].some((word) => source.includes(word))),
+).map(({ source }) => source);
 
 /** Returns the first line, without this machine's paths. */
 const summarize = (text: string): string =>
@@ -52,7 +64,7 @@ export async function runTests(
   { file, environment, passed, controls }: TestBatch,
   options: BatchOptions,
 ): Promise<Outcome | undefined> {
-  const files = testFiles([file]);
+  const files = TEST_FILES.filter(({ source }) => source.includes(file));
   if (files.length !== 1) throw new Error(`${files.length} test files match ${file}`);
   const reports: Partial<Outcome>[] = [];
   const skipped: string[] = [];
@@ -123,8 +135,8 @@ export async function runTestCommand(
   return { counts: { [label]: Number(passed) }, faults: {}, failures, skipped: [] };
 }
 
-export async function runSoak(options: BatchOptions): Promise<Outcome | undefined> {
-  const { json, stderr, problem } = await runProgram([compiledPath("test/chaos/soak/main.ts")], options);
+export async function runSoak(minutes: number, options: BatchOptions): Promise<Outcome | undefined> {
+  const { json, stderr, problem } = await runProgram([compiledPath("test/chaos/soak/main.ts"), `--minutes=${minutes}`], options);
   if (json !== undefined) return { ...(JSON.parse(json) as SoakResult), skipped: [] };
   return unfinished(
     problem === undefined ? [] : [summarize(/^(?:\w*Error|npm run soak):.*/m.exec(stderr)?.[0] ?? `the soak ${problem}`)],

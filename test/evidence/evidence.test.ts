@@ -1,9 +1,12 @@
 import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
 import { test } from "node:test";
-import { readText } from "../support/paths.ts";
+import { readText, repoPath } from "../support/paths.ts";
+import { TEST_FILES } from "./batches.ts";
 import { describeStatus, renderPage } from "./page.ts";
+import { findSources, identifyCode } from "./part-sources.ts";
 import { PARTS } from "./parts.ts";
-import { addRow, pendingSpans, type Results, type Row } from "./results.ts";
+import { addRow, addRun, compareRuns, pendingSpans, type Results, type Row, type Run } from "./results.ts";
 import { renderSoakCharts } from "./soak-charts.ts";
 import { TRACK_RECORD } from "./track-record.ts";
 
@@ -22,6 +25,32 @@ const row = (from: number, count: number, fields: Partial<Row> = {}): Row => ({
   ...fields,
 });
 
+const run = (rows: readonly Row[], fields: Partial<Run> = {}): Run => ({
+  profile: "full",
+  version: "1",
+  code: "now",
+  isOlder: false,
+  size: PART.size,
+  units: PART.units,
+  firstSeed: 100,
+  rows,
+  ...fields,
+});
+const pageOf = (parts: Results["parts"]): string => renderPage({ version: "2", commit: "head", parts });
+
+const TREE = new Map([
+  ["package-lock.json", ""],
+  ["src/raft.ts", 'import { log } from "./log.ts";\nimport type { Command } from "./cli.ts";'],
+  ["src/log.ts", ""],
+  ["src/log.test.ts", ""],
+  ["src/cli.ts", ""],
+  ["test/simulated.test.ts", 'import { raft } from "../src/raft.ts";\nreadText(`test/models/${name}`);'],
+  ["test/models/pair.pml", ""],
+  ["test/real.test.ts", 'start(new URL("replica.js", import.meta.url));'],
+  ["test/replica.ts", 'import { Engine } from "d-engine";'],
+  ["bench/main.ts", ""],
+]);
+
 test("the page shows exactly the recorded results", () => {
   const expected = renderPage(JSON.parse(readText("docs/evidence.json")) as Results);
   assert.ok(readText("docs/evidence.md") === expected, "docs/evidence.md is out of date: run npm run evidence -- --minutes 0");
@@ -35,14 +64,19 @@ test("every regression test in the track record exists", () => {
 });
 
 test("the version of each third-party suite can be determined", () => {
-  for (const version of PARTS.flatMap((part) => part.versions?.() ?? [])) assert.match(version, / \d+\.\d+/);
+  for (const version of PARTS.full.flatMap((part) => part.versions?.() ?? [])) assert.match(version, / \d+\.\d+/);
 });
 
 test("the soak's page and charts show its samples", () => {
   const p99Ms = { job: 1, lock: 2, limit: 3, broadcast: 4 };
   const samples = [100, 100, 200, 300].map((mib, at) => ({ minute: at + 1, memory: [mib], disk: [5], p99Ms, kills: at % 2 }));
-  const page = renderPage({ version: "1", source: "a", parts: { soak: { firstSeed: 1, rows: [row(0, 1, { samples })] } } });
-  assert.match(page, /charts\/soak-memory\.svg[^]*median memory of replica 1 \| 1\.50 /);
+  const page = pageOf({
+    soak: [
+      run([row(0, 1, { samples: samples.slice(2) })], { profile: "short" }),
+      run([row(0, 1, { samples })], { isOlder: true }),
+    ],
+  });
+  assert.match(page, /older\*\* run of 4 minutes[^]*charts\/soak-memory\.svg[^]*median memory of replica 1 \| 1\.50 /);
   const { memory, latency } = renderSoakCharts(samples);
   assert.match(memory, /^<svg [^]*aria-label="line"[^]*<path d="M[\d.,]+(L[\d.,]+){3}"/);
   assert.equal(latency.match(/<circle/g)?.length, 8);
@@ -54,8 +88,8 @@ test("a resumed campaign runs exactly the missing units", () => {
     { from: 5, count: 4 },
     { from: 9, count: 1 },
   ]);
-  assert.equal(describeStatus(PART, [row(2, 3)]), "**Incomplete**: 3 of 10 seeds");
-  assert.equal(describeStatus(PART, []), "**Not run**");
+  assert.equal(describeStatus(run([row(2, 3)])), "**Incomplete**: 3 of 10 seeds");
+  assert.equal(describeStatus(run([])), "**Not run**");
 });
 
 test("batches merge in any order, but not across commits or machines", () => {
@@ -65,18 +99,69 @@ test("batches merge in any order, but not across commits or machines", () => {
 
 test("a skipped batch does not count, and runs again", () => {
   const rows = [row(0, 9), row(9, 1, { skipped: ["no peer"] })].reduce(addRow, []);
-  assert.equal(describeStatus(PART, rows), "**Incomplete**: 9 of 10 seeds; **tests skipped: 1**");
+  assert.equal(describeStatus(run(rows)), "**Incomplete**: 9 of 10 seeds; **tests skipped: 1**");
   assert.deepEqual(pendingSpans(rows, PART), [{ from: 9, count: 1 }]);
-  assert.equal(describeStatus(PART, addRow(rows, row(9, 1))), "Complete: 10 of 10 seeds");
+  assert.equal(describeStatus(run(addRow(rows, row(9, 1)))), "Complete: 10 of 10 seeds");
 });
 
 test("a failure is retried only on request, and stays on the page afterwards", () => {
   const failed = [row(0, 6), row(6, 4, { failures: ["a write was lost"] })].reduce(addRow, []);
-  assert.match(describeStatus(PART, failed), /failures: 1/);
+  assert.match(describeStatus(run(failed)), /failures: 1/);
   assert.deepEqual(pendingSpans(failed, PART), []);
   assert.deepEqual(pendingSpans(failed, { ...PART, retries: true }), [{ from: 6, count: 4 }]);
   const rows = addRow(failed, row(6, 4));
   assert.deepEqual(pendingSpans(rows, { ...PART, retries: true }), []);
-  const page = renderPage({ version: "1", source: "a", parts: { simulator: { firstSeed: 100, rows } } });
+  const page = pageOf({ simulator: [run(rows)] });
   assert.match(page, /failures before a retry: 1\*\* \| passed: 10 \|[^]*a write was lost.*\n.*--from 106 --seeds 4/);
+});
+
+test("a part depends on what its tests import, start and read, and on all shipped code if they use the package", () => {
+  const simulated = ["package-lock.json", "src/log.ts", "src/raft.ts", "test/models/pair.pml", "test/simulated.test.ts"];
+  assert.deepEqual(findSources(["test/simulated.test.ts"], TREE), simulated);
+  const real = ["package-lock.json", "src/cli.ts", "src/log.ts", "src/raft.ts", "test/real.test.ts", "test/replica.ts"];
+  assert.deepEqual(findSources(["test/real.test.ts"], TREE), real);
+});
+
+test("only a change of a part's sources or of its command makes its results older", () => {
+  const roots = ["test/simulated.test.ts"];
+  const runs = [run([row(0, 10)], { code: identifyCode(roots, "command", TREE) })];
+  const isOlderAfter = (file: string, command = "command"): boolean => {
+    const code = identifyCode(roots, command, new Map(TREE).set(file, `${TREE.get(file)} `));
+    return compareRuns(runs, { short: "other", full: code })[0]!.isOlder;
+  };
+  for (const file of ["src/log.ts", "package-lock.json", "test/models/new.pml"]) assert.ok(isOlderAfter(file), file);
+  for (const file of ["src/cli.ts", "src/log.test.ts", "test/real.test.ts", "bench/main.ts"])
+    assert.ok(!isOlderAfter(file), file);
+  assert.ok(isOlderAfter("bench/main.ts", "a longer command"));
+});
+
+test("an older run stays until a run of at least its profile is complete", () => {
+  const short = run([row(0, 10)], { profile: "short", code: "yesterday", isOlder: true });
+  const full = run([row(0, 10)], { code: "last release", isOlder: true });
+  const begun = addRun([short, full], run([row(0, 4)], { profile: "short" }));
+  assert.deepEqual(begun.slice(1), [short, full]);
+  const complete = run([row(0, 10)], { profile: "short" });
+  assert.deepEqual(addRun(begun, complete), [complete, full]);
+  assert.deepEqual(addRun([complete, full], run([row(0, 10)])), [run([row(0, 10)]), complete]);
+});
+
+test("the page gives the commit and the size of each result, and counts no older one", () => {
+  const older = run([row(0, 3_000, { commit: "old" })], { size: 3_000, isOlder: true });
+  const page = pageOf({ simulator: [run([row(0, 10)], { profile: "short", version: "2" }), older], mutants: [older] });
+  assert.match(page, /seeds\) \| `a`\. Complete: 10 of 10 seeds \| passed: 10 \| 1, `old`\. Complete: 3,000 of 3,000 seeds \|/);
+  assert.match(page, /mutants\) \| \*\*Not run\*\* \| {2}\| 1, `old`/);
+  assert.match(page, /\*\*Older:\*\* 1, commit `old`.*passed: 3,000/);
+});
+
+test("every part names files that exist, and each word of its command selects one test file", () => {
+  for (const { name, roots, size, command } of PARTS.full) {
+    if (size > 0) assert.ok(roots.length > 0 && roots.every((root) => existsSync(repoPath(root))), name);
+    const words = /--tier \w+ ([^|]*)/.exec(command({ from: 0, count: size, seed: 0 }))?.[1]!.match(/\S+\.\S+/g) ?? [];
+    for (const word of words) assert.equal(TEST_FILES.filter(({ source }) => source.includes(word)).length, 1, word);
+  }
+});
+
+test("by its estimates, the short profile leaves a fifth of two hours on two cores", () => {
+  const seconds = PARTS.short.reduce((sum, { shortSeconds, runsAlone }) => sum + shortSeconds / (runsAlone === true ? 1 : 2), 0);
+  assert.ok(seconds <= 0.8 * 7_200, `${seconds} s`);
 });

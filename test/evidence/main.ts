@@ -5,11 +5,13 @@ import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "
 import { availableParallelism, constants, cpus, type } from "node:os";
 import path from "node:path";
 import { parseArgs } from "node:util";
+import { VERSION } from "../../src/version.ts";
 import { repoPath, ROOT } from "../support/paths.ts";
-import { git, identifyShippedCode } from "../support/shipped-code.ts";
-import { describeStatus, renderPage } from "./page.ts";
-import { PARTS, type Part } from "./parts.ts";
-import { addRow, isClean, pendingSpans, type PartResults, type Results } from "./results.ts";
+import { git } from "../support/shipped-code.ts";
+import { describeStatus, findChartedSoak, renderPage } from "./page.ts";
+import { readSourceTree, type SourceTree } from "./part-sources.ts";
+import { identifyPart, PARTS, type Part } from "./parts.ts";
+import { addRow, addRun, compareRuns, isClean, pendingSpans, SIZE_PROFILES, type Results, type Run } from "./results.ts";
 import { renderSoakCharts } from "./soak-charts.ts";
 
 /** The test runner has this many port ranges. */
@@ -18,18 +20,19 @@ const JOBS_MAX = 8;
 const USAGE = `usage: npm run evidence -- [OPTIONS]
 
 Continues the campaign that is recorded in docs/evidence.json, and writes docs/evidence.md.
-All its results are from one version of the shipped code.
+It runs what is missing, and starts a part over if the code that it runs has changed.
 
+  --profile NAME       short (the default) takes under two hours on two cores, and full about a day
   --only PART[=N],...  runs only these parts, in this order, each up to a total of N units
-  --minutes M          stops after this time; 0 only rewrites the page
+  --minutes M          stops after this time; unfinished batches are lost, and 0 only rewrites the page
   --jobs N             concurrent batches (default: one per core, at most ${JOBS_MAX})
   --retry              repeats the batches that failed; the page still lists their failures
-  --reset              discards the selected parts' results, or all if the shipped code has changed
+  --reset              discards the selected parts' results for this code and profile
   --output DIRECTORY   keeps its files there instead of in docs
   --no-install         uses only the peers that are already installed
 
-Parts:
-${PARTS.map(({ name, size, units }) => `  ${name.padEnd(21)}${units}: ${size}`).join("\n")}
+Parts, with their short and full sizes:
+${PARTS.short.map(({ name, size, units }, at) => `  ${name.padEnd(21)}${size} ${units}; ${PARTS.full[at]!.size} ${PARTS.full[at]!.units}`).join("\n")}
 
 Exits with status 1 if a selected part has failed or skipped tests, and 2 if an option is invalid.
 `;
@@ -43,17 +46,30 @@ function parseNumber(text: string, name: string, min: number, max: number): numb
 function parseOptions() {
   const [text, flag] = [{ type: "string" }, { type: "boolean", default: false }] as const;
   const { values } = parseArgs({
-    options: { only: text, minutes: text, jobs: text, output: text, retry: flag, reset: flag, "no-install": flag, help: flag },
+    options: {
+      profile: text,
+      only: text,
+      minutes: text,
+      jobs: text,
+      output: text,
+      retry: flag,
+      reset: flag,
+      "no-install": flag,
+      help: flag,
+    },
   });
+  const profile = SIZE_PROFILES.find((each) => each === (values.profile ?? "short"));
+  if (profile === undefined) throw new RangeError(`--profile must be short or full, got "${values.profile}"`);
   const sizes = new Map<Part, number>();
-  for (const item of values.only?.split(",") ?? PARTS.map(({ name }) => name)) {
+  for (const item of values.only?.split(",") ?? PARTS[profile].map(({ name }) => name)) {
     const [name, size] = item.split("=");
-    const part = PARTS.find((each) => each.name === name);
+    const part = PARTS[profile].find((each) => each.name === name);
     if (part === undefined) throw new RangeError(`--only: there is no part "${name}"`);
     sizes.set(part, size === undefined ? part.size : parseNumber(size, `the size of ${name}`, 1, part.size));
   }
   return {
     ...values,
+    profile,
     sizes,
     output: values.output ?? repoPath("docs"),
     jobs:
@@ -63,20 +79,16 @@ function parseOptions() {
   };
 }
 
-/** Everything but the campaign's own output. */
-const SOURCES = ["--", ".", ":!docs/evidence.*", ":!docs/charts"];
-
-/** Throws a RangeError if new results would mix with those of other code. */
-function load({ output, reset, deadlineMs }: ReturnType<typeof parseOptions>): Results {
-  const file = path.join(output, "evidence.json");
-  const recorded = existsSync(file) ? (JSON.parse(readFileSync(file, "utf8")) as Results) : undefined;
-  const { version, source } = identifyShippedCode();
-  if (recorded?.source === source || (recorded !== undefined && deadlineMs === 0 && !reset)) return recorded;
-  if (recorded !== undefined && !reset)
-    throw new RangeError(
-      "the shipped code has changed. Add the bugs that the campaign found to track-record.ts, and use --reset",
-    );
-  return { version, source, parts: {} };
+/** Returns the recorded runs, compared with the working tree. */
+function load(directory: string, tree: SourceTree): Record<string, readonly Run[]> {
+  const file = path.join(directory, "evidence.json");
+  const recorded = existsSync(file) ? (JSON.parse(readFileSync(file, "utf8")) as Results).parts : {};
+  return Object.fromEntries(
+    PARTS.short.map((part, at) => {
+      const codes = { short: identifyPart(part, tree), full: identifyPart(PARTS.full[at]!, tree) };
+      return [part.name, compareRuns(recorded[part.name] ?? [], codes)];
+    }),
+  );
 }
 
 function save(directory: string, results: Results): void {
@@ -85,25 +97,31 @@ function save(directory: string, results: Results): void {
   writeFileSync(`${file}.tmp`, `${JSON.stringify(results, undefined, 2)}\n`);
   renameSync(`${file}.tmp`, file);
   writeFileSync(path.join(directory, "evidence.md"), renderPage(results));
-  const samples = results.parts["soak"]?.rows.at(-1)?.samples;
+  const samples = findChartedSoak(results.parts["soak"] ?? [])?.samples;
   for (const [name, svg] of Object.entries(samples === undefined ? {} : renderSoakCharts(samples)))
     writeFileSync(path.join(directory, "charts", `soak-${name}.svg`), svg);
 }
 
-async function run(options: ReturnType<typeof parseOptions>, campaign: Results): Promise<number> {
-  const { sizes, output, deadlineMs } = options;
-  const results: Record<string, PartResults> = { ...campaign.parts };
-  const queue = [...sizes].flatMap(([part, size]) => {
-    if (options.reset || results[part.name] === undefined) results[part.name] = { firstSeed: randomInt(1e9, 2e9), rows: [] };
-    return pendingSpans(results[part.name]!.rows, { size, batchSize: part.batchSize ?? 1, retries: options.retry }).map(
-      (span) => ({ part, span }),
-    );
-  });
-  save(output, { ...campaign, parts: results });
-
+async function run(options: ReturnType<typeof parseOptions>): Promise<number> {
+  const { profile, sizes, output, deadlineMs } = options;
   const head = git("rev-parse", "--short=10", "HEAD");
-  const commit = git("status", "--porcelain", ...SOURCES) === "" ? head : `${head} with uncommitted changes`;
-  const changes = git("diff", head, ...SOURCES);
+  const isCommitted = git("status", "--porcelain", "--", ".", ":!docs/evidence.*", ":!docs/charts") === "";
+  const commit = isCommitted ? head : `${head} with uncommitted changes`;
+  const tree = readSourceTree();
+  const parts = load(output, tree);
+  const runs = new Map<Part, Run>();
+  const queue = [...sizes].flatMap(([part, limit]) => {
+    const { name, size, units, batchSize = 1 } = part;
+    const isResumed = (each: Run): boolean => !each.isOlder && each.profile === profile;
+    if (options.reset) parts[name] = parts[name]!.filter((each) => !isResumed(each));
+    const [code, firstSeed] = [identifyPart(part, tree), randomInt(1e9, 2e9)];
+    const fresh = { profile, version: VERSION, code, isOlder: false, size, units, firstSeed, rows: [] };
+    runs.set(part, parts[name]!.find(isResumed) ?? fresh);
+    return pendingSpans(runs.get(part)!.rows, { size: limit, batchSize, retries: options.retry }).map((span) => ({ part, span }));
+  });
+  const results = { version: VERSION, commit, parts };
+  save(output, results);
+
   const machine = `${type()} on ${availableParallelism()} cores (${cpus()[0]?.model.trim()}), Node.js ${process.versions.node}`;
   const peers = new Set(queue.flatMap(({ part }) => part.peers ?? []));
   // A peer that cannot be installed shows up as skipped tests.
@@ -116,45 +134,43 @@ async function run(options: ReturnType<typeof parseOptions>, campaign: Results):
       const next = queue.findIndex(({ part }) => !exclusive.has(part) && (isAlone || part.runsAlone !== true));
       if (next === -1) return;
       const { part, span } = queue.splice(next, 1)[0]!;
-      const { firstSeed } = results[part.name]!;
+      const { firstSeed, code } = runs.get(part)!;
       const startedMs = performance.now();
       if (part.isSerial === true) exclusive.add(part);
       const outcome = await part.run({ ...span, seed: firstSeed + span.from }, { slot, deadlineMs });
       exclusive.delete(part);
       if (outcome === undefined) return;
-      if (git("diff", head, ...SOURCES) !== changes)
-        throw new Error("the sources changed during the campaign; run it again to resume");
+      if (identifyPart(part, readSourceTree()) !== code)
+        throw new Error(`the code of ${part.name} changed while it ran; run the command again to resume`);
       const seconds = Math.round((performance.now() - startedMs) / 1_000);
       const environment = [machine, ...(part.versions?.() ?? [])].join(", ");
       const date = new Date().toISOString().slice(0, 10);
-      const rows = addRow(results[part.name]!.rows, { ...span, commit, date, environment, seconds, ...outcome });
-      results[part.name] = { firstSeed, rows };
-      save(output, { ...campaign, parts: results });
-      process.stdout.write(`${part.name} (${seconds} s): ${describeStatus(part, rows).replaceAll("*", "")}\n`);
+      const rows = addRow(runs.get(part)!.rows, { ...span, commit, date, environment, seconds, ...outcome });
+      const updated = { ...runs.get(part)!, rows };
+      runs.set(part, updated);
+      parts[part.name] = addRun(parts[part.name]!, updated);
+      save(output, results);
+      process.stdout.write(`${part.name} (${seconds} s): ${describeStatus(updated).replaceAll("*", "")}\n`);
     }
   };
   await Promise.all(Array.from({ length: options.jobs }, (_, slot) => drain(slot, false)));
   await drain(0, true);
 
   process.stdout.write(`\nWrote ${path.join(output, "evidence.md")}\n`);
-  for (const part of PARTS)
-    process.stdout.write(
-      `  ${part.name.padEnd(15)}${describeStatus(part, results[part.name]?.rows ?? []).replaceAll("*", "")}\n`,
-    );
-  const rows = [...sizes.keys()].flatMap(({ name }) => results[name]!.rows);
+  for (const [{ name }, each] of runs) process.stdout.write(`  ${name.padEnd(15)}${describeStatus(each).replaceAll("*", "")}\n`);
+  const rows = [...runs.values()].flatMap((each) => each.rows);
   return rows.every((row) => row.isSuperseded === true || isClean(row)) ? 0 : 1;
 }
 
 async function main(): Promise<number> {
-  let options, campaign;
+  let options;
   try {
     options = parseOptions();
-    if (!options.help) campaign = load(options);
   } catch (error) {
     process.stderr.write(`${(error as Error).message}\n\n${USAGE}`);
     return 2;
   }
-  if (campaign !== undefined) return run(options, campaign);
+  if (!options.help) return run(options);
   process.stdout.write(USAGE);
   return 0;
 }

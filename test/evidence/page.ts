@@ -1,7 +1,7 @@
 /** Renders docs/evidence.md from the recorded results. */
 import { measureGrowth, type Sample } from "../chaos/soak/soak-checks.ts";
 import { PARTS, type Part } from "./parts.ts";
-import { sumCounts, type Counts, type PartResults, type Results, type Row } from "./results.ts";
+import { countDone, sumCounts, type Counts, type Results, type Row, type Run } from "./results.ts";
 import { SOAK_CHARTS } from "./soak-charts.ts";
 import { AREAS, TRACK_RECORD } from "./track-record.ts";
 
@@ -17,10 +17,10 @@ function table(header: readonly string[], rows: readonly (readonly string[])[]):
   return [header, header.map(() => "---"), ...rows].map((cells) => `| ${cells.join(" | ")} |`).join("\n");
 }
 
-export function describeStatus({ size, units }: Pick<Part, "size" | "units">, all: readonly Row[]): string {
+export function describeStatus({ size, units, rows: all }: Pick<Run, "size" | "units" | "rows">): string {
   if (all.length === 0) return "**Not run**";
   const rows = current(all);
-  const done = rows.reduce((sum, { count, skipped }) => sum + (skipped.length === 0 ? count : 0), 0);
+  const done = countDone(rows);
   const failures = rows.flatMap((row) => row.failures).length;
   const problems = {
     failures,
@@ -33,13 +33,46 @@ export function describeStatus({ size, units }: Pick<Part, "size" | "units">, al
   ].join("; ");
 }
 
-function renderSamples(samples: readonly Sample[]): string {
-  const charts = Object.entries(SOAK_CHARTS).map(([name, description]) => `![${description}](charts/soak-${name}.svg)`);
-  const growth = measureGrowth(samples).map(({ name, ratio, max }) => [name, ratio.toFixed(2), String(max)]);
-  return [...charts, table(["Last half hour, relative to the one before", "Measured", "Allowed"], growth)].join("\n\n");
+const totalsOf = ({ rows }: Run): Counts => sumCounts(current(rows).map(({ counts }) => counts));
+const distinct = (values: readonly string[]): string => [...new Set(values)].join(", ");
+const commitsOf = ({ rows }: Run): string => distinct(rows.map(({ commit }) => code(commit)));
+
+/** Returns the newest of the longest soaks, which the charts show. */
+export function findChartedSoak(runs: readonly Run[]): { readonly run: Run; readonly samples: readonly Sample[] } | undefined {
+  return runs
+    .flatMap((run) => current(run.rows).flatMap(({ samples }) => (samples === undefined ? [] : [{ run, samples }])))
+    .toSorted((a, b) => b.samples.length - a.samples.length)[0];
 }
 
-function renderRuns(part: Part, { firstSeed, rows }: PartResults): string {
+function renderCharts(runs: readonly Run[]): readonly string[] {
+  const { run, samples = [] } = findChartedSoak(runs) ?? {};
+  if (run === undefined) return [];
+  const growth = measureGrowth(samples).map(({ name, ratio, max }) => [name, ratio.toFixed(2), String(max)]);
+  return [
+    `The charts show the ${run.isOlder ? "**older** " : ""}run of ${samples.length} minutes on ${run.version}, at commit ${commitsOf(run)}.`,
+    ...Object.entries(SOAK_CHARTS).map(([name, description]) => `![${description}](charts/soak-${name}.svg)`),
+    ...(run.profile === "full" ? [table(["Last half hour, relative to the one before", "Measured", "Allowed"], growth)] : []),
+  ];
+}
+
+/** Returns the part's faults by their labels, the most frequent first. */
+function faultsOf({ faultLabels }: Part, { rows }: Run): readonly (readonly [string, number])[] {
+  return Object.entries(sumCounts(current(rows).map((row) => row.faults)))
+    .filter(([name, count]) => count > 0 && (faultLabels === undefined || name in faultLabels))
+    .toSorted(([, a], [, b]) => b - a)
+    .map(([name, count]) => [faultLabels?.[name] ?? name, count]);
+}
+
+/** Today's commands may not repeat an older run, so it has none. */
+function renderOlderRun(part: Part, run: Run): string {
+  const faults = faultsOf(part, run).reduce((sum, [, count]) => sum + count, 0);
+  const when = `${run.version}, commit ${commitsOf(run)}, ${distinct(run.rows.map(({ date }) => date))}`;
+  const totals = list({ ...totalsOf(run), ...(faults > 0 && { faults }) });
+  return `**Older:** ${when}. ${[describeStatus(run), totals].filter((text) => text !== "").join("; ")}.`;
+}
+
+function renderRun(part: Part, run: Run): string {
+  const { firstSeed, rows } = run;
   const runs = rows.flatMap((row) => [
     `* Commit ${code(row.commit)}, ${row.date}, ${number(row.seconds)} s. ${row.environment}.`,
     ...(Object.keys(row.counts).length > 0 ? [`  * ${list(row.counts)}`] : []),
@@ -48,35 +81,35 @@ function renderRuns(part: Part, { firstSeed, rows }: PartResults): string {
     ...row.skipped.map((reason) => `  * **Skipped:** ${code(reason)}`),
     `  * ${code(part.command({ ...row, seed: firstSeed + row.from }))}`,
   ]);
-  const faults = Object.entries(sumCounts(current(rows).map((row) => row.faults)))
-    .filter(([name, count]) => count > 0 && (part.faultLabels === undefined || name in part.faultLabels))
-    .toSorted(([, a], [, b]) => b - a)
-    .map(([name, count]) => [part.faultLabels?.[name] ?? name, number(count)]);
-  const samples = rows.at(-1)?.samples;
-  return [
-    ...(samples === undefined ? [] : [renderSamples(samples), ""]),
-    ...runs,
-    ...(faults.length === 0 ? [] : ["", table(["Fault", "Count"], faults)]),
-  ].join("\n");
+  const faults = faultsOf(part, run).map(([name, count]) => [name, number(count)]);
+  return [`${describeStatus(run)}.`, "", ...runs, ...(faults.length === 0 ? [] : ["", table(["Fault", "Count"], faults)])].join(
+    "\n",
+  );
 }
 
-export function renderPage({ version, source, parts: results }: Results): string {
-  const summary = PARTS.map((part) => {
-    const rows = results[part.name]?.rows ?? [];
-    const anchor = part.title.toLowerCase().replaceAll(/[',]/g, "").replaceAll(" ", "-");
+export function renderPage({ version, commit, parts: results }: Results): string {
+  const summary = PARTS.full.map(({ name, title }) => {
+    const runs = results[name] ?? [];
+    const anchor = title.toLowerCase().replaceAll(/[',]/g, "").replaceAll(" ", "-");
+    const latest = runs.filter(({ isOlder }) => !isOlder);
+    const older = runs.filter(({ isOlder }) => isOlder);
     return [
-      `[${part.title}](#${anchor})`,
-      describeStatus(part, rows),
-      list(sumCounts(current(rows).map(({ counts }) => counts)), "<br>"),
+      `[${title}](#${anchor})`,
+      latest.map((run) => `${commitsOf(run)}. ${describeStatus(run)}`).join("<br>") || "**Not run**",
+      list(sumCounts(latest.map(totalsOf)), "<br>"),
+      older.map((run) => `${run.version}, ${commitsOf(run)}. ${describeStatus(run)}`).join("<br>"),
     ];
   });
-  const sections = PARTS.map((part) => {
-    const recorded = results[part.name];
-    const runs =
-      (recorded?.rows.length ?? 0) === 0
-        ? `**Not run.** Use ${code(`npm run evidence -- --only ${part.name}`)}.`
-        : renderRuns(part, recorded!);
-    return `## ${part.title}\n\n${part.description}\n\n${runs}`;
+  const sections = PARTS.full.map((part, at) => {
+    const runs = results[part.name] ?? [];
+    const hint = `**Not run on this code.** Use ${code(`npm run evidence -- --only ${part.name}`)}.`;
+    return [
+      `## ${part.title}`,
+      part.description,
+      ...(runs.every(({ isOlder }) => isOlder) ? [hint] : []),
+      ...runs.map((run) => (run.isOlder ? renderOlderRun(part, run) : renderRun(PARTS[run.profile][at]!, run))),
+      ...renderCharts(runs),
+    ].join("\n\n");
   });
   const bugs = AREAS.map((area) => {
     const rows = TRACK_RECORD.filter((each) => each.area === area).map(({ bug, foundBy = "Not recorded", file, test }) => [
@@ -87,14 +120,16 @@ export function renderPage({ version, source, parts: results }: Results): string
   });
   return `# Evidence of correctness
 
-Every result in this table is from one version of the shipped code: ${version}, whose files in \`src/\` have the hash ${code(source)}.
+This table describes ${version} at commit ${code(commit)}. Each result names the commit that it ran on. It counts for this code
+if nothing that its part runs has changed since, and is *older* otherwise.
 We ran these tests of the [guarantees](guarantees.md) ourselves; no third party has audited d-engine. What earlier versions got wrong is in
 [our track record](#our-own-track-record).
 
-${table(["Part", "Status", "Totals"], summary)}
+${table(["Part", "This code: commit and size", "Totals", "Older code"], summary)}
 
 The checkers are tested too. A *mutant* is a bug inserted into d-engine on purpose, and a *doctored history* is a recorded one that was edited to
-violate a guarantee. Both must be detected. \`npm run evidence -- --reset\` repeats the campaign, and generates this page.
+violate a guarantee. Both must be detected. \`npm run evidence\` runs the parts whose code has changed, within two hours, and generates this page.
+\`--profile full\` runs them at their full size.
 
 ${sections.join("\n\n")}
 

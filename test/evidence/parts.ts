@@ -4,8 +4,18 @@ import { CONTENDED_LIMIT } from "../chaos/soak/replica-load.ts";
 import { OMITTED_ISSUES, SCENARIOS } from "../simulation/etcd-bugs/scenarios.ts";
 import { PROFILES } from "../simulation/profiles.ts";
 import { repoPath, readText } from "../support/paths.ts";
-import { runSeeds, runSoak, runTestCommand, runTests, type BatchOptions } from "./batches.ts";
-import type { Outcome, Span } from "./results.ts";
+import {
+  runSeeds,
+  runSoak,
+  runTestCommand,
+  runTests,
+  TEST_FILES,
+  PLATFORM_TESTS,
+  type BatchOptions,
+  type TestBatch,
+} from "./batches.ts";
+import { identifyCode, type SourceTree } from "./part-sources.ts";
+import type { Outcome, SizeProfile, Span } from "./results.ts";
 import { SIMULATOR_FAULTS } from "./simulator-faults.ts";
 
 /** `seed` is that of the first unit. */
@@ -14,40 +24,56 @@ type SeededSpan = Span & { readonly seed: number };
 export interface Part {
   readonly name: string;
   readonly title: string;
+  /** The same in both profiles. */
   readonly description: string;
+  /** Includes the size of a unit, if that depends on the profile. */
   readonly units: string;
-  /** The number of units in the full campaign. */
+  /** The number of units. */
   readonly size: number;
+  /** The estimated total duration of its batches in the short profile, on a 2 GHz core. */
+  readonly shortSeconds: number;
+  /** Its programs, and what they use without naming it. part-sources.ts finds the rest. */
+  readonly roots: readonly string[];
   /** Default: 1. */
   readonly batchSize?: number;
   /** Whether its batches use the same ports, and so must not overlap. */
   readonly isSerial?: boolean;
-  /** Whether its batches use the ports of every slot, and so run after all others. */
+  /** Whether its batches use the ports of every slot or need an idle machine, and so run after all others. */
   readonly runsAlone?: boolean;
   readonly peers?: readonly string[];
   /** Selects and names the fault counters. Default: all, as they were recorded. */
   readonly faultLabels?: Readonly<Record<string, string>>;
   versions?(): readonly string[];
-  command(span: SeededSpan): string;
+  readonly command: (span: SeededSpan) => string;
   run(span: SeededSpan, options: BatchOptions): Promise<Outcome | undefined>;
 }
 
 const ETCD_SHARDS = 16;
-const SEEDS_PER_PROFILE = 20;
-const SEEDS_PER_SCENARIO = 10;
+/** Twelve minutes include each kind of kill. */
+const SOAK_MINUTES = { short: 12, full: 120 };
+const SEEDS_PER_PROFILE = { short: 1, full: 20 };
+const SEEDS_PER_SCENARIO = { short: 1, full: 10 };
+const DEPLOYMENTS = { short: 2, full: 10 };
+const SIMULATOR = "test/simulation/cli.ts";
 const PROFILE_NAMES = Object.keys(PROFILES);
-/** The label, and the arguments of `npm test`. */
+/** The label, and the arguments of `npm test`. The short profile has the first four. */
 const PLATFORM_RUNS = [
   ["macOS, imitated: core and process tests", "--platforms", "macos"],
-  ["macOS, imitated: quick tier", "--platforms", "macos", "--quick"],
   ["Windows, on Wine: core and process tests", "--platforms", "windows"],
-  ["Windows, on Wine: quick tier", "--platforms", "windows", "--quick"],
   ["musl: core and process tests", "--platforms", "musl"],
+  ["Node.js 26: quick tier", "--nodes", "26"],
   ["ARM64, on QEMU: core tests", "--platforms", "arm64"],
+  ["macOS, imitated: quick tier", "--platforms", "macos", "--quick"],
+  ["Windows, on Wine: quick tier", "--platforms", "windows", "--quick"],
   ["Node.js 22: quick tier", "--nodes", "22"],
   ["Node.js 24: quick tier", "--nodes", "24"],
-  ["Node.js 26: quick tier", "--nodes", "26"],
 ] as const;
+
+const seedRange = (seed: number, count: number): string => `${seed}-${seed + count - 1}`;
+const describeSeeds = (count: number): string => `${count} fresh ${count === 1 ? "seed" : "seeds"}`;
+/** Returns the test files whose path contains one of the words. */
+const findTests = (...words: readonly string[]): string[] =>
+  TEST_FILES.map(({ source }) => source).filter((source) => words.some((word) => source.includes(word)));
 
 /** Returns the first version number after a dependency's name in the file that pins it. */
 const pinned = (file: string, name: string): string => /\d+\.\d+\.\d+/.exec(readText(file).split(name)[1]!)![0];
@@ -66,44 +92,57 @@ function pythonVersions(): readonly string[] {
   });
 }
 
+type Batches = Pick<Part, "units" | "size" | "roots" | "command" | "run">;
+
+/** One batch per file. `seeds` is the number of fresh seeds for each of their scenarios. */
 function testFiles(
   files: readonly string[],
-  {
-    hasScenarios = false,
-    ...counting
-  }: { readonly passed?: string; readonly controls?: RegExp; readonly hasScenarios?: boolean } = {},
-): Pick<Part, "units" | "size" | "command" | "run"> {
-  const seedsOf = (seed: number): string => `${seed}-${seed + SEEDS_PER_SCENARIO - 1}`;
+  { seeds, inputs = [], ...counting }: Pick<TestBatch, "passed" | "controls"> & { seeds?: number; inputs?: string[] } = {},
+): Batches {
+  // All files get the same seeds, so that one command repeats several.
+  const seedsOf = ({ from, seed }: SeededSpan) => (seeds === undefined ? {} : { D_ENGINE_SEEDS: seedRange(seed - from, seeds) });
   return {
-    units: "test files",
+    units: seeds === undefined ? "test files" : `test files, with ${describeSeeds(seeds)} per scenario`,
     size: files.length,
-    // All files get the same seeds, so that one command repeats several.
-    command: ({ from, count, seed }) =>
-      `${hasScenarios ? `D_ENGINE_SEEDS=${seedsOf(seed - from)} ` : ""}npm test -- --tier all ${files.slice(from, from + count).join(" ")}`,
-    run: ({ from, seed }, options) =>
-      runTests(
-        { file: files[from]!, environment: hasScenarios ? { D_ENGINE_SEEDS: seedsOf(seed - from) } : {}, ...counting },
-        options,
-      ),
+    roots: [...findTests(...files), ...inputs],
+    command: (span) =>
+      [
+        ...Object.entries(seedsOf(span)).map((variable) => variable.join("=")),
+        "npm test -- --tier all",
+        ...files.slice(span.from, span.from + span.count),
+      ].join(" "),
+    run: (span, options) => runTests({ file: files[span.from]!, environment: seedsOf(span), ...counting }, options),
   };
 }
 
-export const PARTS: readonly Part[] = [
+/** One unit per seed of a test file. */
+function testSeeds(file: string, counting: Pick<TestBatch, "passed" | "controls"> = {}): Omit<Batches, "units" | "size"> {
+  return {
+    roots: findTests(file),
+    command: ({ seed, count }) => `D_ENGINE_SEEDS=${seedRange(seed, count)} npm test -- --tier simulation ${file}`,
+    run: ({ seed, count }, options) =>
+      runTests({ file, environment: { D_ENGINE_SEEDS: seedRange(seed, count) }, ...counting }, options),
+  };
+}
+
+const createParts = (profile: SizeProfile): readonly Part[] => [
   {
     name: "soak",
     title: "Soak",
-    description: `Three replicas of an application run for two hours, each in a cgroup of 512 MiB, with default settings. They find each other through an S3 server in
+    description: `Three replicas of an application run, each in a cgroup of 512 MiB, with default settings. They find each other through an S3 server in
 memory that takes 30 ms per request, and keep an encrypted backup there. Together they start about 100 jobs, locks, rate-limit hits and broadcasts
 of each kind per second. Every three minutes, replica 2 or 3 is killed and replaced after five seconds: as leader or follower, with or without its disk.
 Replica 1 is spared, because a restart would hide a leak.
 
 Every acknowledged job must run, and a kill can make it run again. Every tenth job increments a counter as it completes, and the total must be exact, also in
 the restored backup. Holds of a lock must not overlap, and a contended key must stay within ${CONTENDED_LIMIT.max} hits per ${CONTENDED_LIMIT.windowMs / 1_000} s. A subscriber may miss messages only if it is
-notified of a gap. Other parts of the campaign share the two cores.`,
-    units: "runs",
+notified of a gap. Only a soak of two hours checks that memory, disk use and latency level off. Other parts of the campaign share the two cores.`,
+    units: `runs of ${SOAK_MINUTES[profile]} minutes`,
     size: 1,
-    command: () => "npm run soak",
-    run: (_, options) => runSoak(options),
+    shortSeconds: 770,
+    roots: ["test/chaos/soak/main.ts"],
+    command: () => `npm run soak -- --minutes ${SOAK_MINUTES[profile]}`,
+    run: (_, options) => runSoak(SOAK_MINUTES[profile], options),
   },
   {
     name: "simulator",
@@ -112,8 +151,10 @@ notified of a gap. Other parts of the campaign share the two cores.`,
 seed is drawn at random. Every history is checked for linearizability by its revisions. A second check searches for a valid order on each key,
 and is inconclusive if it reaches its step limit.`,
     units: "seeds",
-    size: 3_000,
-    batchSize: 50,
+    size: { short: 40, full: 3_000 }[profile],
+    batchSize: { short: 10, full: 50 }[profile],
+    shortSeconds: 560,
+    roots: [SIMULATOR],
     faultLabels: SIMULATOR_FAULTS,
     command: ({ seed, count }) => `npm run sim -- --from ${seed} --seeds ${count} --all`,
     run: runSeeds,
@@ -121,21 +162,24 @@ and is inconclusive if it reaches its step limit.`,
   {
     name: "profiles",
     title: "Fault profiles",
-    description: `Each profile concentrates the simulator on one kind of fault or load, such as queues, backups or permissions, and runs ${SEEDS_PER_PROFILE} fresh seeds.
+    description: `Each profile concentrates the simulator on one kind of fault or load, such as queues, backups or permissions.
 Only a profile removes members. The seeds above change their roles, and replace those that have lost their disks.`,
-    units: "profiles",
+    units: `fault profiles, with ${describeSeeds(SEEDS_PER_PROFILE[profile])} each`,
     size: PROFILE_NAMES.length,
+    shortSeconds: 600,
+    roots: [SIMULATOR],
     faultLabels: SIMULATOR_FAULTS,
     command: ({ from, count, seed }) =>
-      `for p in ${PROFILE_NAMES.slice(from, from + count).join(" ")}; do npm run sim -- --from ${seed - from} --seeds ${SEEDS_PER_PROFILE} --profile $p --all; done`,
+      `for p in ${PROFILE_NAMES.slice(from, from + count).join(" ")}; do npm run sim -- --from ${seed - from} --seeds ${SEEDS_PER_PROFILE[profile]} --profile $p --all; done`,
     run: ({ from, seed }, options) =>
-      runSeeds({ seed: seed - from, count: SEEDS_PER_PROFILE, profile: PROFILE_NAMES[from]! }, options),
+      runSeeds({ seed: seed - from, count: SEEDS_PER_PROFILE[profile], profile: PROFILE_NAMES[from]! }, options),
   },
   {
     name: "mutants",
     title: "Simulator mutants",
     description:
       "The simulator must detect each mutant. These runs use seeds and fault profiles that were chosen for the mutant, not fresh ones.",
+    shortSeconds: 440,
     ...testFiles(["simulation/permissions.simulation", "simulation/mutants.simulation"], {
       controls: /^(?!the simulator detects the mutant)/,
     }),
@@ -144,7 +188,8 @@ Only a profile removes members. The seeds above change their roles, and replace 
     name: "queues",
     title: "Queues, rate limits and channels",
     description: `Queues are compared with a reference model, and their decoders are fuzzed. They run through a simulated day, as do rate limiters, and on real processes that
-are killed, paused and partitioned. The scenarios of backups, restores and channels each run with ${SEEDS_PER_SCENARIO} fresh seeds.`,
+are killed, paused and partitioned. Scenarios cover backups, restores and channels. A limiter with a tolerance must keep within it under faults.`,
+    shortSeconds: 950,
     peers: ["tools"],
     ...testFiles(
       [
@@ -152,23 +197,56 @@ are killed, paused and partitioned. The scenarios of backups, restores and chann
         "simulation/queues.simulation",
         "soak/queue.simulation",
         "soak/rate-limiter.simulation",
+        "window-shares.simulation",
         "chaos/queue.simulation",
         "simulation/channels.simulation",
       ],
-      { passed: "tests passed", hasScenarios: true },
+      { passed: "tests passed", seeds: SEEDS_PER_SCENARIO[profile] },
     ),
   },
   {
     name: "pairs",
     title: "Two replicas and discovery",
-    description: `Simulated deployments fail over between two replicas, scale to zero, seal their backup and recover, each scenario with ${SEEDS_PER_SCENARIO} fresh seeds.
-Spin searches our models of the tiebreaker and of the lease in the bucket exhaustively, within small bounds: at most three members, four terms and
-two membership changes. About a quarter of the mutants are in those models, not in the shipped code.`,
-    peers: ["spin"],
-    ...testFiles(["availability.simulation", "simulation/discovery.simulation", "sealing.simulation", "models/models.interop"], {
+    description: `Simulated deployments fail over between two replicas, scale to zero, seal their backup and recover. They meet copied disks, flawed stores
+and private networks, and no two clusters may serve at once.`,
+    shortSeconds: 1_650,
+    ...testFiles(
+      ["availability", "discovery", "sealing", "pair", "split-brain", "stores", "network"].map(
+        (name) => `simulation/${name}.simulation`,
+      ),
+      { passed: "tests passed", seeds: SEEDS_PER_SCENARIO[profile] },
+    ),
+  },
+  {
+    name: "releases",
+    title: "Releases and exits",
+    description: `Simulated replicas of two releases overlap, and either release may be killed. A process that exits must release its locks, tasks and jobs.`,
+    shortSeconds: 360,
+    ...testFiles(["simulation/releases.simulation", "simulation/exit.simulation"], {
       passed: "tests passed",
-      hasScenarios: true,
+      seeds: SEEDS_PER_SCENARIO[profile],
     }),
+  },
+  {
+    name: "reads",
+    title: "Web sessions, read leases and follower commits",
+    description: `Under random faults, no replica's local read may miss an acknowledged save or logout. Scenarios and mutants test the read lease, reads that
+their own request confirms, and followers that commit by themselves.`,
+    shortSeconds: 280,
+    ...testFiles(["simulation/web-sessions.simulation", "simulation/reads.simulation", "raft.mutants.simulation"], {
+      passed: "tests passed",
+      // The test of sessions needs a few seeds to reach its minimum number of local reads.
+      seeds: { short: 3, full: 10 }[profile],
+    }),
+  },
+  {
+    name: "models",
+    title: "Models checked by Spin",
+    description: `Spin searches our models exhaustively, within small bounds: the tiebreaker, a pair's failover, the lease in the bucket, copied disks, regional
+buckets, follower commits and read leases. These mutants are in the models, not in the shipped code.`,
+    shortSeconds: 350,
+    peers: ["spin"],
+    ...testFiles(["models/models.interop"], { passed: "tests passed" }),
   },
   {
     name: "orchestrator",
@@ -176,11 +254,10 @@ two membership changes. About a quarter of the mutants are in those models, not 
     description: `A model of an orchestrator deploys, scales and kills simulated replicas, among crash loops, partitions and bucket outages. No deployment may have two
 serving clusters, lack an acknowledged write, or need an operator without cause.`,
     units: "seeds",
-    size: 1_000,
+    size: { short: 25, full: 1_000 }[profile],
     batchSize: 100,
-    command: ({ seed, count }) => `D_ENGINE_SEEDS=${seed}-${seed + count - 1} npm test -- --tier simulation orchestrator`,
-    run: ({ seed, count }, options) =>
-      runTests({ file: "orchestrator.simulation", environment: { D_ENGINE_SEEDS: `${seed}-${seed + count - 1}` } }, options),
+    shortSeconds: 350,
+    ...testSeeds("orchestrator.simulation"),
   },
   {
     name: "pair-chaos",
@@ -189,20 +266,56 @@ serving clusters, lack an acknowledged write, or need an operator without cause.
 outages, late claims, restarts, cloned disks, and a bucket that converges late. Each round checks acknowledged writes, reads, fencing tokens, readiness and
 the return to service. It may need an operator only if its recorded facts match an exception of the guarantees. A seed reproduces the faults, but not the timing.`,
     units: "rounds",
-    size: 200,
+    size: { short: 20, full: 200 }[profile],
     batchSize: 10,
-    command: ({ seed, count }) => `npm run chaos -- --pair --seed ${seed} --rounds ${count}`,
-    run: ({ seed, count }, options) =>
-      runTests(
-        { file: "pair/rounds.serial.simulation", environment: { D_ENGINE_SEEDS: `${seed}-${seed + count - 1}` } },
-        options,
-      ),
+    shortSeconds: 300,
+    ...testSeeds("pair/rounds.serial.simulation"),
+  },
+  {
+    name: "postgres",
+    title: "A pair on PostgreSQL",
+    description:
+      "The same pair and checks, with a real PostgreSQL server in place of the bucket. Each round promotes a stale standby.",
+    units: "rounds",
+    size: { short: 4, full: 60 }[profile],
+    batchSize: 10,
+    shortSeconds: 90,
+    peers: ["postgres"],
+    ...testSeeds("postgres-rounds.serial.simulation", { passed: "rounds passed", controls: /^(?!seed )/ }),
+  },
+  {
+    name: "outbox",
+    title: "The outbox",
+    description: `Three replicas add jobs in PostgreSQL transactions, while they and the database are killed. Each committed job must be added exactly once, and no other may be.`,
+    shortSeconds: 180,
+    peers: ["postgres"],
+    ...testFiles(["chaos/outbox.simulation"], { passed: "tests passed" }),
+  },
+  {
+    name: "upgrades",
+    title: "Upgrades",
+    description: `Real processes of 1.0.0-rc.1 are replaced one at a time under load, as a pair and as three members, and their backups are restored. No call may
+fail, and nothing that was acknowledged may be lost. Other tests upgrade to an imitation of the next version, roll back, and crash members meanwhile.`,
+    shortSeconds: 380,
+    peers: ["rc.1"],
+    ...testFiles(["release-upgrade.interop", "interop/upgrade.interop", "simulation/upgrade.simulation"], {
+      passed: "tests passed",
+    }),
+  },
+  {
+    name: "executable",
+    title: "The single executable",
+    description: "The CLI is built as one file, and runs its commands and clusters without Node.js on the PATH.",
+    shortSeconds: 200,
+    peers: ["postgres"],
+    ...testFiles(findTests("executable"), { passed: "tests passed", inputs: ["scripts/executable/"] }),
   },
   {
     name: "interleavings",
     title: "Thread interleavings",
     description: `The simulator has one thread. A model checker therefore runs the shipped code of a read from shared memory against a concurrent write,
 in every interleaving with up to a fixed number of races.`,
+    shortSeconds: 100,
     ...testFiles(["shared-reader.interleavings.test", "shared-reader.interleavings.simulation"]),
   },
   {
@@ -215,6 +328,7 @@ through the embedded API. It passes only if it also detects a mutant.
 | --- | --- |
 ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("\n")}
 | ${OMITTED_ISSUES.map((issue) => `#${issue}`).join(", ")} | Omitted. These are panics in etcd, for which it lists no reproduction. |`,
+    shortSeconds: 160,
     ...testFiles(["etcd-bugs.simulation"], { passed: "tests passed" }),
   },
   {
@@ -222,8 +336,10 @@ ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("
     title: "etcd's end-to-end tests",
     description: `etcd's \`tests/e2e\` and \`tests/common\` start d-engine in place of etcd. The known failures are not run;
 [the compatibility page](compatibility.md#etcds-end-to-end-tests) gives the reason for each.`,
-    units: "shards",
-    size: ETCD_SHARDS,
+    units: "sixteenths of the suite",
+    size: { short: 2, full: ETCD_SHARDS }[profile],
+    shortSeconds: 320,
+    roots: [...findTests("etcd-tests.interop"), "test/interop/peers/etcd/"],
     isSerial: true,
     peers: ["etcd-3.7", "etcdutl", "etcd-tests"],
     versions: () => [`etcd ${pinned("test/interop/peers/etcd/go.mod", "etcd/server/v3 ")}`],
@@ -250,7 +366,8 @@ first write within 100 ms, which a busy machine can miss. \`TestWatch/WatchFromZ
 [d-engine can serve](compatibility.md#history-and-watches).`,
     peers: ["kubernetes"],
     versions: () => [`k8s.io/apiserver ${pinned("scripts/install-peers.sh", "k8s.io/apiserver@")}`],
-    ...testFiles(["server/kubernetes.interop"]),
+    shortSeconds: 200,
+    ...testFiles(["server/kubernetes.interop"], { inputs: ["test/interop/peers/kubernetes/"] }),
   },
   {
     name: "libraries",
@@ -259,6 +376,7 @@ first write within 100 ms, which a busy machine can miss. \`TestWatch/WatchFromZ
 [The compatibility page](compatibility.md#client-libraries-own-tests) gives the reason for each failure, and any other failure fails the run.`,
     peers: ["etcd-3.4", "py-suites"],
     versions: () => ["aetcd", "etcd3", "etcd3gw"].map((name) => `${name} ${pinned("scripts/install-peers.sh", `${name}==`)}`),
+    shortSeconds: 250,
     ...testFiles(["client-suites.interop"]),
   },
   {
@@ -274,7 +392,9 @@ test suites. Their control runs against a real etcd are not counted.`,
       `d-engine-client ${pinned("test/interop/peers/rust/Cargo.toml", "d-engine-client")}`,
       ...pythonVersions(),
     ],
+    shortSeconds: 80,
     ...testFiles(["server/etcd3.interop", "go-client.interop", "language-clients.interop"], {
+      inputs: ["test/interop/peers/"],
       passed: "tests passed",
       controls: /hold for etcd|: etcd$/,
     }),
@@ -290,7 +410,10 @@ The setup differs from etcd's. Every round uses the medium load profile, of up t
 200 ms. It requires 60 revisions before and after the fault instead of a minimum throughput. The clusters keep their whole log, from which one member
 supplies the persisted requests. To shorten the search, failed writes are first resolved against that log, and each operation's interval is narrowed to what its revision implies.`,
     units: "rounds",
-    size: 200,
+    // Eleven rounds include each fault.
+    size: { short: 11, full: 200 }[profile],
+    shortSeconds: 260,
+    roots: [...findTests("robustness.interop"), "test/interop/robustness/"],
     peers: ["robustness"],
     versions: () => [`etcd ${pinned("test/interop/robustness/driver/go.mod", "etcd/tests/v3 ")}`],
     command: ({ from, count }) =>
@@ -313,11 +436,31 @@ supplies the persisted requests. To shorten the search, failed writes are first 
 we wrote, and must reject doctored copies. It is not given watches, eventual reads, leased keys, or failed calls that had no effect.
 A seed reproduces the faults, but not the timing.`,
     units: "histories",
-    size: 50,
+    size: { short: 3, full: 50 }[profile],
+    shortSeconds: 220,
+    roots: [...findTests("porcupine.interop"), "test/interop/porcupine/"],
     peers: ["tools", "porcupine"],
     versions: () => [`Porcupine ${pinned("test/interop/porcupine/checker/go.mod", "/porcupine ")}`],
     command: ({ seed, count }) => forEach(seed, count, "D_ENGINE_CHAOS_SEED=$i npm test -- --tier interop porcupine"),
     run: ({ seed }, options) => runTests({ file: "porcupine.interop", environment: { D_ENGINE_CHAOS_SEED: seed } }, options),
+  },
+  {
+    name: "hosting",
+    title: "Imitated hosting platforms",
+    description: `The two-replica example is deployed repeatedly under HTTP load, on our imitations of the hosting platforms' documented behavior. No deployment may
+need an operator, or lose a write, a session or a job. No real platform takes part.`,
+    units: `runs, with ${DEPLOYMENTS[profile]} deployments per platform`,
+    size: 1,
+    shortSeconds: 330,
+    roots: [...findTests("hosting/deployments"), "examples/two-replicas/"],
+    runsAlone: true,
+    peers: ["tools"],
+    command: () => `D_ENGINE_DEPLOYMENTS=${DEPLOYMENTS[profile]} npm test -- --tier simulation hosting/deployments`,
+    run: (_, options) =>
+      runTests(
+        { file: "hosting/deployments", environment: { D_ENGINE_DEPLOYMENTS: DEPLOYMENTS[profile] }, passed: "platforms passed" },
+        options,
+      ),
   },
   {
     name: "platforms",
@@ -325,7 +468,9 @@ A seed reproduces the faults, but not the timing.`,
     description: `[The platforms page](platforms.md) says what each emulation covers, and what it cannot. The figures count the tests that passed, and leave out
 those that do not apply to a platform. Windows, musl and ARM64 use Node.js 24; the version below is the host's.`,
     units: "runs",
-    size: PLATFORM_RUNS.length,
+    size: { short: 4, full: PLATFORM_RUNS.length }[profile],
+    shortSeconds: 650,
+    roots: [...PLATFORM_TESTS, "scripts/platforms.mjs", "scripts/platforms/", "scripts/nodes.mjs", "test/fixtures/", "examples/"],
     runsAlone: true,
     command: ({ from, count }) =>
       PLATFORM_RUNS.slice(from, from + count)
@@ -334,3 +479,12 @@ those that do not apply to a platform. Windows, musl and ARM64 use Node.js 24; t
     run: ({ from }, options) => runTestCommand(["test", ...PLATFORM_RUNS[from]!.slice(1)], PLATFORM_RUNS[from]![0], options),
   },
 ];
+
+/** The short profile runs every part within two hours on two cores. */
+export const PARTS: Readonly<Record<SizeProfile, readonly Part[]>> = { short: createParts("short"), full: createParts("full") };
+
+/** Returns a hash of all that the part runs. */
+export function identifyPart({ roots, peers, size, command }: Part, tree: SourceTree): string {
+  const recipes = peers === undefined ? [] : ["scripts/install-peers.sh"];
+  return identifyCode([...roots, ...recipes], command({ from: 0, count: size, seed: 0 }), tree);
+}

@@ -31,17 +31,31 @@ export interface Row extends Span, Outcome {
   readonly diagnosis?: string;
 }
 
-export interface PartResults {
-  /** The seed of unit 0, drawn at random when the part starts. */
+export const SIZE_PROFILES = ["short", "full"] as const;
+export type SizeProfile = (typeof SIZE_PROFILES)[number];
+
+/** The results of one part, in one profile, on one state of its code. */
+export interface Run {
+  readonly profile: SizeProfile;
+  readonly version: string;
+  /** A hash of what the part runs. Other files, and so the commit, may change during a run. */
+  readonly code: string;
+  /** Whether that code had changed when the results were last written. */
+  readonly isOlder: boolean;
+  /** As they were planned at the time. */
+  readonly size: number;
+  readonly units: string;
+  /** The seed of unit 0, drawn at random when the run starts. */
   readonly firstSeed: number;
   readonly rows: readonly Row[];
 }
 
 export interface Results {
+  /** The code that the runs were last compared with. */
   readonly version: string;
-  /** A hash of the shipped code in src/. The tests, and so the commit, may change during a campaign. */
-  readonly source: string;
-  readonly parts: Readonly<Record<string, PartResults>>;
+  readonly commit: string;
+  /** The runs of each part, newest first. */
+  readonly parts: Readonly<Record<string, readonly Run[]>>;
 }
 
 export function sumCounts(all: readonly Counts[]): Counts {
@@ -92,4 +106,20 @@ export function addRow(rows: readonly Row[], added: Row): Row[] {
     } else merged.push(row);
   }
   return merged;
+}
+
+export const countDone = (rows: readonly Row[]): number =>
+  rows.reduce((sum, { count, skipped, isSuperseded }) => sum + (skipped.length === 0 && isSuperseded !== true ? count : 0), 0);
+
+/** Marks the runs whose code differs from the part's. If a change is reverted, they count again. */
+export const compareRuns = (runs: readonly Run[], codes: Readonly<Record<SizeProfile, string>>): Run[] =>
+  runs.map((run) => ({ ...run, isOlder: run.code !== codes[run.profile] }));
+
+/** Adds or updates a run. Once it is complete, it replaces the older ones, except that a short run never replaces a full one. */
+export function addRun(runs: readonly Run[], added: Run): Run[] {
+  const isComplete = countDone(added.rows) >= added.size;
+  const isReplaced = ({ profile, code, isOlder }: Run): boolean =>
+    (profile === added.profile && code === added.code) ||
+    (isComplete && isOlder && (profile === "short" || added.profile === "full"));
+  return [added, ...runs.filter((run) => !isReplaced(run))];
 }

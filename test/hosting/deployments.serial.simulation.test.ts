@@ -1,4 +1,4 @@
-/** Ten deployments of examples/two-replicas in a row, under an imitation of each hosting platform and HTTP load. */
+/** Deploys examples/two-replicas ten times, or D_ENGINE_DEPLOYMENTS times, under an imitation of each hosting platform and HTTP load. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
@@ -10,7 +10,7 @@ import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { Outcome } from "./deployments-process.ts";
 import { PLATFORMS } from "./platforms.ts";
 
-const DEPLOYMENTS = 10;
+const DEPLOYMENTS = Number(process.env["D_ENGINE_DEPLOYMENTS"] ?? 10);
 const skip = (await namespacesUnavailableReason()) ?? false;
 
 for (const [name, { graceMs, order }] of Object.entries(PLATFORMS)) {
