@@ -73,8 +73,7 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
   const program =
     file.members === undefined ? [file.compiled] : ["scripts/test-group.mjs", ...file.members.map(({ source }) => source)];
   const reporters = (verbose ? [REPORTER, "spec"] : [REPORTER]).flatMap(toStdout);
-  const { maxFileMinutes, v8Flags = [] } = TIERS[file.tier];
-  const child = spawn(process.execPath, [...v8Flags, ...reporters, ...pattern, ...program], {
+  const child = spawn(process.execPath, [...reporters, ...pattern, ...program], {
     cwd: root,
     detached: process.platform !== "win32",
     stdio: ["ignore", "pipe", "pipe"],
@@ -153,6 +152,7 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
     else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
   });
 
+  const { maxFileMinutes } = TIERS[file.tier];
   const timeout = setTimeout(
     () => {
       result.isOutOfTime = deadlineMs < startedMs + maxFileMinutes * 60_000;

@@ -4,18 +4,12 @@ import path from "node:path";
 import { filesUnder, root } from "./prepare.mjs";
 
 /**
- * A quick file ends before inlining pays for its compilation, and the other files already use the cores that parallel garbage
- * collection would. The other tiers test with the default flags.
- */
-const SHORT_RUN_FLAGS = ["--no-turbo-inlining", "--single-threaded-gc", "--min-semi-space-size=16"];
-
-/**
  * `filesPerCore` exceeds 1 where tests spend much of their time waiting for timers and sockets.
  * `maxFileMinutes` only guards against hangs, and allows for a machine that is several times
  * slower.
  */
 export const TIERS = {
-  quick: { command: "npm test", filesPerCore: 1.5, maxFileMinutes: 10, v8Flags: SHORT_RUN_FLAGS },
+  quick: { command: "npm test", filesPerCore: 1.5, maxFileMinutes: 10 },
   integration: { command: "npm test -- --tier integration", filesPerCore: 2, maxFileMinutes: 15 },
   simulation: { command: "npm test -- --tier simulation", filesPerCore: 1, maxFileMinutes: 60 },
   interop: { command: "npm test -- --tier interop", filesPerCore: 1.5, maxFileMinutes: 20 },
