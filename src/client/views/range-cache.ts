@@ -17,7 +17,7 @@ import type { Watch, WatchEvent } from "../watch.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { closedError } from "../scope/recipe-errors.ts";
 import type { Scope } from "../scope/scope.ts";
-import { SortedKeyValues, FrozenKeyValue } from "./sorted-key-values.ts";
+import { SortedKeyValues, freezeKeyValue } from "./sorted-key-values.ts";
 import { closingIterator } from "./closing-iterator.ts";
 
 /**
@@ -220,8 +220,8 @@ export class RangeCache {
 /** Freezes a change, because all consumers share it and its key-values are also part of the copy. */
 function freezeChange(change: ViewChange): ViewChange {
   if (change.kind === "reset")
-    return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map((kv) => new FrozenKeyValue(kv))) });
-  const events = change.events.map((event) => (event.kind === "put" ? { ...event, kv: new FrozenKeyValue(event.kv) } : event));
+    return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map((kv) => freezeKeyValue(kv))) });
+  const events = change.events.map((event) => (event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));
   for (const event of events) Object.freeze(event);
   return Object.freeze({ ...change, events: Object.freeze(events) });
 }

@@ -83,8 +83,12 @@ function toLookupKey(key: Uint8Array): string {
   return decodeText(key) ?? `\ud800${mapKey(key)}`;
 }
 
-/** An immutable key-value that readers can share. It takes ownership of the one that it wraps. */
-export class FrozenKeyValue implements KeyValue {
+/** Returns an immutable key-value that readers can share. Takes ownership of `kv`. */
+export function freezeKeyValue(kv: KeyValue): KeyValue {
+  return new FrozenKeyValue(kv);
+}
+
+class FrozenKeyValue implements KeyValue {
   readonly createRevision: number;
   readonly modRevision: number;
   readonly version: number;
