@@ -213,7 +213,7 @@ const WAITS: Scenarios = {
     );
   },
 
-  "a slow start says so once, and blames nothing": async (seed) => {
+  "a slow start logs its last step, and prints no warning": async (seed) => {
     const deployment = await deploy(1, lightLoad(seed));
     deployment.bucket.maxLatencyMs = 750;
     deployment.network.setFaults({ ...HEALTHY_LINK, delayMinMs: 250, delayMaxMs: 300 });
@@ -223,8 +223,8 @@ const WAITS: Scenarios = {
     await deployment.scheduler.advance(WARNING_MS_MAX);
     replica.process.resume();
     await deployment.until("it is ready", () => replica.engine !== undefined);
-    const warnings = replica.warnings.map((warning) => warning.split(",")[0]);
-    assert.deepEqual(warnings, ["still starting after 10 seconds"], "a routine deployment warned");
+    assert.deepEqual(replica.warnings, [], "a routine deployment warned");
+    assert.match(replica.logs.join(), /still starting after 10 seconds/);
     assert.doesNotMatch(replica.logs.join(), /waiting for a cluster/, "a routine deployment warned");
   },
 

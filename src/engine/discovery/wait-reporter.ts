@@ -19,7 +19,7 @@ import { Wait } from "./wait.ts";
 
 /** After this long, a starting replica warns of what keeps it waiting. The next look at the ledger comes within the promised ten seconds. */
 const DISCOVERY_PATIENCE_MS = 7_000;
-/** After this long, it warns even if no cause has lasted. */
+/** After this long, it logs its last step even if no cause has lasted. That is no warning, because a small container takes as long. */
 const DISCOVERY_SILENCE_MS_MAX = 10_000;
 /** How long a cause must have lasted by then. A slow start passes through the same states, but only briefly. */
 const DISCOVERY_CAUSE_MS_MIN = 1_500;
@@ -83,7 +83,7 @@ export class WaitReporter {
     this.#silence = host.clock.setTimer(DISCOVERY_SILENCE_MS_MAX, () => {
       const message = `still starting after ${DISCOVERY_SILENCE_MS_MAX / 1_000} seconds, which a busy CPU, a slow store or much data can cause`;
       const reason = this.#last?.reason ?? "reading the store and opening the node";
-      host.log({ level: "warn", message, fields: { reason } }, `${message}. Last step: ${reason}`);
+      host.log({ level: "info", message, fields: { reason } });
     });
   }
 
