@@ -3,6 +3,7 @@
  * which case each counts with the batch's mean latency.
  */
 
+/** The counts of a histogram. */
 export interface LatencyCounts {
   readonly count: number;
   readonly sumMs: number;
@@ -23,6 +24,7 @@ export function latencyBucket(ms: number): number {
   return bucket;
 }
 
+/** A mutable histogram. */
 export class LatencyHistogram implements LatencyCounts {
   count = 0;
   sumMs = 0;

@@ -100,13 +100,17 @@ class MemoryStorage implements Storage {
     this.store = undefined;
   }
 
-  onFullChange(): void {}
+  onFullChange(_listener: () => void): void {
+    // Memory is never full.
+  }
 
   async restoreReserve(): Promise<boolean> {
     return false;
   }
 
-  async releaseReserveAndRoll(): Promise<void> {}
+  async releaseReserveAndRoll(): Promise<void> {
+    // Memory is never full.
+  }
 
   #checkOpen(): void {
     if (this.#closed) throw new EngineError("CLOSED", "storage is closed", {});
@@ -162,6 +166,7 @@ class MemoryStore implements StateStore {
     return async () => parts.next().value;
   }
 
-  /** The store is no longer referenced, so it is garbage collected. */
-  async abandon(): Promise<void> {}
+  async abandon(): Promise<void> {
+    // The store is no longer referenced, so it is garbage collected.
+  }
 }

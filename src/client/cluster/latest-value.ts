@@ -65,12 +65,16 @@ export class LatestValue<T> {
     };
     if (signal?.aborted === false) addSharedAbortListener(signal, finish);
     const next = async (): Promise<IteratorResult<T>> => {
-      while (!done && signal?.aborted !== true) {
+      for (;;) {
+        if (done || signal?.aborted === true) return { done: true, value: undefined };
         if (this.#version !== seenVersion) {
           seenVersion = this.#version;
           return { done: false, value: this.#value };
         }
-        if (this.#isClosed) break;
+        if (this.#isClosed) {
+          finish();
+          return { done: true, value: undefined };
+        }
         await new Promise<void>((resolve) => {
           const wake = (): void => {
             ownWaiters.delete(wake);
@@ -81,8 +85,6 @@ export class LatestValue<T> {
           this.#waiters.add(wake);
         });
       }
-      finish();
-      return { done: true, value: undefined };
     };
     return {
       next,

@@ -96,10 +96,11 @@ export class SnapshotDownload implements AsyncIterable<Bytes> {
   #close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    const { calls } = this.#context;
+    const context = this.#context;
     this.#undoAbort();
-    for (const { call } of [...this.#prefetched, this.#firstCall]) calls.cancel(call);
+    for (const { call } of this.#prefetched) context.calls.cancel(call);
+    context.calls.cancel(this.#firstCall.call);
     // Release the snapshot, which the node tracks under the first call's ID.
-    calls.send({ kind: "cancel", call: this.#firstCall.call });
+    context.calls.send({ kind: "cancel", call: this.#firstCall.call });
   }
 }

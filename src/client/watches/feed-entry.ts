@@ -43,7 +43,9 @@ export class FeedEntry {
 
   /** The entry's memory footprint. */
   get bytes(): number {
-    return FEED_ENTRY_OVERHEAD_BYTES + this.message.bytes.byteLength + (this.response?.encoded.length ?? 0);
+    return (
+      FEED_ENTRY_OVERHEAD_BYTES + this.message.bytes.byteLength + (this.response === undefined ? 0 : this.response.encoded.length)
+    );
   }
 
   /** Returns the entry minus its first `skipCount` events, or undefined if none remain. */

@@ -24,6 +24,7 @@ interface PendingWrite {
 
 const NO_ENTRIES: readonly Entry[] = [];
 
+/** The log of one member. */
 export class RaftLog {
   #firstIndex: number;
   #lastIndex: number;

@@ -106,6 +106,7 @@ export class Applier implements PolledComponent {
     return this.#current === undefined;
   }
 
+  /** Called when a snapshot has replaced the state. */
   onStateReplaced(): void {
     this.#stateGeneration++;
     this.#isStateReplaced = true;

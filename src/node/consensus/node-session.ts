@@ -40,6 +40,7 @@ export interface NodeSessionOptions {
   write(write: InternalWrite): void;
 }
 
+/** One session per boot of a node. */
 export class NodeSession {
   readonly #options: NodeSessionOptions;
   #session: SequenceRange["session"] | undefined;

@@ -28,6 +28,7 @@ interface Sample {
   readonly revision: number;
 }
 
+/** One per node. */
 export class AutoCompactor {
   readonly policy: RetentionPolicy;
   readonly #sampleIntervalMs: number;

@@ -45,7 +45,10 @@ class SubRevisionShard {
 
   set(ref: number, subRevision: number): void {
     assert(ref !== 0, "a record reference must be nonzero");
-    if (subRevision === 0) return this.delete(ref);
+    if (subRevision === 0) {
+      this.delete(ref);
+      return;
+    }
     const slot = this.#findSlot(ref);
     if (this.#refs[slot] !== ref) this.#count++;
     this.#refs[slot] = ref;

@@ -85,7 +85,7 @@ const NO_FRAMES: TxnFrame[] = [];
 /** Call step() until `isDone` is true. */
 export class TxnExecutor implements PreviousSink {
   /** A rejected transaction writes nothing. */
-  rejection: (CommandRejection & { readonly excess: LimitExcess | undefined }) | undefined = undefined;
+  rejection: (CommandRejection & { readonly excess?: LimitExcess }) | undefined = undefined;
   /** Whether the transaction has written a key and therefore creates a revision. */
   changed = false;
   /** Whether the results exceeded the size limit, in which case all of them are omitted. */
@@ -267,12 +267,15 @@ export class TxnExecutor implements PreviousSink {
     if (!growth.isDone) return 0;
     const excess = growth.excess();
     if (excess === undefined) this.#begin("run");
-    else this.#reject(excess.code, undefined, excess.max, excess);
+    else {
+      this.rejection = { code: excess.code, max: excess.max, lease: undefined, excess };
+      this.#phase = "done";
+    }
     return budget;
   }
 
-  #reject(code: RejectionCode, lease?: string, max?: number, excess?: LimitExcess): void {
-    this.rejection = { code, max, lease, excess };
+  #reject(code: RejectionCode, lease?: string, max?: number): void {
+    this.rejection = { code, max, lease };
     this.#phase = "done";
   }
 

@@ -20,11 +20,16 @@ export const SEMAPHORES_PREFIX = "__d-engine/semaphores/";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["permits"]);
 
+interface Target {
+  readonly name: string;
+  readonly permits: number;
+}
+
 export class NamedSemaphore implements Semaphore {
   readonly name: string;
   readonly prefix: string;
   readonly #scope: Scope;
-  readonly #permits: number;
+  readonly #target: Target;
 
   constructor(scope: Scope, name: string, options: SemaphoreOptions | undefined) {
     checkNonEmptyString(name, "name");
@@ -34,26 +39,25 @@ export class NamedSemaphore implements Semaphore {
     this.name = name;
     this.prefix = `${SEMAPHORES_PREFIX}${name}/`;
     this.#scope = scope;
-    this.#permits = options.permits;
+    this.#target = { name, permits: options.permits };
   }
 
   acquire(...rest: [PermitOptions?]): Promise<Lock> {
-    return acquireLock(this.#scope, this.#parse, optionsOrCallback(...rest));
+    return acquireLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(...rest));
   }
 
   tryAcquire(...rest: [PermitOptions?]): Promise<Lock | undefined> {
-    return tryLock(this.#scope, this.#parse, optionsOrCallback(...rest));
+    return tryLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(...rest));
   }
 
   withPermit<T>(...rest: CallbackLast<PermitOptions, (permit: Lock) => T>): Promise<Awaited<T>> {
-    return withLock(this.#scope, this.#parse, ...withOptions(rest));
+    return withLock(this.#scope, toPermitRequest, this.#target, ...withOptions(rest));
   }
+}
 
-  readonly #parse = (options: PermitOptions, host: RecipeHost): LockRequest => {
-    const [name, permits] = [this.name, this.#permits];
-    checkOptions(options, ACQUIRE_OPTIONS, "options");
-    const request = toLockRequest(name, options, host);
-    const value = formatPermitValue(request.value as string, permits);
-    return { ...request, resource: "permit", kind: "semaphore", names: [SEMAPHORES_PREFIX + name], permits, value };
-  };
+function toPermitRequest({ name, permits }: Target, options: PermitOptions, host: RecipeHost): LockRequest {
+  checkOptions(options, ACQUIRE_OPTIONS, "options");
+  const request = toLockRequest(name, options, host);
+  const value = formatPermitValue(request.value as string, permits);
+  return { ...request, resource: "permit", kind: "semaphore", names: [SEMAPHORES_PREFIX + name], permits, value };
 }

@@ -72,7 +72,8 @@ export class Worker extends Supervisor implements QueueWorker, WorkerContext {
   }
 
   protected async runTenure(): Promise<never> {
-    const { queue, scope } = this;
+    const { queue } = this;
+    const { scope } = queue;
     const { ttlMs = scope.host.ttlMs, maxAppLagMs } = this.#options;
     const { stopping, aborting } = this.shutdown;
     const { signal } = stopping;

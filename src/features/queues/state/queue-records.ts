@@ -157,7 +157,10 @@ export interface JobRecord {
   result: Uint8Array;
 }
 
-export interface WorkerRecord extends Pick<format.RecordHeader, "list" | "rank" | "tiebreak"> {
+export interface WorkerRecord {
+  readonly list: number;
+  readonly rank: number;
+  readonly tiebreak: number;
   readonly id: number;
   readonly serial: number;
   readonly isClosing: boolean;

@@ -33,6 +33,7 @@ export interface BalancedTask {
   move(): void;
 }
 
+/** A task's entry in its balancer. */
 interface Entry {
   readonly task: BalancedTask;
   readonly removed: Cancellation;

@@ -140,7 +140,10 @@ function lineError(number: number, reason: string): Error {
 }
 
 function encodeField(bytes: Uint8Array): unknown {
-  return decodeText(bytes) ?? { base64: Buffer.from(bytes).toString("base64") };
+  const text = decodeText(bytes);
+  return text !== undefined && Buffer.byteLength(text) === bytes.length
+    ? text
+    : { base64: Buffer.from(bytes).toString("base64") };
 }
 
 function decodeField(field: unknown): Uint8Array | undefined {

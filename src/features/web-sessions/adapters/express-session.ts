@@ -31,8 +31,6 @@ export function createExpressSessionStore(
 
 type Listed<Listable> = Listable & { readonly id: string };
 
-const dropResult = (): void => {};
-
 class BackendStore extends expressSession.Store {
   readonly #backend: SessionBackend;
   /**
@@ -77,11 +75,17 @@ class BackendStore extends expressSession.Store {
     }
     // If the callback is synchronous, express-session sends the response in one piece instead of two.
     if (!isDue) return callback?.(null);
-    return backend.settle(backend.extend(origin, session).then(dropResult), callback);
+    return backend.settle(
+      backend.extend(origin, session).then(() => {}),
+      callback,
+    );
   }
 
   destroy(id: string, callback?: Callback): Promise<void> {
-    return this.#backend.settle(this.#backend.destroy(id).then(dropResult), callback);
+    return this.#backend.settle(
+      this.#backend.destroy(id).then(() => {}),
+      callback,
+    );
   }
 
   override clear(callback?: Callback): Promise<void> {
@@ -89,18 +93,24 @@ class BackendStore extends expressSession.Store {
   }
 
   override all(callback?: Callback<SessionData[]>): Promise<SessionData[]> {
-    const sessions = this.#map((session) => this.#rememberListed(session));
-    return this.#backend.settle(sessions, callback);
+    return this.#backend.settle(
+      this.#map((session) => this.#rememberListed(session)),
+      callback,
+    );
   }
 
   ids(callback?: Callback<string[]>): Promise<string[]> {
-    const ids = this.#map(({ id }) => id);
-    return this.#backend.settle(ids, callback);
+    return this.#backend.settle(
+      this.#map(({ id }) => id),
+      callback,
+    );
   }
 
   override length(callback?: Callback<number>): Promise<number> {
-    const count = this.#map(() => 0).then(({ length }) => length);
-    return this.#backend.settle(count, callback);
+    return this.#backend.settle(
+      this.#map(() => 0).then(({ length }) => length),
+      callback,
+    );
   }
 
   async listByUser(user: string | number): Promise<Listed<SessionData>[]> {
