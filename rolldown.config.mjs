@@ -63,7 +63,7 @@ const CHUNKS = {
     ),
     ...["latency-histogram", "raft/configuration-codec", "raft/entry"].map((name) => `core/${name}`),
     ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime"].map((name) => `host/node-${name}`),
-    ...["address", "backoff", "certificate-rules", "der", "log-rate-limiter", "time-units"].map((name) => `host/${name}`),
+    ...["address", "backoff", "certificate-rules", "der", "log-rate-limiter", "time-text", "time-units"].map((name) => `host/${name}`),
     "protocol/call-table",
     "protocol/limits",
     "thread-files",
@@ -80,7 +80,7 @@ const CHUNKS = {
   ],
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them.
-  "engine-limits": ["engine/limits", "postgres/connection"],
+  "engine-limits": ["engine/limits", "postgres/connection", "protocol/processes/process-messages"],
   settings: ["engine/settings/setting", "engine/settings/member-settings", "engine/settings/peer-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   "engine-open": ["sharing/open-shared-engine", "engine/factory"],
