@@ -63,7 +63,9 @@ const CHUNKS = {
     ),
     ...["latency-histogram", "raft/configuration-codec", "raft/entry"].map((name) => `core/${name}`),
     ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime"].map((name) => `host/node-${name}`),
-    ...["address", "backoff", "certificate-rules", "der", "log-rate-limiter", "time-text", "time-units"].map((name) => `host/${name}`),
+    ...["address", "backoff", "certificate-rules", "der", "log-rate-limiter", "time-text", "time-units"].map(
+      (name) => `host/${name}`,
+    ),
     "protocol/call-table",
     "protocol/limits",
     "thread-files",
