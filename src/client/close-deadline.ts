@@ -20,6 +20,8 @@ export function platformCloseTimeoutMs(env: Readonly<Record<string, string | und
 }
 
 export class CloseDeadline {
+  /** Undefined until closing has begun. */
+  startedAt: number | undefined;
   /** How long aborted functions have to settle. */
   readonly abortWaitMs: number;
   /** The default grace period, which is also the longest if the deadline is known. */
@@ -27,7 +29,6 @@ export class CloseDeadline {
   readonly #clock: Clock;
   readonly #timeoutMs: number;
   readonly #isKnown: boolean;
-  #startedAt: number | undefined;
   #graceEndsAt: number | undefined;
 
   constructor(clock: Clock, { closeTimeoutMs, isDeadlineKnown = false }: ClientSettings) {
@@ -38,11 +39,6 @@ export class CloseDeadline {
     this.graceMs = isDeadlineKnown ? closeTimeoutMs / 2 - this.abortWaitMs : GRACE_MS_DEFAULT;
   }
 
-  /** Undefined until closing has begun. */
-  get startedAt(): number | undefined {
-    return this.#startedAt;
-  }
-
   /** Whether running functions have used up a grace period that the deadline limits. */
   get isTight(): boolean {
     return this.#isKnown && this.#clock.now() - this.start() >= this.graceMs;
@@ -50,7 +46,7 @@ export class CloseDeadline {
 
   /** Only the first call has any effect. */
   start(at: number = this.#clock.now()): number {
-    return (this.#startedAt ??= at);
+    return (this.startedAt ??= at);
   }
 
   /** Returns whether limitGrace() shortens this grace period. */

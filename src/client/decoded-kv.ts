@@ -52,7 +52,6 @@ function formatWithMeta(kv: Omit<KeyMeta, "key" | "keyBytes">, bytes: Record<str
   return { ...bytes, createRevision, modRevision, version, ...(lease === undefined ? {} : { lease }) };
 }
 
-/** Formats a key-value for JSON and the console. */
 export function formatKeyValueFields(kv: KeyValueParts): Record<string, unknown> {
   return formatWithMeta(kv, { ...formatBytesField("key", kv.key), ...formatBytesField("value", kv.value) });
 }
@@ -84,9 +83,7 @@ class StoredKeyValue implements KeyValue {
   }
 
   get value(): Bytes {
-    const value = toOwnedBytes(this.#storedValue);
-    this.#storedValue = value;
-    return value;
+    return (this.#storedValue = toOwnedBytes(this.#storedValue));
   }
 
   text(): string {
@@ -159,7 +156,6 @@ export function createKeyMeta(kv: KeyValueParts): KeyMeta {
   return new StoredKeyMeta(kv);
 }
 
-/** Creates a delete event. */
 export function createDeleteEvent(key: Uint8Array | string, cause: DeletionCause | undefined, prevKv?: KeyValue): WatchEvent {
   return new StoredDeleteEvent(key, cause, prevKv);
 }

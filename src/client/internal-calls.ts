@@ -157,11 +157,8 @@ export class InternalCalls {
 
   /** Stops all renewals of the key's lease. Resolves with false, and does nothing, if the key has been deleted since. */
   async drainLease({ key, createRevision, lease }: LeasedKey, options: CallOptions): Promise<boolean> {
-    const { context } = this;
-    const { signal } = options;
-    const timeoutMs = context.timeout(options.timeoutMs, signal);
     try {
-      await context.command({ signal, timeoutMs }, (batch) => batch.drainLease(lease, key, createRevision));
+      await this.context.command(this.context.checkCall(options), (batch) => batch.drainLease(lease, key, createRevision));
       return true;
     } catch (error) {
       if (EngineError.is(error, "NOT_FOUND")) return false;

@@ -28,7 +28,6 @@ function engineClosedError(mayHaveApplied = false): EngineError {
   return new EngineError("CLOSED", `engine ${message}`, {}, { mayHaveApplied });
 }
 
-/** Closes a client and its node. */
 export class Lifecycle {
   readonly #options: LifecycleOptions;
   #closing: Promise<void> | undefined;

@@ -1,7 +1,5 @@
 /** Reads little-endian fields from untrusted bytes. */
-
-const EMPTY = new Uint8Array(0);
-const EMPTY_VIEW = new DataView(EMPTY.buffer);
+import { EMPTY_VIEW, EMPTY_BYTES } from "./bytes.ts";
 
 /**
  * Never throws. A read past the end returns zero or no bytes, and invalidates the input, as does a failed check().
@@ -66,7 +64,7 @@ export class ByteReader {
   bytes(maxLength: number = Number.POSITIVE_INFINITY): Uint8Array {
     const length = this.u32();
     this.check(length <= maxLength);
-    if (length === 0 || !this.#advance(length)) return EMPTY;
+    if (length === 0 || !this.#advance(length)) return EMPTY_BYTES;
     return new Uint8Array(this.#view.buffer, this.#view.byteOffset + this.#at - length, length);
   }
 
@@ -78,5 +76,28 @@ export class ByteReader {
     if (this.#at + bytes > this.#end) return (this.#isValid = false);
     this.#at += bytes;
     return true;
+  }
+}
+
+/** Reads a sequence of what ByteWriter.bytes() wrote, such as the keys of point bytes. */
+export class ByteStringReader {
+  readonly #bytes: Uint8Array;
+  readonly #view: DataView;
+  #at = 0;
+
+  constructor(bytes: Uint8Array) {
+    this.#bytes = bytes;
+    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  }
+
+  /** Returns a view of the next string, or undefined if no complete one remains. */
+  next(): Uint8Array | undefined {
+    const remaining = this.#bytes.length - this.#at - 4;
+    if (remaining < 0) return undefined;
+    const length = this.#view.getUint32(this.#at, true);
+    if (length > remaining) return undefined;
+    const start = this.#at + 4;
+    this.#at = start + length;
+    return this.#bytes.subarray(start, this.#at);
   }
 }

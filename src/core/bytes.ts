@@ -34,7 +34,6 @@ export function equalBytes(left: Uint8Array, right: Uint8Array): boolean {
   return true;
 }
 
-/** Returns whether the key is in the interval. */
 export function contains(interval: KeyInterval, key: Uint8Array): boolean {
   return compareBytes(key, interval.start) >= 0 && (interval.end === undefined || compareBytes(key, interval.end) < 0);
 }

@@ -3,7 +3,6 @@
  * which case each counts with the batch's mean latency.
  */
 
-/** The counts of a histogram. */
 export interface LatencyCounts {
   readonly count: number;
   readonly sumMs: number;
@@ -24,7 +23,6 @@ export function latencyBucket(ms: number): number {
   return bucket;
 }
 
-/** A mutable histogram. */
 export class LatencyHistogram implements LatencyCounts {
   count = 0;
   sumMs = 0;

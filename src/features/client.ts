@@ -17,7 +17,7 @@ import { registerKey } from "./tasks/client/presence.ts";
 import { ScheduledTask } from "./tasks/client/schedule.ts";
 import { startSingleton } from "./tasks/client/singleton.ts";
 import { NamedElection } from "./locks/client/election.ts";
-import { acquireLock, parseLockOptions, tryLock, withLock } from "./locks/client/locks.ts";
+import { acquireLock, tryLock, withLock, lockNamed } from "./locks/client/locks.ts";
 import { NamedSemaphore } from "./locks/client/semaphore.ts";
 import { JobQueue } from "./queues/client/job-queue.ts";
 import { BucketLimiter } from "./rate-limits/client/bucket-limiter.ts";
@@ -42,12 +42,11 @@ export function addRecipes(client: Primitives, host: RecipeHost, options: ScopeO
 }
 
 function createRecipes(scope: Scope): Recipes {
-  const { namespace } = scope;
   // The recipes are installed before any of them can be called.
   const client = scope.client as Client;
   const updates = new Updates(scope);
   return {
-    ...createLazyInspection(scope, namespace),
+    ...createLazyInspection(scope),
     update: (key, change, ...rest) => updates.update(key, change, optionsOrCallback(...rest)),
     view: async (target, ...rest) => new KeyView(await RangeCache.open(scope, target, optionsOrCallback(...rest))),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
@@ -57,22 +56,22 @@ function createRecipes(scope: Scope): Recipes {
           internalCalls: scope.internalCalls,
           parent: scope,
           leasePool: scope.leasePool,
-          namespace: namespace + prefix,
+          namespace: scope.namespace + prefix,
         }),
       ),
     planRevert: async (range, options) => {
       // A relative time counts from the call, however long loading takes.
       const nowMs = scope.host.clock.wallNow();
-      return (await import("./undo/client/revert.ts")).planRevert(scope, range, options, { nowMs, namespace });
+      return (await import("./undo/client/revert.ts")).planRevert(scope, range, options, nowMs);
     },
     async *export(range, options) {
       yield* (await import("./undo/client/json-lines.ts")).exportLines(scope, range, options);
     },
     import: async (lines, options) => (await import("./undo/client/json-lines.ts")).importLines(scope, lines, options),
-    lock: (name, ...rest) => acquireLock(scope, parseLockOptions, name, optionsOrCallback(...rest)),
-    tryLock: (name, ...rest) => tryLock(scope, parseLockOptions, name, optionsOrCallback(...rest)),
+    lock: (name, ...rest) => acquireLock(scope, lockNamed(name), optionsOrCallback(...rest)),
+    tryLock: (name, ...rest) => tryLock(scope, lockNamed(name), optionsOrCallback(...rest)),
     withLock: <T>(name: string | readonly string[], ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
-      withLock(scope, parseLockOptions, name, ...withOptions(rest)),
+      withLock(scope, lockNamed(name), ...withOptions(rest)),
     semaphore: (name, options) => new NamedSemaphore(scope, name, options),
     election: (name) => new NamedElection(scope, name),
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
@@ -100,22 +99,16 @@ export function loadInspector(): NonNullable<typeof loading> {
 }
 
 /** Most applications never use `client.inspect` and `client.admin`, so their implementation is loaded on demand. */
-function createLazyInspection(scope: Scope, namespace: string): { readonly inspect: Inspection; readonly admin: Admin } {
-  const load = async (): Promise<Inspection & Admin> => (await loadInspector()).createInspector(scope, namespace);
-  const inspect: Inspection = {
-    children: async (...args) => (await load()).children(...args),
-    search: async (...args) => (await load()).search(...args),
-    locks: async (...args) => (await load()).locks(...args),
-    leases: async (...args) => (await load()).leases(...args),
-    schedules: async (...args) => (await load()).schedules(...args),
-    queues: async (...args) => (await load()).queues(...args),
-    rateLimiters: async (...args) => (await load()).rateLimiters(...args),
+function createLazyInspection(scope: Scope): { readonly inspect: Inspection; readonly admin: Admin } {
+  type Inspector = Inspection & Admin;
+  const forward =
+    (name: keyof Inspector) =>
+    async (...args: unknown[]): Promise<unknown> =>
+      Reflect.apply((await loadInspector()).createInspector(scope)[name], undefined, args);
+  const methods = <Name extends keyof Inspector>(...names: Name[]) =>
+    Object.fromEntries(names.map((name) => [name, forward(name)])) as Pick<Inspector, Name>;
+  return {
+    inspect: methods("children", "search", "locks", "leases", "schedules", "queues", "rateLimiters"),
+    admin: methods("forceRelease", "runSchedule", "pauseSchedule", "resumeSchedule"),
   };
-  const admin: Admin = {
-    forceRelease: async (...args) => (await load()).forceRelease(...args),
-    runSchedule: async (...args) => (await load()).runSchedule(...args),
-    pauseSchedule: async (...args) => (await load()).pauseSchedule(...args),
-    resumeSchedule: async (...args) => (await load()).resumeSchedule(...args),
-  };
-  return { inspect, admin };
 }

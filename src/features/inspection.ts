@@ -8,8 +8,8 @@ import type { Admin, Inspection } from "./api.ts";
 import { readQueues } from "./queues/client/queue-pages.ts";
 import { readRateLimiters } from "./rate-limits/client/base-limiter.ts";
 
-export function createInspector(scope: Scope, namespace: string): Inspection & Admin {
-  const lister = new Lister(scope, namespace);
+export function createInspector(scope: Scope): Inspection & Admin {
+  const lister = new Lister(scope, scope.namespace);
   return {
     children: (prefix, options) => readChildren(lister, prefix, options),
     search: (range, text, options) => search(lister, range, text, options),

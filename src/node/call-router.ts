@@ -55,8 +55,9 @@ const SEALING_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
   "members",
 ] as const);
 
-/** One per node. */
 export class CallRouter {
+  /** The latest time for the next expire(). */
+  expireAt: number = Number.POSITIVE_INFINITY;
   readonly outage: QuorumOutage = new QuorumOutage();
   readonly #context: NodeContext;
   readonly #options: CallRouterOptions;
@@ -64,17 +65,11 @@ export class CallRouter {
   readonly #internalWrites = new InternalWrites();
   #certificates: readonly EncodedCertificateStatus[] = [];
   #peerPortWarning: string | undefined;
-  #expireAt = Number.POSITIVE_INFINITY;
 
   constructor(context: NodeContext, options: CallRouterOptions) {
     this.#context = context;
     this.#options = options;
     this.#handlers = { ...context.state.handlers, ...this.#createHandlers() };
-  }
-
-  /** The latest time for the next expire(). */
-  get expireAt(): number {
-    return this.#expireAt;
   }
 
   route(call: ToNode, now: number): void {
@@ -135,9 +130,9 @@ export class CallRouter {
   /** Fails the calls that have timed out. */
   expire(now: number): void {
     this.#expireBy(this.#context.state.expireAt);
-    if (now < this.#expireAt) return;
+    if (now < this.expireAt) return;
     const nextDeadline = Math.min(...this.#options.parts.map((component) => component.expire?.(now) ?? Number.POSITIVE_INFINITY));
-    this.#expireAt = Math.max(nextDeadline, now + CALL_EXPIRY_INTERVAL_MS);
+    this.expireAt = Math.max(nextDeadline, now + CALL_EXPIRY_INTERVAL_MS);
   }
 
   /** Fails every pending call when the node stops. */
@@ -242,6 +237,6 @@ export class CallRouter {
   }
 
   #expireBy(deadline: number): void {
-    this.#expireAt = Math.min(this.#expireAt, deadline);
+    this.expireAt = Math.min(this.expireAt, deadline);
   }
 }

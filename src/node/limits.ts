@@ -1,5 +1,4 @@
 /** Limits and timeouts of src/node. */
-import { MEMBERS_MAX } from "../core/limits.ts";
 import { REJECTED_PEER_BACKOFF_MS } from "../transport/limits.ts";
 /**
  * Maximum bytes of forwarded but unapplied batches per member, which bounds what the leader buffers
@@ -25,8 +24,6 @@ export const CLIENT_ADDRESS_BYTES_MAX = 256;
 export const RELEASE_READY_WAIT_TIMEOUTS = 5;
 /** Highest leadership priority. Priorities start at 0 and are sent as one byte. */
 export const LEADER_PRIORITY_MAX = 100;
-/** Maximum number of initial members, the same as the maximum size of a configuration. */
-export const INITIAL_MEMBERS_MAX: number = MEMBERS_MAX;
 /** How long a peer's rejection of this member counts. It exceeds the backoff after which the peer rejects it again. */
 export const PEER_REJECTION_VALID_MS: number = REJECTED_PEER_BACKOFF_MS + 1_000;
 /** Retry delay after a join request gets no response. */

@@ -39,17 +39,18 @@ interface StatusSources {
 }
 
 export class StatusReporter {
+  /** Number of new leaders seen. */
+  leaderChanges = 0;
+  members: MembersState = { members: [], leader: undefined, index: 0, featureLevel: 1 };
   readonly #context: NodeContext;
   readonly #sources: StatusSources;
   #caughtUpRevision: number | undefined;
   readonly #inputs = new ChangeDetector();
   #status: NodeStatus | undefined;
   #reportedConfigurationIndex = -1;
-  #members: MembersState = { members: [], leader: undefined, index: 0, featureLevel: 1 };
   #removed = false;
   #isReplacing = false;
   #lastLeader: MemberId | undefined;
-  #leaderChanges = 0;
 
   constructor(context: NodeContext, sources: StatusSources) {
     this.#context = context;
@@ -69,15 +70,6 @@ export class StatusReporter {
   /** The status as of the last refresh(), which must have been called. */
   get status(): NodeStatus {
     return this.#status!;
-  }
-
-  /** Number of new leaders seen. */
-  get leaderChanges(): number {
-    return this.#leaderChanges;
-  }
-
-  get members(): MembersState {
-    return this.#members;
   }
 
   /** Sends the status if it has changed. Called once per iteration. */
@@ -126,7 +118,7 @@ export class StatusReporter {
     if (!inputs.finish()) return;
     if (leader !== undefined && leader !== this.#lastLeader) {
       this.#lastLeader = leader;
-      this.#leaderChanges++;
+      this.leaderChanges++;
     }
     const { identity, options, transport } = this.#context;
     if (isCommitted && this.#reportedConfigurationIndex !== configurationIndex) {
@@ -139,11 +131,11 @@ export class StatusReporter {
       this.#isReplacing =
         members.some(({ id, name }) => name === identity.name && id !== identity.memberId) &&
         (outgoing.length > 0 || !incoming.includes(identity.memberId));
-      this.#members = toMembersState(raft);
+      this.members = toMembersState(raft);
     }
     // A restarted member learns the commit index only from a leader. Until then it lists the members of its log.
-    if (raft !== undefined && this.#reportedConfigurationIndex < 0) this.#members = toMembersState(raft);
-    this.#members = { ...this.#members, leader };
+    if (raft !== undefined && this.#reportedConfigurationIndex < 0) this.members = toMembersState(raft);
+    this.members = { ...this.members, leader };
     assert(raft === undefined || raft.term >= (this.#status?.term ?? 0), "the reported term never decreases");
     assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
     this.#status = {
@@ -159,7 +151,7 @@ export class StatusReporter {
       ready: hasCommittedInTerm && phase === "open",
       hasCaughtUp: servesReads,
       caughtUpRevision: servesReads ? this.recordCaughtUpRevision() : undefined,
-      members: this.#members,
+      members: this.members,
       durable: !options.unsafeNoFsync && options.directory !== undefined,
       listening: transport?.listening,
       peerAddress: options.peer?.advertise,

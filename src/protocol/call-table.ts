@@ -9,8 +9,8 @@ import { REQUIRES_USER, REQUIRES_ADMIN, type RequiredPermission } from "../core/
 import { txnPermissions } from "../core/kv/commands/command-permissions.ts";
 import { readTxn } from "../core/kv/commands/txn-codec.ts";
 import { unpackLeaseKeys } from "../core/kv/reads/lease-reads.ts";
-import { PointReadDecoder } from "../core/kv/reads/point-reads.ts";
 import { channelKeyOf } from "../core/message-batch.ts";
+import { ByteStringReader } from "../core/byte-reader.ts";
 
 export type CallKind = ToNode["kind"];
 export type Call<K extends CallKind> = Extract<ToNode, { readonly kind: K }>;
@@ -173,7 +173,7 @@ export function requiresCatchUp(call: ToNode): boolean {
 }
 
 function permissionsForKeys(packed: Uint8Array): readonly RequiredPermission[] {
-  const reader = new PointReadDecoder(packed);
+  const reader = new ByteStringReader(packed);
   const required = [...REQUIRES_USER];
   for (let key = reader.next(); key !== undefined; key = reader.next()) required.push({ kind: "read", where: key });
   return required;

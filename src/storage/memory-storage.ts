@@ -100,17 +100,13 @@ class MemoryStorage implements Storage {
     this.store = undefined;
   }
 
-  onFullChange(_listener: () => void): void {
-    // Memory is never full.
-  }
+  onFullChange(): void {}
 
   async restoreReserve(): Promise<boolean> {
     return false;
   }
 
-  async releaseReserveAndRoll(): Promise<void> {
-    // Memory is never full.
-  }
+  async releaseReserveAndRoll(): Promise<void> {}
 
   #checkOpen(): void {
     if (this.#closed) throw new EngineError("CLOSED", "storage is closed", {});
@@ -166,7 +162,6 @@ class MemoryStore implements StateStore {
     return async () => parts.next().value;
   }
 
-  async abandon(): Promise<void> {
-    // The store is no longer referenced, so it is garbage collected.
-  }
+  /** The store is no longer referenced, so it is garbage collected. */
+  async abandon(): Promise<void> {}
 }

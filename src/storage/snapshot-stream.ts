@@ -18,27 +18,23 @@ export const PAGE_TAG = 112;
 
 /** Writes one snapshot. Calls must not overlap, except that abandon() may be called at any time. */
 export class SnapshotStreamWriter {
+  bytes = 0;
   readonly #storage: Pick<Storage, "createStore">;
   readonly #meta: SnapshotMeta;
   readonly #partWriter = new PartWriter();
   #store: Promise<StateStore> | undefined;
   #pageCount = 0;
-  #bytes = 0;
 
   constructor(storage: Pick<Storage, "createStore">, meta: SnapshotMeta) {
     this.#storage = storage;
     this.#meta = meta;
   }
 
-  get bytes(): number {
-    return this.#bytes;
-  }
-
   /** Appends the next chunk of the stream, up to one slice in size. */
   async write(bytes: Uint8Array): Promise<void> {
     if (bytes.byteLength === 0) return;
     this.#partWriter.put(numberKey(PAGE_TAG, this.#pageCount++, 0), bytes);
-    this.#bytes += bytes.byteLength;
+    this.bytes += bytes.byteLength;
     // Each part is its own batch. This is safe because the store holds no state until it has a
     // header.
     if (this.#partWriter.isFull) await (await this.#getStore()).write(this.#partWriter.take(), { last: true });
@@ -68,7 +64,7 @@ export class SnapshotStreamWriter {
     const store = await this.#getStore();
     await store.write(this.#partWriter.take(), {
       last: true,
-      header: { meta: this.#meta, pageBytes: this.#bytes, isSnapshot: true },
+      header: { meta: this.#meta, pageBytes: this.bytes, isSnapshot: true },
     });
     await store.activate(options);
   }

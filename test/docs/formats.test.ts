@@ -29,7 +29,7 @@ import {
 } from "../../src/node/frames/bootstrap-frames.ts";
 import { listDigest } from "../../src/node/membership/bootstrap-list.ts";
 import { decodeIdentity, encodeIdentity } from "../../src/node/membership/identity.ts";
-import { OpaqueResultReader, OpaqueReader } from "../../src/node/user-machine/opaque-commands.ts";
+import { OpaqueResultReader } from "../../src/node/user-machine/opaque-commands.ts";
 import { UserSnapshotReader } from "../../src/node/user-machine/user-snapshot.ts";
 import {
   decodeForward,
@@ -48,6 +48,7 @@ import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { MEMBER_A, MEMBER_B, configuration, formatVectors, messages, segmentHead, snapshotMeta } from "./format-vectors.ts";
 import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { ByteStringReader } from "../../src/core/byte-reader.ts";
 
 const page = readText("docs/formats.md");
 const utf8 = new TextEncoder();
@@ -334,7 +335,7 @@ test("history and data sizes match the documented logical bytes", () => {
 });
 
 test("commands, results and snapshots of user state machines are decoded", () => {
-  const commands = new OpaqueReader(example("user commands"));
+  const commands = new ByteStringReader(example("user commands"));
   const text = (bytes: Uint8Array | undefined): string | undefined =>
     bytes === undefined ? undefined : Buffer.from(bytes).toString();
   assert.deepEqual(

@@ -67,7 +67,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "peers are no evidence of a leader",
     "abandonCluster has no effect while a peer",
     /started although/,
-    ["engine/discovery/cluster-discovery.ts", "!decodeLeaderResponse(response)", "true"],
+    ["engine/discovery/cluster-discovery.ts", "!leaderQuery.isYes(response)", "true"],
   ],
   [
     "a learner vouches for a dead leader",

@@ -43,7 +43,7 @@ testMutants("test/simulation/orchestrator.ts", [
     "cloned volume",
     // The later checks may keep it safe, but only by stopping the original.
     new RegExp(`${SPLIT_BRAIN.source}|no progress`),
-    [`${MEMBERSHIP}/twins.ts`, "&& decodeTwinResponse(outcome)", "&& false"],
+    [`${MEMBERSHIP}/twins.ts`, "&& twinQuery.isYes(outcome)", "&& false"],
   ],
   [
     "a late claim is forgotten",

@@ -68,8 +68,8 @@ const MUTANTS: readonly {
     edits: [
       {
         file: "node/user-machine/user-state.ts",
-        find: "this.#appliedIndex = meta.lastIncludedIndex;",
-        replace: "this.#appliedIndex = meta.lastIncludedIndex - 1;",
+        find: "this.appliedIndex = meta.lastIncludedIndex;",
+        replace: "this.appliedIndex = meta.lastIncludedIndex - 1;",
       },
     ],
     profile: SNAPSHOTS,

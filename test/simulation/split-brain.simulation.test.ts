@@ -14,7 +14,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a copy does not look for its original",
     "a copy of a running replica",
     SPLIT_BRAIN,
-    [TWINS, "&& decodeTwinResponse(outcome)", "&& false"],
+    [TWINS, "&& twinQuery.isYes(outcome)", "&& false"],
   ],
   [
     "a copy ignores later runs",

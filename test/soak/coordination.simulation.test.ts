@@ -59,8 +59,8 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     name: "a lock over several names waits only for the first",
     violates: "exclusion",
     file: "features/locks/client/acquisition.ts",
-    find: "for (const name of this.#request.names) {",
-    replace: "for (const name of this.#request.names.slice(0, 1)) {",
+    find: "for (const name of this.request.names) {",
+    replace: "for (const name of this.request.names.slice(0, 1)) {",
   },
   {
     name: "a lock over several names is never released",

@@ -39,7 +39,6 @@ const KNOWN_PERMISSION: ReadonlySet<string> = new Set(["access", "target"]);
 const KNOWN_LIMIT_TARGET: ReadonlySet<string> = new Set(["user", "prefix"]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set(LIMIT_NAMES);
 
-/** Sends one change to the auth store. */
 export function sendAuthChange(context: SenderContext, change: AuthChange, call: CommandCall): Promise<void> {
   return context.command({ ...call, isAuthChange: true, enrichError: (error) => withUserOrRoleName(error, change) }, (batch) =>
     batch.changeAuth(change),
@@ -51,7 +50,6 @@ export function createEnableChange(random: Random): AuthChange {
   return { kind: "enable", secret: randomSecret(random) };
 }
 
-/** See the Auth interface for method documentation. */
 export class AuthCalls implements Auth {
   readonly #context: SenderContext;
   readonly #random: Random;

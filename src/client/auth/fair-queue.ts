@@ -12,7 +12,6 @@ import { assert } from "../../core/assert.ts";
  */
 const FAIR_QUEUE_RETRY_AFTER_MS = 1_000;
 
-/** The requester of a job. */
 export interface Requester {
   readonly source: string;
   /** Removes the job from its queue. A job that has started runs to completion. */
@@ -93,7 +92,6 @@ export class FairQueue {
   }
 }
 
-/** Creates the error for work rejected by the named limit. */
 export function limitReachedError(limit: string, max: number): EngineError<"OVERLOADED"> {
   return overLimitError(`limit ${limit} reached (${max})`, limit, max, FAIR_QUEUE_RETRY_AFTER_MS);
 }

@@ -13,7 +13,6 @@ import { readResultsTooLargeError } from "./rejection-errors.ts";
 
 export type RangeReply = FromNode & { readonly kind: "range" };
 
-/** An in-flight call and the promise of its response. */
 export interface InFlightCall<K extends FromNode["kind"]> {
   readonly call: CallId;
   readonly reply: Promise<FromNode & { readonly kind: K }>;

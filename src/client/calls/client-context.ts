@@ -22,7 +22,6 @@ const FRESHNESS_OPTIONS = ["consistency", "revision", "minRevision", "maxStalene
 /** Options accepted by every read. */
 export const READ_OPTIONS: ReadonlySet<string> = new Set([...CALL_OPTIONS, ...FRESHNESS_OPTIONS]);
 
-/** Options for sending one command. */
 export interface CommandCall {
   readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number;
@@ -218,7 +217,6 @@ export function throwIfCallAborted(signal: AbortSignal | undefined): void {
   if (signal?.aborted === true) throw abortedError(signal, false);
 }
 
-/** Creates the error for an aborted call. */
 export function abortedError(signal: AbortSignal, mayHaveApplied: boolean): EngineError {
   const reason: unknown = signal.reason;
   const message = mayHaveApplied ? "operation was aborted; the write may have been applied" : "operation was aborted";

@@ -31,7 +31,6 @@ export function writeResultTooLargeError(outcome: string, max: number, hasWritte
   return new EngineError("OVERLOADED", message, details, { mayHaveApplied: hasWritten });
 }
 
-/** Creates the error for reads whose combined results exceed the response size limit. */
 export function readResultsTooLargeError(): EngineError {
   return overLimitError("response is too large: read fewer or smaller values at a time", "responseBytes", RESULT_BYTES_MAX, 0);
 }

@@ -5,10 +5,6 @@
  */
 import type { ToNode } from "../../protocol/messages.ts";
 
-/**
- * Each priority class may exceed maxPendingCalls by this many more calls than the class below it,
- * so a flood in one class never starves a higher one.
- */
 const RESERVED_CALLS_PER_PRIORITY = 1_024;
 /** Number of calls allowed beyond `maxPendingCalls`, by class. */
 export const RESERVED_CALLS: Readonly<Record<"none" | "status" | "renewal" | "admin" | "authCache", number>> = {

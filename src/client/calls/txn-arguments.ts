@@ -53,9 +53,8 @@ function checkArray(input: unknown, argument: string): readonly unknown[] {
 
 /** Rejects sparse arrays. */
 function toOps(input: unknown, argument: string, depth: number): readonly TxnCommandOp[] {
-  const list = checkArray(input, argument);
   const ops: TxnCommandOp[] = [];
-  for (let i = 0; i < list.length; i++) ops.push(toOp(list[i], depth));
+  for (const op of checkArray(input, argument)) ops.push(toOp(op, depth));
   return ops;
 }
 

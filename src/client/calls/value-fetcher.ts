@@ -9,16 +9,10 @@ import { withoutKvs } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
+import { bestEffort } from "../../host/best-effort.ts";
 
-/**
- * Maximum number of keys in one read of omitted values. The request must fit into the smallest
- * message that a server accepts.
- */
+/** Limits on one read of omitted values. The request must fit into the smallest message that a server accepts. */
 const VALUE_FETCH_KEYS_MAX = 256;
-/**
- * Maximum total key size of one read of omitted values. The request must fit into the smallest
- * message that a server accepts.
- */
 const VALUE_FETCH_KEY_BYTES_MAX = 16_384;
 /**
  * Minimum timeout for reading omitted values. The write has been applied, so its values get at
@@ -107,7 +101,8 @@ export class ValueFetcher {
     for (const fetch of this.#fetches) {
       if (isFull()) break;
       if (fetch.values.length === 0 && now - fetch.addedAt < VALUE_FETCH_CONGESTION_MS_MAX && fetch.isCongested()) continue;
-      fetch.omitted ??= listOmitted(fetch.result);
+      // A result that has arrived over the network may be malformed.
+      fetch.omitted ??= bestEffort(() => listOmittedValues(fetch.result)) ?? [];
       if (fetch.omitted.length === 0) this.#finish(fetch, withoutKvs(fetch.result));
       for (let i = fetch.values.length; i < fetch.omitted.length && !isFull(); i++) {
         const { key, modRevision } = fetch.omitted[i]!.kv;
@@ -161,13 +156,4 @@ export class ValueFetcher {
 /** Only large results count toward the byte limit. Small ones are bounded by the number of pending calls. */
 function largeResultBytes({ length }: Uint8Array): number {
   return length > RESULT_BYTES_GUARANTEED ? length : 0;
-}
-
-/** Returns an empty list for a malformed result, which may arrive over the network. */
-function listOmitted(result: Uint8Array): readonly OmittedValue[] {
-  try {
-    return listOmittedValues(result);
-  } catch {
-    return [];
-  }
 }

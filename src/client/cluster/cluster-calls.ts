@@ -12,7 +12,6 @@ import type { ClusterChange, MemberChange } from "../../core/raft/membership.ts"
 
 const KNOWN_NEW_MEMBER: ReadonlySet<string> = new Set(["peerAddress", "role"]);
 
-/** One per engine. */
 export class ClusterCalls implements Cluster {
   readonly #context: SenderContext;
 

@@ -65,16 +65,12 @@ export class LatestValue<T> {
     };
     if (signal?.aborted === false) addSharedAbortListener(signal, finish);
     const next = async (): Promise<IteratorResult<T>> => {
-      for (;;) {
-        if (done || signal?.aborted === true) return { done: true, value: undefined };
+      while (!done && signal?.aborted !== true) {
         if (this.#version !== seenVersion) {
           seenVersion = this.#version;
           return { done: false, value: this.#value };
         }
-        if (this.#isClosed) {
-          finish();
-          return { done: true, value: undefined };
-        }
+        if (this.#isClosed) break;
         await new Promise<void>((resolve) => {
           const wake = (): void => {
             ownWaiters.delete(wake);
@@ -85,6 +81,8 @@ export class LatestValue<T> {
           this.#waiters.add(wake);
         });
       }
+      finish();
+      return { done: true, value: undefined };
     };
     return {
       next,

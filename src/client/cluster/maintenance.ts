@@ -21,7 +21,6 @@ const ALARM_REMEDIES: Readonly<Record<string, string>> = {
   [CORRUPT_ALARM]: "repair the member (cluster.repair), and the alarm clears automatically",
 };
 
-/** One per engine. */
 export class LocalMaintenance implements Maintenance {
   readonly #context: SenderContext;
   readonly #status: StatusTracker;

@@ -171,7 +171,6 @@ function toEngineState(status: NodeStatus): EngineState {
   return state;
 }
 
-/** Converts the membership to its public form. */
 function toMembers({ members, leader, index }: MembersState): Members {
   return { members: members.map(toMember), leader, index };
 }

@@ -47,7 +47,6 @@ export interface LeasedRecord {
   readonly clusterMs: number;
 }
 
-/** One engine's read calls. */
 export class LocalReads {
   #revision = 1;
   readonly #context: SenderContext;
@@ -215,9 +214,9 @@ export class LocalReads {
   }
 
   async #getAt(key: Key, revision: number, read: Freshness, signal: AbortSignal | undefined): Promise<KeyValue | undefined> {
-    const { call, kvs: pendingKvs } = this.#context.calls.readMany([toKey(key)], revision, read);
-    const [kv] = await this.#context.cancellable(signal, call, pendingKvs);
-    return kv === undefined ? undefined : createKeyValue(kv);
+    const { call, kvs } = this.#context.calls.readMany([toKey(key)], revision, read);
+    const [kv] = await this.#context.cancellable(signal, call, kvs);
+    return kv && createKeyValue(kv);
   }
 
   async getMany(keys: readonly Key[], options: ReadOptions = {}): Promise<readonly (KeyValue | undefined)[]> {

@@ -96,11 +96,10 @@ export class SnapshotDownload implements AsyncIterable<Bytes> {
   #close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    const context = this.#context;
+    const { calls } = this.#context;
     this.#undoAbort();
-    for (const { call } of this.#prefetched) context.calls.cancel(call);
-    context.calls.cancel(this.#firstCall.call);
+    for (const { call } of [...this.#prefetched, this.#firstCall]) calls.cancel(call);
     // Release the snapshot, which the node tracks under the first call's ID.
-    context.calls.send({ kind: "cancel", call: this.#firstCall.call });
+    calls.send({ kind: "cancel", call: this.#firstCall.call });
   }
 }

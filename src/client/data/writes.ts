@@ -25,7 +25,6 @@ type KeyWrite = CommandCall & { readonly ttlMs: number | undefined; readonly lea
 /** The options of all overloads of put(). */
 type AnyPutOptions = PutOptions & { readonly ignoreValue?: true | undefined };
 
-/** One per engine. */
 export class LocalWrites {
   readonly #context: SenderContext;
 
@@ -88,10 +87,8 @@ export class LocalWrites {
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const interval = isKey(target) ? undefined : toInterval(target);
       const key = isKey(target) ? toKey(target) : undefined;
-      const add = (batch: CommandBatch): void => {
-        if (key !== undefined) batch.deleteKey(key, { prevKv });
-        else batch.deleteRange(interval!, { prevKv });
-      };
+      const add = (batch: CommandBatch): void =>
+        key === undefined ? batch.deleteRange(interval!, { prevKv }) : batch.deleteKey(key, { prevKv });
       const enrichError = (error: EngineError): EngineError =>
         withDeniedKeys(error, () => writePermissions(interval ?? Buffer.from(target as Key), true));
       return this.#context.command({ signal, timeoutMs, enrichError }, add, (result) => {

@@ -18,7 +18,6 @@ const APP_PULSE_INTERVAL_MS_MAX = 1_000;
 
 type Renewal = Pick<Call<"keepAlive">, "sentAt" | "maxAppLagMs" | "caller">;
 
-/** One per engine. */
 export class HeldLeases {
   readonly ofRecipes: RecipeLeases;
   readonly #context: ClientContext;

@@ -15,7 +15,6 @@ export interface LocalLeaseDependencies {
   readonly slot: LeaseDeadline;
   readonly clock: Clock;
   readonly leases: Leases;
-  /** Stops the keep-alives. */
   stopKeepAlive(): void;
   /** Called once the lease is lost and no revocation is in flight. Idempotent. */
   onEnded(): void;

@@ -71,7 +71,6 @@ const NO_MAINTENANCE: Maintenance = {
   snapshot: () => ({ [Symbol.asyncIterator]: () => ({ next: deny }) }),
 };
 
-/** See the Client interface for method documentation. */
 export class Namespace implements Client {
   readonly cluster: Cluster = NO_CLUSTER;
   readonly maintenance: Maintenance = NO_MAINTENANCE;
@@ -226,12 +225,10 @@ export class Namespace implements Client {
 }
 
 /** Makes errors name the unprefixed key. */
-async function withUnprefixedKey<T>(key: Key, call: Promise<T>): Promise<T> {
-  try {
-    return await call;
-  } catch (error) {
+function withUnprefixedKey<T>(key: Key, call: Promise<T>): Promise<T> {
+  return call.catch((error: unknown) => {
     throw withKeyName(error, key);
-  }
+  });
 }
 
 /** Calls `finish` when the source ends or throws. */

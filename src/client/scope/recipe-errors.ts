@@ -1,5 +1,6 @@
 /** Classifies the errors that recipes retry, and contains those of callbacks. */
 import { EngineError } from "../../errors.ts";
+import { bestEffort } from "../../host/best-effort.ts";
 
 /**
  * Returns whether the error was caused by an outage, including a lease that expired during one.
@@ -33,9 +34,6 @@ export function invokeCallback(callback: () => unknown, onError: (error: unknown
 export function isCausedByAbort(reason: EngineError | undefined, error: unknown): boolean {
   if (reason === undefined) return false;
   const thrown = error as Partial<Error> | null | undefined;
-  try {
-    return error === reason || (thrown?.name === "AbortError" && thrown.cause === reason);
-  } catch {
-    return false; // A getter or a proxy threw.
-  }
+  // A getter or a proxy may throw.
+  return error === reason || bestEffort(() => thrown?.name === "AbortError" && thrown.cause === reason) === true;
 }

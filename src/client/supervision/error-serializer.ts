@@ -2,6 +2,7 @@
 import { inspect } from "node:util";
 import { serializeError } from "serialize-error";
 import type { StoredError } from "../stored-error.ts";
+import { bestEffort } from "../../host/best-effort.ts";
 
 /** Limits on a stored error with all that are nested in it, which keep it near a kilobyte. Names and codes are labels. */
 const STORED_ERROR = { maxDepth: 6, maxErrors: 8, maxCharacters: 1_000, maxLabelLength: 64, maxStackLength: 2_000 };
@@ -68,10 +69,6 @@ function describeFields(fields: object): string {
 
 /** Returns the start of a thrown value's stack trace, if it has one. Never throws. */
 export function stackOf(thrown: unknown): string | undefined {
-  try {
-    const { stack } = thrown as Error;
-    return typeof stack === "string" ? stack.slice(0, STORED_ERROR.maxStackLength) : undefined;
-  } catch {
-    return undefined;
-  }
+  const stack = bestEffort(() => (thrown as Error).stack);
+  return typeof stack === "string" ? stack.slice(0, STORED_ERROR.maxStackLength) : undefined;
 }

@@ -17,8 +17,8 @@ import type { Watch, WatchEvent } from "../watch.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { closedError } from "../scope/recipe-errors.ts";
 import type { Scope } from "../scope/scope.ts";
-import { ChangeReader } from "./change-reader.ts";
-import { freezeKeyValue, SortedKeyValues } from "./sorted-key-values.ts";
+import { SortedKeyValues, freezeKeyValue } from "./sorted-key-values.ts";
+import { closingIterator } from "./closing-iterator.ts";
 
 /**
  * Interval between a view's linearizable reads of the cluster's revision. In a healthy cluster,
@@ -219,7 +219,8 @@ export class RangeCache {
 
 /** Freezes a change, because all consumers share it and its key-values are also part of the copy. */
 function freezeChange(change: ViewChange): ViewChange {
-  if (change.kind === "reset") return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map(freezeKeyValue)) });
+  if (change.kind === "reset")
+    return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map((kv) => freezeKeyValue(kv))) });
   const events = change.events.map((event) => (event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));
   for (const event of events) Object.freeze(event);
   return Object.freeze({ ...change, events: Object.freeze(events) });
@@ -227,4 +228,68 @@ function freezeChange(change: ViewChange): ViewChange {
 
 function kvsOf(change: ViewChange): readonly KeyValue[] {
   return change.kind === "reset" ? change.kvs : change.events.flatMap((event) => (event.kind === "put" ? event.kv : []));
+}
+
+/**
+ * Maximum number of events buffered for one consumer of watchChanges(). Beyond it they are dropped and
+ * the consumer gets a reset, so a slow consumer never blocks the view.
+ */
+const VIEW_BUFFERED_EVENTS_MAX = 10_000;
+
+/** Buffers a view's changes for one consumer of watchChanges(), so that a slow consumer never blocks the view. */
+class ChangeReader implements AsyncIterable<ViewChange> {
+  /** Ends the iteration, which throws the reason unless it is CLOSED. */
+  readonly cancellation: Cancellation = new Cancellation();
+  readonly #createReset: () => ViewChange;
+  #buffer: ViewChange[] = [];
+  #bufferedEvents = 0;
+  #hasOverflowed = false;
+  #isIterated = false;
+  #wake: (() => void) | undefined;
+
+  /** `createReset` returns a reset with the view's current contents. */
+  constructor(createReset: () => ViewChange) {
+    this.#createReset = createReset;
+    this.cancellation.onCancel(() => this.#wake?.());
+  }
+
+  add(change: ViewChange): void {
+    if (this.#hasOverflowed) return;
+    this.#bufferedEvents += countEvents(change);
+    this.#buffer.push(change);
+    if (this.#bufferedEvents > VIEW_BUFFERED_EVENTS_MAX && this.#buffer.length > 1) {
+      this.#hasOverflowed = true;
+      this.#buffer = [];
+      this.#bufferedEvents = 0;
+    }
+    this.#wake?.();
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<ViewChange> {
+    if (this.#isIterated) throw invalidArgument("watchChanges", "can be iterated only once");
+    this.#isIterated = true;
+    return closingIterator(this.#changes(), () => this.close());
+  }
+
+  close(): void {
+    this.cancellation.cancel(() => closedError("iterator"));
+  }
+
+  async *#changes(): AsyncGenerator<ViewChange, void> {
+    while (!this.cancellation.isCancelled()) {
+      const change = this.#buffer.shift();
+      if (change !== undefined) {
+        this.#bufferedEvents -= countEvents(change);
+        yield change;
+      } else if (this.#hasOverflowed) {
+        this.#hasOverflowed = false;
+        yield this.#createReset();
+      } else await new Promise<void>((resolve) => (this.#wake = resolve));
+    }
+    if (this.cancellation.reason?.code !== "CLOSED") this.cancellation.throwIfCancelled();
+  }
+}
+
+function countEvents(change: ViewChange): number {
+  return change.kind === "events" ? change.events.length : change.kvs.length + 1;
 }

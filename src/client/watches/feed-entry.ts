@@ -43,9 +43,7 @@ export class FeedEntry {
 
   /** The entry's memory footprint. */
   get bytes(): number {
-    return (
-      FEED_ENTRY_OVERHEAD_BYTES + this.message.bytes.byteLength + (this.response === undefined ? 0 : this.response.encoded.length)
-    );
+    return FEED_ENTRY_OVERHEAD_BYTES + this.message.bytes.byteLength + (this.response?.encoded.length ?? 0);
   }
 
   /** Returns the entry minus its first `skipCount` events, or undefined if none remain. */

@@ -106,6 +106,8 @@ export interface FeedManager {
 }
 
 export class WatchFeed {
+  /** Credit that the node has charged and that has not been returned. */
+  owedBytes = 0;
   /** The watch's ID on the node. */
   readonly id: number;
   readonly spec: WatchSpec;
@@ -139,7 +141,6 @@ export class WatchFeed {
   #bytes = 0;
   /** Credit that the node charged for the entries in the log, and credit not yet returned to it. */
   #chargedBytes = 0;
-  #owedBytes = 0;
   /** Log bytes not covered by that credit. The total across all feeds is bounded. */
   #uncreditedBytes = 0;
   /** All events after this revision are in the log. */
@@ -164,11 +165,6 @@ export class WatchFeed {
     for (const { message } of entries) this.#push(new FeedEntry(message));
   }
 
-  /** Credit that the node has charged and that has not been returned. */
-  get owedBytes(): number {
-    return this.#owedBytes;
-  }
-
   get subscribers(): readonly FeedSubscriber[] {
     return [...this.#subscribers];
   }
@@ -184,7 +180,7 @@ export class WatchFeed {
 
   /** Whether more entries may arrive before the current ones are consumed. */
   get mayGrow(): boolean {
-    return this.#owedBytes === 0 && !this.#hasEnded;
+    return this.owedBytes === 0 && !this.#hasEnded;
   }
 
   /**
@@ -451,7 +447,7 @@ export class WatchFeed {
     this.#bytes += entry.bytes;
     const creditBytes = creditOf(entry);
     this.#chargedBytes += creditBytes;
-    this.#owedBytes += creditBytes;
+    this.owedBytes += creditBytes;
   }
 
   /** Evicts entries that have been delivered to all subscribers. */
@@ -512,9 +508,9 @@ export class WatchFeed {
   /** Returns credit to the node, except for what a sole subscriber has not consumed. */
   #returnCredit(): void {
     if (this.#hasEnded) return;
-    const owedBytes = this.isShared ? 0 : Math.min(this.#owedBytes, Math.max(0, this.#chargedBytes - this.#freeBytes));
-    if (owedBytes < this.#owedBytes) this.#manager.returnCredit(this, this.#owedBytes - owedBytes);
-    this.#owedBytes = owedBytes;
+    const owedBytes = this.isShared ? 0 : Math.min(this.owedBytes, Math.max(0, this.#chargedBytes - this.#freeBytes));
+    if (owedBytes < this.owedBytes) this.#manager.returnCredit(this, this.owedBytes - owedBytes);
+    this.owedBytes = owedBytes;
     const uncredited = Math.max(0, this.#bytes - owedBytes);
     this.#manager.bytes += uncredited - this.#uncreditedBytes;
     this.#uncreditedBytes = uncredited;

@@ -69,7 +69,6 @@ const KNOWN_WATCH: ReadonlySet<string> = new Set([
 
 type Warn = (message: string, fields: Readonly<Record<string, number>>) => void;
 
-/** One per engine. */
 export class LocalWatches implements FeedManager, WatchRegistry {
   /** Bytes buffered in all feeds' logs beyond the node's credit, and the limit on them. */
   bytes = 0;

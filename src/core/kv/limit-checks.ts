@@ -39,5 +39,4 @@ export function areValidSessionParams({ window, lifeMs }: { readonly window: num
   return isWindow && Number.isSafeInteger(lifeMs) && lifeMs >= SESSION_LIFE_MS_MIN && lifeMs <= SESSION_LIFE_MS_MAX;
 }
 
-/** The length of a token's ID. */
 export const TOKEN_ID_LENGTH = 16;

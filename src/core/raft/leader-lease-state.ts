@@ -18,7 +18,6 @@ export function promiseMs(electionTimeoutMs: number): number {
   return Math.min(electionTimeoutMs, Math.max(VOTE_PROMISE_MS_MIN, VOTE_PROMISE_FRACTION * electionTimeoutMs));
 }
 
-/** A member's leader lease state. */
 export class LeaderLeaseState {
   /** The time at which the latest confirmed round was sent. */
   confirmedSentAt: number = Number.NEGATIVE_INFINITY;

@@ -24,7 +24,6 @@ interface PendingWrite {
 
 const NO_ENTRIES: readonly Entry[] = [];
 
-/** The log of one member. */
 export class RaftLog {
   #firstIndex: number;
   #lastIndex: number;

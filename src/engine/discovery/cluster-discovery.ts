@@ -11,7 +11,7 @@ import { nextBackoff } from "../../host/backoff.ts";
 import { randomId } from "../../host/random.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
-import { decodeLeaderResponse, encodeLeaderQuery } from "../../node/frames/join-frames.ts";
+import { leaderQuery } from "../../node/frames/join-frames.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { checkDialOnly } from "../../node/membership/identity.ts";
 import { copyError, isCopyError } from "../../node/membership/twins.ts";
@@ -310,9 +310,9 @@ class ClusterDiscovery {
     if (asksAtOnce || clock.now() >= waiting.askAt) {
       waiting.askAt = clock.now() + DISCOVERY_POLL_MS_MIN;
       for (const address of await this.#findAddresses(newest)) {
-        this.#host.sendRequest(withoutSharedEndpoints(address, this.#self.peerAddress), encodeLeaderQuery(clusterId)).then(
+        this.#host.sendRequest(withoutSharedEndpoints(address, this.#self.peerAddress), leaderQuery.encode(clusterId)).then(
           (response) => {
-            if (!decodeLeaderResponse(response)) return;
+            if (!leaderQuery.isYes(response)) return;
             waiting.watch.onLeader();
             waiting.reachedAt = clock.now();
           },

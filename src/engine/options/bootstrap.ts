@@ -6,11 +6,11 @@
 import { isIP } from "../../host/node-builtins.ts";
 import { isMemberName } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
-import { INITIAL_MEMBERS_MAX } from "../../node/limits.ts";
 import type { PeerListener } from "../../node/context/node-options.ts";
 import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../../host/address.ts";
 import { describeValue, isPlainRecord } from "../../client/validation.ts";
 import { mustBe } from "../../client/option-rules.ts";
+import { MEMBERS_MAX } from "../../core/limits.ts";
 
 /** Throws INVALID_ARGUMENT. */
 export const checkMemberName: (name: unknown, argument: string) => void = mustBe(
@@ -27,11 +27,8 @@ function isPeerAddress(text: unknown): boolean {
 
 /** Throws INVALID_ARGUMENT. Returns a copy of the list. */
 export function checkJoin(join: unknown, peer: PeerListener | undefined, bootstrap: unknown): string[] {
-  if (!Array.isArray(join) || join.length === 0 || join.length > INITIAL_MEMBERS_MAX || !join.every(isPeerAddress))
-    throw invalidArgument(
-      "join",
-      `must be an array of 1 to ${INITIAL_MEMBERS_MAX} "host:port" addresses, got ${describeValue(join)}`,
-    );
+  if (!Array.isArray(join) || join.length === 0 || join.length > MEMBERS_MAX || !join.every(isPeerAddress))
+    throw invalidArgument("join", `must be an array of 1 to ${MEMBERS_MAX} "host:port" addresses, got ${describeValue(join)}`);
   if (peer === undefined) throw invalidArgument("peer", "peer.listen is required to join a cluster");
   if (bootstrap !== undefined)
     throw invalidArgument("join", "cannot be combined with `bootstrap`: a node either creates a cluster or joins one");
@@ -43,8 +40,8 @@ export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, name
   if (!isPlainRecord(bootstrap))
     throw invalidArgument("bootstrap", `must be { name: "host:port", ... }, got ${describeValue(bootstrap)}`);
   const entries = Object.entries(bootstrap);
-  if (entries.length === 0 || entries.length > INITIAL_MEMBERS_MAX)
-    throw invalidArgument("bootstrap", `must have 1 to ${INITIAL_MEMBERS_MAX} members, got ${entries.length}`);
+  if (entries.length === 0 || entries.length > MEMBERS_MAX)
+    throw invalidArgument("bootstrap", `must have 1 to ${MEMBERS_MAX} members, got ${entries.length}`);
   for (const [member, address] of entries) {
     checkMemberName(member, "bootstrap");
     if (!isPeerAddress(address))

@@ -5,7 +5,7 @@ import { metricsOf } from "../../client/scope/scope.ts";
 import { scrapeRequest, labelsOf, metricIfAny, usageMetrics } from "../../engine/metrics/scrape.ts";
 import { createQueueTotals } from "./client/worker.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "./limits.ts";
-import { readQueues } from "./client/queue-pages.ts";
+import { readQueues, JOB_STATES } from "./client/queue-pages.ts";
 
 export async function queueMetrics(lister: Lister): Promise<string> {
   const now = lister.scope.host.clock.wallNow();
@@ -18,10 +18,7 @@ export async function queueMetrics(lister: Lister): Promise<string> {
     value: Math.max(0, now - (counts.oldestWaitingAt?.getTime() ?? now)) / 1_000,
   }));
   const jobs = queues.flatMap(({ counts, labels }) =>
-    (["waiting", "delayed", "active", "completed", "failed", "canceled"] as const).map((state) => ({
-      labels: { ...labels, state },
-      value: counts[state],
-    })),
+    JOB_STATES.map((state) => ({ labels: { ...labels, state }, value: counts[state] })),
   );
   const skips = queues.flatMap(({ counts, labels }) => (counts.skips === undefined ? [] : { labels, value: counts.skips }));
   return [
@@ -34,18 +31,15 @@ export async function queueMetrics(lister: Lister): Promise<string> {
 }
 
 export function localQueueMetrics(lister: Lister): string {
-  const totals = [...(metricsOf(lister.scope.host, createQueueTotals) ?? [])].map(([name, counters]) => ({
-    queue: escapeLabel(name),
-    counters,
-  }));
-  const runs = totals.flatMap(({ queue, counters }) =>
+  const totals = [...(metricsOf(lister.scope.host, createQueueTotals) ?? [])];
+  const runs = totals.flatMap(([name, counters]) =>
     (["completed", "retried", "failed", "canceled", "stalled"] as const).map((outcome) => ({
-      labels: { queue, outcome },
+      labels: { queue: escapeLabel(name), outcome },
       value: counters[outcome],
     })),
   );
   const totalOf = (name: "claims" | "wastedClaims"): MetricSample[] =>
-    totals.map(({ queue, counters }) => ({ labels: { queue }, value: counters[name] }));
+    totals.map(([queue, counters]) => ({ labels: { queue: escapeLabel(queue) }, value: counters[name] }));
   return [
     metricIfAny("counter", "queue_runs_total", "Total number of runs whose outcome this engine's workers recorded.", runs),
     metricIfAny("counter", "queue_claims_total", "Total number of claims by this engine's workers.", totalOf("claims")),

@@ -1,5 +1,5 @@
 /** Metrics of the cluster's schedules and singletons, whichever process runs them. */
-import { escapeLabel, type MetricSample } from "../../engine/metrics/prometheus-format.ts";
+import { escapeLabel } from "../../engine/metrics/prometheus-format.ts";
 import type { Lister } from "../../client/listings/lister.ts";
 import { scrapeRequest, metricIfAny } from "../../engine/metrics/scrape.ts";
 import type { TaskRun } from "../locks/api.ts";
@@ -19,23 +19,17 @@ export async function taskMetrics(lister: Lister, { logs: all }: RunLogPage): Pr
   // If there are too many tasks to name, the failing ones matter most.
   const named = [...all.filter(isFailing), ...all.filter((task) => !isFailing(task))].slice(0, METRICS_NAMED_TASKS_MAX);
   const schedules = await describeSchedules(lister, named, scrapeRequest(lister, 0).read);
-  const singletons = named
-    .filter(({ log }) => log.kind === "singleton")
-    .map(({ name, log }) => ({ name, consecutiveFailures: log.consecutiveFailures, lastFailure: log.lastFailure }));
-  const samplesOf = <Task extends { readonly name: string }>(
-    kind: string,
-    tasks: readonly Task[],
-    read: (task: Task) => number | undefined,
-  ): MetricSample[] =>
-    tasks.flatMap((task) => {
+  const singletons = named.filter(({ log }) => log.kind === "singleton").map(({ name, log }) => ({ ...log, name }));
+  const tasks = [...schedules.map((schedule) => ({ ...schedule, kind: "schedule" })), ...singletons];
+  const gauge = (name: string, help: string, read: (task: (typeof tasks)[number]) => number | undefined): string => {
+    const samples = tasks.flatMap((task) => {
       const value = read(task);
-      return value === undefined ? [] : [{ labels: { name: escapeLabel(task.name), kind }, value }];
+      return value === undefined ? [] : [{ labels: { name: escapeLabel(task.name), kind: task.kind }, value }];
     });
+    return metricIfAny("gauge", name, help, samples);
+  };
   const perSchedule = (name: string, help: string, read: (schedule: ScheduleInfo) => number | undefined): string =>
-    metricIfAny("gauge", name, help, samplesOf("schedule", schedules, read));
-  const endOf = (
-    run: { readonly startedAt: Date | number; readonly durationMs?: number | undefined } | undefined,
-  ): number | undefined => run && (Number(run.startedAt) + (run.durationMs ?? 0)) / 1e3;
+    gauge(name, help, (task) => ("replicas" in task ? read(task) : undefined));
   const hasDuration = ({ durationMs }: TaskRun): boolean => durationMs !== undefined;
   const runs = schedules.flatMap(({ name, totals }) =>
     Object.entries(totals).map(([outcome, value]) => ({ labels: { name: escapeLabel(name), kind: "schedule", outcome }, value })),
@@ -51,14 +45,14 @@ export async function taskMetrics(lister: Lister, { logs: all }: RunLogPage): Pr
       failing,
     ),
     metricIfAny("counter", "task_runs_total", "Total number of a schedule's runs in the cluster, by outcome.", runs),
-    metricIfAny("gauge", "task_consecutive_failures", "The number of failed or lost runs since the last success.", [
-      ...samplesOf("schedule", schedules, (task) => task.consecutiveFailures),
-      ...samplesOf("singleton", singletons, (task) => task.consecutiveFailures),
-    ]),
-    metricIfAny("gauge", "task_last_failure_timestamp_seconds", "When a run last failed or was lost.", [
-      ...samplesOf("schedule", schedules, (task) => endOf(task.lastFailure)),
-      ...samplesOf("singleton", singletons, (task) => endOf(task.lastFailure)),
-    ]),
+    gauge(
+      "task_consecutive_failures",
+      "The number of failed or lost runs since the last success.",
+      (task) => task.consecutiveFailures,
+    ),
+    gauge("task_last_failure_timestamp_seconds", "When a run last failed or was lost.", ({ lastFailure: run }) =>
+      toSeconds(run && Number(run.startedAt) + (run.durationMs ?? 0)),
+    ),
     perSchedule("task_last_success_timestamp_seconds", "When a run last succeeded.", (task) => toSeconds(task.lastSuccessAt)),
     perSchedule("task_last_duration_seconds", "The duration of the last finished run.", (task) =>
       toSeconds(task.runs.find(hasDuration)?.durationMs),

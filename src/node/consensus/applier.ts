@@ -106,7 +106,6 @@ export class Applier implements PolledComponent {
     return this.#current === undefined;
   }
 
-  /** Called when a snapshot has replaced the state. */
   onStateReplaced(): void {
     this.#stateGeneration++;
     this.#isStateReplaced = true;

@@ -40,7 +40,6 @@ export interface NodeSessionOptions {
   write(write: InternalWrite): void;
 }
 
-/** One session per boot of a node. */
 export class NodeSession {
   readonly #options: NodeSessionOptions;
   #session: SequenceRange["session"] | undefined;

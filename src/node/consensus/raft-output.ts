@@ -64,10 +64,7 @@ interface RaftOutputOptions {
 
 export class RaftOutput implements PolledComponent {
   readonly #context: NodeContext;
-  readonly #reads: Reads;
-  readonly #snapshots: RaftSnapshots;
-  readonly #monitor: Monitor;
-  readonly #wake: () => void;
+  readonly #options: RaftOutputOptions;
   #persistedWrites: PersistedWrite[] = [];
   /** Oldest first. Storage limits their number. */
   readonly #pendingWrites: PendingWrite[] = [];
@@ -76,12 +73,9 @@ export class RaftOutput implements PolledComponent {
   #heldMessages: Message[] = [];
   #lastWarnedSyncMs = 0;
 
-  constructor(context: NodeContext, { reads, snapshots, monitor, wake }: RaftOutputOptions) {
+  constructor(context: NodeContext, options: RaftOutputOptions) {
     this.#context = context;
-    this.#reads = reads;
-    this.#snapshots = snapshots;
-    this.#monitor = monitor;
-    this.#wake = wake;
+    this.#options = options;
   }
 
   /** Start time of the oldest in-flight write, or Infinity if there is none. */
@@ -132,14 +126,14 @@ export class RaftOutput implements PolledComponent {
       // Waking the disk thread is slow, so flush the messages to peers first.
       if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
       if (!this.#persistInline(ready, raft, now)) this.#persist(ready, now);
-      for (const readState of ready.readStates) this.#reads.onReadState(readState, now);
+      for (const readState of ready.readStates) this.#options.reads.onReadState(readState, now);
       for (const { to, from, through, maxBytes } of ready.logReads) {
         storage.read({ from, through, maxBytes }).then(
           (entries) => this.#context.defer(() => this.#context.raft?.onLogRead(to, from, entries)),
           () => this.#context.defer(() => this.#context.raft?.onLogRead(to, from, [])),
         );
       }
-      for (const { to } of ready.snapshotSends) this.#snapshots.send(to, raft, now);
+      for (const { to } of ready.snapshotSends) this.#options.snapshots.send(to, raft, now);
       for (const lostTail of ready.lostTails) this.#warnLostTail(lostTail, raft);
     }
   }
@@ -166,7 +160,7 @@ export class RaftOutput implements PolledComponent {
     if (storage.appendInline?.(entries) !== true) return false;
     const { index, term } = entries.at(-1)!;
     raft.onPersisted({ index, term });
-    this.#monitor.onLogWritten(this.#monitor.timeline.onWriteStarted(entries[0]!.index, index, now), now, true);
+    this.#options.monitor.onLogWritten(this.#options.monitor.timeline.onWriteStarted(entries[0]!.index, index, now), now, true);
     this.#warnIfSyncSlow();
     return true;
   }
@@ -185,10 +179,10 @@ export class RaftOutput implements PolledComponent {
     const entry = entries.at(-1);
     const last = entry === undefined ? undefined : { index: entry.index, term: entry.term };
     this.#pendingWrites.push({ startedAt: now, lastIndex: last?.index ?? 0, peerMs: Number.POSITIVE_INFINITY });
-    const write = this.#monitor.timeline.onWriteStarted(entries[0]?.index ?? 0, last?.index ?? 0, now);
+    const write = this.#options.monitor.timeline.onWriteStarted(entries[0]?.index ?? 0, last?.index ?? 0, now);
     this.#context.storage.append({ vote, entries }).then(
       () => {
-        this.#monitor.onLogWritten(write, now, false);
+        this.#options.monitor.onLogWritten(write, now, false);
         this.#onPersisted({ vote, last }, messages);
       },
       // Raft assumes that these entries are being persisted. They are not, so this node can make no
@@ -213,7 +207,7 @@ export class RaftOutput implements PolledComponent {
       return this.#context.fail(asEngineError(error));
     }
     this.#warnIfSyncSlow();
-    if (persisted.vote !== undefined || this.#context.raft?.awaitsDisk === true) this.#wake();
+    if (persisted.vote !== undefined || this.#context.raft?.awaitsDisk === true) this.#options.wake();
   }
 
   /** Warns once per slow sync, even if several writes shared it. */

@@ -28,7 +28,6 @@ interface Sample {
   readonly revision: number;
 }
 
-/** One per node. */
 export class AutoCompactor {
   readonly policy: RetentionPolicy;
   readonly #sampleIntervalMs: number;

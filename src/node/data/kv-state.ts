@@ -336,7 +336,6 @@ export class KvState implements ReplicatedState {
     return new MachineRestorer(this.#random);
   }
 
-  /** Replaces the entire state. */
   replace(restored: StateRestorer): void {
     assert(restored instanceof MachineRestorer, "key-value data is replaced by key-value data");
     const { machine } = restored;

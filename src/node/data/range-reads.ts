@@ -50,6 +50,8 @@ interface QueuedRead {
 }
 
 export class RangeReads {
+  /** The next time that expire() has work, as of the last check. */
+  expireAt: number = Number.POSITIVE_INFINITY;
   readonly #context: ReadContext;
   /** Bounded by the limit on callers' pending calls. */
   #queue: QueuedRead[] = [];
@@ -58,7 +60,6 @@ export class RangeReads {
   readonly #valuePins = new ScanPins();
   readonly #iterationRecords: number;
   readonly #sliceRecords: number;
-  #expireAt = Number.POSITIVE_INFINITY;
 
   /** `maxIterationRecords` lowers the number of records read per iteration. */
   constructor(context: ReadContext, maxIterationRecords: number = RANGE_ITERATION_RECORDS_MAX) {
@@ -77,13 +78,8 @@ export class RangeReads {
     else this.#expireBy(this.#valuePins.acquire(call, () => pin, now));
   }
 
-  /** The next time that expire() has work, as of the last check. */
-  get expireAt(): number {
-    return this.#expireAt;
-  }
-
   #expireBy(deadline: number): void {
-    this.#expireAt = Math.min(this.#expireAt, deadline);
+    this.expireAt = Math.min(this.expireAt, deadline);
   }
 
   /** Accepts a call that may now read the state. It is served at the current revision or a later one. */
@@ -216,7 +212,7 @@ export class RangeReads {
 
   /** Fails calls that have timed out and releases idle pins. Returns the next deadline. */
   expire(now: number): number {
-    if (now < this.#expireAt) return this.#expireAt;
+    if (now < this.expireAt) return this.expireAt;
     let nextDeadline = Number.POSITIVE_INFINITY;
     this.#queue = this.#queue.filter((queued) => {
       // A range does not time out while waiting for its caller's thread to consume earlier
@@ -231,8 +227,8 @@ export class RangeReads {
       this.#context.fail(queued.call.call, queueTimeoutError(`read timed out after ${timeoutMs} ms`, timeoutMs));
       return false;
     });
-    this.#expireAt = Math.min(nextDeadline, this.#scanPins.expire(now), this.#valuePins.expire(now));
-    return this.#expireAt;
+    this.expireAt = Math.min(nextDeadline, this.#scanPins.expire(now), this.#valuePins.expire(now));
+    return this.expireAt;
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {

@@ -1,10 +1,10 @@
 /** Serves the calls that translate between revisions and times, and that look up authors. */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import { formatTime } from "../../host/time-text.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { FromNode } from "../../protocol/messages.ts";
+import { ByteStringReader } from "../../core/byte-reader.ts";
 
 export function lookUpRevisions(kv: KvMachine, { call, revisions, keys }: Call<"revisions">): FromNode {
   const times = revisions.map((revision) => kv.timeOf(revision) ?? 0);
@@ -14,7 +14,7 @@ export function lookUpRevisions(kv: KvMachine, { call, revisions, keys }: Call<"
 /** The caller may read the keys, so it learns an author only if that revision wrote the corresponding key. */
 function findAuthors(kv: KvMachine, revisions: readonly number[], keys: Uint8Array): readonly string[] {
   const { table } = kv;
-  const decoder = new PointReadDecoder(keys);
+  const decoder = new ByteStringReader(keys);
   const newest = revisions.map(() => {
     const key = decoder.next();
     return key === undefined ? 0 : table.find(key);

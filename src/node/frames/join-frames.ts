@@ -95,42 +95,31 @@ export function decodeMembershipQuery(bytes: Uint8Array): MembershipQuery | unde
     : undefined;
 }
 
+/** A question about an ID, to which any response but an explicit yes means no. */
+export interface YesNoQuery {
+  encode(id: string): Uint8Array;
+  /** Returns the ID in question. */
+  decode(bytes: Uint8Array): string | undefined;
+  respond(isYes: boolean): Uint8Array;
+  isYes(response: Uint8Array): boolean;
+}
+
+function yesNoQuery(kind: string, idField: string, responseField: string): YesNoQuery {
+  return {
+    encode: (id) => encodeJson({ kind, [idField]: id }),
+    decode: (bytes) => {
+      const { kind: actual, [idField]: id } = decodeFields(bytes);
+      return actual === kind && isMemberId(id) ? id : undefined;
+    },
+    respond: (isYes) => encodeJson({ [responseField]: isYes }),
+    isYes: (response) => decodeFields(response)[responseField] === true,
+  };
+}
+
 /** Asks whether a cluster has a leader, on behalf of a replica that would otherwise replace it. */
-export function encodeLeaderQuery(clusterId: string): Uint8Array {
-  return encodeJson({ kind: "leader", clusterId });
-}
-
-/** Returns the ID of the cluster in question. */
-export function decodeLeaderQuery(bytes: Uint8Array): string | undefined {
-  const { kind, clusterId } = decodeFields(bytes);
-  return kind === "leader" && isMemberId(clusterId) ? clusterId : undefined;
-}
-
-export function encodeLeaderResponse(hasLeader: boolean): Uint8Array {
-  return encodeJson({ hasLeader });
-}
-
-export function decodeLeaderResponse(bytes: Uint8Array): boolean {
-  return decodeFields(bytes)["hasLeader"] === true;
-}
-
+export const leaderQuery: YesNoQuery = yesNoQuery("leader", "clusterId", "hasLeader");
 /** Asks whether the node at an address runs on the data directory with this incarnation, or on a copy of it. */
-export function encodeTwinQuery(incarnation: string): Uint8Array {
-  return encodeJson({ kind: "twin", incarnation });
-}
-
-export function decodeTwinQuery(bytes: Uint8Array): string | undefined {
-  const { kind, incarnation } = decodeFields(bytes);
-  return kind === "twin" && isMemberId(incarnation) ? incarnation : undefined;
-}
-
-export function encodeTwinResponse(isTwin: boolean): Uint8Array {
-  return encodeJson({ isTwin });
-}
-
-export function decodeTwinResponse(bytes: Uint8Array): boolean {
-  return decodeFields(bytes)["isTwin"] === true;
-}
+export const twinQuery: YesNoQuery = yesNoQuery("twin", "incarnation", "isTwin");
 
 /** Only a member that cannot be dialed is given the leader. */
 export function encodeMembershipResponse(isRemoved: boolean, leader?: PeerAddress): Uint8Array {

@@ -153,7 +153,6 @@ export class Admission implements PolledComponent {
     raft?.limitLease(shortestTimeoutMs);
   }
 
-  /** Called when a peer has rejected this member's handshake. */
   onRejected(peer: MemberId, reason: string): void {
     const { phase, raft, environment, wake } = this.#context;
     if (phase !== "open") return;

@@ -6,12 +6,12 @@
 import type { Timer } from "../../host/clock.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { formatBootstrapList } from "./bootstrap-list.ts";
-import { INITIAL_MEMBERS_MAX } from "../limits.ts";
+import { MEMBERS_MAX } from "../../core/limits.ts";
 
 /** Interval at which a bootstrapping member logs the members that it is waiting for. */
 const BOOTSTRAP_LOG_INTERVAL_MS = 5_000;
 /** Maximum number of warnings about mismatched bootstrap lists: two per possible initial member. */
-const BOOTSTRAP_WARNINGS_MAX = 2 * INITIAL_MEMBERS_MAX;
+const BOOTSTRAP_WARNINGS_MAX = 2 * MEMBERS_MAX;
 const ALL_MEMBERS_REASON =
   "unlike in etcd, a majority is not enough: the cluster first records the data directory of every initial member, so that one that loses its disk can never vote as if it were new. To start without a member, remove it from the list and add it later";
 

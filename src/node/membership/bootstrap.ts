@@ -163,11 +163,12 @@ interface BootstrapPeer {
 }
 
 export class ClusterBootstrap {
+  /** Whether a disk write, which may activate this member, is in flight. */
+  isSaving = false;
   readonly #options: ClusterBootstrapOptions;
   readonly #peers: readonly BootstrapPeer[];
   readonly #bootstrapLeader: string;
   #identity: Identity;
-  #isSaving = false;
   #isClosed = false;
 
   constructor(options: ClusterBootstrapOptions) {
@@ -189,11 +190,6 @@ export class ClusterBootstrap {
         timer: undefined,
       }));
     for (const peer of this.#peers) this.#pollNow(peer);
-  }
-
-  /** Whether a disk write, which may activate this member, is in flight. */
-  get isSaving(): boolean {
-    return this.#isSaving;
   }
 
   close(): void {
@@ -239,7 +235,7 @@ export class ClusterBootstrap {
     else if (hasChanged && peer.name === this.#bootstrapLeader) this.#pollNow(peer);
     const { phase, clusterId, initialBase, restored } = this.#identity;
     const isListed = initialBase?.configuration.members.some(({ incarnation }) => incarnation === member.incarnation) === true;
-    if (!this.#isBootstrapLeader || this.#isSaving || phase !== "pending" || !isListed) return { kind: "wait" };
+    if (!this.#isBootstrapLeader || this.isSaving || phase !== "pending" || !isListed) return { kind: "wait" };
     return { kind: "propose", clusterId, initialBase: initialBase!, startRevision: restored?.startRevision };
   }
 
@@ -275,7 +271,7 @@ export class ClusterBootstrap {
       return;
     }
     // The pending write may activate this member, and active members do not poll.
-    if (this.#isSaving) return this.#schedulePoll(peer);
+    if (this.isSaving) return this.#schedulePoll(peer);
     peer.isPolling = true;
     peer.needsRepoll = false;
     this.#options.sendRequest(peer, encodeBootstrapRequest(this.#createRequest()), (bytes, problem) => {
@@ -286,7 +282,7 @@ export class ClusterBootstrap {
       peer.lastResponse = response?.kind;
       peer.hasLeaderSince =
         response?.kind === "lost" && response.hasLeader ? (peer.hasLeaderSince ?? this.#options.clock.now()) : undefined;
-      if (response !== undefined && !this.#isSaving) this.#onResponse(peer, response);
+      if (response !== undefined && !this.isSaving) this.#onResponse(peer, response);
       if (peer.needsRepoll) this.#poll(peer);
       else if (!this.#isClosed) this.#schedulePoll(peer);
     });
@@ -327,7 +323,7 @@ export class ClusterBootstrap {
   #proposeOrActivate(): void {
     assert(this.#isBootstrapLeader, "only the coordinator proposes a cluster");
     const requests = this.#peers.flatMap((peer) => peer.lastRequest ?? []);
-    if (this.#isClosed || this.#isSaving || requests.length < this.#peers.length) return;
+    if (this.#isClosed || this.isSaving || requests.length < this.#peers.length) return;
     const identity = withStartRevision(
       this.#identity,
       requests.map(({ startRevision }) => startRevision),
@@ -372,11 +368,11 @@ export class ClusterBootstrap {
   }
 
   #save(identity: Identity, onSaved: () => void): void {
-    assert(!this.#isSaving, "one identity is written at a time");
-    this.#isSaving = true;
+    assert(!this.isSaving, "one identity is written at a time");
+    this.isSaving = true;
     this.#options.save(identity).then(
       () => {
-        this.#isSaving = false;
+        this.isSaving = false;
         if (this.#isClosed) return;
         this.#identity = identity;
         onSaved();

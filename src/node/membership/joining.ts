@@ -51,7 +51,6 @@ const JOIN_REQUEST_TTL_MS = 10_000;
 const NO_LEADER = "no leader: a majority of voters must be up with their disks intact";
 const RECOVER_ADVICE = ". If the disks are lost, use `d-engine recover`";
 
-/** Handles join requests. */
 export class JoinRequests implements PolledComponent {
   readonly #context: NodeContext;
   /** Nodes that the leader is to add to the configuration, each with a deadline. */

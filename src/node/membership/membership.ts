@@ -4,7 +4,7 @@
  * connects the other files in this directory.
  */
 import { assert } from "../../core/assert.ts";
-import type { MemberId } from "../../core/raft/configuration.ts";
+import type { MemberId, Configuration } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
@@ -44,14 +44,14 @@ import { TiebreakDetector } from "./tiebreak-detector.ts";
 import { copyError, TWIN_REJECTION } from "./twins.ts";
 import { PeerLiveness } from "./peer-liveness.ts";
 import { Probation } from "./probation.ts";
-import { describeRedundancy } from "./redundancy.ts";
 import { LostDisks } from "./lost-disks.ts";
 import { MemberChanges } from "./member-changes.ts";
-import { announcePeerAddress } from "./peer-address-announcement.ts";
 import { Autopilot } from "./autopilot.ts";
 import { StrayMember } from "./stray-member.ts";
 import { TimeoutRecord } from "./timeout-record.ts";
 import { FailureDomains } from "./failure-domains.ts";
+import type { PeerListener } from "../context/node-options.ts";
+import { toAdvertised } from "./member-recovery.ts";
 
 /** A run that may have a twin, and has never had a leader, claims no tiebreaker for this long. By then the twin has read of it and stopped. */
 const TWIN_CLAIM_DELAY_MS = 15_000;
@@ -371,4 +371,66 @@ export class Membership {
     this.#identity = identity;
     return this.#context.storage.saveIdentity(encodeIdentity(identity));
   }
+}
+
+/** Describes how well the cluster is protected against failures, for the status, the metrics and the diagnostics. */
+function describeRedundancy(
+  { environment: { clock }, options }: NodeContext,
+  raft: Raft,
+  ledger: LedgerLink,
+  probation: Probation,
+  liveness: PeerLiveness,
+): Redundancy {
+  const { learners, members, needsClusterLease } = raft.configuration;
+  const voters = raft.voters.incoming.length;
+  const recovery = ledger.state?.recovery;
+  return {
+    copies: (voters >> 1) + 1,
+    failuresTolerated: raft.openTiebreaker !== undefined && ledger.canBreakTies ? 1 : Math.max(0, voters - 1) >> 1,
+    isDiscovered: options.discovered !== undefined,
+    probation: members
+      .filter(({ id, promotable }) => promotable && learners.includes(id) && (id === raft.id || liveness.isConnected(id)))
+      .map(({ id, name }) => ({ name, remainingMs: Math.ceil(probation.remainingMs(id, clock.now())) }))
+      .filter(({ remainingMs }) => remainingMs > 0),
+    ledgerProblem: ledger.state?.problem,
+    unsafeRegions: ledger.unsafeRegions,
+    unsafeSettings: options.unsafeSettings,
+    needsClusterLease: needsClusterLease === true,
+    recovery: recovery && { ...recovery, ageMs: Math.max(0, Math.floor(clock.wallNow()) - recovery.recoveredAtMs) },
+  };
+}
+
+/** Announces this member's peer address if it has changed. Calls `save` with the updated identity once the others know it. */
+function announcePeerAddress(
+  context: NodeContext,
+  { members }: Configuration,
+  changes: MemberChanges,
+  save: (identity: Identity) => void,
+): void {
+  const { identity, options, environment, log } = context;
+  const { peer } = options;
+  if (peer === undefined || peer.advertise === "") return;
+  warnIfMoved(context, peer);
+  const { advertise: peerAddress } = peer;
+  // A single-node cluster that had no peer listener has no address.
+  const hasNoAddress = members.some((member) => member.id === identity.memberId && member.peerAddress === "");
+  if (peerAddress === identity.advertised?.address && !hasNoAddress) return;
+  changes.addInternal({ what: "update", id: identity.memberId, peerAddress }, (error) => {
+    if (context.phase !== "open") return;
+    if (error !== undefined) {
+      const fields = { peerAddress, reason: error.message };
+      return log("warn", "the cluster rejected this member's new peer address", fields);
+    }
+    log("info", "updated this member's peer address in the cluster", { peerAddress });
+    save({ ...context.identity, advertised: toAdvertised(peer, environment) });
+  });
+}
+
+/** Warns if the configured address belonged to this machine last time but no longer does. */
+function warnIfMoved({ identity: { advertised, name }, environment, log }: NodeContext, peer: PeerListener): void {
+  if (peer.advertise !== advertised?.address || !advertised.isLocal || toAdvertised(peer, environment).isLocal) return;
+  const message =
+    "this member's advertised peer address no longer belongs to this machine: set peer.advertise to the new address, and the member will announce it";
+  const localAddresses = environment.machineAddresses?.().join(", ") ?? "";
+  log("warn", message, { name, peerAddress: peer.advertise, localAddresses });
 }

@@ -13,12 +13,11 @@ import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { isDialOnly } from "../context/node-options.ts";
 import {
-  decodeLeaderQuery,
   decodeMembershipQuery,
   decodeMembershipResponse,
-  encodeLeaderResponse,
   encodeMembershipQuery,
   encodeMembershipResponse,
+  leaderQuery,
 } from "../frames/join-frames.ts";
 import { JOIN_RETRY_MS } from "../limits.ts";
 
@@ -44,9 +43,9 @@ export class StrayMember implements PolledComponent {
   /** Returns undefined for any other kind of request. */
   handleRequest(bytes: Uint8Array, isTrusted: boolean): Uint8Array | undefined {
     const { raft, identity, defer } = this.#context;
-    const sought = decodeLeaderQuery(bytes);
+    const sought = leaderQuery.decode(bytes);
     // A leader steps down without a quorum, and a follower forgets a leader that it does not hear from.
-    if (sought !== undefined) return encodeLeaderResponse(sought === identity.clusterId && raft?.leader !== undefined);
+    if (sought !== undefined) return leaderQuery.respond(sought === identity.clusterId && raft?.leader !== undefined);
     const query = decodeMembershipQuery(bytes);
     if (query === undefined) return undefined;
     const { clusterId, memberId, joinedIndex, peerAddress } = query;

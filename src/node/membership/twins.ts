@@ -14,7 +14,7 @@ import { PROVISIONAL_REJECTION, type Hello } from "../../transport/transport.ts"
 import type { Environment } from "../context/environment.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { NodeOptions } from "../context/node-options.ts";
-import { decodeTwinQuery, decodeTwinResponse, encodeTwinQuery, encodeTwinResponse } from "../frames/join-frames.ts";
+import { twinQuery } from "../frames/join-frames.ts";
 import { lastConfiguration, toAdvertised } from "./member-recovery.ts";
 
 /**
@@ -63,11 +63,11 @@ export async function checkForTwin(
   const probe = async (address: string): Promise<boolean> => {
     const outcomes = await environment.probeAddress!({
       address,
-      request: encodeTwinQuery(identity.incarnation),
+      request: twinQuery.encode(identity.incarnation),
       connectMs: heartbeatMs * TWIN_CONNECT_HEARTBEATS[isSoleVoter ? "alone" : "withVoters"],
       responseMs: electionTimeoutMs * TWIN_RESPONSE_TIMEOUTS,
     });
-    if (outcomes.some((outcome) => typeof outcome !== "string" && decodeTwinResponse(outcome)))
+    if (outcomes.some((outcome) => typeof outcome !== "string" && twinQuery.isYes(outcome)))
       throw copyError(identity, options, `which is running at ${address}`);
     return address !== own && outcomes.includes("unknown");
   };
@@ -96,8 +96,8 @@ export class TwinGuard {
 
   /** Returns undefined for any other kind of request. */
   handleRequest(bytes: Uint8Array): Uint8Array | undefined {
-    const incarnation = decodeTwinQuery(bytes);
-    return incarnation === undefined ? undefined : encodeTwinResponse(incarnation === this.#context.identity.incarnation);
+    const incarnation = twinQuery.decode(bytes);
+    return incarnation === undefined ? undefined : twinQuery.respond(incarnation === this.#context.identity.incarnation);
   }
 
   onConnected(hello: Hello): void {

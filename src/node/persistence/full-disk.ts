@@ -106,10 +106,7 @@ export class FullDisk implements PolledComponent {
   #reclaim(now: number): void {
     const { state, storage } = this.#context;
     if (!state.isReady || this.#isCompacting) return;
-    if (state.historyBytes > storage.diskBytes * FULL_DISK_HISTORY_FRACTION) {
-      this.#compact();
-      return;
-    }
+    if (state.historyBytes > storage.diskBytes * FULL_DISK_HISTORY_FRACTION) return this.#compact();
     if (now < this.#reclaimAt) return;
     this.#reclaimAt = now + this.#reclaimBackoffMs;
     this.#reclaimBackoffMs = nextBackoff(this.#reclaimBackoffMs, FULL_DISK_PROBE_INTERVAL_MS, FULL_DISK_RECLAIM_BACKOFF_MS_MAX);

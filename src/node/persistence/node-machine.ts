@@ -27,8 +27,7 @@ export interface NodeMachine {
 export function createMachine(random: Random): NodeMachine {
   const table = createSeededTable(random);
   // Every member starts with the same history limits. A leader sets its own through the log.
-  const kv = new KvMachine({ table, applied: { index: 1, term: 1, clockMs: 0 } });
-  return { kv, table };
+  return { kv: new KvMachine({ table, applied: { index: 1, term: 1, clockMs: 0 } }), table };
 }
 
 /**

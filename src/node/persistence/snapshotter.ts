@@ -36,8 +36,8 @@ export interface SnapshotterOptions {
 }
 
 export class Snapshotter {
+  running = false;
   readonly #options: SnapshotterOptions;
-  #running = false;
   #stopped = false;
   #lastSnapshotBytes = 0;
   /** Earliest start of the next snapshot after a failure. */
@@ -45,10 +45,6 @@ export class Snapshotter {
 
   constructor(options: SnapshotterOptions) {
     this.#options = options;
-  }
-
-  get running(): boolean {
-    return this.#running;
   }
 
   /** The log size that triggers the next snapshot, which grows with the state. */
@@ -62,11 +58,11 @@ export class Snapshotter {
 
   /** Called once per iteration. */
   poll(): void {
-    if (this.#running || this.#stopped || this.#options.now() < this.#retryAt) return;
+    if (this.running || this.#stopped || this.#options.now() < this.#retryAt) return;
     if (this.#options.storage.logBytes <= this.maxLogBytes) return;
     const snapshot = this.#options.begin();
     if (snapshot === undefined) return;
-    this.#running = true;
+    this.running = true;
     this.#options.lag?.begin();
     this.#write(snapshot).then(
       () => this.#finish(),
@@ -79,7 +75,7 @@ export class Snapshotter {
   }
 
   #finish(): void {
-    this.#running = false;
+    this.running = false;
     this.#options.lag?.end();
     this.#options.onDone();
   }

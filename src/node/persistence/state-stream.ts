@@ -18,10 +18,10 @@ export class StateStream {
   #endOffset = 0;
   #released = false;
 
-  constructor(options: { readonly meta: SnapshotMeta; readonly source: SnapshotSource; pause(): Promise<void> }) {
+  constructor(options: { readonly meta: SnapshotMeta; readonly source: SnapshotSource; readonly pause: () => Promise<void> }) {
     this.meta = options.meta;
     this.#source = options.source;
-    this.#pause = () => options.pause();
+    this.#pause = options.pause;
   }
 
   /**

@@ -96,10 +96,11 @@ interface StoreTarget {
 }
 
 export class StoreWriter {
+  /** What has been written so far. Undefined until the first batch completes. */
+  stored: StoreProgress | undefined;
   readonly #options: StoreWriterOptions;
   /** Reused to assemble every batch. */
   readonly #parts = new PartWriter();
-  #stored: StoreProgress | undefined;
   #target: StoreTarget | undefined;
   #runningBatch: Promise<void> | undefined;
   #stopped = false;
@@ -118,12 +119,7 @@ export class StoreWriter {
 
   constructor(options: StoreWriterOptions) {
     this.#options = options;
-    this.#stored = options.stored;
-  }
-
-  /** What has been written so far. Undefined until the first batch completes. */
-  get stored(): StoreProgress | undefined {
-    return this.#stored;
+    this.stored = options.stored;
   }
 
   /** Resolves when no batch is in progress. Never rejects. */
@@ -135,7 +131,7 @@ export class StoreWriter {
   stop(): void {
     this.#stopped = true;
     this.#releaseTarget();
-    if (this.#runningBatch === undefined) this.#stored?.pin.release();
+    if (this.#runningBatch === undefined) this.stored?.pin.release();
   }
 
   get isReclaiming(): boolean {
@@ -150,7 +146,7 @@ export class StoreWriter {
    */
   reclaim(): boolean {
     const { kv, storage, onDone } = this.#options;
-    const stored = this.#stored;
+    const stored = this.stored;
     const isBusy = this.isReclaiming || this.#runningBatch !== undefined || this.#target !== undefined;
     if (this.#stopped || isBusy || stored === undefined) return false;
     const fileBytes = storage.diskBytes - storage.reserveBytes;
@@ -195,22 +191,22 @@ export class StoreWriter {
   #isDue(): boolean {
     const { storage, minLogBytes, kv } = this.#options;
     if (this.#reclaimIndex !== undefined) return kv.appliedIndex >= this.#reclaimIndex;
-    if (this.#stored === undefined) return storage.logBytes >= this.#retryAtLogBytes;
+    if (this.stored === undefined) return storage.logBytes >= this.#retryAtLogBytes;
     const { logBytes } = storage;
     if (logBytes < this.#retryAtLogBytes) return false;
     const thresholdBytes = Math.max(
       Math.min(STORE_BATCH_LOG_BYTES, minLogBytes / STORE_BATCHES_PER_CHECKPOINT),
-      STORE_PREAMBLE_COST_FACTOR * this.#stored.preamble.length,
+      STORE_PREAMBLE_COST_FACTOR * this.stored.preamble.length,
     );
     // A short command can supersede many records, which stay in memory until the next batch.
-    const supersededBytes = kv.unversioned.supersededBytes - this.#stored.unversioned.supersededBytes;
+    const supersededBytes = kv.unversioned.supersededBytes - this.stored.unversioned.supersededBytes;
     return logBytes - this.#logBytesAtLastBatch > thresholdBytes || supersededBytes > STORE_SUPERSEDED_FACTOR * thresholdBytes;
   }
 
   #createTarget(): StoreTarget | undefined {
     const { kv, storage } = this.#options;
     const meta = this.#options.meta();
-    if (meta === undefined || meta.lastIncludedIndex === this.#stored?.appliedIndex) return undefined;
+    if (meta === undefined || meta.lastIncludedIndex === this.stored?.appliedIndex) return undefined;
     this.#options.lag?.begin();
     return {
       meta,
@@ -226,7 +222,7 @@ export class StoreWriter {
 
   #run(target: StoreTarget): void {
     assert(this.#runningBatch === undefined, "one batch is written at a time");
-    const wasNew = this.#stored === undefined;
+    const wasNew = this.stored === undefined;
     this.#runningBatch = this.#write(target)
       .then((store) => this.#checkpoint(store, target.meta, wasNew))
       .catch((error: unknown) => this.#onError(asEngineError(error)))
@@ -234,7 +230,7 @@ export class StoreWriter {
         this.#runningBatch = undefined;
         this.#reclaimIndex = undefined;
         this.#releaseTarget();
-        if (this.#stopped) this.#stored?.pin.release();
+        if (this.#stopped) this.stored?.pin.release();
         this.#options.onDone();
       });
   }
@@ -253,7 +249,7 @@ export class StoreWriter {
     if (target === undefined) return;
     this.#options.lag?.end();
     target.preamble.cancel();
-    if (this.#stored?.pin !== target.pin) target.pin.release();
+    if (this.stored?.pin !== target.pin) target.pin.release();
   }
 
   async #checkpoint(store: StateStore, meta: SnapshotMeta, isNew: boolean): Promise<void> {
@@ -265,7 +261,7 @@ export class StoreWriter {
     } catch (error) {
       // A new store's contents may not be durable, so the next batch starts another store.
       if (isNew) {
-        this.#stored = undefined;
+        this.stored = undefined;
         await store.abandon();
       }
       throw error;
@@ -279,7 +275,7 @@ export class StoreWriter {
   async #write(target: StoreTarget): Promise<StateStore> {
     const { kv, storage } = this.#options;
     const { meta, endEvent, revision, compactRevision, unversioned, pin } = target;
-    const previous = this.#stored;
+    const previous = this.stored;
     assert(compactRevision <= revision, "history is not compacted beyond the current revision");
     assert(revision >= (previous?.revision ?? 0), "a store's revision never decreases");
     assert(endEvent >= (previous?.endEvent ?? 0), "a batch continues after the events that are already stored");
@@ -317,7 +313,7 @@ export class StoreWriter {
       await store.write(batch.parts.take(), { last: true, header: { meta, pageBytes: preamble.length, isSnapshot: false } });
       batch.commit();
       previous?.pin.release();
-      this.#stored = {
+      this.stored = {
         store,
         subRevisions: batch.subRevisions,
         preamble,

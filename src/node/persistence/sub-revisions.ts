@@ -45,10 +45,7 @@ class SubRevisionShard {
 
   set(ref: number, subRevision: number): void {
     assert(ref !== 0, "a record reference must be nonzero");
-    if (subRevision === 0) {
-      this.delete(ref);
-      return;
-    }
+    if (subRevision === 0) return this.delete(ref);
     const slot = this.#findSlot(ref);
     if (this.#refs[slot] !== ref) this.#count++;
     this.#refs[slot] = ref;

@@ -4,11 +4,12 @@ import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { ByteWriter } from "../../core/bytes.ts";
 import { OPAQUE_RESULTS_BYTES_MAX } from "../limits.ts";
-import { OpaqueResultReader, OpaqueBatch, OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
+import { OpaqueResultReader, OpaqueBatch, writeOpaqueResult } from "./opaque-commands.ts";
+import { ByteStringReader } from "../../core/byte-reader.ts";
 
 const items = fc.array(fc.uint8Array({ maxLength: 3_000 }), { maxLength: 20 });
 
-function readAll(reader: OpaqueReader): Uint8Array[] {
+function readAll(reader: ByteStringReader): Uint8Array[] {
   const commands: Uint8Array[] = [];
   for (let next = reader.next(); next !== undefined; next = reader.next()) commands.push(next);
   return commands;
@@ -25,7 +26,7 @@ test("commands round-trip after the space reserved for headers", () => {
       assert.equal(bytes.byteLength, batch.bytes);
       assert.ok(bytes.buffer.byteLength <= 2 * bytes.byteLength, "a record may not keep a much larger buffer in memory");
       assert.deepEqual(
-        readAll(new OpaqueReader(bytes.subarray(prefixBytes))).map((item) => [...item]),
+        readAll(new ByteStringReader(bytes.subarray(prefixBytes))).map((item) => [...item]),
         commands.map((item) => [...item]),
       );
     }),
@@ -35,7 +36,7 @@ test("commands round-trip after the space reserved for headers", () => {
 test("the reader returns the complete commands in corrupt bytes and never throws", () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
-      const read = readAll(new OpaqueReader(bytes));
+      const read = readAll(new ByteStringReader(bytes));
       const total = read.reduce((sum, item) => sum + item.byteLength + 4, 0);
       assert.ok(total <= bytes.byteLength);
     }),

@@ -11,7 +11,7 @@
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { OPAQUE_RESULTS_BYTES_MAX } from "../limits.ts";
-import { ByteWriter } from "../../core/bytes.ts";
+import { ByteWriter, EMPTY_BYTES } from "../../core/bytes.ts";
 
 /** Initial size of a command buffer, which doubles as needed. */
 const OPAQUE_BATCH_INITIAL_BYTES = 4_096;
@@ -50,29 +50,6 @@ export class OpaqueBatch {
   }
 }
 
-/** Reads packed commands or queries, stopping early at invalid bytes. */
-export class OpaqueReader {
-  readonly #bytes: Uint8Array;
-  readonly #view: DataView;
-  #offset = 0;
-
-  constructor(bytes: Uint8Array) {
-    this.#bytes = bytes;
-    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  }
-
-  /** Returns a view of the next command, or undefined if no complete one remains. */
-  next(): Uint8Array | undefined {
-    const remaining = this.#bytes.byteLength - this.#offset - LENGTH_BYTES;
-    if (remaining < 0) return undefined;
-    const length = this.#view.getUint32(this.#offset, true);
-    if (length > remaining) return undefined;
-    const start = this.#offset + LENGTH_BYTES;
-    this.#offset = start + length;
-    return this.#bytes.subarray(start, this.#offset);
-  }
-}
-
 export type OpaqueOutcome = "ok" | "rejected" | "omitted";
 const OUTCOMES: readonly OpaqueOutcome[] = ["ok", "rejected", "omitted"];
 
@@ -105,12 +82,10 @@ export class OpaqueResultReader {
 
 type ResultSink = Pick<ByteWriter, "length" | "u8" | "u32" | "raw">;
 
-const EMPTY = new Uint8Array(0);
-
 /** Packs one result, omitting its bytes if the batch's results would be too large in total. */
 export function writeOpaqueResult(sink: ResultSink, outcome: "ok" | "rejected", bytes: Uint8Array): void {
   const fits = sink.length + bytes.byteLength <= OPAQUE_RESULTS_BYTES_MAX;
-  const payload = fits ? bytes : EMPTY;
+  const payload = fits ? bytes : EMPTY_BYTES;
   sink.u8(OUTCOMES.indexOf(fits ? outcome : "omitted"));
   sink.u32(payload.byteLength);
   sink.raw(payload);

@@ -19,13 +19,14 @@ import type { StateStore } from "../../storage/storage.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
 import type { ReplicatedState, StateHandlers, StateHost, SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
 import { OPAQUE_COMMANDS_MAX } from "../limits.ts";
-import { OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
+import { writeOpaqueResult } from "./opaque-commands.ts";
 import type { Command } from "../context/state-machine.ts";
 import { describeThrown, type UserMachine } from "./user-machine.ts";
 import { UserRestorer } from "./user-snapshot.ts";
 import { queueTimeoutError } from "../shutdown.ts";
 import { encodeText } from "../../host/text.ts";
 import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
+import { ByteStringReader } from "../../core/byte-reader.ts";
 
 /** Maximum number of commands per apply() call, as documented on StateMachine. */
 const APPLY_COMMANDS_MAX = 256;
@@ -51,12 +52,14 @@ interface Query {
   readonly call: CallId;
   readonly deadline: number;
   readonly timeoutMs: number;
-  readonly reader: OpaqueReader;
+  readonly reader: ByteStringReader;
   readonly results: ByteWriter;
   remaining: number;
 }
 
 export class UserState implements ReplicatedState {
+  appliedIndex: number;
+  clockMs: number;
   /** A custom state has no revisions. Its version is the log index. */
   readonly revision = 0;
   /** The engine does not know the size of a custom machine's state. */
@@ -67,12 +70,10 @@ export class UserState implements ReplicatedState {
   readonly #host: StateHost;
   readonly #clock: Clock;
   readonly #openStore: () => StateStore | undefined;
-  #appliedIndex: number;
-  #clockMs: number;
 
   /** The entry being applied. */
   #entry: MachineEntry | undefined;
-  #commands: OpaqueReader = new OpaqueReader(EMPTY);
+  #commands: ByteStringReader = new ByteStringReader(EMPTY);
   #remainingCommands = 0;
   #wantResults = false;
   readonly #results = new ByteWriter();
@@ -89,8 +90,8 @@ export class UserState implements ReplicatedState {
     this.#machine = machine;
     this.#host = host;
     this.#clock = clock;
-    this.#appliedIndex = applied.index;
-    this.#clockMs = applied.clockMs;
+    this.appliedIndex = applied.index;
+    this.clockMs = applied.clockMs;
     this.#openStore = openStore;
     machine.log = host.log;
   }
@@ -98,22 +99,14 @@ export class UserState implements ReplicatedState {
     return this.#restoring === undefined;
   }
 
-  get appliedIndex(): number {
-    return this.#appliedIndex;
-  }
-
-  get clockMs(): number {
-    return this.#clockMs;
-  }
-
   begin(entry: MachineEntry, call: CallId | undefined): void {
     assert(this.isReady, "nothing is applied while a snapshot is being restored");
     assert(this.#entry === undefined, "the previous entry must be finished before the next begins");
     this.#entry = entry;
     this.#wantResults = call !== undefined;
-    this.#clockMs = Math.max(this.#clockMs, entry.clockMs);
+    this.clockMs = Math.max(this.clockMs, entry.clockMs);
     // Copy, because the machine may mutate bytes that the log and the peer connections still need.
-    this.#commands = new OpaqueReader(entry.commands === undefined ? EMPTY : new Uint8Array(entry.commands));
+    this.#commands = new ByteStringReader(entry.commands === undefined ? EMPTY : new Uint8Array(entry.commands));
     this.#remainingCommands = Math.min(entry.count, OPAQUE_COMMANDS_MAX);
     if (this.#wantResults) this.#results.f64(entry.index);
   }
@@ -136,8 +129,8 @@ export class UserState implements ReplicatedState {
     }
     if (this.#remainingCommands > 0) return false;
     this.#entry = undefined;
-    this.#commands = new OpaqueReader(EMPTY);
-    this.#appliedIndex = index;
+    this.#commands = new ByteStringReader(EMPTY);
+    this.appliedIndex = index;
     return true;
   }
 
@@ -197,11 +190,11 @@ export class UserState implements ReplicatedState {
 
   replace(_restored: StateRestorer, meta: SnapshotMeta): void {
     this.#entry = undefined;
-    this.#commands = new OpaqueReader(EMPTY);
+    this.#commands = new ByteStringReader(EMPTY);
     this.#remainingCommands = 0;
     this.#results.take();
-    this.#appliedIndex = meta.lastIncludedIndex;
-    this.#clockMs = meta.clockMs;
+    this.appliedIndex = meta.lastIncludedIndex;
+    this.clockMs = meta.clockMs;
     const store = this.#openStore();
     assert(store?.header?.meta.lastIncludedIndex === meta.lastIncludedIndex, "the log must reference the installed snapshot");
     this.#restoring = this.#machine.restore(store).then(
@@ -227,7 +220,7 @@ export class UserState implements ReplicatedState {
       call,
       deadline,
       timeoutMs,
-      reader: new OpaqueReader(queries),
+      reader: new ByteStringReader(queries),
       results: new ByteWriter(),
       remaining: count,
     });

@@ -16,6 +16,7 @@ import type { Call } from "../../protocol/call-table.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 import { unsupportedByEtcd } from "./etcd-requests.ts";
+import { OP_AUTH } from "../../core/kv/commands/command-header.ts";
 
 /** Indexed by etcd's enum value. */
 const ACCESSES: readonly Access[] = ["read", "write", "readwrite"];
@@ -47,7 +48,7 @@ export async function changeEtcdAuth(etcd: EtcdCalls, packed: Uint8Array): Promi
     throw EngineError.is(error) ? withUserOrRoleName(error, change) : error;
   });
   const results = new ResultWriter();
-  results.authChanged(etcd.connection.revision, 0);
+  results.counter(OP_AUTH, etcd.connection.revision, 0);
   return results.take();
 }
 

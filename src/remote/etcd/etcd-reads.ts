@@ -6,7 +6,7 @@ import { ByteWriter, compareBytes } from "../../core/bytes.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { TXN_OPS_MAX } from "../../core/limits.ts";
 import type { TxnCommand } from "../../core/kv/commands/txn-command.ts";
-import { READ_ABSENT, READ_FOUND, PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
+import { READ_ABSENT, READ_FOUND } from "../../core/kv/reads/point-reads.ts";
 import { leaseHigh, leaseLow } from "../../core/kv/table/lease-id.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
@@ -14,6 +14,7 @@ import type { EtcdCalls } from "./etcd-calls.ts";
 import { toEtcdRange, toEtcdTxn } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
 import { ETCD_PAGE_KEYS } from "../limits.ts";
+import { ByteStringReader } from "../../core/byte-reader.ts";
 
 /** A page that exceeds the message limit is read again with this many keys, which fits etcd's usual largest values. */
 const SMALL_PAGE_KEYS = 16;
@@ -30,7 +31,7 @@ async function mayReadLocally(etcd: EtcdCalls, { consistency, minRevision, maxSt
 
 export async function readEtcdKeys(etcd: EtcdCalls, call: Call<"read">): Promise<FromNode> {
   const serializable = await mayReadLocally(etcd, call);
-  const keys = new PointReadDecoder(call.reads);
+  const keys = new ByteStringReader(call.reads);
   const results = new ByteWriter();
   let { revision } = call;
   results.f64(0);

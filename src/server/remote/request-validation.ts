@@ -14,7 +14,6 @@ import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import { isRecordPrefix } from "../../core/kv/unversioned/record-format.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
-import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import {
   CHANNEL_KEY_BYTES_MAX,
   CHANNEL_RECEIVE_BYTES_MAX,
@@ -46,6 +45,7 @@ import {
   isWideWrite,
 } from "../../core/kv/commands/command-header.ts";
 import { familyOf } from "../../core/kv/commands/command-table.ts";
+import { ByteStringReader } from "../../core/byte-reader.ts";
 
 /** Maximum size of an encoded listing query: two bounds, a position and a text, with every byte escaped. */
 const LISTING_QUERY_BYTES_MAX = 768 * 1024;
@@ -255,7 +255,7 @@ function parseReadKeys({
 
 /** Stops counting above POINT_READS_MAX. */
 function countKeys(keys: Uint8Array): number {
-  const reader = new PointReadDecoder(keys);
+  const reader = new ByteStringReader(keys);
   let count = 0;
   while (count <= POINT_READS_MAX && reader.next() !== undefined) count++;
   return count;

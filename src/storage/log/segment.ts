@@ -90,7 +90,6 @@ export class ReadWindow {
   filledBy: SegmentReader | undefined;
 }
 
-/** Reads a segment sequentially. */
 export class SegmentReader {
   readonly path: string;
   readonly number: number;

@@ -10,7 +10,7 @@
  * Batches are written immediately but are durable only after sync(). The store must not be used
  * after a failed file operation, except for a write that ran out of disk space.
  */
-import { grown } from "../../core/bytes.ts";
+import { grown, EMPTY_BYTES } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import { assert } from "../../core/assert.ts";
@@ -61,7 +61,6 @@ const STORE_REWRITE_BUFFER_RETAINED_BYTES = 2 * 1024 * 1024;
  * triggers read-ahead.
  */
 const STORE_READ_AHEAD_GAP_BYTES = 64 * 1024;
-const EMPTY = new Uint8Array(0);
 
 export class SegmentStore {
   readonly #options: SegmentStoreOptions;
@@ -82,7 +81,7 @@ export class SegmentStore {
   #rewriting: { readonly segment: StoreSegment; readonly reader: SegmentReader; offset: number } | undefined;
   /** Buffers for rewriting segments. They are reused because V8 is slow to collect garbage of this size. */
   readonly #rewriteWindow = new ReadWindow();
-  #moveBuffer: Uint8Array = EMPTY;
+  #moveBuffer: Uint8Array = EMPTY_BYTES;
   /** How many bytes rewriting may still read while other work waits. */
   #rewriteCredit = 0;
   #openCursors = 0;
@@ -363,7 +362,7 @@ export class SegmentStore {
     }
     this.#rewriteCredit = Math.max(-BATCH_PART_BYTES_MAX, this.#rewriteCredit - readBytes);
     if (moveOffset > PART_HEADER_BYTES) this.#writeMoved(this.#moveBuffer.subarray(0, moveOffset));
-    if (this.#moveBuffer.byteLength > STORE_REWRITE_BUFFER_RETAINED_BYTES) this.#moveBuffer = EMPTY;
+    if (this.#moveBuffer.byteLength > STORE_REWRITE_BUFFER_RETAINED_BYTES) this.#moveBuffer = EMPTY_BYTES;
     if (segment.liveRecords === 0 || rewriting.offset >= segment.usedBytes) this.#removeOldest();
   }
 
@@ -437,7 +436,7 @@ export class SegmentStore {
   #bytesAt(segment: StoreSegment, offset: number, bytes: number): Uint8Array {
     let window = this.#windows.get(segment);
     if (window === undefined) {
-      window = { from: 0, buffer: EMPTY, bytes: EMPTY, lastEnd: -1 };
+      window = { from: 0, buffer: EMPTY_BYTES, bytes: EMPTY_BYTES, lastEnd: -1 };
       if (this.#windows.size >= STORE_READ_AHEAD_WINDOWS_MAX) this.#windows.delete(this.#windows.keys().next().value!);
     } else this.#windows.delete(segment);
     this.#windows.set(segment, window);

@@ -27,13 +27,14 @@ import type { DiskServer } from "./disk-server.ts";
 const GROUP_COMMIT_BYTES_MAX = 4 * 1024 * 1024;
 
 export class DiskQueue {
+  /** Whether an asynchronous request is in flight. Log requests continue in the meantime. */
+  isWaiting = false;
   readonly #server: DiskServer;
   readonly #respond: (reply: DiskReply) => void;
   #logRequests: LogRequest[] = [];
   #otherRequests: OtherRequest[] = [];
   /** The log write that waits for space. */
   #blocked: LogWrites | undefined;
-  #isWaiting = false;
   /** Whether background work has changed the file sizes since they were last reported. */
   #hasSizeChanged = false;
   readonly #onSettled: () => void;
@@ -43,11 +44,6 @@ export class DiskQueue {
     this.#server = server;
     this.#respond = respond;
     this.#onSettled = onSettled;
-  }
-
-  /** Whether an asynchronous request is in flight. Log requests continue in the meantime. */
-  get isWaiting(): boolean {
-    return this.#isWaiting;
   }
 
   push(request: DiskRequest): void {
@@ -69,7 +65,7 @@ export class DiskQueue {
       this.#runBackgroundSlice(true);
       return true;
     }
-    const other = this.#isWaiting ? undefined : this.#otherRequests.shift();
+    const other = this.isWaiting ? undefined : this.#otherRequests.shift();
     if (other === undefined) return false;
     if (other.kind === "restoreReserve" && this.#blocked !== undefined) this.#write(this.#blocked);
     this.#deliver(this.#server.handle(other));
@@ -98,9 +94,9 @@ export class DiskQueue {
 
   #deliver(reply: DiskReply | Promise<DiskReply>): void {
     if (!(reply instanceof Promise)) return this.#respond(reply);
-    this.#isWaiting = true;
+    this.isWaiting = true;
     void reply.then((settled) => {
-      this.#isWaiting = false;
+      this.isWaiting = false;
       this.#respond(settled);
       this.#onSettled();
     });

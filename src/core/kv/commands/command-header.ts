@@ -38,7 +38,7 @@ export const OP_SESSION_OPEN = 13;
 /** `value` is the session ID, high word first. */
 export const OP_SESSION_CLOSE = 14;
 /**
- * Adds to a counter (machine/counter.ts). `value` is the amount, as f64. A TTL or lease applies
+ * Adds to a counter (machine/key-writer.ts). `value` is the amount, as f64. A TTL or lease applies
  * only if the command creates the key.
  */
 export const OP_INCREMENT = 15;

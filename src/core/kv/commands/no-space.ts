@@ -43,8 +43,7 @@ export const GROWTH_OVERHEAD_BYTES: number = RECORD_OVERHEAD_BYTES + EVENT_BYTES
 
 /** Returns the shortage that a code reports, or undefined for any other code. */
 export function shortageOf(code: RejectionCode): Shortage | undefined {
-  const at = CODES.indexOf(code);
-  return at < 0 ? undefined : SHORTAGES[at];
+  return SHORTAGES[CODES.indexOf(code)];
 }
 
 /**

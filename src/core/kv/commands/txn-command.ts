@@ -46,15 +46,11 @@ export interface TxnPut {
 }
 
 /** Adds to a counter. `lease` and `ttlMs` apply only if this creates the key. */
-export interface TxnIncrement {
+export interface TxnIncrement extends Pick<TxnPut, "key" | "lease" | "ttlMs"> {
   readonly kind: "increment";
-  readonly key: Uint8Array;
   readonly by: number;
-  readonly lease: string | undefined;
-  readonly ttlMs: number | undefined;
 }
 
-/** Deletes one key or an interval. */
 export interface TxnDelete {
   readonly kind: "delete";
   readonly where: Uint8Array | KeyInterval;

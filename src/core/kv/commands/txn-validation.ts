@@ -172,11 +172,10 @@ function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
   const deletions: BranchDeletion[] = [];
   for (let opIndex = 0; opIndex < ops.length; opIndex++) {
     const op = ops[opIndex]!;
-    if (op.kind === "put" || op.kind === "increment") {
-      puts.push({ key: op.key, opIndex });
-    } else if (op.kind === "delete") {
+    if (op.kind === "put" || op.kind === "increment") puts.push({ key: op.key, opIndex });
+    else if (op.kind === "delete")
       deletions.push({ interval: isOneKey(op.where) ? singleKeyInterval(op.where) : op.where, opIndex });
-    } else if (op.kind === "txn") {
+    else if (op.kind === "txn") {
       const success = collectWrites(op.txn.success);
       const failure = collectWrites(op.txn.failure);
       if (success === undefined || failure === undefined) return undefined;

@@ -12,10 +12,6 @@ import { TXN_FAMILY } from "../../../features/commands.ts";
  * longer than the start of the range.
  */
 const RANGE_KEY_SUFFIX_BYTES = 128;
-/**
- * Maximum number of wide writes in flight. Most have small results and need group commit like any
- * other write, so the window grows to this size while results stay small.
- */
 const WIDE_WINDOW_WRITES_MAX = 256;
 /**
  * Target for the total result size of the wide writes in flight. One result of this size shrinks

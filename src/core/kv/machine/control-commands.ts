@@ -18,6 +18,7 @@ import {
   OP_LEASE_GRANT,
   OP_SESSION_CLOSE,
   OP_STORAGE_QUOTA,
+  OP_AUTH,
 } from "../commands/command-header.ts";
 import { isQuota } from "../unversioned/unversioned-store.ts";
 
@@ -127,7 +128,7 @@ export function applyAuthChange(context: CommandContext, onChanged: AuthChangeLi
   if (!isTokenChange(change)) data.usageCounters.sync();
   if (change.kind === "deleteUser") detachSessions(context, change.user);
   onChanged(change, context.caller);
-  if (context.wantsResult) context.results.authChanged(context.revision, context.index);
+  if (context.wantsResult) context.results.counter(OP_AUTH, context.revision, context.index);
 }
 
 /**

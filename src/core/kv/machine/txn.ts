@@ -85,7 +85,7 @@ const NO_FRAMES: TxnFrame[] = [];
 /** Call step() until `isDone` is true. */
 export class TxnExecutor implements PreviousSink {
   /** A rejected transaction writes nothing. */
-  rejection: (CommandRejection & { readonly excess?: LimitExcess }) | undefined = undefined;
+  rejection: (CommandRejection & { readonly excess: LimitExcess | undefined }) | undefined = undefined;
   /** Whether the transaction has written a key and therefore creates a revision. */
   changed = false;
   /** Whether the results exceeded the size limit, in which case all of them are omitted. */
@@ -267,15 +267,12 @@ export class TxnExecutor implements PreviousSink {
     if (!growth.isDone) return 0;
     const excess = growth.excess();
     if (excess === undefined) this.#begin("run");
-    else {
-      this.rejection = { code: excess.code, max: excess.max, lease: undefined, excess };
-      this.#phase = "done";
-    }
+    else this.#reject(excess.code, undefined, excess.max, excess);
     return budget;
   }
 
-  #reject(code: RejectionCode, lease?: string, max?: number): void {
-    this.rejection = { code, max, lease };
+  #reject(code: RejectionCode, lease?: string, max?: number, excess?: LimitExcess): void {
+    this.rejection = { code, max, lease, excess };
     this.#phase = "done";
   }
 

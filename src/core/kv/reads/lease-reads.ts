@@ -13,6 +13,7 @@ import type { Pin } from "../table/pins.ts";
 import { IncrementalSort } from "../table/incremental-sort.ts";
 import type { Table } from "../table/table.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
+import { ByteStringReader } from "../../byte-reader.ts";
 
 /** A lease's TTL and deadline, and its keys if they were requested. */
 export interface LeaseReadResult {
@@ -112,13 +113,6 @@ export class LeaseLister {
 
 /** Returns the keys of a LeaseReadResult as views into it. */
 export function unpackLeaseKeys(keys: Uint8Array, count: number): Uint8Array[] {
-  const view = new DataView(keys.buffer, keys.byteOffset, keys.byteLength);
-  const unpacked: Uint8Array[] = [];
-  let at = 0;
-  for (let i = 0; i < count; i++) {
-    const length = view.getUint32(at, true);
-    unpacked.push(keys.subarray(at + 4, at + 4 + length));
-    at += 4 + length;
-  }
-  return unpacked;
+  const reader = new ByteStringReader(keys);
+  return Array.from({ length: count }, () => reader.next()!);
 }

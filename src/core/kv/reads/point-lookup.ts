@@ -2,8 +2,9 @@
 import type { ByteWriter } from "../../bytes.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
-import { READ_ABSENT, READ_FOUND, READ_OMITTED, PointReadDecoder } from "./point-reads.ts";
+import { READ_ABSENT, READ_FOUND, READ_OMITTED } from "./point-reads.ts";
 import { POINT_READS_MAX } from "../../limits.ts";
+import { ByteStringReader } from "../../byte-reader.ts";
 
 export interface PointLookup {
   readonly reads: Uint8Array;
@@ -19,17 +20,15 @@ export interface PointLookup {
 export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWriter): Uint8Array<ArrayBuffer> {
   const { count, revision, maxBytes, modRevisions } = lookup;
   writer.f64(revision);
-  const reader = new PointReadDecoder(lookup.reads);
+  const reader = new ByteStringReader(lookup.reads);
   for (let remaining = Math.min(count, POINT_READS_MAX); remaining > 0; remaining--) {
     const key = reader.next();
     let ref = key === undefined || key.length === 0 ? 0 : table.find(key);
     const wanted = modRevisions?.[count - remaining];
     if (ref !== 0) ref = wanted === undefined ? table.asOf(ref, revision) : recordAt(table, key!, wanted, revision);
-    if (ref === 0 || table.version(ref) === 0) {
-      writer.u8(READ_ABSENT);
-    } else if (writer.length >= maxBytes) {
-      writer.u8(READ_OMITTED);
-    } else {
+    if (ref === 0 || table.version(ref) === 0) writer.u8(READ_ABSENT);
+    else if (writer.length >= maxBytes) writer.u8(READ_OMITTED);
+    else {
       writer.u8(READ_FOUND);
       writeKv(writer, table, ref, false);
     }

@@ -8,8 +8,8 @@
  */
 import { ByteWriter } from "../../bytes.ts";
 import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
+import { ByteStringReader } from "../../byte-reader.ts";
 
-/** The result of a range. */
 export interface PackedRangeResult {
   /**
    * The encoded key-value pairs, concatenated in a dedicated ArrayBuffer that may have unused space
@@ -43,13 +43,9 @@ export const READ_OMITTED = 2;
  * reported as absent.
  */
 export class ReadBatch {
-  readonly #writer: ByteWriter = new ByteWriter();
-  #reads = 0;
-
   /** The number of reads so far. The caller must keep it at or below POINT_READS_MAX. */
-  get count(): number {
-    return this.#reads;
-  }
+  count = 0;
+  readonly #writer: ByteWriter = new ByteWriter();
 
   get bytes(): number {
     return this.#writer.length;
@@ -57,7 +53,7 @@ export class ReadBatch {
 
   get(key: Uint8Array): void {
     this.#writer.bytes(key);
-    this.#reads++;
+    this.count++;
   }
 
   /**
@@ -65,34 +61,8 @@ export class ReadBatch {
    * starts a new batch.
    */
   finish(): Uint8Array<ArrayBuffer> {
-    this.#reads = 0;
+    this.count = 0;
     return this.#writer.take();
-  }
-}
-
-/** Decodes point reads one at a time, on the side that serves them. */
-export class PointReadDecoder {
-  readonly #bytes: Uint8Array;
-  readonly #view: DataView;
-  #at = 0;
-
-  constructor(reads: Uint8Array) {
-    this.#bytes = reads;
-    this.#view = new DataView(reads.buffer, reads.byteOffset, reads.byteLength);
-  }
-
-  /**
-   * Returns a view of the next key, or undefined if the input is exhausted or malformed, after
-   * which no more keys follow.
-   */
-  next(): Uint8Array | undefined {
-    const remaining = this.#bytes.length - this.#at - 4;
-    if (remaining < 0) return undefined;
-    const length = this.#view.getUint32(this.#at, true);
-    if (length > remaining) return undefined;
-    const keyAt = this.#at + 4;
-    this.#at = keyAt + length;
-    return this.#bytes.subarray(keyAt, this.#at);
   }
 }
 
@@ -125,7 +95,7 @@ export class PointResultReader {
 
 /** Re-encodes the reads whose results were omitted. Returns undefined if there are none. */
 export function omittedReads(reads: Uint8Array, count: number, results: Uint8Array): Uint8Array<ArrayBuffer> | undefined {
-  const readDecoder = new PointReadDecoder(reads);
+  const readDecoder = new ByteStringReader(reads);
   const resultReader = new PointResultReader(results);
   const retryBatch = new ReadBatch();
   for (let i = 0; i < count; i++) {

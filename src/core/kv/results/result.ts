@@ -34,7 +34,7 @@ import type { RecordRef, Table } from "../table/table.ts";
 import { OpResultReader } from "./txn-result.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
-import { OP_AUTH, OP_LEASE_RENEW, OP_NO_SPACE, OP_PUT, OP_SESSION_OPEN, OP_TXN } from "../commands/command-header.ts";
+import { OP_LEASE_RENEW, OP_NO_SPACE, OP_PUT, OP_SESSION_OPEN, OP_TXN } from "../commands/command-header.ts";
 import { declarationOf, type CommandDeclaration } from "../commands/command-table.ts";
 
 /**
@@ -182,13 +182,6 @@ export class ResultWriter {
     this.#close(revision, 0);
   }
 
-  /** Writes the result of an auth store change. `index` is the index of its entry. */
-  authChanged(revision: number, index: number): void {
-    this.#open(OP_AUTH, 0);
-    this.#writer.f64(index);
-    this.#close(revision, 0);
-  }
-
   reject(op: number, revision: number, code: RejectionCode, lease: string | undefined, max: number = limitForCode(code)): void {
     this.#open(op, REJECTION_CODES.indexOf(code) + 1);
     this.#writer.f64(max);
@@ -214,7 +207,7 @@ export class ResultWriter {
     this.#close(revision, this.#kvCount > 0 ? FLAG_RESULT_PREV_KV : 0);
   }
 
-  /** The result of an increment, or of a put that counts its siblings. */
+  /** Writes a result that is one number: a counter, the siblings that a put has counted, or the index of an auth change. */
   counter(op: number, revision: number, counter: number): void {
     this.#open(op, 0);
     this.#writer.f64(counter);

@@ -66,6 +66,7 @@ const NO_LEASE_REFS: LeaseRefs = { count: 0, refs: NO_REFS };
 
 /** All leases of one state, at most LEASES_MAX. */
 export class LeaseTable {
+  countWithKeys = 0;
   readonly #slotShards: Map<string, number>[] = Array.from({ length: LEASE_TABLE_SHARDS }, () => new Map<string, number>());
   /**
    * A min-heap of slots, ordered by deadline. The first `#size` elements are in use, and the rest
@@ -86,7 +87,6 @@ export class LeaseTable {
   readonly #principals: (PrincipalUsage | undefined)[] = [];
   readonly #usageByPrincipal: Map<string, PrincipalUsage> = new Map();
   #size = 0;
-  #countWithKeys = 0;
   /**
    * True during a restore. The table then holds the leases of the final state, so none may be
    * removed while events are replayed.
@@ -95,10 +95,6 @@ export class LeaseTable {
 
   get count(): number {
     return this.#size;
-  }
-
-  get countWithKeys(): number {
-    return this.#countWithKeys;
   }
 
   /** Slots are numbered from 0. A lease keeps its slot, so iterating over them may be spread over time. */
@@ -225,14 +221,11 @@ export class LeaseTable {
     const slot = this.#shard(id).get(id);
     if (slot === undefined) return;
     const set = this.#refSets.get(slot);
-    if (set !== undefined) {
-      set.add(ref);
-      return;
-    }
+    if (set !== undefined) return set.add(ref);
     const singleRef = this.#singleRef[slot]!;
     if (singleRef === 0) {
       this.#singleRef[slot] = ref;
-      this.#countWithKeys++;
+      this.countWithKeys++;
       return;
     }
     this.#singleRef[slot] = 0;
@@ -257,7 +250,7 @@ export class LeaseTable {
       if (!set.delete(ref) || set.size > 0) return;
       this.#refSets.delete(slot);
     }
-    this.#countWithKeys--;
+    this.countWithKeys--;
     if (this.#kinds[slot] === LEASE_IMPLICIT && !this.#restoring) this.#remove(id, slot);
   }
 
@@ -347,7 +340,7 @@ export class LeaseTable {
   #remove(id: string, slot: number): void {
     this.#shard(id).delete(id);
     if (this.#usageByPrincipal.size > 0) this.#clearPrincipal(slot);
-    if (this.#refSets.delete(slot) || this.#singleRef[slot] !== 0) this.#countWithKeys--;
+    if (this.#refSets.delete(slot) || this.#singleRef[slot] !== 0) this.countWithKeys--;
     this.#singleRef[slot] = 0;
     const at = this.#heapIndex[slot]!;
     const last = --this.#size;

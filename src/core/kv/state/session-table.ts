@@ -93,6 +93,8 @@ export interface SessionsCopy {
 
 /** All sessions of one state. */
 export class SessionTable {
+  /** The size of the cached results in bytes, including overhead. */
+  resultBytes = 0;
   /** The sessions in the order in which they were opened. */
   readonly #sessions: Set<Session> = new Set();
   readonly #byLow: Map<number, Session> = new Map();
@@ -107,7 +109,6 @@ export class SessionTable {
   #slotsUsed = 0;
   #oldest: CachedResult | undefined = undefined;
   #newestResult: CachedResult | undefined = undefined;
-  #resultBytes = 0;
   /** No session expires before this clock reading. */
   #earliestDueMs: number = Number.POSITIVE_INFINITY;
 
@@ -118,11 +119,6 @@ export class SessionTable {
   /** The sum of all session windows. */
   get slots(): number {
     return this.#slotsUsed;
-  }
-
-  /** The size of the cached results in bytes, including overhead. */
-  get resultBytes(): number {
-    return this.#resultBytes;
   }
 
   /**
@@ -363,8 +359,8 @@ export class SessionTable {
     if (session.results.length === 0) session.results = emptyResults(session.outcomes.length);
     session.results[at] = result;
     session.outcomes[at] = session.outcomes[at]! | (FLAG_BODY_CACHED << 16);
-    this.#resultBytes += bytes.length + CACHED_RESULT_OVERHEAD_BYTES;
-    while (this.#resultBytes > RESULT_CACHE_BYTES_MAX) {
+    this.resultBytes += bytes.length + CACHED_RESULT_OVERHEAD_BYTES;
+    while (this.resultBytes > RESULT_CACHE_BYTES_MAX) {
       const { session: oldestSession, sequence: oldestSequence } = this.#oldest!;
       const slot = oldestSequence & (oldestSession.outcomes.length - 1);
       this.#evictBody(this.#oldest!);
@@ -379,7 +375,7 @@ export class SessionTable {
     if (newer === undefined) this.#newestResult = older;
     else newer.older = older;
     session.results[sequence & (session.outcomes.length - 1)] = undefined;
-    this.#resultBytes -= bytes.length + CACHED_RESULT_OVERHEAD_BYTES;
+    this.resultBytes -= bytes.length + CACHED_RESULT_OVERHEAD_BYTES;
   }
 }
 

@@ -121,7 +121,6 @@ export class UsageCounters {
     return remaining;
   }
 
-  /** Returns the counters that cover the key. */
   forKey(key: Uint8Array): UsageCounter[] {
     const sets: Set<UsageCounter>[] = [];
     this.#index.collect(key, sets);

@@ -14,7 +14,6 @@ import type { HistoryLimits } from "../../limits.ts";
  */
 const HISTORY_BUCKET_REVISIONS = 4_096;
 
-/** Returns whether these are valid history limits. */
 export function areValidHistoryLimits({ maxRevisions, maxBytes }: HistoryLimits): boolean {
   return Number.isSafeInteger(maxRevisions) && maxRevisions >= 1 && Number.isSafeInteger(maxBytes) && maxBytes >= 0;
 }
@@ -225,7 +224,6 @@ export class HistoryTracker {
   }
 }
 
-/** Returns the first revision of the next bucket. */
 function nextBucketStart(revision: number): number {
   return (Math.floor(revision / HISTORY_BUCKET_REVISIONS) + 1) * HISTORY_BUCKET_REVISIONS;
 }

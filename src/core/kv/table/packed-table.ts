@@ -104,6 +104,8 @@ export function createSeededTable(random: { uint32(): number }): PackedTable {
 
 /** Methods without a comment are documented in the Table interface. */
 export class PackedTable implements Table {
+  dataBytes = 0;
+  historyBytes = 0;
   readonly #control: SharedControl = new SharedControl();
   readonly #slabs: SlabAllocator;
   readonly #index: KeyIndex;
@@ -116,8 +118,6 @@ export class PackedTable implements Table {
   #unlinkedCount = 0;
   #indexedKeys = 0;
   #liveKeys = 0;
-  #dataBytes = 0;
-  #historyBytes = 0;
   #lastRevision = 0;
 
   constructor(options: TableOptions) {
@@ -140,16 +140,8 @@ export class PackedTable implements Table {
     return this.#liveKeys;
   }
 
-  get dataBytes(): number {
-    return this.#dataBytes;
-  }
-
   get memoryBytes(): number {
     return this.#slabs.memoryBytes + this.#index.memoryBytes + this.#tree.memoryBytes + this.#events.memoryBytes;
-  }
-
-  get historyBytes(): number {
-    return this.#historyBytes;
   }
 
   get firstEvent(): number {
@@ -179,8 +171,8 @@ export class PackedTable implements Table {
     const keyRef = this.#keyOfLive(previous, revision);
     const ref = this.#allocateRecord(value, undefined, 0, revision, this.createRevision(previous), this.version(previous) + 1);
     this.#supersede(keyRef, previous, ref);
-    this.#dataBytes += value.length + RECORD_OVERHEAD_BYTES;
-    this.#historyBytes += EVENT_BYTES;
+    this.dataBytes += value.length + RECORD_OVERHEAD_BYTES;
+    this.historyBytes += EVENT_BYTES;
     this.#events.push(ref);
     return ref;
   }
@@ -193,8 +185,8 @@ export class PackedTable implements Table {
     this.#supersede(keyRef, previous, ref);
     this.#liveKeys--;
     this.#tree.markDeleted(keyRef, revision);
-    this.#dataBytes += keyBytes + RECORD_OVERHEAD_BYTES;
-    this.#historyBytes += keyBytes + RECORD_OVERHEAD_BYTES + EVENT_BYTES;
+    this.dataBytes += keyBytes + RECORD_OVERHEAD_BYTES;
+    this.historyBytes += keyBytes + RECORD_OVERHEAD_BYTES + EVENT_BYTES;
     this.#events.push(ref);
     return ref;
   }
@@ -221,8 +213,8 @@ export class PackedTable implements Table {
     const ref = this.#allocateRecord(value, record.lease, 0, revision, createRevision, version);
     if (keyRef === 0) this.#addKey(key, hash, ref);
     else this.#supersede(keyRef, previous, ref);
-    this.#dataBytes += value.length + RECORD_OVERHEAD_BYTES;
-    this.#historyBytes += EVENT_BYTES;
+    this.dataBytes += value.length + RECORD_OVERHEAD_BYTES;
+    this.historyBytes += EVENT_BYTES;
     this.#events.push(ref);
     return ref;
   }
@@ -246,7 +238,7 @@ export class PackedTable implements Table {
     assert(this.#index.find(key, hash) === 0, "a restored key must not already have a record");
     const ref = this.#allocateRecord(value, record.lease, 0, revision, record.createRevision, record.version);
     this.#addKey(key, hash, ref);
-    this.#dataBytes += value.length + RECORD_OVERHEAD_BYTES;
+    this.dataBytes += value.length + RECORD_OVERHEAD_BYTES;
     return ref;
   }
 
@@ -475,7 +467,7 @@ export class PackedTable implements Table {
     this.#tree.insert(ref);
     this.#indexedKeys++;
     this.#liveKeys++;
-    this.#dataBytes += key.length;
+    this.dataBytes += key.length;
   }
 
   /** Makes the record the newest one of an existing key. */
@@ -483,7 +475,7 @@ export class PackedTable implements Table {
     this.#setWord(record, RECORD_PREVIOUS, previous);
     this.#setWord(record, RECORD_KEY, key);
     if (this.#isPut(previous)) {
-      this.#historyBytes += this.#logicalPutBytes(previous);
+      this.historyBytes += this.#logicalPutBytes(previous);
     } else {
       this.#setWord(previous, DELETION_NEXT, record);
       this.#liveKeys++;
@@ -502,7 +494,7 @@ export class PackedTable implements Table {
    */
   #compactEvent(event: RecordRef): void {
     this.#events.shift();
-    this.#historyBytes -= EVENT_BYTES;
+    this.historyBytes -= EVENT_BYTES;
     const previous = this.#word(event, RECORD_PREVIOUS);
     if (previous !== 0) {
       assert(this.#isPut(previous), "a tombstone must be compacted before the record that follows it");
@@ -521,7 +513,7 @@ export class PackedTable implements Table {
     this.#index.remove(key, this.#word(key, KEY_HASH));
     this.#tree.remove(key);
     this.#unlinked[this.#unlinkedCount++] = key;
-    this.#dataBytes -= keyBytes;
+    this.dataBytes -= keyBytes;
     this.#indexedKeys--;
   }
 
@@ -551,8 +543,8 @@ export class PackedTable implements Table {
   }
 
   #unlinkRecord(ref: RecordRef, bytes: number): void {
-    this.#dataBytes -= bytes;
-    this.#historyBytes -= bytes;
+    this.dataBytes -= bytes;
+    this.historyBytes -= bytes;
     this.#unlinked[this.#unlinkedCount++] = ref;
   }
 

@@ -16,7 +16,6 @@ const RECORD_SET_SHARD_THRESHOLD = 16_384;
  */
 const RECORD_SET_SHARDS = 64;
 
-/** A set of references to records. */
 export class RecordSet {
   #sets: Set<RecordRef>[] = [new Set()];
   #count = 0;

@@ -58,13 +58,11 @@ export function sizeClassFor(units: number): number {
   return 16 + (log2 - 4) * 8 + ((units - 1) >> (log2 - 3)) - 8;
 }
 
-/** Returns the number of units in a slot of this size class. */
 export function sizeClassUnits(sizeClass: number): number {
   if (sizeClass < 16) return sizeClass + 1;
   return ((((sizeClass - 16) & 7) + 9) << ((sizeClass - 16) >> 3)) << 1;
 }
 
-/** The slabs of one table. */
 export class SlabAllocator {
   /**
    * Buffers by slab number, empty if there is none. A slot's first word is at (ref &
@@ -214,7 +212,6 @@ export class SlabAllocator {
     return this.#add(bytes);
   }
 
-  /** Returns an empty slab to the pool. */
   #returnToPool(slab: number): void {
     this.#sizeClass[slab] = POOLED;
     this.#pool.push(slab);

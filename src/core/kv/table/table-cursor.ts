@@ -12,7 +12,6 @@ import { COUNTS, NONE } from "./tree-nodes.ts";
 
 const NO_POSITION: TreePosition = { nodes: [], slots: [] };
 
-/** The cursor of PackedTable. */
 export class PackedCursor implements TableCursor {
   readonly #table: Table;
   readonly #tree: KeyTree;

@@ -11,7 +11,6 @@ import { decodeKv, KV_HEADER_BYTES, writeKv, type UnpackedKv } from "../table/pa
 import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
 
-/** The flags of an encoded event. */
 export const FLAG_EVENT_DELETE = 1;
 export const FLAG_CREATED = 2;
 export const FLAG_EVENT_PREV_KV = 4;

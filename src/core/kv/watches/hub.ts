@@ -73,6 +73,8 @@ const EMPTY = { bytes: new Uint8Array(0), count: 0, reason: undefined, compactRe
 
 /** One per node. The hub survives when a snapshot replaces the state machine. */
 export class WatchHub {
+  /** Total size of all watchers' interval bounds. */
+  keyBytes = 0;
   /**
    * The limits above which a revision is sent in parts. Tests and simulations override them before
    * adding any watch.
@@ -107,7 +109,6 @@ export class WatchHub {
   readonly #sink: CohortSink;
   /** Total bytes sent to all watchers and not yet returned as credit. */
   #outstandingBytes = 0;
-  #keyBytes = 0;
   #isBudgetExhausted = false;
   #now = 0;
 
@@ -133,11 +134,6 @@ export class WatchHub {
     return this.#watchers.size;
   }
 
-  /** Total size of all watchers' interval bounds. */
-  get keyBytes(): number {
-    return this.#keyBytes;
-  }
-
   /** Whether another call to pump() would find work. */
   get hasPendingWork(): boolean {
     return this.#isBudgetExhausted || this.#waiting.size > 0 || this.#awaitingCohort.size > 0 || this.#cohorts.length > 0;
@@ -153,7 +149,7 @@ export class WatchHub {
     const next = request.initial ? revision + 1 : (request.fromRevision ?? revision + 1);
     const watcher = new Watcher(request, next);
     this.#watchers.set(request.id, watcher);
-    this.#keyBytes += boundBytes(request.interval);
+    this.keyBytes += boundBytes(request.interval);
     if (request.initial) this.#resets.begin(watcher, "initial");
     else if (this.#retainedRevisions.has(next)) this.#holdMidRevision(watcher);
     else if (next <= compactRevision) watcher.hasGap = true;
@@ -165,7 +161,7 @@ export class WatchHub {
     const watcher = this.#watchers.get(id);
     if (watcher === undefined) return;
     this.#watchers.delete(id);
-    this.#keyBytes -= boundBytes(watcher.request.interval);
+    this.keyBytes -= boundBytes(watcher.request.interval);
     this.#outstandingBytes -= watcher.outstandingBytes;
     this.#detach(watcher);
     this.#midRevision.delete(watcher);

@@ -6,7 +6,6 @@ import type { Pin } from "../table/pins.ts";
 import type { RangeReader } from "../reads/range-reader.ts";
 import type { KeyInterval } from "../../bytes.ts";
 
-/** The parameters of a watch. */
 export interface WatchRequest {
   /** Unique within the hub. */
   readonly id: number;
@@ -27,7 +26,6 @@ export interface WatchRequest {
 /** Why a reset was sent. "restored" means that the cluster was bootstrapped from a backup. */
 export type ResetReason = "initial" | "compacted" | "restored";
 
-/** An output for one watcher. */
 export interface WatchOutput {
   readonly id: number;
   /**
@@ -78,7 +76,6 @@ export interface CohortMembership {
   leave(member: Watcher): void;
 }
 
-/** The state of one watcher. */
 export class Watcher {
   readonly request: WatchRequest;
   /**

@@ -68,9 +68,8 @@ const publishers = new WeakMap<InternalCalls, Publisher>();
 
 /** Returns the publisher that a client shares with its namespaces. */
 export function publisherOf(scope: Scope): Publisher {
-  let publisher = publishers.get(scope.internalCalls);
-  if (publisher === undefined) publishers.set(scope.internalCalls, (publisher = new Publisher(scope.root)));
-  return publisher;
+  if (!publishers.has(scope.internalCalls)) publishers.set(scope.internalCalls, new Publisher(scope.root));
+  return publishers.get(scope.internalCalls)!;
 }
 
 export class Publisher implements ScopedResource {

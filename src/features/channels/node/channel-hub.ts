@@ -10,7 +10,7 @@
  *
  * Subscribers fetch their messages with long polls, so nothing is pushed to one that is not reading.
  */
-import { singleKeyInterval, type KeyInterval } from "../../../core/bytes.ts";
+import { singleKeyInterval, EMPTY_BYTES, type KeyInterval } from "../../../core/bytes.ts";
 import { channelKeyOf, countMessages } from "../../../core/message-batch.ts";
 import type { Configuration, MemberId } from "../../../core/raft/configuration.ts";
 import { invalidArgument, overLimitError, toWire, type EngineError } from "../../../errors.ts";
@@ -32,10 +32,10 @@ import {
 import { Backlogs, type Backlog } from "./backlogs.ts";
 import { FanOutQueue } from "./fan-out-queue.ts";
 import { PeerStream } from "./peer-stream.ts";
-import { SubscriptionIndex } from "./subscription-index.ts";
 import { CHANNEL_POLL_MS, CHANNEL_BATCH_OVERHEAD_BYTES, CHANNEL_WAIT_TICKS } from "../limits.ts";
 import type { MessageRouter } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
+import { IntervalIndex } from "../../../core/kv/table/interval-index.ts";
 
 /** Maximum number of subscriptions on one member. Their announcements together fit into CHANNEL_BACKLOG_BYTES_MAX. */
 export const CHANNEL_SUBSCRIPTIONS_MAX = 16_384;
@@ -61,8 +61,6 @@ interface Peer {
   /** The last of this member's subscriptions that the peer has confirmed since the stream opened. */
   confirmedId: number;
 }
-
-const EMPTY = new Uint8Array(0);
 
 export class ChannelHub implements MessageRouter {
   readonly frameType: number = FRAME_CHANNELS;
@@ -151,7 +149,7 @@ export class ChannelHub implements MessageRouter {
     if (subscription === undefined) return;
     this.#remove(subscription, subscriptionLostError());
     for (const { stream } of this.#peers.values())
-      stream.write({ type: RECORD_UNSUBSCRIBE, id: subscription.id, sequence: 0, body: EMPTY });
+      stream.write({ type: RECORD_UNSUBSCRIBE, id: subscription.id, sequence: 0, body: EMPTY_BYTES });
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
@@ -286,7 +284,7 @@ export class ChannelHub implements MessageRouter {
       const interval = decodeInterval(body);
       if (interval === undefined || peer.subscriptions.byId.size >= CHANNEL_SUBSCRIPTIONS_MAX) return peer.stream.reset();
       peer.subscriptions.add(id, { interval });
-      peer.stream.write({ type: RECORD_CONFIRM, id, sequence: 0, body: EMPTY });
+      peer.stream.write({ type: RECORD_CONFIRM, id, sequence: 0, body: EMPTY_BYTES });
     } else if (type === RECORD_UNSUBSCRIBE) peer.subscriptions.delete(id);
     else if (type === RECORD_CONFIRM) {
       peer.confirmedId = id;
@@ -349,4 +347,44 @@ export class ChannelHub implements MessageRouter {
 
 function announce(stream: PeerStream, { id, interval }: LocalSubscription): void {
   stream.write({ type: RECORD_SUBSCRIBE, id, sequence: 0, body: encodeInterval(interval) });
+}
+
+/** The subscriptions of one member, by ID and by the channels that they cover. */
+class SubscriptionIndex<T extends { readonly interval: KeyInterval }> {
+  readonly #byId = new Map<number, T>();
+  readonly #byInterval = new IntervalIndex<Set<T>>();
+
+  /** In the order in which they were added. */
+  get byId(): ReadonlyMap<number, T> {
+    return this.#byId;
+  }
+
+  add(id: number, subscription: T): void {
+    this.delete(id);
+    this.#byId.set(id, subscription);
+    const sameInterval = this.#byInterval.get(subscription.interval);
+    if (sameInterval === undefined) this.#byInterval.add(subscription.interval, new Set([subscription]));
+    else sameInterval.add(subscription);
+  }
+
+  delete(id: number): void {
+    const subscription = this.#byId.get(id);
+    if (subscription === undefined) return;
+    this.#byId.delete(id);
+    const sameInterval = this.#byInterval.get(subscription.interval)!;
+    sameInterval.delete(subscription);
+    if (sameInterval.size === 0) this.#byInterval.remove(subscription.interval);
+  }
+
+  /** Returns the number of subscriptions to exactly this interval. */
+  count(interval: KeyInterval): number {
+    return this.#byInterval.get(interval)?.size ?? 0;
+  }
+
+  /** Returns the subscriptions that cover the key, in one set per interval. */
+  find(key: Uint8Array): readonly ReadonlySet<T>[] {
+    const matches: Set<T>[] = [];
+    this.#byInterval.collect(key, matches);
+    return matches;
+  }
 }

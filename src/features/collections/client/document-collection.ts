@@ -23,7 +23,6 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec", "prefix"]
 const KNOWN_OP: ReadonlySet<string> = new Set(["lease", "ttlMs", "ignoreLease", "prevKv"]);
 const KNOWN_LIST: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "cursor"]);
 
-/** See the Collection interface for method documentation. */
 export class DocumentCollection<In, Out> implements Collection<In, Out> {
   readonly name: string;
   readonly #client: Client;

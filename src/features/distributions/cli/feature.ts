@@ -5,8 +5,22 @@ import { escapeControlChars, formatRows } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, CLI_LISTING_MAX, pageResult } from "../../../cli/paging.ts";
 import { recipeCommand } from "../../../cli/client.ts";
 import { decodeCursor, encodeCursor } from "../../../client/cursor.ts";
-import { readRecipeNames } from "../../../client/scope/recipe-names.ts";
 import { checkNumber } from "../../../client/validation.ts";
+import type { Primitives } from "../../../client/primitives.ts";
+
+/** Returns the next `limit` names that have any keys. Takes one read per name. */
+async function readNames(client: Primitives, after: string | undefined, limit: number, signal: AbortSignal): Promise<string[]> {
+  const names: string[] = [];
+  const end = `${DISTRIBUTIONS_PREFIX.slice(0, -1)}0`;
+  while (names.length < limit) {
+    const last = names.at(-1) ?? after;
+    const start = last === undefined ? DISTRIBUTIONS_PREFIX : `${DISTRIBUTIONS_PREFIX}${last}0`;
+    const [first] = (await client.range({ start, end }, { signal, limit: 1, keysOnly: true })).kvs;
+    if (first === undefined) break;
+    names.push(first.key.slice(DISTRIBUTIONS_PREFIX.length).split("/", 1)[0]!);
+  }
+  return names;
+}
 
 const list = recipeCommand("distribution list")
   .description("Show the number of items and replicas of each distribution.")
@@ -15,7 +29,7 @@ const list = recipeCommand("distribution list")
     const { limit, cursor } = pageOf(line, signal);
     checkNumber(limit, "limit", { min: 1, max: CLI_LISTING_MAX });
     const after = cursor === undefined ? undefined : Buffer.from(decodeCursor("names", cursor)).toString();
-    const names = await readRecipeNames(client, DISTRIBUTIONS_PREFIX, limit + 1, { after, signal });
+    const names = await readNames(client, after, limit + 1, signal);
     const next = names.length > limit ? encodeCursor("names", Buffer.from(names[limit - 1]!)) : undefined;
     const distributions = [];
     for (const name of names.slice(0, limit)) {

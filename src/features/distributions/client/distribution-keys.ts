@@ -1,7 +1,8 @@
 /** A distribution's key layout (docs/formats.md), and the state that its keys describe. */
 import { decodeText } from "../../../host/text.ts";
-import type { KeyMeta, KeyValue, LeaseId } from "../../../client/kv.ts";
+import type { KeyMeta, KeyValue } from "../../../client/kv.ts";
 import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
 
 export const DISTRIBUTIONS_PREFIX = "__d-engine/distributions/";
 
@@ -41,10 +42,6 @@ export class DistributionKeys {
     this.shares = `${this.prefix}shares`;
   }
 
-  replica(lease: LeaseId): string {
-    return this.replicas + lease;
-  }
-
   /** `kvs` is everything under the prefix, in key order. */
   parse(kvs: Iterable<KeyValue>): DistributionState {
     const items = new Set<string>();
@@ -79,9 +76,5 @@ export function itemOf(kv: KeyMeta, prefix: string): string | undefined {
 
 /** Returns "" for a key that is not valid UTF-8. */
 function keyOf(kv: KeyMeta): string {
-  try {
-    return kv.key;
-  } catch {
-    return "";
-  }
+  return bestEffort(() => kv.key) ?? "";
 }

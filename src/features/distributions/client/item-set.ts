@@ -110,9 +110,9 @@ async function writeItems(
   scope: Scope,
   items: readonly string[],
   toOps: (item: string) => Op[],
-  options: CallOptions,
+  call: CallOptions,
 ): Promise<void> {
-  await Promise.all(toBatches(scope, items).map((batch) => scope.client.txn({ success: batch.flatMap(toOps) }, options)));
+  await Promise.all(toBatches(scope, items).map((batch) => scope.client.txn({ success: batch.flatMap(toOps) }, call)));
 }
 
 async function readItems({ client }: Scope, prefix: string, options: CallOptions): Promise<Set<string>> {

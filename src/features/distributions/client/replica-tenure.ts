@@ -48,15 +48,14 @@ export class ReplicaTenure implements ItemHost {
   #hasReportedNoSpace = false;
 
   constructor(supervisor: Supervisor, lease: Lease, settings: ReplicaSettings) {
-    const { scope } = supervisor;
     this.supervisor = supervisor;
-    this.scope = scope;
+    this.scope = supervisor.scope;
     this.lease = lease;
     this.settings = settings;
     this.#keys = new DistributionKeys(settings.name);
-    this.#wakeup = new Wakeup(scope.host.clock);
+    this.#wakeup = new Wakeup(this.scope.host.clock);
     this.#window = new RebalanceWindow(settings.rebalanceDelayMs);
-    this.#startedAt = scope.host.clock.now();
+    this.#startedAt = this.scope.host.clock.now();
     lease.signal.addEventListener("abort", () => this.checkLease());
     this.ended.cancelWith(this.lost);
     this.ended.onCancel(() => this.#wakeup.notify());
@@ -73,7 +72,7 @@ export class ReplicaTenure implements ItemHost {
   /** Rejects with the reason for ending, once every item has stopped and the lease is closed. */
   async run(): Promise<never> {
     const { client } = this.scope;
-    const key = this.#keys.replica(this.lease.id);
+    const key = this.#keys.replicas + this.lease.id;
     let cache: RangeCache | undefined;
     try {
       this.ended.throwIfCancelled();

@@ -45,8 +45,8 @@ export class Acquisition {
   holder: Candidate | undefined;
   /** Whether the caller has had to wait for other candidates. */
   hasWaited = false;
+  readonly request: LockRequest;
   readonly #scope: Scope;
-  readonly #request: LockRequest;
   readonly #waitOptions: WaitOptions;
   #enqueuing: Promise<Candidate> | undefined;
   #candidate: Candidate | undefined;
@@ -56,7 +56,7 @@ export class Acquisition {
 
   constructor(scope: Scope, request: LockRequest, waitOptions: WaitOptions) {
     this.#scope = scope;
-    this.#request = request;
+    this.request = request;
     this.#awaitedName = request.names[0]!;
     this.#waitOptions = waitOptions;
   }
@@ -65,12 +65,12 @@ export class Acquisition {
   run(): Promise<Candidate | undefined> {
     const { host, leasePool } = this.#scope;
     const { timeoutMs, signal, isPooled } = this.#waitOptions;
-    const idle = isPooled === true && signal?.aborted !== true ? leasePool.take(this.#request) : undefined;
+    const idle = isPooled === true && signal?.aborted !== true ? leasePool.take(this.request) : undefined;
     this.#startedAt = host.clock.now();
     const deadline = this.#startedAt + timeoutMs;
     if (idle === undefined) return this.#runUntil(deadline, undefined);
     this.#leaseId = idle.lease.id;
-    const enqueuing = (this.#enqueuing = enqueueWithLease(this.#scope, this.#request, idle, this.#callTimeoutMs));
+    const enqueuing = (this.#enqueuing = enqueueWithLease(this.#scope, this.request, idle, this.#callTimeoutMs));
     if (signal !== undefined) return this.#runUntil(deadline, enqueuing);
     // If the lock is free, this is one call with its own timeout, so it needs no timer.
     const resume = (): Promise<Candidate | undefined> => this.#runUntil(deadline, enqueuing);
@@ -144,7 +144,7 @@ export class Acquisition {
     const grantor = this.#waitOptions.isPooled === true ? leasePool.client : client;
     this.#candidate = undefined;
     this.#leaseId = newRecipeLeaseId(host);
-    return (this.#enqueuing = enqueue(this.#scope, this.#request, grantor, this.#leaseId, this.#callTimeoutMs));
+    return (this.#enqueuing = enqueue(this.#scope, this.request, grantor, this.#leaseId, this.#callTimeoutMs));
   }
 
   async #attempt(enqueuing: Promise<Candidate>): Promise<Candidate | undefined> {
@@ -171,7 +171,7 @@ export class Acquisition {
     const { isTry } = this.#waitOptions;
     const onBlocked = (): void => void (this.hasWaited = true);
     let earliest = Number.POSITIVE_INFINITY;
-    for (const name of this.#request.names) {
+    for (const name of this.request.names) {
       this.#awaitedName = name;
       const revision = await this.cancellation.race(
         isTry === true ? checkTurn(this.#scope, candidate, name) : waitForTurn(this.#scope, candidate, name, onBlocked),
@@ -206,7 +206,7 @@ export class Acquisition {
         : (holder ?? "another client");
     const reason = waitedFor === "quorum" ? "the cluster did not respond in time" : `held by ${heldBy}`;
     const details = { timeoutMs, waitedFor, ...(holder === undefined ? {} : { holder }) };
-    const message = `timed out after ${timeoutMs} ms waiting for ${describeRequest(this.#request)}: ${reason}`;
+    const message = `timed out after ${timeoutMs} ms waiting for ${describeRequest(this.request)}: ${reason}`;
     return new EngineError("TIMEOUT", message, details);
   }
 }

@@ -15,7 +15,6 @@ import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
 import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
-import type { Primitives } from "../../../client/primitives.ts";
 import { formatStamp } from "./lock-values.ts";
 import { LatencyHistogram } from "../../../core/latency-histogram.ts";
 import type { LockKind } from "../api.ts";
@@ -42,13 +41,11 @@ export class Candidate {
   /** Canceled with LOST as soon as the candidate cannot rely on its key, including on release. */
   readonly cancellation: Cancellation = new Cancellation();
   readonly #scope: Scope;
-  readonly #client: Primitives;
   readonly #clock: Clock;
   readonly #observedLease: ObservedLease;
   readonly #lease: Lease;
   #holdDeadline = Number.POSITIVE_INFINITY;
   #holdTimer: Timer | undefined;
-  /** Pending while the lock is held and its key is not yet watched. */
   #watchTimer: Timer | undefined;
   #stampTimer: Timer | undefined;
   /** Whether the lease may have a stamp attached, which rules out reusing it. */
@@ -62,7 +59,6 @@ export class Candidate {
 
   constructor(scope: Scope, request: LockRequest, observedLease: ObservedLease, key: string, placement: Placement) {
     this.#scope = scope;
-    this.#client = scope.client;
     this.#clock = scope.host.clock;
     this.#observedLease = observedLease;
     this.#lease = observedLease.lease;
@@ -98,7 +94,6 @@ export class Candidate {
 
   /** Starts watching the holder's keys, from the revision at which it acquired the lock. */
   #watchKeys(): void {
-    this.#watchTimer = undefined;
     for (const name of this.request.names) this.#watchKeyIn(name);
     this.#stampLater();
   }
@@ -111,7 +106,7 @@ export class Candidate {
       const { kind, names } = this.request;
       const value = formatStamp({ kind, at: this.#clock.wallNow() - (this.#clock.now() - this.#heldAt) });
       const success = names.map((name) => ({ put: this.keyIn(name) + STAMP_SUFFIX, value, lease: this.#lease.id }));
-      this.#client.txn({ compare: this.#ownershipComparisons(), success }).catch((error: unknown) => {
+      this.#scope.client.txn({ compare: this.#ownershipComparisons(), success }).catch((error: unknown) => {
         if (isOutage(error)) this.#stampLater();
       });
     });
@@ -127,7 +122,7 @@ export class Candidate {
     };
     const watchUntilLost = async (): Promise<void> => {
       const options = { fromRevision: this.#heldAtRevision + 1, ifCompacted: "reset", progressMs: 0 } as const;
-      await this.cancellation.consumeWatch(this.#client.watch(this.keyIn(name), options), isKeyLost);
+      await this.cancellation.consumeWatch(this.#scope.client.watch(this.keyIn(name), options), isKeyLost);
     };
     watchUntilLost().then(
       () => this.markLost(KEY_LOST_REASON),
@@ -165,7 +160,10 @@ export class Candidate {
 
   async txn<S extends readonly Op[], F extends readonly Op[]>(txn: Txn<S, F>, options?: CallOptions): Promise<TxnResult<S, F>> {
     this.throwIfLost();
-    const outer = await this.#client.txn({ compare: this.#ownershipComparisons(), success: [{ txn: txn as Txn }] }, options);
+    const outer = await this.#scope.client.txn(
+      { compare: this.#ownershipComparisons(), success: [{ txn: txn as Txn }] },
+      options,
+    );
     if (outer.succeeded) return { ...outer.results[0], revision: outer.revision } as TxnResult<S, F>;
     this.markLost(KEY_LOST_REASON);
     throw this.cancellation.reason!;
@@ -209,7 +207,7 @@ export class Candidate {
     const { id } = this.#lease;
     if (names.length === 1) return internalCalls.deleteCandidate(namespace + this.key, token, id, LEASE_CLOSE_TIMEOUT_MS);
     const success = names.map((name) => ({ delete: this.keyIn(name), prevKv: true }));
-    return this.#client
+    return this.#scope.client
       .txn({ success }, { timeoutMs: LEASE_CLOSE_TIMEOUT_MS })
       .then(({ results }) => results.every(({ prevKvs: [kv] }) => kv?.createRevision === token && kv.lease === id));
   }
@@ -231,7 +229,6 @@ export class Candidate {
     this.#holdTimer?.cancel();
     this.#stampTimer?.cancel();
     this.#watchTimer?.cancel();
-    this.#watchTimer = undefined;
     // Every release aborts the signal, and a stack trace for its reason would cost a quarter as much as the whole lock.
     this.cancellation.cancel(() => withoutStack(() => this.#lostError(reason)));
   }

@@ -23,9 +23,8 @@ export class NamedElection implements Election {
   readonly #name: string;
 
   constructor(scope: Scope, name: string) {
-    checkNonEmptyString(name, "name");
     this.#scope = scope;
-    this.#name = name;
+    this.#name = checkNonEmptyString(name, "name");
   }
 
   async campaign(options: CampaignOptions = {}, extra?: unknown): Promise<Leadership> {

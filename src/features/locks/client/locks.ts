@@ -24,48 +24,30 @@ const LOCK_WAIT_MARGIN_MS = 5_000;
 export const ACQUIRE_OPTIONS: ReadonlySet<string> = new Set([...HOLD_OPTIONS, "signal", "timeoutMs"]);
 const LOCK_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, "mode"]);
 
-type Names = string | readonly string[];
-
 /** Validates a call's arguments. It runs inside the async functions, so that they reject instead of throwing. */
-type Parse<Target> = (target: Target, options: LockOptions, host: RecipeHost) => LockRequest;
+type Parse = (options: LockOptions, host: RecipeHost) => LockRequest;
 
-export async function acquireLock<Target>(
-  scope: Scope,
-  parse: Parse<Target>,
-  target: Target,
-  options: LockOptions = {},
-): Promise<Lock> {
-  const request = parse(target, options, scope.host);
+export async function acquireLock(scope: Scope, parse: Parse, options: LockOptions = {}): Promise<Lock> {
+  const request = parse(options, scope.host);
   return new HeldLock((await acquire(scope, request, toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS)))!);
 }
 
-export async function tryLock<Target>(
-  scope: Scope,
-  parse: Parse<Target>,
-  target: Target,
-  options: LockOptions = {},
-): Promise<Lock | undefined> {
-  const request = parse(target, options, scope.host);
+export async function tryLock(scope: Scope, parse: Parse, options: LockOptions = {}): Promise<Lock | undefined> {
+  const request = parse(options, scope.host);
   const holder = await acquire(scope, request, { ...toWaitOptions(options, scope.host.timeoutMs), isTry: true });
   return holder === undefined ? undefined : new HeldLock(holder);
 }
 
-export async function withLock<Target, T>(
-  scope: Scope,
-  parse: Parse<Target>,
-  target: Target,
-  options: LockOptions,
-  work: (lock: Lock) => T,
-): Promise<Awaited<T>> {
-  const request = parse(target, options, scope.host);
-  checkCallback(work, "fn");
+export async function withLock<T>(scope: Scope, parse: Parse, options: LockOptions, fn: (lock: Lock) => T): Promise<Awaited<T>> {
+  const request = parse(options, scope.host);
+  checkCallback(fn, "fn");
   const { timeoutMs, signal } = toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS);
   const resource = new LockResource(scope, request, { timeoutMs, signal, isPooled: true });
   resource.isInUse = true;
   try {
     const holder = (await resource.acquire())!;
     holder.throwIfLost();
-    const result = await work(new HeldLock(holder));
+    const result = await fn(new HeldLock(holder));
     await holder.finish();
     resource.release();
     return result;
@@ -76,9 +58,11 @@ export async function withLock<Target, T>(
   }
 }
 
-export function parseLockOptions(name: Names, options: LockOptions, host: RecipeHost): LockRequest {
-  checkOptions(options, LOCK_OPTIONS, "options");
-  return toGeneralLockRequest(name, options, host);
+export function lockNamed(name: string | readonly string[]): Parse {
+  return (options, host) => {
+    checkOptions(options, LOCK_OPTIONS, "options");
+    return toGeneralLockRequest(name, options, host);
+  };
 }
 
 /** Throws INVALID_ARGUMENT. */
@@ -106,7 +90,6 @@ class LockResource implements ScopedResource {
   /** While true, closing aborts the holder's signal but leaves the lock in place until release(). */
   isInUse = false;
   readonly #scope: Scope;
-  readonly #request: LockRequest;
   #onReleased: (() => void) | undefined;
   /** Set for a semaphore's permit. */
   readonly #sampleUsage: (() => UsageSample) | undefined;
@@ -114,7 +97,6 @@ class LockResource implements ScopedResource {
   /** Throws CLOSED or OVERLOADED. */
   constructor(scope: Scope, request: LockRequest, waitOptions: WaitOptions) {
     this.#scope = scope;
-    this.#request = request;
     this.acquisition = new Acquisition(scope, request, waitOptions);
     scope.register(this);
     if (request.resource !== "permit") return;
@@ -126,7 +108,7 @@ class LockResource implements ScopedResource {
   }
 
   acquire(): Promise<Candidate | undefined> {
-    const { kind, name } = this.#request;
+    const { kind, name } = this.acquisition.request;
     const { tracing } = this.#scope.host;
     const span = tracing?.startChild(`d-engine acquire ${kind}`, {
       kind: "internal",

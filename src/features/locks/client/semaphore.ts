@@ -20,16 +20,11 @@ export const SEMAPHORES_PREFIX = "__d-engine/semaphores/";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["permits"]);
 
-interface Target {
-  readonly name: string;
-  readonly permits: number;
-}
-
 export class NamedSemaphore implements Semaphore {
   readonly name: string;
   readonly prefix: string;
   readonly #scope: Scope;
-  readonly #target: Target;
+  readonly #permits: number;
 
   constructor(scope: Scope, name: string, options: SemaphoreOptions | undefined) {
     checkNonEmptyString(name, "name");
@@ -39,25 +34,26 @@ export class NamedSemaphore implements Semaphore {
     this.name = name;
     this.prefix = `${SEMAPHORES_PREFIX}${name}/`;
     this.#scope = scope;
-    this.#target = { name, permits: options.permits };
+    this.#permits = options.permits;
   }
 
   acquire(...rest: [PermitOptions?]): Promise<Lock> {
-    return acquireLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(...rest));
+    return acquireLock(this.#scope, this.#parse, optionsOrCallback(...rest));
   }
 
   tryAcquire(...rest: [PermitOptions?]): Promise<Lock | undefined> {
-    return tryLock(this.#scope, toPermitRequest, this.#target, optionsOrCallback(...rest));
+    return tryLock(this.#scope, this.#parse, optionsOrCallback(...rest));
   }
 
   withPermit<T>(...rest: CallbackLast<PermitOptions, (permit: Lock) => T>): Promise<Awaited<T>> {
-    return withLock(this.#scope, toPermitRequest, this.#target, ...withOptions(rest));
+    return withLock(this.#scope, this.#parse, ...withOptions(rest));
   }
-}
 
-function toPermitRequest({ name, permits }: Target, options: PermitOptions, host: RecipeHost): LockRequest {
-  checkOptions(options, ACQUIRE_OPTIONS, "options");
-  const request = toLockRequest(name, options, host);
-  const value = formatPermitValue(request.value as string, permits);
-  return { ...request, resource: "permit", kind: "semaphore", names: [SEMAPHORES_PREFIX + name], permits, value };
+  readonly #parse = (options: PermitOptions, host: RecipeHost): LockRequest => {
+    const [name, permits] = [this.name, this.#permits];
+    checkOptions(options, ACQUIRE_OPTIONS, "options");
+    const request = toLockRequest(name, options, host);
+    const value = formatPermitValue(request.value as string, permits);
+    return { ...request, resource: "permit", kind: "semaphore", names: [SEMAPHORES_PREFIX + name], permits, value };
+  };
 }

@@ -3,7 +3,7 @@
  * candidate is the holder and the others wait. The key layout (name/lease) is that of etcd's client
  * libraries, so client-side locks and locks taken through this service exclude each other.
  */
-import { equalBytes, singleKeyInterval, prefixEnd, type KeyInterval } from "../../../core/bytes.ts";
+import { equalBytes, singleKeyInterval, prefixEnd, EMPTY_BYTES, type KeyInterval } from "../../../core/bytes.ts";
 import { ResultReader } from "../../../core/kv/results/result.ts";
 import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import type { RangeRequest } from "../../../core/kv/commands/range-request.ts";
@@ -18,8 +18,6 @@ import { NO_ID } from "../../../wire/schema/messages.ts";
 import { assert } from "../../../core/assert.ts";
 import { unpackRange, keyOrderRange } from "../../../server/grpc/range-pages.ts";
 import { grantLease } from "../../../server/services/lease.ts";
-
-const EMPTY = new Uint8Array(0);
 
 /**
  * Number of copies of the name that a waiting call holds: in the request, keys and watch bounds,
@@ -44,7 +42,7 @@ function candidateKey(name: Uint8Array, lease: string): Uint8Array {
 
 /** Returns whether the key is a candidate key for this lease. */
 export function isCandidateKey(key: Uint8Array, lease: string | undefined): boolean {
-  const suffix = lease === undefined ? undefined : candidateKey(EMPTY, lease);
+  const suffix = lease === undefined ? undefined : candidateKey(EMPTY_BYTES, lease);
   return suffix !== undefined && equalBytes(key.subarray(-suffix.length), suffix);
 }
 
@@ -83,7 +81,7 @@ export class LockQueue {
   }
 
   /** Creates a candidate's key unless it exists. Grants a lease if the request has none. */
-  async enqueue(name: Uint8Array, requestedLease: string, value: Uint8Array = EMPTY): Promise<Candidacy> {
+  async enqueue(name: Uint8Array, requestedLease: string, value: Uint8Array = EMPTY_BYTES): Promise<Candidacy> {
     const grant = { TTL: CANDIDATE_LEASE_TTL_SECONDS, ID: NO_ID };
     const lease = requestedLease === NO_ID ? (await grantLease(this.#context, grant, this.#caller)).ID! : requestedLease;
     const key = candidateKey(name, lease);
@@ -163,7 +161,7 @@ function firstKvOf(reader: ResultReader): UnpackedKv | undefined {
 /** Returns a transaction that runs `op` if the key has this create revision. */
 function ifHeld({ key, createRevision }: HeldKey, op: TxnCommandOp): TxnCommand {
   const compare = { where: key, target: "createRevision", result: "equal", number: createRevision } as const;
-  return { compare: [{ ...compare, value: EMPTY, lease: undefined }], success: [op], failure: [] };
+  return { compare: [{ ...compare, value: EMPTY_BYTES, lease: undefined }], success: [op], failure: [] };
 }
 
 function toPutOp({ key, value, lease }: Entry): TxnCommandOp {

@@ -231,14 +231,7 @@ export function checkNotNamed({ scope, name, schema }: QueueContext, data: unkno
 }
 
 /** Our options, and those that BullMQ and pg-boss have in their place. */
-const SCHEDULE_OPTION_NAMES: ReadonlySet<string> = new Set([
-  ...RECURRENCE_OPTIONS,
-  ...KNOWN_ADD,
-  "tz",
-  "timezone",
-  "data",
-  "opts",
-]);
+const SCHEDULE_OPTION_NAMES = new Set([...RECURRENCE_OPTIONS, ...KNOWN_ADD, "tz", "timezone", "data", "opts"]);
 
 /** Catches upsertSchedule(name, when, options), in the order of schedule(), and BullMQ's template of a job. */
 export function checkNotOptions(data: unknown): void {

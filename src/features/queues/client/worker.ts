@@ -72,8 +72,7 @@ export class Worker extends Supervisor implements QueueWorker, WorkerContext {
   }
 
   protected async runTenure(): Promise<never> {
-    const { queue } = this;
-    const { scope } = queue;
+    const { queue, scope } = this;
     const { ttlMs = scope.host.ttlMs, maxAppLagMs } = this.#options;
     const { stopping, aborting } = this.shutdown;
     const { signal } = stopping;

@@ -7,10 +7,11 @@
  *            | bytes payload | bytes progress
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
-import type { ByteWriter } from "../../../core/bytes.ts";
+import { EMPTY_BYTES, type ByteWriter } from "../../../core/bytes.ts";
 
 /** What a settlement did to its job. "lost" means that the claim was no longer valid, so nothing changed. */
-export type SettlementResult = "lost" | "completed" | "retried" | "failed" | "released" | "canceled";
+export type SettlementResult = (typeof RESULTS)[number];
+const RESULTS = ["lost", "completed", "retried", "failed", "released", "canceled"] as const;
 
 /** What a claim takes from its job's record (queue-records.ts). */
 interface ClaimedJob {
@@ -46,8 +47,6 @@ export interface ExchangeResult {
 export const EXCHANGE_FIXED_BYTES = 6;
 export const CLAIM_FIXED_BYTES = 66;
 
-const RESULTS: readonly SettlementResult[] = ["lost", "completed", "retried", "failed", "released", "canceled"];
-const EMPTY = new Uint8Array(0);
 const reader = new ByteReader();
 
 /** Starts a result at the start of the writer. Call writeClaim() for each claim, then endExchangeResult(). */
@@ -79,8 +78,8 @@ export function writeClaim(
   writer.bytes(job.group);
   writer.bytes(job.options);
   writer.u8(Number(payload === undefined));
-  writer.bytes(payload ?? EMPTY);
-  writer.bytes(payload === undefined ? EMPTY : job.progress);
+  writer.bytes(payload ?? EMPTY_BYTES);
+  writer.bytes(payload === undefined ? EMPTY_BYTES : job.progress);
 }
 
 export function endExchangeResult(writer: ByteWriter, hasMore: boolean, hasSuspects: boolean): void {

@@ -15,7 +15,9 @@ import type { CallId } from "../../../protocol/messages.ts";
 import { ActivityLog } from "./activity-log.ts";
 import type { LookupWait, LookupWaits, LookupContext } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
-import { SkipLog } from "./skip-log.ts";
+import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
+import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
+import { decodeText } from "../../../host/text.ts";
 
 /** Minimum interval between two scans for waits that have ended. */
 const LOOKUP_WAIT_SCAN_MS = 250;
@@ -231,4 +233,28 @@ function hasWorkerChanged({ isAlive, version }: WorkerState, query: { readonly v
 
 function subjectOf({ jobs, workers }: WaitingQueue, query: QueueWait["query"]): [WaitingQueue["jobs"], string] {
   return query.kind === "job" ? [jobs, query.id] : [workers, query.lease];
+}
+
+/** An older entry is being replayed, and has been reported before. */
+const SKIP_AGE_MS_MAX = 60_000;
+const SKIP_ADVICE = {
+  overlap: "its last job has not finished; check the workers, cancel that job, or set attemptTimeoutMs",
+  full: "the queue is full; add workers or raise its limits",
+  missed: "the cluster was unavailable at that time, or its leader cannot evaluate the cron expression or time zone",
+};
+
+/** Warns of the occurrences that schedules skip. Every member does, as it applies their entries. */
+class SkipLog {
+  readonly #limiter = new LogRateLimiter();
+
+  warn(context: LookupContext, prefixText: string, name: Uint8Array, reason: keyof typeof SKIP_ADVICE): void {
+    const now = context.clockMs();
+    if (now - context.machine.clockMs > SKIP_AGE_MS_MAX) return;
+    const queue = decodeText(mapKeyToBytes(prefixText))?.replace(`${RESERVED_SEGMENT}queues/`, "").slice(0, -1);
+    const message = `schedule ${JSON.stringify(decodeText(name))} of queue ${JSON.stringify(queue)} skipped an occurrence`;
+    const count = this.#limiter.record(message + reason, now);
+    const record = { level: "warn", message, fields: { reason: SKIP_ADVICE[reason], count }, isRoutine: true } as const;
+    // Every restart of a single node misses some, which is no reason for a process warning.
+    if (count > 0) context.log(reason === "missed" ? record : { ...record, isUrgent: true });
+  }
 }

@@ -40,10 +40,8 @@ function queueRule(...kinds: readonly ("read" | "write")[]): Rule<Fields> {
     mode: "write",
     requiredPermissions: (request): readonly RequiredPermission[] => {
       try {
-        const { namespace = "", queue } = readRequest(QUEUE_OPERATIONS.Claim.parameters, request, "proto") as Record<
-          string,
-          string
-        >;
+        const parameters = readRequest(QUEUE_OPERATIONS.Claim.parameters, request, "proto");
+        const { namespace = "", queue } = parameters as Record<string, string>;
         const start = Buffer.from(`${namespace}${QUEUES_PREFIX}${queue}/`);
         return kinds.map((kind) => ({ kind, where: kinds.includes("write") ? { start, end: prefixEnd(start) } : start }));
       } catch (error) {
@@ -103,10 +101,7 @@ function createHandlers(context: ServiceContext): Readonly<Record<QueueOperation
       const [data, progress, result] = [found.payload, found.record.progress, found.record.result].map(toJsonField);
       return { ...toJobInfo({ ...found, payload: NO_BYTES }), data, progress, result };
     },
-    Cancel: async (client, { queue: name, id }) => {
-      const queue = openQueue(client, name);
-      return { canceled: await queue.calls.run({ kind: "cancel", id: toJobId(id) }) };
-    },
+    Cancel: async (client, { queue, id }) => ({ canceled: await toQueue(client, queue).cancel(id) }),
     Retry: async (client, { queue: name, id, data }: Pick<Request, "queue" | "id"> & Partial<Request>) => ({
       retried: await toQueue(client, name).retry(id, { data: data && new EncodedValue(Buffer.from(data)) }),
     }),

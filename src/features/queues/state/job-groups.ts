@@ -11,7 +11,13 @@
 import type { ByteReader } from "../../../core/byte-reader.ts";
 import { isCount } from "../../../core/count.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { HEADER_BYTES, openRecord, recordKey, WINDOW_TIMERS } from "../../../core/kv/unversioned/record-format.ts";
+import {
+  HEADER_BYTES,
+  openRecord,
+  recordKey,
+  WINDOW_TIMERS,
+  type RecordHeader,
+} from "../../../core/kv/unversioned/record-format.ts";
 import { adaptBuckets, appendClaims, countClaims } from "./claim-log.ts";
 import * as records from "./queue-records.ts";
 import { readGroupLimits, writeGroupLimits, type GroupLimits } from "../commands/queue-settings.ts";
@@ -28,10 +34,7 @@ const RANK_PER_RUN = 2 ** -29;
 const RUN_SAMPLE_JOBS = 256;
 const NEVER = Number.POSITIVE_INFINITY;
 
-interface GroupRecord {
-  readonly list: number;
-  readonly rank: number;
-  readonly tiebreak: number;
+interface GroupRecord extends Pick<RecordHeader, "list" | "rank" | "tiebreak"> {
   /** The rank of its waiting jobs. */
   readonly id: number;
   /** The number of jobs that hold one of its slots. */

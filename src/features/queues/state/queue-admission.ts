@@ -48,13 +48,13 @@ export class QueueAdmission {
       return { code: "entryFull", max: ENTRY_SUPERSEDED_BYTES_MAX };
     switch (command.kind) {
       case "add":
-        return this.#checkAdd(prefix, queue, command, false);
+        return this.#checkAdd(prefix, command, false, queue);
       case "runSchedule": {
         const add = this.#schedules.findJobToRun(prefix, command);
-        return add && this.#checkAdd(prefix, queue, add, false);
+        return add && this.#checkAdd(prefix, add, false, queue);
       }
       case "register":
-        return this.#checkRegistration(prefix, queue, command);
+        return this.#checkRegistration(prefix, command, queue);
       case "exchange":
         return queue !== undefined && store.findLiveWorker(prefix, command.lease)
           ? undefined
@@ -92,7 +92,7 @@ export class QueueAdmission {
 
   /** Like check(), for a transaction, whose other writes must not be applied unless its settlement is. */
   checkInTxn(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
-    if (command.kind === "add") return this.#checkAdd(prefix, this.#store.findQueue(prefix), command, true);
+    if (command.kind === "add") return this.#checkAdd(prefix, command, true, this.#store.findQueue(prefix));
     return command.kind === "exchange"
       ? this.#checkClaim(prefix, command.lease, command.settlements[0]!)
       : this.check(prefix, command);
@@ -144,12 +144,7 @@ export class QueueAdmission {
     return { code: isCrowded(budget) ? "storeCrowded" : "queueShare", max };
   }
 
-  #checkAdd(
-    prefix: Uint8Array,
-    queue: StoredQueue | undefined,
-    command: AddCommand,
-    isInTxn: boolean,
-  ): CommandRejection | undefined {
+  #checkAdd(prefix: Uint8Array, command: AddCommand, isInTxn: boolean, queue?: StoredQueue): CommandRejection | undefined {
     const maxBacklog = command.settings?.maxBacklog ?? (queue?.settings ?? DEFAULT_SETTINGS).maxBacklog;
     const backlog = queue === undefined ? 0 : this.#store.count(queue, records.READY, records.DELAYED);
     // A replacement does not lengthen the backlog.
@@ -171,11 +166,7 @@ export class QueueAdmission {
     return ref !== 0 && records.listOf(this.#store.records.header(ref)) < records.ACTIVE;
   }
 
-  #checkRegistration(
-    prefix: Uint8Array,
-    queue: StoredQueue | undefined,
-    { lease, info }: WorkerRegistration,
-  ): CommandRejection | undefined {
+  #checkRegistration(prefix: Uint8Array, { lease, info }: WorkerRegistration, queue?: StoredQueue): CommandRejection | undefined {
     const store = this.#store;
     if (store.findLiveWorker(prefix, lease) !== undefined) return undefined;
     const key = store.workerKey(prefix, lease);

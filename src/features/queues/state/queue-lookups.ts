@@ -44,13 +44,7 @@ export type QueueLookup =
   /** Whether the worker should claim. A wait lasts until it is this worker's turn. */
   | { readonly kind: "claimable"; readonly lease: string; readonly capacity: number; readonly wantsSuspect: boolean };
 
-export interface JobCounts {
-  readonly waiting: number;
-  readonly delayed: number;
-  readonly active: number;
-  readonly completed: number;
-  readonly failed: number;
-  readonly canceled: number;
+export interface JobCounts extends Record<"waiting" | "delayed" | "active" | "completed" | "failed" | "canceled", number> {
   readonly workers: number;
   readonly isPaused: boolean;
   /** When the oldest waiting job began to wait, on the cluster's wall clock. Absent if none waits. */

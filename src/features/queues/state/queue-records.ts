@@ -157,10 +157,7 @@ export interface JobRecord {
   result: Uint8Array;
 }
 
-export interface WorkerRecord {
-  readonly list: number;
-  readonly rank: number;
-  readonly tiebreak: number;
+export interface WorkerRecord extends Pick<format.RecordHeader, "list" | "rank" | "tiebreak"> {
   readonly id: number;
   readonly serial: number;
   readonly isClosing: boolean;

@@ -10,7 +10,8 @@ import { ByteWriter } from "../../../core/bytes.ts";
  * "denied" means that a cost does not fit, that there was nothing to reset, or that "resetAll" has more to do. "full" means
  * that the key has no counter, and that the limiter has no capacity for one.
  */
-export type LimiterOutcome = "done" | "denied" | "full";
+export type LimiterOutcome = (typeof OUTCOMES)[number];
+const OUTCOMES = ["done", "denied", "full"] as const;
 
 /** The key's state after the command. */
 export interface LimiterResult {
@@ -26,8 +27,6 @@ export interface LimiterResult {
    */
   readonly waitMs: number;
 }
-
-const OUTCOMES: readonly LimiterOutcome[] = ["done", "denied", "full"];
 
 const writer = new ByteWriter();
 const reader = new ByteReader();

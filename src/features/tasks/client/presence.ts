@@ -20,7 +20,6 @@ import { toRecipeLease, type Scope } from "../../../client/scope/scope.ts";
 
 const KNOWN_REGISTER: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "maxAppLagMs", "onError"]);
 
-/** See the Recipes interface. */
 export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
   checkOptions(options, KNOWN_REGISTER, "options");
   const { client, host } = scope;

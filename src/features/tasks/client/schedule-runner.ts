@@ -19,8 +19,7 @@ import {
   type NextOccurrence,
   type Timetable,
 } from "../../../host/timetable.ts";
-import { pollWallClock } from "./wall-clock-poller.ts";
-import { SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
+import { pollWallClock, SCHEDULE_CLOCK_POLL_MS } from "./wall-clock-poller.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 import { runRequestKey } from "./run-log-state.ts";
 
@@ -52,12 +51,11 @@ export class ScheduleRunner {
   #lastRunStartedAt = 0;
 
   constructor(tenure: TaskTenure, scope: Scope, plan: SchedulePlan) {
-    const { host } = scope;
     this.#scope = scope;
     this.#tenure = tenure;
-    this.#clock = host.clock;
+    this.#clock = scope.host.clock;
     this.#plan = plan;
-    this.#record = new ScheduleRecord(tenure, host, plan);
+    this.#record = new ScheduleRecord(tenure, scope.host, plan);
   }
 
   /** Resolves when this replica loses or yields the lock. Its runs may still be in progress. */
@@ -143,14 +141,10 @@ export class ScheduleRunner {
     this.#skipAll({ after: claimed, until: last - 1 }, "missed");
     if (this.#clock.wallNow() - last > misfireGraceMs || this.#tenure.holder.isLost()) this.#skip(last, "missed");
     else if (this.#isAtRunLimit()) this.#skip(last, "overlap");
-    else if (this.#tenure.hasEnded()) return await this.#releaseClaim(last - 1);
+    // The task was closed while the claim was in flight, so the occurrence is left to the next replica.
+    else if (this.#tenure.hasEnded()) return void (await this.#record.write({ claimed: last - 1, confirmed: last - 1 }));
     else await this.#start(last);
     await this.#record.write({ claimed: last, confirmed: last });
-  }
-
-  /** Leaves an occurrence to the next replica, because the task was closed while the claim was in flight. */
-  async #releaseClaim(before: number): Promise<void> {
-    await this.#record.write({ claimed: before, confirmed: before });
   }
 
   #isAtRunLimit(): boolean {

@@ -1,5 +1,5 @@
 /** A task whose function runs on a schedule. See the Recipes and Schedule interfaces. */
-import { dateOf, type Clock } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/clock.ts";
 import { checkOptions, checkCallback } from "../../../client/validation.ts";
 import type { Schedule, ScheduleOptions } from "../api.ts";
 import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
@@ -19,7 +19,6 @@ const SCHEDULE_CONCURRENT_RUNS_MAX = 100;
 const SCHEDULE_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, ...RECURRENCE_OPTIONS, "onSkipped"]);
 
 export class ScheduledTask extends ExclusiveTask implements Schedule {
-  readonly #clock: Clock;
   readonly #nextOccurrence: NextOccurrence;
 
   constructor(scope: Scope, name: string, when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"]) {
@@ -31,13 +30,12 @@ export class ScheduledTask extends ExclusiveTask implements Schedule {
       isMovable: (tenure) => tenure.runs.size === 0 && !isImminent(plan.nextOccurrence, clock.wallNow()),
       runWhileHeld: (tenure, hasStoodBy) => new ScheduleRunner(tenure, scope, plan).run(hasStoodBy),
     });
-    this.#clock = clock;
     this.#nextOccurrence = plan.nextOccurrence;
     warnIfAmbiguous(scope.host, name, plan.timetable);
   }
 
   get nextAt(): Date | undefined {
-    const occurrence = this.#nextOccurrence(this.#clock.wallNow());
+    const occurrence = this.#nextOccurrence(this.scope.host.clock.wallNow());
     return this.shutdown.stopping.isCancelled() || !Number.isFinite(occurrence) ? undefined : dateOf(occurrence);
   }
 }

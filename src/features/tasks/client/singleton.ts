@@ -10,7 +10,6 @@ import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, "ifReturned", "restartDelayMs"]);
 
-/** See the Recipes interface. */
 export function startSingleton(
   scope: Scope,
   name: string,

@@ -33,7 +33,6 @@ export interface BalancedTask {
   move(): void;
 }
 
-/** A task's entry in its balancer. */
 interface Entry {
   readonly task: BalancedTask;
   readonly removed: Cancellation;

@@ -4,7 +4,9 @@
  */
 import type { Clock, Timer } from "../../../host/clock.ts";
 import type { Cancellation } from "../../../host/cancellation.ts";
-import { SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
+
+/** Interval at which a schedule polls the wall clock, because timers notice neither clock adjustments nor a suspend. */
+export const SCHEDULE_CLOCK_POLL_MS = 1_000;
 
 interface Poller {
   readonly waiters: Set<(wallTime: number) => void>;

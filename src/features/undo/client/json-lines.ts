@@ -140,10 +140,7 @@ function lineError(number: number, reason: string): Error {
 }
 
 function encodeField(bytes: Uint8Array): unknown {
-  const text = decodeText(bytes);
-  return text !== undefined && Buffer.byteLength(text) === bytes.length
-    ? text
-    : { base64: Buffer.from(bytes).toString("base64") };
+  return decodeText(bytes) ?? { base64: Buffer.from(bytes).toString("base64") };
 }
 
 function decodeField(field: unknown): Uint8Array | undefined {

@@ -1,5 +1,5 @@
 /** Compares a range with its earlier state, and restores that state with new writes (decision 84). */
-import type { BackupLocation } from "../../../client/backup-access.ts";
+import type { BackupLocation, BackupTarget } from "../../../client/backup-access.ts";
 import { toInterval } from "../../../client/calls/arguments.ts";
 import type { Bytes, CallOptions, KeyRange, KeyValue, Revision } from "../../../client/kv.ts";
 import type { RevertChange, RevertOptions, RevertPlan, RevertSource, SourceKeyValue } from "../api.ts";
@@ -28,17 +28,9 @@ interface Past {
 }
 
 /** Neither field is set for the latest revision, which needs no timestamps and no agreement between clocks. */
-interface Target {
-  readonly toRevision?: Revision;
-  readonly toTimeMs?: number;
-}
+type Target = Omit<BackupTarget, "timeline">;
 
-export async function planRevert(
-  scope: Scope,
-  range: KeyRange,
-  options: RevertOptions,
-  { nowMs, namespace }: { readonly nowMs: number; readonly namespace: string },
-): Promise<RevertPlan> {
+export async function planRevert(scope: Scope, range: KeyRange, options: RevertOptions, nowMs: number): Promise<RevertPlan> {
   checkOptions(options, KNOWN_REVERT, "options");
   const { to, from = scope.client, timeline, signal, timeoutMs } = options ?? {};
   const call = { signal, timeoutMs };
@@ -51,7 +43,7 @@ export async function planRevert(
   if (!("scan" in from)) {
     // Invalid arguments and missing permissions should not have to wait for a download.
     await scope.client.range(range, { ...call, limit: 1, keysOnly: true });
-    return await compare(scope, range, await readBackup(scope, from, range, namespace, { ...target, timeline, signal }), call);
+    return await compare(scope, range, await readBackup(scope, from, range, { ...target, timeline, signal }), call);
   }
   try {
     return await compare(scope, range, await readHistory(from, range, target, call), call);
@@ -62,12 +54,8 @@ export async function planRevert(
   }
 }
 
-async function readHistory(
-  from: RevertSource,
-  range: KeyRange,
-  { toRevision, toTimeMs }: Target,
-  call: CallOptions,
-): Promise<Past> {
+async function readHistory(from: RevertSource, range: KeyRange, target: Target, call: CallOptions): Promise<Past> {
+  const { toRevision, toTimeMs } = target;
   const revision =
     toRevision ??
     (toTimeMs === undefined
@@ -83,11 +71,10 @@ async function readBackup(
   scope: Scope,
   from: BackupLocation,
   range: KeyRange,
-  namespace: string,
-  options: Target & Pick<RevertOptions, "timeline" | "signal">,
+  options: BackupTarget & CallOptions,
 ): Promise<Past> {
   const backup = await (await scope.host.loadBackupReader()).readBackupAt(from, options);
-  const prefix = namespace === "" ? undefined : new KeyPrefix(namespace);
+  const prefix = scope.namespace === "" ? undefined : new KeyPrefix(scope.namespace);
   function* scan(): Generator<SourceKeyValue> {
     for (const { key, value, lease } of backup.range(toInterval(prefix?.range(range) ?? range)))
       yield { key: prefix?.strip(key) ?? key, value, lease };

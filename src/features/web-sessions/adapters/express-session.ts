@@ -31,6 +31,8 @@ export function createExpressSessionStore(
 
 type Listed<Listable> = Listable & { readonly id: string };
 
+const dropResult = (): void => {};
+
 class BackendStore extends expressSession.Store {
   readonly #backend: SessionBackend;
   /**
@@ -75,17 +77,11 @@ class BackendStore extends expressSession.Store {
     }
     // If the callback is synchronous, express-session sends the response in one piece instead of two.
     if (!isDue) return callback?.(null);
-    return backend.settle(
-      backend.extend(origin, session).then(() => {}),
-      callback,
-    );
+    return backend.settle(backend.extend(origin, session).then(dropResult), callback);
   }
 
   destroy(id: string, callback?: Callback): Promise<void> {
-    return this.#backend.settle(
-      this.#backend.destroy(id).then(() => {}),
-      callback,
-    );
+    return this.#backend.settle(this.#backend.destroy(id).then(dropResult), callback);
   }
 
   override clear(callback?: Callback): Promise<void> {
@@ -93,24 +89,18 @@ class BackendStore extends expressSession.Store {
   }
 
   override all(callback?: Callback<SessionData[]>): Promise<SessionData[]> {
-    return this.#backend.settle(
-      this.#map((session) => this.#rememberListed(session)),
-      callback,
-    );
+    const sessions = this.#map((session) => this.#rememberListed(session));
+    return this.#backend.settle(sessions, callback);
   }
 
   ids(callback?: Callback<string[]>): Promise<string[]> {
-    return this.#backend.settle(
-      this.#map(({ id }) => id),
-      callback,
-    );
+    const ids = this.#map(({ id }) => id);
+    return this.#backend.settle(ids, callback);
   }
 
   override length(callback?: Callback<number>): Promise<number> {
-    return this.#backend.settle(
-      this.#map(() => 0).then(({ length }) => length),
-      callback,
-    );
+    const count = this.#map(() => 0).then(({ length }) => length);
+    return this.#backend.settle(count, callback);
   }
 
   async listByUser(user: string | number): Promise<Listed<SessionData>[]> {
