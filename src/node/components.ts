@@ -66,6 +66,7 @@ export interface Components {
   readonly reads: Reads;
   readonly output: RaftOutput;
   readonly snapshots: RaftSnapshots;
+  readonly backup: BackupFeed;
   readonly fullDisk: FullDisk;
   readonly spaceAlarms: SpaceAlarms;
   readonly status: StatusReporter;
@@ -94,6 +95,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const backup = new BackupFeed(context, host.isBetweenEntries);
   const snapshots = new RaftSnapshots(context, {
     backedUpIndex: () => backup.discardableIndex,
+    onSending: (index) => backup.onSendingSnapshot(index),
     stored: host.stored,
     isBetweenEntries: host.isBetweenEntries,
     install: host.install,
@@ -218,5 +220,5 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   };
   const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);
-  return { ...shared, calls, output, snapshots, fullDisk, spaceAlarms, frameHandlers, getPolledComponents };
+  return { ...shared, calls, output, snapshots, backup, fullDisk, spaceAlarms, frameHandlers, getPolledComponents };
 }

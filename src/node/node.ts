@@ -121,6 +121,7 @@ export class Node {
         this.#components.reads.failAll(divergedError);
       },
       isReceivingSnapshot: () => this.#components.snapshots.isReceiving,
+      isBackupLagging: () => this.#components.backup.lagsSnapshot,
       hasFullDisk: (peer) => this.#components.spaceAlarms.hasFullDisk(peer),
     });
     const { state, stored } = parts.createState({

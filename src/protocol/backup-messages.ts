@@ -15,6 +15,8 @@ export interface BackupPosition {
   readonly featureLevel: number;
   /** Changes with the membership. */
   readonly configurationIndex: number;
+  /** The last entry that a snapshot from this member replaced on its receiver, or 0. */
+  readonly snapshotIndex: number;
 }
 
 /** The entry after which the next increment starts. */

@@ -434,6 +434,25 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     );
   },
 
+  "a leader that leaves right after its successor has joined with a snapshot leaves no gap": async (seed) => {
+    const deployment = await deploy(seed, 2);
+    await deployment.until("the log is too long to replay", () => deployment.leader.raft()!.lastIndex > 600);
+    for (let round = 0; round < 4; round++) {
+      const { leader } = deployment;
+      deployment.stop(deployment.running.find((replica) => replica !== leader)!);
+      await deployment.until("the follower has stopped", () => deployment.running.length === 1);
+      await deployment.scheduler.advance(deployment.random.between(3_000, 5_000));
+      await wake(deployment);
+      deployment.stop(leader);
+      await deployment.settle();
+      await deployment.scaleTo(2);
+    }
+    await deployment.scheduler.advance(5_000);
+    const objects = [...deployment.bucket.objects].map(([name, { byteLength }]) => ({ name, bytes: byteLength }));
+    const [timeline] = readTimelines(objects);
+    assert.equal(timeline!.chains(NO_KEY_ID).length, 1, "the backup has a gap");
+  },
+
   "the timestamps of a directory count only if one clock made them": async (seed) => {
     for (const [name, wallOffsetMs, expected] of [
       ["r1", 0, [false, true]],

@@ -166,6 +166,14 @@ const MUTANTS = [
     "clockId !== reader.options.bucket.clockId?.()",
     "false",
   ],
+  [
+    "a leaving leader ignores its backup",
+    "a leader that leaves right after",
+    /has a gap/,
+    "node/membership/departures.ts",
+    "&& this.#isBackupLagging()",
+    "&& false",
+  ],
 ] as const;
 
 testScenarios(SCENARIOS);

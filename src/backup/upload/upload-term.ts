@@ -171,6 +171,11 @@ export class UploadTerm {
       this.#isForkCheckDue = true;
       if (this.#checks.error === undefined) this.#checks.wakeup.notify();
     }
+    // The snapshot's receiver may lead soon, and cannot upload the entries before it.
+    if (position.snapshotIndex > this.#flushIndex) {
+      this.#flushIndex = position.snapshotIndex;
+      if (this.#increments.error === undefined) this.#increments.wakeup.notify();
+    }
     this.#position = position;
     if (this.#isRestorable(position))
       this.#progress = { ...this.#progress, restorableAtMs: Math.floor(this.#context.clock.wallNow()) };
@@ -256,7 +261,7 @@ export class UploadTerm {
       this.#onIncrement(await this.#upload(this.#increments, header, source.entries(header.first, last), metadata));
     } catch (error) {
       if (!(error instanceof LogGap)) throw error;
-      // A replica that leads right after it has joined with a snapshot never had those entries, which is routine.
+      // A replica that joined with a snapshot just before its leader failed never had those entries.
       this.#log(
         cursor === this.#inheritedCursor ? "info" : "warn",
         "backup has fallen behind the log; a new base will follow the gap",

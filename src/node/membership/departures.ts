@@ -14,18 +14,23 @@ import { MEMBER_REJECTIONS } from "../../protocol/member-rejections.ts";
 const LEAVE_TRANSFER_HEARTBEATS = 3;
 /** The last voter waits this many election timeouts for learners to catch up or leave, but at most a third of the time that it has to seal. */
 const SEAL_DELAY_ELECTION_TIMEOUTS = 3;
+/** A leaving leader waits this long for its uploader, which polls every second, but at most a third of the time that it has to leave. */
+const LEAVE_UPLOAD_WAIT_MS = 3_000;
 
 export class Departures {
   readonly #context: NodeContext;
   readonly #livenessCheck: LivenessCheck;
   readonly #ledger: LedgerLink;
+  readonly #isBackupLagging: () => boolean;
   /** The last term in which this member wanted to leave as the leader. */
   #ownTerm: number | undefined;
   /** The earliest times at which it may transfer the leadership, and seal without regard to learners. */
   #transferAt = 0;
   #sealAt: number | undefined;
+  #uploadWaitEndsAt: number | undefined;
 
-  constructor(context: NodeContext, livenessCheck: LivenessCheck, ledger: LedgerLink) {
+  constructor(context: NodeContext, livenessCheck: LivenessCheck, ledger: LedgerLink, isBackupLagging: () => boolean) {
+    this.#isBackupLagging = isBackupLagging;
     this.#context = context;
     this.#ledger = ledger;
     this.#livenessCheck = livenessCheck;
@@ -55,6 +60,9 @@ export class Departures {
     this.#ownTerm = raft.term;
     if (raft.configuration.incoming.length > 1) {
       this.#sealAt = undefined;
+      // A successor that has just joined with a snapshot would leave a gap in the backup.
+      this.#uploadWaitEndsAt ??= now + Math.min(LEAVE_UPLOAD_WAIT_MS, (deadline - now) / 3);
+      if (now < this.#uploadWaitEndsAt && this.#isBackupLagging()) return undefined;
       if (now >= this.#transferAt) raft.transferLeadership(undefined);
       return undefined;
     }

@@ -73,6 +73,7 @@ interface Dependencies {
   readonly liveness: PeerLiveness;
   readonly ledger: LedgerLink;
   readonly probation: Probation;
+  readonly isBackupLagging: () => boolean;
   needsPair(raft: Raft, now: number): boolean;
   /** Starts repairing this member's data. Returns true if it is correct. */
   repair(raft: Raft): boolean;
@@ -91,7 +92,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     this.#context = context;
     this.#dependencies = dependencies;
     this.#livenessCheck = new LivenessCheck(context);
-    this.#departures = new Departures(context, this.#livenessCheck, dependencies.ledger);
+    this.#departures = new Departures(context, this.#livenessCheck, dependencies.ledger, dependencies.isBackupLagging);
   }
 
   add({ call, change, timeoutMs }: Call<"changeMember">, now: number): void {

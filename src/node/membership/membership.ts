@@ -66,6 +66,8 @@ export interface MembershipOptions {
   onDiverged(): void;
   /** Returns whether a snapshot is arriving from the leader. */
   isReceivingSnapshot(): boolean;
+  /** Returns whether the backup needs entries that a snapshot has replaced on another member. */
+  isBackupLagging(): boolean;
   hasFullDisk(peer: MemberId): boolean;
 }
 
@@ -136,6 +138,7 @@ export class Membership {
       ledger,
       probation: this.#probation,
       needsPair: (raft, now) => domains.needsPair(raft, now),
+      isBackupLagging: () => options.isBackupLagging(),
       levels: this.levels,
       repair: (raft) => this.#corruptionCheck.repair(raft),
       advertisedAddress: (id) => this.#admission.advertisedAddress(id),

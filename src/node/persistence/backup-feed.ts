@@ -28,6 +28,7 @@ export class BackupFeed implements PolledComponent {
   /** When the last report arrived, or else when the local uploader started. */
   #reportedAt: number | undefined;
   #hasUploader = false;
+  #snapshotIndex = 0;
 
   constructor(context: NodeContext, isBetweenEntries: () => boolean) {
     this.#context = context;
@@ -41,6 +42,16 @@ export class BackupFeed implements PolledComponent {
     if (index === undefined || index + 1 < storage.firstIndex || storage.full || this.#isStale) return undefined;
     // After a restart, the uploader compares the last uploaded entry with the log.
     return Math.max(0, index - 1);
+  }
+
+  /** Whether a working backup lacks entries that the receiver of a snapshot never got, and could not upload as the next leader. */
+  get lagsSnapshot(): boolean {
+    const { cursor, status } = this.#report ?? {};
+    return cursor !== undefined && cursor.index < this.#snapshotIndex && status?.error === undefined && !this.#isStale;
+  }
+
+  onSendingSnapshot(lastIncludedIndex: number): void {
+    this.#snapshotIndex = lastIncludedIndex;
   }
 
   get #isStale(): boolean {
@@ -104,7 +115,8 @@ export class BackupFeed implements PolledComponent {
     const { featureLevel } = raft.configurationAt(index);
     const { sequence } = kv.unversioned;
     const { term, configurationIndex } = raft;
-    return { clusterId: identity.clusterId, term, index, clockMs, revision, sequence, timeMs, featureLevel, configurationIndex };
+    const cluster = { clusterId: identity.clusterId, term, featureLevel, configurationIndex };
+    return { ...cluster, index, clockMs, revision, sequence, timeMs, snapshotIndex: this.#snapshotIndex };
   }
 
   #respond(call: CallId, position: BackupPosition | undefined): void {

@@ -44,6 +44,7 @@ export interface RaftSnapshotsOptions {
   readonly stored: StoreProgress | undefined;
   /** Returns the index after which the continuous backup needs the log, if it does. */
   backedUpIndex(): number | undefined;
+  onSending(lastIncludedIndex: number): void;
   /** Returns whether a member has reported a full disk, in which case it accepts no snapshot. */
   hasFullDisk(id: MemberId): boolean;
   /** Returns whether a peer's data at this feature level must be dropped. */
@@ -322,6 +323,7 @@ export class RaftSnapshots implements PolledComponent {
       now,
     );
     this.#senders.set(to, sender);
+    this.#options.onSending(meta.lastIncludedIndex);
   }
 
   #mustWait(id: MemberId, now: number): boolean {
