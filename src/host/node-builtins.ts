@@ -45,4 +45,6 @@ export const connectTls: typeof tls.connect = lazy(() => loadTls().connect);
 export const createSecureContext: typeof tls.createSecureContext = lazy(() => loadTls().createSecureContext);
 export const createTlsServer: typeof tls.createServer = lazy(() => loadTls().createServer);
 
-export const zlibCrc32: typeof zlib.crc32 = lazy(() => process.getBuiltinModule("node:zlib").crc32);
+const crc32: typeof zlib.crc32 = lazy(() => process.getBuiltinModule("node:zlib").crc32);
+/** Node.js 20 and 22 return 0 instead of `crc` for an empty view that has no memory behind it. */
+export const zlibCrc32 = (bytes: Uint8Array, crc = 0): number => (bytes.byteLength === 0 ? crc : crc32(bytes, crc));

@@ -33,6 +33,12 @@ function readAll(
   return { frames: read, problem: undefined };
 }
 
+test("an empty part does not change a frame's checksum", () => {
+  const body = Uint8Array.of(1, 2, 3);
+  const frame = encodeFrame("urgent", [body, new Uint8Array(new ArrayBuffer(0))]);
+  assert.deepEqual(readAll([frame]), { frames: [{ lane: "urgent", body }], problem: undefined });
+});
+
 test("the same frames are read however the stream is split", () => {
   fc.assert(
     fc.property(frames, fc.array(fc.nat(60), { minLength: 1, maxLength: 200 }), (sent, cuts) => {

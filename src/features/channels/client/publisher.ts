@@ -68,8 +68,9 @@ const publishers = new WeakMap<InternalCalls, Publisher>();
 
 /** Returns the publisher that a client shares with its namespaces. */
 export function publisherOf(scope: Scope): Publisher {
-  if (!publishers.has(scope.internalCalls)) publishers.set(scope.internalCalls, new Publisher(scope.root));
-  return publishers.get(scope.internalCalls)!;
+  let publisher = publishers.get(scope.internalCalls);
+  if (publisher === undefined) publishers.set(scope.internalCalls, (publisher = new Publisher(scope.root)));
+  return publisher;
 }
 
 export class Publisher implements ScopedResource {
