@@ -32,16 +32,21 @@ export function testFiles(words) {
     .map((source) => ({ source, compiled: path.join(root, "build", source.replace(/ts$/, "js")), ...classify(source) }));
 }
 
+/** The directories whose tests run whole engines, mostly in virtual time, and so load and optimize the same code. */
+const ENGINE_DIRECTORIES = ["adapters", "client", "doctor", "engine", "node", "sharing", "testing"].map((name) => `src/${name}/`);
+
 /**
- * Combines the files of each directory, such as src/node or src/core/raft, to run in one process.
- * Loading and optimizing the engine takes longer than most quick files do. The largest groups come
- * first, so that none is left to run alone at the end.
+ * Combines the files of each directory, such as src/features or src/core/raft, to run in one process,
+ * and likewise those of all ENGINE_DIRECTORIES. Loading and optimizing the engine takes longer than
+ * most quick files do. The largest groups come first, so that none is left to run alone at the end.
  */
 export function groupByDirectory(files) {
   const groups = new Map();
   for (const file of files) {
-    const directory = /^(?:src\/(?:core|features)|\w+)\/(?:[^/]+\/)?/.exec(file.source)[0];
-    groups.set(directory, [...(groups.get(directory) ?? []), file]);
+    const directory = /^(?:src\/core|\w+)\/(?:[^/]+\/)?/.exec(file.source)[0];
+    // A group's name is also the words that select it.
+    const name = ENGINE_DIRECTORIES.includes(directory) ? ENGINE_DIRECTORIES.join(" ") : directory;
+    groups.set(name, [...(groups.get(name) ?? []), file]);
   }
   return [...groups]
     .toSorted(([, a], [, b]) => b.length - a.length)
