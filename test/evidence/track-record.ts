@@ -29,7 +29,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Storage and replication",
     bug: "A flipped bit in the last log write could lose an acknowledged write.",
     foundBy: BLACK_BOX,
-    file: "src/storage/log/wal-recovery.test.ts",
+    file: "src/storage/log/wal-recovery.integration.test.ts",
     test: "no flipped bit in the last group is mistaken for a torn write",
   },
   {
@@ -472,13 +472,13 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Locks and tasks",
     bug: "Each failed `tryLock` read the lock's whole queue, so the load grew quadratically with contention.",
-    file: "src/features/locks/client/queue-follower.test.ts",
+    file: "src/features/locks/client/queue-follower.integration.test.ts",
     test: "a try that fails does not read the whole queue",
   },
   {
     area: "Locks and tasks",
     bug: "One read that was rejected under load failed all of a client's waiters for a lock.",
-    file: "src/features/locks/client/queue-follower.test.ts",
+    file: "src/features/locks/client/queue-follower.integration.test.ts",
     test: "waiters keep their positions if a rate limit rejects the read of their queue",
   },
   {
@@ -505,7 +505,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Queues and rate limits",
     bug: "A job that crashed its process made the jobs that ran beside it fail for good.",
     foundBy: BLACK_BOX,
-    file: "src/features/queues/client/worker.test.ts",
+    file: "src/features/queues/client/worker.integration.test.ts",
     test: "does not take its neighbors with it",
   },
   {
@@ -551,7 +551,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Queues and rate limits",
     bug: "Stored schedules kept writing to a full disk until the node stopped.",
-    file: "src/features/queues/client/stored-schedules.test.ts",
+    file: "src/features/queues/client/stored-schedules.integration.test.ts",
     test: "schedules write nothing while the disk is full",
   },
   {

@@ -132,8 +132,3 @@ test("an update that moves an object with unknown fields is rejected", async () 
     copy: { id: 1 },
   });
 });
-
-test("removing an element of a long array does not take quadratic time", { timeout: 60_000 }, async () => {
-  const stored = Array.from({ length: 30_000 }, (_, id) => ({ id, x: 1 }));
-  assert.deepEqual(await applyUpdate(stored, z.array(z.object({ id: z.number() })), (list) => list.slice(1)), stored.slice(1));
-});

@@ -1,44 +1,29 @@
 import assert from "node:assert/strict";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { promisify } from "node:util";
 import fastifyCookie from "@fastify/cookie";
 import fastifySession from "@fastify/session";
 import type { SessionData } from "express-session";
 import { fastify } from "fastify";
 import type { Client } from "../../../client/client.ts";
-import { EngineError } from "../../../errors.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
 import type { TestCluster } from "../../../testing/test-cluster.ts";
-import { createExpressSessionStore, type ExpressSessionStoreOptions, type SessionStoreOptions } from "./express-session.ts";
+import { createExpressSessionStore, type SessionStoreOptions } from "./express-session.ts";
 import { createFastifySessionStore } from "./fastify-session.ts";
 import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
 import { WEB_SESSION_CLEAR_MAX } from "../state/web-session-machine.ts";
+import { type Data, TTL_MS, openStore, session } from "../test/store-fixture.ts";
 
-const TTL_MS = 100_000;
 /** Makes minutes of virtual time cheap. */
 const SLOW_HEARTBEATS = { nodes: 1, engine: { heartbeatMs: 20_000, electionTimeoutMs: 200_000 } };
 
-type Data = Record<string, unknown>;
-
-/** The store, through its callbacks. */
-function open(client: Client, options?: ExpressSessionStoreOptions<SessionData>) {
-  const store = createExpressSessionStore(client, { defaultTtlMs: TTL_MS, ...options });
-  const call =
-    <T = void>(name: "get" | "set" | "touch" | "destroy" | "all" | "length" | "clear") =>
-    (...args: unknown[]): Promise<T> =>
-      Reflect.apply(promisify(store[name] as () => void), store, args) as Promise<T>;
-  const reads = { get: call<Data | null>("get"), all: call<Data[]>("all"), length: call<number>("length") };
-  return { ...reads, store, set: call("set"), touch: call("touch"), destroy: call("destroy"), clear: call("clear") };
-}
-
-const session = (data: Data = {}): Data => ({ cookie: { originalMaxAge: null }, ...data });
 const logLength = (cluster: TestCluster): number => cluster.inspect("n1")!.lastIndex;
 
 test("a logout takes effect on a lagging replica at once, and no late save or touch undoes it", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
   const follower = cluster.engines.find(({ name }) => name !== leader.name)!;
-  const [near, far, remote] = [open(leader), open(follower), open(await cluster.connect())];
+  const [near, far, remote] = [openStore(leader), openStore(follower), openStore(await cluster.connect())];
   const created = session({ user: "ann" });
   await remote.set("a", created);
   const loaded = (await far.get("a"))!;
@@ -59,7 +44,7 @@ test("a logout takes effect on a lagging replica at once, and no late save or to
 test("a logout is not undone by a save that overlaps the first one, or follows a copy under another ID", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
-  const [store, fastifyStore] = [open(engine), createFastifySessionStore(engine)];
+  const [store, fastifyStore] = [openStore(engine), createFastifySessionStore(engine)];
   for (const set of [store.set, promisify(fastifyStore.set) as typeof store.set]) {
     const created = session({ user: "ann" });
     await Promise.all([set("a", created), store.destroy("a"), set("a", created)]);
@@ -77,7 +62,7 @@ test("a failed first save can be repeated only if it was certainly not applied",
   const leader = await cluster.leader();
   // A new leader holds the responses to saves until earlier read leases have ended.
   await cluster.clock.advance(500);
-  const store = open(leader, { timeoutMs: 100 });
+  const store = openStore(leader, { timeoutMs: 100 });
   const large = session({ padding: "x".repeat(WEB_SESSION_BYTES_MAX) });
   const saves = [store.set("a", large), store.set("a", { ...large, padding: "" })];
   await Promise.all(saves.map((save) => assert.rejects(save, { code: "INVALID_ARGUMENT" })));
@@ -98,64 +83,15 @@ test("a failed first save can be repeated only if it was certainly not applied",
 });
 
 test("IDs that are long as JSON do not fail the reads that share their lookup", async (context) => {
-  const store = open(await (await openCluster(context)).connect());
+  const store = openStore(await (await openCluster(context)).connect());
   await store.set("ann", session());
   const others = Array.from({ length: 31 }, (_, at) => String(at).padEnd(128, "\0"));
   assert.deepEqual(await Promise.all(["ann", ...others].map((id) => store.get(id))), [session(), ...others.map(() => null)]);
 });
 
-/** Returns how many reads saw a session after its logout had been acknowledged. */
-async function countRevivals(context: TestContext, copy: (loaded: Data) => Data): Promise<number> {
-  const cluster = await openCluster(context, { nodes: 3 });
-  const stores = [...cluster.engines, await cluster.connect()].map((client) => open(client, { defaultTtlMs: 20_000 }));
-  const loggedOut = new Set<number>();
-  const seen = { revivals: 0, reads: 0 };
-  let current = 0;
-  const tolerate = (error: unknown): void => assert.ok(EngineError.is(error), String(error));
-  const browsers = stores.map(async (store, at) => {
-    for (; current < 6; await cluster.clock.sleep(50)) {
-      const id = Math.max(0, current - (at % 2));
-      const wasLoggedOut = loggedOut.has(id);
-      const loaded = await store.get(String(id)).catch(tolerate);
-      if (!loaded) continue;
-      seen[wasLoggedOut ? "revivals" : "reads"]++;
-      await cluster.clock.sleep(70 * at);
-      await (at === 1 ? store.touch : store.set)(String(id), copy(loaded)).catch(tolerate);
-    }
-  });
-  for (; current < 6; current++) {
-    const store = stores[(current + 1) % 4]!;
-    await store.set(String(current), session());
-    await cluster.clock.sleep(150);
-    const { name } = await cluster.leader();
-    if (current % 3 === 0)
-      cluster.partition(
-        [name],
-        ["n1", "n2", "n3"].filter((other) => other !== name),
-      );
-    else if (current % 3 === 1) cluster.pause(name);
-    const logout = store.destroy(String(current)).then(() => loggedOut.add(current), tolerate);
-    await cluster.clock.sleep(current % 3 === 2 ? 300 : 3_000);
-    cluster.heal();
-    if (current % 3 === 1) cluster.resume(name);
-    await logout;
-  }
-  await Promise.all(browsers);
-  assert.ok(seen.reads > 6 && loggedOut.size > 3);
-  return seen.revivals;
-}
-
-test("no replica sees a session after its logout, while leaders are isolated and paused", async (context) => {
-  assert.equal(await countRevivals(context, (loaded) => loaded), 0);
-});
-
-test("that simulation detects saves that are unconditional", async (context) => {
-  assert.ok((await countRevivals(context, structuredClone)) > 0);
-});
-
 test("page views keep a session alive with one write per tenth of its TTL, and create no history", async (context) => {
   const cluster = await openCluster(context);
-  const stores = [open(cluster.engine("n1")), open(await cluster.connect())];
+  const stores = [openStore(cluster.engine("n1")), openStore(await cluster.connect())];
   await stores[0]!.set("a", session({ user: "ann" }));
   let writes = 0;
   for (let view = 0; view < 50; view++) {
@@ -204,53 +140,6 @@ test("Fastify's save on every request writes nothing, and reports a regeneration
   }
 });
 
-test("a flood of sessions logs nobody out, and stops no lock, queue, limiter or other store", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 16 << 20 } } });
-  const engine = cluster.engine("n1");
-  const store = open(engine);
-  const mine = session({ user: "ann" });
-  await store.set("ann", mine);
-  const flood = await Promise.allSettled(
-    Array.from({ length: 4_000 }, (_, at) => store.set(String(at), session({ padding: "x".repeat(300) }))),
-  );
-  const accepted = flood.filter(({ status }) => status === "fulfilled").length;
-  assert.ok(accepted > 2 * WEB_SESSION_CLEAR_MAX && accepted < 3_000, String(accepted));
-  await assert.rejects(store.set("bob", session({ padding: "x".repeat(300) })), {
-    code: "OVERLOADED",
-    message: /anonymous visitors/,
-  });
-  await store.set("ann", Object.assign(mine, { cart: "x".repeat(5_000) }));
-  assert.deepEqual(await store.get("ann"), mine);
-  await open(engine, { name: "other" }).set("bob", session());
-  await engine.withLock("lock", () => engine.queue("mail").add("hello"));
-  assert.ok((await engine.rateLimiter("api", { max: 1, windowMs: 1_000 }).consume("ann")).allowed);
-  assert.equal(await store.length(), accepted + 1);
-  await store.clear();
-  assert.deepEqual([await store.length(), await open(engine, { name: "other" }).length()], [0, 1]);
-});
-
-test("users stay logged in and can log out while keys have taken the quota", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 16 << 20 } } });
-  const engine = cluster.engine("n1");
-  const store = open(engine);
-  await store.set("ann", session());
-  for (const bytes of [1 << 20, 1 << 15, 1 << 10])
-    await assert.rejects(
-      async () => {
-        for (let at = 0; ; at++) await engine.put(`${bytes}/${at}`, new Uint8Array(bytes));
-      },
-      { code: "NO_SPACE" },
-    );
-  await assert.rejects(store.set("bob", session({ padding: "x".repeat(2_000) })), { code: "NO_SPACE" });
-  for (let view = 0; view < 2; view++) {
-    await cluster.clock.advance(0.6 * TTL_MS);
-    await store.touch("ann", (await store.get("ann"))!);
-  }
-  assert.equal(await store.length(), 1);
-  await store.destroy("ann");
-  assert.equal(await store.get("ann"), null);
-});
-
 test("a store works in a namespace, under the permissions and limits of its prefix", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const prefix = "app/__d-engine/web-sessions/default/";
@@ -258,10 +147,10 @@ test("a store works in a namespace, under the permissions and limits of its pref
   await engine.auth.addUser({ name: "app", roles: ["app"] });
   await engine.auth.setLimits({ prefix }, { maxKeys: 2 });
   const client = engine.as("app").namespace("app/");
-  await open(client).set("a", session({ user: "ann" }));
-  assert.deepEqual([await open(client).length(), await open(engine).length()], [1, 0]);
-  await assert.rejects(open(client).set("b", session()), { code: "NO_SPACE" });
-  const other = open(client, { name: "other" });
+  await openStore(client).set("a", session({ user: "ann" }));
+  assert.deepEqual([await openStore(client).length(), await openStore(engine).length()], [1, 0]);
+  await assert.rejects(openStore(client).set("b", session()), { code: "NO_SPACE" });
+  const other = openStore(client, { name: "other" });
   for (const call of [other.get, other.destroy]) await assert.rejects(call("a"), { code: "PERMISSION_DENIED" });
 });
 
@@ -269,7 +158,7 @@ test("any string is an ID, and errors reach the callback or the log", async (con
   const warnings: string[] = [];
   const cluster = await openCluster(context, { nodes: 1, engine: { log: ({ message }) => void warnings.push(message) } });
   const engine = cluster.engine("n1");
-  const store = open(engine);
+  const store = openStore(engine);
   const ids = [
     "",
     "\0",
@@ -305,7 +194,7 @@ const cookieOf = (maxAge: number): Data => ({ originalMaxAge: maxAge, expires: n
 
 test("a slow Express request that changes nothing undoes no change of the data, the cookie or the deadline", async (context) => {
   const cluster = await openCluster(context, SLOW_HEARTBEATS);
-  const store = open(cluster.engine("n1"));
+  const store = openStore(cluster.engine("n1"));
   // With `resave: true`, such a request calls set().
   for (const finish of [store.touch, store.set])
     for (const maxAge of [3 * TTL_MS, TTL_MS / 2]) {
@@ -326,7 +215,7 @@ test("an extension loses against a change that commits between its read and its 
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
   const follower = cluster.engines.find(({ name }) => name !== leader.name)!;
-  const [near, far] = [open(leader), open(follower)];
+  const [near, far] = [openStore(leader), openStore(follower)];
   await near.set("a", { cookie: cookieOf(5_000), user: "ann" });
   await cluster.clock.advance(1_000);
   const [slow, fast] = [(await far.get("a"))!, (await near.get("a"))!];
@@ -384,7 +273,7 @@ test("a slow Fastify request that changes nothing undoes no change, and one that
 
 test("with disableTouch, page views extend no session", async (context) => {
   const cluster = await openCluster(context, SLOW_HEARTBEATS);
-  const store = open(cluster.engine("n1"), { disableTouch: true });
+  const store = openStore(cluster.engine("n1"), { disableTouch: true });
   const visit = (await openFastify(cluster.engine("n1"), { name: "fastify", disableTouch: true })).createBrowser();
   await Promise.all([store.set("a", session({ user: "ann" })), visit("user=ann")]);
   await cluster.clock.advance(0.6 * TTL_MS);
@@ -399,7 +288,7 @@ test("a flood of empty sessions prevents no login, even one whose session is evi
     const maxDataBytes = limit === "quota" ? 1 << 19 : 1 << 30;
     const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes } } })).engine("n1");
     if (limit === "prefix") await engine.auth.setLimits({ prefix: "__d-engine/web-sessions/" }, { maxKeys: 100 });
-    const store = open(engine, { defaultTtlMs: 2 * TTL_MS });
+    const store = openStore(engine, { defaultTtlMs: 2 * TTL_MS });
     let visitors = 0;
     const flood = (): Promise<unknown> =>
       Promise.all(Array.from({ length: 200 }, () => store.set(String(visitors++), session())));
@@ -426,7 +315,7 @@ test("a flood of empty sessions prevents no login, even one whose session is evi
 test("a user's sessions are listed and ended without reading anyone else's, and for good", async (context) => {
   const cluster = await openCluster(context);
   let examined = 0;
-  const { store, ...calls } = open(await cluster.connect(), { userOf: (each) => (examined++, userOf(each)) });
+  const { store, ...calls } = openStore(await cluster.connect(), { userOf: (each) => (examined++, userOf(each)) });
   const ids = Array.from({ length: WEB_SESSION_CLEAR_MAX + 5 }, (_, at) => String(at));
   await Promise.all(ids.map((id) => calls.set(id, session({ user: "bob" }))));
   for (const id of ["a", "b", "c", "moved"]) await calls.set(id, session({ user: "ann" }));
@@ -448,14 +337,14 @@ test("a user's sessions are listed and ended without reading anyone else's, and 
   const invalid = { code: "INVALID_ARGUMENT" };
   for (const user of ["", undefined, {}] as never[])
     for (const method of ["listByUser", "destroyByUser"] as const) await assert.rejects(store[method](user), invalid);
-  await assert.rejects(open(cluster.engine("n1")).store.destroyByUser("ann"), { ...invalid, message: /userOf/ });
+  await assert.rejects(openStore(cluster.engine("n1")).store.destroyByUser("ann"), { ...invalid, message: /userOf/ });
 });
 
 test("sessions from before userOf are found too, and are indexed by their next page view", async (context) => {
   const cluster = await openCluster(context, SLOW_HEARTBEATS);
   let examined = 0;
-  const older = open(cluster.engine("n1"));
-  const newer = open(cluster.engine("n1"), { userOf: (each) => (examined++, userOf(each)) });
+  const older = openStore(cluster.engine("n1"));
+  const newer = openStore(cluster.engine("n1"), { userOf: (each) => (examined++, userOf(each)) });
   for (const id of ["a", "b"]) await older.set(id, session({ user: "ann" }));
   await older.set("bob", session({ user: "bob" }));
   await newer.set("c", session({ user: "ann" }));
@@ -477,11 +366,11 @@ test("a Fastify user can log out their other devices", async (context) => {
 
 test("an error of the application's functions reaches the callback", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
-  await open(engine).set("a", session({ user: "ann" }));
-  const store = open(engine, { ttlMs: () => Number.NaN });
+  await openStore(engine).set("a", session({ user: "ann" }));
+  const store = openStore(engine, { ttlMs: () => Number.NaN });
   const loaded = (await store.get("a"))!;
   await assert.rejects(store.touch("a", loaded), { code: "INVALID_ARGUMENT" });
-  await assert.rejects(open(engine, { userOf }).set("b", session({ user: {} })), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(openStore(engine, { userOf }).set("b", session({ user: {} })), { code: "INVALID_ARGUMENT" });
 });
 
 test("a resave that changes nothing undoes no change despite an encrypting serializer, and respects disableTouch", async (context) => {
@@ -491,7 +380,7 @@ test("a resave that changes nothing undoes no change despite an encrypting seria
     stringify: (data: unknown) => JSON.stringify([++nonce, data]),
     parse: (text: string) => JSON.parse(text)[1],
   };
-  const store = open(cluster.engine("n1"), { serializer, disableTouch: true });
+  const store = openStore(cluster.engine("n1"), { serializer, disableTouch: true });
   await store.set("a", session({ role: "admin" }));
   const [slow, fast] = [await store.get("a"), await store.get("a")];
   await store.set("a", Object.assign(fast!, { role: "guest" }));
