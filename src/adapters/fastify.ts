@@ -4,10 +4,9 @@ import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
 import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work-settings.ts";
 import { workControlOf } from "../client/work-control.ts";
-import { Cancellation } from "../host/cancellation.ts";
 import { createNodeClock } from "../host/node-clock.ts";
-import { closedError } from "../client/scope/recipe-errors.ts";
 import { checkClientHealth } from "./client-health.ts";
+import { raceTimer } from "../host/clock.ts";
 
 /** The part of Fastify's `pluginTimeout` for which the preClose hook waits for background work. */
 const PRE_CLOSE_TIMEOUT_SHARE = 0.9;
@@ -56,10 +55,9 @@ function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = 
   });
   app.addHook("preClose", async () => {
     // Fastify fails a hook that outlasts pluginTimeout. Closing the client waits for the rest.
-    const waitMs = PRE_CLOSE_TIMEOUT_SHARE * (app.initialConfig.pluginTimeout || Number.POSITIVE_INFINITY);
-    const timeout = new Cancellation();
-    const undo = timeout.cancelAfter(createNodeClock(), waitMs, () => closedError("hook"));
-    await Promise.race([control.closeWork({ graceMs }), timeout.wait()]).finally(undo);
+    const { pluginTimeout } = app.initialConfig;
+    const closing = control.closeWork({ graceMs });
+    await (pluginTimeout ? raceTimer(createNodeClock(), PRE_CLOSE_TIMEOUT_SHARE * pluginTimeout, closing) : closing);
   });
 }
 

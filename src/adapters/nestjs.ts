@@ -28,6 +28,7 @@ const MODULE_OPTIONS: ReadonlySet<string> = new Set(["open", "inject", "imports"
 const WORK_METADATA = "d-engine:work";
 /** The injection token of the client together with its shutdown hook. */
 const OPENED = "d-engine:opened";
+const WORK_HOOKS = "d-engine:work-hooks";
 
 /** The injection token of the client. */
 export const D_ENGINE = "d-engine:client";
@@ -115,51 +116,37 @@ interface Opened {
 }
 
 /** Starts background work after all other bootstrap hooks, and closes it before all other destroy hooks. */
-class WorkHost {
-  readonly #opened: Opened;
-  readonly #discovery: DiscoveryService;
-  readonly #options: DEngineModuleOptions;
-  readonly #logger = new Logger("DEngine");
+function createWorkHooks({ client, releaseWork }: Opened, discovery: DiscoveryService, options: DEngineModuleOptions): object {
+  const logger = new Logger("DEngine");
+  // Nest has no hook for the end of startup. It starts modules by descending distance from the root, and stops them in reverse.
+  for (const { token, host } of discovery.getProviders()) if (token === WORK_HOOKS) host!.distance = -1;
 
-  constructor(opened: Opened, discovery: DiscoveryService, options: DEngineModuleOptions) {
-    this.#opened = opened;
-    this.#discovery = discovery;
-    this.#options = options;
-    // Nest has no hook for the end of startup. It starts modules by descending distance from the root, and stops them in reverse.
-    for (const { token, host } of discovery.getProviders()) if (token === WorkHost) host!.distance = -1;
+  function startWork(start: StartWork, label: string, run: WorkSetup["run"]): void {
+    const { queues = {} } = options;
+    const queue = (name: string): Queue => {
+      if (Object.hasOwn(queues, name)) return client.queue(name, queues[name]);
+      throw invalidArgument(label, `processes the unknown queue "${name}"; add it to the queues of DEngineModule.forRoot()`);
+    };
+    const log = new FailureLog(createNodeClock(), ({ message, fields }) => logger.error(`${label}: ${message}`, fields["stack"]));
+    start({ client, queue, run, label, onError: (error, context) => log.write(error, context) });
   }
 
-  onApplicationBootstrap(): void {
+  function onApplicationBootstrap(): void {
     // An alias provider shares its instance with another provider, so visit each instance only once.
     const seen = new Set<unknown>();
-    for (const wrapper of [...this.#discovery.getProviders(), ...this.#discovery.getControllers()]) {
+    for (const wrapper of [...discovery.getProviders(), ...discovery.getControllers()]) {
       const instance = wrapper.instance as Instance | undefined;
       if (typeof instance !== "object" || instance === null || seen.has(instance)) continue;
       seen.add(instance);
       for (const [method, starts] of decoratedMethods(Object.getPrototypeOf(instance) as object | null)) {
         const run: WorkSetup["run"] = async (...args) => (await resolveInstance(wrapper, args[0]))[method]!(...args);
-        for (const start of starts) this.#start(start, `${instance.constructor.name}.${String(method)}`, run);
+        for (const start of starts) startWork(start, `${instance.constructor.name}.${String(method)}`, run);
       }
     }
-    if (this.#options.backgroundWork !== false) this.#opened.releaseWork();
+    if (options.backgroundWork !== false) releaseWork();
   }
 
-  #start(start: StartWork, label: string, run: WorkSetup["run"]): void {
-    const { client } = this.#opened;
-    const { queues = {} } = this.#options;
-    const queue = (name: string): Queue => {
-      if (Object.hasOwn(queues, name)) return client.queue(name, queues[name]);
-      throw invalidArgument(label, `processes the unknown queue "${name}"; add it to the queues of DEngineModule.forRoot()`);
-    };
-    const log = new FailureLog(createNodeClock(), ({ message, fields }) =>
-      this.#logger.error(`${label}: ${message}`, fields["stack"]),
-    );
-    start({ client, queue, run, label, onError: (error, context) => log.write(error, context) });
-  }
-
-  onModuleDestroy(): Promise<void> {
-    return workControlOf(this.#opened.client).closeWork({ graceMs: this.#options.graceMs });
-  }
+  return { onApplicationBootstrap, onModuleDestroy: () => workControlOf(client).closeWork({ graceMs: options.graceMs }) };
 }
 
 /** A request-scoped or transient provider gets a new instance for each run, with the method's first argument as its REQUEST. */
@@ -207,15 +194,15 @@ export class DEngineModule {
         useFactory: (client: Client) => client.queue(name, queueOptions),
       })),
     ];
-    const host = {
-      provide: WorkHost,
+    const hooks = {
+      provide: WORK_HOOKS,
       inject: [OPENED, DiscoveryService],
-      useFactory: (opened: Opened, discovery: DiscoveryService) => new WorkHost(opened, discovery, options),
+      useFactory: (opened: Opened, discovery: DiscoveryService) => createWorkHooks(opened, discovery, options),
     };
     return {
       module: DEngineModule,
       global: true,
-      imports: [{ module: DEngineWorkModule, imports: [DiscoveryModule], providers: [host] }, ...imports],
+      imports: [{ module: DEngineWorkModule, imports: [DiscoveryModule], providers: [hooks] }, ...imports],
       providers: exported,
       exports: exported.map(({ provide }) => provide),
     };

@@ -28,44 +28,36 @@ type Callback = Parameters<FastifyRateLimitStore["incr"]>[1];
  */
 export function createFastifyStore(client: Client, options?: RateLimitStoreOptions): FastifyRateLimitStoreCtor {
   const counters = new HitCounters(client, "fastify-rate-limit", options);
-  return class extends RouteStore {
+  // Each instance has a limiter of its own, as each of the plugin's stores has its own counters.
+  return class RouteStore implements FastifyRateLimitStore {
+    readonly #counter: HitCounter;
+    readonly #settings: LimitSettings;
+
     constructor(settings: object) {
-      super(counters, settings);
+      this.#counter = counters.separate(describeScope(settings));
+      this.#settings = settings;
+    }
+
+    incr(key: string, callback: Callback, windowMs: number, max: number): void {
+      const { ban = -1, continueExceeding = false, exponentialBackoff = false } = this.#settings;
+      const penalty = continueExceeding ? "extend" : exponentialBackoff ? "backoff" : "none";
+      // The plugin bans when the count exceeds max + ban.
+      const hit = { windowMs, max, batchesFrom: max + Math.max(0, ban), penalty, restartsIfUnused: true } as const;
+      respond(this.#counter.hit(String(key), hit), callback);
+    }
+
+    read(key: string, callback: Callback): void {
+      respond(this.#counter.get(String(key)), callback);
+    }
+
+    decr(key: string, callback: Callback): void {
+      respond(this.#counter.refund(String(key)), callback);
+    }
+
+    child(settings: object): FastifyRateLimitStore {
+      return new RouteStore(settings);
     }
   };
-}
-
-/** Has a limiter of its own, as each of the plugin's stores has its own counters. */
-class RouteStore implements FastifyRateLimitStore {
-  readonly #counters: HitCounters;
-  readonly #counter: HitCounter;
-  readonly #settings: LimitSettings;
-
-  constructor(counters: HitCounters, settings: LimitSettings) {
-    this.#counters = counters;
-    this.#counter = counters.separate(describeScope(settings));
-    this.#settings = settings;
-  }
-
-  incr(key: string, callback: Callback, windowMs: number, max: number): void {
-    const { ban = -1, continueExceeding = false, exponentialBackoff = false } = this.#settings;
-    const penalty = continueExceeding ? "extend" : exponentialBackoff ? "backoff" : "none";
-    // The plugin bans when the count exceeds max + ban.
-    const hit = { windowMs, max, batchesFrom: max + Math.max(0, ban), penalty, restartsIfUnused: true } as const;
-    respond(this.#counter.hit(String(key), hit), callback);
-  }
-
-  read(key: string, callback: Callback): void {
-    respond(this.#counter.get(String(key)), callback);
-  }
-
-  decr(key: string, callback: Callback): void {
-    respond(this.#counter.refund(String(key)), callback);
-  }
-
-  child(settings: object): FastifyRateLimitStore {
-    return new RouteStore(this.#counters, settings);
-  }
 }
 
 function describeScope({ routeInfo, max, timeWindow }: LimitSettings): string {

@@ -3,9 +3,9 @@ import type { SessionStore } from "@fastify/session";
 import type { Session } from "fastify";
 import type { Client } from "../../../client/client.ts";
 import type { WebSession } from "../client/web-session-store.ts";
-import { SessionBackend, SESSION_STORE_OPTIONS, CREATED, originOfLoaded, type SessionOrigin } from "./session-backend.ts";
+import { SessionBackend, CREATED, originOfLoaded, SESSION_STORE_RULES, type SessionOrigin } from "./session-backend.ts";
 import type { SessionStoreOptions, UserSessions } from "../api.ts";
-import { checkOptions } from "../../../client/validation.ts";
+import { readOptions } from "../../../client/option-rules.ts";
 
 export type { SessionStoreOptions, UserSessions } from "../api.ts";
 
@@ -26,8 +26,7 @@ export function createFastifySessionStore(
   client: Client,
   options?: SessionStoreOptions<Session>,
 ): SessionStore & UserSessions<Session> {
-  checkOptions(options, SESSION_STORE_OPTIONS, "options");
-  const backend = new SessionBackend(client, options as SessionStoreOptions<WebSession>);
+  const backend = new SessionBackend(client, readOptions(options as SessionStoreOptions<WebSession>, SESSION_STORE_RULES));
   /** Those of the sessions that the plugin has passed to set(), which it does until a save has succeeded. */
   const origins = new WeakMap<object, SessionOrigin>();
 

@@ -1,15 +1,7 @@
 /** Adapts a WebSessionStore to the conventions that express-session and @fastify/session share. */
 import { isDeepStrictEqual } from "node:util";
 import type { Client } from "../../../client/client.ts";
-import {
-  checkNumber,
-  checkOptions,
-  checkTimeout,
-  checkFlag,
-  checkCallback,
-  describeValue,
-  checkChoice,
-} from "../../../client/validation.ts";
+import { checkOptions, checkTimeout, checkFlag, checkCallback, describeValue } from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import {
@@ -22,11 +14,12 @@ import {
   type WebSessionCookie,
 } from "../client/web-session-store.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
-import type { ExpressSessionStoreOptions } from "../api.ts";
+import type { ExpressSessionStoreOptions, SessionStoreOptions } from "../api.ts";
 import { encodeKey } from "../../../client/scope/record-names.ts";
 import { equalBytes } from "../../../core/bytes.ts";
 import type { WebSessionBody } from "../commands/web-session-command.ts";
 import { decodeJson } from "../../../host/text.ts";
+import { checkedLater, integerIn, choiceOf, readOptions, type OptionRules } from "../../../client/option-rules.ts";
 
 /** The TTL of a session whose cookie has no expiry. It is that of connect-redis. */
 const SESSION_TTL_MS_DEFAULT = 86_400_000;
@@ -52,15 +45,15 @@ export interface SessionOrigin {
 /** The creation of a session that is known to have been in the store. */
 export const CREATED: Promise<unknown> = Promise.resolve();
 
-export const SESSION_STORE_OPTIONS: ReadonlySet<string> = new Set([
-  "name",
-  "defaultTtlMs",
-  "disableTouch",
-  "userOf",
-  "consistency",
-  "timeoutMs",
-]);
-const EXPRESS_OPTIONS: ReadonlySet<string> = new Set([...SESSION_STORE_OPTIONS, "ttlMs", "disableTTL", "serializer"]);
+export const SESSION_STORE_RULES: OptionRules<SessionStoreOptions<never>> = {
+  name: checkedLater,
+  defaultTtlMs: integerIn(1),
+  disableTouch: checkFlag,
+  userOf: checkCallback,
+  consistency: choiceOf("lease", "linearizable"),
+  timeoutMs: checkTimeout,
+};
+const EXPRESS_RULES = { ...SESSION_STORE_RULES, ttlMs: checkCallback, disableTTL: checkFlag, serializer: checkedLater };
 const DESTROY_OPTIONS: ReadonlySet<string> = new Set(["except"]);
 
 export function originOfLoaded(id: string, { session, original, body, deadline }: StoredWebSession): SessionOrigin {
@@ -75,21 +68,14 @@ export class SessionBackend extends WebSessionStore {
 
   constructor(client: Client, options: ExpressSessionStoreOptions<WebSession> = {}) {
     checkClient(client);
-    checkOptions(options, EXPRESS_OPTIONS, "options");
-    const { name = "default", defaultTtlMs, disableTouch, disableTTL, userOf, ttlMs, serializer, timeoutMs } = options;
-    checkNumber(defaultTtlMs, "defaultTtlMs", { min: 1 });
-    checkFlag(disableTouch, "disableTouch");
-    checkFlag(disableTTL, "disableTTL");
-    if (userOf !== undefined) checkCallback(userOf, "userOf");
-    if (ttlMs !== undefined) checkCallback(ttlMs, "ttlMs");
+    const defined = readOptions(options, EXPRESS_RULES);
+    const { name = "default", disableTouch, disableTTL, userOf, serializer, consistency = "lease", timeoutMs } = defined;
     if (serializer !== undefined && (typeof serializer?.parse !== "function" || typeof serializer.stringify !== "function"))
       throw invalidArgument("serializer", "must have the methods parse and stringify");
-    checkChoice(options.consistency, "consistency", ["lease", "linearizable"]);
-    checkTimeout(timeoutMs);
     const scope = scopeOf(client);
-    super(scope, name, { timeoutMs }, { userOf, serializer, consistency: options.consistency ?? "lease" });
+    super(scope, name, { timeoutMs }, { userOf, serializer, consistency });
     this.touches = !disableTouch && !disableTTL;
-    this.#options = { ...options };
+    this.#options = defined;
     this.#onUnreportedError = (error) =>
       scope.host.log?.({
         level: "warn",
