@@ -1,6 +1,5 @@
 /** Implements Queue. docs/decisions/139-keep-jobs-and-rate-limits-outside-the-history.md explains the design. */
 import { EngineError, invalidArgument } from "../../../errors.ts";
-import { mapKey } from "../../../core/bytes.ts";
 import { crc32 } from "../../../core/checksum.ts";
 import { inSpan } from "../../../host/tracing.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
@@ -61,6 +60,7 @@ import {
   toGroupInfo,
   toJobScheduleInfo,
   toWorkerInfo,
+  findSchedule,
 } from "./queue-pages.ts";
 import { startSendSpan } from "./queue-spans.ts";
 import { Worker } from "./worker.ts";
@@ -68,7 +68,6 @@ import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_
 import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 import type { Recurrence } from "../../../client/recurrence.ts";
 import { packScheduleDefinition, type QueueCommand } from "../commands/queue-command.ts";
-import type { QueueListingItems } from "../state/queue-listings.ts";
 import type { BackgroundOptions, BackgroundWork } from "../../../client/background-work.ts";
 import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
 import { DECLARED_NAMES_KEY, ScheduleSet, takeOverIfDeclared, type ScheduleWriter } from "./schedule-set.ts";
@@ -274,14 +273,12 @@ export class JobQueue implements Queue {
       const [{ name }, definition] = [schedule, await this.#defineSchedule(schedule)];
       if (writers.has(name)) throw invalidArgument("schedules", `has two named ${name}`);
       writers.set(name, async (mayReplace, signal) => {
-        const found = await this.#findSchedule(name, { signal });
+        const found = await findSchedule(this.#queue, name, { signal });
         if (found === undefined || (mayReplace && found.checksum !== crc32(definition)))
           await this.#storeSchedule(name, definition, { signal });
       });
     }
-    const isPaused = async (name: string, signal: AbortSignal): Promise<boolean> =>
-      (await this.getSchedule(name, { signal }))?.isPaused === true;
-    const set = new ScheduleSet(this.#queue, writers, isPaused, options);
+    const set = new ScheduleSet(this.#queue, writers, options);
     await set.started;
     return set;
   }
@@ -304,7 +301,7 @@ export class JobQueue implements Queue {
       return await this.#runWithSettings({ kind: "upsertSchedule", name: toNameBytes(name, "name"), definition }, call);
     } catch (error) {
       // Replicas upsert at startup, and must still start in a full store.
-      if (EngineError.is(error, "NO_SPACE") && (await this.#findSchedule(name, call))?.checksum === crc32(definition))
+      if (EngineError.is(error, "NO_SPACE") && (await findSchedule(this.#queue, name, call))?.checksum === crc32(definition))
         return false;
       throw error;
     }
@@ -335,14 +332,8 @@ export class JobQueue implements Queue {
   }
 
   async getSchedule(name: string, options: CallOptions = {}): Promise<JobScheduleInfo | undefined> {
-    const found = await this.#findSchedule(name, checkCall(options)!);
+    const found = await findSchedule(this.#queue, name, checkCall(options)!);
     return found && toJobScheduleInfo(found, this.#queue.keepsJson);
-  }
-
-  async #findSchedule(name: string, options: CallOptions): Promise<QueueListingItems["schedules"] | undefined> {
-    const from = mapKey(toNameBytes(name, "name"));
-    const { items } = await this.#queue.calls.list({ kind: "schedules", from, limit: 1 }, options);
-    return items.find((item) => item.name === from);
   }
 
   async listSchedules(options: PageOptions = {}): ReturnType<Queue["listSchedules"]> {

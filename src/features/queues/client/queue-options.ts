@@ -24,7 +24,7 @@ import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
 import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
 import { checkSchema, type DocumentSchema } from "../../../client/schema.ts";
 import { toRecordPrefix } from "../../../client/scope/record-names.ts";
-import { KEY_MODES } from "../commands/queue-command.ts";
+import { KEY_MODES, type NewJob } from "../commands/queue-command.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
 import { withJitter } from "../../../host/backoff.ts";
 import type { Random } from "../../../host/random.ts";
@@ -37,15 +37,7 @@ const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
 const QUEUE_CONCURRENCY_MAX = 100_000;
 export const QUEUES_PREFIX = "__d-engine/queues/";
 
-const KNOWN_SETTINGS: ReadonlySet<string> = new Set([
-  "globalConcurrency",
-  "rateLimit",
-  "groupConcurrency",
-  "groupRateLimit",
-  "maxBacklog",
-  "keepCompleted",
-  "keepFailed",
-]);
+const KNOWN_SETTINGS: ReadonlySet<string> = new Set(Object.keys(fromStoredSettings(DEFAULT_SETTINGS)));
 const KNOWN_QUEUE: ReadonlySet<string> = new Set(["schema", "defaults", ...KNOWN_SETTINGS]);
 export const POLICY_OPTIONS: readonly string[] = ["priority", "maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"];
 const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
@@ -167,11 +159,7 @@ export function checkAddOptions(options: AddOptions, known: ReadonlySet<string> 
   if (options.group !== undefined) checkName(options.group, "group");
 }
 
-export interface KeyArguments {
-  readonly key: Uint8Array;
-  readonly keyMs: number;
-  readonly delayMs?: number | undefined;
-}
+type KeyArguments = Pick<NewJob, "key" | "keyMs"> & Pick<AddOptions, "delayMs">;
 
 export const KEY_GROUP_SEPARATOR = 0xff;
 const NO_KEY: KeyArguments = { key: new Uint8Array(0), keyMs: 0 };

@@ -3,7 +3,7 @@ import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { parseTimetableOrEmpty, type StoredTimetable } from "../../../host/timetable.ts";
-import type { PageOptions } from "../../../client/common-types.ts";
+import type { PageOptions, CallOptions } from "../../../client/common-types.ts";
 import { invalidCursor } from "../../../client/cursor.ts";
 import type {
   GroupInfo,
@@ -31,6 +31,9 @@ import type { JobPosition, JobCounts } from "../state/queue-lookups.ts";
 import { listOf } from "../state/queue-records.ts";
 
 export const JOB_STATES: readonly JobState[] = [...new Set(STATES_OF_LISTS)];
+
+type ListedSchedule = QueueListingItems["schedules"];
+
 export async function readQueuePage<Kind extends keyof QueueListingItems>(
   queue: QueueContext,
   kind: Kind,
@@ -46,6 +49,12 @@ export async function readQueuePage<Kind extends keyof QueueListingItems>(
   return { items, cursor: next && `${kind}.${Buffer.from(mapKeyToBytes(next)).toString("base64url")}` };
 }
 
+export async function findSchedule(queue: QueueContext, name: string, call: CallOptions): Promise<ListedSchedule | undefined> {
+  const from = mapKey(toNameBytes(name, "name"));
+  const { items } = await queue.calls.list({ kind: "schedules", from, limit: 1 }, call);
+  return items.find((item) => item.name === from);
+}
+
 export function toGroupInfo(group: QueueListingItems["groups"]): GroupInfo {
   const { waiting, running, pausedUntil } = group;
   return {
@@ -59,7 +68,7 @@ export function toGroupInfo(group: QueueListingItems["groups"]): GroupInfo {
   };
 }
 
-export function toJobScheduleInfo(schedule: QueueListingItems["schedules"], keepsJson = false): JobScheduleInfo {
+export function toJobScheduleInfo(schedule: ListedSchedule, keepsJson = false): JobScheduleInfo {
   const timetable: StoredTimetable = decodeJson(mapKeyToBytes(schedule.timetable)) ?? {};
   const isPaused = schedule.isPaused === true;
   const nextAt = isPaused ? Number.POSITIVE_INFINITY : parseTimetableOrEmpty(timetable)(schedule.handledUntil);

@@ -8,7 +8,7 @@ import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { EngineError } from "../../../errors.ts";
 import { decodeJson } from "../../../host/text.ts";
 import type { QueueContext } from "./queue-options.ts";
-import { toNameBytes } from "./queue-pages.ts";
+import { toNameBytes, findSchedule } from "./queue-pages.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { CallOptions } from "../../../client/common-types.ts";
 import { emitProcessWarning } from "../../../host/node-process.ts";
@@ -48,19 +48,12 @@ export class ScheduleSet extends Supervisor {
   readonly started: Promise<void>;
   readonly #queue: QueueContext;
   readonly #writers: ReadonlyMap<string, ScheduleWriter>;
-  readonly #isPaused: (name: string, signal: AbortSignal) => Promise<boolean>;
   #starting: { resolve(): void; reject(error: unknown): void } | undefined;
 
-  constructor(
-    queue: QueueContext,
-    writers: ReadonlyMap<string, ScheduleWriter>,
-    isPaused: (name: string, signal: AbortSignal) => Promise<boolean>,
-    options: BackgroundOptions,
-  ) {
+  constructor(queue: QueueContext, writers: ReadonlyMap<string, ScheduleWriter>, options: BackgroundOptions) {
     super(queue.scope, "scheduleSet", queue.name, options);
     this.#queue = queue;
     this.#writers = writers;
-    this.#isPaused = isPaused;
     this.started = new Promise((resolve, reject) => (this.#starting = { resolve, reject }));
     this.start(["scheduleSet", queue.scope.namespace, queue.name]);
     // A framework may hold back background work until the code that awaits this has returned.
@@ -130,7 +123,7 @@ export class ScheduleSet extends Supervisor {
     const undeclared = new Set(namesIn(stored?.value).filter((name) => !owners.has(name)));
     for (const name of undeclared) {
       // A paused schedule adds no jobs, and must still be paused if the service that declares it is only restarting.
-      if (before?.has(name) === false || (await this.#isPaused(name, signal))) continue;
+      if (before?.has(name) === false || (await findSchedule(this.#queue, name, { signal }))?.isPaused === true) continue;
       if (await calls.run({ kind: "removeSchedule", name: toNameBytes(name, "name") }, { signal }))
         this.scope.host.log?.({ level: "info", message: "removed an undeclared schedule", fields: { queue: this.name, name } });
       undeclared.delete(name);

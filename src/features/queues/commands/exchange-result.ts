@@ -14,21 +14,23 @@ export type SettlementResult = (typeof RESULTS)[number];
 const RESULTS = ["lost", "completed", "retried", "failed", "released", "canceled"] as const;
 
 /** What a claim takes from its job's record (queue-records.ts). */
-interface ClaimedJob {
+export interface ClaimedJob {
   readonly addedAt: number;
   readonly priority: number;
-  readonly attemptsMade: number;
+  attemptsMade: number;
   readonly maxAttempts: number;
-  readonly stalls: number;
+  stalls: number;
   readonly maxStalls: number;
-  readonly deferrals: number;
-  readonly wasStalled: boolean;
+  deferrals: number;
+  /** Whether the last run ended with the worker's lease, which no worker has reported yet. */
+  wasStalled: boolean;
+  /** The name of its group, or empty. */
   readonly group: Uint8Array;
   readonly options: Uint8Array;
-  readonly progress: Uint8Array;
+  progress: Uint8Array;
 }
 
-export interface Claim extends ClaimedJob {
+export interface Claim extends Readonly<ClaimedJob> {
   readonly id: Uint8Array;
   readonly token: number;
   /** Undefined if it did not fit together with the progress. Both must then be looked up. */

@@ -89,13 +89,6 @@ export interface ScheduleStep {
   readonly hasMissed: boolean;
 }
 
-export interface ProgressReport {
-  readonly lease: string;
-  readonly id: Uint8Array;
-  readonly token: number;
-  readonly value: Uint8Array;
-}
-
 /**
  * How a run ends. "fail" retries the job after `delayMs` if it has attempts left, and "giveUp" never does. "release" and
  * "defer" requeue it without using an attempt, and "defer" counts how often that has happened.
@@ -114,6 +107,7 @@ export interface Settlement {
 }
 
 export type RunReport = Settlement & { readonly lease: string };
+export type ProgressReport = Pick<RunReport, "lease" | "id" | "token" | "value">;
 
 /**
  * Registers the worker that holds a lease. A worker numbers its commands, and one that arrives after a higher `serial` claims

@@ -18,6 +18,7 @@ import { assert } from "../../../core/assert.ts";
 import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
 import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
 import { decodeText } from "../../../host/text.ts";
+import type { SkipReason } from "../state/stored-schedules.ts";
 
 /** Minimum interval between two scans for waits that have ended. */
 const LOOKUP_WAIT_SCAN_MS = 250;
@@ -26,6 +27,13 @@ const LOOKUP_WAIT_SCAN_MS = 250;
  * is the delay that a hung worker adds.
  */
 const WORKER_WAKE_MS = 100;
+/** An older entry is being replayed, and has been reported before. */
+const SKIP_AGE_MS_MAX = 60_000;
+const SKIP_ADVICE = {
+  overlap: "its last job has not finished; check the workers, cancel that job, or set attemptTimeoutMs",
+  full: "the queue is full; add workers or raise its limits",
+  missed: "the cluster was unavailable at that time, or its leader cannot evaluate the cron expression or time zone",
+};
 
 type QueueWait = LookupWait<QueueLookup & { readonly kind: "job" | "worker" | "claimable" }>;
 type ClaimWait = QueueWait & { readonly query: { readonly kind: "claimable" } };
@@ -46,7 +54,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   deadline: number = Number.POSITIVE_INFINITY;
   readonly activity: ActivityLog;
   readonly #context: LookupContext;
-  readonly #skips = new SkipLog();
+  readonly #skipWarnings = new LogRateLimiter();
   readonly #waits = new Map<CallId, QueueWait>();
   readonly #queues = new Map<string, WaitingQueue>();
   /** The queues whose idle workers must be considered. Those with woken workers stay here. */
@@ -138,8 +146,17 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     if (queue !== undefined) this.#canceling.add(queue);
   }
 
-  onScheduleSkipped(...skip: Parameters<QueueListener["onScheduleSkipped"]>): void {
-    this.#skips.warn(this.#context, ...skip);
+  /** Warns of the occurrences that schedules skip. Every member does, as it applies their entries. */
+  onScheduleSkipped(prefixText: string, name: Uint8Array, reason: NonNullable<SkipReason>): void {
+    const context = this.#context;
+    const now = context.clockMs();
+    if (now - context.machine.clockMs > SKIP_AGE_MS_MAX) return;
+    const queue = decodeText(mapKeyToBytes(prefixText))?.replace(`${RESERVED_SEGMENT}queues/`, "").slice(0, -1);
+    const message = `schedule ${JSON.stringify(decodeText(name))} of queue ${JSON.stringify(queue)} skipped an occurrence`;
+    const count = this.#skipWarnings.record(message + reason, now);
+    const record = { level: "warn", message, fields: { reason: SKIP_ADVICE[reason], count }, isRoutine: true } as const;
+    // Every restart of a single node misses some, which is no reason for a process warning.
+    if (count > 0) context.log(reason === "missed" ? record : { ...record, isUrgent: true });
   }
 
   onActivity(prefixText: string, wallMs: number, activity: RunCounts): void {
@@ -233,28 +250,4 @@ function hasWorkerChanged({ isAlive, version }: WorkerState, query: { readonly v
 
 function subjectOf({ jobs, workers }: WaitingQueue, query: QueueWait["query"]): [WaitingQueue["jobs"], string] {
   return query.kind === "job" ? [jobs, query.id] : [workers, query.lease];
-}
-
-/** An older entry is being replayed, and has been reported before. */
-const SKIP_AGE_MS_MAX = 60_000;
-const SKIP_ADVICE = {
-  overlap: "its last job has not finished; check the workers, cancel that job, or set attemptTimeoutMs",
-  full: "the queue is full; add workers or raise its limits",
-  missed: "the cluster was unavailable at that time, or its leader cannot evaluate the cron expression or time zone",
-};
-
-/** Warns of the occurrences that schedules skip. Every member does, as it applies their entries. */
-class SkipLog {
-  readonly #limiter = new LogRateLimiter();
-
-  warn(context: LookupContext, prefixText: string, name: Uint8Array, reason: keyof typeof SKIP_ADVICE): void {
-    const now = context.clockMs();
-    if (now - context.machine.clockMs > SKIP_AGE_MS_MAX) return;
-    const queue = decodeText(mapKeyToBytes(prefixText))?.replace(`${RESERVED_SEGMENT}queues/`, "").slice(0, -1);
-    const message = `schedule ${JSON.stringify(decodeText(name))} of queue ${JSON.stringify(queue)} skipped an occurrence`;
-    const count = this.#limiter.record(message + reason, now);
-    const record = { level: "warn", message, fields: { reason: SKIP_ADVICE[reason], count }, isRoutine: true } as const;
-    // Every restart of a single node misses some, which is no reason for a process warning.
-    if (count > 0) context.log(reason === "missed" ? record : { ...record, isUrgent: true });
-  }
 }

@@ -39,6 +39,7 @@ import {
   JOB_PROGRESS_BYTES_MAX,
   WORKER_INFO_BYTES_MAX,
 } from "../limits.ts";
+import type { ClaimedJob } from "../commands/exchange-result.ts";
 
 /** The number of errors that are stored with a job. Its record is rewritten for each claim. Replicated. */
 export const JOB_ERRORS_MAX = 5;
@@ -121,37 +122,25 @@ export interface QueueRecord {
 }
 
 /** The byte arrays are views, which must not outlive the command. */
-export interface JobRecord {
+export interface JobRecord extends ClaimedJob {
   list: number;
   rank: number;
   tiebreak: number;
   /** The logical size of the payload's own record, or 0 if it has none. */
   extraBytes: number;
-  /** Whether the last run ended with the worker's lease, which no worker has reported yet. */
-  wasStalled: boolean;
   /** Whether the job counts toward the concurrency of its group. */
   holdsSlot: boolean;
   /** Whether it counts toward its group's share of the backlog. */
   isCharged: boolean;
   /** The sequence number at which the job first became due, or 0. It keeps this position when it is retried. */
   order: number;
-  readonly addedAt: number;
   /** When it last began to wait for a worker, and when it was last claimed. Each is 0 until then. */
   readyAt: number;
   startedAt: number;
   finishedAt: number;
-  readonly priority: number;
-  attemptsMade: number;
-  readonly maxAttempts: number;
-  stalls: number;
-  readonly maxStalls: number;
-  deferrals: number;
-  /** The name of its group and of its deduplication key. Either may be empty. */
-  readonly group: Uint8Array;
+  /** The name of its deduplication key, or empty. */
   readonly key: Uint8Array;
-  readonly options: Uint8Array;
   payload: Uint8Array;
-  progress: Uint8Array;
   errors: Uint8Array;
   stack: Uint8Array;
   result: Uint8Array;
