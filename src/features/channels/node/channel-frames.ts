@@ -2,9 +2,11 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter, type KeyInterval } from "../../../core/bytes.ts";
 import { CHANNEL_KEY_BYTES_MAX } from "../../../core/limits.ts";
+import { integerField } from "../../../core/kv/declarations/layout.ts";
 
 export const FRAME_CHANNELS = 53;
 const FRAME_HEADER_BYTES = 34;
+const COUNT = integerField(0);
 
 export interface ChannelFrameHeader {
   readonly wantsReply: boolean;
@@ -30,18 +32,13 @@ export function encodeChannelFrameHeader(header: ChannelFrameHeader): Uint8Array
 /** Returns undefined if the frame is malformed. */
 export function decodeChannelFrame(bytes: Uint8Array): (ChannelFrameHeader & { readonly payload: Uint8Array }) | undefined {
   const reader = new ByteReader().open(bytes);
-  const readInteger = (): number => {
-    const value = reader.f64();
-    reader.check(Number.isSafeInteger(value) && value >= 0);
-    return value;
-  };
   reader.skip(1);
   const frame = {
     wantsReply: reader.flag(),
-    source: readInteger(),
-    destination: readInteger(),
-    offset: readInteger(),
-    acknowledged: readInteger(),
+    source: COUNT.read(reader),
+    destination: COUNT.read(reader),
+    offset: COUNT.read(reader),
+    acknowledged: COUNT.read(reader),
     payload: bytes.subarray(FRAME_HEADER_BYTES),
   };
   reader.skip(frame.payload.length);

@@ -49,7 +49,6 @@ export class ItemDistributor extends Supervisor implements Distributor {
     this.#list = toItems(items);
     this.#leaseOptions = { ttlMs, maxAppLagMs };
     this.#settings = {
-      name,
       owner: value as string,
       rebalanceDelayMs,
       restartDelayMs,

@@ -13,7 +13,6 @@ import type { Scope } from "../../../client/scope/scope.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
 export interface ReplicaSettings {
-  readonly name: string;
   readonly owner: string;
   readonly rebalanceDelayMs: number;
   readonly restartDelayMs: number;

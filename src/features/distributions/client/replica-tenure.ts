@@ -52,7 +52,7 @@ export class ReplicaTenure implements ItemHost {
     this.scope = supervisor.scope;
     this.lease = lease;
     this.settings = settings;
-    this.#keys = new DistributionKeys(settings.name);
+    this.#keys = new DistributionKeys(supervisor.name);
     this.#wakeup = new Wakeup(this.scope.host.clock);
     this.#window = new RebalanceWindow(settings.rebalanceDelayMs);
     this.#startedAt = this.scope.host.clock.now();
@@ -101,7 +101,7 @@ export class ReplicaTenure implements ItemHost {
   }
 
   #markLost(reason: string): void {
-    const { name } = this.settings;
+    const { name } = this.supervisor;
     this.lost.cancel(
       () => new EngineError("LOST", `this replica lost its items of ${name}: ${reason}`, { resource: "lease", name }),
     );
