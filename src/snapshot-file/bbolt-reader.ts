@@ -2,7 +2,7 @@
  * Reads an untrusted bbolt database by walking its trees. Each page is visited at most once and
  * entries may not overlap, so the work is linear in the size of the file.
  */
-import { formatVersionError, corruptDataError } from "../storage/storage-errors.ts";
+import { formatVersionError, corruptFileError } from "../storage/storage-errors.ts";
 import { EngineError } from "../errors.ts";
 import { compareBytes, mapKey } from "../core/bytes.ts";
 import {
@@ -222,11 +222,5 @@ function* ordered(leaves: Iterable<BboltLeaf>): Generator<BboltLeaf, void> {
 }
 
 export function corruptSnapshotError(offset: number, expected: string, found: string): EngineError<"CORRUPT"> {
-  return corruptDataError(
-    `snapshot is corrupt at byte ${offset}: expected ${expected}, found ${found}`,
-    "snapshot",
-    expected,
-    found,
-    offset,
-  );
+  return corruptFileError("snapshot", offset, expected, found);
 }

@@ -35,7 +35,7 @@ class MemoryStorage implements Storage {
 
   /** Recomputed on each call, because the node reads it only after advancing the base. */
   get oldLogBytes(): number {
-    return this.#entries.reduce((bytes, { record }) => bytes + record.byteLength, 0) - this.logBytes;
+    return this.#bytesFrom(this.#log.firstIndex) - this.logBytes;
   }
 
   async append(write: LogWrite): Promise<void> {
@@ -44,8 +44,7 @@ class MemoryStorage implements Storage {
     if (error !== undefined) throw error;
     const first = write.entries[0];
     if (first === undefined) return;
-    for (let i = first.index - this.#log.firstIndex; i < this.#entries.length; i++)
-      this.logBytes -= this.#entries[i]!.record.byteLength;
+    this.logBytes -= this.#bytesFrom(first.index);
     this.#entries.length = first.index - this.#log.firstIndex;
     this.#log.recordWrite(write);
     for (const entry of write.entries) {
@@ -112,6 +111,12 @@ class MemoryStorage implements Storage {
     if (this.#closed) throw new EngineError("CLOSED", "storage is closed", {});
   }
 
+  #bytesFrom(index: number): number {
+    let bytes = 0;
+    for (let i = index - this.#log.firstIndex; i < this.#entries.length; i++) bytes += this.#entries[i]!.record.byteLength;
+    return bytes;
+  }
+
   #resetLog(base: SnapshotMeta): void {
     this.#log.reset(base);
     this.#entries = [];
@@ -121,15 +126,9 @@ class MemoryStorage implements Storage {
   #activate(store: MemoryStore, resetLog: boolean): void {
     this.#checkOpen();
     const { meta } = store.header!;
-    const { lastIncludedIndex } = meta;
     if (resetLog) this.#resetLog(meta);
-    else {
-      this.#log.setBase(meta);
-      this.logBytes = 0;
-      for (let i = lastIncludedIndex + 1 - this.#log.firstIndex; i < this.#entries.length; i++) {
-        this.logBytes += this.#entries[i]!.record.byteLength;
-      }
-    }
+    else this.#log.setBase(meta);
+    this.logBytes = this.#bytesFrom(meta.lastIncludedIndex + 1);
     this.store = store;
   }
 }

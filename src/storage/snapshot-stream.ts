@@ -100,7 +100,6 @@ export async function* readPages(store: Pick<StateStore, "file" | "header" | "re
         bytes += end - keyOffset - keyBytes;
         pageViews.push(records.subarray(keyOffset + keyBytes, end));
       },
-      delete: () => {},
     });
     yield* pageViews;
   }

@@ -118,14 +118,10 @@ function createLockServer(state: () => "holder" | "candidate"): Server {
 
 function listen(server: Server, path: string): Promise<void> {
   return new Promise((resolve, reject) => {
-    server.once("error", reject);
+    // Later errors are ignored, because others can still connect and see that the lock is held.
+    server.on("error", reject);
     // Without `exclusive`, a worker of node:cluster would have its primary listen instead.
-    server.listen({ path, exclusive: true }, () => {
-      server.off("error", reject);
-      // Later errors are ignored, because others can still connect and see that the lock is held.
-      server.on("error", () => {});
-      resolve();
-    });
+    server.listen({ path, exclusive: true }, resolve);
   });
 }
 

@@ -62,23 +62,12 @@ export interface DiscardedTail {
 }
 
 export function corruptFileError(path: string, offset: number, expected: string, found: string): EngineError<"CORRUPT"> {
-  return corruptDataError(
-    `${path} is corrupt at byte ${offset}: expected ${expected}, found ${found}`,
-    path,
-    expected,
-    found,
-    offset,
-  );
+  const message = `${path} is corrupt at byte ${offset}: expected ${expected}, found ${found}`;
+  return new EngineError("CORRUPT", message, { path, offset, expected, found });
 }
 
-export function corruptDataError(
-  message: string,
-  path: string,
-  expected: string,
-  found: string,
-  offset = 0,
-): EngineError<"CORRUPT"> {
-  return new EngineError("CORRUPT", message, { path, offset, expected, found });
+export function corruptDataError(message: string, path: string, expected: string, found: string): EngineError<"CORRUPT"> {
+  return new EngineError("CORRUPT", message, { path, offset: 0, expected, found });
 }
 
 /**

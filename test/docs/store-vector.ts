@@ -5,6 +5,7 @@
 import { readFileSync } from "node:fs";
 import { createNodeFileSystem } from "../../src/host/node-file-system.ts";
 import { numberKey } from "../../src/storage/records/record-index.ts";
+import { storeSegmentPath } from "../../src/storage/records/segment-store-file.ts";
 import { SegmentStore } from "../../src/storage/records/segment-store.ts";
 import { PartWriter } from "../../src/storage/records/store-format.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
@@ -22,7 +23,6 @@ export function storeSegment(): Uint8Array {
   store.write(writer.take(), false);
   writer.put(text("header"), text("{}"));
   store.write(writer.take(), true);
-  const { path } = store.end;
   store.closeUnclean();
-  return readFileSync(path);
+  return readFileSync(storeSegmentPath(directory, 1));
 }

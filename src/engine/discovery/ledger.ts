@@ -2,7 +2,7 @@
  * The record of a deployment's clusters in a bucket (docs/decisions/090-record-generations-in-a-ledger.md, and
  * docs/formats.md). Every object is created once and never changes. Addresses are only hints.
  */
-import { formatVersionError } from "../../storage/storage-errors.ts";
+import { formatVersionError, corruptDataError } from "../../storage/storage-errors.ts";
 import { checkListingSize, type Bucket } from "../../backup/buckets/bucket.ts";
 import { parsedFields } from "../../core/ascii-json.ts";
 import { crc32 } from "../../core/checksum.ts";
@@ -286,8 +286,7 @@ export class Ledger {
 
   #corruptError(name: string): EngineError {
     const path = `${this.url}/${name}`;
-    const details = { path, offset: 0, expected: "a ledger entry", found: "none" };
-    return new EngineError("CORRUPT", `${path} is missing or damaged`, details);
+    return corruptDataError(`${path} is missing or damaged`, path, "a ledger entry", "none");
   }
 }
 

@@ -21,10 +21,7 @@ export class GroupReader {
   readonly #header = new Uint8Array(GROUP_HEADER_BYTES);
   readonly #storedBuffer = new GroupBuffer();
   readonly #decodedBuffer = new GroupBuffer();
-  #cachedGroup: Uint8Array | undefined;
-  #nonce = 0;
-  #segment = 0;
-  #offset = 0;
+  #cached: { readonly segment: Segment; readonly offset: number; readonly group: Uint8Array } | undefined;
 
   constructor(fileSystem: FileSystem) {
     this.#fileSystem = fileSystem;
@@ -36,9 +33,8 @@ export class GroupReader {
    */
   read(segment: Segment, offset: number): Uint8Array {
     // The cached group is still valid, because no offset in a segment is written twice.
-    const isCached = this.#segment === segment.number && this.#nonce === segment.nonce && this.#offset === offset;
-    if (isCached && this.#cachedGroup !== undefined) return this.#cachedGroup;
-    this.#cachedGroup = undefined;
+    if (this.#cached?.segment === segment && this.#cached.offset === offset) return this.#cached.group;
+    this.#cached = undefined;
     const file = segment.file ?? this.#fileSystem.open(segment.path, "read");
     try {
       file.read(this.#header, offset);
@@ -50,10 +46,7 @@ export class GroupReader {
       file.read(stored, offset);
       const group = decodeGroup(header, stored, this.#decodedBuffer);
       if (!verifyGroup({ segment: segment.number, nonce: segment.nonce, offset }, group)) throw corruptError();
-      this.#cachedGroup = group;
-      this.#segment = segment.number;
-      this.#nonce = segment.nonce;
-      this.#offset = offset;
+      this.#cached = { segment, offset, group };
       return group;
     } finally {
       if (segment.file === undefined) file.close();

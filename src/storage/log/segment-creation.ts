@@ -7,17 +7,24 @@ import type { FileHandle, FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { GroupBuffer, LOG_FORMAT_VERSION, RECORD_HEAD, encodeGroup, createJsonGroup, roundUpToSector } from "./log-format.ts";
 import type { SegmentHead } from "./log-state.ts";
-import { segmentPath, type Segment } from "./segment.ts";
-import { isNoSpace } from "../storage-errors.ts";
+import { segmentPath, type Segment, type SegmentFile } from "./segment.ts";
+import { isNoSpace, type DiscardedTail } from "../storage-errors.ts";
 import { VERSION } from "../../version.ts";
 
-export interface SegmentLogOptions {
+export interface SegmentOptions {
   readonly fileSystem: FileSystem;
   readonly directory: string;
+  /** Largest size at which the next write starts a new segment. */
   readonly segmentBytes: number;
-  /** Returns the size of the live records in the member's store. Default 0. */
-  stateBytes?(): number;
   readonly random: Random;
+  /** Reports how much recovery has read. */
+  onProgress?(bytes: number, maxBytes: number): void;
+  onDiscarded?(tail: DiscardedTail): void;
+}
+
+export interface SegmentLogOptions extends SegmentOptions {
+  /** Returns the size of the live records in the member's store. */
+  stateBytes(): number;
   /** Returns monotonic milliseconds, for measuring disk latency. */
   now(): number;
 }
@@ -49,10 +56,10 @@ export function createSegment(options: SegmentLogOptions, spec: NewSegment<Segme
 
 /** Creates a segment file whose head is a record of the given kind. */
 export function createSegmentFile<Head extends { readonly segment: number }>(
-  options: Pick<SegmentLogOptions, "fileSystem" | "directory" | "random">,
+  options: SegmentOptions,
   spec: NewSegment<Head>,
   { path, kind, version }: { readonly path: string; readonly kind: number; readonly version: number },
-): Pick<Segment, "number" | "path" | "nonce" | "headBytes" | "usedBytes" | "fileBytes"> & { file: FileHandle } {
+): SegmentFile {
   const { fileSystem, directory } = options;
   const number = spec.head.segment;
   const temporary = spec.from ?? `${directory}/${HEAD_TEMP_NAME}`;

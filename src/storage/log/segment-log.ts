@@ -214,7 +214,7 @@ export class SegmentLog {
 
   /** Size of the log's groups and the state together. */
   get #storedBytes(): number {
-    return this.usedBytes + (this.#options.stateBytes?.() ?? 0);
+    return this.usedBytes + this.#options.stateBytes();
   }
 
   /**
@@ -227,7 +227,7 @@ export class SegmentLog {
       SEGMENT_BYTES_LIGHT_LOAD,
       // The node checkpoints a larger state less often, and only one segment is recycled per checkpoint, so segments grow with
       // the state.
-      this.#options.stateBytes?.() ?? 0,
+      this.#options.stateBytes(),
       this.usedBytes / SEGMENTS_BEFORE_GROWTH,
       this.#maxGroupBytes * SEGMENT_GROUPS_MIN,
     );

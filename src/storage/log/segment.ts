@@ -22,26 +22,41 @@ import {
 } from "./log-format.ts";
 import { readSegmentHead, type SegmentHead } from "./log-state.ts";
 import { corruptFileError, formatVersionError, unlessNoSpace } from "../storage-errors.ts";
+import { wordAt } from "../../core/bytes.ts";
 
 /** Size of the chunks in which a segment is scanned, so that small groups do not each cost a system call. */
 const SEGMENT_READ_BUFFER_BYTES = 1024 * 1024;
 
-export interface Segment {
+/** What the segments of the log and of a record store have in common. */
+export interface SegmentFile {
   readonly number: number;
   readonly path: string;
   readonly nonce: number;
-  readonly head: SegmentHead;
   /** Offset of the first data group. */
   readonly headBytes: number;
-  /** Offset at which the last group ends and the next one will start. */
+  /** Offset at which the next group will start: the end of the log's last group, or of a store's last complete batch. */
   usedBytes: number;
+  /** The file size, including anything after that. */
   fileBytes: number;
+  /** Open for writing in the last segment, and for reading in a store's other segments. May be closed. */
+  file: FileHandle | undefined;
+}
+
+export interface Segment extends SegmentFile {
+  readonly head: SegmentHead;
   /**
    * False if this segment or a later one has an entry at or below `head.lastIndex`, in which case
    * the log cannot start with this segment.
    */
   mayBeFirst: boolean;
-  file: FileHandle | undefined;
+}
+
+/** A segment of which only the head has been read. */
+export interface SegmentStart<Head> {
+  readonly head: Head;
+  /** The number of the group that holds the head. */
+  readonly groupNumber: number;
+  readonly segment: SegmentFile;
 }
 
 /**
@@ -159,7 +174,7 @@ export class SegmentReader {
     return corruptFileError(this.path, offset, expected, describeBytes(this.view(offset, GROUP_HEADER_BYTES)));
   }
 
-  readLogHead(): { readonly head: SegmentHead; readonly number: number; readonly bytes: number } {
+  readLogHead(): SegmentStart<SegmentHead> {
     return this.readHead(RECORD_HEAD, readSegmentHead);
   }
 
@@ -170,15 +185,15 @@ export class SegmentReader {
   readHead<Head extends { readonly segment: number }>(
     kind: number,
     read: (value: object | undefined) => Head | undefined,
-  ): { readonly head: Head; readonly number: number; readonly bytes: number } {
+  ): SegmentStart<Head> {
     const group = this.readGroup(0);
-    const view =
-      group === undefined ? undefined : new DataView(group.bytes.buffer, group.bytes.byteOffset, group.bytes.byteLength);
-    const isHead = group?.header.kind === "head" && view!.getUint32(GROUP_HEADER_BYTES + 4, true) === kind;
+    const isHead = group?.header.kind === "head" && wordAt(group.bytes, GROUP_HEADER_BYTES + 4) === kind;
     const head = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
     if (group === undefined || head?.segment !== this.number) throw this.corruptError(0, `head of segment ${this.number}`);
     this.nonce = group.header.nonce;
-    return { head, number: group.header.number, bytes: group.end };
+    const { number, path, nonce, fileBytes } = this;
+    const segment = { number, path, nonce, headBytes: group.end, usedBytes: group.end, fileBytes, file: undefined };
+    return { head, groupNumber: group.header.number, segment };
   }
 
   /**

@@ -51,7 +51,7 @@ import {
   type Segment,
 } from "./segment.ts";
 import { loadShutdownRecord, saveShutdownRecord } from "./shutdown-record.ts";
-import { corruptFileError, newerFeatureLevelError, unlessNoSpace, type DiscardedTail } from "../storage-errors.ts";
+import { corruptFileError, newerFeatureLevelError, unlessNoSpace } from "../storage-errors.ts";
 
 /** A last segment up to this size is copied whole, so that frequent restarts do not leave many small files. */
 const WAL_RECOVERY_COPY_BYTES_MAX = 1 << 20;
@@ -80,14 +80,7 @@ interface ChainSegment {
  * Reads the log, and opens it for writing. Throws CORRUPT with file and offset, INCOMPATIBLE for a
  * newer format, or a FileError.
  */
-export function recoverLog(
-  options: SegmentLogOptions,
-  request: {
-    readonly maxTailBytes: number;
-    onProgress?(done: number, total: number): void;
-    onDiscarded?(tail: DiscardedTail): void;
-  },
-): LogRecovery {
+export function recoverLog(options: SegmentLogOptions, maxTailBytes: number): LogRecovery {
   const { fileSystem, directory } = options;
   const numbers = fileSystem.list(directory).flatMap((name) => parseSegmentNumber(name) ?? []);
   if (numbers.length === 0) {
@@ -102,7 +95,7 @@ export function recoverLog(
   const state = new LogState(chain[0]!.segment.head);
   const index = new GroupIndex();
   const segments: Segment[] = [];
-  const entries = new EntryCollector(request.maxTailBytes);
+  const entries = new EntryCollector(maxTailBytes);
   const window = new ReadWindow();
   // An entry from a newer version may look corrupt, so check this before throwing CORRUPT.
   const checkLevel = (): void => {
@@ -150,14 +143,14 @@ export function recoverLog(
           lastGroup = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < firstAppendedIndex };
         groupNumber++;
         segment.usedBytes = group.end;
-        request.onProgress?.(scannedBytes + segment.usedBytes, totalBytes);
+        options.onProgress?.(scannedBytes + segment.usedBytes, totalBytes);
       }
       if (isLast) tornBytes = checkTail(options, reader, segment.usedBytes, groupNumber);
     } finally {
       reader.close();
     }
     scannedBytes += segment.fileBytes;
-    request.onProgress?.(scannedBytes, totalBytes);
+    options.onProgress?.(scannedBytes, totalBytes);
   }
   if (state.base.meta.lastIncludedIndex < state.firstIndex - 1)
     throw corruptFileError(segmentPath(directory, chain[0]!.segment.head.previous), 0, "a log segment", "no file");
@@ -169,7 +162,7 @@ export function recoverLog(
   if (superseded.length > 0) fileSystem.syncDirectory(directory);
   for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
   const old = last.segment;
-  if (tornBytes > 0) request.onDiscarded?.({ kind: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
+  if (tornBytes > 0) options.onDiscarded?.({ kind: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
   let spareBytes = reusableSpareBytes(options);
   const { copy, full, isSpareRemoved } = rewriteTail(options, last, lastGroup, tornBytes, window);
   if (isSpareRemoved) spareBytes = 0;
@@ -246,20 +239,8 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
   for (;;) {
     const reader = new SegmentReader(options.fileSystem, segmentPath(options.directory, number), number);
     try {
-      const { head, number: groupNumber, bytes: headBytes } = reader.readLogHead();
-      const { path, nonce, fileBytes } = reader;
-      const segment = {
-        number,
-        path,
-        nonce,
-        head,
-        headBytes,
-        usedBytes: headBytes,
-        fileBytes,
-        mayBeFirst: true,
-        file: undefined,
-      };
-      chain.unshift({ segment, groupNumber });
+      const { head, groupNumber, segment } = reader.readLogHead();
+      chain.unshift({ segment: { ...segment, head, mayBeFirst: true }, groupNumber });
     } finally {
       reader.close();
     }

@@ -75,7 +75,6 @@ class Chunk {
 
 /** The number keys with the same tag. */
 class NumberKeys {
-  count = 0;
   chunks: Chunk[] = [];
   /** The chunk to try first, because consecutive lookups are often for neighboring keys. */
   #lastChunkIndex = 0;
@@ -182,16 +181,21 @@ export class RecordIndex {
   readonly #numbers: (NumberKeys | undefined)[] = [];
   readonly #others = new Map<string, KeyedEntry>();
   #othersSorted: readonly KeyedEntry[] | undefined;
-  #count = 0;
+  #numberCount = 0;
   #epoch = 0;
   #frozenCount = 0;
 
   get count(): number {
-    return this.#count;
+    return this.#numberCount + this.#others.size;
   }
 
   get otherKeys(): number {
     return this.#others.size;
+  }
+
+  /** Whether a view from freeze() has not been released yet. */
+  get isFrozen(): boolean {
+    return this.#frozenCount > 0;
   }
 
   get(key: Uint8Array): IndexEntry | undefined {
@@ -211,7 +215,7 @@ export class RecordIndex {
     const { tag, high, low } = parsed;
     if (tag < 0) return this.#others.get(mapKey(bytes.subarray(from, from + length)))?.position ?? -1;
     const keys = this.#numbers[tag];
-    if (keys === undefined || keys.count === 0 || keys.isBeyond(high, low)) return -1;
+    if (keys === undefined || keys.isBeyond(high, low)) return -1;
     const chunk = keys.chunks[keys.chunkOf(high, low)]!;
     const slot = chunk.lowerBound(high, low);
     return slot < chunk.count && chunk.high[slot] === high && chunk.low[slot] === low ? chunk.position[slot]! : -1;
@@ -255,8 +259,7 @@ export class RecordIndex {
     chunk.low[slot] = low;
     chunk.position[slot] = position;
     chunk.bytes[slot] = bytes;
-    keys.count++;
-    this.#count++;
+    this.#numberCount++;
     return undefined;
   }
 
@@ -266,7 +269,7 @@ export class RecordIndex {
     const { tag, high, low } = parsed;
     if (tag < 0) return this.#deleteOther(bytes.subarray(from, from + length));
     const keys = this.#numbers[tag];
-    if (keys === undefined || keys.count === 0) return undefined;
+    if (keys === undefined || keys.chunks.length === 0) return undefined;
     const chunkIndex = keys.chunkOf(high, low);
     const candidate = keys.chunks[chunkIndex]!;
     const slot = candidate.lowerBound(high, low);
@@ -275,8 +278,7 @@ export class RecordIndex {
     const previous = { position: chunk.position[slot]!, bytes: chunk.bytes[slot]! };
     if (slot + 1 < chunk.count) chunk.shift(slot + 1, -1);
     else chunk.count--;
-    keys.count--;
-    this.#count--;
+    this.#numberCount--;
     if (chunk.count === 0) keys.chunks.splice(chunkIndex, 1);
     else if (chunk.count < RECORD_INDEX_CHUNK_ENTRIES / 4) this.#merge(keys, chunkIndex);
     return previous;
@@ -312,7 +314,6 @@ export class RecordIndex {
   #putOther(key: Uint8Array, position: number, bytes: number): IndexEntry | undefined {
     const name = mapKey(key);
     const previous = this.#others.get(name);
-    if (previous === undefined) this.#count++;
     this.#others.set(name, { key: previous?.key ?? key.slice(), position, bytes });
     this.#othersSorted = undefined;
     return previous;
@@ -321,10 +322,7 @@ export class RecordIndex {
   #deleteOther(key: Uint8Array): IndexEntry | undefined {
     const name = mapKey(key);
     const previous = this.#others.get(name);
-    if (previous === undefined) return undefined;
-    this.#others.delete(name);
-    this.#othersSorted = undefined;
-    this.#count--;
+    if (this.#others.delete(name)) this.#othersSorted = undefined;
     return previous;
   }
 }

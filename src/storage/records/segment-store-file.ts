@@ -2,22 +2,10 @@
  * A store's segment file: its name, head and creation. The file is first written and synced under a
  * temporary name, so a file with a segment's name always has a valid head, even after a power loss.
  */
-import type { FileHandle, FileSystem } from "../../host/file-system.ts";
-import type { Random } from "../../host/random.ts";
 import { STORE_FORMAT_VERSION } from "../log/log-format.ts";
-import { HEAD_TEMP_NAME, createSegmentFile, type NewSegment } from "../log/segment-creation.ts";
-import { SegmentReader, type ReadWindow } from "../log/segment.ts";
-import type { DiscardedTail } from "../storage-errors.ts";
+import { HEAD_TEMP_NAME, createSegmentFile, type NewSegment, type SegmentOptions } from "../log/segment-creation.ts";
+import { SegmentReader, type ReadWindow, type SegmentFile, type SegmentStart } from "../log/segment.ts";
 import { RECORD_STORE_HEAD } from "./store-format.ts";
-
-export interface SegmentStoreOptions {
-  readonly fileSystem: FileSystem;
-  readonly directory: string;
-  /** Largest size at which the next batch starts a new segment. */
-  readonly segmentBytes: number;
-  readonly random: Random;
-  onDiscarded?(tail: DiscardedTail): void;
-}
 
 export interface StoreHead {
   readonly store: 1;
@@ -29,22 +17,12 @@ export interface StoreHead {
   readonly previousBytes: number;
 }
 
-export interface StoreSegment {
-  readonly number: number;
-  readonly path: string;
-  readonly nonce: number;
+export interface StoreSegment extends SegmentFile {
   /** Identifies this segment in index positions. Reused after the segment is removed. */
   readonly slot: number;
-  readonly headBytes: number;
-  /** The end of the last complete batch. */
-  usedBytes: number;
-  /** The file size, including anything after the last complete batch. */
-  fileBytes: number;
   /** Total size of this segment's records that the index points to. */
   liveBytes: number;
   liveRecords: number;
-  /** Open for writing in the last segment, and for reading in the others. May be closed. */
-  file: FileHandle | undefined;
 }
 
 const SEGMENT_NAME = /^(\d{12})\.records$/;
@@ -57,7 +35,7 @@ export function storeSegmentPath(directory: string, number: number): string {
  * Returns the segment numbers in the directory, in ascending order. Removes a temporary file left
  * by a crash.
  */
-export function listStoreSegments(options: SegmentStoreOptions): number[] {
+export function listStoreSegments(options: SegmentOptions): number[] {
   const { fileSystem, directory } = options;
   const numbers: number[] = [];
   for (const name of fileSystem.list(directory)) {
@@ -70,7 +48,7 @@ export function listStoreSegments(options: SegmentStoreOptions): number[] {
 
 /** Creates a segment, open for writing. `slot` identifies it in index positions. */
 export function createStoreSegment(
-  options: SegmentStoreOptions,
+  options: SegmentOptions,
   { slot, ...spec }: Omit<NewSegment<StoreHead>, "from"> & { readonly slot: number },
 ): StoreSegment {
   const path = storeSegmentPath(options.directory, spec.head.segment);
@@ -79,28 +57,23 @@ export function createStoreSegment(
 }
 
 /** Opens a segment for reading, without verifying its head. */
-export function openStoreReader(options: SegmentStoreOptions, number: number, window?: ReadWindow): SegmentReader {
+export function openStoreReader(options: SegmentOptions, number: number, window?: ReadWindow): SegmentReader {
   const reader = new SegmentReader(options.fileSystem, storeSegmentPath(options.directory, number), number, window);
   reader.version = STORE_FORMAT_VERSION;
   return reader;
 }
 
-export interface OpenedStoreSegment {
+export interface OpenedStoreSegment extends SegmentStart<StoreHead> {
   readonly reader: SegmentReader;
-  readonly head: StoreHead;
-  readonly headBytes: number;
-  /** The number of the group that holds the head. */
-  readonly groupNumber: number;
 }
 
 /**
  * Opens a segment for reading and verifies its head. Throws CORRUPT, INCOMPATIBLE or a FileError.
  */
-export function openStoreSegment(options: SegmentStoreOptions, number: number, window?: ReadWindow): OpenedStoreSegment {
+export function openStoreSegment(options: SegmentOptions, number: number, window?: ReadWindow): OpenedStoreSegment {
   const reader = openStoreReader(options, number, window);
   try {
-    const { head, bytes, number: groupNumber } = reader.readHead(RECORD_STORE_HEAD, parseStoreHead);
-    return { reader, head, headBytes: bytes, groupNumber };
+    return { ...reader.readHead(RECORD_STORE_HEAD, parseStoreHead), reader };
   } catch (error) {
     reader.close();
     throw error;

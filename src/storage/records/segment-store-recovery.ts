@@ -33,10 +33,10 @@ import {
   openStoreSegment,
   storeSegmentPath,
   type OpenedStoreSegment,
-  type SegmentStoreOptions,
   type StoreSegment,
 } from "./segment-store-file.ts";
 import { withOpenFile } from "../../host/file-system.ts";
+import type { SegmentOptions } from "../log/segment-creation.ts";
 
 /** The valid part of the last segment. */
 interface Tail {
@@ -51,10 +51,7 @@ interface Tail {
  * Opens a store. Throws CORRUPT with the file and the offset, INCOMPATIBLE for a newer format, or a
  * FileError.
  */
-export function openSegmentStore(
-  options: SegmentStoreOptions,
-  onProgress?: (bytes: number, maxBytes: number) => void,
-): SegmentStore {
+export function openSegmentStore(options: SegmentOptions): SegmentStore {
   const { directory, fileSystem } = options;
   const numbers = fileSystem.exists(directory) ? listStoreSegments(options) : [];
   const first = numbers[0];
@@ -67,14 +64,14 @@ export function openSegmentStore(
         throw corruptFileError(storeSegmentPath(directory, first + i), 0, `segment ${first + i}`, "no file");
       opened.push(openStoreSegment(options, number, window));
     }
-    const activePath = prepareActiveSegment(options, opened, window);
+    prepareActiveSegment(options, opened, window);
     const totalBytes = opened.reduce((sum, { reader }) => sum + reader.fileBytes, 0);
     const scan = new SegmentScan();
     let scannedBytes = 0;
     for (const [i, segment] of opened.entries()) {
       // Cap the progress at the total. Group sizes are rounded up to a sector, but a file may end right after its last group.
       scan.read(segment, opened[i + 1]?.head.previousBytes, (bytes) =>
-        onProgress?.(Math.min(scannedBytes + bytes, totalBytes), totalBytes),
+        options.onProgress?.(Math.min(scannedBytes + bytes, totalBytes), totalBytes),
       );
       scannedBytes += segment.reader.fileBytes;
     }
@@ -82,19 +79,20 @@ export function openSegmentStore(
       const { path } = opened[0]!.reader;
       throw corruptFileError(path, 0, `${scan.records} records in total`, `${scan.index.count}`);
     }
-    scan.segments[scan.segments.length - 1]!.file = fileSystem.open(activePath, "write");
+    const active = scan.segments.at(-1)!;
+    active.file = fileSystem.open(active.path, "write");
     return new SegmentStore(options, scan);
   } finally {
     for (const { reader } of opened) reader.close();
   }
 }
 
-/** Makes the last of `opened` a durable segment in which the store can continue, and returns its path. */
-function prepareActiveSegment(options: SegmentStoreOptions, opened: OpenedStoreSegment[], window: ReadWindow): string {
+/** Makes the last of `opened` a durable segment in which the store can continue. */
+function prepareActiveSegment(options: SegmentOptions, opened: OpenedStoreSegment[], window: ReadWindow): void {
   const last = opened[opened.length - 1]!;
-  const { reader, headBytes } = last;
+  const { reader, segment } = last;
   // The last segment has only a head, which was synced before the rename, so it can be used as is.
-  if (reader.fileBytes <= headBytes) return reader.path;
+  if (reader.fileBytes <= segment.headBytes) return;
   const tail = readTail(last);
   try {
     createContinuationSegment(options, reader, tail);
@@ -107,11 +105,10 @@ function prepareActiveSegment(options: SegmentStoreOptions, opened: OpenedStoreS
   }
   const bytes = reader.fileBytes - tail.usedBytes;
   if (bytes > 0) options.onDiscarded?.({ kind: "store", path: reader.path, offset: tail.usedBytes, bytes });
-  return opened[opened.length - 1]!.reader.path;
 }
 
 /** Makes the complete batches durable and drops the rest, without allocating space. */
-function rewriteInPlace({ fileSystem }: SegmentStoreOptions, { path, fileBytes }: SegmentReader, tail: Tail): void {
+function rewriteInPlace({ fileSystem }: SegmentOptions, { path, fileBytes }: SegmentReader, tail: Tail): void {
   withOpenFile(fileSystem, path, "write", (file) => {
     if (fileBytes > tail.usedBytes) file.truncate(tail.usedBytes);
     rewriteRange(file, tail.durableBytes, tail.usedBytes);
@@ -120,7 +117,7 @@ function rewriteInPlace({ fileSystem }: SegmentStoreOptions, { path, fileBytes }
 }
 
 /** Creates the next segment, with a copy of the groups that may not be durable. */
-function createContinuationSegment(options: SegmentStoreOptions, reader: SegmentReader, tail: Tail): void {
+function createContinuationSegment(options: SegmentOptions, reader: SegmentReader, tail: Tail): void {
   const number = reader.number + 1;
   const segment = createStoreSegment(options, {
     slot: 0,
@@ -145,7 +142,7 @@ function createContinuationSegment(options: SegmentStoreOptions, reader: Segment
   segment.file?.close();
 }
 
-function readTail({ reader, headBytes, groupNumber }: OpenedStoreSegment): Tail {
+function readTail({ reader, segment: { headBytes }, groupNumber }: OpenedStoreSegment): Tail {
   /** End offsets of batches, starting with the last complete one that is known to be synced. */
   const batchEnds: number[] = [headBytes];
   let number = groupNumber;
@@ -190,26 +187,15 @@ class SegmentScan {
 
   /** `recordedBytes` is the valid length according to the next segment, if there is one. */
   read(source: OpenedStoreSegment, recordedBytes: number | undefined, onProgress: (bytes: number) => void): void {
-    const { reader, headBytes } = source;
+    const { reader } = source;
     if (source.groupNumber <= this.groupNumber) {
       const expected = `group ${this.groupNumber + 1} or later`;
       throw corruptFileError(reader.path, 0, expected, `group ${source.groupNumber}`);
     }
     this.groupNumber = source.groupNumber;
-    const { number, path, nonce, fileBytes } = reader;
+    const { path, headBytes, fileBytes } = source.segment;
     const slot = this.segments.length;
-    const segment: StoreSegment = {
-      number,
-      path,
-      nonce,
-      slot,
-      headBytes,
-      usedBytes: headBytes,
-      fileBytes,
-      liveBytes: 0,
-      liveRecords: 0,
-      file: undefined,
-    };
+    const segment: StoreSegment = { ...source.segment, slot, liveBytes: 0, liveRecords: 0 };
     this.segments.push(segment);
     // The last segment is valid in full: it was just written or truncated, or has only a head.
     const validBytes = recordedBytes ?? fileBytes;

@@ -13,13 +13,17 @@ import { SegmentStore } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, packBatch } from "./store-format.ts";
 import type { RecordBatch } from "./record-store.ts";
-import type { SegmentStoreOptions } from "./segment-store-file.ts";
 import { countFileOperations, countUnsyncedSectors, truncateSimFile, flipSimBit } from "../../testing/test/sim-files.ts";
+import type { SegmentOptions } from "../log/segment-creation.ts";
 
 const DIRECTORY = "/data/store";
 
-function storeOptions(fileSystem: SimFileSystem, segmentBytes = 4096): SegmentStoreOptions {
+function storeOptions(fileSystem: SimFileSystem, segmentBytes = 4096): SegmentOptions {
   return { fileSystem, directory: DIRECTORY, segmentBytes, random: seededRandom(11) };
+}
+
+function lastSegment(fileSystem: SimFileSystem): string {
+  return `${DIRECTORY}/${fileSystem.list(DIRECTORY).findLast((name) => name.endsWith(".records"))!}`;
 }
 
 function contents(store: SegmentStore): string {
@@ -270,7 +274,7 @@ describe("store files", () => {
         model.synced = batch;
       }
     }
-    return { fileSystem, path: store.end.path, model };
+    return { fileSystem, path: lastSegment(fileSystem), model };
   }
 
   test("a file truncated at any byte of its last batches leaves whole batches", () => {
@@ -344,7 +348,7 @@ describe("store files", () => {
       const store = openSegmentStore(storeOptions(fileSystem, 65_536));
       // Opening copied the last batch to a new file, because it could not know that the batch was
       // synced.
-      const { path } = store.end;
+      const path = lastSegment(fileSystem);
       if (damage === "cut") truncateSimFile(fileSystem, path, 512 * 4);
       else flipSimBit(fileSystem, path, 512 * 4 + 120, 3);
       assert.throws(

@@ -21,7 +21,7 @@ test("overwritten segments are reclaimed, so the files stay proportional to the 
   };
   // Never overwritten, so it has to be moved out of each segment that is removed.
   put(100, 255);
-  const firstSegment = store.end.path;
+  const firstSegment = storeSegmentPath(options.directory, 1);
   for (let round = 0; round < 150; round++) {
     put(round % 5, round);
     assert.ok(store.bytes.used < 4e6, `${store.bytes.used} bytes for 600 KB of records`);

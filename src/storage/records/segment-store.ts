@@ -31,7 +31,8 @@ import {
   writePart,
   isValidPut,
 } from "./store-format.ts";
-import { createStoreSegment, openStoreReader, type SegmentStoreOptions, type StoreSegment } from "./segment-store-file.ts";
+import { createStoreSegment, openStoreReader, type StoreSegment } from "./segment-store-file.ts";
+import type { SegmentOptions } from "../log/segment-creation.ts";
 
 /**
  * Maximum number of keys per store that are not number keys. They are kept in a map, which costs
@@ -63,7 +64,7 @@ const STORE_REWRITE_BUFFER_RETAINED_BYTES = 2 * 1024 * 1024;
 const STORE_READ_AHEAD_GAP_BYTES = 64 * 1024;
 
 export class SegmentStore {
-  readonly #options: SegmentStoreOptions;
+  readonly #options: SegmentOptions;
   readonly #index: RecordIndex;
   readonly #segments: StoreSegment[];
   readonly #slots: (StoreSegment | undefined)[] = [];
@@ -84,7 +85,6 @@ export class SegmentStore {
   #moveBuffer: Uint8Array = EMPTY_BYTES;
   /** How many bytes rewriting may still read while other work waits. */
   #rewriteCredit = 0;
-  #openCursors = 0;
   /** Whether a record has died or a segment was added since #needsRewrite() was last false. */
   #mayNeedRewrite = true;
   /** Whether the disk is full, in which case dead records are reclaimed even if there are few. */
@@ -94,7 +94,7 @@ export class SegmentStore {
 
   /** `initial` comes from recovery or create(). The last segment is synced and open for writing. */
   constructor(
-    options: SegmentStoreOptions,
+    options: SegmentOptions,
     initial: { readonly index: RecordIndex; readonly segments: StoreSegment[]; readonly groupNumber: number },
   ) {
     this.#options = options;
@@ -106,7 +106,7 @@ export class SegmentStore {
   }
 
   /** Creates the directory and an empty store in it. */
-  static create(options: SegmentStoreOptions): SegmentStore {
+  static create(options: SegmentOptions): SegmentStore {
     options.fileSystem.makeDirectory(options.directory);
     const segment = createStoreSegment(options, { slot: 0, groupNumber: 1, head: { store: 1, segment: 1, previousBytes: 0 } });
     return new SegmentStore(options, { index: new RecordIndex(), segments: [segment], groupNumber: 1 });
@@ -124,11 +124,6 @@ export class SegmentStore {
 
   get records(): number {
     return this.#index.count;
-  }
-
-  /** The end of the last complete batch. */
-  get end(): { readonly path: string; readonly offset: number } {
-    return { path: this.#activeSegment.path, offset: this.#activeSegment.usedBytes };
   }
 
   /** Total file size, and how much of it rewriting would free. */
@@ -210,11 +205,7 @@ export class SegmentStore {
 
   /** Opens a cursor over a range, unaffected by later writes. The cursor must be closed. */
   openCursor(range: RecordRange): StoreCursor {
-    this.#openCursors++;
-    return new StoreCursor(this.#index.freeze(range), {
-      read: (position, bytes) => this.#read(position, bytes),
-      onClose: () => this.#openCursors--,
-    });
+    return new StoreCursor(this.#index.freeze(range), (position, bytes) => this.#read(position, bytes));
   }
 
   /**
@@ -222,7 +213,7 @@ export class SegmentStore {
    * much as is needed to keep up with writes. Returns whether more may remain.
    */
   runBackgroundSlice(onlyUrgent: boolean): boolean {
-    if (this.#batchEndOffset > 0 || this.#openCursors > 0 || (onlyUrgent && this.#rewriteCredit <= 0)) return false;
+    if (this.#batchEndOffset > 0 || this.#index.isFrozen || (onlyUrgent && this.#rewriteCredit <= 0)) return false;
     if (this.#rewriting === undefined && !(this.#mayNeedRewrite && this.#needsRewrite())) {
       this.#mayNeedRewrite = false;
       this.#isDiskFull = false;
@@ -355,7 +346,6 @@ export class SegmentStore {
           this.#moveBuffer.set(group.bytes.subarray(start, end), moveOffset);
           moveOffset += end - start;
         },
-        delete: () => {},
       });
       readBytes += group.bytes.byteLength;
       rewriting.offset = offset + roundUpToSector(group.bytes.byteLength);
@@ -393,7 +383,6 @@ export class SegmentStore {
         countLive(this.#slots, { position: position + from, bytes: end - from }, 1);
         this.#mayNeedRewrite = true;
       },
-      delete: () => {},
     });
     this.#syncIfDue(current.usedBytes);
   }
@@ -473,12 +462,12 @@ export class SegmentStore {
 /** A cursor that reads a range of records page by page. */
 export class StoreCursor {
   readonly #frozen: FrozenIndex;
-  readonly #source: { read(position: number, bytes: number): Uint8Array; onClose(): void };
+  readonly #readRecord: (position: number, bytes: number) => Uint8Array;
   #closed = false;
 
-  constructor(frozen: FrozenIndex, source: { read(position: number, bytes: number): Uint8Array; onClose(): void }) {
+  constructor(frozen: FrozenIndex, readRecord: (position: number, bytes: number) => Uint8Array) {
     this.#frozen = frozen;
-    this.#source = source;
+    this.#readRecord = readRecord;
   }
 
   /**
@@ -498,7 +487,7 @@ export class StoreCursor {
         this.close();
         break;
       }
-      const record = this.#source.read(next.position, next.bytes);
+      const record = this.#readRecord(next.position, next.bytes);
       if (used + record.byteLength > page.byteLength) page = grown(page, used + record.byteLength + STORE_PAGE_HEADROOM_BYTES);
       page.set(record, used);
       used += record.byteLength;
@@ -510,6 +499,5 @@ export class StoreCursor {
     if (this.#closed) return;
     this.#closed = true;
     this.#frozen.release();
-    this.#source.onClose();
   }
 }

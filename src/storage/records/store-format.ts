@@ -77,7 +77,7 @@ export interface PartReader {
    * `end`.
    */
   put(keyOffset: number, keyBytes: number, offset: number, end: number): void;
-  delete(keyOffset: number, keyBytes: number): void;
+  delete?(keyOffset: number, keyBytes: number): void;
 }
 
 /** Reads the records of a part. Returns undefined on success, or a description of the problem. */
@@ -95,7 +95,7 @@ export function readRecords(bytes: Uint8Array, reader: PartReader): string | und
     if (keyBytes === 0 || keyOffset + keyBytes > end || (kind === RECORD_DELETE && keyOffset + keyBytes !== end))
       return "a record with an invalid key";
     if (kind === RECORD_PUT) reader.put(keyOffset, keyBytes, offset, end);
-    else reader.delete(keyOffset, keyBytes);
+    else reader.delete?.(keyOffset, keyBytes);
     offset = end;
   }
   return undefined;

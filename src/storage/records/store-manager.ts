@@ -6,16 +6,17 @@
  * wait but the log continues.
  */
 import { EngineError, invalidArgument, incompatibleError } from "../../errors.ts";
-import { FileError, type FileSystem } from "../../host/file-system.ts";
-import { randomId, type Random } from "../../host/random.ts";
+import { FileError } from "../../host/file-system.ts";
+import { randomId } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
 import { STORE_NAME } from "../log/log-state.ts";
-import { isNoSpace, type DiscardedTail } from "../storage-errors.ts";
+import { isNoSpace } from "../storage-errors.ts";
 import type { ModuleRef, OpenRecordStore, RecordStore, RecordRange } from "./record-store.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN } from "../limits.ts";
 import { SegmentStore } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, PartWriter } from "./store-format.ts";
+import type { SegmentOptions } from "../log/segment-creation.ts";
 
 /** Key of the record that describes the store's state. See StoreHeader in storage.ts. */
 export const STORE_HEADER_KEY: Uint8Array = new TextEncoder().encode("header");
@@ -57,7 +58,7 @@ export type StoreRequestBody =
 
 export type StoreValue = Uint8Array | string | number | undefined;
 
-type StoreOpener = (path: string) => Promise<RecordStore>;
+export type StoreOpener = (path: string) => Promise<RecordStore>;
 
 /** A custom store's results are promises. */
 export type Eventually<T> = T | Promise<T>;
@@ -73,15 +74,9 @@ interface OpenStore {
   isOutOfSpace: boolean;
 }
 
-export interface StoreManagerOptions {
-  readonly fileSystem: FileSystem;
-  readonly directory: string;
-  readonly random: Random;
-  readonly segmentBytes: number | undefined;
+export interface StoreManagerOptions extends SegmentOptions {
   /** Opens a custom store. Undefined if the default store is used. */
   readonly openStore: StoreOpener | undefined;
-  onProgress(bytes: number, maxBytes: number): void;
-  onDiscarded(tail: DiscardedTail): void;
 }
 
 export class StoreManager {
@@ -195,15 +190,12 @@ export class StoreManager {
   }
 
   #openAt(name: string, isNew: boolean): Eventually<OpenStore["store"]> {
-    const { fileSystem, directory, random, openStore, onProgress, onDiscarded } = this.#options;
+    const { directory, openStore } = this.#options;
     const path = `${directory}/${name}`;
     if (!name.startsWith("module-")) {
-      const segmentBytes = Math.max(
-        STORE_SEGMENT_BYTES_MIN,
-        Math.min(this.#options.segmentBytes ?? Infinity, STORE_SEGMENT_BYTES),
-      );
-      const options = { fileSystem, directory: path, random, onDiscarded, segmentBytes };
-      return isNew ? SegmentStore.create(options) : openSegmentStore(options, onProgress);
+      const segmentBytes = Math.max(STORE_SEGMENT_BYTES_MIN, Math.min(this.#options.segmentBytes, STORE_SEGMENT_BYTES));
+      const options = { ...this.#options, directory: path, segmentBytes };
+      return isNew ? SegmentStore.create(options) : openSegmentStore(options);
     }
     if (openStore !== undefined)
       return wrapStoreErrors(path, "open", () => openStore(path)).then((store) => new CustomStore(path, store));

@@ -114,8 +114,8 @@ export interface DiskPort {
    */
   onReply(callback: (reply: DiskReply) => void): void;
   /**
-   * Stops the server's thread, if any, and unlocks the directory. Settles even if the server hangs
-   * or has failed.
+   * Called once. Stops the server's thread, if any, and unlocks the directory. Settles even if the
+   * server hangs or has failed.
    */
   close(): Promise<void>;
 }

@@ -30,8 +30,7 @@ import { recoverLog } from "../log/wal-recovery.ts";
 import { saveShutdownRecord } from "../log/shutdown-record.ts";
 import { archiveCorruptMember } from "../member-replacement.ts";
 import { diskError, isNoSpace, ignoreFileError, unlessNoSpace, type DiscardedTail } from "../storage-errors.ts";
-import { StoreManager, orElse, andThen, type Eventually } from "../records/store-manager.ts";
-import type { RecordStore } from "../records/record-store.ts";
+import { StoreManager, orElse, andThen, type Eventually, type StoreOpener } from "../records/store-manager.ts";
 import { retryWhileBusy, withPatience } from "../../host/node-busy-files.ts";
 
 /** Default for the largest size of a log segment, the unit in which the log is preallocated, recycled and removed. */
@@ -47,7 +46,7 @@ export interface DiskServerOptions {
   /** Returns monotonic milliseconds, for measuring sync latency. If absent, all durations are 0. */
   now?(): number;
   /** Opens a custom record store in a directory. Default: the built-in store. */
-  readonly openStore?: ((path: string) => Promise<RecordStore>) | undefined;
+  readonly openStore?: StoreOpener | undefined;
   /** Called while the directory is being opened, at most once per slice of the log. */
   onProgress?(progress: DiskProgress): void;
 }
@@ -93,16 +92,10 @@ export class DiskServer {
       random: options.random,
       now: options.now ?? ((): number => 0),
       stateBytes: () => this.#stores.liveBytes,
-    };
-    this.#stores = new StoreManager({
-      fileSystem,
-      directory,
-      random: options.random,
-      segmentBytes: options.segmentBytes,
-      openStore: options.openStore,
       onProgress: (bytes, maxBytes) => this.#reportProgress(bytes, maxBytes),
       onDiscarded: (tail) => this.#discarded.push(tail),
-    });
+    };
+    this.#stores = new StoreManager({ ...this.#logOptions, openStore: options.openStore });
   }
 
   /**
@@ -282,11 +275,7 @@ export class DiskServer {
     this.#fileSystem.makeDirectory(this.#directory);
     const identity = loadIdentity(this.#fileSystem, this.#directory);
     this.#identityBytes = identityFileBytes(identity);
-    const { log, spareBytes, tailFrom, configurationEntries } = recoverLog(this.#logOptions, {
-      maxTailBytes,
-      onProgress: (bytes, maxBytes) => this.#reportProgress(bytes, maxBytes),
-      onDiscarded: (tail) => this.#discarded.push(tail),
-    });
+    const { log, spareBytes, tailFrom, configurationEntries } = recoverLog(this.#logOptions, maxTailBytes);
     this.#log = log;
     this.#spareBytes = spareBytes;
     const activeStore = log?.state.base.store ?? null;

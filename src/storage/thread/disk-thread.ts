@@ -2,7 +2,7 @@
  * Starts a member's disk server in a dedicated thread or, for tests and bundles, in the caller's
  * thread. The directory is locked first and unlocked last.
  */
-import { MessageChannel, Worker, type MessagePort } from "node:worker_threads";
+import { MessageChannel, Worker } from "node:worker_threads";
 import { threadEnvironment } from "../../host/node-compile-cache.ts";
 import { StandbyThread } from "../../host/node-standby-thread.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
@@ -46,20 +46,14 @@ export async function openDiskThread(
   const workerData = { version: VERSION, directory, unsafeNoFsync, waitForDirMs, segmentBytes, memory, requests, store };
   const worker = standby?.activate(workerData, [requests]) ?? spawnDiskThread(file, workerData);
   worker.once("exit", () => requestPort.close());
+  const sender = new RequestSender(memory, (message) => requestPort.postMessage(message, getTransferList(message)));
   return new Promise((resolve, reject) => {
-    const onEarlyError = (error: Error): void => reject(threadExitedError(directory, error));
-    const onEarlyExit = (): void => reject(threadExitedError(directory, undefined));
-    worker.once("error", onEarlyError);
-    worker.once("exit", onEarlyExit);
+    // Once the thread is ready, these have no effect, and the port reports its end.
+    worker.on("error", (error: Error) => reject(threadExitedError(directory, error)));
+    worker.once("exit", () => reject(threadExitedError(directory, undefined)));
     worker.once("message", (startup: DiskWorkerStartup) => {
-      worker.off("error", onEarlyError);
-      worker.off("exit", onEarlyExit);
-      if (startup.kind === "ready") {
-        resolve(new ThreadPort(worker, { directory, memory, requestPort }, startup.hasFallbackLock));
-        return;
-      }
-      worker.on("error", () => {});
-      reject(fromWire(startup.error));
+      if (startup.kind === "failed") reject(fromWire(startup.error));
+      else resolve(new ThreadPort(worker, directory, sender, startup.hasFallbackLock));
     });
   });
 }
@@ -86,19 +80,13 @@ class ThreadPort implements DiskPort {
   readonly #sender: RequestSender;
   readonly #exited: Promise<void>;
   #callback: ((reply: DiskReply) => void) | undefined;
-  #closing: Promise<void> | undefined;
+  #isClosing = false;
   #hasExited = false;
 
-  constructor(
-    worker: Worker,
-    options: { readonly directory: string; readonly memory: SharedArrayBuffer; readonly requestPort: MessagePort },
-    hasFallbackLock: boolean,
-  ) {
+  constructor(worker: Worker, directory: string, sender: RequestSender, hasFallbackLock: boolean) {
     this.hasFallbackLock = hasFallbackLock;
     this.#worker = worker;
-    this.#sender = new RequestSender(options.memory, (message) =>
-      options.requestPort.postMessage(message, getTransferList(message)),
-    );
+    this.#sender = sender;
     let cause: Error | undefined;
     worker.on("error", (error: Error) => {
       cause = error;
@@ -107,8 +95,8 @@ class ThreadPort implements DiskPort {
     this.#exited = new Promise((resolve) => {
       worker.once("exit", () => {
         this.#hasExited = true;
-        const error = threadExitedError(options.directory, cause);
-        if (this.#closing === undefined) this.#callback?.({ id: 0, error: toWire(error), fatal: true });
+        const error = threadExitedError(directory, cause);
+        if (!this.#isClosing) this.#callback?.({ id: 0, error: toWire(error), fatal: true });
         resolve();
       });
     });
@@ -122,12 +110,8 @@ class ThreadPort implements DiskPort {
     if (!this.#hasExited) this.#sender.send(request);
   }
 
-  close(): Promise<void> {
-    this.#closing ??= this.#close();
-    return this.#closing;
-  }
-
-  async #close(): Promise<void> {
+  async close(): Promise<void> {
+    this.#isClosing = true;
     // Send "close" in case the storage has failed and never sent it. A duplicate is harmless.
     this.post({ id: 0, kind: "close" });
     await raceTimer(createNodeClock(), DISK_THREAD_CLOSE_TIMEOUT_MS, this.#exited);
@@ -166,9 +150,9 @@ class InlinePort implements DiskPort {
   readonly #lock: DataDirectoryLock;
   readonly #queue: DiskQueue;
   #callback: ((reply: DiskReply) => void) | undefined;
-  #closing: Promise<void> | undefined;
   #scheduled = false;
   #idleTimer: NodeJS.Timeout | undefined;
+  /** Set by close(). */
   #onEmpty: (() => void) | undefined;
 
   constructor(lock: DataDirectoryLock, server: DiskServer) {
@@ -194,12 +178,7 @@ class InlinePort implements DiskPort {
     this.#schedule();
   }
 
-  close(): Promise<void> {
-    this.#closing ??= this.#close();
-    return this.#closing;
-  }
-
-  async #close(): Promise<void> {
+  async close(): Promise<void> {
     this.post({ id: 0, kind: "close" });
     await new Promise<void>((resolve) => (this.#onEmpty = resolve));
     clearTimeout(this.#idleTimer);
@@ -215,7 +194,7 @@ class InlinePort implements DiskPort {
       this.#scheduled = false;
       if (this.#runGuarded(() => this.#queue.runOne())) this.#schedule();
       else if (this.#queue.isWaiting) return;
-      else if (this.#closing !== undefined) this.#onEmpty?.();
+      else if (this.#onEmpty !== undefined) this.#onEmpty();
       else this.#scheduleIdleWork();
     });
   }
