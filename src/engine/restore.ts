@@ -17,16 +17,15 @@ import { writeRestoredMember, type InitialState } from "../node/membership/resto
 import { chooseRevisionBump } from "../node/membership/start-revision.ts";
 import { LOCK_FILE } from "../storage/data-directory-lock.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
-import { checkSignal } from "../client/validation.ts";
+import { checkSignal, checkFlag } from "../client/validation.ts";
 import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
-import { abortedError, throwIfCallAborted } from "../client/calls/client-context.ts";
+import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { resolveDirectory, defaultMemberName } from "./options/resolve-options.ts";
 import type { LoadedSnapshotFile } from "../snapshot-file/snapshot-reader.ts";
 import type { SnapshotInput } from "../snapshot-file/snapshot-input.ts";
 import type { Revision } from "../client/kv.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { rmSync } from "../host/node-files.ts";
-import { onAbort } from "../host/cancellation.ts";
 import { checkedLater, integerIn, readOptions, type OptionRules } from "../client/option-rules.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { withGitignore, GITIGNORE_FILE } from "./gitignore.ts";
@@ -38,7 +37,7 @@ const OPTIONS: OptionRules<RestoreOptions> = {
   bootstrap: checkedLater,
   name: checkMemberName,
   bumpRevision: integerIn(0),
-  skipHashCheck: checkedLater,
+  skipHashCheck: checkFlag,
   signal: checkSignal,
 };
 
@@ -79,35 +78,18 @@ export async function createMemberDirectory(directory: string, member: MemberSee
   );
 }
 
-/** Reads a whole backup and describes its contents. Rejects as a restore would. */
-export function inspectSnapshotFile(
+/** Reads and verifies a whole backup. Rejects as a restore would. */
+export async function loadSnapshot(
   from: SnapshotInput,
   signal?: AbortSignal,
   skipHashCheck = false,
-): Promise<Omit<LoadedSnapshotFile, "kv">> {
-  return loadSnapshot(from, signal, skipHashCheck, tmpdir());
-}
-
-async function loadSnapshot(
-  from: SnapshotInput,
-  signal: AbortSignal | undefined,
-  skipHashCheck: boolean,
-  spoolDirectory: string,
+  spoolDirectory: string = tmpdir(),
 ): Promise<LoadedSnapshotFile> {
   throwIfCallAborted(signal);
-  let undo = (): void => {};
-  const stop = new Promise<never>((_, reject) => {
-    undo = onAbort(signal, () => reject(abortedError(signal!, false)));
-  });
-  stop.catch(() => {}); // The backup reader reports the error.
-  try {
-    // Loaded lazily, because a recovery reads no backup.
-    const { loadSnapshotInput } = await import("../snapshot-file/snapshot-input.ts");
-    const pause = (): Promise<void> => yieldUnlessAborted(signal);
-    return await loadSnapshotInput(from, { skipHashCheck, spoolDirectory, random: createNodeRandom(), pause, stop });
-  } finally {
-    undo();
-  }
+  // Loaded lazily, because a recovery reads no backup.
+  const { loadSnapshotInput } = await import("../snapshot-file/snapshot-input.ts");
+  const pause = (): Promise<void> => yieldUnlessAborted(signal);
+  return await loadSnapshotInput(from, { skipHashCheck, spoolDirectory, random: createNodeRandom(), pause, signal });
 }
 
 /** Yields to the event loop. Rejects with ABORTED. */
@@ -125,10 +107,8 @@ interface RestoredMember {
 export function checkRestore(options: RestoreOptions): RestoredMember & { readonly directory: string } {
   if (typeof options !== "object" || options === null)
     throw invalidArgument("options", "must be an object with from and dataDir");
-  const { name, skipHashCheck, signal } = readOptions(options, OPTIONS);
+  const { name, signal } = readOptions(options, OPTIONS);
   throwIfCallAborted(signal);
-  if (skipHashCheck !== undefined && typeof skipHashCheck !== "boolean")
-    throw invalidArgument("skipHashCheck", "must be a boolean");
   const directory = resolveDirectory(options.dataDir);
   if (directory === undefined) throw invalidArgument("dataDir", 'cannot restore into "memory:", which persists nothing');
   const bootstrap = options.bootstrap === undefined ? undefined : { ...options.bootstrap };

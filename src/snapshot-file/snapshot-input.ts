@@ -5,8 +5,8 @@ import { types } from "node:util";
 import { join } from "node:path";
 import { loadSnapshotFile, type SnapshotFileOptions, type LoadedSnapshotFile } from "./snapshot-reader.ts";
 import { randomId } from "../host/random.ts";
-import { asEngineError, invalidArgument } from "../errors.ts";
-import { Cancellation } from "../host/cancellation.ts";
+import { invalidArgument } from "../errors.ts";
+import { Cancellation, type Undo } from "../host/cancellation.ts";
 import { readBboltMeta, type RandomAccessFile, corruptSnapshotError } from "./bbolt-reader.ts";
 import { FILE_DIGEST_BYTES } from "./format.ts";
 import { SNAPSHOT_READ_STEP_BYTES, BBOLT_PAGE_BYTES_MAX } from "./limits.ts";
@@ -22,8 +22,8 @@ export type SnapshotInput = AsyncIterable<Uint8Array> | string | URL;
 interface SnapshotInputOptions extends SnapshotFileOptions {
   /** An existing directory in which a long stream may be spooled. */
   readonly spoolDirectory: string;
-  /** Rejects to abort a read of the stream. */
-  readonly stop: Promise<never>;
+  /** Aborts a read of the stream. */
+  readonly signal: AbortSignal | undefined;
 }
 
 /** Rejects with CORRUPT, INCOMPATIBLE, or the error of reading the input. */
@@ -37,10 +37,8 @@ export async function loadSnapshotInput(from: SnapshotInput, options: SnapshotIn
       closeSync(descriptor);
     }
   }
-  const source = new ByteSource(
-    isPath ? createReadStream(from, { highWaterMark: SNAPSHOT_READ_STEP_BYTES }) : from,
-    options.stop,
-  );
+  const stream = isPath ? createReadStream(from, { highWaterMark: SNAPSHOT_READ_STEP_BYTES }) : from;
+  const source = new ByteSource(stream, options.signal);
   try {
     return await loadSpooled(source, options);
   } finally {
@@ -125,12 +123,13 @@ class ByteSource {
   #chunk: Uint8Array = new Uint8Array(0);
   #isDone = false;
   readonly #cancellation = new Cancellation();
+  readonly #unlisten: Undo;
 
-  constructor(from: AsyncIterable<Uint8Array>, stop: Promise<never>) {
+  constructor(from: AsyncIterable<Uint8Array>, signal: AbortSignal | undefined) {
     const chunks = typeof from === "object" && from !== null ? from[Symbol.asyncIterator]?.() : undefined;
     if (chunks === undefined) throw invalidArgument("from", "must be an async iterable of bytes, such as createReadStream(file)");
     this.#chunks = chunks;
-    stop.catch((error: unknown) => this.#cancellation.cancel(() => asEngineError(error)));
+    this.#unlisten = this.#cancellation.cancelOnAbort(signal);
   }
 
   /**
@@ -157,8 +156,8 @@ class ByteSource {
    * caller too.
    */
   close(): void {
+    this.#unlisten();
     if (this.#isDone) return;
-    this.#isDone = true;
     Promise.resolve()
       .then(() => this.#chunks.return?.())
       .catch(() => {}); // The caller gets the error that ended the read instead.
@@ -168,10 +167,8 @@ class ByteSource {
   async #fetchChunk(): Promise<boolean> {
     if (this.#isDone) return false;
     const { done, value } = await this.#cancellation.race(Promise.resolve(this.#chunks.next()));
-    if (done === true) {
-      this.#isDone = true;
-      return false;
-    }
+    this.#isDone = done === true;
+    if (this.#isDone) return false;
     if (!types.isUint8Array(value)) throw invalidArgument("from", "each chunk must be a Uint8Array");
     this.#chunk = value;
     return true;

@@ -4,7 +4,7 @@ import { Readable } from "node:stream";
 import { test, type TestContext } from "node:test";
 import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
 import { loadSnapshotInput } from "./snapshot-input.ts";
-import { inspectSnapshotFile } from "../engine/restore.ts";
+import { loadSnapshot } from "../engine/restore.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { Engine, type RestoreOptions } from "../index.ts";
 import { encodeProto } from "../wire/codec/message-codec.ts";
@@ -66,11 +66,11 @@ test("a snapshot of another format version or a higher feature level is INCOMPAT
     spoolDirectory: "",
     random: createNodeRandom(),
     pause: () => Promise.resolve(),
-    stop: new Promise<never>(() => {}),
+    signal: undefined,
   });
-  const inspect = (fields: object): ReturnType<typeof inspectSnapshotFile> => {
+  const inspect = (fields: object): ReturnType<typeof loadSnapshot> => {
     const writer = new SnapshotFileWriter(kv.copy(), { ...description, clusterId: "0123456789abcdef", ...fields });
-    return inspectSnapshotFile(Readable.from([readAll(writer)]), undefined, true);
+    return loadSnapshot(Readable.from([readAll(writer)]), undefined, true);
   };
   assert.equal((await inspect({})).description.compactRevision, 4);
   await assert.rejects(inspect({ version: undefined }), { code: "INCOMPATIBLE", message: /earlier development build/ });
@@ -126,7 +126,7 @@ test("a raised compaction revision alone is not mistaken for a revision bump", a
     const bytes = await createSnapshot();
     bytes.writeBigUInt64BE(1_000n, bytes.indexOf(name) + name.length);
     repairFileDigest(bytes);
-    const { description, bumpedBy, warnings } = await inspectSnapshotFile(Readable.from([bytes]));
+    const { description, bumpedBy, warnings } = await loadSnapshot(Readable.from([bytes]));
     assert.deepEqual({ name, clusterId: description.clusterId, bumpedBy }, { name, clusterId: "", bumpedBy: 0 });
     assert.match(warnings.join(), /the data has changed/);
   }

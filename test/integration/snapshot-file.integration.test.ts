@@ -8,7 +8,7 @@ import path from "node:path";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { Engine } from "d-engine";
-import { inspectSnapshotFile } from "../../src/engine/restore.ts";
+import { loadSnapshot } from "../../src/engine/restore.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const WRITERS = 16;
@@ -55,7 +55,7 @@ test("a backup under write load restores to the state of its revision", { timeou
   await Promise.all(writers);
   assert.ok(during > before, "writes continue during the backup");
 
-  const { description, keys } = await inspectSnapshotFile(createReadStream(file));
+  const { description, keys } = await loadSnapshot(createReadStream(file));
   const { revision } = description;
   const model = new Map<string, AckedWrite>();
   for (const write of writes.toSorted((a, b) => a.revision - b.revision))

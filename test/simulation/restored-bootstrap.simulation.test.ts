@@ -79,7 +79,7 @@ async function takeBackup(seed: number, store: "segments" | "memory"): Promise<B
     spoolDirectory: "",
     random: random.split("loading"),
     pause: () => Promise.resolve(),
-    stop: new Promise<never>(() => {}),
+    signal: undefined,
   });
   return { backup, model: cluster.observer.model };
 }

@@ -66,9 +66,9 @@ const status = defineCommand("snapshot status <file>", [SKIP_HASH_CHECK_OPTION, 
   .description("Verify the backup in FILE and summarize its contents.")
   .runs(async (line, io) => {
     // Loaded lazily, so that other commands start faster.
-    const { inspectSnapshotFile } = await import("../../engine/restore.ts");
+    const { loadSnapshot } = await import("../../engine/restore.ts");
     const backup = await withBackupFile(line.positional("file"), (file) =>
-      inspectSnapshotFile(file, io.signal, line.flag("skip-hash-check")),
+      loadSnapshot(file, io.signal, line.flag("skip-hash-check")),
     );
     const { bytes, fileDigest: digest, keys, jobs } = backup;
     const { clusterId } = backup.description;

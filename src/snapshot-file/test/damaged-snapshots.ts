@@ -5,7 +5,7 @@ import { existsSync } from "node:fs";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
-import { inspectSnapshotFile } from "../../engine/restore.ts";
+import { loadSnapshot } from "../../engine/restore.ts";
 import { Engine, EngineError } from "../../index.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
@@ -59,7 +59,7 @@ export function repairFileDigest(bytes: Buffer): void {
 /** Flips bits and repairs the SHA-256, as an attacker would. */
 export async function checkForgeries(count: number): Promise<void> {
   const original = await createSnapshot();
-  const { digest } = await inspectSnapshotFile(Readable.from([original]));
+  const { digest } = await loadSnapshot(Readable.from([original]));
   const dataDir = path.join(temporaryDirectory(), "data");
   const offsets = [...original.subarray(0, -32).keys()].filter((at) => original[at] !== 0 || at % 4_096 < 48);
   const outcomes = { rejected: 0, untrusted: 0 };
@@ -67,7 +67,7 @@ export async function checkForgeries(count: number): Promise<void> {
     const bytes = Buffer.from(original);
     bytes[offsets[(i * 7_919) % offsets.length]!]! ^= 1 << (i % 8);
     repairFileDigest(bytes);
-    const result: unknown = await inspectSnapshotFile(Readable.from([bytes])).then(
+    const result: unknown = await loadSnapshot(Readable.from([bytes])).then(
       (backup) => void (backup.description.clusterId === "" ? outcomes.untrusted++ : assert.equal(backup.digest, digest)),
       (error: unknown) => error,
     );
