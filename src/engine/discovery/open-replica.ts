@@ -8,7 +8,7 @@ import { createNodeRandom } from "../../host/node-random.ts";
 import { isOnVolume } from "../../host/node-volume.ts";
 import type { Random } from "../../host/random.ts";
 import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
-import { PeerRequester } from "../../transport/peer-requester.ts";
+import type { PeerRequester } from "../../transport/peer-requester.ts";
 import { withJoinKeyCertificate } from "../certificates/runtime-certificate.ts";
 import type { EmbeddedEngine } from "../embedded-engine.ts";
 import type { ResolvedOptions } from "../options/resolve-options.ts";
@@ -108,7 +108,7 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
 }
 
 async function openRequester(node: ResolvedOptions["node"], clock: Clock, random: Random): Promise<PeerRequester> {
-  const { PeerRequester } = await import("../../transport/peer-requester.ts");
+  const module = await import("../../transport/peer-requester.ts");
   const { peer, searchDomains } = await withJoinKeyCertificate(node);
-  return new PeerRequester({ tls: peer!.tls, searchDomains, clock, random });
+  return new module.PeerRequester({ tls: peer!.tls, searchDomains, clock, random });
 }
