@@ -8,7 +8,7 @@
 import type { Configuration } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
 import { configurationOf } from "./membership.ts";
-import type { AppendEntries, Heartbeat } from "./message.ts";
+import type { AppendEntries, Heartbeat, AppendEntriesReply } from "./message.ts";
 import type { RaftState } from "./state.ts";
 
 /** After this many catch-up rounds (thesis 4.2.1) a member counts as caught up, even if it keeps lagging. */
@@ -93,16 +93,12 @@ function trackCatchUp(state: RaftState, message: Heartbeat): void {
  * entries are persisted.
  */
 export function acknowledgeAppend(state: RaftState, to: string, index: number): void {
-  state.send({
-    kind: "AppendEntriesReply",
-    from: state.id,
-    to,
-    term: state.term,
-    success: true,
-    index,
-    conflictIndex: 0,
-    conflictTerm: 0,
-  });
+  state.send(appendReply(state, to, true, index));
+}
+
+/** Returns a reply without a hint of where the logs conflict. */
+export function appendReply({ id: from, term }: RaftState, to: string, success: boolean, index: number): AppendEntriesReply {
+  return { kind: "AppendEntriesReply", from, to, term, success, index, conflictIndex: 0, conflictTerm: 0 };
 }
 
 /**
@@ -114,16 +110,7 @@ function rejectAppend(state: RaftState, { from: to, prevLogIndex: index, prevLog
   const { log } = state;
   const conflictIndex = Math.max(state.commitIndex, log.lastWithTermAtMost(Math.min(index, log.lastIndex), prevLogTerm));
   const conflictTerm = log.termAt(conflictIndex) ?? 0;
-  state.send({
-    kind: "AppendEntriesReply",
-    from: state.id,
-    to,
-    term: state.term,
-    success: false,
-    index,
-    conflictIndex,
-    conflictTerm,
-  });
+  state.send({ ...appendReply(state, to, false, index), conflictIndex, conflictTerm });
 }
 
 /** Returns the position in `entries` of the first entry that is not already in the log. */

@@ -145,7 +145,6 @@ export interface InstallSnapshot extends Envelope {
   readonly snapshot: SnapshotMeta;
 }
 
-/** The union of all Raft messages, tagged by `kind`. */
 export type Message =
   | RequestVote
   | RequestVoteReply

@@ -22,7 +22,6 @@ export interface MemberProgress {
   readonly active: boolean;
 }
 
-/** The progress of one member, as the leader sees it. */
 export class Progress {
   readonly id: MemberId;
   state: ProgressState = "probe";
@@ -78,23 +77,21 @@ export class Progress {
   }
 
   becomeProbe(nextIndex: number): void {
-    this.state = "probe";
+    this.#enter("probe");
     this.nextIndex = Math.max(nextIndex, this.matchIndex + 1);
-    this.paused = false;
-    this.logReadFrom = 0;
-    this.inflight.clear();
   }
 
   becomeReplicate(): void {
-    this.state = "replicate";
+    this.#enter("replicate");
     this.nextIndex = this.matchIndex + 1;
-    this.paused = false;
-    this.logReadFrom = 0;
-    this.inflight.clear();
   }
 
   becomeSnapshot(): void {
-    this.state = "snapshot";
+    this.#enter("snapshot");
+  }
+
+  #enter(state: ProgressState): void {
+    this.state = state;
     this.paused = false;
     this.logReadFrom = 0;
     this.inflight.clear();

@@ -663,7 +663,10 @@ test("7: nothing is appended while a snapshot is replacing the log", () => {
   member.disk.reset(meta);
   member.raft.onSnapshotInstalled(meta, true);
   member.endIteration();
-  assert.deepEqual([member.raft.firstIndex, member.raft.lastIndex, member.raft.commitIndex, member.raft.lastTerm], [10, 9, 9, 2]);
+  assert.deepEqual(
+    [member.raft.firstIndex, member.raft.lastIndex, member.raft.commitIndex, member.raft.termAt(9)],
+    [10, 9, 9, 2],
+  );
   const reply = drainSent(member).find(({ kind }) => kind === "AppendEntriesReply") as AppendEntriesReply;
   assert.deepEqual([reply.success, reply.index], [true, 9]);
 });

@@ -26,7 +26,7 @@ import { extendClusterLease } from "./cluster-lease.ts";
 import { advanceCommit, appendConfiguration } from "./commit.ts";
 import type { Configuration, MemberId, Win } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
-import { onAppendEntries, onHeartbeat } from "./follower.ts";
+import { onAppendEntries, onHeartbeat, appendReply } from "./follower.ts";
 import { leaseUntil, detectSuspension } from "./leader-lease.ts";
 import type { ClockMark } from "./lease-clock.ts";
 import {
@@ -79,7 +79,6 @@ export type { RaftOptions, RaftTiming } from "./options.ts";
 export type { MemberProgress } from "./progress.ts";
 export type { AddressChange, ConfigurationChange } from "./membership.ts";
 
-/** The Raft algorithm for one member. See README.md for usage. */
 export class Raft {
   readonly #state: RaftState;
 
@@ -141,10 +140,6 @@ export class Raft {
   get knownIndex(): number {
     const { role, log, leaderCommitIndex } = this.#state;
     return role === "follower" && leaderCommitIndex > log.lastIndex ? leaderCommitIndex : log.lastIndex;
-  }
-
-  get lastTerm(): number {
-    return this.#state.log.lastTerm;
   }
 
   get firstIndex(): number {
@@ -328,20 +323,9 @@ export class Raft {
       case "RequestVote":
       case "ReadIndex":
         return true;
-      case "AppendEntries": {
-        const index = message.prevLogIndex;
-        this.#state.send({
-          kind: "AppendEntriesReply",
-          from,
-          to,
-          term,
-          success: false,
-          index,
-          conflictIndex: 0,
-          conflictTerm: 0,
-        });
+      case "AppendEntries":
+        this.#state.send(appendReply(this.#state, to, false, message.prevLogIndex));
         return false;
-      }
       case "Heartbeat":
       case "InstallSnapshot":
         this.#state.send({ kind: "HeartbeatReply", from, to, term, round: message.kind === "Heartbeat" ? message.round : 0 });

@@ -73,7 +73,7 @@ export class Invariants {
       const isPreserved = before.lastIndex < raft.firstIndex || raft.termAt(before.lastIndex) === before.lastTerm;
       assert(isPreserved, `Leader Append-Only: ${letter} replaced ${before.lastIndex}`);
     }
-    this.#leaderLog.set(raft.term, { lastIndex: raft.lastIndex, lastTerm: raft.lastTerm });
+    this.#leaderLog.set(raft.term, { lastIndex: raft.lastIndex, lastTerm: raft.termAt(raft.lastIndex)! });
   }
 
   /**
