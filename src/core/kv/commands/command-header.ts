@@ -52,27 +52,6 @@ export const OP_LEASE_DRAIN = 17;
 /** `value` is the leader's storage quota in bytes, as f64 (unversioned/space-budget.ts). */
 export const OP_STORAGE_QUOTA = 18;
 
-/** The other opcodes belong to features (features/commands.ts), starting at 19. */
-export type KernelOpcode =
-  | typeof OP_PUT
-  | typeof OP_DELETE_KEY
-  | typeof OP_DELETE_RANGE
-  | typeof OP_COMPARE_AND_SWAP
-  | typeof OP_TXN
-  | typeof OP_COMPACT
-  | typeof OP_LEASE_GRANT
-  | typeof OP_LEASE_RENEW
-  | typeof OP_LEASE_REVOKE
-  | typeof OP_HISTORY_LIMITS
-  | typeof OP_NO_SPACE
-  | typeof OP_FREE_HISTORY
-  | typeof OP_SESSION_OPEN
-  | typeof OP_SESSION_CLOSE
-  | typeof OP_INCREMENT
-  | typeof OP_AUTH
-  | typeof OP_LEASE_DRAIN
-  | typeof OP_STORAGE_QUOTA;
-
 export const FLAG_PREV_KV = 1;
 /**
  * Compare-and-swap: the command has an expected value. Without this flag the key must be absent.

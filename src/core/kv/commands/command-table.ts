@@ -6,7 +6,7 @@ import { assert } from "../../assert.ts";
 import * as header from "./command-header.ts";
 import { readAuthChange } from "../auth/auth-change.ts";
 import { REQUIRES_ADMIN, REQUIRES_USER, REQUIRES_NOTHING, type RequiredPermission } from "../auth/authorizer.ts";
-import type { CommandView, KernelOpcode, CommandShape } from "./command-header.ts";
+import type { CommandView, CommandShape } from "./command-header.ts";
 import {
   valueLayout,
   keyLayout,
@@ -29,6 +29,9 @@ import type { RejectionCode } from "../rejections.ts";
 import { RENEWED_LEASES_MAX } from "../../limits.ts";
 import { FAMILIES } from "../../../features/commands.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../table/lease-id.ts";
+
+/** The `OP_` constants of command-header.ts. The other opcodes belong to features (features/commands.ts), starting at 19. */
+export type KernelOpcode = (typeof header)[Extract<keyof typeof header, `OP_${string}`>];
 
 export interface CommandDeclaration extends CommandTraits {
   /** Its name in the slow-request log. */

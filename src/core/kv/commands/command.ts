@@ -14,8 +14,8 @@ import { copyBytes, EMPTY_BYTES, EMPTY_VIEW, ByteWriter, type KeyInterval } from
 import { packLeaseIds, canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { TxnCommand } from "./txn-command.ts";
 import * as header from "./command-header.ts";
-import type { CommandShape, KernelOpcode, CommandView } from "./command-header.ts";
-import { checkCommand, declarationOf, type CommandDeclaration } from "./command-table.ts";
+import type { CommandShape, CommandView } from "./command-header.ts";
+import { checkCommand, declarationOf, type CommandDeclaration, type KernelOpcode } from "./command-table.ts";
 import type { TxnReader } from "./txn-codec.ts";
 import type { RecordCommand, CommandFamily } from "../declarations/command-family.ts";
 

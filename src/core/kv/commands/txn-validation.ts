@@ -18,6 +18,7 @@ import { isRecordPrefix } from "../unversioned/record-format.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
 import { TXN_FAMILY } from "../../../features/commands.ts";
+import { intervalToSpan, mergeSpans, spanToInterval } from "../auth/grants.ts";
 
 /**
  * Returns the reason for rejecting a transaction, or undefined if it is valid. `maxOps` limits the
@@ -180,7 +181,8 @@ function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
       const failure = collectWrites(op.txn.failure);
       if (success === undefined || failure === undefined) return undefined;
       for (const key of uniqueKeys([...success.puts, ...failure.puts])) puts.push({ key, opIndex });
-      for (const interval of mergeIntervals([...success.deletions, ...failure.deletions])) deletions.push({ interval, opIndex });
+      const spans = [...success.deletions, ...failure.deletions].map(({ interval }) => intervalToSpan(interval));
+      for (const span of mergeSpans(spans)) deletions.push({ interval: spanToInterval(span), opIndex });
     }
   }
   if (puts.length > 1 && uniqueKeys(puts).length < puts.length) return undefined;
@@ -188,27 +190,10 @@ function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
   return { puts, deletions };
 }
 
-function isNonEmpty({ start, end }: KeyInterval): boolean {
-  return end === undefined || compareBytes(start, end) < 0;
-}
-
 /** Also sorts `puts` by key. */
 function uniqueKeys(puts: BranchPut[]): Uint8Array[] {
   puts.sort((left, right) => compareBytes(left.key, right.key));
   return puts.filter(({ key }, at) => at === 0 || compareBytes(puts[at - 1]!.key, key) !== 0).map(({ key }) => key);
-}
-
-function mergeIntervals(deletions: BranchDeletion[]): KeyInterval[] {
-  const sorted = deletions.map(({ interval }) => interval).filter(isNonEmpty);
-  sorted.sort((left, right) => compareBytes(left.start, right.start));
-  const merged: KeyInterval[] = [];
-  for (const interval of sorted) {
-    const last = merged.at(-1);
-    if (last === undefined || (last.end !== undefined && compareBytes(interval.start, last.end) > 0)) merged.push(interval);
-    else if (last.end !== undefined && (interval.end === undefined || compareBytes(interval.end, last.end) > 0))
-      merged[merged.length - 1] = { start: last.start, end: interval.end };
-  }
-  return merged;
 }
 
 /** Returns whether the deletion covers a put from another operation. `puts` must be sorted by key. */

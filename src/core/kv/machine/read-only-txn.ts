@@ -13,10 +13,10 @@ import { TxnExecutor, type TxnContext } from "./txn.ts";
 /** Created by KvMachine.readTxn(). Call step() until it returns true and then result(), or cancel(). */
 export class ReadOnlyTxn {
   readonly #results: ResultWriter;
-  readonly #executor: TxnExecutor | undefined;
+  readonly #executor: TxnExecutor;
   readonly #pin: Pin | undefined;
   #rejection: ReadRejection | undefined;
-  #isDone = false;
+  #isDone: boolean;
 
   /**
    * `context` omits the result buffer, which this object creates. `pin` holds the revision and is
@@ -30,11 +30,8 @@ export class ReadOnlyTxn {
   ) {
     this.#results = new ResultWriter(maxResponseBytes);
     this.#pin = pin;
-    if (pin === undefined) {
-      this.#rejection = { rejected: "pins", revision: context.revision };
-      this.#isDone = true;
-      return;
-    }
+    if (pin === undefined) this.#rejection = { rejected: "pins", revision: context.revision };
+    this.#isDone = pin === undefined;
     const results = this.#results.beginTxn();
     this.#executor = new TxnExecutor({ ...context, results, resultsEnd: maxResponseBytes }, txn);
   }
@@ -42,7 +39,7 @@ export class ReadOnlyTxn {
   /** Processes up to `maxRecords` comparisons, operations and keys. Returns true when the result is ready. */
   step(maxRecords: number): boolean {
     const executor = this.#executor;
-    if (this.#isDone || executor === undefined) return true;
+    if (this.#isDone) return true;
     executor.step(Math.max(1, maxRecords));
     if (!executor.isDone) return false;
     this.#isDone = true;
@@ -64,7 +61,7 @@ export class ReadOnlyTxn {
   }
 
   cancel(): void {
-    this.#executor?.cancel();
+    this.#executor.cancel();
     this.#pin?.release();
     this.#isDone = true;
   }

@@ -62,11 +62,11 @@ export class RangeReader {
   readonly #cursor: TableCursor;
   /** Whether keys are counted during the scan, because the table has no count for this revision. */
   readonly #countsDuringScan: boolean = false;
-  readonly #hasCount: boolean = false;
   readonly #hasFilters: boolean;
   readonly #writer: ByteWriter = new ByteWriter();
   #phase: RangePhase = "scan";
-  #count = 0;
+  /** Stays -1 for a page that does not count the keys. */
+  #count = -1;
   #returned = 0;
   #more = false;
   #rejection: ReadRejection | undefined = undefined;
@@ -94,7 +94,7 @@ export class RangeReader {
     this.#pin = view.pin;
     this.#countsDuringScan = !view.newest && (!this.#isPage || options.isCounted === true);
     this.#packIndex = options.skip ?? 0;
-    this.#hasCount = view.newest || this.#countsDuringScan;
+    if (this.#countsDuringScan) this.#count = 0;
     if (view.newest) this.#count = table.count(request.interval);
     if (view.newest && request.countOnly) this.#finish();
   }
@@ -115,8 +115,7 @@ export class RangeReader {
   result(): PackedRangeResult | ReadRejection {
     assert(this.#phase === "done", "step() must finish the range read before result() is called");
     if (this.#rejection !== undefined) return this.#rejection;
-    const count = this.#hasCount ? this.#count : -1;
-    return { kvs: this.#writer.take(), returned: this.#returned, count, more: this.#more, revision: this.#revision };
+    return { kvs: this.#writer.take(), returned: this.#returned, count: this.#count, more: this.#more, revision: this.#revision };
   }
 
   cancel(): void {

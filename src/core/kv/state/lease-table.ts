@@ -21,7 +21,6 @@ import type { RecordRef } from "../table/table.ts";
  */
 const LEASE_TABLE_SHARDS = 64;
 const NO_SLOT = 0xffff_ffff;
-const NO_REFS: readonly RecordRef[] = [];
 
 /** How a lease was created, which determines when it is removed. Also the codes used in snapshots. */
 export const LEASE_GRANTED = 0;
@@ -62,7 +61,7 @@ export interface LeaseRefs {
   readonly refs: Iterable<RecordRef>;
 }
 
-const NO_LEASE_REFS: LeaseRefs = { count: 0, refs: NO_REFS };
+const NO_LEASE_REFS: LeaseRefs = { count: 0, refs: [] };
 
 /** All leases of one state, at most LEASES_MAX. */
 export class LeaseTable {
@@ -348,8 +347,7 @@ export class LeaseTable {
     this.#heap[last] = slot;
     this.#heapIndex[slot] = NO_SLOT;
     if (at === last) return;
-    this.#heap[at] = moved;
-    this.#heapIndex[moved] = at;
+    this.#setHeapSlot(moved, at);
     this.#siftDown(this.#siftUp(at));
   }
 

@@ -79,8 +79,6 @@ export interface Session {
   outcomes: Uint32Array;
   revision: Float64Array;
   results: (CachedResult | undefined)[];
-  /** The next session whose ID has the same low word. */
-  next: Session | undefined;
 }
 
 type NewSession = Pick<Session, "high" | "low" | "window" | "lifeMs" | "dueMs" | "acked">;
@@ -97,7 +95,8 @@ export class SessionTable {
   resultBytes = 0;
   /** The sessions in the order in which they were opened. */
   readonly #sessions: Set<Session> = new Set();
-  readonly #byLow: Map<number, Session> = new Map();
+  /** By the two words of their IDs, low word first, so that a lookup allocates nothing. */
+  readonly #byId: Map<number, Map<number, Session>> = new Map();
   /** The most recently used session. */
   #last: Session | undefined = undefined;
   /**
@@ -242,7 +241,7 @@ export class SessionTable {
     const sessions: Session[] = [];
     for (const session of this.#sessions) {
       const { outcomes, revision } = session;
-      sessions.push({ ...session, outcomes: outcomes.slice(), revision: revision.slice(), results: [], next: undefined });
+      sessions.push({ ...session, outcomes: outcomes.slice(), revision: revision.slice(), results: [] });
     }
     const results: CachedResult[] = [];
     for (let result = this.#oldest; result !== undefined; result = result.newer) results.push(result);
@@ -304,9 +303,8 @@ export class SessionTable {
       outcomes: new Uint32Array(SESSION_RING_SLOTS_MIN),
       revision: new Float64Array(SESSION_RING_SLOTS_MIN),
       results: [],
-      next: this.#byLow.get(low),
     };
-    this.#byLow.set(low, added);
+    this.#byId.set(low, (this.#byId.get(low) ?? new Map<number, Session>()).set(high, added));
     this.#sessions.add(added);
     this.#slotsUsed += window;
     this.#earliestDueMs = Math.min(this.#earliestDueMs, dueMs);
@@ -315,8 +313,7 @@ export class SessionTable {
 
   #find(high: number, low: number): Session | undefined {
     if (this.isLast(high, low)) return this.#last;
-    let session = this.#byLow.get(low);
-    while (session !== undefined && session.high !== high) session = session.next;
+    const session = this.#byId.get(low)?.get(high);
     if (session !== undefined) this.#last = session;
     return session;
   }
@@ -325,13 +322,9 @@ export class SessionTable {
     this.#sessions.delete(session);
     this.#slotsUsed -= session.window;
     if (this.#last === session) this.#last = undefined;
-    const first = this.#byLow.get(session.low);
-    if (first !== session) {
-      let previous = first!;
-      while (previous.next !== session) previous = previous.next!;
-      previous.next = session.next;
-    } else if (session.next === undefined) this.#byLow.delete(session.low);
-    else this.#byLow.set(session.low, session.next);
+    const byHigh = this.#byId.get(session.low)!;
+    byHigh.delete(session.high);
+    if (byHigh.size === 0) this.#byId.delete(session.low);
     for (const result of session.results) if (result !== undefined) this.#evictBody(result);
   }
 

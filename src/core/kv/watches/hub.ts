@@ -487,7 +487,7 @@ export class WatchHub {
       this.#waiting.add(watcher);
       return budget;
     }
-    const { revision, kvs, count, more } = part;
+    const { revision, kvs, returned: count, more } = part;
     this.#send(watcher, { ...EMPTY, id: watcher.request.id, kind: "reset", revision, bytes: kvs, count, reason: reset, more });
     // Reassign the watcher. If its reset has more parts, the next one waits for credit like any other output.
     this.#assign(watcher);

@@ -10,6 +10,7 @@ import type { KvMachine } from "../machine/machine.ts";
 import { RETAINED_HISTORY_LIMITS } from "../../limits.ts";
 import { decodeKvs } from "../table/packed-kv.ts";
 import type { ResetReason, Watcher } from "./watcher.ts";
+import type { PackedRangeResult } from "../reads/point-reads.ts";
 
 /**
  * Maximum number of reset parts being read concurrently. Together with RESET_BYTES_MAX, it bounds
@@ -21,14 +22,6 @@ const RESET_READS_MAX = 32;
  * limit, the reset that has waited longest for its consumer loses its pin and restarts.
  */
 const RESET_PINS_MAX = 1_000;
-
-/** A part of a reset, or all of it. */
-export interface ResetPart {
-  readonly revision: number;
-  readonly kvs: Uint8Array<ArrayBuffer>;
-  readonly count: number;
-  readonly more: boolean;
-}
 
 /** The resets of one hub. A watcher that is being reset belongs to no cohort. */
 export class WatchResets {
@@ -79,7 +72,7 @@ export class WatchResets {
    * once it is complete, otherwise undefined. If `more` is false, the reset is finished. The caller
    * must check canRead() first.
    */
-  step(watcher: Watcher, options: { readonly records: number; readonly maxBytes: number }): ResetPart | undefined {
+  step(watcher: Watcher, options: { readonly records: number; readonly maxBytes: number }): PackedRangeResult | undefined {
     const machine = this.#machine;
     const { revision } = watcher.pin!;
     if (watcher.reader === undefined) {
@@ -94,14 +87,13 @@ export class WatchResets {
     watcher.reader = undefined;
     this.#activeReads--;
     assert(!("rejected" in part), "a pinned revision must be readable");
-    const { kvs, returned: count, more } = part;
-    if (more) {
-      watcher.resetFrom = keyAfter(decodeKvs(kvs, 0, count).at(-1)!.key);
+    if (part.more) {
+      watcher.resetFrom = keyAfter(decodeKvs(part.kvs, 0, part.returned).at(-1)!.key);
     } else {
       this.end(watcher);
       watcher.nextRevision = revision + 1;
     }
-    return { revision, kvs, count, more };
+    return part;
   }
 
   /** Releases the pins of watchers with slow consumers. Their resets restart when the consumers resume. */
@@ -111,8 +103,7 @@ export class WatchResets {
     const freed = watchForcedFreeRevision(this.#machine);
     for (const watcher of this.#pinned) {
       const pinnedAt = watcher.pin!.revision;
-      if (pinnedAt >= compactRevision) continue;
-      if (pinnedAt < freed) this.#release(watcher);
+      if (pinnedAt < compactRevision && pinnedAt < freed) this.#release(watcher);
     }
   }
 
