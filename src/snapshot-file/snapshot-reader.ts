@@ -420,7 +420,7 @@ class SnapshotLoader {
       if (kv === undefined || table.find(kv.key) !== 0 || (deleted.keys > 0 && deleted.find(kv.key) !== 0)) return;
       if (kv.version > 0) add(kv);
       else if (!deleted.fits(kv.key.length)) throw this.#unsupported("too much history", "less");
-      else deleted.put({ key: kv.key, value: EMPTY, revision: 1, lease: undefined });
+      else deleted.put(kv.key, EMPTY, 1);
     };
     await this.#visit("key", loadNewest, true);
     const addPlaceholder = (leaf: BboltLeaf, index: number): boolean => {

@@ -49,6 +49,7 @@ import { MEMBER_A, MEMBER_B, configuration, formatVectors, messages, segmentHead
 import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { ByteStringReader } from "../../src/core/byte-reader.ts";
+import { retainedBytesOf } from "../../src/core/kv/test/simple-table.ts";
 
 const page = readText("docs/formats.md");
 const utf8 = new TextEncoder();
@@ -326,12 +327,12 @@ test("history and data sizes match the documented logical bytes", () => {
   };
   const key = utf8.encode("key");
   run((batch) => batch.put(key, utf8.encode("12345")));
-  assert.deepEqual([kv.historyBytes, kv.table.dataBytes], [16, 64 + 5 + 3]);
+  assert.deepEqual([kv.historyBytes, retainedBytesOf(kv.table)], [16, 64 + 5 + 3]);
   run((batch) => batch.put(key, utf8.encode("1234567")));
-  assert.deepEqual([kv.historyBytes, kv.table.dataBytes], [16 + 16 + 64 + 3 + 5, 64 + 5 + 64 + 7 + 3]);
+  assert.deepEqual([kv.historyBytes, retainedBytesOf(kv.table)], [16 + 16 + 64 + 3 + 5, 64 + 5 + 64 + 7 + 3]);
   const before = kv.historyBytes;
   run((batch) => batch.deleteKey(key));
-  assert.deepEqual([kv.historyBytes - before, kv.table.dataBytes], [16 + 2 * (64 + 3) + 7, 64 + 5 + 64 + 7 + 64 + 3 + 3]);
+  assert.deepEqual([kv.historyBytes - before, retainedBytesOf(kv.table)], [16 + 2 * (64 + 3) + 7, 64 + 5 + 64 + 7 + 64 + 3 + 3]);
 });
 
 test("commands, results and snapshots of user state machines are decoded", () => {

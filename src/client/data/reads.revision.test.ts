@@ -11,12 +11,12 @@ test("the revision that labels a read is never older than its value, wherever th
   const key = Buffer.from("a");
   memory.intercept(() => {
     const table = createTable({ hashSeed: { low: 1, high: 2 } });
-    table.put({ key, value: key, revision: 2, lease: undefined });
+    table.put(key, key, 2);
     table.publish(2);
     const reader = new SharedTableReader(table.share());
     memory.startRecording();
     table.setShared(SHARED_COMMIT_INDEX, 7);
-    table.put({ key, value: key, revision: 3, lease: undefined });
+    table.put(key, key, 3);
     table.publish(3);
     table.setShared(SHARED_COMMIT_INDEX, 8);
     const seen = new Set<number>();

@@ -652,6 +652,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
         find: "    if (previous !== 0) this.detachFromLease(previous);\n    if (lease",
         replace: "    if (lease",
       },
+      // The table would reject the outdated record that the lease still refers to.
+      kv("state/mvcc-store.ts", "table.delete(previous,", "table.delete(table.find(key),"),
     ],
     profile: { ...LOSSY, workload: { ...CROWDED, ttlShare: 0.5 } },
     maxSeeds: 5,

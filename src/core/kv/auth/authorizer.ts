@@ -27,12 +27,10 @@ export const REQUIRES_NOTHING: readonly RequiredPermission[] = [];
 export const REQUIRES_USER: readonly RequiredPermission[] = [{ kind: "user" }];
 export const REQUIRES_ADMIN: readonly RequiredPermission[] = [{ kind: "admin" }];
 
-/** The reason that a caller is denied. */
 export type Denial =
   | { readonly code: "noUser" | "badToken" }
   | { readonly code: "denied"; readonly permission: RequiredPermission };
 
-/** Maps a denial to the command's rejection code. */
 export function denialToRejectionCode(denial: Denial): RejectionCode {
   if (denial.code !== "denied") return denial.code;
   const { kind } = denial.permission;

@@ -100,7 +100,6 @@ interface CommandEntry {
   readonly codec: Codec<RecordCommand>;
 }
 
-/** Encodes and decodes the commands of one feature. */
 export class CommandFamily<
   Command extends RecordCommand = RecordCommand,
   Results extends ResultsOf<Command> = ResultsOf<Command>,

@@ -31,7 +31,6 @@ export function checkNewLease(
   return isOverQuota ? { code: "maxUserLeases", max: quota.max } : undefined;
 }
 
-/** Expires, revokes and renews the leases of one state machine. */
 export class LeaseChanges {
   readonly #data: MvccStore;
   #keys: LeaseKeys | undefined = undefined;

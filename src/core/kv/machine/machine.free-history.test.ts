@@ -7,6 +7,7 @@ import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
 import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { stateHash } from "../test/state-hash.ts";
+import { retainedBytesOf } from "../test/simple-table.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
@@ -51,7 +52,7 @@ test("a state without history restores identically, and its memory is freed", ()
   const machine = createEmptiedMachine();
   apply(machine, (batch) => batch.freeHistory(5));
   while (!machine.maintain(100));
-  assert.equal(machine.table.dataBytes, 0);
+  assert.equal(retainedBytesOf(machine.table), 0);
   const reader = readSnapshot(machine);
   const restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: 3, high: 4 } }) });
   for (let slice = reader.read(1_000); slice !== undefined; slice = reader.read(1_000)) restorer.write(slice);

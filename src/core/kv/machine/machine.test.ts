@@ -239,7 +239,7 @@ test("point reads are served in order at one revision, and malformed bytes also 
 
 test("previous key-values beyond the result size limit are omitted, and the result says so", () => {
   const table = createSimpleTable();
-  const ref = table.put({ key: bytesOf("a"), value: new Uint8Array(100), revision: 2, lease: undefined });
+  const ref = table.put(bytesOf("a"), new Uint8Array(100), 2);
   const writer = new ResultWriter(150);
   writer.beginDelete(3);
   writer.addKv(table, ref);

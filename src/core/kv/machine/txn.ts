@@ -37,7 +37,6 @@ import { TxnScanCost } from "./txn-scan-cost.ts";
 import { OP_RESULT_MORE, OP_RESULT_SUCCEEDED, closeOpResult, openOpResult } from "../results/txn-result.ts";
 import type { TxnMachine } from "../state/feature-machine.ts";
 
-/** The context that a transaction runs in. */
 export interface TxnContext {
   readonly data: MvccStore;
   readonly pins: Pins;

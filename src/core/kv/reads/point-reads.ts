@@ -23,7 +23,6 @@ export interface PackedRangeResult {
   readonly revision: number;
 }
 
-/** The reason that a read was rejected. */
 export interface ReadRejection {
   /**
    * "tooLarge": the result would exceed the size limit, so the caller should set a limit or

@@ -14,9 +14,7 @@ test("the retained records are the first ones of a full stable sort", () => {
   fc.assert(
     fc.property(puts, limits, fc.constantFrom(...SORTS), fc.boolean(), (written, limit, sortBy, isAscending) => {
       const table = createSimpleTable();
-      written.forEach((put, at) =>
-        table.put({ key: Uint8Array.of(put.key), value: put.value, revision: 2 + (at >> 1), lease: undefined }),
-      );
+      written.forEach((put, at) => table.put(Uint8Array.of(put.key), put.value, 2 + (at >> 1)));
       const records = Array.from({ length: 31 }, (_, key) => table.find(Uint8Array.of(key))).filter((ref) => ref !== 0);
       const sorted = new SortedRecords(table, { sortBy, order: isAscending ? "ascending" : "descending" }, limit);
       for (const ref of records) sorted.add(ref);

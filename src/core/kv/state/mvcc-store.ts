@@ -19,7 +19,6 @@ import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } fro
 import { ReservedPrefixes } from "./reserved-prefixes.ts";
 import { SpaceBudget } from "../unversioned/space-budget.ts";
 import { UnversionedStore } from "../unversioned/unversioned-store.ts";
-import { EMPTY_BYTES } from "../../bytes.ts";
 
 /** The replicated data, without the state machine's position in the log. */
 export class MvccStore {
@@ -37,11 +36,8 @@ export class MvccStore {
   readonly budget: SpaceBudget;
   /** Logical size of the live keys (docs/formats.md). */
   liveBytes = 0;
-  /** Reused for every record. The table copies what it needs from them. */
-  readonly #putRecord: { key: Uint8Array; value: Uint8Array; revision: number; lease: string | undefined };
   /** The number of leased keys that this object has deleted. Not replicated state. */
   leasedKeysDeleted = 0;
-  readonly #deletedRecord: { key: Uint8Array; revision: number; cause: DeletionCause };
 
   constructor(table: Table, limits: HistoryLimits, compactRevision: number) {
     this.table = table;
@@ -50,8 +46,6 @@ export class MvccStore {
     this.budget = new SpaceBudget(this.unversioned, this);
     this.reservedPrefixes = new ReservedPrefixes(table);
     this.history = new HistoryTracker(limits, compactRevision);
-    this.#putRecord = { key: EMPTY_BYTES, value: EMPTY_BYTES, revision: 0, lease: undefined };
-    this.#deletedRecord = { key: EMPTY_BYTES, revision: 0, cause: "request" };
   }
 
   /** Returns the key's newest record if the key is live, otherwise 0. */
@@ -87,9 +81,7 @@ export class MvccStore {
     const bytes = RECORD_OVERHEAD_BYTES + key.length + valueBytes;
     if (this.table.keys < KEYS_MAX && this.liveBytes + bytes <= DATA_BYTES_MAX) return undefined;
     const previous = this.live(key);
-    if (previous === 0) return this.table.keys >= KEYS_MAX ? "maxKeys" : "maxDataBytes";
-    const addedBytes = valueBytes - this.table.valueBytes(previous);
-    return addedBytes > 0 && this.liveBytes + addedBytes > DATA_BYTES_MAX ? "maxDataBytes" : undefined;
+    return previous === 0 ? this.checkCapacity(1, bytes) : this.checkCapacity(0, valueBytes - this.table.valueBytes(previous));
   }
 
   /** Returns the limit that this many more keys and logical bytes would exceed, or undefined. */
@@ -136,15 +128,8 @@ export class MvccStore {
 
   /** Puts a key. Returns its previous live record, or 0 if there was none. */
   put(key: Uint8Array, value: Uint8Array, revision: number, lease: string | undefined): RecordRef {
-    const putRecord = this.#putRecord;
     const { table } = this;
-    putRecord.key = key;
-    putRecord.value = value;
-    putRecord.revision = revision;
-    putRecord.lease = lease;
-    const ref = table.put(putRecord);
-    putRecord.key = EMPTY_BYTES;
-    putRecord.value = EMPTY_BYTES;
+    const ref = table.put(key, value, revision, lease);
     let previous = table.previous(ref);
     if (previous !== 0 && table.version(previous) === 0) previous = 0;
     let bytes = EVENT_BYTES;
@@ -169,19 +154,14 @@ export class MvccStore {
 
   /** Deletes a key. `previous` is its live record. */
   delete(previous: RecordRef, revision: number, cause: DeletionCause): void {
-    const deletedRecord = this.#deletedRecord;
     const { table } = this;
     const key = table.key(previous);
     const keyBytes = key.length;
-    deletedRecord.key = key;
-    deletedRecord.revision = revision;
-    deletedRecord.cause = cause;
     const valueBytes = table.valueBytes(previous);
     this.history.add(revision, EVENT_BYTES + 2 * (RECORD_OVERHEAD_BYTES + keyBytes) + valueBytes);
     this.liveBytes -= RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
     if (this.usageCounters.isActive) this.usageCounters.record(key, -1, -keyBytes - valueBytes);
-    table.delete(deletedRecord);
-    deletedRecord.key = EMPTY_BYTES;
+    table.delete(previous, revision, cause);
     if (this.detachFromLease(previous)) this.leasedKeysDeleted++;
   }
 

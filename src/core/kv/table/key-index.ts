@@ -60,14 +60,10 @@ export class KeyIndex {
   readonly #retired: number[] = [];
   #globalDepth = 0;
 
-  constructor(options: {
-    readonly control: Uint32Array;
-    readonly slabs: SlabAllocator;
-    readonly onGrowth: (growth: SharedTableGrowth) => void;
-  }) {
-    this.#control = options.control;
-    this.#slabs = options.slabs;
-    this.#onGrowth = options.onGrowth;
+  constructor(control: Uint32Array, slabs: SlabAllocator, onGrowth: (growth: SharedTableGrowth) => void) {
+    this.#control = control;
+    this.#slabs = slabs;
+    this.#onGrowth = onGrowth;
     this.#control[CONTROL_DIRECTORY] = this.#allocateSegment(0);
   }
 

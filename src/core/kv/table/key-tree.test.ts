@@ -7,11 +7,7 @@ import { NODE_SLOTS, NONE } from "./tree-nodes.ts";
 
 /** A key order whose keys are ten-digit numbers with a common prefix. */
 class NumberTree {
-  readonly slabs: SlabAllocator = new SlabAllocator({
-    control: new Uint32Array(CONTROL_WORDS),
-    maxSlabs: SLABS_MAX,
-    onGrowth: () => {},
-  });
+  readonly slabs: SlabAllocator = new SlabAllocator(new Uint32Array(CONTROL_WORDS), SLABS_MAX, () => {});
   readonly order: KeyTree = new KeyTree(this.slabs);
   readonly refs: Map<number, number> = new Map();
   readonly #prefix: string;

@@ -30,7 +30,6 @@ export interface TreePosition {
   readonly slots: number[];
 }
 
-/** The ordered index of one table. */
 export class KeyTree {
   readonly leaves: TreeNodes = new TreeNodes("leaf");
   readonly inner: TreeNodes = new TreeNodes("inner");

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import type { KeyInterval } from "../../bytes.ts";
 import type { RecordRef, Table } from "./table.ts";
-import { createSimpleTable, SimpleTable } from "../test/simple-table.ts";
+import { createSimpleTable, SimpleTable, retainedBytesOf } from "../test/simple-table.ts";
 import { createTable, type PackedTable } from "./packed-table.ts";
 import { edgeCaseKeys, filledBytes, checkTableConformance } from "./test/table-conformance.ts";
 
@@ -57,7 +57,7 @@ describe("the packed table matches the simple one", () => {
   });
 });
 
-test("replace() and remove() have the effects of put() and delete()", () => {
+test("replace() has the effect of put(), and only the newest record can be deleted", () => {
   const [byKey, byRef] = [create(), create()];
   const describeTable = (table: PackedTable, key: Uint8Array, revision: number): unknown => {
     const chain = [];
@@ -70,23 +70,22 @@ test("replace() and remove() have the effects of put() and delete()", () => {
         table.deletionCause(ref),
       ]);
     const event = table.event(table.seekEvent(revision));
-    return [chain, table.key(event), table.keys, table.count(ALL), table.dataBytes, table.historyBytes];
+    return [chain, table.key(event), table.keys, table.count(ALL), retainedBytesOf(table), table.historyBytes];
   };
   for (let revision = 2; revision < 2_000; revision++) {
     const key = testKey((revision * revision) % 37);
     const value = new Uint8Array((revision * 7) % 90).fill(revision);
     const ref = byRef.find(key);
-    if (ref === 0 || byRef.version(ref) === 0)
-      for (const table of [byKey, byRef]) table.put({ key, value, revision, lease: undefined });
+    if (ref === 0 || byRef.version(ref) === 0) for (const table of [byKey, byRef]) table.put(key, value, revision);
     else if (revision % 5 === 0) {
-      byKey.delete({ key, revision, cause: "expiry" });
-      byRef.remove(ref, revision, "expiry");
+      byKey.delete(byKey.find(key), revision, "expiry");
+      byRef.delete(ref, revision, "expiry");
     } else {
-      byKey.put({ key, value, revision, lease: undefined });
+      byKey.put(key, value, revision);
       const written = byRef.replace(ref, value, revision);
       const { buffer, byteOffset } = byRef.slabView(written);
       assert.deepEqual(new Uint8Array(buffer, byteOffset + byRef.valueOffset(written), value.length), value);
-      assert.throws(() => byRef.remove(ref, revision, "request"), /newest record/);
+      assert.throws(() => byRef.delete(ref, revision, "request"), /newest record/);
     }
     assert.deepEqual(describeTable(byRef, key, revision), describeTable(byKey, key, revision));
     for (const table of revision % 50 === 0 ? [byKey, byRef] : []) {
@@ -191,8 +190,7 @@ describe("the packed table", () => {
     const count = 40_000;
     let revision = 1;
     for (let round = 0; round < 2; round++) {
-      for (let i = 0; i < count; i++)
-        table.put({ key: testKey(i), value: filledBytes(8, i), revision: ++revision, lease: undefined });
+      for (let i = 0; i < count; i++) table.put(testKey(i), filledBytes(8, i), ++revision);
       assert.equal(table.keys, count);
       assert.equal(table.count({ start: Uint8Array.of(0x80), end: undefined }), countAbove(count));
       let seen = 0;
@@ -207,12 +205,12 @@ describe("the packed table", () => {
       }
       assert.equal(seen, count);
       for (let i = 0; i < count; i += 7) assert.equal(table.value(table.find(testKey(i)))[0], i & 0xff);
-      for (let i = 0; i < count; i++) table.delete({ key: testKey(i), revision: ++revision, cause: "request" });
+      for (let i = 0; i < count; i++) table.delete(table.find(testKey(i)), ++revision, "request");
       assert.equal(table.keys, 0);
       assert.equal(table.count(ALL), 0);
       table.publish(revision);
       while (!table.compact(revision, 1000));
-      assert.equal(table.dataBytes, 0);
+      assert.equal(retainedBytesOf(table), 0);
       assert.equal(table.historyBytes, 0);
       assert.equal(table.cursor(ALL, "descending", 0).next(), 0);
     }
@@ -226,7 +224,7 @@ describe("the packed table", () => {
     const value = filledBytes(1000, 1);
     let bytes = 0;
     for (let revision = 1; revision <= 50_000; revision++) {
-      table.put({ key: testKey(1), value, revision, lease: undefined });
+      table.put(testKey(1), value, revision);
       table.publish(revision);
       table.compact(revision - 1000, 10);
       if (revision === 5000) bytes = table.memoryBytes;
@@ -239,7 +237,7 @@ describe("the packed table", () => {
   test("takes little memory for a few values of many sizes", () => {
     const table = create();
     for (let revision = 1; revision <= 100; revision++)
-      table.put({ key: testKey(revision), value: filledBytes(revision * 10, revision), revision, lease: undefined });
+      table.put(testKey(revision), filledBytes(revision * 10, revision), revision);
     assert.ok(table.memoryBytes < 4 * 1_048_576, `${table.memoryBytes} bytes`);
   });
 
@@ -248,7 +246,7 @@ describe("the packed table", () => {
     let buffers = 0;
     table.onSharedGrowth(({ buffer }) => (buffers += buffer === undefined ? 0 : 1));
     for (let revision = 1; revision <= 500; revision++) {
-      table.put({ key: testKey(1), value: filledBytes(1_000_000 + revision * 50, revision), revision, lease: undefined });
+      table.put(testKey(1), filledBytes(1_000_000 + revision * 50, revision), revision);
       table.publish(revision);
       table.compact(revision - 3, 10);
     }
@@ -272,7 +270,7 @@ describe("the packed table", () => {
       [table.revision(ref), table.createRevision(ref), table.version(ref), table.lease(ref)],
       [high, high - 1, high - 2, "00000000ffffffff"],
     );
-    const next = table.put({ key: testKey(1), value: filledBytes(0, 0), revision: high + 1, lease: "ffffffff00000001" });
+    const next = table.put(testKey(1), filledBytes(0, 0), high + 1, "ffffffff00000001");
     assert.deepEqual([table.revision(next), table.createRevision(next), table.version(next)], [high + 1, high - 1, high - 1]);
     assert.equal(table.lease(next), "ffffffff00000001");
   });
@@ -280,8 +278,7 @@ describe("the packed table", () => {
   test("reports address space exhaustion before a put", () => {
     const table = createTable({ hashSeed: seed, maxSlabs: 6 });
     let revision = 1;
-    while (table.fits(300_000))
-      table.put({ key: testKey(revision), value: filledBytes(300_000, 1), revision: ++revision, lease: undefined });
+    while (table.fits(300_000)) table.put(testKey(revision), filledBytes(300_000, 1), ++revision);
     assert.ok(table.keys >= 2 && table.keys < 6);
     for (let i = 1; i <= table.keys; i++) assert.equal(table.value(table.find(testKey(i))).length, 300_000);
     assert.equal(create().fits(2 ** 29), false);
@@ -292,27 +289,24 @@ describe("the packed table", () => {
     table.restore({ key: testKey(1), value: filledBytes(1, 1), revision: 5, createRevision: 2, version: 3, lease: undefined });
     assert.equal(table.endEvent, 0);
     assert.equal(table.historyBytes, 0);
-    table.delete({ key: testKey(1), revision: 6, cause: "expiry" });
+    table.delete(table.find(testKey(1)), 6, "expiry");
     assert.equal(table.endEvent, 1);
     table.publish(6);
     assert.equal(table.compact(5, 10), true);
     assert.equal(table.previous(table.find(testKey(1))) === 0, false);
     assert.equal(table.compact(6, 10), true);
     assert.equal(table.find(testKey(1)), 0);
-    assert.equal(table.dataBytes, 0);
+    assert.equal(retainedBytesOf(table), 0);
   });
 
   test("fails an invariant when misused", () => {
     const table = create();
     const invariantError = /invariant violated/;
-    assert.throws(
-      () => table.put({ key: filledBytes(0, 0), value: filledBytes(1, 1), revision: 2, lease: undefined }),
-      invariantError,
-    );
-    assert.throws(() => table.delete({ key: testKey(1), revision: 2, cause: "request" }), invariantError);
-    table.put({ key: testKey(1), value: filledBytes(1, 1), revision: 3, lease: undefined });
-    assert.throws(() => table.put({ key: testKey(1), value: filledBytes(1, 1), revision: 2, lease: undefined }), invariantError);
-    assert.throws(() => table.put({ key: testKey(1), value: filledBytes(1, 1), revision: 3, lease: "xyz" }), invariantError);
+    assert.throws(() => table.put(filledBytes(0, 0), filledBytes(1, 1), 2), invariantError);
+    assert.throws(() => table.delete(table.find(testKey(1)), 2, "request"), invariantError);
+    table.put(testKey(1), filledBytes(1, 1), 3);
+    assert.throws(() => table.put(testKey(1), filledBytes(1, 1), 2), invariantError);
+    assert.throws(() => table.put(testKey(1), filledBytes(1, 1), 3, "xyz"), invariantError);
     assert.throws(
       () =>
         table.restore({

@@ -7,8 +7,7 @@
  * Logical sizes are identical on all tables that hold the same records and events:
  *
  * * A record counts as 64 bytes plus its value, and a tombstone as 64 bytes plus its key.
- * * A key that has a record counts as its own length. An event counts as 16 bytes.
- * * `dataBytes` is the sum over all records and keys.
+ * * An event counts as 16 bytes.
  * * `historyBytes` is the sum over all events, tombstones and superseded puts.
  *
  * The sizes shrink as compact() makes progress, not when it is first called.
@@ -19,8 +18,8 @@
 import { copyFromSlab, copyIntoSlab } from "./word-copy.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "./logical-bytes.ts";
 import { assert } from "../../assert.ts";
-import type { DeletionCause, HashSeed, NewRecord, RecordRef, RestoredRecord, Table, TableCursor } from "./table.ts";
-import type { KeyInterval } from "../../bytes.ts";
+import type { DeletionCause, HashSeed, RecordRef, RestoredRecord, Table, TableCursor } from "./table.ts";
+import { EMPTY_BYTES, type KeyInterval } from "../../bytes.ts";
 import { EventQueue, CAUSES } from "./event-queue.ts";
 import { hashKey } from "./key-hash.ts";
 import { KeyIndex } from "./key-index.ts";
@@ -77,7 +76,6 @@ const TABLE_UNLINKED_MAX = 4096;
  * halves compaction time.
  */
 const COMPACTION_PREFETCH_EVENTS = 32;
-const NO_VALUE = new Uint8Array(0);
 /** Compacting one event frees at most the previous record, the event's own record, and its key. */
 const UNLINKED_PER_EVENT = 3;
 /** A put needs at most two allocations: one for the key and one for the record. */
@@ -104,7 +102,6 @@ export function createSeededTable(random: { uint32(): number }): PackedTable {
 
 /** Methods without a comment are documented in the Table interface. */
 export class PackedTable implements Table {
-  dataBytes = 0;
   historyBytes = 0;
   readonly #control: SharedControl = new SharedControl();
   readonly #slabs: SlabAllocator;
@@ -127,8 +124,8 @@ export class PackedTable implements Table {
       for (const listener of this.#listeners) listener(growth);
     };
     const control = this.#control.words;
-    this.#slabs = new SlabAllocator({ control, maxSlabs: options.maxSlabs ?? SLABS_MAX, onGrowth });
-    this.#index = new KeyIndex({ control, slabs: this.#slabs, onGrowth });
+    this.#slabs = new SlabAllocator(control, options.maxSlabs ?? SLABS_MAX, onGrowth);
+    this.#index = new KeyIndex(control, this.#slabs, onGrowth);
     this.#tree = new KeyTree(this.#slabs);
   }
 
@@ -171,21 +168,18 @@ export class PackedTable implements Table {
     const keyRef = this.#keyOfLive(previous, revision);
     const ref = this.#allocateRecord(value, undefined, 0, revision, this.createRevision(previous), this.version(previous) + 1);
     this.#supersede(keyRef, previous, ref);
-    this.dataBytes += value.length + RECORD_OVERHEAD_BYTES;
     this.historyBytes += EVENT_BYTES;
     this.#events.push(ref);
     return ref;
   }
 
-  /** Like delete() for the key of `previous`, which must be its live record. */
-  remove(previous: RecordRef, revision: number, cause: DeletionCause): RecordRef {
+  delete(previous: RecordRef, revision: number, cause: DeletionCause): RecordRef {
     const keyRef = this.#keyOfLive(previous, revision);
     const keyBytes = this.#word(keyRef, KEY_BYTES);
-    const ref = this.#allocateRecord(NO_VALUE, undefined, CAUSES.indexOf(cause) + 1, revision, 0, 0);
+    const ref = this.#allocateRecord(EMPTY_BYTES, undefined, CAUSES.indexOf(cause) + 1, revision, 0, 0);
     this.#supersede(keyRef, previous, ref);
     this.#liveKeys--;
     this.#tree.markDeleted(keyRef, revision);
-    this.dataBytes += keyBytes + RECORD_OVERHEAD_BYTES;
     this.historyBytes += keyBytes + RECORD_OVERHEAD_BYTES + EVENT_BYTES;
     this.#events.push(ref);
     return ref;
@@ -200,8 +194,7 @@ export class PackedTable implements Table {
     return (ref & SLAB_UNITS_MASK) * 8 + RECORD_HEADER_BYTES;
   }
 
-  put(record: NewRecord): RecordRef {
-    const { key, value, revision } = record;
+  put(key: Uint8Array, value: Uint8Array, revision: number, lease?: string): RecordRef {
     this.#checkWrite(key, revision);
     const hash = hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh);
     const keyRef = this.#index.find(key, hash);
@@ -210,17 +203,12 @@ export class PackedTable implements Table {
     const isOverwrite = previous !== 0 && this.#isPut(previous);
     const createRevision = isOverwrite ? this.createRevision(previous) : revision;
     const version = isOverwrite ? this.version(previous) + 1 : 1;
-    const ref = this.#allocateRecord(value, record.lease, 0, revision, createRevision, version);
+    const ref = this.#allocateRecord(value, lease, 0, revision, createRevision, version);
     if (keyRef === 0) this.#addKey(key, hash, ref);
     else this.#supersede(keyRef, previous, ref);
-    this.dataBytes += value.length + RECORD_OVERHEAD_BYTES;
     this.historyBytes += EVENT_BYTES;
     this.#events.push(ref);
     return ref;
-  }
-
-  delete(record: { readonly key: Uint8Array; readonly revision: number; readonly cause: DeletionCause }): RecordRef {
-    return this.remove(this.find(record.key), record.revision, record.cause);
   }
 
   /**
@@ -238,7 +226,6 @@ export class PackedTable implements Table {
     assert(this.#index.find(key, hash) === 0, "a restored key must not already have a record");
     const ref = this.#allocateRecord(value, record.lease, 0, revision, record.createRevision, record.version);
     this.#addKey(key, hash, ref);
-    this.dataBytes += value.length + RECORD_OVERHEAD_BYTES;
     return ref;
   }
 
@@ -467,7 +454,6 @@ export class PackedTable implements Table {
     this.#tree.insert(ref);
     this.#indexedKeys++;
     this.#liveKeys++;
-    this.dataBytes += key.length;
   }
 
   /** Makes the record the newest one of an existing key. */
@@ -504,8 +490,7 @@ export class PackedTable implements Table {
     if (this.#isPut(event)) return;
     const successor = this.#word(event, DELETION_NEXT);
     const key = this.#word(event, RECORD_KEY);
-    const keyBytes = this.#word(key, KEY_BYTES);
-    this.#unlinkRecord(event, keyBytes + RECORD_OVERHEAD_BYTES);
+    this.#unlinkRecord(event, this.#word(key, KEY_BYTES) + RECORD_OVERHEAD_BYTES);
     if (successor !== 0) {
       this.#storeLink(successor, RECORD_PREVIOUS, 0);
       return;
@@ -513,7 +498,6 @@ export class PackedTable implements Table {
     this.#index.remove(key, this.#word(key, KEY_HASH));
     this.#tree.remove(key);
     this.#unlinked[this.#unlinkedCount++] = key;
-    this.dataBytes -= keyBytes;
     this.#indexedKeys--;
   }
 
@@ -543,7 +527,6 @@ export class PackedTable implements Table {
   }
 
   #unlinkRecord(ref: RecordRef, bytes: number): void {
-    this.dataBytes -= bytes;
     this.historyBytes -= bytes;
     this.#unlinked[this.#unlinkedCount++] = ref;
   }

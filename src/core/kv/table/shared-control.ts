@@ -21,7 +21,6 @@
 import { CONTROL_RECLAMATIONS, CONTROL_SLOTS, CONTROL_WORDS, PUBLISHED_SLOT, REVISION_LIMIT, SHARED_SLOTS } from "./layout.ts";
 import { assert } from "../../assert.ts";
 
-/** The writer's side of a table's control block. */
 export class SharedControl {
   readonly buffer: SharedArrayBuffer = new SharedArrayBuffer(CONTROL_WORDS * 4);
   readonly words: Uint32Array = new Uint32Array(this.buffer);

@@ -17,7 +17,7 @@ function testKey(i: number): Uint8Array {
 }
 
 function put(table: PackedTable, i: number, revision: number, bytes: number, lease?: string): void {
-  table.put({ key: testKey(i), value: new Uint8Array(bytes).fill(revision), revision, lease });
+  table.put(testKey(i), new Uint8Array(bytes).fill(revision), revision, lease);
 }
 
 describe("a reader of a shared table", () => {
@@ -26,7 +26,7 @@ describe("a reader of a shared table", () => {
     put(table, 1, 2, 0);
     put(table, 1, 3, 5, "00000000000000ff");
     put(table, 2, 4, 1);
-    table.delete({ key: testKey(2), revision: 5, cause: "request" });
+    table.delete(table.find(testKey(2)), 5, "request");
     table.publish(5);
     const reader = new SharedTableReader(structuredClone(table.share()));
     const hit = reader.get(testKey(1));
@@ -50,7 +50,7 @@ describe("a reader of a shared table", () => {
     table.onSharedGrowth((growth) => reader.add(growth));
     put(table, 1, 4, 1);
     put(table, 2, 4, 1);
-    table.delete({ key: testKey(3), revision: 4, cause: "request" });
+    table.delete(table.find(testKey(3)), 4, "request");
     const revisions = (): (number | undefined)[] =>
       [1, 2, 3].map((i) => {
         const hit = reader.get(testKey(i));
@@ -169,8 +169,8 @@ describe("a reader of a shared table", () => {
           // Publish a few revisions together, and free almost all history immediately.
           for (let i = 0; i < 1 + (round % 7); i++) {
             const key = historyKey(++revision % HISTORY_KEYS);
-            if (isDeletion(revision)) table.delete({ key, revision, cause: "expiry" });
-            else table.put({ key, value: new Uint8Array(valueBytesOf(revision)).fill(revision), revision, lease: undefined });
+            if (isDeletion(revision)) table.delete(table.find(key), revision, "expiry");
+            else table.put(key, new Uint8Array(valueBytesOf(revision)).fill(revision), revision);
           }
           table.publish(revision);
           if (round % 3 === 0) table.compact(revision - (round % 2) * 20, 1000);

@@ -27,6 +27,7 @@ import {
   VALUE_BYTES_MAX,
   type SharedTableGrowth,
 } from "./layout.ts";
+import { EMPTY_BYTES, EMPTY_VIEW } from "../../bytes.ts";
 
 /**
  * The fraction by which a pooled slab may exceed the requested size and still be reused. It limits
@@ -45,8 +46,6 @@ const POOLED = 255;
 const POOL_BYTES_MIN: number = 4 * SLAB_BYTES;
 
 const NO_WORDS = new Uint32Array(0);
-const NO_BYTES = new Uint8Array(0);
-const NO_VIEW = new DataView(NO_BYTES.buffer);
 
 /**
  * Returns the smallest size class that fits this many units. There is one class per size up to 16
@@ -69,8 +68,8 @@ export class SlabAllocator {
    * SLAB_UNITS_MASK) << 1.
    */
   readonly words: Uint32Array[] = [NO_WORDS];
-  readonly bytes: Uint8Array[] = [NO_BYTES];
-  readonly views: DataView[] = [NO_VIEW];
+  readonly bytes: Uint8Array[] = [EMPTY_BYTES];
+  readonly views: DataView[] = [EMPTY_VIEW];
   /** Total size of all buffers, including pooled ones. */
   memoryBytes = 0;
 
@@ -97,15 +96,11 @@ export class SlabAllocator {
   #pooledBytes = 0;
   readonly #freeSlabNumbers: number[] = [];
 
-  constructor(options: {
-    readonly control: Uint32Array;
-    readonly maxSlabs: number;
-    readonly onGrowth: (growth: SharedTableGrowth) => void;
-  }) {
-    assert(options.maxSlabs <= SLABS_MAX, "slab numbers must fit in 15 bits");
-    this.#control = options.control;
-    this.#maxSlabs = options.maxSlabs;
-    this.#onGrowth = options.onGrowth;
+  constructor(control: Uint32Array, maxSlabs: number, onGrowth: (growth: SharedTableGrowth) => void) {
+    assert(maxSlabs <= SLABS_MAX, "slab numbers must fit in 15 bits");
+    this.#control = control;
+    this.#maxSlabs = maxSlabs;
+    this.#onGrowth = onGrowth;
   }
 
   /** The number of slabs that can still be added. */
@@ -252,8 +247,8 @@ export class SlabAllocator {
   #drop(slab: number): void {
     this.memoryBytes -= this.bytes[slab]!.length;
     this.words[slab] = NO_WORDS;
-    this.bytes[slab] = NO_BYTES;
-    this.views[slab] = NO_VIEW;
+    this.bytes[slab] = EMPTY_BYTES;
+    this.views[slab] = EMPTY_VIEW;
     this.#freeSlabNumbers.push(slab);
     this.#notify(slab, undefined);
   }

@@ -20,8 +20,8 @@ test("a cursor at a revision skips exactly the keys deleted by then, while nodes
     revision++;
     for (let number = from; number < to; number += stride) {
       if (isPut === (deletedAt[number] === Number.POSITIVE_INFINITY)) continue;
-      if (isPut) table.put({ key: keyOf(number), value: new Uint8Array(0), revision, lease: undefined });
-      else table.delete({ key: keyOf(number), revision, cause: "request" });
+      if (isPut) table.put(keyOf(number), new Uint8Array(0), revision);
+      else table.delete(table.find(keyOf(number)), revision, "request");
       deletedAt[number] = isPut ? Number.POSITIVE_INFINITY : revision;
     }
     table.publish(revision);

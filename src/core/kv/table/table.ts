@@ -11,15 +11,7 @@ import type { KeyInterval } from "../../bytes.ts";
 /** The address of a record in the table's memory, or 0 for none. Valid until compact() frees the record. */
 export type RecordRef = number;
 
-/** Why a key was deleted. */
 export type DeletionCause = "request" | "expiry" | "revocation";
-
-export interface NewRecord {
-  readonly key: Uint8Array;
-  readonly value: Uint8Array;
-  readonly revision: number;
-  readonly lease: string | undefined;
-}
 
 /**
  * 64 random bits that must be kept secret from clients, who could otherwise choose keys with
@@ -30,7 +22,14 @@ export interface HashSeed {
   readonly high: number;
 }
 
-export type RestoredRecord = NewRecord & { readonly createRevision: number; readonly version: number };
+export interface RestoredRecord {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly revision: number;
+  readonly createRevision: number;
+  readonly version: number;
+  readonly lease: string | undefined;
+}
 
 /** Iterates over the newest records of an interval in key order. The table may change between calls. */
 export interface TableCursor {
@@ -46,8 +45,6 @@ export interface Table {
   readonly hashSeed: HashSeed;
   /** The number of live keys. */
   readonly keys: number;
-  /** The logical size (docs/formats.md). Identical on all members that hold the same records. */
-  readonly dataBytes: number;
   /** The table's memory usage in bytes. */
   readonly memoryBytes: number;
 
@@ -57,9 +54,9 @@ export interface Table {
    * Appends a record for a key, copying the key and value. Revisions must be nondecreasing.
    * createRevision and version are derived from the previous record.
    */
-  put(record: NewRecord): RecordRef;
-  /** Appends a tombstone. The key must be live. */
-  delete(record: { readonly key: Uint8Array; readonly revision: number; readonly cause: DeletionCause }): RecordRef;
+  put(key: Uint8Array, value: Uint8Array, revision: number, lease?: string): RecordRef;
+  /** Appends a tombstone for the key of `previous`, which must be its live record. */
+  delete(previous: RecordRef, revision: number, cause: DeletionCause): RecordRef;
   /** Inserts an existing record during a restore. `createRevision` and `version` are taken as given. */
   restore(record: RestoredRecord): RecordRef;
 

@@ -34,6 +34,18 @@ export function compareKeys(left: Uint8Array, right: Uint8Array): number {
   return left.length - right.length;
 }
 
+/** Returns the logical size of all keys and records that a table retains. */
+export function retainedBytesOf(table: Table): number {
+  const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", 0);
+  let bytes = 0;
+  for (let newest = cursor.next(); newest !== 0; newest = cursor.next()) {
+    bytes += table.keyBytes(newest);
+    for (let ref = newest; ref !== 0; ref = table.previous(ref))
+      bytes += RECORD_BYTES + (table.deletionCause(ref) === undefined ? table.valueBytes(ref) : table.keyBytes(ref));
+  }
+  return bytes;
+}
+
 export function createSimpleTable(): Table {
   return new SimpleTable();
 }
@@ -62,15 +74,11 @@ export class SimpleTable implements Table {
     return keys;
   }
 
-  get dataBytes(): number {
+  get memoryBytes(): number {
     let bytes = 0;
     for (const record of this.records.values()) bytes += sizeOf(record);
     for (const key of this.sorted) bytes += key.length;
     return bytes;
-  }
-
-  get memoryBytes(): number {
-    return this.dataBytes;
   }
 
   get historyBytes(): number {
@@ -85,25 +93,18 @@ export class SimpleTable implements Table {
     return this.chains.get(text(key))?.at(-1)?.ref ?? 0;
   }
 
-  put(record: {
-    readonly key: Uint8Array;
-    readonly value: Uint8Array;
-    readonly revision: number;
-    readonly lease: string | undefined;
-  }): RecordRef {
-    const before = this.liveRecord(record.key);
-    return this.append({
-      ...record,
-      createRevision: before?.createRevision ?? record.revision,
-      version: (before?.version ?? 0) + 1,
-      cause: undefined,
-      event: true,
-    });
+  put(key: Uint8Array, value: Uint8Array, revision: number, lease?: string): RecordRef {
+    const before = this.liveRecord(key);
+    const createRevision = before?.createRevision ?? revision;
+    const version = (before?.version ?? 0) + 1;
+    return this.append({ key, value, revision, createRevision, version, lease, cause: undefined, event: true });
   }
 
-  delete(record: { readonly key: Uint8Array; readonly revision: number; readonly cause: DeletionCause }): RecordRef {
-    assert(this.liveRecord(record.key) !== undefined, "a deleted key must be live");
-    return this.append({ ...record, value: new Uint8Array(0), createRevision: 0, version: 0, lease: undefined, event: true });
+  delete(previous: RecordRef, revision: number, cause: DeletionCause): RecordRef {
+    const { key } = this.at(previous);
+    assert(this.liveRecord(key)?.ref === previous, "a deleted key must be live");
+    const value = new Uint8Array(0);
+    return this.append({ key, value, revision, createRevision: 0, version: 0, lease: undefined, cause, event: true });
   }
 
   restore(record: {

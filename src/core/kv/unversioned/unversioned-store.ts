@@ -179,7 +179,7 @@ export class UnversionedStore implements UnversionedScalars {
   /** Writes a record, at `sequence + 1`. Its value starts with a header (record-format.ts), whose position must be free. */
   put(key: Uint8Array, value: Uint8Array): void {
     const table = (this.table ??= createTable(this.#options));
-    const ref = table.put({ key, value, revision: ++this.sequence, lease: undefined });
+    const ref = table.put(key, value, ++this.sequence);
     const previous = table.previous(ref);
     this.#onWritten(ref, previous !== 0 && table.version(previous) > 0 ? previous : 0);
   }
@@ -193,7 +193,7 @@ export class UnversionedStore implements UnversionedScalars {
     const header = this.header(ref);
     this.#account(ref, header, -1);
     if (header.list !== NO_LIST) this.#index.remove(header);
-    this.table!.remove(ref, ++this.sequence, "request");
+    this.table!.delete(ref, ++this.sequence, "request");
   }
 
   /** Called after an entry that has advanced the sequence. */

@@ -37,6 +37,7 @@ import { QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
+import { retainedBytesOf } from "../../../core/kv/test/simple-table.ts";
 
 export interface QueueSimulationOptions {
   readonly seed: number;
@@ -451,7 +452,8 @@ class QueueSimulation {
     const { unversioned } = this.#machine;
     while (!this.#machine.maintain(1_000));
     const totals = Array.from({ length: 256 }, (_, at) => unversioned.bytesOfType(at) + unversioned.countOf(at));
-    assert.deepEqual([unversioned.bytes, unversioned.table?.dataBytes ?? 0, Math.max(...totals)], [0, 0, 0], "nothing is left");
+    const retainedBytes = unversioned.table === undefined ? 0 : retainedBytesOf(unversioned.table);
+    assert.deepEqual([unversioned.bytes, retainedBytes, Math.max(...totals)], [0, 0, 0], "nothing is left");
     assert.equal(this.#machine.nextUpkeepAt(), Number.POSITIVE_INFINITY);
   }
 

@@ -80,14 +80,14 @@ class Writer {
     const value = Buffer.alloc(bytes)
       .fill(revision, 0, 1)
       .fill(revision, bytes - 1);
-    this.table.put({ key: encodeKey(key), value, revision, lease });
+    this.table.put(encodeKey(key), value, revision, lease);
     const { createRevision = revision, version = 0 } = this.#live.get(key) ?? {};
     this.#live.set(key, { createRevision, modRevision: revision, version: version + 1, lease, value });
     return this;
   }
 
   delete(key: number): this {
-    this.table.delete({ key: encodeKey(key), revision: ++this.revision, cause: "request" });
+    this.table.delete(this.table.find(encodeKey(key)), ++this.revision, "request");
     this.#live.delete(key);
     return this;
   }

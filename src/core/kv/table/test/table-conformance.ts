@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import * as fc from "fast-check";
 import type { DeletionCause, RecordRef, Table } from "../table.ts";
 import type { KeyInterval } from "../../../bytes.ts";
-import { compareKeys, createSimpleTable } from "../../test/simple-table.ts";
+import { compareKeys, createSimpleTable, retainedBytesOf } from "../../test/simple-table.ts";
 
 type Step =
   | {
@@ -111,7 +111,7 @@ function run(options: TableConformanceOptions, base: readonly number[], steps: r
         revision = nextRevision(model, revision, step.sameRevision, options.keys[step.key]!);
         const value = filledBytes(options.valueBytes(step.value), step.value);
         const lease = step.lease ? `89abcdef${step.value.toString(16).padStart(8, "0")}` : undefined;
-        for (const table of tables) table.put({ key: options.keys[step.key]!, value, revision, lease });
+        for (const table of tables) table.put(options.keys[step.key]!, value, revision, lease);
         break;
       }
       case "delete": {
@@ -119,7 +119,7 @@ function run(options: TableConformanceOptions, base: readonly number[], steps: r
         const head = model.find(key);
         if (head === 0 || model.deletionCause(head) !== undefined) continue;
         revision = nextRevision(model, revision, step.sameRevision, key);
-        for (const table of tables) table.delete({ key, revision, cause: step.cause });
+        for (const table of tables) table.delete(table.find(key), revision, step.cause);
         break;
       }
       case "compact": {
@@ -167,7 +167,7 @@ function nextRevision(model: Table, revision: number, reuseRevision: boolean, ke
 
 function assertSameSizes(tested: Table, model: Table): void {
   assert.equal(tested.keys, model.keys, "live keys");
-  assert.equal(tested.dataBytes, model.dataBytes, "data bytes");
+  assert.equal(retainedBytesOf(tested), model.memoryBytes, "data bytes");
   assert.equal(tested.historyBytes, model.historyBytes, "history bytes");
   assert.equal(tested.firstEvent, model.firstEvent, "first event");
   assert.equal(tested.endEvent, model.endEvent, "end of events");
