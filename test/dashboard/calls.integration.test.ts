@@ -455,6 +455,18 @@ test("a deeply nested payload or result fails no call", async (context) => {
   assert.equal((await call(url, "jobs", QUEUE)).jobs.length, 2);
 });
 
+test("a queue's schedule counts as declared only while a replica declares it", async (context) => {
+  const { engine, address } = await startServed(context, { http: { dashboard: "on" } });
+  const queue = engine.namespace("z/").queue("mail");
+  const listDeclared = async (): Promise<boolean[]> =>
+    (await call(`http://${address}/`, "jobSchedules", QUEUE)).schedules.map(({ isDeclared }) => isDeclared);
+  await queue.upsertSchedule("a", "0 0 29 2 *", 1);
+  const declaration = await queue.declareSchedules([{ name: "b", when: "0 0 29 2 *", data: 1 }]);
+  assert.deepEqual(await listDeclared(), [false, true]);
+  await declaration.close();
+  assert.deepEqual(await listDeclared(), [false, false]);
+});
+
 test("a job's JSON is shown, found and edited unchanged", async (context) => {
   const { engine, address } = await startServed(context, { http: { dashboard: "on" } });
   const url = `http://${address}/`;

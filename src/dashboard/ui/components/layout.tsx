@@ -191,7 +191,8 @@ export function Meter({ fraction }: { fraction: number }) {
 export function RelativeTime({ time, isElapsed }: { time: number | string | undefined; isElapsed?: boolean }) {
   if (time === undefined) return <>–</>;
   const ageMs = serverNowMs() - new Date(time).getTime();
-  const text = formatDuration(Math.max(1, Math.round(Math.abs(ageMs) / 1_000)) * 1_000);
+  const seconds = Math.max(1, Math.round(Math.abs(ageMs) / 1_000));
+  const text = formatDuration(1_000 * (seconds < 60 ? seconds : seconds - (seconds % 60)));
   return (
     <span class="nowrap" title={formatTime(time)}>
       {isElapsed ? text : Math.abs(ageMs) < 1_000 ? "now" : ageMs < 0 ? `in ${text}` : `${text} ago`}

@@ -5,6 +5,7 @@ import { mapKey } from "../../../core/bytes.ts";
 import { parseHex, parseKey, showKey, textToKey, toHex } from "./bytes.ts";
 import { decodeKubernetes } from "./kubernetes.ts";
 import { indentJson } from "./values.ts";
+import { formatDuration } from "./units.ts";
 
 test("every key and value survives being shown and parsed", () => {
   const unit = fc.constantFrom("\\", "x", "4", "f", "é", "\n", "\uFEFF", "/");
@@ -19,6 +20,10 @@ test("every key and value survives being shown and parsed", () => {
 test("ordinary accents are shown, and stacked ones are escaped", () => {
   assert.equal(showKey(textToKey("e\u0301")), "e\u0301");
   assert.equal(showKey(textToKey(`e${"\u0301".repeat(9)}`)), `e${String.raw`\xcc\x81`.repeat(9)}`);
+});
+
+test("a duration is not cut down to whole minutes", () => {
+  assert.deepEqual([60_000, 90_000, 100_000, 5_400_000].map(formatDuration), ["1 min", "1.5 min", "1.7 min", "1 h 30 min"]);
 });
 
 test("indenting JSON changes only white space", () => {

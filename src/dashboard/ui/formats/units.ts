@@ -22,7 +22,7 @@ export function formatDuration(ms: number | undefined): string {
   if (ms < 1_000) return `${rounded.format(Number(ms.toFixed(2)))} ms`;
   if (ms < 60_000) return `${Number((ms / 1_000).toFixed(1))} s`;
   const minutes = Math.floor(ms / 60_000);
-  if (minutes < 60) return `${minutes} min`;
+  if (minutes < 60) return `${Number((ms / 60_000).toFixed(1))} min`;
   const hours = Math.floor(minutes / 60);
   return hours < 48 ? `${hours} h${minutes % 60 === 0 ? "" : ` ${minutes % 60} min`}` : plural(Math.floor(hours / 24), "day");
 }

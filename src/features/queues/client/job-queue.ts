@@ -71,7 +71,7 @@ import { packScheduleDefinition, type QueueCommand } from "../commands/queue-com
 import type { QueueListingItems } from "../state/queue-listings.ts";
 import type { BackgroundOptions, BackgroundWork } from "../../../client/background-work.ts";
 import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
-import { DECLARED_NAMES_KEY, ScheduleSet, takeOverIfDeclared, type ScheduleWriter } from "./schedule-set.ts";
+import { DECLARED_NAMES_KEY, ScheduleSet, takeOverIfDeclared, readDeclaredNames, type ScheduleWriter } from "./schedule-set.ts";
 import { dateOf } from "../../../host/clock.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
@@ -113,6 +113,10 @@ export class JobQueue implements Queue {
   static keepingJson(queue: Queue): Queue {
     (queue as JobQueue).#queue.keepsJson = true;
     return queue;
+  }
+
+  static declaredNamesOf(queue: Queue, call: CallOptions): Promise<ReadonlySet<string>> {
+    return readDeclaredNames((queue as JobQueue).#queue, call);
   }
 
   add(data: unknown, options: AddOptions & CallOptions = {}, thirdArgument?: unknown): Promise<AddResult> {

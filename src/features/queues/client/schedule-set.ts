@@ -18,6 +18,7 @@ const SCHEDULE_SET_ROUND_MS = 10_000;
 /** Below the queue's prefix: a key per replica, and one with the names of all schedules that a declaration may have stored. */
 const SCHEDULE_SET_PREFIX = "declared-schedules/";
 export const DECLARED_NAMES_KEY: string = `${SCHEDULE_SET_PREFIX}all`;
+const REPLICA_PREFIX = `${SCHEDULE_SET_PREFIX}by-`;
 /** A key without a lease, in the format of a replica's, by which upsertSchedule() takes a declared name over. */
 const UPSERTED_PREFIX = `${SCHEDULE_SET_PREFIX}upserted/`;
 
@@ -41,6 +42,12 @@ export async function takeOverIfDeclared(
     if (scope.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
     else scope.host.log({ level: "warn", message, fields: { queue, name } });
   }
+}
+
+/** Returns the names that running replicas declare. They would store such a schedule again if it were removed. */
+export async function readDeclaredNames({ prefix, scope }: QueueContext, call: CallOptions): Promise<ReadonlySet<string>> {
+  const { kvs } = await scope.client.range({ prefix: prefix + REPLICA_PREFIX }, call);
+  return new Set(kvs.flatMap((kv) => namesIn(kv.value)));
 }
 
 export class ScheduleSet extends Supervisor {
@@ -104,7 +111,7 @@ export class ScheduleSet extends Supervisor {
     const { stopping } = this.shutdown;
     const { signal } = stopping;
     // A key that is named after its lease would be listed as a lock.
-    const key = `${this.#queue.prefix}${SCHEDULE_SET_PREFIX}by-${lease.id}`;
+    const key = `${this.#queue.prefix}${REPLICA_PREFIX}${lease.id}`;
     const { revision } = await client.put(key, JSON.stringify([...this.#writers.keys()]), { lease, signal });
     // After an outage, the other replicas need time to register again.
     for (let undeclared = this.#starting ? undefined : new Set<string>(); !stopping.isCancelled();) {

@@ -96,8 +96,13 @@ const reads: DashboardHandlers<QueueReads> = {
   workers: (params, context) => queueOf(params, context).listWorkers(pageOf(params, context)),
 
   async jobSchedules(params, context) {
-    const { schedules, cursor } = await queueOf(params, context).listSchedules(pageOf(params, context));
-    return { schedules: schedules.map((schedule) => ({ ...schedule, data: toExcerpt(toJson(schedule.data)) })), cursor };
+    const queue = queueOf(params, context);
+    const { schedules, cursor } = await queue.listSchedules(pageOf(params, context));
+    const declared = await JobQueue.declaredNamesOf(queue, { signal: context.signal });
+    return {
+      schedules: schedules.map((each) => ({ ...each, data: toExcerpt(toJson(each.data)), isDeclared: declared.has(each.name) })),
+      cursor,
+    };
   },
 };
 

@@ -32,6 +32,8 @@ export interface FailureKind {
   readonly latest: JobSummary;
 }
 
+type JobScheduleSummary = Omit<JobScheduleInfo, "data"> & { data: string; isDeclared: boolean };
+
 /** How many jobs a call has examined, and where to continue if there are more. */
 export type JobScan = { readonly examined: number } & WithCursor;
 
@@ -47,7 +49,7 @@ export interface QueueReads {
   previewJobs: [QueueName & JobFilter & WithCursor, JobScan & { count: number; sample: JobSummary[]; selection: Base64 }];
   groups: [QueueName & WithCursor, Awaited<ReturnType<Queue["listGroups"]>>];
   workers: [QueueName & WithCursor, Awaited<ReturnType<Queue["listWorkers"]>>];
-  jobSchedules: [QueueName & WithCursor, { schedules: (Omit<JobScheduleInfo, "data"> & { data: string })[] } & WithCursor];
+  jobSchedules: [QueueName & WithCursor, { schedules: JobScheduleSummary[] } & WithCursor];
 }
 
 export interface QueueWrites {

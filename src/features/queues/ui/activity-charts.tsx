@@ -6,9 +6,16 @@ import { CHART_HISTORY_MS, POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { serverNowMs } from "../../../dashboard/ui/state/session.ts";
 import type { QueueName } from "../dashboard/protocol.ts";
+import { DAY_MS } from "../../../host/time-units.ts";
 
 /** A queue's intervals are merged into at most this many points, which smooths the longer ranges. */
 const QUEUE_CHART_POINTS_MAX = 60;
+/** Distances between ticks that are round durations, unlike the default ones such as 100,000 ms. */
+const DURATION_STEPS_MS = [
+  ...[0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000],
+  ...[1, 2, 5, 10, 30, 60, 120, 360, 720].map((minutes) => minutes * 60_000),
+  ...[1, 2, 5, 10, 20, 50, 100, 500].map((days) => days * DAY_MS),
+];
 
 export function ActivityCharts({ queue, last }: { queue: QueueName; last: string }) {
   const windowMs = WINDOWS_MS.get(last) ?? CHART_HISTORY_MS;
@@ -49,7 +56,7 @@ export function ActivityCharts({ queue, last }: { queue: QueueName; last: string
         return (
           <div class="charts activity">
             <Chart {...sampled} title="Backlog" series={sizes} format={formatCompact} />
-            <Chart {...sampled} title="Waiting time" series={times} format={formatDuration} />
+            <Chart {...sampled} title="Waiting time" series={times} format={formatDuration} steps={DURATION_STEPS_MS} />
             <Chart
               {...rates}
               title="Throughput"

@@ -102,7 +102,8 @@ export function Schedules({ queue, canWrite }: QueueProps) {
   return (
     <Listing queue={queue} name="jobSchedules" label="schedules" columns={columns} example={example}>
       {({ schedules }) =>
-        schedules.map(({ name, data, when, timeZone = "UTC", group, isPaused, nextAt, lastJobId, skipped, lastSkipReason }) => {
+        schedules.map((schedule) => {
+          const { name, data, when, timeZone = "UTC", group, isPaused, nextAt, lastJobId, skipped, lastSkipReason } = schedule;
           const target = { ...queue, schedule: name };
           const toggle = () => call("pauseJobSchedule", { ...target, isPaused: !isPaused });
           const remove = () => call("removeJobSchedule", target).then(() => `Removed ${showName(name)}`);
@@ -118,6 +119,7 @@ export function Schedules({ queue, canWrite }: QueueProps) {
                   <strong>{showName(name)}</strong>
                 </code>
                 <Excerpt text={data} />
+                {schedule.isDeclared && <small>Declared in code, so it can be paused but not removed.</small>}
               </td>
               <td class="owner">
                 {typeof when === "string" ? (
@@ -143,7 +145,7 @@ export function Schedules({ queue, canWrite }: QueueProps) {
                     <ActionButton action={toggle} done={`${isPaused ? "Resumed" : "Paused"} ${showName(name)}`}>
                       {isPaused ? "Resume" : "Pause"}
                     </ActionButton>{" "}
-                    <DialogButton opens={confirm}>Remove</DialogButton>
+                    {!schedule.isDeclared && <DialogButton opens={confirm}>Remove</DialogButton>}
                   </>
                 )}
               </td>
