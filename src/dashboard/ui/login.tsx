@@ -1,6 +1,6 @@
 /** Logs in to the standalone server, with a password or with a token from an identity provider. */
 import { useState } from "preact/hooks";
-import { Form } from "./components/controls.tsx";
+import { Form, Field } from "./components/controls.tsx";
 import { Notice } from "./components/layout.tsx";
 import { toSentence } from "./formats/units.ts";
 import { bearerToken, call, post } from "./state/api.ts";
@@ -26,20 +26,11 @@ export function Login() {
     <Form class="stack" onSubmit={(field) => run(() => logIn(field))}>
       <p class="muted">This cluster requires authentication.</p>
       {usesToken ? (
-        <label key="token">
-          Token
-          <input name="token" type="password" required autocomplete="off" />
-        </label>
+        <Field key="token" label="Token" name="token" type="password" required autocomplete="off" />
       ) : (
         <>
-          <label>
-            User
-            <input name="name" required autofocus autocomplete="username" autocapitalize="off" />
-          </label>
-          <label>
-            Password
-            <input name="password" type="password" required autocomplete="current-password" />
-          </label>
+          <Field label="User" name="name" required autofocus autocomplete="username" autocapitalize="off" />
+          <Field label="Password" name="password" type="password" required autocomplete="current-password" />
         </>
       )}
       {error && <Notice tone="bad">{toSentence(error)}</Notice>}

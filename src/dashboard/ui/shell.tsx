@@ -107,12 +107,11 @@ export function Shell({ connectionError }: { connectionError: Error | undefined 
 /** Any client can write the keys of locks and schedules, so a screen may receive data that it cannot show. */
 function ErrorBoundary({ children }: Children) {
   const [error, reset] = useErrorBoundary();
-  return error ? (
+  if (!error) return children;
+  return (
     <Notice tone="bad" action={<Button onClick={reset}>Try again</Button>}>
       This screen failed: {String(error)}
     </Notice>
-  ) : (
-    <>{children}</>
   );
 }
 

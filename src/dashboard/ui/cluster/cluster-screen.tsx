@@ -111,20 +111,15 @@ function BackupTile({ report: { backup, backupLagMs } }: { report: MemberReport 
 }
 
 function Findings({ cluster, severity }: { cluster: ClusterState; severity: "critical" | "warning" }) {
-  return (
-    <>
-      {cluster.findings
-        .filter((finding) => finding.severity === severity)
-        .map(({ member, message, advice }) => (
-          <Notice tone={severity === "critical" ? "bad" : "warn"}>
-            <strong>{toSentence(member === undefined ? message : `${member}: ${message}`)}</strong>{" "}
-            {toSentence(advice)
-              .split("`")
-              .map((text, at) => (at % 2 === 0 ? text : <code>{text}</code>))}
-          </Notice>
-        ))}
-    </>
-  );
+  const findings = cluster.findings.filter((finding) => finding.severity === severity);
+  return findings.map(({ member, message, advice }) => (
+    <Notice tone={severity === "critical" ? "bad" : "warn"}>
+      <strong>{toSentence(member === undefined ? message : `${member}: ${message}`)}</strong>{" "}
+      {toSentence(advice)
+        .split("`")
+        .map((text, at) => (at % 2 === 0 ? text : <code>{text}</code>))}
+    </Notice>
+  ));
 }
 
 function Charts({ cluster, windowMs }: { cluster: ClusterState; windowMs: number }) {

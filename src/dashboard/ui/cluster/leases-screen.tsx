@@ -1,5 +1,5 @@
 /** Leases and their keys. */
-import { Card, Empty, Header, Loaded, Meter, Table, Num } from "../components/layout.tsx";
+import { Empty, Header, Meter, Num, TableCard } from "../components/layout.tsx";
 import { formatCount, formatDuration } from "../formats/units.ts";
 import { KeyLink } from "../keys/links.tsx";
 import { POLL_MS } from "../limits.ts";
@@ -23,15 +23,9 @@ export function LeasesScreen() {
   return (
     <>
       <Header title="Leases" about="When a lease expires, its keys are deleted" />
-      <Card>
-        <Loaded query={useCall("leases", {}, POLL_MS)}>
-          {({ leases, cursor }) => (
-            <Table label="Leases" columns={COLUMNS} empty={empty} more={cursor && more}>
-              {leases.toSorted(byFirstKey).map(toRow)}
-            </Table>
-          )}
-        </Loaded>
-      </Card>
+      <TableCard query={useCall("leases", {}, POLL_MS)} label="Leases" columns={COLUMNS} empty={empty} more={more}>
+        {({ leases }) => leases.toSorted(byFirstKey).map(toRow)}
+      </TableCard>
     </>
   );
 }

@@ -1,5 +1,5 @@
 /** Buttons, forms and dialogs. */
-import type { ComponentChildren, TargetedSubmitEvent } from "preact";
+import type { ComponentChildren, ComponentProps, TargetedSubmitEvent } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { toSentence } from "../formats/units.ts";
 import { toast, useAction, type Action } from "../state/query.ts";
@@ -50,6 +50,23 @@ export const bindText = (value: string, set: (text: string) => void) => ({
   value,
   onInput: ({ currentTarget }: { currentTarget: { value: string } }) => set(currentTarget.value),
 });
+
+export const Field = ({ label, ...input }: { label: string } & ComponentProps<"input">) => (
+  <label>
+    {label}
+    <input {...input} />
+  </label>
+);
+
+type EditorProps = Record<"label" | "original" | "text", string> & { onEdit: (text: string) => void; rows?: number };
+
+/** While the text differs from the original, navigating does not close its dialog. */
+export const Editor = ({ label, original, text, onEdit, rows = 12 }: EditorProps) => (
+  <label>
+    {label}
+    <textarea data-unsaved={text !== original} class="mono" rows={rows} spellcheck={false} {...bindText(text, onEdit)} />
+  </label>
+);
 
 interface DialogProps extends Children {
   title: string;

@@ -6,6 +6,7 @@ import { refresh, type Query } from "../state/query.ts";
 import { linkWith } from "../state/route.ts";
 import { serverNowMs } from "../state/session.ts";
 import { Icon, type IconName } from "./icon.tsx";
+import type { InspectionPage } from "../../../client/inspection.ts";
 
 export type Tone = "neutral" | "good" | "warn" | "bad" | "info";
 export type Children = { children?: ComponentChildren };
@@ -117,6 +118,25 @@ export function Table({ label, columns, empty, more, children }: TableProps) {
       </div>
       {more && <Footnote>{more}</Footnote>}
     </>
+  );
+}
+
+type TableCardProps<T> = Omit<TableProps, "children"> & {
+  query: Query<T>;
+  children: (page: T) => ComponentChildren;
+};
+
+/** Shows the first page of a listing, and `more` if that page leaves something out. */
+export function TableCard<T extends Partial<InspectionPage>>({ query, children, more, ...table }: TableCardProps<T>) {
+  const toTable = (page: T) => (
+    <Table {...table} more={(page.cursor || page.isIncomplete) && more}>
+      {children(page)}
+    </Table>
+  );
+  return (
+    <Card>
+      <Loaded query={query}>{toTable}</Loaded>
+    </Card>
   );
 }
 

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { encodeText } from "../../../host/text.ts";
 import type { Base64, ByteString, StoredValue, PrefixSummary } from "../../protocol.ts";
 import { Diff } from "../components/code.tsx";
-import { Dialog, bindText } from "../components/controls.tsx";
+import { Dialog, bindText, Field, Editor } from "../components/controls.tsx";
 import { Loaded, Notice, Button, Table, Footnote } from "../components/layout.tsx";
 import { fromBase64, parseHex, parseKey, showKey, toBase64, toHex, toPrintable } from "../formats/bytes.ts";
 import { indentJson, isJsonDocument } from "../formats/values.ts";
@@ -28,6 +28,7 @@ export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<S
   const [text, setText] = useState(original.text);
   const [conflict, setConflict] = useState<Result<"get">>();
   const isJson = isJsonDocument(text);
+  const valueLabel = original.isHex ? "Value, in hex" : "Value";
   const save = async () => {
     const key = parseKey(keyText);
     const value = toBase64(original.isHex ? parseHex(text) : encodeText(text));
@@ -47,22 +48,8 @@ export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<S
       isDestructive={conflict !== undefined}
       action={save}
     >
-      {!stored && (
-        <label>
-          Key
-          <input class="mono" required spellcheck={false} {...bindText(keyText, setKeyText)} />
-        </label>
-      )}
-      <label>
-        {original.isHex ? "Value, in hex" : "Value"}
-        <textarea
-          data-unsaved={text !== original.text}
-          class="mono"
-          rows={conflict ? 6 : 12}
-          spellcheck={false}
-          {...bindText(text, setText)}
-        />
-      </label>
+      {!stored && <Field label="Key" class="mono" required spellcheck={false} {...bindText(keyText, setKeyText)} />}
+      <Editor label={valueLabel} original={original.text} text={text} onEdit={setText} rows={conflict ? 6 : 12} />
       {isJson && (
         <div>
           <Button onClick={() => setText(indentJson(text))}>Format JSON</Button>

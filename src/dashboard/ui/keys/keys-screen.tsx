@@ -1,6 +1,6 @@
 /** The key browser: a tree beside a directory, a key or search results, now or at an earlier revision. */
 import { useLayoutEffect, useState } from "preact/hooks";
-import { Dialog, DialogButton, SearchBox, bindText } from "../components/controls.tsx";
+import { Dialog, DialogButton, SearchBox, bindText, Field } from "../components/controls.tsx";
 import { Icon } from "../components/icon.tsx";
 import { Header, Notice, LinkButton, Button } from "../components/layout.tsx";
 import { parseKey } from "../formats/bytes.ts";
@@ -90,10 +90,7 @@ function TimeTravelDialog() {
   };
   return (
     <Dialog title="Browse the keys as they were" confirm="Browse" action={travel}>
-      <label>
-        Time or revision
-        <input required {...bindText(text, setText)} />
-      </label>
+      <Field label="Time or revision" required {...bindText(text, setText)} />
       <p class="muted">
         For example <code>10 minutes ago</code>, <code>14:02</code>, <code>2026-03-01 14:02</code> or <code>1500</code>. Nothing
         changes unless you then revert.

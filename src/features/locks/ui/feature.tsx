@@ -1,7 +1,7 @@
 /** Locks, elections and semaphores, with their holders and waiters. */
 import { describeStoredError } from "../../../client/stored-error.ts";
 import { Dialog, DialogButton, SearchBox } from "../../../dashboard/ui/components/controls.tsx";
-import { Badge, Card, Empty, Header, Loaded, RelativeTime, Table, Num } from "../../../dashboard/ui/components/layout.tsx";
+import { Badge, Empty, Header, RelativeTime, Num, TableCard } from "../../../dashboard/ui/components/layout.tsx";
 import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
 import { plural } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
@@ -32,17 +32,9 @@ function LocksScreen() {
       <Header title="Locks" about="Who holds each lock, election and semaphore, since when, and who is waiting">
         <SearchBox param="prefix" label="Filter by prefix" />
       </Header>
-      <Card>
-        <Loaded query={useCall("locks", { prefix }, POLL_MS)}>
-          {({ locks, cursor, isIncomplete }) => (
-            <Table label="Locks" columns={COLUMNS} empty={empty} more={(cursor || isIncomplete) && MORE}>
-              {locks.map((lock) => (
-                <LockRows key={lock.name} lock={lock} />
-              ))}
-            </Table>
-          )}
-        </Loaded>
-      </Card>
+      <TableCard query={useCall("locks", { prefix }, POLL_MS)} label="Locks" columns={COLUMNS} empty={empty} more={MORE}>
+        {({ locks }) => locks.map((lock) => <LockRows key={lock.name} lock={lock} />)}
+      </TableCard>
     </>
   );
 }
@@ -50,67 +42,63 @@ function LocksScreen() {
 function LockRows({ lock }: { lock: Json<LockInfo> }) {
   const { writable } = useSession();
   const holders = lock.holders.length === 0 ? [undefined] : lock.holders;
-  return (
-    <>
-      {holders.map((holder, at) => (
-        <tr key={at}>
-          {at === 0 && (
-            <>
-              <th scope="row" rowSpan={holders.length}>
-                <code>{lock.displayName}</code>
-                {lock.lastFailure && (
-                  <small class="error">
-                    {plural(lock.failures, "failure")}: {describeStoredError(lock.lastFailure.error)}
-                  </small>
-                )}
-              </th>
-              <td rowSpan={holders.length} class="nowrap">
-                <Badge>{holder?.mode === "shared" && lock.kind === "lock" ? "shared lock" : lock.kind}</Badge>
-                {lock.permits !== undefined && (
-                  <small>
-                    {lock.holding} of {plural(lock.permits, "permit")}
-                  </small>
-                )}
-              </td>
-            </>
-          )}
-          <td class="owner" data-label="Holder">
-            {holder ? ownerOf(holder) : <span class="muted">Restarting</span>}
-          </td>
-          <Num label="Held for">
-            <RelativeTime time={holder?.acquiredAt} isElapsed />
-          </Num>
-          <Num label="Token">{holder?.token}</Num>
-          {at === 0 && (
-            <td rowSpan={holders.length} class="nowrap">
-              {lock.waiting === 0 ? (
-                <span class="muted">No waiters</span>
-              ) : (
-                <details>
-                  <summary>{plural(lock.waiting, "waiter")}</summary>
-                  {lock.waiters.map((waiter) => (
-                    <small>
-                      {ownerOf(waiter)}, for <RelativeTime time={waiter.queuedAt} isElapsed />
-                    </small>
-                  ))}
-                </details>
-              )}
-            </td>
-          )}
-          <td class="actions">
-            {holder?.isReleasing ? (
-              <Badge tone="warn">releasing</Badge>
-            ) : (
-              holder &&
-              coversKey(writable, textToKey(holder.key)) && (
-                <DialogButton opens={<ReleaseDialog lock={lock} holder={holder} />}>Force release</DialogButton>
-              )
+  return holders.map((holder, at) => (
+    <tr key={at}>
+      {at === 0 && (
+        <>
+          <th scope="row" rowSpan={holders.length}>
+            <code>{lock.displayName}</code>
+            {lock.lastFailure && (
+              <small class="error">
+                {plural(lock.failures, "failure")}: {describeStoredError(lock.lastFailure.error)}
+              </small>
+            )}
+          </th>
+          <td rowSpan={holders.length} class="nowrap">
+            <Badge>{holder?.mode === "shared" && lock.kind === "lock" ? "shared lock" : lock.kind}</Badge>
+            {lock.permits !== undefined && (
+              <small>
+                {lock.holding} of {plural(lock.permits, "permit")}
+              </small>
             )}
           </td>
-        </tr>
-      ))}
-    </>
-  );
+        </>
+      )}
+      <td class="owner" data-label="Holder">
+        {holder ? ownerOf(holder) : <span class="muted">Restarting</span>}
+      </td>
+      <Num label="Held for">
+        <RelativeTime time={holder?.acquiredAt} isElapsed />
+      </Num>
+      <Num label="Token">{holder?.token}</Num>
+      {at === 0 && (
+        <td rowSpan={holders.length} class="nowrap">
+          {lock.waiting === 0 ? (
+            <span class="muted">No waiters</span>
+          ) : (
+            <details>
+              <summary>{plural(lock.waiting, "waiter")}</summary>
+              {lock.waiters.map((waiter) => (
+                <small>
+                  {ownerOf(waiter)}, for <RelativeTime time={waiter.queuedAt} isElapsed />
+                </small>
+              ))}
+            </details>
+          )}
+        </td>
+      )}
+      <td class="actions">
+        {holder?.isReleasing ? (
+          <Badge tone="warn">releasing</Badge>
+        ) : (
+          holder &&
+          coversKey(writable, textToKey(holder.key)) && (
+            <DialogButton opens={<ReleaseDialog lock={lock} holder={holder} />}>Force release</DialogButton>
+          )
+        )}
+      </td>
+    </tr>
+  ));
 }
 
 function ReleaseDialog({ lock: { name, displayName }, holder }: { lock: Json<LockInfo>; holder: Json<LockHolder> }) {

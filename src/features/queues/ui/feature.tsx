@@ -2,7 +2,7 @@
 import { useLayoutEffect } from "preact/hooks";
 import { WINDOWS_MS } from "../../../dashboard/ui/cluster/chart.tsx";
 import { DialogButton } from "../../../dashboard/ui/components/controls.tsx";
-import { Card, Empty, Header, Loaded, RelativeTime, Table, Tabs, Tile, Num } from "../../../dashboard/ui/components/layout.tsx";
+import { Empty, Header, Loaded, RelativeTime, Tabs, Tile, Num, TableCard } from "../../../dashboard/ui/components/layout.tsx";
 import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
@@ -48,17 +48,9 @@ function Overview() {
     <>
       <Header title="Queues" about="Jobs by state, in all namespaces" />
       {query.data !== undefined && query.data.queues.length > 0 && <Totals {...query.data} />}
-      <Card>
-        <Loaded query={query}>
-          {({ queues, cursor, isIncomplete }) => (
-            <Table label="Queues" columns={COLUMNS} empty={empty} more={(cursor || isIncomplete) && more}>
-              {queues.map((info) => (
-                <QueueRow key={info.prefix} info={info} />
-              ))}
-            </Table>
-          )}
-        </Loaded>
-      </Card>
+      <TableCard query={query} label="Queues" columns={COLUMNS} empty={empty} more={more}>
+        {({ queues }) => queues.map((info) => <QueueRow key={info.prefix} info={info} />)}
+      </TableCard>
     </>
   );
 }

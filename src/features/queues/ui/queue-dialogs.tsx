@@ -1,7 +1,7 @@
 /** The actions on jobs, and the dialogs that change limits and pause groups. */
 import { useState } from "preact/hooks";
 import type { JobRateLimit, JobState } from "../api.ts";
-import { ActionButton, Dialog, DialogButton, bindText } from "../../../dashboard/ui/components/controls.tsx";
+import { ActionButton, Dialog, DialogButton, bindText, Editor, Field } from "../../../dashboard/ui/components/controls.tsx";
 import { Button, Footnote, Loaded, Notice, Table } from "../../../dashboard/ui/components/layout.tsx";
 import { formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
 import { fromBase64, toBase64 } from "../../../dashboard/ui/formats/bytes.ts";
@@ -69,10 +69,7 @@ function EditPayloadDialog({ queue, job: { id, fingerprint, values } }: JobProps
       <p>
         This replaces the job's payload, and discards its progress and errors. No schema checks it until a worker runs the job.
       </p>
-      <label>
-        Payload
-        <textarea data-unsaved={text !== original} class="mono" rows={12} spellcheck={false} {...bindText(text, setText)} />
-      </label>
+      <Editor label="Payload" original={original} text={text} onEdit={setText} />
       {!isJson && <Notice tone="warn">The payload is not valid JSON.</Notice>}
     </Dialog>
   );
@@ -81,11 +78,10 @@ function EditPayloadDialog({ queue, job: { id, fingerprint, values } }: JobProps
 type BulkProps = { queue: QueueName; filter: JobFilter & { state: JobState }; cursor?: string | undefined };
 
 export function BulkButtons(props: BulkProps) {
-  const buttons = ACTIONS_BY_STATE[props.filter.state].map((action) => [
+  return ACTIONS_BY_STATE[props.filter.state].map((action) => [
     <DialogButton opens={<BulkDialog {...props} action={action} />}>{ACTIONS[action].verb} all</DialogButton>,
     " ",
   ]);
-  return <>{buttons}</>;
 }
 
 function BulkDialog({ queue, filter, action, cursor: start }: BulkProps & { action: JobAction }) {
@@ -141,12 +137,7 @@ function BulkDialog({ queue, filter, action, cursor: start }: BulkProps & { acti
 /** Returns a field for a positive number that may be left empty, and its value. */
 function useNumberField(label: string, initial: number | undefined, step: number | "any" = 1) {
   const [text, setText] = useState(String(initial ?? ""));
-  const field = (
-    <label>
-      {label}
-      <input type="number" min={step === 1 ? 1 : 0.001} step={step} {...bindText(text, setText)} />
-    </label>
-  );
+  const field = <Field label={label} type="number" min={step === 1 ? 1 : 0.001} step={step} {...bindText(text, setText)} />;
   return [field, text === "" ? undefined : Number(text)] as const;
 }
 

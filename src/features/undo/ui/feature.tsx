@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { DASHBOARD_CHUNK_BYTES } from "../../../dashboard/limits.ts";
 import type { ByteString } from "../../../dashboard/protocol.ts";
 import { Diff } from "../../../dashboard/ui/components/code.tsx";
-import { Dialog, download, DialogButton } from "../../../dashboard/ui/components/controls.tsx";
+import { Dialog, download, DialogButton, Field } from "../../../dashboard/ui/components/controls.tsx";
 import { Badge, Facts, Footnote, Loaded } from "../../../dashboard/ui/components/layout.tsx";
 import { showKey, toBase64 } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatBytes, formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
@@ -171,10 +171,7 @@ function ImportDialog() {
   };
   return (
     <Dialog title="Import keys" confirm={count > 0 ? `Import ${plural(count, "key")}` : "Import"} action={count > 0 && apply}>
-      <label>
-        File
-        <input type="file" onChange={({ currentTarget }) => setFile(currentTarget.files?.[0])} />
-      </label>
+      <Field label="File" type="file" onChange={({ currentTarget }) => setFile(currentTarget.files?.[0])} />
       <p class="muted">
         One <code>{'{"key": "…", "value": "…"}'}</code> per line, as in an export. An import is not atomic, but is safe to repeat.
       </p>
