@@ -143,10 +143,8 @@ export function toWire(error: EngineError): WireError {
   return { code: error.code, message: error.message, mayHaveApplied: error.mayHaveApplied, details: error.details };
 }
 
-export function fromWire(wire: WireError): EngineError {
-  return new EngineError(wire.code, wire.message, wire.details as ErrorDetails[ErrorCode], {
-    mayHaveApplied: wire.mayHaveApplied,
-  });
+export function fromWire({ code, message, mayHaveApplied, details }: WireError): EngineError {
+  return new EngineError(code, message, details as ErrorDetails[ErrorCode], { mayHaveApplied });
 }
 
 /** Converts a thrown value to an EngineError. Any other type of error is a bug and becomes INTERNAL. */

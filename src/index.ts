@@ -65,20 +65,12 @@ export type * from "./client/background-work.ts";
 export type { StoredError } from "./client/stored-error.ts";
 export type { EngineCloseOptions } from "./engine/engine.ts";
 export type * from "./client/cluster.ts";
-export type {
-  BucketRestoreOptions,
-  BucketRestoreResult,
-  RecoverOptions,
-  RecoverResult,
-  RestoreOptions,
-  RestoreResult,
-} from "./engine/restore-options.ts";
+export type * from "./engine/restore-options.ts";
 export type { BackupLocation, BackupOptions, S3Credentials } from "./backup/options.ts";
 export type { StoreSource, ListedObject, ObjectStore } from "./client/backup-access.ts";
 export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
 export type { AuditOptions, AuditOutcome, AuditRule } from "./engine/audit/audit-options.ts";
-export type { EngineOptions, HistoryOptions, PeerOptions } from "./engine/options/engine-options.ts";
-export type { OpenOptions } from "./engine/options/engine-options.ts";
+export type { EngineOptions, HistoryOptions, OpenOptions, PeerOptions } from "./engine/options/engine-options.ts";
 export type { LogRecord } from "./client/settings.ts";
 export type { ModuleRef } from "./storage/records/record-store.ts";
 export type * from "./client/kv.ts";

@@ -13,6 +13,7 @@ import path from "node:path";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
 import { parsedFields, parseAsciiJson } from "../core/ascii-json.ts";
 import { open, readFile, rename, rm, unlink, syncFile } from "../host/node-files.ts";
+import { unlessMissing } from "../host/best-effort.ts";
 
 /** Maximum size of a recovery request file, which holds only a password hash and an ID. */
 const RECOVERY_REQUEST_BYTES_MAX = 1_024;
@@ -30,8 +31,6 @@ export interface RecoveryRequest {
   /** Echoed in the response. If omitted, no caller is waiting and no response is written. */
   readonly id?: string | undefined;
 }
-
-const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoException).code === "ENOENT";
 
 /** Writes the file atomically, without following an existing symlink at that path. */
 async function writeAtomically(file: string, content: unknown, owner?: Stats): Promise<void> {
@@ -61,13 +60,7 @@ export async function writeRecoveryRequest(directory: string, request: RecoveryR
 
 /** Resolves with false if the server has already consumed the request. */
 export async function withdrawRecoveryRequest(directory: string): Promise<boolean> {
-  try {
-    await unlink(path.join(directory, REQUEST_FILE));
-    return true;
-  } catch (error) {
-    if (isMissing(error)) return false;
-    throw error;
-  }
+  return (await unlessMissing(unlink(path.join(directory, REQUEST_FILE)).then(() => true))) ?? false;
 }
 
 /**
@@ -77,8 +70,7 @@ export async function withdrawRecoveryRequest(directory: string): Promise<boolea
 export async function consumeRecoveryRequest(directory: string): Promise<RecoveryRequest | undefined> {
   // Without O_NONBLOCK, a FIFO at this path would block a thread pool thread forever.
   const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
-  const handle = await open(path.join(directory, REQUEST_FILE), flags).catch(async (error: unknown) => {
-    if (isMissing(error)) return undefined;
+  const handle = await unlessMissing(open(path.join(directory, REQUEST_FILE), flags)).catch(async (error: unknown) => {
     await withdrawRecoveryRequest(directory);
     throw error;
   });
@@ -115,9 +107,7 @@ export async function writeRecoveryResponse(
 /** Consumes the response to request `id` and resolves with it, or with undefined if there is none yet. */
 export async function consumeRecoveryResponse(directory: string, id: string): Promise<{ readonly problem?: string } | undefined> {
   const file = path.join(directory, RESPONSE_FILE);
-  const bytes = await readFile(file).catch((error: unknown) => {
-    if (!isMissing(error)) throw error;
-  });
+  const bytes = await unlessMissing(readFile(file));
   const response = parsedFields(bytes && parseAsciiJson(bytes));
   if (response["id"] !== id) return undefined;
   await rm(file, { force: true });

@@ -22,3 +22,11 @@ export function ignoreSystemError<T>(code: string, operation: () => T): T | unde
     return undefined;
   }
 }
+
+/** Resolves with undefined if `operation` fails because a file does not exist. */
+export function unlessMissing<T>(operation: Promise<T>): Promise<T | undefined> {
+  return operation.catch((error: unknown) => {
+    if (systemErrorCode(error) !== "ENOENT") throw error;
+    return undefined;
+  });
+}

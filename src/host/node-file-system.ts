@@ -37,90 +37,50 @@ export interface NodeFileSystemOptions {
   readonly descriptorWaitMs?: number;
 }
 
-export function createNodeFileSystem(options: NodeFileSystemOptions = {}): FileSystem {
-  return new NodeFileSystem(options.sync ?? true, options.descriptorWaitMs ?? 0);
-}
-
 const FLAGS = { create: "wx+", write: "r+", read: "r" } as const;
 
-class NodeFileSystem implements FileSystem {
-  readonly #sync: boolean;
-  readonly #descriptorWaitMs: number;
-
-  constructor(sync: boolean, descriptorWaitMs: number) {
-    this.#sync = sync;
-    this.#descriptorWaitMs = descriptorWaitMs;
-  }
-
+export function createNodeFileSystem({ sync = true, descriptorWaitMs = 0 }: NodeFileSystemOptions = {}): FileSystem {
   /** Like withFileError(), but retries while no file descriptor is available. */
-  #withDescriptor<T>(operation: string, path: string, run: () => T): T {
+  function withDescriptor<T>(operation: string, path: string, run: () => T): T {
     for (let waitedMs = 0; ; waitedMs += DESCRIPTOR_RETRY_MS) {
       try {
         return run();
       } catch (error) {
         const errno = systemErrorCode(error);
-        if ((errno !== "EMFILE" && errno !== "ENFILE") || waitedMs >= this.#descriptorWaitMs)
-          throw fileError(operation, path, error);
+        if ((errno !== "EMFILE" && errno !== "ENFILE") || waitedMs >= descriptorWaitMs) throw fileError(operation, path, error);
         sleep(DESCRIPTOR_RETRY_MS);
       }
     }
   }
 
-  open(path: string, mode: "create" | "write" | "read"): FileHandle {
-    const descriptor = this.#withDescriptor("open", path, () => openSync(path, FLAGS[mode], 0o600));
-    return new NodeFileHandle(path, descriptor, this.#sync);
-  }
-
-  list(directory: string): readonly string[] {
-    return this.#withDescriptor("list", directory, () => readdirSync(directory)).sort();
-  }
-
-  exists(path: string): boolean {
-    return existsSync(path);
-  }
-
-  makeDirectory(path: string): void {
-    const missing: string[] = [];
-    try {
-      // Create the directories one at a time, because Node.js's `recursive` option never returns
-      // for some paths on some systems.
-      const target = resolve(path);
-      for (let ancestor = target; !existsSync(ancestor); ancestor = dirname(ancestor)) {
-        missing.push(ancestor);
-        // On Windows even the root can be missing.
-        if (dirname(ancestor) === ancestor) break;
-      }
-      for (const directory of missing.toReversed()) createDirectory(directory);
-      if (missing.length === 0) createDirectory(target);
-    } catch (error) {
-      throw fileError("makeDirectory", path, error);
-    }
-    // The new directory's entry in its parent must be durable too.
-    for (const created of missing) this.syncDirectory(dirname(created));
-  }
-
-  rename(from: string, to: string): void {
-    withFileError("rename", from, () => renameSync(from, to));
-  }
-
-  remove(path: string): void {
-    withFileError("remove", path, () => ignoreSystemError("ENOENT", () => unlinkSync(path)));
-  }
-
-  removeDirectory(path: string): void {
-    this.#withDescriptor("removeDirectory", path, () => rmSync(path, { recursive: true, force: true }));
-  }
-
-  syncDirectory(path: string): void {
+  function syncDirectory(path: string): void {
     // Windows cannot open a directory, and NTFS journals directory entries automatically.
-    if (!this.#sync || process.platform === "win32") return;
-    const descriptor = this.#withDescriptor("syncDirectory", path, () => openSync(path, "r"));
+    if (!sync || process.platform === "win32") return;
+    const descriptor = withDescriptor("syncDirectory", path, () => openSync(path, "r"));
     try {
       withFileError("syncDirectory", path, () => fsyncSync(descriptor));
     } finally {
       withFileError("syncDirectory", path, () => closeSync(descriptor));
     }
   }
+
+  return {
+    open: (path, mode) => {
+      const descriptor = withDescriptor("open", path, () => openSync(path, FLAGS[mode], 0o600));
+      return new NodeFileHandle(path, descriptor, sync);
+    },
+    list: (directory) => withDescriptor("list", directory, () => readdirSync(directory)).sort(),
+    exists: (path) => existsSync(path),
+    makeDirectory: (path) => {
+      const created = withFileError("makeDirectory", path, () => createDirectories(resolve(path)));
+      // The new directory's entry in its parent must be durable too.
+      for (const directory of created) syncDirectory(dirname(directory));
+    },
+    rename: (from, to) => withFileError("rename", from, () => renameSync(from, to)),
+    remove: (path) => withFileError("remove", path, () => ignoreSystemError("ENOENT", () => unlinkSync(path))),
+    removeDirectory: (path) => withDescriptor("removeDirectory", path, () => rmSync(path, { recursive: true, force: true })),
+    syncDirectory,
+  };
 }
 
 class NodeFileHandle implements FileHandle {
@@ -175,6 +135,22 @@ class NodeFileHandle implements FileHandle {
     this.#isOpen = false;
     withFileError("close", this.path, () => closeSync(this.#descriptor));
   }
+}
+
+/**
+ * Returns the directories that were missing, deepest first. Creates them one at a time, because Node.js's
+ * `recursive` option never returns for some paths on some systems.
+ */
+function createDirectories(target: string): readonly string[] {
+  const missing: string[] = [];
+  for (let ancestor = target; !existsSync(ancestor); ancestor = dirname(ancestor)) {
+    missing.push(ancestor);
+    // On Windows even the root can be missing.
+    if (dirname(ancestor) === ancestor) break;
+  }
+  for (const directory of missing.toReversed()) createDirectory(directory);
+  if (missing.length === 0) createDirectory(target);
+  return missing;
 }
 
 /** Creates one directory, tolerating a race with another process that creates it. */

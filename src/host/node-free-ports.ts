@@ -37,7 +37,6 @@ export async function freePorts(count: number): Promise<readonly number[]> {
     const port = randomInt(FIRST_PORT, LAST_PORT);
     if (allocatedPorts.has(port)) continue;
     allocatedPorts.add(port);
-    // oxlint-disable-next-line no-await-in-loop -- ports are probed sequentially
     if (await isPortFree(port)) ports.push(port);
   }
   return ports;

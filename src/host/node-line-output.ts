@@ -77,7 +77,7 @@ export class LineOutput {
   async #run(): Promise<void> {
     do {
       if (this.#writing.length === 0) this.#writing = Buffer.from(this.#queued.splice(0).join(""));
-      // oxlint-disable-next-line no-await-in-loop -- one write at a time keeps the order
+      // One write at a time keeps the order.
       await this.#write().catch((error: unknown) => this.#backOff(error));
       if (this.#file?.isRegular === true || this.#isClosed) this.#closeFile();
     } while (!this.#isClosed && this.#writing.length + this.#queued.length > 0);

@@ -45,7 +45,6 @@ export async function listenAt<S extends Server>(
   const hosts = await resolveHosts(endpoint.host);
   for (let attempt = 1; ; attempt += 1) {
     try {
-      // oxlint-disable-next-line no-await-in-loop -- each attempt depends on the previous one
       return await listenOnce(create, { hosts, port: endpoint.port }, options);
     } catch (error) {
       const isPortCollision = endpoint.port === 0 && (error as NodeJS.ErrnoException).code === "EADDRINUSE";
@@ -71,35 +70,29 @@ async function listenOnSocket<S extends Server>(server: S, path: string): Promis
   return server.once("close", () => lock?.close());
 }
 
-interface Hosts {
-  readonly addresses: readonly string[];
-  /** If true, listen on every address. Otherwise listen on the first one that is local. */
-  readonly all: boolean;
-}
-
-async function resolveHosts(host: string): Promise<Hosts> {
-  // A server on "::" also accepts IPv4, so 0.0.0.0 is needed only on hosts without IPv6.
-  if (isWildcard(host)) return { addresses: ["::", "0.0.0.0"], all: false };
-  if (host === "localhost") return { addresses: ["127.0.0.1", "::1"], all: true };
-  if (isIP(host) !== 0) return { addresses: [host], all: true };
+async function resolveHosts(host: string): Promise<readonly string[]> {
+  if (isWildcard(host)) return ["::", "0.0.0.0"];
+  if (host === "localhost") return ["127.0.0.1", "::1"];
+  if (isIP(host) !== 0) return [host];
   // Prefer an IPv4 address, as Go does.
   const [preferred] = (await lookup(host, { all: true })).toSorted((a, b) => a.family - b.family);
-  return { addresses: [preferred?.address ?? host], all: true };
+  return [preferred?.address ?? host];
 }
 
 async function listenOnce<S extends Server>(
   create: () => S,
-  { hosts, port }: { readonly hosts: Hosts; readonly port: number },
+  { hosts, port }: { readonly hosts: readonly string[]; readonly port: number },
   options: SharingOptions,
 ): Promise<BoundServers<S>> {
   const servers: S[] = [];
   let boundPort = port;
   let firstError: unknown;
-  for (const host of hosts.addresses) {
-    if (!hosts.all && servers.length > 0) break;
+  for (const host of hosts) {
+    // A server on "::" also accepts IPv4, so 0.0.0.0 is needed only on hosts without IPv6.
+    if (isWildcard(host) && servers.length > 0) break;
     const server = create();
     try {
-      // oxlint-disable-next-line no-await-in-loop -- later servers reuse the port assigned to the first
+      // Later servers reuse the port assigned to the first.
       await listen(server, { ...options, host, port: boundPort });
       servers.push(server);
       boundPort = (server.address() as AddressInfo).port;

@@ -60,15 +60,8 @@ export async function openTunnel(proxy: URL, url: URL, options: Pick<RequestOpti
 /** Returns the proxy for a URL. Like Go's client, it bypasses the proxy for loopback addresses. */
 export function proxyFor(url: URL, { http, https, bypass = "" }: ProxyVariables): URL | undefined {
   const text = url.protocol === "https:" ? https : http;
-  if (
-    text === undefined ||
-    isLoopback(url.hostname) ||
-    bypass
-      .toLowerCase()
-      .split(/[\s,]+/)
-      .some((entry) => matchesNoProxy(url, entry))
-  )
-    return undefined;
+  const bypassed = bypass.toLowerCase().split(/[\s,]+/);
+  if (text === undefined || isLoopback(url.hostname) || bypassed.some((entry) => matchesNoProxy(url, entry))) return undefined;
   const proxy = URL.parse(text.includes("://") ? text : `http://${text}`);
   if (proxy?.protocol === "http:" || proxy?.protocol === "https:") return proxy;
   throw new Error(`${url.protocol === "https:" ? "HTTPS_PROXY" : "HTTP_PROXY"} must be an http or https URL`);

@@ -42,12 +42,9 @@ export function openSocketAddress(directory: string, name: string): SocketAddres
 /** Creates a temporary directory that only this user can enter, and in which `name` fits a socket address. */
 export function createSocketDirectory(name: string): string {
   const prefix = resolve(tmpdir(), "d-engine-");
-  try {
-    if (fits(`${prefix}XXXXXX/${name}`)) return mkdtempSync(prefix);
-  } catch {
-    // TMPDIR is missing or is another user's, as under sudo.
-  }
-  return mkdtempSync("/tmp/d-engine-");
+  // TMPDIR may be missing or be another user's, as under sudo.
+  const preferred = fits(`${prefix}XXXXXX/${name}`) ? bestEffort(() => mkdtempSync(prefix)) : undefined;
+  return preferred ?? mkdtempSync("/tmp/d-engine-");
 }
 
 function hasProcfs(): boolean {

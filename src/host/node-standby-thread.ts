@@ -14,12 +14,8 @@ export class StandbyThread {
     this.#changedAt = readChangeTime(file);
     // A failure only loses the head start. The thread that is started instead reports it.
     const forget = (): void => void (this.#worker = undefined);
-    try {
-      this.#worker = spawn().on("error", forget).on("exit", forget);
-      this.#worker.unref();
-    } catch {
-      forget();
-    }
+    this.#worker = bestEffort(spawn)?.on("error", forget).on("exit", forget);
+    this.#worker?.unref();
   }
 
   /** Sends the startup data and returns the thread. Returns undefined if it has exited or has already been activated. */

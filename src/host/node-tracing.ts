@@ -25,7 +25,7 @@ let hasWarned = false;
 export function findTracing(): Tracing | undefined {
   if ((Reflect.get(globalThis, API_GLOBAL) as { readonly trace?: unknown } | undefined)?.trace === undefined) return undefined;
   const api = (loadOpenTelemetry as () => Api | undefined)();
-  if (api !== undefined) return new OpenTelemetryTracing(api);
+  if (api !== undefined) return createTracing(api);
   if (!hasWarned) {
     const warning = new Error(
       "an OpenTelemetry SDK is registered, but d-engine creates no spans: install @opentelemetry/api next to it",
@@ -36,40 +36,10 @@ export function findTracing(): Tracing | undefined {
   return undefined;
 }
 
-class OpenTelemetryTracing implements Tracing {
-  readonly #api: Api;
-  readonly #tracer: OpenTelemetry.Tracer;
-
-  constructor(api: Api) {
-    this.#api = api;
-    this.#tracer = api.trace.getTracer("d-engine");
-  }
-
-  activeTraceparent(): string | undefined {
-    const spanContext = this.#api.trace.getActiveSpan()?.spanContext();
-    return spanContext !== undefined && this.#api.isSpanContextValid(spanContext) ? formatTraceparent(spanContext) : undefined;
-  }
-
-  startChild(name: string, options: SpanOptions): TraceSpan | undefined {
-    const parent = this.#api.trace.getActiveSpan();
-    if (parent === undefined) return undefined;
-    // Background loops inherit the context of whichever call started them, whose span has long ended.
-    const { isRemote, traceFlags } = parent.spanContext();
-    const isLive = parent.isRecording() || (isRemote === true && (traceFlags & SAMPLED) !== 0);
-    return isLive ? this.#start(name, options, this.#api.context.active()) : undefined;
-  }
-
-  startRemote(name: string, options: SpanOptions, traceparent: unknown): TraceSpan {
-    const { trace, ROOT_CONTEXT } = this.#api;
-    const [, traceId, spanId = "", flags = ""] = (typeof traceparent === "string" && TRACEPARENT.exec(traceparent)) || [];
-    if (traceId === undefined) return this.#start(name, options, ROOT_CONTEXT);
-    const parent = { traceId, spanId, traceFlags: Number.parseInt(flags, 16), isRemote: true };
-    return this.#start(name, options, trace.setSpanContext(ROOT_CONTEXT, parent));
-  }
-
-  #start(name: string, { kind, attributes }: SpanOptions, parent: OpenTelemetry.Context): TraceSpan {
-    const { context, trace, SpanKind, SpanStatusCode } = this.#api;
-    const span = this.#tracer.startSpan(name, { kind: SpanKind[SPAN_KINDS[kind]], attributes }, parent);
+function createTracing({ context, trace, isSpanContextValid, ROOT_CONTEXT, SpanKind, SpanStatusCode }: Api): Tracing {
+  const tracer = trace.getTracer("d-engine");
+  const start = (name: string, { kind, attributes }: SpanOptions, parent: OpenTelemetry.Context): TraceSpan => {
+    const span = tracer.startSpan(name, { kind: SpanKind[SPAN_KINDS[kind]], attributes }, parent);
     return {
       traceparent: formatTraceparent(span.spanContext()),
       run: (work) => context.with(trace.setSpan(parent, span), work),
@@ -82,7 +52,29 @@ class OpenTelemetryTracing implements Tracing {
         span.end();
       },
     };
-  }
+  };
+  return {
+    activeTraceparent() {
+      const spanContext = trace.getActiveSpan()?.spanContext();
+      return spanContext !== undefined && isSpanContextValid(spanContext) ? formatTraceparent(spanContext) : undefined;
+    },
+
+    startChild(name, options) {
+      const parent = trace.getActiveSpan();
+      if (parent === undefined) return undefined;
+      // Background loops inherit the context of whichever call started them, whose span has long ended.
+      const { isRemote, traceFlags } = parent.spanContext();
+      const isLive = parent.isRecording() || (isRemote === true && (traceFlags & SAMPLED) !== 0);
+      return isLive ? start(name, options, context.active()) : undefined;
+    },
+
+    startRemote(name, options, traceparent) {
+      const [, traceId, spanId = "", flags = ""] = (typeof traceparent === "string" && TRACEPARENT.exec(traceparent)) || [];
+      if (traceId === undefined) return start(name, options, ROOT_CONTEXT);
+      const parent = { traceId, spanId, traceFlags: Number.parseInt(flags, 16), isRemote: true };
+      return start(name, options, trace.setSpanContext(ROOT_CONTEXT, parent));
+    },
+  };
 }
 
 function formatTraceparent({ traceId, spanId, traceFlags }: OpenTelemetry.SpanContext): string {

@@ -186,12 +186,9 @@ function parseCron(expression: string): LocalTimes {
 }
 
 function createOffsetLookup(timeZone: string): OffsetAt {
-  let format: Intl.DateTimeFormat;
-  try {
-    format = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
-  } catch {
+  const format = bestEffort(() => new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" }));
+  if (format === undefined)
     throw invalidArgument("timeZone", `must be an IANA time zone such as "Europe/Berlin", got ${JSON.stringify(timeZone)}`);
-  }
   return (instant) => {
     const [, sign = "+", hours = 0, minutes = 0] = /GMT(.)(\d\d):(\d\d)/.exec(format.format(instant)) ?? [];
     return (sign === "+" ? 60_000 : -60_000) * (Number(hours) * 60 + Number(minutes));

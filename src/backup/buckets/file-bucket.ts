@@ -8,7 +8,7 @@ import { BACKUP_OBJECT_BYTES_MAX } from "../limits.ts";
 import { type Bucket, type ListedObject } from "./bucket.ts";
 import { wallClockId } from "../../host/node-clock.ts";
 import { link, open, readFile, rename, rm, syncFile } from "../../host/node-files.ts";
-import { systemErrorCode } from "../../host/best-effort.ts";
+import { systemErrorCode, unlessMissing } from "../../host/best-effort.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";
 
@@ -90,13 +90,6 @@ export class FileBucket implements Bucket {
       throw new EngineError("DISK_FAILED", message, { operation, path, errno }, { cause });
     }
   }
-}
-
-function unlessMissing<T>(operation: Promise<T>): Promise<T | undefined> {
-  return operation.catch((error: unknown) => {
-    if (systemErrorCode(error) !== "ENOENT") throw error;
-    return undefined;
-  });
 }
 
 /** Unlike a rename, a hard link fails if the name is taken. A file system without links ignores the condition. */
