@@ -2,7 +2,7 @@
 import { decodeText, encodeText } from "../../host/text.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
 import type { CliCommand } from "../command.ts";
-import { usageError } from "../exit.ts";
+import { usageError, blameUsage } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { jsonKeyValue, formatPair } from "../output.ts";
 import { parseLeaseId } from "./lease.ts";
@@ -38,60 +38,57 @@ export const txn: CliCommand = remoteCommand("txn")
 export function parseTxn(text: string): MessageInit<"etcdserverpb.TxnRequest"> {
   const lines = text.split(/\r?\n/);
   if (lines.length > TXN_INPUT_LINES_MAX) throw usageError(`transaction exceeds ${TXN_INPUT_LINES_MAX} lines`);
-  const sections: Line[][] = [[]];
+  const compare: MessageInit<"etcdserverpb.Compare">[] = [];
+  const success: MessageInit<"etcdserverpb.RequestOp">[] = [];
+  const failure: typeof success = [];
+  let section = 0;
   for (const [i, rawLine] of lines.entries()) {
-    const trimmed = rawLine.trim();
-    if (trimmed !== "") sections.at(-1)?.push({ number: i + 1, text: trimmed });
-    else if (sections.length < 3 && i < lines.length - 1) sections.push([]);
+    const line = rawLine.trim();
+    const context = `line ${i + 1}`;
+    if (line === "") section++;
+    else if (section === 0) compare.push(blameUsage(context, () => parseCompare(line)));
+    else (section === 1 ? success : failure).push(blameUsage(context, () => parseOperation(line)));
   }
-  const [compare = [], success = [], failure = []] = sections;
-  return { compare: compare.map(parseCompare), success: success.map(parseOperation), failure: failure.map(parseOperation) };
-}
-
-interface Line {
-  readonly number: number;
-  readonly text: string;
+  return { compare, success, failure };
 }
 
 /** The names of each comparison target, at the index of its wire value. */
 const TARGETS = [/^ver(?:sion)?$/, /^c(?:reate)?$/, /^m(?:od)?$/, /^val(?:ue)?$/, /^lease$/];
 const RESULTS: Readonly<Record<string, number>> = { "=": 0, ">": 1, "<": 2, "!=": 3 };
 
-function parseCompare({ number, text }: Line): MessageInit<"etcdserverpb.Compare"> {
+function parseCompare(text: string): MessageInit<"etcdserverpb.Compare"> {
   const match = /^([a-z]+)\(\s*("(?:[^"\\]|\\.)*"|'[^']*'|[^)]*?)\s*\)\s*(!=|=|<|>)\s*(.+)$/.exec(text);
   const [, name = "", key = "", operator = "", value = ""] = match ?? [];
   const target = TARGETS.findIndex((names) => names.test(name));
-  if (target < 0)
-    throw usageError(`line ${number}: invalid comparison ${JSON.stringify(text)}; expected a form such as value("a") = "1"`);
-  const keyToken = singleToken({ number, text: key }, "key");
-  const valueToken = singleToken({ number, text: value }, "operand");
-  if (keyToken.bytes.length === 0) throw usageError(`line ${number}: missing key`);
+  if (target < 0) throw usageError(`invalid comparison ${JSON.stringify(text)}; expected a form such as value("a") = "1"`);
+  const keyToken = singleToken(key, "key");
+  const valueToken = singleToken(value, "operand");
+  if (keyToken.bytes.length === 0) throw usageError("missing key");
   const base = { key: keyToken.bytes, target, result: RESULTS[operator] ?? 0 };
   if (target === 3) return { ...base, value: valueToken.bytes };
   const valueText = decodeText(valueToken.bytes) ?? "";
   if (target === 4) return { ...base, lease: parseLeaseId(valueText) };
   const count = /^\d+$/.test(valueText) ? Number(valueText) : Number.NaN;
   if (!Number.isSafeInteger(count))
-    throw usageError(`line ${number}: ${name}() must be compared with an integer, not ${JSON.stringify(valueText)}`);
+    throw usageError(`${name}() must be compared with an integer, not ${JSON.stringify(valueText)}`);
   return { ...base, [["version", "create_revision", "mod_revision"][target]!]: count };
 }
 
-function parseOperation(line: Line): MessageInit<"etcdserverpb.RequestOp"> {
+function parseOperation(line: string): MessageInit<"etcdserverpb.RequestOp"> {
   const [first, ...args] = tokenize(line);
   const verb = first === undefined ? "" : (decodeText(first.bytes) ?? "");
   if (verb !== "put" && verb !== "get" && verb !== "del")
-    throw usageError(`line ${line.number}: unknown operation ${JSON.stringify(verb)}; expected put, get or del`);
+    throw usageError(`unknown operation ${JSON.stringify(verb)}; expected put, get or del`);
   const options = args.filter(({ bytes, isQuoted }) => !isQuoted && decodeText(bytes)?.startsWith("--") === true);
   const unknown = options.map(({ bytes }) => decodeText(bytes) ?? "").find((option) => option !== "--prefix" || verb === "put");
-  if (unknown !== undefined)
-    throw usageError(`line ${line.number}: unknown option ${unknown} for ${verb}; quote it to use it as an argument`);
+  if (unknown !== undefined) throw usageError(`unknown option ${unknown} for ${verb}; quote it to use it as an argument`);
   const isPrefix = options.length > 0;
   const rest = args.filter((token) => !options.includes(token)).map(({ bytes }) => bytes);
   const [key, second] = rest;
-  if (key === undefined || key.length === 0) throw usageError(`line ${line.number}: missing key`);
-  if (rest.length > (isPrefix ? 1 : 2)) throw usageError(`line ${line.number}: too many arguments`);
+  if (key === undefined || key.length === 0) throw usageError("missing key");
+  if (rest.length > (isPrefix ? 1 : 2)) throw usageError("too many arguments");
   if (verb === "put") {
-    if (second === undefined) throw usageError(`line ${line.number}: put requires a key and a value`);
+    if (second === undefined) throw usageError("put requires a key and a value");
     return { request_put: { key, value: second } };
   }
   const interval = { key, range_end: isPrefix ? prefixRangeEnd(key) : (second ?? new Uint8Array(0)) };
@@ -103,10 +100,10 @@ interface Token {
   readonly isQuoted: boolean;
 }
 
-function singleToken(line: Line, description: string): Token {
+function singleToken(line: string, description: string): Token {
   const [token, extra] = tokenize(line);
-  if (token === undefined) throw usageError(`line ${line.number}: missing ${description}`);
-  if (extra !== undefined) throw usageError(`line ${line.number}: ${description} contains whitespace; put it in quotes`);
+  if (token === undefined) throw usageError(`missing ${description}`);
+  if (extra !== undefined) throw usageError(`${description} contains whitespace; put it in quotes`);
   return token;
 }
 
@@ -114,10 +111,10 @@ function singleToken(line: Line, description: string): Token {
  * Splits a line at unquoted whitespace. Double quotes support the escapes \n, \t, \", \\ and \xHH
  * (a byte). Single quotes are literal.
  */
-function tokenize({ number, text }: Line): Token[] {
+function tokenize(text: string): Token[] {
   return Array.from(text.matchAll(/"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s"'][^\s"]*)|\S/g), ([, escaped, literal, plain]) => {
     const content = escaped ?? literal ?? plain;
-    if (content === undefined) throw usageError(`line ${number}: unterminated quoted string`);
+    if (content === undefined) throw usageError("unterminated quoted string");
     return { bytes: escaped === undefined ? encodeText(content) : unescapeBytes(content), isQuoted: plain === undefined };
   });
 }

@@ -121,7 +121,6 @@ export async function withOwnCertificates(settings: NodeConfig, isPersistent: bo
   let { tls } = serve;
   let { peer } = engine;
   for (const request of selfSignedCertificates) {
-    // oxlint-disable-next-line no-await-in-loop -- at most two certificates
     const files = await ensureSelfSignedCertificate(request, isPersistent ? settings.directory : undefined);
     if (request.use === "client") tls = { ...tls, ...files };
     else if (peer !== undefined) peer = { ...peer, tls: { ...peer.tls, ...files } };

@@ -100,8 +100,6 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
       );
     }
     allowHalfClose(server);
-    // At the connection limit, evict an existing connection. Rejecting the new one would let idle connections lock out health
-    // probes.
     server.on("connection", (socket: Socket) => {
       const share = connections.add(socket.remoteAddress ?? "local", connections, () => socket.destroy());
       socket.once("close", () => share.release());
@@ -113,7 +111,6 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
     const endpoint = parseListenAddress(text, false);
     if (endpoint === undefined) continue;
     try {
-      // oxlint-disable-next-line no-await-in-loop -- the few listeners open in configuration order
       const { servers: opened, port } = await listenAt(() => create(endpoint.isSecure), endpoint);
       servers.push(...opened);
       const address = formatListenAddress(endpoint.kind === "tcp" ? { ...endpoint, port } : endpoint);

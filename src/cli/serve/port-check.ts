@@ -39,7 +39,7 @@ export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs:
       if (otherSetting === setting && setting === "listen-client-urls" && sharePort(endpoint, otherEndpoint!)) continue;
       if (otherSetting !== undefined) throw usageError(`${setting}: ${address} is already used by ${otherSetting}`);
       claimed.set(address, [setting, endpoint]);
-      // oxlint-disable-next-line no-await-in-loop -- the next listener may use the same port on another address
+      // One at a time, because the next listener may use the same port on another address.
       await tryPort(endpoint, deadline).catch((error: unknown) => {
         throw listenFailure(error, setting, address);
       });

@@ -90,12 +90,10 @@ async function waitForDataDir({ directory, engine }: NodeConfig, log: ServerLog,
   if (waitForDirMs === 0 || directory === undefined) return false;
   const deadline = performance.now() + waitForDirMs;
   for (let hasWaited = false; ; hasWaited = true) {
-    // oxlint-disable-next-line no-await-in-loop -- polling is sequential
     const inUseError = existsSync(directory) ? await checkDirectoryInUse(directory) : undefined;
     if (inUseError === undefined || signal.aborted) return hasWaited;
     if (performance.now() >= deadline) throw inUseError;
     if (!hasWaited) log.write("info", `${inUseError.message}: waiting for it to be released`, { waitMs: waitForDirMs });
-    // oxlint-disable-next-line no-await-in-loop -- polling is sequential
     await abortableSleep(DATA_DIR_POLL_MS, signal);
   }
 }

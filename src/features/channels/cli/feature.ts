@@ -7,16 +7,14 @@ import { escapeControlChars, formatCell } from "../../../cli/output.ts";
 import { serverCommand } from "../../../cli/connection.ts";
 import { formatJson, JsonText } from "../../../cli/json-text.ts";
 import { JSON_TEXT_CODEC } from "../client/channel-codec.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
 
 const publish = recipeCommand("channel publish <channel> <message>")
   .description("Publish MESSAGE, which is JSON, to the current subscribers of a channel.")
   .runs(async (client, line, signal) => {
     const text = line.positional("message");
-    try {
-      JSON.parse(text);
-    } catch {
+    if (bestEffort((): unknown => JSON.parse(text)) === undefined)
       throw usageError(`MESSAGE must be JSON, such as '{"id":1}' or '"text"'`);
-    }
     await client.channel(line.positional("channel"), { codec: JSON_TEXT_CODEC }).publish(text, { signal });
     return { json: {}, text: "published\n" };
   });

@@ -1,9 +1,8 @@
 /** What the commands of queues share. */
 import type { Client } from "../../../client/client.ts";
 import type { Queue } from "../api.ts";
-import { messageOf } from "../../../errors.ts";
 import { EncodedValue, jsonTextOf } from "../client/job-records.ts";
-import { usageError } from "../../../cli/exit.ts";
+import { blameUsage } from "../../../cli/exit.ts";
 import type { CommandLine } from "../../../cli/command.ts";
 import { JsonText } from "../../../cli/json-text.ts";
 import { JobQueue } from "../client/job-queue.ts";
@@ -26,25 +25,15 @@ export function toPrintable<T extends object>(record: T): T {
   return Object.fromEntries(entries) as T;
 }
 
-function parseJson(text: string, what: string, reviver?: (key: string, value: unknown) => unknown): unknown {
-  try {
-    return JSON.parse(text, reviver);
-  } catch (error) {
-    throw usageError(`${what} must be valid JSON: ${messageOf(error)}`);
-  }
-}
-
 /** Keeps the text, because JSON.parse() would round large integers. */
 export function parsePayload(line: CommandLine, text: string = line.positional("json")): EncodedValue {
-  parseJson(text, "the payload");
+  blameUsage("the payload must be valid JSON", (): unknown => JSON.parse(text));
   return new EncodedValue(Buffer.from(text.trim()));
 }
 
 /** null stands for no limit. */
 export function parseSettings(text: string): object {
-  return parseJson(text, "the settings", (name, value) => {
-    return (
-      value ?? (/^(?:groupR|r)ateLimit$/.test(name) ? { max: Number.POSITIVE_INFINITY, windowMs: 1 } : Number.POSITIVE_INFINITY)
-    );
-  }) as object;
+  const revive = (name: string, value: unknown): unknown =>
+    value ?? (/^(?:groupR|r)ateLimit$/.test(name) ? { max: Number.POSITIVE_INFINITY, windowMs: 1 } : Number.POSITIVE_INFINITY);
+  return blameUsage("the settings must be valid JSON", () => JSON.parse(text, revive) as object);
 }
