@@ -6,6 +6,7 @@ import { refresh, type Query } from "../state/query.ts";
 import { linkWith } from "../state/route.ts";
 import { serverNowMs } from "../state/session.ts";
 import { Icon, type IconName } from "./icon.tsx";
+import type { InspectionPage } from "../../../client/inspection.ts";
 
 export type Tone = "neutral" | "good" | "warn" | "bad" | "info";
 export type Children = { children?: ComponentChildren };
@@ -120,6 +121,25 @@ export function Table({ label, columns, empty, more, children }: TableProps) {
   );
 }
 
+type TableCardProps<T> = Omit<TableProps, "children"> & {
+  query: Query<T>;
+  children: (page: T) => ComponentChildren;
+};
+
+/** Shows the first page of a listing, and `more` if that page leaves something out. */
+export function TableCard<T extends Partial<InspectionPage>>({ query, children, more, ...table }: TableCardProps<T>) {
+  const toTable = (page: T) => (
+    <Table {...table} more={(page.cursor || page.isIncomplete) && more}>
+      {children(page)}
+    </Table>
+  );
+  return (
+    <Card>
+      <Loaded query={query}>{toTable}</Loaded>
+    </Card>
+  );
+}
+
 /** A cell with a number. A narrow screen, which hides the header, shows `label` instead. */
 export const Num = ({ label, ...props }: Children & { label?: string }) => <td class="number" data-label={label} {...props} />;
 
@@ -191,7 +211,8 @@ export function Meter({ fraction }: { fraction: number }) {
 export function RelativeTime({ time, isElapsed }: { time: number | string | undefined; isElapsed?: boolean }) {
   if (time === undefined) return <>–</>;
   const ageMs = serverNowMs() - new Date(time).getTime();
-  const text = formatDuration(Math.max(1, Math.round(Math.abs(ageMs) / 1_000)) * 1_000);
+  const seconds = Math.max(1, Math.round(Math.abs(ageMs) / 1_000));
+  const text = formatDuration(1_000 * (seconds < 60 ? seconds : seconds - (seconds % 60)));
   return (
     <span class="nowrap" title={formatTime(time)}>
       {isElapsed ? text : Math.abs(ageMs) < 1_000 ? "now" : ageMs < 0 ? `in ${text}` : `${text} ago`}
