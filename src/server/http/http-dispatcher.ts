@@ -1,5 +1,4 @@
 /** Plain HTTP on the gRPC port: decides which requests to accept, and routes them. */
-import { once } from "node:events";
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
@@ -201,7 +200,9 @@ export class HttpDispatcher {
     const inFlight = [...this.#inFlight];
     for (const response of inFlight)
       if (response instanceof nodeHttp.ServerResponse && !response.headersSent) response.setHeader("connection", "close");
-    await raceTimer(createNodeClock(), timeoutMs, Promise.all(inFlight.map((response) => once(response, "close"))));
+    // events.once() would reject on "error", which any WebSocket client can cause with an invalid frame.
+    const closed = inFlight.map((response) => new Promise((resolve) => response.once("close", resolve)));
+    await raceTimer(createNodeClock(), timeoutMs, Promise.all(closed));
   }
 
   onHttp2(exchange: HttpExchange): void {

@@ -110,6 +110,15 @@ void test("a stopping server notifies WebSocket and HTTP stream clients and clos
   await stopped;
 });
 
+void test("an invalid frame during a graceful close does not keep the server from closing", async (context) => {
+  const { address, server } = await startServed(context);
+  const client = new JsonSocket(context, `ws://${address}/v3/watch`);
+  await once(client.socket, "open");
+  await client.request({ create_request: { key: base64("a") } });
+  client.socket.send("{}", { mask: false });
+  await server.close({ graceMs: 10_000 });
+});
+
 void test("a request that offers an HTTP/2 upgrade is served over HTTP/1.1, with its body", async (context) => {
   const { address } = await startServed(context);
   const [host, port] = address.split(":");
