@@ -39,6 +39,9 @@ export interface LayoutField {
   readonly wireType: number;
   readonly defaultValue: unknown;
   readonly typeName: string;
+  /** Both are undefined for a message. */
+  readonly read: ((reader: ProtoReader) => unknown) | undefined;
+  readonly write: ((writer: ProtoWriter, value: never) => void) | undefined;
 }
 
 interface MessageLayout {
@@ -54,13 +57,21 @@ interface MessageLayout {
   readonly byName: ReadonlyMap<string, LayoutField>;
 }
 
-/** The other kinds default to 0. */
-const DEFAULTS: Partial<Record<ScalarKind, unknown>> = { bytes: new Uint8Array(0), string: "", bool: false, message: undefined };
-const WIRE_TYPES: Readonly<Partial<Record<ScalarKind, number>>> = {
-  bytes: WIRE_BYTES,
-  string: WIRE_BYTES,
-  message: WIRE_BYTES,
-  double: WIRE_FIXED64,
+type Encoding = readonly [LayoutField["wireType"], LayoutField["defaultValue"], LayoutField["read"], LayoutField["write"]];
+
+const writeInteger = (writer: ProtoWriter, value: number): void => writer.int64(value);
+const ENCODINGS: Readonly<Record<ScalarKind | "id", Encoding>> = {
+  int32: [WIRE_VARINT, 0, (reader) => reader.int32(), writeInteger],
+  uint32: [WIRE_VARINT, 0, (reader) => reader.uint32(), writeInteger],
+  int64: [WIRE_VARINT, 0, (reader) => reader.int64(), writeInteger],
+  uint64: [WIRE_VARINT, 0, (reader) => reader.uint64(), writeInteger],
+  enum: [WIRE_VARINT, 0, (reader) => reader.int32(), writeInteger],
+  id: [WIRE_VARINT, NO_ID, (reader) => reader.id(), (writer, id: string) => writer.id(id)],
+  bool: [WIRE_VARINT, false, (reader) => reader.bool(), (writer, value: unknown) => writer.varint(value === true ? 1 : 0)],
+  double: [WIRE_FIXED64, 0, (reader) => reader.double(), (writer, value: number) => writer.double(value)],
+  bytes: [WIRE_BYTES, new Uint8Array(0), (reader) => reader.view(), (writer, bytes: Uint8Array) => writer.bytes(bytes)],
+  string: [WIRE_BYTES, "", (reader) => reader.text(), (writer, text: string) => writer.text(text)],
+  message: [WIRE_BYTES, undefined, undefined, undefined],
 };
 /** A message type with more fields than this is assumed to set few of them. */
 const SPARSE_MESSAGE_FIELDS = 20;
@@ -75,6 +86,7 @@ function createLayout(message: string): MessageLayout {
   const declared = rows.map(([name, row]): LayoutField => {
     const { label, kind, name: typeName, isId } = fieldTypeOf(row);
     const [number, , oneof] = row;
+    const [wireType, defaultValue, read, write] = ENCODINGS[isId ? "id" : kind];
     const siblings = rows.filter(([other, otherRow]) => oneof !== undefined && otherRow[2] === oneof && other !== name);
     return {
       name,
@@ -85,9 +97,11 @@ function createLayout(message: string): MessageLayout {
       explicit: label === "optional" || oneof !== undefined || kind === "message",
       oneof,
       oneofSiblings: siblings.map(([other]) => other),
-      wireType: WIRE_TYPES[kind] ?? WIRE_VARINT,
-      defaultValue: isId ? NO_ID : kind in DEFAULTS ? DEFAULTS[kind] : 0,
+      wireType,
+      defaultValue,
       typeName,
+      read,
+      write,
     };
   });
   const fields = declared.toSorted((a, b) => a.number - b.number);
@@ -138,11 +152,11 @@ function decode(layout: MessageLayout, reader: ProtoReader, target: MessageObjec
     if (mayHaveOneof) for (const sibling of field.oneofSiblings) message[sibling] = undefined;
     mayHaveOneof ||= field.oneof !== undefined;
     let value: unknown;
-    if (field.kind === "message") {
+    if (field.read === undefined) {
       // Multiple occurrences of a singular message field are merged.
       const existing = field.repeated ? undefined : (message[field.name] as MessageObject | undefined);
       value = decode(messageLayoutOf(field.typeName), reader.nested(), existing, depth + 1);
-    } else value = decodeScalar(field, reader);
+    } else value = field.read(reader);
     if (field.repeated) (message[field.name] as unknown[]).push(value);
     else message[field.name] = value;
   }
@@ -152,34 +166,12 @@ function decode(layout: MessageLayout, reader: ProtoReader, target: MessageObjec
 function decodePacked(field: LayoutField, packed: ProtoReader, values: unknown[]): void {
   while (packed.offset < packed.end) {
     countField();
-    values.push(decodeScalar(field, packed));
+    values.push(field.read!(packed));
   }
 }
 
 function countField(): void {
   if (++fieldCount > fieldLimit) throw new TooManyFields(fieldLimit);
-}
-
-function decodeScalar(field: LayoutField, reader: ProtoReader): unknown {
-  if (field.isId) return reader.id();
-  switch (field.kind) {
-    case "bytes":
-      return reader.view();
-    case "string":
-      return reader.text();
-    case "bool":
-      return reader.bool();
-    case "double":
-      return reader.double();
-    case "uint32":
-      return reader.uint32();
-    case "int64":
-      return reader.int64();
-    case "uint64":
-      return reader.uint64();
-    default:
-      return reader.int32();
-  }
 }
 
 function createEmptyMessage({ empty, repeated }: MessageLayout): MessageObject {
@@ -223,33 +215,17 @@ function encodeRepeated(field: LayoutField, values: readonly unknown[], writer: 
     return;
   }
   const startLength = writer.length;
-  for (let i = values.length - 1; i >= 0; i--) encodeScalar(field, values[i], writer);
+  for (let i = values.length - 1; i >= 0; i--) field.write!(writer, values[i] as never);
   writer.varint(writer.length - startLength);
   writer.varint(field.number * 8 + WIRE_BYTES);
 }
 
 function encodeField(field: LayoutField, value: unknown, writer: ProtoWriter): void {
   const startLength = writer.length;
-  if (field.kind === "message") encode(messageLayoutOf(field.typeName), value as MessageObject, writer);
-  else encodeScalar(field, value, writer);
+  if (field.write === undefined) encode(messageLayoutOf(field.typeName), value as MessageObject, writer);
+  else field.write(writer, value as never);
   if (field.wireType === WIRE_BYTES) writer.varint(writer.length - startLength);
   writer.varint(field.number * 8 + field.wireType);
-}
-
-function encodeScalar(field: LayoutField, value: unknown, writer: ProtoWriter): void {
-  if (field.isId) return writer.id(value as string);
-  switch (field.kind) {
-    case "bytes":
-      return writer.bytes(value as Uint8Array);
-    case "string":
-      return writer.text(value as string);
-    case "bool":
-      return writer.varint(value === true ? 1 : 0);
-    case "double":
-      return writer.double(value as number);
-    default:
-      return writer.int64(value as number);
-  }
 }
 
 /** The requests that have long lists. */
