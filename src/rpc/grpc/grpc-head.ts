@@ -46,10 +46,7 @@ export function parseGrpcHead(block: HeaderBlock): GrpcHead {
  * application/grpc-web.
  */
 export function isGrpcContentType(contentType: string): boolean {
-  if (!contentType.startsWith("application/grpc")) return false;
-  const next = contentType.charCodeAt(16);
-  // The type ends here, or is followed by "+", ";" or a space.
-  return Number.isNaN(next) || next === 0x2b || next === 0x3b || next === 0x20;
+  return /^application\/grpc(?:[+; ]|$)/.test(contentType);
 }
 
 /** Returns the error for trailers whose status is not OK. */

@@ -15,7 +15,6 @@ import {
 import { parseMessageHead } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
-import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { RequestBudget, Ticket } from "./admission.ts";
 import { getCallPeer, type CallPeer } from "./peer.ts";
 import { formatHttpRejection } from "./http-rejection.ts";
@@ -41,6 +40,13 @@ export function getHttpHeader(block: HeaderBlock, name: string): string | undefi
   return cookies.length === 0 ? undefined : cookies.map(({ value }) => value).join("; ");
 }
 
+interface ExchangeOptions extends RequestBudget {
+  readonly maxBodyBytes: number;
+  readonly mayDropBody: ((target: string) => boolean) | undefined;
+  readonly onHttpRequest: HttpRequestListener;
+  readonly onHandlerFailure: (error: unknown, path: string) => void;
+}
+
 export class HttpExchange implements StreamListener {
   readonly method: string;
   readonly path: string;
@@ -59,11 +65,7 @@ export class HttpExchange implements StreamListener {
   onDrain: (() => void) | undefined = undefined;
   readonly #stream: Stream;
   readonly #block: HeaderBlock;
-  readonly #maxBodyBytes: number;
-  readonly #mayDropBody: ((target: string) => boolean) | undefined;
-  readonly #memory: ByteBudget;
-  readonly #onRequest: HttpRequestListener;
-  readonly #onFailure: (error: unknown, path: string) => void;
+  readonly #options: ExchangeOptions;
   /** A growable buffer that holds the body at its start. */
   #body: Buffer = NO_BODY;
   #bodyBytes = 0;
@@ -76,13 +78,7 @@ export class HttpExchange implements StreamListener {
   #isFinished = false;
   #incompleteSinceMs = 0;
 
-  constructor(
-    stream: Stream,
-    block: HeaderBlock,
-    options: RequestBudget & { readonly maxBodyBytes: number; readonly mayDropBody?: ((target: string) => boolean) | undefined },
-    onFailure: (error: unknown, path: string) => void,
-    onRequest: HttpRequestListener,
-  ) {
+  constructor(stream: Stream, block: HeaderBlock, options: ExchangeOptions) {
     const head = parseMessageHead(block);
     this.method = head.method ?? "";
     this.path = head.path ?? "";
@@ -91,13 +87,9 @@ export class HttpExchange implements StreamListener {
     this.peer = getCallPeer(stream.connection.socket);
     this.#stream = stream;
     this.#block = block;
-    this.#maxBodyBytes = options.maxBodyBytes;
-    this.#mayDropBody = options.mayDropBody;
-    this.#memory = options.memory;
+    this.#options = options;
     this.ticket = options.ticket;
     this.#reservedBytes = options.reservedBytes;
-    this.#onFailure = onFailure;
-    this.#onRequest = onRequest;
   }
 
   header(name: string): string | undefined {
@@ -179,11 +171,11 @@ export class HttpExchange implements StreamListener {
     if (this.#appendBody(source, start, end)) {
       if (last) this.deliver();
     } else if (this.ticket !== undefined) this.deny();
-    else if (this.#bodyBytes + end - start <= this.#maxBodyBytes) this.#reject(413, "too many large requests in flight");
-    else if (this.#mayDropBody?.(this.path) === true) {
+    else if (this.#bodyBytes + end - start <= this.#options.maxBodyBytes) this.#reject(413, "too many large requests in flight");
+    else if (this.#options.mayDropBody?.(this.path) === true) {
       this.isBodyDropped = true;
       this.deliver();
-    } else this.#reject(413, `request body exceeds ${this.#maxBodyBytes} bytes`);
+    } else this.#reject(413, `request body exceeds ${this.#options.maxBodyBytes} bytes`);
   }
 
   /** Delivers an unauthenticated request without its body. */
@@ -206,7 +198,7 @@ export class HttpExchange implements StreamListener {
   deliver(): void {
     if (this.#isDelivered) return;
     this.#isDelivered = true;
-    this.#runCallback(() => this.#onRequest(this));
+    this.#runCallback(() => this.#options.onHttpRequest(this));
   }
 
   /**
@@ -215,11 +207,11 @@ export class HttpExchange implements StreamListener {
    */
   #appendBody(source: Buffer, start: number, end: number): boolean {
     const requiredBytes = this.#bodyBytes + end - start;
-    if (requiredBytes > this.#maxBodyBytes) return false;
+    if (requiredBytes > this.#options.maxBodyBytes) return false;
     const buffer = this.#body;
     if (requiredBytes > buffer.length) {
-      const size = Math.min(this.#maxBodyBytes, Math.max(requiredBytes, buffer.length * 2, HTTP2_BODY_BUFFER_BYTES_MIN));
-      if (!this.#memory.reserve(size - buffer.length)) return false;
+      const size = Math.min(this.#options.maxBodyBytes, Math.max(requiredBytes, buffer.length * 2, HTTP2_BODY_BUFFER_BYTES_MIN));
+      if (!this.#options.memory.reserve(size - buffer.length)) return false;
       this.#reservedBytes += size - buffer.length;
       this.#body = Buffer.allocUnsafeSlow(size);
       buffer.copy(this.#body, 0, 0, this.#bodyBytes);
@@ -240,7 +232,7 @@ export class HttpExchange implements StreamListener {
     try {
       callback?.();
     } catch (error) {
-      this.#onFailure(error, this.path);
+      this.#options.onHandlerFailure(error, this.path);
       if (this.#headersSent) this.abort();
       else this.respond(500, {}, NO_BODY);
     }
@@ -251,7 +243,7 @@ export class HttpExchange implements StreamListener {
     const bytes = this.#reservedBytes;
     this.#reservedBytes = 0;
     try {
-      this.#memory.release(bytes);
+      this.#options.memory.release(bytes);
     } catch (error) {
       this.#stream.connection.abort(error);
     }

@@ -12,7 +12,7 @@ export interface MessageListener<Message> {
 
 export class MessageQueue<Message> implements AsyncIterator<Message, undefined> {
   readonly #onConsumed: (windowBytes: number, messageBytes: number) => void;
-  readonly #onAbandoned: () => void;
+  readonly #onAbandoned: (() => void) | undefined;
   /** `windowBytes` have not been returned to the window yet. */
   #messages: { readonly message: Message; readonly windowBytes: number; readonly messageBytes: number }[] = [];
   #head = 0;
@@ -25,7 +25,7 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
    * `onConsumed` is called after messages are read, with the bytes to return to the window and the
    * messages' size. `onAbandoned` is called if the reader stops iterating early.
    */
-  constructor(onConsumed: (windowBytes: number, messageBytes: number) => void, onAbandoned: () => void) {
+  constructor(onConsumed: (windowBytes: number, messageBytes: number) => void, onAbandoned?: () => void) {
     this.#onConsumed = onConsumed;
     this.#onAbandoned = onAbandoned;
   }
@@ -94,11 +94,9 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
 
   return(): Promise<IteratorResult<Message, undefined>> {
     if (!this.#isEnded) {
-      this.#isEnded = true;
       // Resolve pending reads now, since nothing else will once the queue has ended.
-      for (const waiter of this.#waiters ?? []) waiter.resolve({ value: undefined, done: true });
-      this.#waiters = undefined;
-      this.#onAbandoned();
+      this.end(undefined);
+      this.#onAbandoned?.();
     }
     this.drop();
     return Promise.resolve({ value: undefined, done: true });

@@ -40,22 +40,47 @@ import { Stall } from "../http2/connection-timeouts.ts";
 const GRPC_CONGESTED_BYTES = 1 << 20;
 const UNDECODABLE = Symbol("undecodable");
 
-/** What the connections and calls of a server share. `RpcServerOptions` documents the settings. */
-export interface ServerContext {
+export interface RpcServerSettings {
+  /** Maximum number of running handlers. Further calls fail with RESOURCE_EXHAUSTED. Default: 100,000. */
+  readonly maxCalls: number;
+  /**
+   * Time limit for receiving a request: from headers to end for a single message, and per message
+   * for a stream. A call that exceeds it fails with DEADLINE_EXCEEDED. 0 means no limit. Default:
+   * 60,000.
+   */
+  readonly requestTimeoutMs: number;
+  /** Maximum request message size. Calls that exceed it fail with RESOURCE_EXHAUSTED. Default: 4 MiB. */
+  readonly maxMessageBytes: number;
+  /** Maximum body size of a plain HTTP/2 request. A larger one gets status 413. Default: maxMessageBytes. */
+  readonly maxBodyBytes: number;
+  /**
+   * Memory limits, per connection and in total, for open calls and their headers, and for requests
+   * that are incomplete or not yet read by their handlers. Calls that exceed them fail with
+   * RESOURCE_EXHAUSTED. Defaults: 32 MiB and 256 MiB.
+   */
+  readonly maxConnectionMemoryBytes: number;
+  readonly maxMemoryBytes: number;
+  /** Receives HTTP/2 requests that are not gRPC. Without it, they get status 415. */
+  readonly onHttpRequest?: HttpRequestListener;
+  /** Returns whether a request that exceeds `maxBodyBytes` is passed on without its body, instead of being rejected. */
+  readonly mayDropBody?: (target: string) => boolean;
+  /** Separates unauthenticated requests from the others. Without it, all requests are trusted. */
+  readonly admission?: AdmissionControl;
+  /**
+   * Called if a handler throws anything other than an RpcError. The client receives UNKNOWN.
+   * Also called, with an empty path, if an internal error aborts a connection. An
+   * exception from this callback is rethrown outside of any call.
+   */
+  readonly onHandlerFailure: (error: unknown, path: string) => void;
+}
+
+/** What the connections and calls of a server share. */
+export interface ServerContext extends RpcServerSettings {
   readonly registrations: Map<string, Registration>;
   readonly deadlines: Deadlines;
-  readonly maxMessageBytes: number;
-  readonly maxBodyBytes: number;
-  readonly maxConnectionMemoryBytes: number;
   readonly memory: ByteBudget;
-  readonly maxCalls: number;
-  readonly requestTimeoutMs: number;
-  readonly onHttpRequest: HttpRequestListener | undefined;
-  readonly mayDropBody?: ((target: string) => boolean) | undefined;
-  readonly admission: AdmissionControl | undefined;
   /** Number of running handlers across all connections. */
   running: number;
-  readonly onHandlerFailure: (error: unknown, path: string) => void;
 }
 
 /** A call's interface to the session of its connection. */
@@ -134,17 +159,14 @@ export class ServerCall
    */
   start(end: boolean): void {
     if (this.#registration.method.kind === "bidi") {
-      this.#inbox = new MessageQueue(
-        (windowBytes, messageBytes) => {
-          this.#memory.release(messageBytes);
-          this.#stream.consumed(windowBytes);
-        },
-        () => {},
-      );
+      this.#inbox = new MessageQueue((windowBytes, messageBytes) => {
+        this.#memory.release(messageBytes);
+        this.#stream.consumed(windowBytes);
+      });
       if (end) this.#inbox.end(undefined);
       this.#runHandler(this);
     } else if (end) {
-      this.#reject(new RpcError(GrpcStatus.INTERNAL, "request ended without a message"));
+      this.#onRequestEnd();
     }
   }
 

@@ -165,8 +165,8 @@ export class ServerSession implements CallSession {
     if (block.oversized) return rejectHttp(stream, 431, "request headers are too large");
     if (onHttpRequest === undefined) return rejectHttp(stream, 415, "only gRPC is served");
     if (!budget.memory.reserve(budget.reservedBytes)) return rejectHttp(stream, 503, "too many requests in flight");
-    const options = { ...budget, maxBodyBytes: budget.ticket?.maxBytes ?? maxBodyBytes, mayDropBody };
-    const exchange = new HttpExchange(stream, block, options, onHandlerFailure, onHttpRequest);
+    const options = { ...budget, maxBodyBytes: budget.ticket?.maxBytes ?? maxBodyBytes };
+    const exchange = new HttpExchange(stream, block, { ...options, mayDropBody, onHttpRequest, onHandlerFailure });
     stream.listener = exchange;
     if (isRejected) exchange.deny();
     else if (end) exchange.deliver();

@@ -53,8 +53,7 @@ async function startExposedServer(context: TestContext): Promise<{ port: number;
     memory: new ByteBudget(1 << 20),
     maxCalls: 100,
     requestTimeoutMs: 0,
-    onHttpRequest: undefined,
-    admission: undefined,
+    maxMemoryBytes: 1 << 20,
     running: 0,
     onHandlerFailure: (error) => failures.push(error),
   };

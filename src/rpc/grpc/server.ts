@@ -21,46 +21,29 @@ import { sweepIntervalMs } from "../http2/connection-timeouts.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
-import type { AdmissionControl } from "./admission.ts";
 import { Deadlines } from "./deadlines.ts";
-import type { HttpRequestListener } from "./http-exchange.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method, MethodKind } from "./method.ts";
 import { getCallPeer } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
 import { ServerSession } from "./server-session.ts";
-import type { ServerContext } from "./server-call.ts";
+import type { ServerContext, RpcServerSettings } from "./server-call.ts";
 
-/** Default receive budget of one server connection, so that one client cannot exhaust the server's. */
-const GRPC_SERVER_CONNECTION_BYTES_DEFAULT = 32 << 20;
-/** Default maximum number of running handlers, each of which holds memory. */
-const GRPC_SERVER_CALLS_DEFAULT = 100_000;
-/** Default time for a request to arrive completely, so that a stalled one does not hold memory forever. */
-const GRPC_REQUEST_TIMEOUT_MS_DEFAULT = 60_000;
+const DEFAULT_SETTINGS = {
+  maxMessageBytes: GRPC_MESSAGE_BYTES_DEFAULT,
+  maxMemoryBytes: GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
+  /** So that one client cannot exhaust the server's budget. */
+  maxConnectionMemoryBytes: 32 << 20,
+  /** Each running handler holds memory. */
+  maxCalls: 100_000,
+  /** So that a stalled request does not hold memory forever. */
+  requestTimeoutMs: 60_000,
+};
 
-export interface RpcServerOptions {
+export interface RpcServerOptions extends Partial<RpcServerSettings> {
   /** Per-connection limits. */
   readonly limits?: Partial<Http2Limits>;
-  /** Maximum number of running handlers. Further calls fail with RESOURCE_EXHAUSTED. Default: 100,000. */
-  readonly maxCalls?: number;
-  /**
-   * Time limit for receiving a request: from headers to end for a single message, and per message
-   * for a stream. A call that exceeds it fails with DEADLINE_EXCEEDED. 0 means no limit. Default:
-   * 60,000.
-   */
-  readonly requestTimeoutMs?: number;
-  /** Maximum request message size. Calls that exceed it fail with RESOURCE_EXHAUSTED. Default: 4 MiB. */
-  readonly maxMessageBytes?: number;
-  /** Maximum body size of a plain HTTP/2 request. A larger one gets status 413. Default: maxMessageBytes. */
-  readonly maxBodyBytes?: number;
-  /**
-   * Memory limits, per connection and in total, for open calls and their headers, and for requests
-   * that are incomplete or not yet read by their handlers. Calls that exceed them fail with
-   * RESOURCE_EXHAUSTED. Defaults: 32 MiB and 256 MiB.
-   */
-  readonly maxConnectionMemoryBytes?: number;
-  readonly maxMemoryBytes?: number;
   /**
    * Memory limit, across all connections, for responses that clients are not accepting yet. Calls
    * that exceed it are reset with ENHANCE_YOUR_CALM.
@@ -74,18 +57,6 @@ export interface RpcServerOptions {
    * caller must close it. Without it, such connections are closed.
    */
   readonly http1?: HttpServer;
-  /** Receives HTTP/2 requests that are not gRPC. Without it, they get status 415. */
-  readonly onHttpRequest?: HttpRequestListener;
-  /** Returns whether a request that exceeds `maxBodyBytes` is passed on without its body, instead of being rejected. */
-  readonly mayDropBody?: (target: string) => boolean;
-  /** Separates unauthenticated requests from the others. Without it, all requests are trusted. */
-  readonly admission?: AdmissionControl;
-  /**
-   * Called if a handler throws anything other than an RpcError. The client receives UNKNOWN.
-   * Also called, with an empty path, if an internal error aborts a connection. An
-   * exception from this callback is rethrown outside of any call.
-   */
-  readonly onHandlerFailure?: (error: unknown, path: string) => void;
 }
 
 /** A gRPC server. Call `add` for each method, then `accept` for each connection. */
@@ -110,18 +81,13 @@ export class RpcServer {
     this.#http1 = options.http1;
     this.#limits = { ...HTTP2_LIMITS, ...options.limits };
     this.#batcher = new WriteBatcher(options.maxSendMemoryBytes ?? GRPC_SEND_MEMORY_BYTES_DEFAULT);
+    const settings = { ...DEFAULT_SETTINGS, ...options };
     this.context = {
+      maxBodyBytes: settings.maxMessageBytes,
+      ...settings,
       registrations: new Map(),
       deadlines: new Deadlines({ keepsAlive: false }),
-      maxMessageBytes: options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT,
-      maxBodyBytes: options.maxBodyBytes ?? options.maxMessageBytes ?? GRPC_MESSAGE_BYTES_DEFAULT,
-      maxConnectionMemoryBytes: options.maxConnectionMemoryBytes ?? GRPC_SERVER_CONNECTION_BYTES_DEFAULT,
-      memory: new ByteBudget(options.maxMemoryBytes ?? GRPC_RECEIVE_MEMORY_BYTES_DEFAULT),
-      maxCalls: options.maxCalls ?? GRPC_SERVER_CALLS_DEFAULT,
-      requestTimeoutMs: options.requestTimeoutMs ?? GRPC_REQUEST_TIMEOUT_MS_DEFAULT,
-      onHttpRequest: options.onHttpRequest,
-      mayDropBody: options.mayDropBody,
-      admission: options.admission,
+      memory: new ByteBudget(settings.maxMemoryBytes),
       running: 0,
       onHandlerFailure: (error, path) => {
         try {

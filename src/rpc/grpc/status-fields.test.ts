@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { HeaderBlock, HeaderField, classifyHeaderName } from "../hpack/header-field.ts";
+import { HeaderBlock, classifyHeaderName } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { decodeStatusMessage, encodeStatusMessage, errorFromReset, RpcError, GrpcStatus, errorFromHttpStatus } from "./status.ts";
 import { formatTimeout, parseTimeout } from "./timeout.ts";
@@ -11,7 +11,7 @@ import { isGrpcContentType, parseGrpcHead, errorFromHead } from "./grpc-head.ts"
 
 function block(...fields: [string, string][]): HeaderBlock {
   const headerBlock = new HeaderBlock();
-  for (const [name, value] of fields) headerBlock.fields.push(new HeaderField(name, value, classifyHeaderName(name), true));
+  for (const [name, value] of fields) headerBlock.fields.push({ name, value, kind: classifyHeaderName(name), valid: true });
   return headerBlock;
 }
 

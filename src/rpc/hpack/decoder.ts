@@ -10,7 +10,7 @@
 import {
   CREDENTIAL_NAMES,
   HeaderBlock,
-  HeaderField,
+  type HeaderField,
   headerFieldBytes,
   classifyHeaderName,
   isHeaderNameValid,
@@ -46,10 +46,8 @@ export class HpackDecoder {
   #tableBytes = 0;
   /** The dynamic table, oldest entry first. It has at most 128 entries, so shift() is cheap. */
   readonly #entries: HeaderField[] = [];
-  /** Incremented on every table change, which invalidates the cached blocks. */
-  #tableVersion = 0;
+  /** Every table change invalidates the cached blocks. */
   readonly #cache: { readonly bytes: Uint8Array; readonly block: HeaderBlock }[] = [];
-  #cacheVersion = -1;
   #nextCacheSlot = 0;
   /** The last long credential, with its encoded value including the length prefix. */
   #lastCredential: { readonly bytes: Buffer; readonly field: HeaderField } | undefined;
@@ -76,11 +74,9 @@ export class HpackDecoder {
    */
   decode(source: Buffer, start: number, end: number): HeaderBlock | undefined {
     const length = end - start;
-    if (length <= HPACK_CACHED_BLOCK_BYTES_MAX && this.#cacheVersion === this.#tableVersion) {
-      const cached = this.#findCached(source, start, length);
-      if (cached !== undefined) return cached;
-    }
-    const versionBefore = this.#tableVersion;
+    let isCacheable = length <= HPACK_CACHED_BLOCK_BYTES_MAX;
+    const cached = isCacheable ? this.#findCached(source, start, length) : undefined;
+    if (cached !== undefined) return cached;
     const block = new HeaderBlock();
     this.#position = start;
     let fieldSeen = false;
@@ -96,6 +92,7 @@ export class HpackDecoder {
         field = this.#readLiteral(source, end, 6);
         if (field === undefined) return undefined;
         this.#insert(field);
+        isCacheable = false;
       } else if (firstByte >= 0x20) {
         const capacity = this.#readInteger(source, end, 5);
         if (capacity < 0) return undefined;
@@ -103,7 +100,9 @@ export class HpackDecoder {
         // 7541, section 4.2).
         if (fieldSeen) return this.#fail("table size update after a header field");
         if (capacity > this.#maxTableBytes) return this.#fail("table size update exceeds the limit");
-        this.#resize(capacity);
+        this.#tableCapacity = capacity;
+        this.#evict(capacity);
+        isCacheable = false;
         continue;
       } else {
         field = this.#readLiteral(source, end, 4);
@@ -114,8 +113,7 @@ export class HpackDecoder {
       if (block.listBytes > this.#maxListBytes) block.oversized = true;
       else block.fields.push(field);
     }
-    if (this.#tableVersion === versionBefore && length <= HPACK_CACHED_BLOCK_BYTES_MAX)
-      this.#addToCache(source, start, end, block);
+    if (isCacheable) this.#addToCache(source, start, end, block);
     return block;
   }
 
@@ -137,13 +135,7 @@ export class HpackDecoder {
   }
 
   #addToCache(source: Buffer, start: number, end: number, block: HeaderBlock): void {
-    const cache = this.#cache;
-    if (this.#cacheVersion !== this.#tableVersion) {
-      cache.length = 0;
-      this.#nextCacheSlot = 0;
-      this.#cacheVersion = this.#tableVersion;
-    }
-    cache[this.#nextCacheSlot] = { bytes: Uint8Array.prototype.slice.call(source, start, end), block };
+    this.#cache[this.#nextCacheSlot] = { bytes: Uint8Array.prototype.slice.call(source, start, end), block };
     this.#nextCacheSlot = (this.#nextCacheSlot + 1) % HPACK_CACHED_BLOCKS_MAX;
   }
 
@@ -202,8 +194,8 @@ export class HpackDecoder {
     }
     const value = this.#readString(source, end);
     if (value === undefined) return undefined;
-    const isValid = ((index > 0 && index <= STATIC_TABLE_LENGTH) || isHeaderNameValid(name)) && isHeaderValueValid(value);
-    const field = new HeaderField(name, value, entry?.kind ?? classifyHeaderName(name), isValid);
+    const valid = ((index > 0 && index <= STATIC_TABLE_LENGTH) || isHeaderNameValid(name)) && isHeaderValueValid(value);
+    const field = { name, value, kind: entry?.kind ?? classifyHeaderName(name), valid };
     const length = this.#position - start;
     if (
       length >= HPACK_CACHED_CREDENTIAL_BYTES_MIN &&
@@ -227,7 +219,6 @@ export class HpackDecoder {
   }
 
   #insert(field: HeaderField): void {
-    this.#tableVersion++;
     const bytes = headerFieldBytes(field.name, field.value);
     this.#evict(this.#tableCapacity - bytes);
     // An entry larger than the table empties it, which is not an error (RFC 7541, section 4.4).
@@ -236,16 +227,13 @@ export class HpackDecoder {
     this.#tableBytes += bytes;
   }
 
+  /** Must be called for every table change, because it also clears the cache. */
   #evict(maxBytes: number): void {
+    this.#cache.length = 0;
+    this.#nextCacheSlot = 0;
     while (this.#tableBytes > maxBytes && this.#entries.length > 0) {
       const oldest = this.#entries.shift()!;
       this.#tableBytes -= headerFieldBytes(oldest.name, oldest.value);
     }
-  }
-
-  #resize(capacity: number): void {
-    this.#tableVersion++;
-    this.#tableCapacity = capacity;
-    this.#evict(capacity);
   }
 }

@@ -60,20 +60,13 @@ export function classifyHeaderName(name: string): number {
 }
 
 /** A header field. Its strings are latin1, one character per byte. */
-export class HeaderField {
+export interface HeaderField {
   readonly name: string;
   readonly value: string;
   /** A value of HeaderName. */
   readonly kind: number;
   /** False if the name or value contains characters that RFC 9113, section 8.2.1, forbids. */
   readonly valid: boolean;
-
-  constructor(name: string, value: string, kind: number, valid: boolean) {
-    this.name = name;
-    this.value = value;
-    this.kind = kind;
-    this.valid = valid;
-  }
 }
 
 /** Returns the field's size for table and limit accounting (RFC 7541, section 4.1). */
@@ -86,13 +79,7 @@ export function headerFieldBytes(name: string, value: string): number {
  * for a pseudo-header's leading colon (RFC 9113, section 8.2.1).
  */
 export function isHeaderNameValid(name: string): boolean {
-  const length = name.length;
-  if (length === 0) return false;
-  for (let i = name.charCodeAt(0) === 0x3a ? 1 : 0; i < length; i++) {
-    const c = name.charCodeAt(i);
-    if (c <= 0x20 || c >= 0x7f || c === 0x3a || (c >= 0x41 && c <= 0x5a)) return false;
-  }
-  return length > 1 || name !== ":";
+  return /^:?[!-9;-@[-~]+$/.test(name);
 }
 
 /**
@@ -100,16 +87,7 @@ export function isHeaderNameValid(name: string): boolean {
  * 9113, section 8.2.1).
  */
 export function isHeaderValueValid(value: string): boolean {
-  const length = value.length;
-  if (length === 0) return true;
-  const first = value.charCodeAt(0);
-  const last = value.charCodeAt(length - 1);
-  if (first === 0x20 || first === 0x09 || last === 0x20 || last === 0x09) return false;
-  for (let i = 0; i < length; i++) {
-    const c = value.charCodeAt(i);
-    if (c === 0 || c === 0x0a || c === 0x0d || c > 0xff) return false;
-  }
-  return true;
+  return !/^[ \t]|[\0\n\r\u0100-\uffff]|[ \t]$/.test(value);
 }
 
 /**

@@ -40,13 +40,8 @@ const SYMBOL = 1 << 16;
 const FAILED = 1 << 17;
 
 function buildCodes(): void {
-  const order = CODE_LENGTHS.map((_, symbol) => symbol).sort((a, b) => lengths[a]! - lengths[b]! || a - b);
-  let code = 0;
-  let length = lengths[order[0]!]!;
-  for (const [position, symbol] of order.entries()) {
-    if (position > 0) code = (code + 1) * 2 ** (lengths[symbol]! - length);
-    length = lengths[symbol]!;
-    codes[symbol] = code;
+  for (let length = 1, code = 0; length <= lengths[EOS]!; length++, code *= 2) {
+    for (let symbol = lengths.indexOf(length); symbol >= 0; symbol = lengths.indexOf(length, symbol + 1)) codes[symbol] = code++;
   }
 }
 

@@ -1,5 +1,5 @@
 /** HPACK's static table (RFC 7541, appendix A). Indexes start at 1, as on the wire. */
-import { HeaderField, classifyHeaderName } from "./header-field.ts";
+import { classifyHeaderName, type HeaderField } from "./header-field.ts";
 
 // prettier-ignore
 const ENTRIES: readonly (readonly [string, string])[] = [
@@ -21,8 +21,8 @@ export const STATIC_TABLE_LENGTH = 61;
 
 /** The fields by index, from 1 to 61. Position 0 is a placeholder that no index may refer to. */
 export const STATIC_TABLE: readonly HeaderField[] = [
-  new HeaderField("", "", 0, false),
-  ...ENTRIES.map(([name, value]) => new HeaderField(name, value, classifyHeaderName(name), true)),
+  { name: "", value: "", kind: 0, valid: false },
+  ...ENTRIES.map(([name, value]) => ({ name, value, kind: classifyHeaderName(name), valid: true })),
 ];
 
 const indexes = new Map<string, number>();

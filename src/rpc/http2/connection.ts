@@ -329,7 +329,6 @@ export class Http2Connection implements StreamConnection {
   }
 
   onRemoteEnd(stream: Stream): void {
-    stream.remoteEnded = true;
     if (!stream.localEnded || stream.isClosed) return;
     this.resetBudget.earn();
     this.#removeStream(stream, false);

@@ -61,15 +61,7 @@ export class StreamSendQueue {
   /** Moves the first `length` bytes into the target. */
   copyTo(target: Buffer, offset: number, length: number): void {
     assert(length <= this.bytes, "only queued bytes are sent");
-    this.bytes -= length;
-    while (length > 0) {
-      const segment = this.#segments[this.#head]!;
-      const count = Math.min(length, segment.end - segment.start);
-      segment.bytes.copy(target, offset, segment.start, segment.start + count);
-      offset += count;
-      length -= count;
-      this.#advance(segment, count);
-    }
+    for (const end = offset + length; offset < end;) offset += this.dequeue(end - offset).copy(target, offset);
   }
 
   /**
@@ -81,13 +73,12 @@ export class StreamSendQueue {
     const count = Math.min(maxLength, segment.end - segment.start);
     const view = segment.bytes.subarray(segment.start, segment.start + count);
     this.bytes -= count;
-    this.#advance(segment, count);
+    segment.start += count;
+    if (segment.start === segment.end) this.#dropFirstSegment();
     return view;
   }
 
-  #advance(segment: Segment, count: number): void {
-    segment.start += count;
-    if (segment.start < segment.end) return;
+  #dropFirstSegment(): void {
     this.#head++;
     if (this.#head === this.#segments.length) {
       this.#segments.length = 0;
