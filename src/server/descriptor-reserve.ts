@@ -32,27 +32,24 @@ function lowestFreeDescriptor(): number {
   }
 }
 
-/** Closes connections that would take a reserved descriptor. */
-export class DescriptorReserve {
-  readonly #firstReserved: number;
-  readonly #onRefused: () => void;
-  #reportedAt = Number.NEGATIVE_INFINITY;
-
-  /** `onRefused` is called for the first refused connection, and then at most once a minute. */
-  constructor(onRefused: () => void, maxFiles: number = maxOpenFiles() ?? Number.POSITIVE_INFINITY) {
-    this.#firstReserved =
-      maxFiles - Math.min(RESERVED_DESCRIPTORS_MAX, Math.max(RESERVED_DESCRIPTORS_MIN, Math.floor(maxFiles / 8)));
-    this.#onRefused = onRefused;
-  }
-
-  /** Must be called on each accepted connection before anything else. */
-  check(socket: Socket): void {
-    if (!Number.isFinite(this.#firstReserved)) return;
-    if ((getSocketDescriptor(socket) ?? lowestFreeDescriptor()) < this.#firstReserved) return;
+/**
+ * Returns a check that closes a connection that would take a reserved descriptor. It must be called on each accepted
+ * connection before anything else. `onRefused` is called for the first refused connection, and then at most once a minute.
+ */
+export function reserveDescriptors(
+  onRefused: () => void,
+  maxFiles: number = maxOpenFiles() ?? Infinity,
+): (socket: Socket) => void {
+  const firstReserved =
+    maxFiles - Math.min(RESERVED_DESCRIPTORS_MAX, Math.max(RESERVED_DESCRIPTORS_MIN, Math.floor(maxFiles / 8)));
+  let reportedAt = Number.NEGATIVE_INFINITY;
+  return (socket) => {
+    if (!Number.isFinite(firstReserved)) return;
+    if ((getSocketDescriptor(socket) ?? lowestFreeDescriptor()) < firstReserved) return;
     socket.destroy();
     const now = performance.now();
-    if (now - this.#reportedAt < DESCRIPTOR_WARNING_INTERVAL_MS) return;
-    this.#reportedAt = now;
-    this.#onRefused();
-  }
+    if (now - reportedAt < DESCRIPTOR_WARNING_INTERVAL_MS) return;
+    reportedAt = now;
+    onRefused();
+  };
 }

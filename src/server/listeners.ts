@@ -13,7 +13,7 @@ import { sniffTls } from "../host/tls-sniffer.ts";
 import type { RpcServer } from "../rpc/index.ts";
 import { HandshakeTracker } from "./handshake-tracker.ts";
 import { sharePort, type ListenAddress } from "./listen-addresses.ts";
-import { DescriptorReserve } from "./descriptor-reserve.ts";
+import { reserveDescriptors } from "./descriptor-reserve.ts";
 import type { ListenerTls, ResolvedServeOptions } from "./serve-options.ts";
 import type { UnauthenticatedConnections } from "./unauthenticated-connections.ts";
 import { maxOpenFiles } from "../host/node-open-files.ts";
@@ -40,16 +40,14 @@ export class Listeners {
   readonly #rpc: RpcServer;
   readonly #options: ResolvedServeOptions;
   readonly #parts: ListenerParts;
-  readonly #reserve: DescriptorReserve;
-  readonly #listeners: NetServer[] = [];
+  readonly #checkDescriptor: (socket: Socket) => void;
+  /** Each closes a listener, or connections that have not reached the RPC server. */
+  readonly #closers = new Set<() => void>();
   readonly #tlsServers: TlsServer[] = [];
-  readonly #handshakes: HandshakeTracker[] = [];
   readonly #openedAddresses: ListenAddress[] = [];
-  /** Connections to a port for both http and https that have not sent their first bytes. */
-  readonly #sniffingSockets = new Set<Socket>();
+  /** For connections to a port for both http and https that have not sent their first bytes. */
   readonly #sniffingBudget: FairShare;
   readonly #rejectionLogLimiter = new LogRateLimiter();
-  readonly #pipeAuthenticators: PipeAuthenticator[] = [];
   #tls: ListenerTls | undefined;
 
   constructor(rpc: RpcServer, options: ResolvedServeOptions, parts: ListenerParts) {
@@ -59,7 +57,7 @@ export class Listeners {
     this.#tls = options.tls;
     this.#sniffingBudget = new FairShare(Math.min(SNIFFING_CONNECTIONS_MAX, Math.ceil(parts.unauthenticated.maxCount / 2)));
     const message = "refusing connections: remaining file descriptors are reserved for the node";
-    this.#reserve = new DescriptorReserve(() => parts.log("warn", message, { maxOpenFiles: maxOpenFiles() ?? 0 }));
+    this.#checkDescriptor = reserveDescriptors(() => parts.log("warn", message, { maxOpenFiles: maxOpenFiles() ?? 0 }));
   }
 
   /**
@@ -70,20 +68,20 @@ export class Listeners {
     if (this.#openedAddresses.some((other) => sharePort(other, address))) return address;
     this.#openedAddresses.push(address);
     const { servers, port } = await listenAt(() => this.#create(address), address, reusePort ? { reusePort } : {});
-    this.#listeners.push(...servers);
+    for (const server of servers) this.#closers.add(() => server.close());
     return address.kind === "unix" ? address : { ...address, port };
   }
 
   #create(address: ListenAddress): NetServer {
     if (address.kind === "unix" && !address.isSecure && isPrivatePipe(address.path)) {
       const authenticator = new PipeAuthenticator(address.path);
-      this.#pipeAuthenticators.push(authenticator);
+      this.#closers.add(() => authenticator.close());
       return createServer((socket) => authenticator.accept(socket, () => this.#accept(socket)));
     }
     const isMixed = this.#options.listen.some((other) => sharePort(other, address));
     const listener = address.isSecure && !isMixed ? this.#createTls() : createServer({ noDelay: true });
     listener.maxConnections = this.#parts.maxConnections;
-    listener.on("connection", (socket: Socket) => this.#reserve.check(socket));
+    listener.on("connection", this.#checkDescriptor);
     if (isMixed) {
       const tlsServer = this.#createTls();
       listener.on("connection", (socket: Socket) => this.#sniff(socket, tlsServer));
@@ -94,13 +92,14 @@ export class Listeners {
   /** `tlsServer` does not listen. It only performs handshakes. */
   #sniff(socket: Socket, tlsServer: TlsServer): void {
     if (socket.destroyed) return;
-    const share = this.#sniffingBudget.add(socket.remoteAddress ?? "local", this, () => socket.destroy());
-    this.#sniffingSockets.add(socket);
-    const timer = setTimeout(() => socket.destroy(), CLIENT_TLS_HANDSHAKE_TIMEOUT_MS);
+    const destroy = (): void => void socket.destroy();
+    const share = this.#sniffingBudget.add(socket.remoteAddress ?? "local", this, destroy);
+    this.#closers.add(destroy);
+    const timer = setTimeout(destroy, CLIENT_TLS_HANDSHAKE_TIMEOUT_MS);
     const stopSniffing = (): void => {
       clearTimeout(timer);
       share.release();
-      this.#sniffingSockets.delete(socket);
+      this.#closers.delete(destroy);
     };
     socket.on("error", () => {}).once("close", stopSniffing);
     const onTls = (): void => {
@@ -137,7 +136,8 @@ export class Listeners {
       if (code.startsWith("ERR_SSL")) this.#logRejection(socket, code);
       socket.destroy();
     });
-    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#parts.unauthenticated.maxCount / 2)));
+    const handshakes = new HandshakeTracker(listener, Math.ceil(this.#parts.unauthenticated.maxCount / 2));
+    this.#closers.add(() => handshakes.destroyAll());
     listener.on("secureConnection", (socket) => {
       if (!rejectByCertificateRules(socket, this.#tls)) this.#accept(socket);
     });
@@ -156,10 +156,7 @@ export class Listeners {
 
   /** Stops accepting and aborts pending handshakes. Established connections stay with the RPC server. */
   close(): void {
-    for (const listener of this.#listeners) listener.close();
-    for (const authenticator of this.#pipeAuthenticators) authenticator.close();
-    for (const socket of this.#sniffingSockets) socket.destroy();
-    for (const handshakes of this.#handshakes) handshakes.destroyAll();
+    for (const close of this.#closers) close();
   }
 }
 

@@ -6,7 +6,7 @@ import { createServer, type Server } from "node:http";
 import { connect, Socket, type AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
-import { DescriptorReserve, RESERVED_DESCRIPTORS_MIN } from "./descriptor-reserve.ts";
+import { RESERVED_DESCRIPTORS_MIN, reserveDescriptors } from "./descriptor-reserve.ts";
 import { allowHalfClose, getSocketDescriptor, stopParsing } from "./node-internals.ts";
 
 const REQUEST = "GET / HTTP/1.1\r\nhost: a\r\n\r\n";
@@ -30,9 +30,9 @@ test("a connected socket has a descriptor", { skip }, async (context) => {
 test("descriptors stay reserved if a socket does not reveal its own", { skip }, () => {
   const socket = new Socket();
   assert.equal(getSocketDescriptor(socket), undefined);
-  new DescriptorReserve(() => {}, 1_000_000).check(socket);
+  reserveDescriptors(() => {}, 1_000_000)(socket);
   assert.equal(socket.destroyed, false);
-  new DescriptorReserve(() => {}, RESERVED_DESCRIPTORS_MIN + 1).check(socket);
+  reserveDescriptors(() => {}, RESERVED_DESCRIPTORS_MIN + 1)(socket);
   assert.equal(socket.destroyed, true);
 });
 

@@ -159,17 +159,12 @@ export class TokenKeys {
     }
   }
 
-  /**
-   * Reloads the files and returns whether they changed. If they are invalid or do not match each
-   * other, throws INVALID_ARGUMENT and keeps the old keys.
-   */
-  reload(wallMs: number): boolean {
+  /** If the files are invalid or do not match each other, throws INVALID_ARGUMENT and keeps the old keys. */
+  reload(wallMs: number): void {
     const reloaded = rereadKeyFiles(this.#source);
     const isSame = (name: "privateKey" | "publicKey"): boolean =>
       reloaded[name] === undefined || Buffer.compare(reloaded[name].bytes, this.#source[name]!.bytes) === 0;
-    if (isSame("privateKey") && isSame("publicKey")) return false;
-    this.#install(reloaded, wallMs);
-    return true;
+    if (!isSame("privateKey") || !isSame("publicKey")) this.#install(reloaded, wallMs);
   }
 
   #install(source: KeySource, wallMs: number): void {

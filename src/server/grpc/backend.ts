@@ -19,8 +19,7 @@ import { internalsOf, type EngineInternals } from "../../engine/engine-internals
 import { computeMemoryLimits } from "../../engine/options/memory-budget.ts";
 import type { FeedEntry } from "../../client/watches/feed-entry.ts";
 import { FeedSubscription } from "../../client/watches/feed-subscriber.ts";
-import type { WatchFeed, WatchSpec, WatchReader } from "../../client/watches/feed.ts";
-import type { LocalWatches } from "../../client/watches/watches.ts";
+import type { WatchSpec, WatchReader } from "../../client/watches/feed.ts";
 import type { CallPeer } from "../../rpc/index.ts";
 import { PendingRequestBudget } from "./pending-request-budget.ts";
 import { ResponseBudget } from "./response-budget.ts";
@@ -30,7 +29,6 @@ import { createUserContext, type UserCalls } from "../../engine/auth/user-calls.
 import type { ClientContext } from "../../client/calls/client-context.ts";
 import type { Client } from "../../client/client.ts";
 import { createUserClient } from "../../engine/user-client.ts";
-import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { getUserQuota } from "../../core/kv/auth/user-quota.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
@@ -56,6 +54,13 @@ export interface WatchSink {
   onCompacted(compactRevision: number): void;
   /** The watch has ended because the engine was closed or has failed. */
   onEnd(error: unknown): void;
+}
+
+export interface BackendWatch {
+  /** Signals that the sink has consumed the events. No more are delivered until then. */
+  acknowledge(): void;
+  /** Cancels the watch. Nothing is delivered afterwards. */
+  close(): void;
 }
 
 export type WatchSelection = Omit<WatchSpec, "initial" | "ifCompacted">;
@@ -232,64 +237,36 @@ export class Backend {
    * if `caller` is omitted.
    */
   watch(selection: WatchSelection, sink: WatchSink, caller?: Caller): BackendWatch {
-    return new BackendWatch(this.internals.watches, selection, sink, caller && this.contextFor(caller).calls);
-  }
-}
-
-/** A watch whose sink consumes the node's messages one at a time. */
-export class BackendWatch implements WatchReader {
-  readonly isBatching = false;
-  readonly #subscription: FeedSubscription;
-  readonly #sink: WatchSink;
-  #isAcknowledged = true;
-  #isDelivering = false;
-
-  constructor(watches: LocalWatches, selection: WatchSelection, sink: WatchSink, permissions: WatchPermissions | undefined) {
-    this.#sink = sink;
-    this.#subscription = new FeedSubscription(watches, { ...selection, initial: false, ifCompacted: "throw" }, this, permissions);
-    this.#subscription.open();
-  }
-
-  /** Signals that the sink has consumed the events. No more are delivered until then. */
-  acknowledge(): void {
-    this.#isAcknowledged = true;
-    if (!this.#isDelivering) this.#subscription.wake();
-  }
-
-  /** Cancels the watch. Nothing is delivered afterwards. */
-  close(): void {
-    this.#subscription.close();
-  }
-
-  isReady(): boolean {
-    return this.#isAcknowledged;
-  }
-
-  onRegistered(revision: number): void {
-    this.#sink.onRegistered?.(revision);
-  }
-
-  take(feed: WatchFeed, position: number): number {
-    const entry = this.#subscription.skipDuplicates(feed.entry(position));
-    if (entry === undefined) return position + 1;
-    this.#isAcknowledged = false;
-    // The sink may call acknowledge() synchronously.
-    this.#isDelivering = true;
-    this.#sink.onEvents(entry.message);
-    this.#isDelivering = false;
-    return position + 1;
-  }
-
-  onProgress(revision: number): void {
-    this.#sink.onProgress?.(revision);
-  }
-
-  onCompacted(compactRevision: number): void {
-    this.#sink.onCompacted(compactRevision);
-  }
-
-  onEnd(error: EngineError): void {
-    this.#subscription.close();
-    this.#sink.onEnd(error);
+    let isAcknowledged = true;
+    let isDelivering = false;
+    const reader: WatchReader = {
+      isBatching: false,
+      isReady: () => isAcknowledged,
+      take: (feed, position) => {
+        const entry = subscription.skipDuplicates(feed.entry(position));
+        if (entry === undefined) return position + 1;
+        isAcknowledged = false;
+        // The sink may call acknowledge() synchronously.
+        isDelivering = true;
+        sink.onEvents(entry.message);
+        isDelivering = false;
+        return position + 1;
+      },
+      onRegistered: (revision) => sink.onRegistered?.(revision),
+      onProgress: (revision) => sink.onProgress?.(revision),
+      onCompacted: (compactRevision) => sink.onCompacted(compactRevision),
+      onEnd: (error) => {
+        subscription.close();
+        sink.onEnd(error);
+      },
+    };
+    const spec = { ...selection, initial: false, ifCompacted: "throw" } as const;
+    const subscription = new FeedSubscription(this.internals.watches, spec, reader, caller && this.contextFor(caller).calls);
+    subscription.open();
+    const acknowledge = (): void => {
+      isAcknowledged = true;
+      if (!isDelivering) subscription.wake();
+    };
+    return { acknowledge, close: () => subscription.close() };
   }
 }

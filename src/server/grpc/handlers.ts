@@ -24,6 +24,7 @@ import { TooManyFields, MalformedMessage } from "../../wire/codec/proto-reader.t
 /** A response, either as a message or already encoded. */
 export type ServiceResponse<Name extends MessageName> = MessageInit<Name> | Uint8Array;
 export type ServiceStream<Name extends MessageName> = ResponseStream<ServiceResponse<Name>>;
+export type ServiceDuplex<In extends MessageName, Out extends MessageName> = DuplexStream<ProtoMessage<In>, ServiceResponse<Out>>;
 
 type UnaryResult<Response> = Response | Promise<Response | LongMessage> | DeferredResponse<Response>;
 
@@ -32,7 +33,7 @@ type HandlerOf<Row> = Row extends readonly [infer Kind, infer Request extends Me
     ? (request: ProtoMessage<Request>, call: CallContext, caller: Caller) => UnaryResult<ServiceResponse<Response>>
     : Kind extends "serverStream"
       ? (request: ProtoMessage<Request>, call: ServiceStream<Response>, caller: Caller) => void | Promise<void>
-      : (call: DuplexStream<ProtoMessage<Request>, ServiceResponse<Response>>, caller: Caller) => void | Promise<void>
+      : (call: ServiceDuplex<Request, Response>, caller: Caller) => void | Promise<void>
   : never;
 
 /** The handlers of a service, one for each method. An EngineError that they throw reaches the client as etcd's error. */

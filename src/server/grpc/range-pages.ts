@@ -5,7 +5,7 @@
  */
 import { isPageTruncated, type RangeRequest } from "../../core/kv/commands/range-request.ts";
 import { keyAfter, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
-import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
+import { decodeKv, decodeKvs, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { PackedRange } from "./kv-responses.ts";
 import { RANGE_PAGE_INITIAL_BYTES, SERVER_RANGE_PAGE_BYTES } from "../limits.ts";
 import { assert } from "../../core/assert.ts";
@@ -73,15 +73,11 @@ export class RangePages {
   }
 
   /**
-   * Iterates over the results of `mapPage` for each page, from the first. `isLast` is true for the
+   * Iterates once over the results of `mapPage` for each page, from the first. `isLast` is true for the
    * last page. This is not a generator, which would keep the page alive while the caller waits for
    * its client.
    */
   read<T>(mapPage: (page: PackedRange, isLast: boolean) => T): AsyncIterable<T> {
-    return { [Symbol.asyncIterator]: () => ({ next: this.#createPageReader(mapPage) }) };
-  }
-
-  #createPageReader<T>(mapPage: (page: PackedRange, isLast: boolean) => T): () => Promise<IteratorResult<T, undefined>> {
     const { limit, sortBy } = this.#request;
     const isByKey = sortBy === "key";
     let request = { ...this.#request, revision: this.first.revision };
@@ -89,7 +85,7 @@ export class RangePages {
     let isFirst = true;
     let isDone = false;
     let returned = 0;
-    return async () => {
+    const next = async (): Promise<IteratorResult<T, undefined>> => {
       if (isDone) return { done: true, value: undefined };
       const paging = isByKey ? { maxBytes: pageBytes, skip: 0 } : { maxBytes: SORTED_RANGE_PAGE_BYTES, skip: returned };
       pageBytes = Math.min(SERVER_RANGE_PAGE_BYTES, 2 * pageBytes);
@@ -102,6 +98,7 @@ export class RangePages {
         request = { ...request, interval: remainingInterval(request, page), limit: limit === 0 ? 0 : limit - returned };
       return { done: false, value: mapPage(page, isDone) };
     };
+    return { [Symbol.asyncIterator]: () => ({ next }) };
   }
 }
 
@@ -128,11 +125,5 @@ export function lastKeyOf({ kvs, returned }: PackedRange): Uint8Array {
 
 /** Unpacks the kvs of a range. Their keys and values alias the packed bytes. */
 export function unpackRange(range: PackedRange): UnpackedKv[] {
-  const kvs: UnpackedKv[] = [];
-  for (let i = 0, offset = 0; i < range.returned; i++) {
-    const kv = decodeKv(range.kvs, offset);
-    kvs.push(kv);
-    offset = kv.next;
-  }
-  return kvs;
+  return decodeKvs(range.kvs, 0, range.returned);
 }

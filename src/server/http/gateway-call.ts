@@ -35,10 +35,7 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
   /** Called with the size of queued requests when the handler consumes them. */
   onConsumed: ((bytes: number) => void) | undefined;
   /** Requests that the handler has not consumed yet. */
-  readonly inbox: MessageQueue<unknown> = new MessageQueue(
-    (_windowBytes, bytes) => this.onConsumed?.(bytes),
-    () => {},
-  );
+  readonly inbox: MessageQueue<unknown> = new MessageQueue((_windowBytes, bytes) => this.onConsumed?.(bytes));
   readonly #method: ServedMethod;
   readonly #call: HttpCall;
   readonly #onInternalError: InternalErrorListener;
@@ -208,18 +205,13 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
   fail(error: unknown): void {
     if (this.#isEnded) return;
     this.reportIfInternal(error);
-    const body = toGatewayError(error);
     if (this.#headersSent) {
-      this.#writeLine({ error: body });
+      this.#writeLine({ error: toGatewayError(error) });
       return this.end();
     }
     this.#finish();
     // As in etcd, a stream's error is nested even if it is the only line, unless the request is malformed.
-    this.#call.respond(
-      HTTP_STATUS[body.code] ?? 500,
-      JSON_TYPE,
-      JSON.stringify(error instanceof MalformedMessage ? body : { error: body }),
-    );
+    rejectGatewayCall(this.#call, error, !(error instanceof MalformedMessage));
   }
 
   reportIfInternal(error: unknown): void {
@@ -265,7 +257,7 @@ export function toGatewayError(error: unknown): { error: string; code: number; m
 }
 
 /** Responds with only an error. */
-export function rejectGatewayCall(call: HttpCall, error: unknown): void {
+export function rejectGatewayCall(call: HttpCall, error: unknown, isNested = false): void {
   const body = toGatewayError(error);
-  call.respond(HTTP_STATUS[body.code] ?? 500, JSON_TYPE, JSON.stringify(body));
+  call.respond(HTTP_STATUS[body.code] ?? 500, JSON_TYPE, JSON.stringify(isNested ? { error: body } : body));
 }

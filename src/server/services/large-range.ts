@@ -5,7 +5,7 @@
  */
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { LongMessage } from "../../rpc/index.ts";
-import { keyAfter, type KeyInterval } from "../../core/bytes.ts";
+import { keyAfter, EMPTY_BYTES, type KeyInterval } from "../../core/bytes.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceStream } from "../grpc/handlers.ts";
 import {
@@ -15,9 +15,6 @@ import {
   packedBytes,
   writePacked,
   checkFilled,
-  delimitedBytes,
-  writeTagged,
-  type HeaderEncoder,
   type PackedRange,
 } from "../grpc/kv-responses.ts";
 import { lastKeyOf, keyOrderRange, type RangePages } from "../grpc/range-pages.ts";
@@ -25,7 +22,7 @@ import { RANGE_PAGE_INITIAL_BYTES } from "../limits.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { checkRangeRequest, isSortedAfterLimit, toRangeRequest, consistencyOf, type RangeMessage } from "./kv-requests.ts";
 
-const NO_KVS = new Uint8Array(0);
+const RANGE_RESPONSE_TAG = 0x0a;
 const KVS_TAG = 0x12;
 const PREV_KVS_TAG = 0x1a;
 
@@ -38,13 +35,14 @@ interface PageEncoding {
   fieldsBytes?(page: PackedRange): number;
 }
 
+function encodeKvs(tag: number, { kvs, returned }: PackedRange): Uint8Array {
+  const chunk = Buffer.allocUnsafe(packedBytes(kvs, returned));
+  return checkFilled(chunk, writePacked(chunk, 0, tag, kvs, returned));
+}
+
 /** Returns the encoding of a response whose pages are a list of kvs with this tag. */
 function kvListEncoding(tag: number, head: PageEncoding["head"]): PageEncoding {
-  const fields = ({ kvs, returned }: PackedRange): Uint8Array => {
-    const chunk = Buffer.allocUnsafe(packedBytes(kvs, returned));
-    return checkFilled(chunk, writePacked(chunk, 0, tag, kvs, returned));
-  };
-  return { head, fields, fieldsBytes: ({ kvs, returned }) => packedBytes(kvs, returned) };
+  return { head, fields: (page) => encodeKvs(tag, page), fieldsBytes: ({ kvs, returned }) => packedBytes(kvs, returned) };
 }
 
 /**
@@ -52,7 +50,7 @@ function kvListEncoding(tag: number, head: PageEncoding["head"]): PageEncoding {
  * sent or has failed.
  */
 export function largeRangeResponse(context: ServiceContext, request: RangeMessage, range: RangePages): Promise<LongMessage> {
-  const summary = { kvs: NO_KVS, returned: 0, count: range.first.count, revision: headerRevision(range.first) };
+  const summary = { kvs: EMPTY_BYTES, returned: 0, count: range.first.count, revision: headerRevision(range.first) };
   const encoding = kvListEncoding(KVS_TAG, (more) => encodeRangeResponse(context.headerEncoder, { ...summary, more }));
   const sort = isSortedAfterLimit(request) ? () => sortedPages(request, range) : undefined;
   return createPagedMessage(context, range, encoding, sort);
@@ -167,21 +165,10 @@ export async function rangeStream(
     const pages = isSortedAfterLimit(request) ? await sortedPages(request, range) : range;
     const summary = { count: range.first.count, revision: headerRevision(range.first) };
     const encode = (page: PackedRange, isLast: boolean): Uint8Array =>
-      isLast ? encodeLastStreamChunk(context.headerEncoder, { ...page, ...summary }) : encodeStreamChunk(page);
-    for await (const chunk of pages.read(encode)) if (!call.send(chunk)) await call.writable();
+      isLast ? encodeRangeResponse(context.headerEncoder, { ...page, ...summary }) : encodeKvs(KVS_TAG, page);
+    for await (const response of pages.read(encode))
+      if (!call.sendParts(fieldPrefix(RANGE_RESPONSE_TAG, response.length), EMPTY_BYTES, response)) await call.writable();
   } finally {
     range.close();
   }
-}
-
-/** Encodes a RangeStreamResponse that carries only kvs. */
-function encodeStreamChunk({ kvs, returned }: PackedRange): Uint8Array {
-  const bytes = packedBytes(kvs, returned);
-  const chunk = Buffer.allocUnsafe(delimitedBytes(bytes));
-  return checkFilled(chunk, writePacked(chunk, writeTagged(chunk, 0, 0x0a, bytes), KVS_TAG, kvs, returned));
-}
-
-function encodeLastStreamChunk(headerEncoder: HeaderEncoder, page: PackedRange): Uint8Array {
-  const response = encodeRangeResponse(headerEncoder, page);
-  return Buffer.concat([fieldPrefix(0x0a, response.length), response]);
 }

@@ -2,9 +2,8 @@
 import { SERVER_REQUEST_TIMEOUT_MS, SERVER_CALL_OPTIONS } from "../limits.ts";
 import { randomLeaseId } from "../../host/random.ts";
 import { EngineError } from "../../errors.ts";
-import type { DuplexStream } from "../../rpc/index.ts";
 import { etcdError, isEtcdError } from "../grpc/etcd-errors.ts";
-import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
+import type { ServiceResponse, ServiceHandlers, ServiceDuplex } from "../grpc/handlers.ts";
 import { encodeLeases } from "../grpc/kv-responses.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
@@ -72,10 +71,7 @@ export async function grantLease(
   }
 }
 
-type KeepAliveCall = DuplexStream<
-  ProtoMessage<"etcdserverpb.LeaseKeepAliveRequest">,
-  ServiceResponse<"etcdserverpb.LeaseKeepAliveResponse">
->;
+type KeepAliveCall = ServiceDuplex<"etcdserverpb.LeaseKeepAliveRequest", "etcdserverpb.LeaseKeepAliveResponse">;
 
 /** Responds to the stream's requests in order. Stops reading while many responses are pending. */
 async function keepAlive(context: ServiceContext, call: KeepAliveCall, caller: Caller): Promise<void> {

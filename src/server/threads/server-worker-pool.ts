@@ -63,7 +63,6 @@ export interface ServerWorkerPoolOptions {
 export class ServerWorkerPool {
   readonly #options: ServerWorkerPoolOptions;
   readonly #workers = new Map<number, Worker>();
-  readonly #restartTimers = new Set<NodeJS.Timeout>();
   #tls: ListenerTls | undefined;
   #isClosing = false;
 
@@ -122,8 +121,8 @@ export class ServerWorkerPool {
     const { engine, log } = this.#options;
     if (internalsOf(engine)!.context.isClosed) return;
     if (engine.health().ready) log("error", "server thread exited; restarting", { reason });
-    const timer = setTimeout(() => {
-      this.#restartTimers.delete(timer);
+    setTimeout(() => {
+      if (this.#isClosing) return;
       try {
         this.#start(threadIndex).catch((error: unknown) => {
           if (!this.#isClosing) this.#restart(threadIndex, String(error));
@@ -132,9 +131,7 @@ export class ServerWorkerPool {
         // The application that closed the engine will close this server too.
         if (!EngineError.is(error, "CLOSED")) this.#restart(threadIndex, String(error));
       }
-    }, SERVER_THREAD_RESTART_MS);
-    timer.unref();
-    this.#restartTimers.add(timer);
+    }, SERVER_THREAD_RESTART_MS).unref();
   }
 
   /** Uses these certificates for new connections. The caller has validated them. */
@@ -146,7 +143,6 @@ export class ServerWorkerPool {
   /** Gracefully closes all threads. Never rejects. */
   async close(graceMs: number): Promise<void> {
     this.#isClosing = true;
-    for (const timer of this.#restartTimers) clearTimeout(timer);
     const exits = [...this.#workers.values()].map((worker) =>
       waitForExit(worker, Math.min(graceMs + SERVER_THREAD_TERMINATE_MS, TIMER_MS_MAX)),
     );

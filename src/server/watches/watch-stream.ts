@@ -6,10 +6,10 @@
 import { compareBytes } from "../../core/bytes.ts";
 import { truncateBounds } from "../../core/kv/limit-checks.ts";
 import type { Timer } from "../../host/clock.ts";
-import { LongMessage, type DuplexStream } from "../../rpc/index.ts";
+import { LongMessage } from "../../rpc/index.ts";
 import { assert } from "../../core/assert.ts";
 import { ETCD_ERRORS, etcdError, toWireError } from "../grpc/etcd-errors.ts";
-import type { ServiceResponse } from "../grpc/handlers.ts";
+import type { ServiceDuplex } from "../grpc/handlers.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import type { LargeRevision } from "../grpc/large-revision.ts";
@@ -48,7 +48,7 @@ const WATCH_QUEUE_TRIM_THRESHOLD = 1_024;
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
 type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;
-export type WatchCall = DuplexStream<WireWatchRequest, ServiceResponse<"etcdserverpb.WatchResponse">>;
+export type WatchCall = ServiceDuplex<"etcdserverpb.WatchRequest", "etcdserverpb.WatchResponse">;
 
 /** Watch ID -1, which refers to no watch. */
 const NO_WATCH = "ffffffffffffffff";
