@@ -110,6 +110,19 @@ class StoredKeyValue implements KeyValue {
   }
 }
 
+class FrozenKeyValue extends StoredKeyValue {
+  constructor(kv: KeyValue) {
+    // Copy the bytes, because the original key-value would retain the whole message that it arrived in.
+    const { keyBytes } = kv;
+    super(decodeText(keyBytes) ?? keyBytes, kv);
+    Object.freeze(this);
+  }
+
+  override get value(): Bytes {
+    return new Uint8Array(super.value);
+  }
+}
+
 class StoredKeyMeta implements KeyMeta {
   readonly createRevision: number;
   readonly modRevision: number;
@@ -150,6 +163,11 @@ export function createKeyValue(kv: KeyValueParts): KeyValue {
 /** Creates a key-value from a record stored without its key. */
 export function createKeyValueWithKey(key: Uint8Array | string, kv: Omit<KeyValueParts, "key">): KeyValue {
   return new StoredKeyValue(key, kv);
+}
+
+/** Returns an immutable key-value that readers can share. Takes ownership of `kv`. */
+export function freezeKeyValue(kv: KeyValue): KeyValue {
+  return new FrozenKeyValue(kv);
 }
 
 export function createKeyMeta(kv: KeyValueParts): KeyMeta {

@@ -17,8 +17,9 @@ import type { Watch, WatchEvent } from "../watch.ts";
 import { Cancellation } from "../../host/cancellation.ts";
 import { closedError } from "../scope/recipe-errors.ts";
 import type { Scope } from "../scope/scope.ts";
-import { SortedKeyValues, freezeKeyValue } from "./sorted-key-values.ts";
+import { SortedKeyValues } from "./sorted-key-values.ts";
 import { closingIterator } from "./closing-iterator.ts";
+import { freezeKeyValue } from "../decoded-kv.ts";
 
 /**
  * Interval between a view's linearizable reads of the cluster's revision. In a healthy cluster,
@@ -236,7 +237,7 @@ function kvsOf(change: ViewChange): readonly KeyValue[] {
  */
 const VIEW_BUFFERED_EVENTS_MAX = 10_000;
 
-/** Buffers a view's changes for one consumer of watchChanges(), so that a slow consumer never blocks the view. */
+/** Buffers a view's changes for one consumer of watchChanges(). */
 class ChangeReader implements AsyncIterable<ViewChange> {
   /** Ends the iteration, which throws the reason unless it is CLOSED. */
   readonly cancellation: Cancellation = new Cancellation();

@@ -2,12 +2,10 @@
  * A view's key-values: a map for point lookups, plus a lazily built sorted list. Each iteration
  * gets its own list, so it stays at one revision even across an await.
  */
-import { inspect, type InspectOptionsStylized } from "node:util";
 import { mapKey, type KeyInterval } from "../../core/bytes.ts";
 import { decodeText } from "../../host/text.ts";
 import { toBytes } from "../calls/arguments.ts";
-import { createKeyValueWithKey, formatKeyValueFields } from "../decoded-kv.ts";
-import type { Bytes, Key, KeyValue } from "../kv.ts";
+import type { Key, KeyValue } from "../kv.ts";
 import { assert } from "../../core/assert.ts";
 
 interface Slot {
@@ -81,56 +79,4 @@ export class SortedKeyValues {
  */
 function toLookupKey(key: Uint8Array): string {
   return decodeText(key) ?? `\ud800${mapKey(key)}`;
-}
-
-/** Returns an immutable key-value that readers can share. Takes ownership of `kv`. */
-export function freezeKeyValue(kv: KeyValue): KeyValue {
-  return new FrozenKeyValue(kv);
-}
-
-class FrozenKeyValue implements KeyValue {
-  readonly createRevision: number;
-  readonly modRevision: number;
-  readonly version: number;
-  readonly lease: string | undefined;
-  readonly #kv: KeyValue;
-
-  constructor(kv: KeyValue) {
-    this.createRevision = kv.createRevision;
-    this.modRevision = kv.modRevision;
-    this.version = kv.version;
-    this.lease = kv.lease;
-    // Copy the bytes, because the original key-value would retain the whole message that it arrived in.
-    const { keyBytes } = kv;
-    this.#kv = createKeyValueWithKey(decodeText(keyBytes) ?? keyBytes, kv);
-    Object.freeze(this);
-  }
-
-  get key(): string {
-    return this.#kv.key;
-  }
-
-  get keyBytes(): Bytes {
-    return this.#kv.keyBytes;
-  }
-
-  get value(): Bytes {
-    return new Uint8Array(this.#kv.value);
-  }
-
-  text(): string {
-    return this.#kv.text();
-  }
-
-  json(): unknown {
-    return this.#kv.json();
-  }
-
-  toJSON(): Record<string, unknown> {
-    return formatKeyValueFields({ ...this, key: this.keyBytes, value: this.#kv.value });
-  }
-
-  [inspect.custom](_depth: number, options: InspectOptionsStylized): string {
-    return inspect(this.#kv, options);
-  }
 }
