@@ -41,6 +41,13 @@ export class DeadlineHeap<T extends DeadlineItem> {
     this.#siftDown(last, last.heapIndex);
   }
 
+  /** Sets an item's deadline, and adds the item unless it is in this heap already. */
+  schedule(item: T, deadline: number): void {
+    this.remove(item);
+    item.deadline = deadline;
+    this.add(item);
+  }
+
   #siftUp(item: T, from: number): void {
     let index = from;
     while (index > 0) {

@@ -3,7 +3,6 @@
 /** Maximum number of connection problems listed in an error message. */
 const PEER_PROBLEMS_LISTED_MAX = 3;
 
-/** Appends the peer connection problems to a message. */
 export function withPeerProblems(message: string, problems: readonly string[]): string {
   if (problems.length === 0) return message;
   const more = problems.length > PEER_PROBLEMS_LISTED_MAX ? `; and ${problems.length - PEER_PROBLEMS_LISTED_MAX} more` : "";

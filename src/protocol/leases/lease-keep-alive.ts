@@ -54,12 +54,12 @@ class KeepAlive {
   dueAt = 0;
   isInFlight = false;
   /** The next time to check the lease: when it is due for renewal, or at its holder's deadline. */
-  readonly check: HeapEntry;
+  readonly check: HeapEntry = { keepAlive: this, deadline: 0, heapIndex: -1 };
   /**
    * The earliest time at which the lease can join another's renewal. Not in a heap while a renewal
    * is in flight.
    */
-  readonly piggyback: HeapEntry;
+  readonly piggyback: HeapEntry = { keepAlive: this, deadline: 0, heapIndex: -1 };
 
   constructor({ call, lease, ttlMs, maxAppLagMs, slot, pulse, caller }: KeepAliveCall) {
     this.caller = caller;
@@ -69,8 +69,6 @@ class KeepAlive {
     this.maxAppLagMs = maxAppLagMs;
     this.slot = new LeaseDeadline(slot);
     this.appHeartbeat = new AppHeartbeat(pulse);
-    this.check = { keepAlive: this, deadline: 0, heapIndex: -1 };
-    this.piggyback = { keepAlive: this, deadline: 0, heapIndex: -1 };
   }
 }
 
@@ -160,12 +158,12 @@ export class KeepAliveManager {
       if (isDue && isAppResponsive(keepAlive, now)) {
         hasDue = true;
         // The lease may have been skipped while its application was stalled.
-        if (keepAlive.piggyback.deadline > now) this.#schedulePiggyback(keepAlive, now);
+        if (keepAlive.piggyback.deadline > now) this.#piggybacks.schedule(keepAlive.piggyback, now);
       }
       // The lease of a stalled application stays due, and is rechecked until the application runs
       // again.
       const dueMs = isDue ? keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION : keepAlive.dueAt - now;
-      this.#scheduleCheck(keepAlive, now + Math.max(1, keepAlive.isInFlight ? remainingMs : Math.min(remainingMs, dueMs)));
+      this.#checks.schedule(check, now + Math.max(1, keepAlive.isInFlight ? remainingMs : Math.min(remainingMs, dueMs)));
     }
     if (hasDue) this.#renew(clocks);
     const { first } = this.#checks;
@@ -194,29 +192,18 @@ export class KeepAliveManager {
   #recheckAll(now: number): void {
     for (const keepAlive of this.#keepAlives.values()) {
       if (!keepAlive.isInFlight) keepAlive.dueAt = now;
-      this.#scheduleCheck(keepAlive, now);
+      this.#checks.schedule(keepAlive.check, now);
     }
-  }
-
-  #scheduleCheck({ check }: KeepAlive, at: number): void {
-    this.#checks.remove(check);
-    check.deadline = at;
-    this.#checks.add(check);
   }
 
   /** Marks the lease as having no renewal in flight, with the next due at the given time. */
   #scheduleRenewal(keepAlive: KeepAlive, dueAt: number): void {
     keepAlive.isInFlight = false;
     keepAlive.dueAt = dueAt;
-    this.#scheduleCheck(keepAlive, dueAt);
-    this.#schedulePiggyback(keepAlive, dueAt - keepAlive.ttlMs * (LEASE_RENEW_TTL_FRACTION - LEASE_PIGGYBACK_TTL_FRACTION));
+    this.#checks.schedule(keepAlive.check, dueAt);
+    const earlyMs = keepAlive.ttlMs * (LEASE_RENEW_TTL_FRACTION - LEASE_PIGGYBACK_TTL_FRACTION);
+    this.#piggybacks.schedule(keepAlive.piggyback, dueAt - earlyMs);
     this.#nextPumpAt = Math.min(this.#nextPumpAt, dueAt);
-  }
-
-  #schedulePiggyback({ piggyback }: KeepAlive, at: number): void {
-    this.#piggybacks.remove(piggyback);
-    piggyback.deadline = at;
-    this.#piggybacks.add(piggyback);
   }
 
   #renew(sentAt: ClockReading): void {
@@ -227,13 +214,13 @@ export class KeepAliveManager {
       const { keepAlive } = due;
       assert(!keepAlive.isInFlight, "a lease has at most one renewal in flight");
       if (!isAppResponsive(keepAlive, now)) {
-        this.#schedulePiggyback(keepAlive, now + Math.max(1, keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION));
+        this.#piggybacks.schedule(keepAlive.piggyback, now + Math.max(1, keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION));
         continue;
       }
       this.#piggybacks.remove(due);
       keepAlive.isInFlight = true;
       const remainingMs = keepAlive.slot.remainingMs(sentAt);
-      this.#scheduleCheck(keepAlive, now + Math.max(1, remainingMs));
+      this.#checks.schedule(keepAlive.check, now + Math.max(1, remainingMs));
       timeoutMs = Math.min(timeoutMs, remainingMs);
       renewed.push(keepAlive);
       if (renewed.length === RENEWED_LEASES_MAX) break;

@@ -488,9 +488,7 @@ export class Router implements ConnectionConsumer {
       if (isSent && due.deadline === due.timeoutAt) {
         // Start the grace period now: if this thread was blocked, the response may already be in
         // the socket.
-        this.#deadlines.remove(due);
-        due.deadline = now + ROUTER_TIMEOUT_GRACE_MS;
-        this.#deadlines.add(due);
+        this.#deadlines.schedule(due, now + ROUTER_TIMEOUT_GRACE_MS);
         continue;
       }
       if (isSent) this.#connectionManager.connection?.send({ kind: "cancel", call: due.call.call });
