@@ -217,7 +217,7 @@ class VirtualCluster implements TestCluster {
   }
 
   inspect(name: string): TestNodeState | undefined {
-    return inspectNode(this.#node(name));
+    return inspectNode(this.#cluster.node(name));
   }
 
   get engines(): readonly Engine[] {
@@ -225,7 +225,7 @@ class VirtualCluster implements TestCluster {
   }
 
   engine(name: string): Engine {
-    const driven = this.#engines.get(this.#node(name).name);
+    const driven = this.#engines.get(this.#cluster.node(name).name);
     if (driven === undefined) throw invalidArgument("name", `${name} is down`);
     return driven.engine;
   }
@@ -296,7 +296,7 @@ class VirtualCluster implements TestCluster {
   }
 
   async crash(name: string): Promise<void> {
-    const node = this.#node(name);
+    const node = this.#cluster.node(name);
     const driven = this.#engines.get(name);
     this.#engines.delete(name);
     this.#cluster.crash(node);
@@ -306,14 +306,14 @@ class VirtualCluster implements TestCluster {
   }
 
   async wipe(name: string): Promise<void> {
-    const node = this.#node(name);
+    const node = this.#cluster.node(name);
     const crashed = this.crash(name);
     this.#cluster.wipe(node);
     await crashed;
   }
 
   async restart(name: string): Promise<Engine> {
-    const node = this.#node(name);
+    const node = this.#cluster.node(name);
     if (node.process !== undefined) await this.crash(name);
     this.#cluster.start(node);
     await this.#driver.waitUntil(() => node.engine !== undefined || node.openError !== undefined);
@@ -322,15 +322,15 @@ class VirtualCluster implements TestCluster {
   }
 
   pause(name: string): void {
-    this.#cluster.pause(this.#node(name));
+    this.#cluster.pause(this.#cluster.node(name));
   }
 
   resume(name: string): void {
-    this.#cluster.resume(this.#node(name));
+    this.#cluster.resume(this.#cluster.node(name));
   }
 
   disk(name: string, fault: "slow" | "full" | "failing" | "ok"): void {
-    const { disk } = this.#node(name);
+    const { disk } = this.#cluster.node(name);
     checkChoice(fault, "fault", ["slow", "full", "failing", "ok"]);
     this.#fullDisks[fault === "full" ? "add" : "delete"](name);
     disk.fileSystem.clearFaults();
@@ -374,14 +374,7 @@ class VirtualCluster implements TestCluster {
 
   /** Returns the name of a client or a node. Throws if it is neither. */
   #machine(name: string): string {
-    return this.#simClients.names.includes(name) ? name : this.#node(name).name;
-  }
-
-  #node(name: string): SimNode {
-    const { nodes } = this.#cluster;
-    const node = nodes.find((item) => item.name === name);
-    if (node !== undefined) return node;
-    throw invalidArgument("name", `unknown node ${name}: the nodes are ${nodes.map((item) => item.name).join(", ")}`);
+    return this.#simClients.names.includes(name) ? name : this.#cluster.node(name).name;
   }
 }
 

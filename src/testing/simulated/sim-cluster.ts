@@ -8,7 +8,7 @@ import type { EngineState } from "../../client/cluster.ts";
 import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
 import type { EngineOptions } from "../../engine/options/engine-options.ts";
 import { resolveOptions, type EngineSettings, type ResolvedOptions } from "../../engine/options/resolve-options.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { NodePort, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { Environment, NodeInternals } from "../../node/context/environment.ts";
@@ -119,8 +119,8 @@ export class SimCluster<E extends SimNodeClient = Engine> {
 
   node(name: string): SimNode<E> {
     const node = this.nodes.find((item) => item.name === name);
-    if (node === undefined) throw new RangeError(`unknown node ${name}`);
-    return node;
+    if (node !== undefined) return node;
+    throw invalidArgument("name", `unknown node ${name}: the nodes are ${this.nodes.map((item) => item.name).join(", ")}`);
   }
 
   /** Returns the Raft and the state machine of the running node, or undefined. */
@@ -264,7 +264,6 @@ const SIM_THREAD_DELAY_MS_MAX = 0.1;
  * Simulates the boundary between the application thread and the node thread, in virtual time.
  * Messages are briefly delayed, arrive in order, and can arrive together. The process may be paused
  * in the meantime.
- * Wraps a port to delay its messages in both directions. All pending messages arrive together.
  */
 export function delayPort(port: NodePort, process: SimProcess, random: SimRandom): NodePort {
   const delayed = <T>(deliver: (messages: readonly T[]) => void): ((messages: readonly T[]) => void) => {

@@ -16,7 +16,8 @@ const SIM_REAL_TIME_POLL_MS_MAX = 20;
 export class TimeDriver {
   readonly #scheduler: SimScheduler;
   readonly #isReal: boolean;
-  #waiters = 0;
+  /** The function that rejects each pending wait. */
+  readonly #waiters = new Set<(error: Error) => void>();
   #isRunning = false;
   #isClosed = false;
   #isManual = false;
@@ -26,7 +27,6 @@ export class TimeDriver {
   readonly #startedAt: number;
   /** The error that ended the simulation. All waiters reject with it. */
   #failure: Error | undefined;
-  readonly #failureListeners = new Set<(error: Error) => void>();
 
   constructor(scheduler: SimScheduler, time: "virtual" | "real") {
     this.#scheduler = scheduler;
@@ -42,23 +42,17 @@ export class TimeDriver {
   wait<T>(promise: PromiseLike<T>, onAbort?: (reject: (error: Error) => void) => () => void): Promise<T> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
     return new Promise<T>((resolve, reject) => {
-      this.#waiters++;
-      let isDone = false;
-      const trySettle = (): boolean => {
-        if (isDone) return false;
-        isDone = true;
-        this.#waiters--;
-        this.#failureListeners.delete(fail);
-        cleanup?.();
-        return true;
+      const stopWaiting = (): void => {
+        if (this.#waiters.delete(fail)) cleanup?.();
       };
       const fail = (error: Error): void => {
-        if (trySettle()) reject(error);
+        stopWaiting();
+        reject(error);
       };
       const cleanup = onAbort?.(fail);
-      this.#failureListeners.add(fail);
+      this.#waiters.add(fail);
       const settled = promise.then((value) => {
-        trySettle();
+        stopWaiting();
         return value;
       });
       // Pass `resolve` directly, because V8 follows an async stack only through the function itself, and the detection of nested
@@ -113,7 +107,7 @@ export class TimeDriver {
 
   #run(): void {
     if (this.#isRunning || this.#isReal || this.#isManual || this.#isClosed) return;
-    this.#track(this.#scheduler.run(() => this.#waiters === 0 || this.#isClosed));
+    this.#track(this.#scheduler.run(() => this.#waiters.size === 0 || this.#isClosed));
   }
 
   #track(run: Promise<void>): void {
@@ -123,7 +117,7 @@ export class TimeDriver {
         this.#isRunning = false;
         // A caller may have started waiting during the last events. If no event is left, nothing
         // more can happen.
-        if (this.#waiters > 0 && this.#scheduler.nextTime !== undefined) this.#run();
+        if (this.#waiters.size > 0 && this.#scheduler.nextTime !== undefined) this.#run();
       },
       (error: unknown) => this.#fail(error as Error),
     );
@@ -146,6 +140,6 @@ export class TimeDriver {
   #fail(error: Error): void {
     this.#isRunning = false;
     this.#failure = error;
-    for (const fail of [...this.#failureListeners]) fail(error);
+    for (const fail of [...this.#waiters]) fail(error);
   }
 }
