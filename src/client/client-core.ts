@@ -18,7 +18,7 @@ import type { ClientSettings } from "./settings.ts";
 import { LocalWatches } from "./watches/watches.ts";
 
 export interface ClientCoreOptions extends Pick<LifecycleOptions, "finishClosing">, Partial<Pick<LifecycleOptions, "onClosing">> {
-  readonly port: NodePort;
+  readonly port: Omit<NodePort, "onMessages" | "onExit">;
   readonly clock: Clock;
   readonly settings: ClientSettings;
   readonly opened: Pick<Opened, "status" | "firstCall">;
@@ -50,7 +50,7 @@ export class ClientCore {
     calls.featureLevel = opened.status.members.featureLevel;
     const context = (this.context = new ClientContext({ calls, clock, settings }));
     const status = (this.status = new StatusTracker(context, opened.status));
-    this.reads = new LocalReads(context, undefined);
+    this.reads = new LocalReads(context);
     this.reads.seenRevision = port.revision?.bind(port);
     this.watches = new LocalWatches(context, {
       revision: () => this.reads.revision(),

@@ -12,7 +12,7 @@ import { raceTimer } from "../host/clock.ts";
 const NODE_TERMINATE_MS_MAX = 250;
 
 export interface LifecycleOptions {
-  readonly port: NodePort;
+  readonly port: Pick<NodePort, "post" | "ref" | "terminate">;
   readonly context: ClientContext;
   readonly status: StatusTracker;
   /** Called when closing starts, after the last calls have been sent. */

@@ -25,7 +25,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
   const context = createUserContext(engineContext, authCache, caller);
   const { calls } = context;
   // Without shared memory, every read goes to the node and is thus ordered with permission changes.
-  const reads = new LocalReads(context, undefined);
+  const reads = new LocalReads(context);
   const { random, tracing } = parent.host;
   const operations = traceOperations(
     createOperations({ context, status, reads, watches, heldLeases, random, user: calls }),

@@ -6,7 +6,7 @@ import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
 import { warnIfTtlIsShort, callLogger, type LogRecord } from "../client/settings.ts";
 import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, RECIPE_TTL_MS_DEFAULT } from "../client/limits.ts";
-import { invalidArgument, messageOf } from "../errors.ts";
+import { invalidArgument, blameArgument } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 import {
@@ -204,14 +204,12 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
 }
 
 function withScheme(endpoint: unknown, hasTls: boolean): string {
-  try {
+  return blameArgument("endpoints", () => {
     if (typeof endpoint !== "string") throw new TypeError(`each endpoint must be a string, got ${describeValue(endpoint)}`);
     const { isTls, path, authority } = parseEndpoint(endpoint, hasTls);
     if (hasTls && !isTls) throw new TypeError(`${endpoint} is a plaintext address, but the tls option is set`);
     return path === undefined ? `${isTls ? "https" : "http"}://${authority}` : `${isTls ? "unixs" : "unix"}:${path}`;
-  } catch (error) {
-    throw invalidArgument("endpoints", messageOf(error));
-  }
+  });
 }
 
 function checkTls(options: ConnectTlsOptions): ConnectTlsOptions {

@@ -20,7 +20,7 @@ import { addRecipes } from "../features/client.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
-import type { FromNode, NodePort, ToNode } from "../protocol/messages.ts";
+import type { FromNode, ToNode } from "../protocol/messages.ts";
 import type { ConnectSettings, RemoteClient } from "./options.ts";
 import { REQUEST_OVERHEAD_BYTES } from "./native-connection.ts";
 import { LeaseRenewer, type RenewalThread, type RenewalThreadEvents } from "./lease-renewer.ts";
@@ -70,7 +70,7 @@ export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): P
 }
 
 /** Stands in for the node behind the client's core. */
-class RemotePort implements NodePort, RouterListener {
+class RemotePort implements RouterListener {
   readonly canRevokeAtExit: boolean;
   readonly isHost = false;
   readonly #settings: ConnectSettings;
@@ -302,10 +302,6 @@ class RemotePort implements NodePort, RouterListener {
     this.#host.close();
     return Promise.resolve();
   }
-
-  // No-ops that only apply to a node thread. Responses go straight to the client's core.
-  onMessages(): void {}
-  onExit(): void {}
 }
 
 function passPlaintextPassword(password: string): Promise<string> {

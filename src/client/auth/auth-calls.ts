@@ -55,7 +55,7 @@ export class AuthCalls implements Auth {
   readonly #random: Random;
   readonly #hashPassword: (password: string) => Promise<string>;
 
-  /** `hashPassword` converts a password to the form carried in a change. */
+  /** `hash` validates a password, and converts it to the form carried in a change. */
   constructor(context: SenderContext, random: Random, hash: (password: string) => Promise<string> = hashPassword) {
     this.#context = context;
     this.#random = random;
@@ -80,7 +80,7 @@ export class AuthCalls implements Auth {
       checkOptions(user ?? null, KNOWN_USER, "user");
       const name = checkUserOrRoleName(user.name, "name");
       const roles = checkList(user.roles, "roles", USER_ROLES_MAX).map((role) => checkUserOrRoleName(role, "roles"));
-      const hash = user.password === undefined ? undefined : await this.#hashPassword(checkPasswordArgument(user.password));
+      const hash = user.password === undefined ? undefined : await this.#hashPassword(user.password);
       return { kind: "addUser", user: name, roles, hash };
     });
   }
@@ -89,7 +89,7 @@ export class AuthCalls implements Auth {
     return this.#change(options, async () => ({
       kind: "changePassword",
       user: checkUserOrRoleName(name, "name"),
-      hash: await this.#hashPassword(checkPasswordArgument(password)),
+      hash: await this.#hashPassword(password),
     }));
   }
 
@@ -194,12 +194,6 @@ export function createLimitsChange(target: LimitTarget, limits: UsageLimits): Au
 
 function userAndRole(user: string, role: string): { readonly user: string; readonly role: string } {
   return { user: checkUserOrRoleName(user, "name"), role: checkUserOrRoleName(role, "role") };
-}
-
-function checkPasswordArgument(password: unknown): string {
-  // The error must not reveal the password.
-  if (typeof password !== "string" || password === "") throw invalidArgument("password", "must be a non-empty string");
-  return password;
 }
 
 function checkList<T>(list: readonly T[] | undefined, argument: string, maxLength: number): readonly T[] {

@@ -33,7 +33,7 @@ const PASSWORD_HASH_TIMEOUT_MS = 60_000;
 const PASSWORD_BYTES_MAX = 72;
 const APPLICATION: Requester = { source: "" };
 
-/** Returns why the string is not a valid password, or undefined if it is valid. */
+/** Returns why the string is not a valid password, or undefined if it is valid. The reason must not reveal the password. */
 export function validatePassword(password: string): string | undefined {
   if (typeof password !== "string" || password === "") return "must be a non-empty string";
   if (Buffer.byteLength(password) > PASSWORD_BYTES_MAX) return `must be at most ${PASSWORD_BYTES_MAX} bytes`;

@@ -131,27 +131,21 @@ export function toInterval(range: KeyRange): KeyInterval {
   if (typeof range !== "object" || range === null)
     throw invalidArgument("range", `must be { prefix }, { start, end? } or { all: true }, got ${describeValue(range)}`);
   const fields = range as { prefix?: Key; start?: Key; end?: Key; all?: boolean };
-  let hasPrefix = false;
-  let hasStart = false;
-  let hasEnd = false;
-  let hasAll = false;
-  for (const name of Object.keys(fields)) {
-    if (name === "prefix") hasPrefix = true;
-    else if (name === "start") hasStart = true;
-    else if (name === "end") hasEnd = true;
-    else if (name === "all") hasAll = true;
-    else
+  const names = Object.keys(fields);
+  for (const name of names) {
+    if (name !== "prefix" && name !== "start" && name !== "end" && name !== "all")
       throw invalidArgument("range", `unknown property ${name}; options go in the next argument, as in ({ prefix }, { signal })`);
   }
-  if (Number(hasPrefix) + Number(hasStart) + Number(hasAll) !== 1) {
+  const hasEnd = names.includes("end");
+  if (names.length - Number(hasEnd) !== 1) {
     throw invalidArgument("range", "must have exactly one of prefix, start and all; use { all: true } to select all keys");
   }
-  if (hasAll) {
+  if (names.includes("all")) {
     if (fields.all !== true || hasEnd)
       throw invalidArgument("range", "all must be true and cannot be combined with other properties");
     return { start: EMPTY, end: undefined };
   }
-  if (hasPrefix) {
+  if (names.includes("prefix")) {
     if (fields.prefix === undefined)
       throw invalidArgument("prefix", "must not be undefined; use { all: true } to select all keys");
     if (hasEnd) throw invalidArgument("range", "prefix cannot be combined with end");

@@ -3,13 +3,10 @@
  * and UserCalls (engine/auth/user-calls.ts) authorizes them as a user.
  */
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
-import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
-import { POINT_READS_MAX } from "../../core/limits.ts";
 import type { ResultReader, UnpackedKv } from "../../core/kv/results/result.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
-import { invalidArgument, type EngineError } from "../../errors.ts";
+import type { EngineError } from "../../errors.ts";
 import type { CallId, FromNode, ToNode, ReadCall } from "../../protocol/messages.ts";
-import { readResultsTooLargeError } from "./rejection-errors.ts";
 
 export type RangeReply = FromNode & { readonly kind: "range" };
 
@@ -65,30 +62,6 @@ export abstract class CallSender {
   /** Abandons a request. Its promise never settles. */
   abstract cancel(call: CallId): void;
 
-  /** Reads multiple keys at one revision (0 for the current one), in a batch of their own. */
-  readMany(
-    keys: readonly Uint8Array[],
-    revision: number,
-    options: Freshness,
-  ): { readonly call: CallId; readonly kvs: Promise<readonly (UnpackedKv | undefined)[]> } {
-    if (keys.length > POINT_READS_MAX)
-      throw invalidArgument("keys", `cannot read more than ${POINT_READS_MAX} keys at one revision`);
-    const batch = new ReadBatch();
-    for (const key of keys) batch.get(key);
-    const { call, reply } = this.request<"read">(options.timeoutMs, (id) => {
-      return { kind: "read", call: id, reads: batch.finish(), count: keys.length, revision, ...options };
-    });
-    const unpack = ({ results }: { readonly results: Uint8Array }): readonly (UnpackedKv | undefined)[] => {
-      const reader = new PointResultReader(results);
-      return keys.map(() => {
-        const kv = reader.next();
-        if (kv === "omitted") throw readResultsTooLargeError();
-        return kv;
-      });
-    };
-    return { call, kvs: reply.then(unpack) };
-  }
-
   range(request: Omit<ToNode & { readonly kind: "range" }, "kind" | "call">): InFlightCall<"range"> {
     return this.request(request.timeoutMs, (call) => ({ kind: "range", call, ...request }));
   }
@@ -103,10 +76,6 @@ export abstract class CallSender {
 
   members(timeoutMs: number): InFlightCall<"members"> {
     return this.request(timeoutMs, (call) => ({ kind: "members", call, timeoutMs }));
-  }
-
-  leases(timeoutMs: number): InFlightCall<"leases"> {
-    return this.request(timeoutMs, (call) => ({ kind: "leases", call, consistency: "linearizable", minRevision: 0, timeoutMs }));
   }
 
   /** If `to` is undefined, the most up-to-date voter takes over. */

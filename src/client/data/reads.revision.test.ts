@@ -25,7 +25,9 @@ test("the revision that labels a read is never older than its value, wherever th
         const hit = reader.get(key);
         if (typeof hit !== "object") return;
         // Only calls to the node use the context.
-        const revision = new LocalReads(undefined as never, reader).revision();
+        const reads = new LocalReads(undefined as never);
+        reads.shared = reader;
+        const revision = reads.revision();
         assert.ok(revision >= hit.modRevision, `revision ${revision} labels a value of revision ${hit.modRevision}`);
         seen.add(hit.modRevision);
       });

@@ -4,7 +4,7 @@
  * node.
  */
 import type { KeyInterval } from "../../core/bytes.ts";
-import { SUSPENSION_MS } from "../../core/limits.ts";
+import { SUSPENSION_MS, POINT_READS_MAX } from "../../core/limits.ts";
 import type { UnpackedKv } from "../../core/kv/results/result.ts";
 import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-reader.ts";
 import { invalidArgument } from "../../errors.ts";
@@ -34,6 +34,8 @@ import { applyCursor, createRangeRequest, REVISION_FILTERS } from "../calls/rang
 import type { Page, PageOptions } from "../common-types.ts";
 import { encodeCursor } from "../cursor.ts";
 import { decodeKvs } from "../../core/kv/table/packed-kv.ts";
+import { readResultsTooLargeError } from "../calls/rejection-errors.ts";
+import { ReadBatch, PointResultReader } from "../../core/kv/reads/point-reads.ts";
 
 const KNOWN_SCAN: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "order", "keysOnly", ...REVISION_FILTERS]);
 const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy", "cursor"]);
@@ -70,9 +72,8 @@ export class LocalReads {
   /** Resolves on the next event-loop iteration. */
   #nextTick: Promise<void> | undefined;
 
-  constructor(context: SenderContext, shared: SharedTableReader | undefined) {
+  constructor(context: SenderContext) {
     this.#context = context;
-    this.shared = shared;
   }
 
   get(key: Key, options?: ReadOptions): Promise<KeyValue | undefined> {
@@ -80,7 +81,8 @@ export class LocalReads {
       const { settings } = this.#context;
       if (options === undefined) return this.#get(key, settings.consistency, 0, undefined, settings.timeoutMs, undefined);
       const read = this.#context.checkRead(options, READ_OPTIONS);
-      if (options.revision !== undefined) return this.#getAt(key, options.revision, read, options.signal);
+      if (options.revision !== undefined)
+        return this.#getAll([toKey(key)], options.revision, read, options.signal).then(([kv]) => kv);
       return this.#get(key, read.consistency, read.minRevision, read.maxStalenessMs, read.timeoutMs, options.signal);
     } catch (error) {
       return Promise.reject(error as Error);
@@ -213,10 +215,21 @@ export class LocalReads {
     return shared.shared(SHARED_OPEN) === 1 && (minRevision === 0 || shared.published() >= minRevision);
   }
 
-  async #getAt(key: Key, revision: number, read: Freshness, signal: AbortSignal | undefined): Promise<KeyValue | undefined> {
-    const { call, kvs } = this.#context.calls.readMany([toKey(key)], revision, read);
-    const [kv] = await this.#context.cancellable(signal, call, kvs);
-    return kv && createKeyValue(kv);
+  /** Reads the keys at one revision (0 for the current one), in a batch of their own. */
+  async #getAll(keys: Uint8Array[], revision: number, read: Freshness, signal?: AbortSignal): Promise<(KeyValue | undefined)[]> {
+    if (keys.length > POINT_READS_MAX)
+      throw invalidArgument("keys", `cannot read more than ${POINT_READS_MAX} keys at one revision`);
+    const batch = new ReadBatch();
+    for (const key of keys) batch.get(key);
+    const { call, reply } = this.#context.calls.request<"read">(read.timeoutMs, (id) => {
+      return { kind: "read", call: id, reads: batch.finish(), count: keys.length, revision, ...read };
+    });
+    const reader = new PointResultReader((await this.#context.cancellable(signal, call, reply)).results);
+    return keys.map(() => {
+      const kv = reader.next();
+      if (kv === "omitted") throw readResultsTooLargeError();
+      return kv && createKeyValue(kv);
+    });
   }
 
   async getMany(keys: readonly Key[], options: ReadOptions = {}): Promise<readonly (KeyValue | undefined)[]> {
@@ -224,9 +237,7 @@ export class LocalReads {
     if (!Array.isArray(keys)) throw invalidArgument("keys", "must be an array of keys");
     if (keys.length === 0) return [];
     const bytes = Array.from(keys, (key) => new Uint8Array(toKey(key as Key)));
-    const { call, kvs: pendingKvs } = this.#context.calls.readMany(bytes, options.revision ?? 0, read);
-    const kvs = await this.#context.cancellable(options.signal, call, pendingKvs);
-    return kvs.map((kv) => (kv === undefined ? undefined : createKeyValue(kv)));
+    return await this.#getAll(bytes, options.revision ?? 0, read, options.signal);
   }
 
   async range(range: KeyRange, options: RangeOptions & PageOptions = {}): Promise<RangeResult & Page> {

@@ -34,12 +34,12 @@ export interface RecipeLease {
 /** One per client core. */
 export class RecipeLeases {
   readonly #context: ClientContext;
-  readonly #port: NodePort;
+  readonly #port: Pick<NodePort, "canRevokeAtExit">;
   readonly #isNeededByPeers: () => boolean;
   readonly #leases = new Set<RecipeLease>();
   #removeExitHandler: Undo | undefined;
 
-  constructor(context: ClientContext, port: NodePort, isNeededByPeers: () => boolean) {
+  constructor(context: ClientContext, port: Pick<NodePort, "canRevokeAtExit">, isNeededByPeers: () => boolean) {
     this.#context = context;
     this.#port = port;
     this.#isNeededByPeers = isNeededByPeers;

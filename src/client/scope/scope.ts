@@ -10,7 +10,7 @@ import { LeasePool } from "./lease-pool.ts";
 import { IS_RECIPE_LEASE, type InternalCalls } from "../internal-calls.ts";
 import type { CloseOptions, ShutdownHandler } from "../background-work.ts";
 import type { CloseDeadline } from "../close-deadline.ts";
-import type { LogRecord } from "../settings.ts";
+import type { LogRecord, ClientSettings } from "../settings.ts";
 import { closedError } from "./recipe-errors.ts";
 import { declare, type Declarations, type Declared } from "./declarations.ts";
 import { Shutdown } from "../shutdown.ts";
@@ -27,7 +27,7 @@ import type { LeaseOptions } from "../lease.ts";
 const CLIENT_RESOURCES_MAX = 100_000;
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
-export interface RecipeHost {
+export interface RecipeHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequestBytes" | "minKeepAliveTtlMs"> {
   readonly clock: Clock;
   readonly random: Random;
   /** The client's default call timeout. */
@@ -36,10 +36,6 @@ export interface RecipeHost {
   readonly ttlMs: number;
   /** Undefined if the client has no `log` option. Never throws. */
   readonly log: ((record: LogRecord) => void) | undefined;
-  /** The limits of the member. */
-  readonly maxTxnOps: number;
-  readonly maxRequestBytes: number;
-  readonly minKeepAliveTtlMs: number;
   readonly isEtcd?: boolean;
   /** Whether calls cross a network. */
   readonly isRemote?: boolean;
@@ -105,6 +101,8 @@ export class Scope implements WorkControl {
   readonly internalCalls: InternalCalls;
   /** The client that addresses the whole store with the same identity: `client`, unless that is a namespace. */
   readonly rootClient: Primitives;
+  /** The scope of `rootClient`. */
+  readonly root: Scope;
   readonly namespace: string;
   /** The number of callers of Engine.open that share the client. Only the last one closes it or its work. */
   references = 1;
@@ -130,21 +128,17 @@ export class Scope implements WorkControl {
     this.internalCalls = internalCalls;
     this.leasePool = leasePool ?? new LeasePool(client, host.clock, () => !host.usesAuth());
     this.#parent = parent;
-    this.rootClient = parent?.internalCalls === internalCalls ? parent.rootClient : client;
     this.#user = user ?? (parent && parent.#user);
     this.#declarations = (parent === undefined ? host.declarations : parent.#declarations) ?? new Map();
     this.client = client;
     this.host = host;
+    this.root = parent?.internalCalls === internalCalls ? parent.root : this;
+    this.rootClient = this.root.client;
   }
 
   /** True once close() has stopped waiting for background work. */
   get isClosed(): boolean {
     return this.#isClosed || this.#parent?.isClosed === true;
-  }
-
-  /** The scope of `rootClient`. */
-  get root(): Scope {
-    return this.#parent?.internalCalls === this.internalCalls ? this.#parent.root : this;
   }
 
   get isEmpty(): boolean {

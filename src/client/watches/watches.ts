@@ -304,7 +304,6 @@ export class LocalWatches implements FeedManager, WatchRegistry {
     }
     this.#feedsToCredit = [];
     if (watches.length === 0) return undefined;
-    // Send long lists as typed arrays, which are much cheaper to post.
     if (watches.length <= WATCH_CREDIT_PLAIN_ARRAY_MAX) return { kind: "watchCredit", watches, bytes };
     return { kind: "watchCredit", watches: Float64Array.from(watches), bytes: Float64Array.from(bytes) };
   }

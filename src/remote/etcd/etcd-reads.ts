@@ -82,10 +82,7 @@ export async function readEtcdLease(etcd: EtcdCalls, { call, lease, keys: wantsK
   const { TTL, grantedTTL, keys } = await etcd.request("Lease", "LeaseTimeToLive", { ID: lease, keys: wantsKeys });
   if (TTL < 0) return { kind: "lease", call, info: undefined };
   const packed = new ByteWriter();
-  for (const key of keys.toSorted(compareBytes)) {
-    packed.u32(key.length);
-    packed.raw(key);
-  }
+  for (const key of keys.toSorted(compareBytes)) packed.bytes(key);
   const info = { ttlMs: grantedTTL * 1_000, remainingMs: TTL * 1_000, keys: packed.take(), count: keys.length };
   return { kind: "lease", call, info };
 }

@@ -1,6 +1,6 @@
 /** Sends one command to etcd and packs its result. Requests are never retried here. */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
-import * as command from "../../core/kv/commands/command.ts";
+import { CommandReader } from "../../core/kv/commands/command.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCompare, TxnPut } from "../../core/kv/commands/txn-command.ts";
 import { ResultWriter } from "../../core/kv/results/result.ts";
@@ -41,14 +41,14 @@ import { familyOf } from "../../core/kv/commands/command-table.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/table/lease-id.ts";
 
 /** Returns the batch's only command. With etcd, each command gets its own batch. */
-export function readSingleCommand(record: Uint8Array): command.CommandReader {
-  const reader = new command.CommandReader();
+export function readSingleCommand(record: Uint8Array): CommandReader {
+  const reader = new CommandReader();
   reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
   reader.next();
   return reader;
 }
 
-export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+export async function writeToEtcd(etcd: EtcdCalls, reader: CommandReader): Promise<Uint8Array> {
   switch (reader.op) {
     case OP_PUT:
       return hasFlag(reader, FLAG_COUNT_SIBLINGS) ? countingPut(etcd, reader) : put(etcd, reader);
@@ -74,17 +74,17 @@ export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader
   }
 }
 
-function hasFlag({ flags }: command.CommandReader, flag: number): boolean {
+function hasFlag({ flags }: CommandReader, flag: number): boolean {
   return (flags & flag) !== 0;
 }
 
-function packEmptyResult({ op }: command.CommandReader, response: WithResponseHeader): Uint8Array {
+function packEmptyResult({ op }: CommandReader, response: WithResponseHeader): Uint8Array {
   const results = new ResultWriter();
   results.done(op, revisionOfResponse(response));
   return results.take();
 }
 
-function toTxnPut(reader: command.CommandReader): TxnPut {
+function toTxnPut(reader: CommandReader): TxnPut {
   return {
     kind: "put",
     key: reader.key(),
@@ -97,7 +97,7 @@ function toTxnPut(reader: command.CommandReader): TxnPut {
   };
 }
 
-function toCompareAndSwapTxn(reader: command.CommandReader): TxnCommand {
+function toCompareAndSwapTxn(reader: CommandReader): TxnCommand {
   const target = hasFlag(reader, FLAG_EXPECTED) ? "value" : "version";
   const compare: TxnCompare = {
     where: reader.key(),
@@ -110,14 +110,14 @@ function toCompareAndSwapTxn(reader: command.CommandReader): TxnCommand {
   return { compare: [compare], success: [toTxnPut(reader)], failure: [] };
 }
 
-async function put(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+async function put(etcd: EtcdCalls, reader: CommandReader): Promise<Uint8Array> {
   const response = await etcd.request("KV", "Put", toEtcdPut(toTxnPut(reader)));
   const results = new ResultWriter();
   results.putUnpacked(revisionOfResponse(response), response.prev_kv && toUnpackedKv(response.prev_kv));
   return results.take();
 }
 
-async function countingPut(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+async function countingPut(etcd: EtcdCalls, reader: CommandReader): Promise<Uint8Array> {
   const count = { request_range: { ...toEtcdKeys(siblingsOf(reader.key())), count_only: true } };
   const response = await etcd.request("KV", "Txn", { success: [{ request_put: toEtcdPut(toTxnPut(reader)) }, count] });
   const results = new ResultWriter();
@@ -125,7 +125,7 @@ async function countingPut(etcd: EtcdCalls, reader: command.CommandReader): Prom
   return results.take();
 }
 
-async function deleteIfHeld(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+async function deleteIfHeld(etcd: EtcdCalls, reader: CommandReader): Promise<Uint8Array> {
   const where = reader.key();
   const equal = { where, result: "equal", number: reader.number(0), value: reader.value(), lease: reader.lease } as const;
   const compare = (["createRevision", "lease"] as const).map((target) => ({ ...equal, target }));
@@ -137,7 +137,7 @@ async function deleteIfHeld(etcd: EtcdCalls, reader: command.CommandReader): Pro
   return results.take();
 }
 
-async function deleteKeys(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+async function deleteKeys(etcd: EtcdCalls, reader: CommandReader): Promise<Uint8Array> {
   const end = hasFlag(reader, FLAG_NO_END) ? undefined : reader.value();
   const keys = toEtcdKeys(reader.op === OP_DELETE_KEY ? reader.key() : { start: reader.key(), end });
   const response = await etcd.request("KV", "DeleteRange", { ...keys, prev_kv: hasFlag(reader, FLAG_PREV_KV) });
@@ -148,7 +148,7 @@ async function deleteKeys(etcd: EtcdCalls, reader: command.CommandReader): Promi
   return results.take();
 }
 
-async function grant(etcd: EtcdCalls, { lease, ttlMs }: command.CommandReader): Promise<WithResponseHeader> {
+async function grant(etcd: EtcdCalls, { lease, ttlMs }: CommandReader): Promise<WithResponseHeader> {
   if (ttlMs % 1_000 !== 0) throw unsupportedByEtcd("this lease ttlMs", `TTLs must be whole seconds, got ${ttlMs} ms`);
   const response = await etcd.request("Lease", "LeaseGrant", { ID: lease, TTL: ttlMs / 1_000 });
   if (response.TTL * 1_000 === ttlMs) return response;

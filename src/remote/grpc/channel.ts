@@ -6,7 +6,7 @@ import { createSecureContext, type ConnectionOptions } from "node:tls";
 import { clientMethod } from "../../wire/codec/client-methods.ts";
 import { isAuthDisabledError, isAuthFailedError, isInvalidTokenError } from "../../wire/auth-errors.ts";
 import { readPem } from "../../host/node-pem.ts";
-import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
+import { EngineError, blameArgument } from "../../errors.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { parseEndpoint } from "../../rpc/grpc/address.ts";
 import type { RpcCallOptions, ClientCall } from "../../rpc/grpc/client-call.ts";
@@ -125,15 +125,11 @@ export function readClientTls(tls: ConnectTlsOptions): ConnectionOptions {
   const [ca, cert, key] = (["ca", "cert", "key"] as const).map((part) =>
     tls[part] === undefined ? undefined : readPem(tls[part], `tls.${part}`),
   );
-  try {
-    return {
-      secureContext: createSecureContext({ ca, cert, key }),
-      ...(tls.rejectUnauthorized === false ? { rejectUnauthorized: false } : {}),
-      ...(tls.serverName === undefined ? {} : { servername: tls.serverName }),
-    };
-  } catch (error) {
-    throw invalidArgument("tls", messageOf(error));
-  }
+  return {
+    secureContext: blameArgument("tls", () => createSecureContext({ ca, cert, key })),
+    ...(tls.rejectUnauthorized === false ? { rejectUnauthorized: false } : {}),
+    ...(tls.serverName === undefined ? {} : { servername: tls.serverName }),
+  };
 }
 
 function unauthenticatedError(cause: RpcError): EngineError {

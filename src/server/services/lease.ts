@@ -123,7 +123,8 @@ function toTtlSeconds(ms: number): number {
 /** Lists the leases for an administrator, or, as in etcd, for a user who may read all their keys. */
 async function listLeases(context: ServiceContext, caller: Caller): Promise<ServiceResponse<"etcdserverpb.LeaseLeasesResponse">> {
   const { backend } = context;
-  const ids = await backend.internals.context.calls.leases(SERVER_REQUEST_TIMEOUT_MS).reply;
+  const request = { kind: "leases", consistency: "linearizable", minRevision: 0 } as const;
+  const ids = await backend.internals.context.request<"leases">({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, request);
   const denial = backend.authCache.check(caller, REQUIRES_ADMIN);
   if (denial !== undefined) {
     if (ids.count > NON_ADMIN_LEASE_LIST_MAX) throw denial;

@@ -194,8 +194,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "client/data/reads.ts",
-        find: "readMany([toKey(key)], revision, read);",
-        replace: `readMany([toKey(key)], revision, { ...read, consistency: "eventual" });`,
+        find: "[toKey(key)], options.revision, read,",
+        replace: `[toKey(key)], options.revision, { ...read, consistency: "eventual" },`,
       },
     ],
     profile: {
