@@ -180,8 +180,8 @@ export function incompatibleError(
   return new EngineError("INCOMPATIBLE", message, { resource, found, supported });
 }
 
-export function invalidArgument(argument: string, reason: string): EngineError<"INVALID_ARGUMENT"> {
-  return new EngineError("INVALID_ARGUMENT", `${argument}: ${reason}`, { argument, reason });
+export function invalidArgument(argument: string, reason: string, options?: ErrorOptions): EngineError<"INVALID_ARGUMENT"> {
+  return new EngineError("INVALID_ARGUMENT", `${argument}: ${reason}`, { argument, reason }, options);
 }
 
 /** Reports whatever `use` throws as INVALID_ARGUMENT. The reason is the error's message, after `context` if there is one. */

@@ -14,6 +14,7 @@
  */
 import { zlibCrc32 } from "../host/node-builtins.ts";
 import type { Lane } from "./transport.ts";
+import { wordAt } from "../core/bytes.ts";
 
 /** The lanes of a peer connection, plus one for its own control frames. */
 export type FrameLane = "control" | Lane;
@@ -126,7 +127,7 @@ export class PeerFrameReader {
   }
 
   #readHeader(bytes: Uint8Array, offset: number): string | undefined {
-    const length = getUint32(bytes, offset);
+    const length = wordAt(bytes, offset);
     const version = bytes[offset + 8] as number;
     const laneCode = bytes[offset + 9] as number;
     const headerHash = mixHeader(length, version, laneCode);
@@ -140,7 +141,7 @@ export class PeerFrameReader {
     this.#bodyLength = length;
     this.#lane = lane;
     this.#headerHash = headerHash;
-    this.#crc = getUint32(bytes, offset + 4);
+    this.#crc = wordAt(bytes, offset + 4);
     return undefined;
   }
 
@@ -166,9 +167,4 @@ function putUint32(target: Uint8Array, offset: number, value: number): void {
   target[offset + 1] = value >>> 8;
   target[offset + 2] = value >>> 16;
   target[offset + 3] = value >>> 24;
-}
-
-function getUint32(bytes: Uint8Array, offset: number): number {
-  const low = (bytes[offset] as number) | ((bytes[offset + 1] as number) << 8);
-  return (low | ((bytes[offset + 2] as number) << 16) | ((bytes[offset + 3] as number) << 24)) >>> 0;
 }

@@ -93,7 +93,6 @@ export class Listener {
   #tls: PeerSecurity | undefined;
   /** Unauthenticated connections, oldest first. */
   readonly #handshakes = new Set<PendingHandshake>();
-  readonly #handshakesByKey = new Map<string, PendingHandshake>();
   readonly #accepted = new Set<InboundConnection>();
   #closed = false;
 
@@ -192,7 +191,6 @@ export class Listener {
     assert(this.#handshakes.size < this.#context.limits.maxHandshakes, "an eviction frees a slot for the new handshake");
     const handshake: PendingHandshake = { socket, connection: undefined, timer: undefined, key };
     this.#handshakes.add(handshake);
-    this.#handshakesByKey.set(key, handshake);
     socket.once("close", () => this.#drop(handshake, "connection lost"));
     handshake.timer = this.#context.clock.setTimer(this.#context.limits.handshakeTimeoutMs, () =>
       this.#drop(handshake, "handshake timed out"),
@@ -205,7 +203,7 @@ export class Listener {
   }
 
   #onSecure(socket: TLSSocket): void {
-    const handshake = this.#handshakesByKey.get(`${socket.remoteAddress}|${socket.remotePort}`);
+    const handshake = [...this.#handshakes].findLast(({ key }) => key === `${socket.remoteAddress}|${socket.remotePort}`);
     const rejection = verifyInboundPeer(socket, this.#tls!);
     if (rejection !== undefined) this.#reportRejected(socket, rejection);
     if (handshake === undefined || handshake.connection !== undefined || rejection !== undefined) {
@@ -327,6 +325,5 @@ export class Listener {
   #untrack(handshake: PendingHandshake): void {
     handshake.timer?.cancel();
     this.#handshakes.delete(handshake);
-    if (this.#handshakesByKey.get(handshake.key) === handshake) this.#handshakesByKey.delete(handshake.key);
   }
 }

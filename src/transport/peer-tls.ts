@@ -7,7 +7,7 @@
 import type { Socket } from "node:net";
 import type { PeerCertificate, SecureContext, SecureContextOptions, TlsOptions, TLSSocket } from "node:tls";
 import { checkServerIdentity, connectTcp, connectTls, createSecureContext, parseX509 } from "../host/node-builtins.ts";
-import { EngineError, messageOf } from "../errors.ts";
+import { messageOf, invalidArgument } from "../errors.ts";
 import type { SocketPath } from "../host/address.ts";
 import { checkCertificateRules, type CertificateRules } from "../host/certificate-rules.ts";
 import { allowsPurpose } from "../host/der.ts";
@@ -73,11 +73,12 @@ export function createDialTls(config: PeerSecurity): DialTls {
   if ("joinKeys" in config) return config;
   const own = { ...config, ...config.client };
   // Node.js treats an empty string as absent.
-  for (const part of ["cert", "key", "ca"] as const) if (own[part].length === 0) throw invalidTls(`\`${part}\` is empty`);
+  for (const part of ["cert", "key", "ca"] as const)
+    if (own[part].length === 0) throw invalidArgument("peer.tls", `\`${part}\` is empty`);
   try {
     return { ...config, context: createSecureContext(contextOptions(own)) };
   } catch (error) {
-    throw invalidTls(messageOf(error), error);
+    throw invalidArgument("peer.tls", messageOf(error), { cause: error });
   }
 }
 
@@ -144,8 +145,4 @@ function checkRules({ raw }: PeerCertificate, rules: CertificateRules | undefine
 
 function neverLookup(hostname: string): never {
   throw new InvariantError(`peers are dialed by IP address, not as ${hostname}`);
-}
-
-function invalidTls(reason: string, cause?: unknown): EngineError<"INVALID_ARGUMENT"> {
-  return new EngineError("INVALID_ARGUMENT", `peer.tls: ${reason}`, { argument: "peer.tls", reason }, { cause });
 }

@@ -9,6 +9,8 @@ import type { Socket } from "node:net";
 import { PEER_FRAME_HEADER_BYTES, writeFrameHeader, type FrameLane } from "./frame.ts";
 import type { TransportLimits } from "./limits.ts";
 import { assert } from "../core/assert.ts";
+import { EMPTY_BYTES } from "../core/bytes.ts";
+import { TwoPriorityQueue } from "../core/two-priority-queue.ts";
 
 /**
  * Frame parts up to this size are coalesced with the headers into one buffer. Larger parts go to
@@ -24,7 +26,6 @@ const QUEUED_FRAME_OVERHEAD_BYTES = 64;
 /** The lanes, in priority order. */
 const LANE_ORDER: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
 const SETTLED = Promise.resolve();
-const EMPTY = new Uint8Array(0);
 
 export type LaneLimits = Pick<TransportLimits, "maxUrgentBytes" | "maxBulkBytes" | "maxSnapshotBytes" | "maxSocketBytes">;
 
@@ -33,28 +34,6 @@ interface QueuedFrame {
   readonly parts: readonly Uint8Array[];
   readonly bytes: number;
   readonly onWritten: (() => void) | undefined;
-}
-
-/** A frame queue that dequeues without shifting the other frames. */
-class FrameQueue {
-  readonly #frames: (QueuedFrame | undefined)[] = [];
-  #head = 0;
-
-  add(frame: QueuedFrame): void {
-    this.#frames.push(frame);
-  }
-
-  dequeue(): QueuedFrame | undefined {
-    const frame = this.#frames[this.#head];
-    if (frame === undefined) return undefined;
-    this.#frames[this.#head] = undefined;
-    this.#head += 1;
-    if (this.#head === this.#frames.length || this.#head >= 1024) {
-      this.#frames.splice(0, this.#head);
-      this.#head = 0;
-    }
-    return frame;
-  }
 }
 
 /** One write to the socket, and the frames that end in it. */
@@ -67,7 +46,7 @@ export class PeerSendQueue {
   readonly #socket: Socket;
   readonly #maxSocketBytes: number;
   readonly #maxLaneBytes: readonly number[];
-  readonly #queues: readonly FrameQueue[] = LANE_ORDER.map(() => new FrameQueue());
+  readonly #queues: readonly TwoPriorityQueue<QueuedFrame>[] = LANE_ORDER.map(() => new TwoPriorityQueue());
   /** Per lane, the bytes that were offered but not yet written. */
   readonly #pendingBytesByLane: number[] = LANE_ORDER.map(() => 0);
   readonly #batches: Batch[] = [];
@@ -106,7 +85,7 @@ export class PeerSendQueue {
     if (this.#closed || pending > (this.#maxLaneBytes[laneIndex] as number)) return false;
     this.#pendingBytesByLane[laneIndex] = pending;
     this.#bytesQueued += bytes;
-    (this.#queues[laneIndex] as FrameQueue).add({ lane: laneIndex, parts, bytes, onWritten });
+    this.#queues[laneIndex]!.add({ lane: laneIndex, parts, bytes, onWritten });
     this.#flushSoon();
     return true;
   }
@@ -139,9 +118,7 @@ export class PeerSendQueue {
     const dropped: QueuedFrame[] = [];
     for (const batch of this.#batches) dropped.push(...batch.frames);
     if (this.#currentFrame !== undefined) dropped.push(this.#currentFrame);
-    for (const queue of this.#queues) {
-      for (let frame = queue.dequeue(); frame !== undefined; frame = queue.dequeue()) dropped.push(frame);
-    }
+    for (let frame = this.#dequeue(); frame !== undefined; frame = this.#dequeue()) dropped.push(frame);
     this.#batches.length = 0;
     this.#currentFrame = undefined;
     this.#bytesInSocket = 0;
@@ -180,7 +157,7 @@ export class PeerSendQueue {
      * The buffer in which small parts are coalesced. The bytes from `from` to `to` are not in
      * `chunks` yet.
      */
-    let chunk: Uint8Array = EMPTY;
+    let chunk: Uint8Array = EMPTY_BYTES;
     let from = 0;
     let to = 0;
     let bytes = 0;
@@ -249,8 +226,10 @@ export class PeerSendQueue {
 
   #dequeue(): QueuedFrame | undefined {
     for (const queue of this.#queues) {
-      const frame = queue.dequeue();
-      if (frame !== undefined) return frame;
+      const frame = queue.first;
+      if (frame === undefined) continue;
+      queue.removeFirst();
+      return frame;
     }
     return undefined;
   }

@@ -8,11 +8,11 @@ import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { decodeForward, decodeForwardAck, encodeForwardAck, type ForwardFrame } from "../frames/peer-frames.ts";
 import type { Quota } from "../persistence/quota.ts";
 import { FORWARDED_BYTES_MAX } from "../limits.ts";
 import { COMMAND_BYTES_MAX } from "../../core/limits.ts";
+import { TwoPriorityQueue } from "../../core/two-priority-queue.ts";
 
 /**
  * Maximum number of forwarding streams that the leader remembers per member and term. Streams of

@@ -13,6 +13,7 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { REJECTION_CODES } from "../../core/kv/rejections.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
+import { TwoPriorityQueue } from "../../core/two-priority-queue.ts";
 
 /** Maximum number of outstanding numbered writes per node. The cluster has capacity for 256 such sessions. */
 export const NODE_SESSION_WINDOW = 16_384;
@@ -45,9 +46,8 @@ export class NodeSession {
   #session: SequenceRange["session"] | undefined;
   #nextSequence = 1;
   #ackedSequence = 0;
-  /** Ranges in sequence order. Those before `#head` are settled. */
-  #ranges: SequenceRange[] = [];
-  #head = 0;
+  /** The unacknowledged ranges, in sequence order. */
+  #ranges = new TwoPriorityQueue<SequenceRange>();
   /** The session is guaranteed to exist until this time. If idle any longer, it may have expired. */
   #validUntil = 0;
   #isOpening = false;
@@ -85,7 +85,7 @@ export class NodeSession {
     writeBatchSession(record, { high: session.high, low: session.low, sequence: first, acked: this.#ackedSequence });
     this.#nextSequence += commands;
     const range = { session, first, count: commands, sentAt: now, isSettled: false };
-    this.#ranges.push(range);
+    this.#ranges.add(range);
     return range;
   }
 
@@ -104,14 +104,12 @@ export class NodeSession {
   settle(range: SequenceRange): void {
     range.isSettled = true;
     if (range.session !== this.#session) return;
-    while (this.#head < this.#ranges.length && this.#ranges[this.#head]!.isSettled) {
-      const { first, count } = this.#ranges[this.#head++]!;
+    while (this.#ranges.first?.isSettled === true) {
+      const { first, count } = this.#ranges.first;
+      this.#ranges.removeFirst();
       assert(first === this.#ackedSequence + 1, "sequence numbers are acknowledged in order, without gaps");
       this.#ackedSequence = first + count - 1;
     }
-    if (this.#head < 1_024 && this.#head < this.#ranges.length) return;
-    this.#ranges = this.#ranges.slice(this.#head);
-    this.#head = 0;
   }
 
   /**
@@ -146,7 +144,6 @@ export class NodeSession {
     this.#session = undefined;
     this.#nextSequence = 1;
     this.#ackedSequence = 0;
-    this.#ranges = [];
-    this.#head = 0;
+    this.#ranges = new TwoPriorityQueue();
   }
 }

@@ -31,10 +31,10 @@ import type { NodeSession, SequenceRange } from "./node-session.ts";
 import { decodeForwardAck, encodeForward, encodeForwardAck, FRAME_FORWARD_PROBE } from "../frames/peer-frames.ts";
 import { FORWARDED_BYTES_MAX } from "../limits.ts";
 import { ForwardedWrites, type ForwardedWritesOptions } from "./forwarded-writes.ts";
-import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { WriteBackpressure } from "./write-backpressure.ts";
 import type { ResultDelivery } from "../context/replicated-state.ts";
 import type { Call } from "../../protocol/call-table.ts";
+import { TwoPriorityQueue } from "../../core/two-priority-queue.ts";
 
 /** Default limit on the bytes of queued and in-flight batches. Calls beyond it are rejected immediately. */
 const PROPOSAL_PENDING_BYTES_DEFAULT = 256 << 20;

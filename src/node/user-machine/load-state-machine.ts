@@ -3,7 +3,7 @@
  * caller's thread.
  */
 import type { StateMachineModule } from "../context/node-options.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { invalidArgument } from "../../errors.ts";
 import type { OpenStateMachine, StateMachine } from "../context/state-machine.ts";
 
 /**
@@ -17,9 +17,10 @@ export async function loadStateMachine({ module, options }: StateMachineModule, 
     // known only at runtime.
     loaded = (await import(/* webpackIgnore: true */ /* @vite-ignore */ module)) as { readonly default?: unknown };
   } catch (cause) {
-    throw invalidStateMachine(`failed to load ${module}: ${String(cause)}`, cause);
+    throw invalidArgument("stateMachine", `failed to load ${module}: ${String(cause)}`, { cause });
   }
-  if (typeof loaded.default !== "function") throw invalidStateMachine(`the default export of ${module} is not a function`);
+  if (typeof loaded.default !== "function")
+    throw invalidArgument("stateMachine", `the default export of ${module} is not a function`);
   return openStateMachine(loaded.default as OpenStateMachine, { name: module, options, dataDir });
 }
 
@@ -35,16 +36,11 @@ export async function openStateMachine<Options>(
   try {
     machine = await open(options, { dataDir });
   } catch (cause) {
-    throw invalidStateMachine(`failed to open ${name}: ${String(cause)}`, cause);
+    throw invalidArgument("stateMachine", `failed to open ${name}: ${String(cause)}`, { cause });
   }
   for (const method of ["apply", "read", "snapshot", "restore"] as const) {
     if (typeof machine?.[method] !== "function")
-      throw invalidStateMachine(`${name} returned a value without a ${method}() method`);
+      throw invalidArgument("stateMachine", `${name} returned a value without a ${method}() method`);
   }
   return machine as StateMachine;
-}
-
-function invalidStateMachine(reason: string, cause?: unknown): EngineError<"INVALID_ARGUMENT"> {
-  const { message, details } = invalidArgument("stateMachine", reason);
-  return new EngineError("INVALID_ARGUMENT", message, details, cause === undefined ? {} : { cause });
 }

@@ -12,11 +12,11 @@
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { OPAQUE_RESULTS_BYTES_MAX } from "../limits.ts";
 import { ByteWriter, EMPTY_BYTES } from "../../core/bytes.ts";
+import { ByteReader } from "../../core/byte-reader.ts";
 
 /** Initial size of a command buffer, which doubles as needed. */
 const OPAQUE_BATCH_INITIAL_BYTES = 4_096;
 const LENGTH_BYTES = 4;
-const RESULT_HEADER_BYTES = 5;
 
 /** Packs commands or queries into a buffer that can be sent to another thread. */
 export class OpaqueBatch {
@@ -55,14 +55,10 @@ const OUTCOMES: readonly OpaqueOutcome[] = ["ok", "rejected", "omitted"];
 
 /** Reads packed results, one per command. */
 export class OpaqueResultReader {
-  readonly #bytes: Uint8Array;
-  readonly #view: DataView;
-  #offset: number;
+  readonly #reader = new ByteReader();
 
   constructor(bytes: Uint8Array, offset = 0) {
-    this.#bytes = bytes;
-    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-    this.#offset = offset;
+    this.#reader.open(bytes).skip(offset);
   }
 
   /** Returns the entry index that precedes a command batch's results, which start 8 bytes later. */
@@ -72,11 +68,8 @@ export class OpaqueResultReader {
 
   /** Returns the next result with a view of its bytes, or undefined if none remains. */
   next(): { readonly outcome: OpaqueOutcome; readonly bytes: Uint8Array } | undefined {
-    if (this.#offset + RESULT_HEADER_BYTES > this.#bytes.byteLength) return undefined;
-    const outcome = OUTCOMES[this.#view.getUint8(this.#offset)] ?? "rejected";
-    const start = this.#offset + RESULT_HEADER_BYTES;
-    this.#offset = start + this.#view.getUint32(this.#offset + 1, true);
-    return { outcome, bytes: this.#bytes.subarray(start, this.#offset) };
+    if (!this.#reader.hasMore) return undefined;
+    return { outcome: OUTCOMES[this.#reader.u8()] ?? "rejected", bytes: this.#reader.bytes() };
   }
 }
 

@@ -6,6 +6,7 @@
  */
 import { crc32 } from "../../core/checksum.ts";
 import type { SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
+import { wordAt } from "../../core/bytes.ts";
 
 /** After this long, reading a snapshot returns what it has so far, to yield to the node's other work. */
 const USER_SNAPSHOT_SLICE_MS_MAX = 2;
@@ -118,20 +119,14 @@ export class UserSnapshotReader {
    * cannot be the checksum, or an error message.
    */
   write(bytes: Uint8Array): Uint8Array | string {
-    let buffered = bytes;
-    if (this.#tail.byteLength > 0) {
-      buffered = new Uint8Array(this.#tail.byteLength + bytes.byteLength);
-      buffered.set(this.#tail);
-      buffered.set(bytes, this.#tail.byteLength);
-    }
+    let buffered = this.#tail.byteLength > 0 ? Buffer.concat([this.#tail, bytes]) : bytes;
     if (!this.#hasHeader) {
       if (buffered.byteLength < USER_SNAPSHOT_HEADER_BYTES) {
         this.#tail = new Uint8Array(buffered);
         return buffered.subarray(0, 0);
       }
-      const view = new DataView(buffered.buffer, buffered.byteOffset, buffered.byteLength);
-      if (view.getUint32(0, true) !== MAGIC) return "not a snapshot of a custom state machine";
-      const version = view.getUint32(4, true);
+      if (wordAt(buffered, 0) !== MAGIC) return "not a snapshot of a custom state machine";
+      const version = wordAt(buffered, 4);
       if (version !== USER_SNAPSHOT_VERSION) return `unsupported snapshot version ${version}, expected ${USER_SNAPSHOT_VERSION}`;
       this.#hasHeader = true;
       buffered = buffered.subarray(USER_SNAPSHOT_HEADER_BYTES);
@@ -144,10 +139,8 @@ export class UserSnapshotReader {
 
   /** Call after the last write. Returns an error message if the stream is invalid. */
   finish(): string | undefined {
-    const tail = this.#tail;
-    if (!this.#hasHeader || tail.byteLength < USER_SNAPSHOT_FOOTER_BYTES) return "truncated snapshot";
-    const stored = new DataView(tail.buffer, tail.byteOffset, tail.byteLength).getUint32(0, true);
-    return stored === this.#crc ? undefined : "snapshot checksum mismatch";
+    if (!this.#hasHeader || this.#tail.byteLength < USER_SNAPSHOT_FOOTER_BYTES) return "truncated snapshot";
+    return wordAt(this.#tail, 0) === this.#crc ? undefined : "snapshot checksum mismatch";
   }
 }
 

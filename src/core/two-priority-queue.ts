@@ -1,6 +1,6 @@
-import { assert } from "../../core/assert.ts";
+import { assert } from "./assert.ts";
 
-/** A two-priority queue: urgent elements come first, and each priority is FIFO. */
+/** A two-priority queue: urgent elements come first, and each priority is FIFO. Removal does not shift the other elements. */
 export class TwoPriorityQueue<T> {
   #elements: (T | undefined)[] = [];
   /** Index of the first element. */
@@ -19,7 +19,7 @@ export class TwoPriorityQueue<T> {
     return this.#elements[this.#head];
   }
 
-  add(element: T, isUrgent: boolean): void {
+  add(element: T, isUrgent = false): void {
     if (isUrgent) this.#elements.splice(this.#head + this.#urgentCount++, 0, element);
     else this.#elements.push(element);
   }
