@@ -21,11 +21,10 @@
 import { assert } from "../../core/assert.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
-import type { ConfigurationChange } from "../../core/raft/membership.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import { isConfigurationSettled } from "./member-changes.ts";
+import { isConfigurationSettled, proposeVoters } from "./member-changes.ts";
 import { isMemberActive, isPromotable, promotableLearners } from "./member-activity.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
@@ -140,61 +139,47 @@ export class Autopilot implements PolledComponent {
 
   /** Swaps the roles of a learner and a voter in a single change. */
   #replaceVoter(raft: Raft, unreachable: MemberId): boolean {
-    const { incoming, learners } = raft.configuration;
     const now = this.#context.environment.clock.now();
     const [replacement] = promotableLearners(raft)
       .filter((id) => isPromotable(raft, id, this.#liveness, now))
       .sort((a, b) => this.#liveness.uptimeMs(b, now) - this.#liveness.uptimeMs(a, now));
     if (replacement === undefined) return false;
-    const voters = incoming.map((id) => (id === unreachable ? replacement : id));
-    const change = { voters, learners: learners.map((id) => (id === replacement ? unreachable : id)) };
-    return this.#propose(raft, change, [unreachable], "replacing an unreachable voter with a learner", {
-      learner: memberName(raft, replacement),
-    });
+    const voters = raft.configuration.incoming.map((id) => (id === unreachable ? replacement : id));
+    const fields = { learner: memberName(raft, replacement) };
+    return this.#propose(raft, { voters }, [unreachable], "replacing an unreachable voter with a learner", fields);
   }
 
   /** Demotes as few unreachable voters as possible while leaving an odd number or a pair. */
   #demoteVoters(raft: Raft, unreachable: readonly MemberId[]): boolean {
-    const { incoming, learners } = raft.configuration;
+    const { incoming } = raft.configuration;
     const demoted = unreachable.slice(0, incoming.length % 2 === 0 ? 1 : 2);
     const voters = incoming.filter((id) => !demoted.includes(id));
     const goesAlone = raft.voters.incoming.length < incoming.length || this.#blocksPair(raft, demoted[0]!);
     const isPair = voters.length === 2 && this.#ledger.canBreakTies;
     if (!goesAlone && !isPair && (voters.length < AUTOPILOT_VOTERS_MIN || voters.length % 2 === 0)) return false;
-    const change = { voters, learners: [...learners, ...demoted] };
     const isStalled = goesAlone && this.#ledger.wasPeerStalled;
     const stalled = demoted.filter((id) => isStalled && !this.#liveness.hasFullDisk(id));
-    if (!this.#propose(raft, change, demoted, "demoting unreachable voters", { voters: voters.length })) return false;
+    if (!this.#propose(raft, { voters }, demoted, "demoting unreachable voters", { voters: voters.length })) return false;
     for (const id of stalled) this.#liveness.onStalled(id, this.#context.environment.clock.now());
     return true;
   }
 
   #removeLearner(raft: Raft, unreachable: MemberId): void {
-    const { incoming: voters, learners } = raft.configuration;
-    const change = { voters, learners: learners.filter((id) => id !== unreachable) };
+    const change = { voters: raft.configuration.incoming, removed: unreachable };
     this.#propose(raft, change, [unreachable], "removing an unreachable learner", {});
   }
 
   #propose(
     raft: Raft,
-    { voters, learners }: Omit<ConfigurationChange, "members">,
+    { voters, removed }: { readonly voters: readonly MemberId[]; readonly removed?: MemberId },
     unreachable: readonly MemberId[],
     message: string,
     fields: Readonly<Record<string, string | number>>,
   ): boolean {
     const reachable = voters.filter((id) => this.#isReachable(raft, id)).length;
     if (2 * reachable <= voters.length) return false;
-    const members = raft.configuration.members.flatMap((member) => {
-      if (voters.includes(member.id)) return [{ ...member, promotable: false }];
-      if (!learners.includes(member.id)) return [];
-      if (!unreachable.includes(member.id)) return [member];
-      // Clear `isAdded`, so that a demoted voter is promoted again only if that makes the number of voters odd, even if an
-      // operator added it.
-      const { isAdded: _, ...record } = member;
-      return [{ ...record, promotable: true }];
-    });
     const names = unreachable.map((id) => memberName(raft, id)).join(", ");
-    if (raft.proposeConfiguration({ voters, learners, members }) !== undefined) return false;
+    if (!proposeVoters(raft, voters, removed)) return false;
     const { log, identity } = this.#context;
     const unreachableMs = Math.round(Math.min(...unreachable.map((id) => this.#unreachableMs.get(id) ?? 0)));
     log("warn", message, { name: identity.name, unreachable: names, unreachableMs, ...fields });

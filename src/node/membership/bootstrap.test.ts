@@ -64,8 +64,10 @@ class Member {
           }),
         ),
       onActive: () => (this.isActive = true),
-      onOtherCluster: (name, reason) => this.reports.push(`${name}: ${reason}`),
-      onRejected: (name, reason) => this.reports.push(`${name}: ${reason}`),
+      logger: {
+        onClusterMismatch: (name, reason) => this.reports.push(`${name}: ${reason}`),
+        onDataDirectoryMismatch: (name, reason) => this.reports.push(`${name}: ${reason}`),
+      },
       onLost: (reason) => (this.lostReason = reason),
       onFailed: (error) => assert.fail(error),
     });

@@ -54,6 +54,7 @@ import { sortedInitialMembers, formatBootstrapList, listDigest, tokenDigest } fr
 import { hasJoined, initialRecord } from "./identity.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { withStartRevision } from "./start-revision.ts";
+import type { BootstrapLogger } from "./bootstrap-logger.ts";
 
 /** The backoff between polls of another initial member. Any change resets it. */
 const BOOTSTRAP_POLL_MS_MIN = 20;
@@ -71,6 +72,7 @@ export interface ClusterBootstrapOptions {
   readonly random: Random;
   readonly electionTimeoutMs: number;
   readonly bootstrapToken?: string | undefined;
+  readonly logger: Pick<BootstrapLogger, "onClusterMismatch" | "onDataDirectoryMismatch">;
   /**
    * Sends a request to another member. `onResponse` is called once, with `problem` explaining a
    * missing response.
@@ -83,10 +85,6 @@ export interface ClusterBootstrapOptions {
   /** Saves the identity. Resolves once it is durable. */
   save(identity: Identity): Promise<void>;
   onActive(identity: Identity): void;
-  /** A peer belongs to, or is waiting for, a different cluster. */
-  onOtherCluster(name: string, reason: string): void;
-  /** A peer's cluster knows this member with a different data directory. */
-  onRejected(name: string, reason: string): void;
   /** A cluster already exists for this list, and it rejects this member. */
   onLost(reason: string): void;
   /** The identity could not be saved. */
@@ -222,7 +220,7 @@ export class ClusterBootstrap {
     const ownRequest = this.#createRequest();
     const peer = this.#peers.find(({ name }) => name === member.name);
     if (peer === undefined || request.list !== ownRequest.list || request.backup !== ownRequest.backup) {
-      this.#options.onOtherCluster(member.name, `it is waiting for ${request.waitsFor}`);
+      this.#options.logger.onClusterMismatch(member.name, `it is waiting for ${request.waitsFor}`);
       const isSelf = member.name === ownRequest.member.name;
       return { kind: "other", reason: isSelf ? `this is ${member.name} itself` : `it is waiting for ${ownRequest.waitsFor}` };
     }
@@ -305,9 +303,9 @@ export class ClusterBootstrap {
         if (phase === "pending" && response.clusterId === clusterId) this.#activate();
         return;
       case "other":
-        return this.#options.onOtherCluster(peer.name, response.reason);
+        return this.#options.logger.onClusterMismatch(peer.name, response.reason);
       case "lost": {
-        this.#options.onRejected(peer.name, response.reason);
+        this.#options.logger.onDataDirectoryMismatch(peer.name, response.reason);
         // Any process may be listening at the address of a member that is down, so one rejection
         // proves little, and only concurrent rejections count. One suffices, however, if a quorum
         // of the current members backs it, since many members of the list may have left.

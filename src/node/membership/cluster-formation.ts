@@ -90,6 +90,7 @@ export class ClusterFormation implements NodeComponent {
       random: environment.random,
       electionTimeoutMs: options.electionTimeoutMs,
       bootstrapToken: options.bootstrapToken,
+      logger,
       sendRequest: ({ name, address }, request, onResponse) => {
         const settle = (response: Uint8Array | undefined, problem: string): void => {
           if (response === undefined) peerProblems.onProblem(name, problem);
@@ -119,8 +120,6 @@ export class ClusterFormation implements NodeComponent {
         this.#options.onActive(identity, initialLog);
         logger.onBootstrapped();
       },
-      onOtherCluster: (name, reason) => logger.onClusterMismatch(name, reason),
-      onRejected: (name, reason) => logger.onDataDirectoryMismatch(name, reason),
       onLost: (reason) => this.#onLostDisk(reason),
       onFailed: (error) => this.#context.fail(error),
     });

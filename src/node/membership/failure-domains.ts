@@ -14,7 +14,7 @@ import { decodePlacement, encodePlacement, type PlacementFrame } from "../frames
 import { RELEASE_READY_WAIT_TIMEOUTS } from "../limits.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import { isMemberActive, isPromotable, promotableLearners } from "./member-activity.ts";
-import { isConfigurationSettled } from "./member-changes.ts";
+import { isConfigurationSettled, proposeVoters } from "./member-changes.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
 import type { Probation } from "./probation.ts";
 import { findOverlap, type Overlap } from "./releases.ts";
@@ -179,20 +179,4 @@ export class FailureDomains implements PolledComponent {
     const fields = { from: zoneOf(demoted)!, to: zoneOf(promoted)! };
     this.#context.log("info", "moving a vote to a zone that has fewer voters", fields);
   }
-}
-
-/** The other members become or stay learners. Returns whether the change was proposed. */
-function proposeVoters(raft: Raft, voters: readonly MemberId[]): boolean {
-  const { incoming, members } = raft.configuration;
-  const rejection = raft.proposeConfiguration({
-    voters,
-    learners: members.map(({ id }) => id).filter((id) => !voters.includes(id)),
-    members: members.map((member) => {
-      if (voters.includes(member.id)) return { ...member, promotable: false };
-      // Without `isAdded`, a demoted voter is promoted again only by the usual rules.
-      const { isAdded: _, ...record } = member;
-      return incoming.includes(member.id) ? { ...record, promotable: true } : member;
-    }),
-  });
-  return rejection === undefined;
 }

@@ -366,6 +366,22 @@ function proposeChange(
   return undefined;
 }
 
+/** The other members become or stay learners, except for `removed`. Returns whether the change was proposed. */
+export function proposeVoters(raft: Raft, voters: readonly MemberId[], removed?: MemberId): boolean {
+  const members = raft.configuration.members.filter(({ id }) => id !== removed);
+  const rejection = raft.proposeConfiguration({
+    voters,
+    learners: members.map(({ id }) => id).filter((id) => !voters.includes(id)),
+    members: members.map((member) => {
+      if (voters.includes(member.id)) return { ...member, promotable: false };
+      // Clear `isAdded`, so that a demoted voter is promoted again only by the usual rules, even if an operator added it.
+      const { isAdded: _, ...record } = member;
+      return raft.configuration.incoming.includes(member.id) ? { ...record, promotable: true } : member;
+    }),
+  });
+  return rejection === undefined;
+}
+
 type Addition = MemberChange & { readonly what: "add" };
 
 /** Returns whether an identical request already added this member and no process has claimed it yet. */
