@@ -6,9 +6,8 @@ import { assert } from "../core/assert.ts";
 import { asEngineError, type EngineError, toWire } from "../errors.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import { QuorumOutage } from "./consensus/quorum-outage.ts";
-import { InternalWrites } from "./consensus/internal-writes.ts";
 import type { Reads } from "./consensus/reads.ts";
-import type { ReadCall, CallId, EncodedCertificateStatus, NodeInspection, ToNode } from "../protocol/messages.ts";
+import type { ReadCall, CallId, NodeInspection, ToNode } from "../protocol/messages.ts";
 import { getResponseId, type Call, type CallHandlers } from "../protocol/call-table.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { NodeComponent } from "./context/node-component.ts";
@@ -32,8 +31,8 @@ export interface CallRouterOptions extends InspectionSources {
   readonly readLeases: ReadLeases;
   readonly transfers: LeadershipTransfers;
   readonly diagnostics: DiagnosticsCalls;
-  /** Every component that may hold pending calls. */
   readonly housekeeping: Housekeeping;
+  /** All components, any of which may hold pending calls. */
   readonly parts: readonly NodeComponent[];
   /** Returns the node's clock in the current iteration. */
   now(): number;
@@ -62,9 +61,10 @@ export class CallRouter {
   readonly #context: NodeContext;
   readonly #options: CallRouterOptions;
   readonly #handlers: CallHandlers<NodeCall> & StateHandlers;
-  readonly #internalWrites = new InternalWrites();
-  #certificates: readonly EncodedCertificateStatus[] = [];
-  #peerPortWarning: string | undefined;
+  /** The node's own pending writes. Their IDs are negative, so they never collide with callers' IDs. */
+  readonly #internalWrites = new Map<CallId, InternalWrite>();
+  #nextInternalId: CallId = -1;
+  #security: Pick<NodeInspection, "certificates" | "peerPortWarning"> = { certificates: [], peerPortWarning: undefined };
 
   constructor(context: NodeContext, options: CallRouterOptions) {
     this.#context = context;
@@ -108,14 +108,22 @@ export class CallRouter {
 
   /** Proposes a write that the node issues itself. */
   writeInternal(write: InternalWrite): void {
-    this.#write({ ...write, call: this.#internalWrites.add(write), isUrgent: true }, this.#options.now());
+    const call = this.#nextInternalId--;
+    this.#internalWrites.set(call, write);
+    this.#write({ ...write, call, isUrgent: true }, this.#options.now());
+  }
+
+  #takeInternal(call: CallId): InternalWrite | undefined {
+    const write = this.#internalWrites.get(call);
+    this.#internalWrites.delete(call);
+    return write;
   }
 
   /** Delivers the results of a write to its caller, or to the component that issued it. */
   onWritten(write: PendingWrite, results: Uint8Array): void {
     const { call } = write;
     const { state, post } = this.#context;
-    if (call < 0) return this.#internalWrites.take(call)?.done(results);
+    if (call < 0) return this.#takeInternal(call)?.done(results);
     if (state.kv?.wroteLeasedRecords === true) this.#options.readLeases.hold(call, results, write);
     else post({ kind: "written", call, results });
     state.onResultsSent?.(call, results.length);
@@ -123,7 +131,7 @@ export class CallRouter {
 
   /** Fails a pending write or read. */
   fail(call: CallId, error: EngineError): void {
-    if (call < 0) this.#internalWrites.take(call)?.failed(error);
+    if (call < 0) this.#takeInternal(call)?.failed(error);
     else this.#postFailure(call, error);
   }
 
@@ -166,10 +174,7 @@ export class CallRouter {
       changeMember: (call, now) => this.#changeMember(call, now),
       announce: ({ clientAddresses }) => membership.addresses.announce(clientAddresses),
       reloadPeerTls: ({ tls }) => this.#reloadPeerTls(tls),
-      certificates: ({ certificates, peerPortWarning }) => {
-        this.#peerPortWarning = peerPortWarning;
-        this.#certificates = certificates;
-      },
+      certificates: ({ certificates, peerPortWarning }) => (this.#security = { certificates, peerPortWarning }),
       backupPosition: (call, now) => backup.onPositionCall(call, now),
       backupEntries: (call) => backup.onEntriesCall(call),
       backupReport: (call, now) => {
@@ -228,8 +233,7 @@ export class CallRouter {
   }
 
   inspect(limitsFor?: Call<"inspect">["limitsFor"]): NodeInspection {
-    const inspection = inspect(this.#context, this.#options, limitsFor);
-    return { ...inspection, certificates: this.#certificates, peerPortWarning: this.#peerPortWarning };
+    return { ...inspect(this.#context, this.#options, limitsFor), ...this.#security };
   }
 
   #postFailure(call: CallId, error: EngineError): void {

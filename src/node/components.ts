@@ -1,7 +1,7 @@
 /** Creates a node's components, connects them, and defines the order in which each iteration runs them. */
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { EngineError } from "../errors.ts";
-import { CallRouter } from "./call-router.ts";
+import { CallRouter, type CallRouterOptions } from "./call-router.ts";
 import { FRAME_RELAY, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK, snapshotRequestFrame } from "./frames/member-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
@@ -37,65 +37,56 @@ import { BackupFeed } from "./persistence/backup-feed.ts";
 import { FullDisk } from "./persistence/full-disk.ts";
 import { Quota } from "./persistence/quota.ts";
 import { RaftSnapshots } from "./persistence/raft-snapshots.ts";
-import type { StoreProgress } from "./persistence/stored-state.ts";
 import { createMessageRouter } from "../features/node.ts";
-import type { MessageRouter } from "./feature-hooks.ts";
 import { ReadLeases } from "./consensus/read-leases.ts";
 import { FRAME_READ_LEASE } from "./frames/read-lease-frames.ts";
 import { isObserved } from "../core/kv/commands/no-space.ts";
 import { Housekeeping } from "./housekeeping.ts";
+import { Applier } from "./consensus/applier.ts";
+import { KvState } from "./data/kv-state.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
   readonly membership: Membership;
-  /** How much of the state a record store held when it was read. */
-  readonly stored: StoreProgress | undefined;
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
-  readonly isBetweenEntries: () => boolean;
   readonly install: (restored: StateRestorer, meta: SnapshotMeta) => void;
   readonly close: (timeoutMs: number) => void;
-  /** Schedules an iteration for a log write that Raft is waiting for. */
-  readonly onLogPersisted: () => void;
+  /** Schedules an iteration that may skip the housekeeping. */
+  readonly wake: () => void;
 }
 
 /** The components that the node's loop calls directly. */
-export interface Components {
+export interface Components extends CallRouterOptions {
   readonly calls: CallRouter;
-  readonly proposals: Proposals;
-  readonly reads: Reads;
+  readonly applier: Applier;
   readonly output: RaftOutput;
   readonly snapshots: RaftSnapshots;
   readonly fullDisk: FullDisk;
   readonly spaceAlarms: SpaceAlarms;
-  readonly status: StatusReporter;
-  readonly monitor: Monitor;
-  readonly channels: MessageRouter;
-  readonly housekeeping: Housekeeping;
   /** Unknown frames are ignored, because a newer member may send them. */
   readonly frameHandlers: FrameHandlers;
-  /** All components except the applier, which exists only once Raft has started. */
-  readonly parts: readonly NodeComponent[];
-  /** Returns the components that run in every iteration, in order. */
-  getPolledComponents(applier: PolledComponent): readonly PolledComponent[];
+  /** The components that run in every iteration, in order. */
+  readonly polled: readonly PolledComponent[];
 }
 
 export function createComponents(context: NodeContext, host: ComponentHost): Components {
   const { environment, options, state, bootId, send } = context;
-  const { membership, now, close } = host;
+  const { membership, now, close, wake } = host;
   const fail = (call: CallId, error: EngineError): void => calls.fail(call, error);
   const write = (internalWrite: InternalWrite): void => calls.writeInternal(internalWrite);
   const isHeld = (): boolean => state.holdsCalls === true;
+  const isBetweenEntries = (): boolean => applier.isBetweenEntries;
 
   const monitor = new Monitor(context);
   const channels = createMessageRouter(context);
   const spaceAlarms = new SpaceAlarms(context);
   const quota = new Quota(context, spaceAlarms);
-  const backup = new BackupFeed(context, host.isBetweenEntries);
+  const backup = new BackupFeed(context, isBetweenEntries);
   const snapshots = new RaftSnapshots(context, {
     backedUpIndex: () => backup.discardableIndex,
-    stored: host.stored,
-    isBetweenEntries: host.isBetweenEntries,
+    stored: state instanceof KvState ? state.stored : undefined,
+    isBetweenEntries,
     install: host.install,
     isTooNew: (from, level) => membership.levels.isTooNew(from, level),
     hasFullDisk: (id) => spaceAlarms.hasFullDisk(id),
@@ -110,7 +101,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     isHeld: () => isHeld() || timeMarks.holdsWrites,
     isCheckpointLagging: () => snapshots.lag?.blocksProposals === true,
     hasLeader: () => context.raft?.leader !== undefined,
-    isCallerBehind: (call) => state.isCallerBehind?.(call) === true,
+    isCallerBehind: (call) => state.unread?.isFarBehind(call) === true,
     session: state.kv === undefined ? undefined : new NodeSession({ now, write }),
     onSubmitted: (call, index) => monitor.onSubmitted(call, index),
     send,
@@ -126,15 +117,24 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     onIndexKnown: (call) => monitor.onReadIndex(call),
   });
   const readLeases = new ReadLeases(context, (call, at, serve) => calls.read(call, at, serve));
-  const output = new RaftOutput(context, { reads, snapshots, monitor, wake: host.onLogPersisted });
+  const output = new RaftOutput(context, { reads, snapshots, monitor, wake });
   monitor.writingSince = () => output.writingSince;
   const transfers = new LeadershipTransfers(context, (call, timeoutMs, done) =>
     calls.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now(), done),
   );
-  const fullDisk = new FullDisk({ context, snapshots, write });
+  const fullDisk = new FullDisk(context, { snapshots, write });
   const priorities = new LeaderPriorities(context);
   const timeMarks = new TimeMarks(context);
-  const status = new StatusReporter(context, { quota, membership, reads, snapshots, now });
+  const status = new StatusReporter(context, { quota, spaceAlarms, membership, reads, snapshots, now });
+  const applier = new Applier(context, {
+    proposals,
+    reads,
+    copyLag: snapshots.lag,
+    onLocalWrite: () => status.recordCaughtUpRevision(),
+    onWritten: (pending, results) => calls.onWritten(pending, results),
+    onConfiguration: () => membership.onConfiguration(),
+    wake,
+  });
   const diagnostics = new DiagnosticsCalls(context, {
     monitor,
     status: () => status.status,
@@ -143,7 +143,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   });
 
   const housekeeping = new Housekeeping(context, membership.parts);
-  const beforeApplying: readonly NodeComponent[] = [
+  const inOrder: readonly NodeComponent[] = [
     transfers,
     housekeeping,
     // Must determine whether a quorum has space before anything is proposed.
@@ -155,8 +155,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     // Start the disk write and replication first, so that they overlap with applying.
     output,
     monitor,
-  ];
-  const afterApplying: readonly NodeComponent[] = [
+    applier,
     new LeaderProposals(context, () => quota.rejection?.of === "disk"),
     membership.addresses,
     quota,
@@ -173,19 +172,10 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     diagnostics,
     state,
   ];
-  const parts = [...membership.parts, ...beforeApplying, ...afterApplying, channels];
-  const shared = { proposals, reads, status, monitor, channels, housekeeping, parts };
-  const calls: CallRouter = new CallRouter(context, {
-    ...shared,
-    readLeases,
-    membership,
-    transfers,
-    quota,
-    backup,
-    diagnostics,
-    now,
-    close,
-  });
+  const parts = [...membership.parts, ...inOrder, channels];
+  const inspected = { membership, quota, status, proposals, backup, monitor, channels };
+  const routed = { ...inspected, reads, readLeases, transfers, diagnostics, housekeeping, parts, now, close };
+  const calls: CallRouter = new CallRouter(context, routed);
 
   const frameHandlers: FrameHandlers = {
     ...membership.frameHandlers,
@@ -216,7 +206,5 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
       else frameHandlers[payload[0]!]?.(member, payload, raft, at);
     },
   };
-  const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
-    [...beforeApplying, applier, ...afterApplying].filter(isPolled);
-  return { ...shared, calls, output, snapshots, fullDisk, spaceAlarms, frameHandlers, getPolledComponents };
+  return { ...routed, calls, applier, output, snapshots, fullDisk, spaceAlarms, frameHandlers, polled: inOrder.filter(isPolled) };
 }

@@ -15,8 +15,7 @@ import type { Identity } from "./context/node-context.ts";
 import { decodeIdentity } from "./membership/identity.ts";
 import { lastConfiguration, readClockMark } from "./membership/member-recovery.ts";
 import type { InitialState } from "./membership/restored-member.ts";
-import { createMachine } from "./persistence/node-machine.ts";
-import { loadStoredState } from "./persistence/stored-state.ts";
+import { restoreMachine } from "./persistence/node-machine.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 
 /** Records applied per slice of replaying the log, about a millisecond of work. */
@@ -58,7 +57,7 @@ export async function readSurvivingMember(
     const message = "only key-value data can be recovered, but the directory contains a custom state machine";
     throw incompatibleError(message, "state machine", "a custom state machine (d-engine/raft)", "key-value data");
   }
-  const kv = await loadMachine(storage, random);
+  const { kv } = await restoreMachine(storage, random);
   const stored = { index: kv.appliedIndex, revision: kv.revision };
   await applyAll(storage, kv, log.lastIndex, pause);
   // A term's first entry records the wall-clock time, and the lease clock measures the time since.
@@ -77,13 +76,6 @@ export async function readSurvivingMember(
     digest: `survivor ${clusterId}`,
     description: { revision: kv.revision, index: log.lastIndex, clockMs: kv.clockMs, featureLevel: configuration.featureLevel },
   };
-}
-
-async function loadMachine({ store }: Storage, random: Random): Promise<KvMachine> {
-  if (store === undefined) return createMachine(random).kv;
-  const { machine, stored } = await loadStoredState(store, random, () => {});
-  stored?.pin.release();
-  return machine.kv;
 }
 
 async function applyAll(storage: Storage, kv: KvMachine, through: number, pause: () => Promise<void>): Promise<void> {

@@ -21,7 +21,6 @@ import type { DiskProgress } from "../storage/thread/disk-protocol.ts";
 import { decodeRaftMessage } from "../transport/message-codec.ts";
 import type { Transport } from "../transport/transport.ts";
 import { createComponents, type Components } from "./components.ts";
-import { Applier } from "./consensus/applier.ts";
 import type { FromNode, ToNode } from "../protocol/messages.ts";
 import type { Environment } from "./context/environment.ts";
 import { Inbox, type PeerFrame } from "./context/inbox.ts";
@@ -31,7 +30,7 @@ import { earliestDeadline, type PolledComponent } from "./context/node-component
 import { createOpenProgressLogger } from "./context/open-progress.ts";
 import type { ReplicatedState, StateHost, StateRestorer } from "./context/replicated-state.ts";
 import { IterationTimer } from "./context/iteration-timer.ts";
-import { closeStateWithTimeout, divergedError } from "./shutdown.ts";
+import { divergedError } from "./shutdown.ts";
 import { FRAME_FORWARD } from "./frames/peer-frames.ts";
 import { GracefulShutdown } from "./graceful-shutdown.ts";
 import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption } from "./membership/corrupt-member.ts";
@@ -39,8 +38,9 @@ import { levelOfEntries } from "./membership/feature-levels.ts";
 import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/member-recovery.ts";
 import { checkForTwin } from "./membership/twins.ts";
-import { openState, type OpenedState } from "./open-state.ts";
+import { openState } from "./open-state.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
+import { raceTimer } from "../host/clock.ts";
 
 /**
  * Under sustained writes, a member that the quorum does not need lags by this much, so that it
@@ -57,6 +57,8 @@ const BYPASS_MS_MAX = 5;
  * A new member applies an entry in about 0.3 ms, because none of its code is optimized yet. A snapshot costs as much as this many.
  */
 const JOIN_REPLAY_ENTRIES_MAX = 500;
+/** Time allowed for a custom state machine to close, so that it cannot block shutdown. */
+const STATE_CLOSE_MS_MAX = 2_000;
 
 const isChannelCall = ({ kind }: ToNode): boolean => kind === "publish" || kind === "receive";
 
@@ -68,13 +70,10 @@ export class Node {
   readonly #membership: Membership;
   readonly #state: ReplicatedState;
   readonly #components: Components;
+  /** The polled components that have deadlines. */
+  readonly #timedComponents: readonly PolledComponent[];
   #transport: Transport | undefined;
   #raft: Raft | undefined;
-  #applier: Applier | undefined;
-  /** The components that run in every iteration. Empty until Raft starts. */
-  #polledComponents: readonly PolledComponent[] = [];
-  /** Those of them that have deadlines. */
-  #timedComponents: readonly PolledComponent[] = [];
 
   readonly #inbox = new Inbox();
   #outbox: FromNode[] = [];
@@ -99,7 +98,7 @@ export class Node {
     readonly storage: Storage;
     readonly identity: Identity;
     readonly corruption: Corruption | undefined;
-    readonly createState: (host: StateHost) => OpenedState;
+    readonly createState: (host: StateHost) => ReplicatedState;
     readonly deliver: (messages: readonly FromNode[]) => void;
   }) {
     const { environment, options, storage, identity, corruption } = parts;
@@ -123,7 +122,7 @@ export class Node {
       isReceivingSnapshot: () => this.#components.snapshots.isReceiving,
       hasFullDisk: (peer) => this.#components.spaceAlarms.hasFullDisk(peer),
     });
-    const { state, stored } = parts.createState({
+    this.#state = parts.createState({
       post,
       log,
       wake,
@@ -136,16 +135,14 @@ export class Node {
       authStaleness: () => (identity.hasAuth === true ? "all" : storage.recovered.log === undefined ? "data" : "none"),
       saveAuthEnabled: (isEnabled) => this.#membership.saveAuthEnabled(isEnabled),
     });
-    this.#state = state;
     this.#components = createComponents(this.#context, {
       membership: this.#membership,
-      stored,
       now: () => this.#iterationNow,
-      isBetweenEntries: () => this.#applier!.isBetweenEntries,
       install: (restored, meta) => this.#install(restored, meta),
       close: (timeoutMs) => this.#close(timeoutMs),
-      onLogPersisted: () => this.#wake(),
+      wake: () => this.#wake(),
     });
+    this.#timedComponents = [...new Set(this.#components.polled)].filter((component) => component.deadline !== undefined);
   }
 
   /** Creates the components' live view of this node. */
@@ -215,7 +212,7 @@ export class Node {
       reportProgress("replaying", maxBytes === 0 ? 1 : bytes / maxBytes);
     const isCorrupt = corruption !== undefined;
     const storage = await environment.openStorage({ unsafeNoFsync: options.unsafeNoFsync, isCorrupt, onProgress });
-    let opened: OpenedState | undefined;
+    let opened: ReplicatedState | undefined;
     try {
       const { identity, log } = isCorrupt
         ? {
@@ -228,7 +225,7 @@ export class Node {
       const twinCheck = checkForTwin(identity, isNew ? undefined : log, advertised, environment);
       twinCheck.catch(() => {}); // It overlaps with loading, and is awaited below.
       const stateFactory = await openState(environment, options, storage, (fraction) => reportProgress("loading", fraction));
-      const createState = (host: StateHost): OpenedState => (opened = stateFactory(host));
+      const createState = (host: StateHost): ReplicatedState => (opened = stateFactory(host));
       const node = new Node({ environment, options: advertised, storage, identity, corruption, createState, deliver });
       environment.observe?.(() => ({ raft: node.#raft, machine: node.#state.kv, appliedIndex: node.#state.appliedIndex }));
       if (await twinCheck) node.#membership.onPossibleTwin();
@@ -237,7 +234,7 @@ export class Node {
       return node;
     } catch (error) {
       // Report the original error, which cleanup errors would mask.
-      await opened?.state.close().catch(() => {});
+      await opened?.close().catch(() => {});
       await storage.close().catch(() => {});
       throw error;
     }
@@ -266,10 +263,10 @@ export class Node {
         this.#wake();
       };
       this.#transport = await this.#membership.openTransport({
-        onFrame: (from, lane, bytes) => {
+        onFrame: (from, _lane, bytes) => {
           if (bytes[0] === this.#components.channels.frameType && this.#canBypassIteration())
             return this.#serveChannels((now) => this.#components.channels.onFrame(from, bytes, now), false);
-          this.#inbox.addFrame({ from, lane, bytes });
+          this.#inbox.addFrame({ from, bytes });
           this.#wake();
         },
         onUp: reportTo(this.#inbox.connected),
@@ -291,11 +288,10 @@ export class Node {
   }
 
   #startRaft(recovered: RecoveredLog, clockMark?: ClockMark, previousTimeoutMs?: number): void {
-    assert(this.#applier === undefined, "a node starts Raft once");
+    assert(this.#raft === undefined, "a node starts Raft once");
     const { clock, random, clockOrigin } = this.#environment;
-    const { options, storage, identity } = this.#context;
+    const { options, identity } = this.#context;
     const { electionTimeoutMs, heartbeatMs, maxLogMemoryBytes } = options;
-    const { proposals, reads, snapshots, calls } = this.#components;
     // Only key-value data can be streamed from memory at any time.
     const maxReplayEntries = this.#state.kv === undefined ? Number.POSITIVE_INFINITY : JOIN_REPLAY_ENTRIES_MAX;
     const raft = new Raft({
@@ -312,35 +308,8 @@ export class Node {
       wallNow: clock.wallNow(),
     });
     this.#raft = raft;
-    this.#applier = new Applier({
-      raft,
-      storage,
-      state: this.#state,
-      copyLag: snapshots.lag,
-      now: () => clock.now(),
-      hasCaughtUp: () => reads.hasCaughtUp,
-      maxIterationRecords: options.maxIterationRecords,
-      onTerm: (term) => proposals.onTermApplied(term),
-      callOf: (header) => {
-        const call = proposals.findCall(header);
-        if (call !== undefined) this.#components.status.recordCaughtUpRevision();
-        return call?.call;
-      },
-      getDelivery: (header) => proposals.getDelivery(header),
-      onResults: (header, results) => {
-        if (proposals.hasHeldBack) this.#wake();
-        const call = proposals.findCall(header);
-        const isRetried = proposals.onApplied(header, results);
-        if (!isRetried && call !== undefined) calls.onWritten(call, results);
-      },
-      onConfiguration: () => this.#membership.onConfiguration(),
-      onApplied: () => reads.onApplied(),
-      wake: () => this.#wake(),
-    });
-    snapshots.start(raft, recovered.base.lastIncludedIndex);
+    this.#components.snapshots.start(raft, recovered.base.lastIncludedIndex);
     this.#membership.onRaftStarted(raft);
-    this.#polledComponents = this.#components.getPolledComponents(this.#applier);
-    this.#timedComponents = [...new Set(this.#polledComponents)].filter((component) => component.deadline !== undefined);
   }
 
   /** The latest applied revision. */
@@ -444,8 +413,8 @@ export class Node {
     for (let call = inbox.nextCall(); call !== undefined; call = inbox.nextCall()) calls.route(call, now);
 
     // 3. Propose, write the log, replicate and apply.
-    for (const component of this.#polledComponents) {
-      // A component may have stopped the node.
+    for (const component of this.#components.polled) {
+      // Raft may not have started, or a component may have stopped the node.
       if (this.#raft === undefined) break;
       if (!component.isIdle(this.#raft)) component.poll(this.#raft, now);
     }
@@ -515,12 +484,12 @@ export class Node {
 
   /** Replaces the entire state with a snapshot. */
   #install(restored: StateRestorer, meta: SnapshotMeta): void {
-    assert(this.#applier !== undefined, "a snapshot is installed after Raft has started");
+    assert(this.#raft !== undefined, "a snapshot is installed after Raft has started");
     this.#state.replace(restored, meta);
     assert(this.#state.appliedIndex === meta.lastIncludedIndex, "an installed state ends at its snapshot's last entry");
     this.#components.monitor.events.add("info", `installed a snapshot at index ${meta.lastIncludedIndex}`);
     this.#membership.onStateReplaced();
-    this.#applier.onStateReplaced();
+    this.#components.applier.onStateReplaced();
     this.#components.proposals.onStateReplaced();
     this.#membership.onConfiguration();
     this.#publish();
@@ -612,7 +581,8 @@ export class Node {
     this.#components.status.refresh();
     this.#flush();
     const onClosed = (): void => this.#deliver([{ kind: "closed" }]);
-    closeStateWithTimeout(this.#state, this.#environment.clock)
+    raceTimer(this.#environment.clock, STATE_CLOSE_MS_MAX, this.#state.close())
+      .catch(() => {}) // There is no caller left to report an error to.
       .then(() => this.#context.storage.close())
       .then(onClosed, onClosed);
   }

@@ -6,20 +6,13 @@ import { KvState } from "./data/kv-state.ts";
 import { UserMachine } from "./user-machine/user-machine.ts";
 import { UserState } from "./user-machine/user-state.ts";
 import { restoreMachine } from "./persistence/node-machine.ts";
-import type { StoreProgress } from "./persistence/stored-state.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import type { ReplicatedState, StateHost } from "./context/replicated-state.ts";
 
 /** An empty state corresponds to the first entry, which is the initial configuration. */
 const BOOTSTRAP_ENTRY = { index: 1, clockMs: 0 };
 
-export interface OpenedState {
-  readonly state: ReplicatedState;
-  /** How much of the state a record store held when it was read. */
-  readonly stored: StoreProgress | undefined;
-}
-
-type StateFactory = (host: StateHost) => OpenedState;
+type StateFactory = (host: StateHost) => ReplicatedState;
 
 /**
  * Resolves to a factory for the node's state. Rejects with CORRUPT, INCOMPATIBLE, or the error from
@@ -33,8 +26,8 @@ export async function openState(
 ): Promise<StateFactory> {
   if (options.stateMachine !== undefined) return await openUserState(environment, options.stateMachine.module, storage);
   const { clock, random } = environment;
-  const machine = await restoreMachine(storage, options, random, onProgress);
-  return (host) => ({ state: new KvState({ machine, host, clock, random, options }), stored: machine.stored });
+  const machine = await restoreMachine(storage, random, options, onProgress);
+  return (host) => new KvState({ machine, host, clock, random, options });
 }
 
 async function openUserState(environment: Environment, module: string, storage: Storage): Promise<StateFactory> {
@@ -51,8 +44,5 @@ async function openUserState(environment: Environment, module: string, storage: 
     await machine.close().catch(() => {}); // Report the original error.
     throw error;
   }
-  return (host) => ({
-    state: new UserState({ machine, host, clock, applied, openStore: () => storage.store }),
-    stored: undefined,
-  });
+  return (host) => new UserState({ machine, host, clock, applied, storage });
 }

@@ -1,13 +1,5 @@
-/**
- * Errors for the callers of a node that is stopping or cannot serve, and the timeout for closing
- * its state.
- */
+/** Errors for the callers of a node that is stopping or cannot serve. */
 import { EngineError } from "../errors.ts";
-import type { Clock } from "../host/clock.ts";
-import type { ReplicatedState } from "./context/replicated-state.ts";
-
-/** Time allowed for a custom state machine to close, so that it cannot block shutdown. */
-const STATE_CLOSE_MS_MAX = 2_000;
 
 /**
  * Returns the error for a call that can no longer be served. `failure` is why the node failed, or
@@ -38,19 +30,4 @@ export function divergedError(mayHaveApplied: boolean): EngineError {
 /** Returns the error for a call that timed out while it was waiting for its turn on this node. */
 export function queueTimeoutError(message: string, timeoutMs: number): EngineError {
   return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "queue" });
-}
-
-/**
- * Closes the state, giving a custom state machine a bounded time. Errors are ignored because there
- * is no caller left to report them to.
- */
-export function closeStateWithTimeout(state: ReplicatedState, clock: Clock): Promise<void> {
-  return new Promise((resolve) => {
-    const timer = clock.setTimer(STATE_CLOSE_MS_MAX, resolve);
-    const finish = (): void => {
-      timer.cancel();
-      resolve();
-    };
-    state.close().then(finish, finish);
-  });
 }

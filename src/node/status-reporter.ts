@@ -31,6 +31,7 @@ class ChangeDetector {
 /** The components that the status is derived from. Each array is replaced on every change. */
 interface StatusSources {
   readonly quota: Quota;
+  readonly spaceAlarms: { readonly fullPeers: readonly MemberId[] };
   readonly membership: Pick<Membership, "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger" | "readiness">;
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
@@ -88,7 +89,7 @@ export class StatusReporter {
     const role = raft?.role ?? "follower";
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
     const isHeldUpByDisk = raft !== undefined && this.#isHeldUpByDisk(raft);
-    const { spaceAlarms } = quota;
+    const spaceAlarms = this.#sources.spaceAlarms.fullPeers;
     const corruptMembers = membership.divergedMembers;
     const peerProblems = membership.peerProblems.messages;
     const isAuthEnabled = this.#context.state.kv?.authStore.isEnabled === true;

@@ -8,13 +8,14 @@ import { BATCH_HEADER_BYTES, BATCH_VERSION, readBatchCallers, readBatchHeader, t
 import { entryPayload, type Entry } from "../../core/raft/entry.ts";
 import { decodeTimeMark } from "../../core/raft/lease-clock.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import type { Storage } from "../../storage/storage.ts";
 import { incompatibleError } from "../../errors.ts";
-import type { CallId } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { CheckpointLag } from "../persistence/checkpoint-lag.ts";
-import type { ReplicatedState, ResultDelivery } from "../context/replicated-state.ts";
+import type { ReplicatedState } from "../context/replicated-state.ts";
 import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
+import type { Proposals, PendingWrite } from "./proposals.ts";
+import type { Reads } from "./reads.ts";
+import type { NodeContext } from "../context/node-context.ts";
 
 /** Records applied per slice, about a millisecond of work. */
 const APPLY_SLICE_RECORDS = 1_000;
@@ -25,25 +26,14 @@ const APPLY_READ_BYTES_MAX = 4 << 20;
 const NO_ENTRIES: readonly Entry[] = [];
 
 export interface ApplierOptions {
-  readonly raft: Raft;
-  readonly storage: Storage;
-  readonly state: ReplicatedState;
+  readonly proposals: Proposals;
+  readonly reads: Reads;
   readonly copyLag: CheckpointLag | undefined;
-  now(): number;
-  /** See Reads.hasCaughtUp. */
-  hasCaughtUp(): boolean;
-  /** Maximum number of records applied per iteration. */
-  readonly maxIterationRecords?: number | undefined;
-  /** Called before the first entry of a new term is applied. */
-  onTerm(term: number): void;
-  /** Returns the local call, if any, that is waiting for a batch's results. */
-  callOf(header: BatchHeader): CallId | undefined;
-  getDelivery(header: BatchHeader): ResultDelivery | undefined;
-  onResults(header: BatchHeader, results: Uint8Array): void;
+  /** Called before a batch is applied whose results a local call is waiting for. */
+  onLocalWrite(): void;
+  onWritten(write: PendingWrite, results: Uint8Array): void;
   onConfiguration(): void;
-  /** The state has changed. */
-  onApplied(): void;
-  /** Schedules another iteration. */
+  /** Schedules an iteration that may skip the housekeeping. */
   wake(): void;
 }
 
@@ -81,12 +71,13 @@ export function readCommands(entry: Entry): EntryCommands {
 }
 
 export class Applier implements PolledComponent {
+  readonly #context: NodeContext;
   readonly #options: ApplierOptions;
   readonly #state: ReplicatedState;
   /** Number of times a snapshot has replaced the state, used to discard entries read for an earlier state. */
   #stateGeneration = 0;
   #current: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined } | undefined;
-  /** The state's `supersededBytes` before that entry. */
+  /** The total size of the unversioned records that were superseded before that entry. */
   #supersededBefore = 0;
   #term = 0;
   /** Whether the state has been notified that it has caught up. */
@@ -96,9 +87,10 @@ export class Applier implements PolledComponent {
   #block: readonly Entry[] = [];
   #blockOffset = 0;
 
-  constructor(options: ApplierOptions) {
+  constructor(context: NodeContext, options: ApplierOptions) {
+    this.#context = context;
     this.#options = options;
-    this.#state = options.state;
+    this.#state = context.state;
   }
 
   /** Whether the applier is at an entry boundary, the only point where a snapshot can start. */
@@ -123,14 +115,14 @@ export class Applier implements PolledComponent {
     const leasedKeysDeletedBefore = this.#state.kv?.data.leasedKeysDeleted;
     const term = this.#term;
     const { hasCaughtUp } = raft;
-    const hasMore = this.#run();
+    const hasMore = this.#run(raft);
     // Writes may be waiting for a new term or for catch-up, and have already been polled in this
     // iteration.
     if (hasMore || this.#term !== term || raft.hasCaughtUp !== hasCaughtUp) this.#options.wake();
     if (this.#state.kv?.data.leasedKeysDeleted !== leasedKeysDeletedBefore && raft.role === "leader") this.#expediteCommit(raft);
     this.#state.onApplied?.();
     if (!this.#isCaughtUp) this.#checkCaughtUp(now);
-    this.#options.onApplied();
+    this.#options.reads.onApplied();
   }
 
   /**
@@ -146,28 +138,28 @@ export class Applier implements PolledComponent {
 
   /** Starts the work that was deferred until this node first caught up. */
   #checkCaughtUp(now: number): void {
-    if (!this.#options.hasCaughtUp() || !this.isBetweenEntries) return;
+    if (!this.#options.reads.hasCaughtUp || !this.isBetweenEntries) return;
     this.#isCaughtUp = true;
     if (this.#state.onCaughtUp?.(now) === true) this.#options.wake();
   }
 
   /** Applies for about one iteration's budget. Returns whether more can be applied immediately. */
-  #run(): boolean {
-    const { raft, now } = this.#options;
+  #run(raft: Raft): boolean {
+    const { clock } = this.#context.environment;
     // Diverged state is left alone while a snapshot is to replace it.
     if (!this.#state.isReady || raft.needsSnapshot) return false;
-    const deadline = now() + APPLY_ITERATION_MS_MAX;
-    let remainingRecords = this.#options.maxIterationRecords ?? Number.POSITIVE_INFINITY;
+    const deadline = clock.now() + APPLY_ITERATION_MS_MAX;
+    let remainingRecords = this.#context.options.maxIterationRecords ?? Number.POSITIVE_INFINITY;
     for (;;) {
       if (this.#current !== undefined) {
         if (remainingRecords <= 0) return true;
         const sliceRecords = Math.min(APPLY_SLICE_RECORDS, remainingRecords);
         remainingRecords -= sliceRecords;
         if (!this.#state.step(sliceRecords)) {
-          if (now() >= deadline) return true;
+          if (clock.now() >= deadline) return true;
           continue;
         }
-        this.#finish(this.#current);
+        this.#finish(raft, this.#current);
       }
       const next = this.#state.appliedIndex + 1;
       if (next > raft.commitIndex) {
@@ -175,61 +167,70 @@ export class Applier implements PolledComponent {
         this.#block = NO_ENTRIES;
         return false;
       }
-      const entry = this.#peek(next);
+      const entry = this.#peek(raft, next);
       // If the copy of the state is what blocks applying, its completion schedules another iteration.
       if (entry === undefined || this.#options.copyLag?.blocksApply === true) return false;
-      if (now() >= deadline) return true;
+      if (clock.now() >= deadline) return true;
       this.#blockOffset++;
-      this.#begin(entry);
+      this.#begin(raft, entry);
     }
   }
 
-  #begin(entry: Entry): void {
+  #begin(raft: Raft, entry: Entry): void {
+    const { proposals } = this.#options;
     assert(this.#current === undefined, "the previous entry must be finished before the next begins");
     assert(entry.index === this.#state.appliedIndex + 1, "entries are applied in order, without gaps");
-    assert(entry.index <= this.#options.raft.commitIndex, "only committed entries are applied");
+    assert(entry.index <= raft.commitIndex, "only committed entries are applied");
     if (entry.term > this.#term) {
       this.#term = entry.term;
-      this.#options.onTerm(entry.term);
+      proposals.onTermApplied(entry.term);
     }
     const { header, commands, count, session, callers, featureLevel, wallMs } = readCommands(entry);
-    const call = header === undefined ? undefined : this.#options.callOf(header);
+    const call = header === undefined ? undefined : proposals.findCall(header)?.call;
+    if (call !== undefined) this.#options.onLocalWrite();
     const { index, term } = entry;
     const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs };
-    this.#supersededBefore = this.#state.supersededBytes ?? 0;
-    this.#state.begin(stateEntry, call, call === undefined ? undefined : this.#options.getDelivery(header!));
+    this.#supersededBefore = this.#state.kv?.unversioned.supersededBytes ?? 0;
+    this.#state.begin(stateEntry, call, call === undefined ? undefined : proposals.getDelivery(header!));
     this.#current = { entry, awaitedBatch: call === undefined ? undefined : header };
   }
 
-  #finish({ entry, awaitedBatch }: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined }): void {
+  #finish(raft: Raft, { entry, awaitedBatch }: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined }): void {
     this.#current = undefined;
-    this.#options.copyLag?.onApplied(entry.record.byteLength + (this.#state.supersededBytes ?? 0) - this.#supersededBefore);
+    const supersededBytes = (this.#state.kv?.unversioned.supersededBytes ?? 0) - this.#supersededBefore;
+    this.#options.copyLag?.onApplied(entry.record.byteLength + supersededBytes);
     assert(this.#state.appliedIndex === entry.index, "the applied index must match the entry just applied");
-    if (awaitedBatch !== undefined) this.#options.onResults(awaitedBatch, this.#state.results());
+    if (awaitedBatch !== undefined) this.#deliver(awaitedBatch, this.#state.results());
     if (entry.kind === "configuration") this.#options.onConfiguration();
-    this.#options.raft.onApplied(entry.index);
+    raft.onApplied(entry.index);
+  }
+
+  #deliver(header: BatchHeader, results: Uint8Array): void {
+    const { proposals } = this.#options;
+    if (proposals.hasHeldBack) this.#options.wake();
+    const write = proposals.findCall(header);
+    const isRetried = proposals.onApplied(header, results);
+    if (!isRetried && write !== undefined) this.#options.onWritten(write, results);
   }
 
   /**
    * Returns the committed entry at `index` if it is in memory. Committed entries are immutable, so
    * a block of them can be cached.
    */
-  #peek(index: number): Entry | undefined {
+  #peek(raft: Raft, index: number): Entry | undefined {
     const entry = this.#block[this.#blockOffset];
     if (entry?.index === index) return entry;
-    const { raft } = this.#options;
     this.#block = raft.entries(index, raft.commitIndex, APPLY_READ_BYTES_MAX);
     this.#blockOffset = 0;
-    if (this.#block.length === 0) this.#read(index);
+    if (this.#block.length === 0) this.#read(index, raft.commitIndex);
     return this.#block[0];
   }
 
-  #read(from: number): void {
+  #read(from: number, through: number): void {
     if (this.#isReading) return;
     this.#isReading = true;
-    const { raft, storage } = this.#options;
     const generation = this.#stateGeneration;
-    storage.read({ from, through: raft.commitIndex, maxBytes: APPLY_READ_BYTES_MAX }).then(
+    this.#context.storage.read({ from, through, maxBytes: APPLY_READ_BYTES_MAX }).then(
       (entries) => {
         this.#isReading = false;
         if (generation === this.#stateGeneration) {

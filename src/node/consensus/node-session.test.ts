@@ -10,8 +10,8 @@ import { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
 import { createInitialBase } from "../membership/bootstrap.ts";
 import { NODE_SESSION_TTL_MS, NODE_SESSION_WINDOW, NodeSession } from "./node-session.ts";
-import { InternalWrites } from "./internal-writes.ts";
 import { Proposals } from "./proposals.ts";
+import type { InternalWrite } from "../../protocol/internal-write.ts";
 
 const MEMBER = "00000000000000aa";
 
@@ -28,7 +28,8 @@ class Member {
   readonly sessions: (BatchSession | undefined)[] = [];
   readonly proposals: Proposals;
   readonly raft: Raft;
-  readonly #internalWrites = new InternalWrites();
+  /** The write with call ID -1 comes first. */
+  readonly #internalWrites: InternalWrite[] = [];
   #lastSeenIndex: number;
 
   constructor({ withSession = true } = {}) {
@@ -56,7 +57,7 @@ class Member {
     this.#lastSeenIndex = this.raft.lastIndex;
     const session = new NodeSession({
       now: () => this.now,
-      write: (write) => this.proposals.add({ ...write, call: this.#internalWrites.add(write) }, this.now),
+      write: (write) => this.proposals.add({ ...write, call: -this.#internalWrites.push(write) }, this.now),
     });
     this.proposals = new Proposals({
       memberId: () => MEMBER,
@@ -67,7 +68,7 @@ class Member {
       session: withSession ? session : undefined,
       send: () => true,
       fail: (call, error) => {
-        if (call < 0) this.#internalWrites.take(call)?.failed(error);
+        if (call < 0) this.#internalWrites[-call - 1]!.failed(error);
         else this.failures.push(error);
       },
     });
@@ -120,7 +121,7 @@ class Member {
       const results = this.kv.results();
       const call = header === undefined || !deliversResults ? undefined : this.proposals.findCall(header)?.call;
       if (call === undefined || this.proposals.onApplied(header!, results)) continue;
-      if (call < 0) this.#internalWrites.take(call)?.done(results);
+      if (call < 0) this.#internalWrites[-call - 1]!.done(results);
       else this.responses.set(call, new ResultReader(results));
     }
     if (!deliversResults) this.proposals.onStateReplaced();

@@ -156,7 +156,7 @@ export class RaftOutput implements PolledComponent {
     // shared-memory reads are impossible until the node has applied everything committed.
     if (this.#pendingWrites.length > 0 || this.#persistedWrites.length > 0 || state.appliedIndex < raft.commitIndex) return false;
     assert(this.#heldMessages.length === 0, "messages are held only behind a write in flight");
-    if ((state.nextExpiry?.() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;
+    if ((state.kv?.nextDue() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;
     if (storage.appendInline?.(entries) !== true) return false;
     const { index, term } = entries.at(-1)!;
     raft.onPersisted({ index, term });

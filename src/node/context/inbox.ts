@@ -3,7 +3,6 @@
  * and leaves the rest for the next.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
-import type { Lane } from "../../transport/transport.ts";
 import type { ToNode } from "../../protocol/messages.ts";
 
 /**
@@ -14,7 +13,6 @@ const ITERATION_INPUTS_MAX = 10_000;
 
 export interface PeerFrame {
   readonly from: MemberId;
-  readonly lane: Lane;
   readonly bytes: Uint8Array;
 }
 

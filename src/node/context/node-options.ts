@@ -2,6 +2,7 @@
 import type { Consistency } from "../../protocol/messages.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
 import type { PeerSecurity } from "../../transport/peer-tls.ts";
+import type { RetentionPolicy } from "./retention-policy.ts";
 
 export interface PeerListener {
   /** If the member only dials, these are undefined and empty. */
@@ -20,7 +21,7 @@ interface DiscoveredCluster {
   readonly configurationIndex?: number | undefined;
 }
 
-export interface NodeOptions {
+export interface NodeOptions extends RetentionPolicy {
   /** An absolute path, or undefined for an in-memory node. */
   readonly directory: string | undefined;
   /** If empty, the name stored in the directory is used, or defaultName for a new directory. */
@@ -61,11 +62,6 @@ export interface NodeOptions {
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   readonly consistency: Consistency;
-  /** History retention while this node is leader. See RetentionPolicy. */
-  readonly historyMs: number;
-  readonly minHistoryRevisions: number;
-  readonly maxHistoryRevisions: number;
-  readonly maxHistoryBytes: number;
   /** The quota that this node enforces on its proposals: logical bytes including history, and key count. */
   readonly maxDataBytes: number;
   readonly maxKeys: number;

@@ -94,22 +94,14 @@ export interface ReplicatedState extends PendingCalls {
   /** Returns the results of the entry just finished, if they were requested. May be called only once. */
   results(): Uint8Array<ArrayBuffer>;
   /** The bytes that each thread has been sent but has not consumed. Channels share this limit with reads. */
-  readonly unread?: { freeBytes(call: CallId): number; onSent(call: CallId, bytes: number): void };
+  readonly unread?: {
+    freeBytes(call: CallId): number;
+    /** Returns whether the calling thread has too many unread results to accept a large one. */
+    isFarBehind(call: CallId): boolean;
+    onSent(call: CallId, bytes: number): void;
+  };
   /** Reports that results of this size are being sent to a call's thread. */
   onResultsSent?(call: CallId, bytes: number): void;
-  /** Returns whether the calling thread has too many unread results to accept a large one. */
-  isCallerBehind?(call: CallId): boolean;
-  /** Returns the lease clock reading of the next expiry, which takes an entry carrying that reading. */
-  nextExpiry?(): number | undefined;
-  /** Like nextExpiry(), for work that may be late, such as promoting a delayed job. Infinity if there is none. */
-  nextUpkeepAt?(): number;
-  /** A running total of the data that applied entries have superseded beyond their own size. */
-  readonly supersededBytes?: number;
-  /**
-   * Does a slice of memory maintenance between entries. Returns true when there is nothing left to
-   * do for now.
-   */
-  maintain?(): boolean;
   /** The quantities that quotas limit: total logical bytes, the history among them, and the key count. */
   readonly usedBytes: number;
   readonly historyBytes: number;

@@ -11,10 +11,10 @@ import { AutoCompactor } from "./auto-compaction.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 
 const KEY = new Uint8Array([107]);
-const LIMITS = { maxRevisions: 100_000, maxBytes: 67_108_864 };
+const LIMITS = { maxHistoryRevisions: 100_000, maxHistoryBytes: 67_108_864 };
 
 function rules(overrides: Partial<RetentionPolicy>): RetentionPolicy {
-  return { ageMs: 60_000, minRevisions: 0, ...LIMITS, ...overrides };
+  return { historyMs: 60_000, minHistoryRevisions: 0, ...LIMITS, ...overrides };
 }
 
 function create(): KvMachine {
@@ -56,7 +56,7 @@ test("history is compacted within a sixtieth of the retention period after it ex
 
 test("without further writes, all but the last revisions are compacted on time, and then the keeper goes idle", () => {
   const machine = create();
-  const compactor = new AutoCompactor(rules({ minRevisions: 3 }), machine);
+  const compactor = new AutoCompactor(rules({ minHistoryRevisions: 3 }), machine);
   put(machine, 1_000, 50);
   compactor.observe(machine);
   put(machine, 1_001, 50);
@@ -90,10 +90,10 @@ test("changed limits are proposed immediately, and unlimited history is kept for
   const machine = create();
   put(machine, 0, 100);
   const unlimited = {
-    ageMs: Number.POSITIVE_INFINITY,
-    minRevisions: 0,
-    maxRevisions: Number.MAX_SAFE_INTEGER,
-    maxBytes: Number.MAX_SAFE_INTEGER,
+    historyMs: Number.POSITIVE_INFINITY,
+    minHistoryRevisions: 0,
+    maxHistoryRevisions: Number.MAX_SAFE_INTEGER,
+    maxHistoryBytes: Number.MAX_SAFE_INTEGER,
   };
   const compactor = new AutoCompactor(unlimited, machine);
   assert.equal(isManualOnly(compactor.policy), true);
@@ -102,7 +102,7 @@ test("changed limits are proposed immediately, and unlimited history is kept for
   apply(machine, 0, batch);
   assert.equal(machine.history.maxRevisions, Number.MAX_SAFE_INTEGER);
   assert.equal(compactor.dueAt(machine), Number.POSITIVE_INFINITY);
-  const limited = new AutoCompactor(rules({ maxRevisions: 10 }), machine);
+  const limited = new AutoCompactor(rules({ maxHistoryRevisions: 10 }), machine);
   assert.equal(isManualOnly(limited.policy), false);
   apply(machine, 0, limited.nextBatch(machine, 0)!);
   assert.equal(machine.readableFrom, machine.revision - 9);
@@ -151,7 +151,7 @@ test("all members compact the same history by age, even across leader changes", 
 test("the age of the oldest revision shows when the revision limit shortens history", () => {
   for (const ageMs of [3_600_000, Number.POSITIVE_INFINITY]) {
     const machine = create();
-    const compactor = new AutoCompactor(rules({ ageMs, maxRevisions: 100 }), machine);
+    const compactor = new AutoCompactor(rules({ historyMs: ageMs, maxHistoryRevisions: 100 }), machine);
     for (let second = 1; second <= 300; second++) {
       put(machine, 1_000 * second);
       compactor.observe(machine);

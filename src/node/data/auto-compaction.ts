@@ -30,14 +30,17 @@ interface Sample {
 
 export class AutoCompactor {
   readonly policy: RetentionPolicy;
+  /** The storage quota, which determines how many jobs and rate-limit counters are retained. */
+  readonly #quotaBytes: number | undefined;
   readonly #sampleIntervalMs: number;
   /** The revision that was current at each clock reading. Both values increase from sample to sample. */
   #samples: Sample[] = [];
 
-  constructor(policy: RetentionPolicy, machine: KvMachine) {
+  constructor(policy: RetentionPolicy, machine: KvMachine, quotaBytes?: number) {
     this.policy = policy;
+    this.#quotaBytes = quotaBytes;
     // Without compaction by age, the samples serve only oldestRevisionAgeMs().
-    const periodMs = Number.isFinite(policy.ageMs) ? policy.ageMs : HOUR_MS;
+    const periodMs = Number.isFinite(policy.historyMs) ? policy.historyMs : HOUR_MS;
     this.#sampleIntervalMs = Math.max(HISTORY_SAMPLE_INTERVAL_MS_MIN, periodMs / HISTORY_SAMPLES_PER_PERIOD);
     this.reset(machine);
   }
@@ -57,15 +60,15 @@ export class AutoCompactor {
    * Infinity for never.
    */
   dueAt(machine: KvMachine): number {
-    const { ageMs, minRevisions } = this.policy;
+    const { historyMs, minHistoryRevisions } = this.policy;
     if (this.#limitsDiffer(machine) || this.#quotaDiffers(machine)) return 0;
     const { readableFrom, revision } = machine;
-    if (ageMs === Number.POSITIVE_INFINITY || revision - minRevisions <= readableFrom) return Number.POSITIVE_INFINITY;
+    if (historyMs === Number.POSITIVE_INFINITY || revision - minHistoryRevisions <= readableFrom) return Number.POSITIVE_INFINITY;
     const lastSample = this.#samples.at(-1)!;
     // Revisions since the last sample must be sampled soon, even if no more writes arrive.
     const nextSampleAt = lastSample.revision < revision ? lastSample.clockMs + this.#sampleIntervalMs : Number.POSITIVE_INFINITY;
     for (const sample of this.#samples) {
-      if (sample.revision > readableFrom) return Math.min(sample.clockMs + ageMs, nextSampleAt);
+      if (sample.revision > readableFrom) return Math.min(sample.clockMs + historyMs, nextSampleAt);
     }
     return nextSampleAt;
   }
@@ -86,16 +89,16 @@ export class AutoCompactor {
   /** Returns what a leader should propose at this lease clock reading, if anything. */
   nextBatch(machine: KvMachine, clockMs: number): StateBatch | undefined {
     if (clockMs < this.dueAt(machine)) return undefined;
-    const { ageMs, minRevisions, maxRevisions, maxBytes } = this.policy;
+    const { historyMs, minHistoryRevisions, maxHistoryRevisions, maxHistoryBytes } = this.policy;
     const batch = new CommandBatch(128);
-    if (this.#limitsDiffer(machine)) batch.limitHistory({ maxRevisions, maxBytes });
-    if (this.#quotaDiffers(machine)) batch.setStorageQuota(this.policy.quotaBytes!);
+    if (this.#limitsDiffer(machine)) batch.limitHistory({ maxRevisions: maxHistoryRevisions, maxBytes: maxHistoryBytes });
+    if (this.#quotaDiffers(machine)) batch.setStorageQuota(this.#quotaBytes!);
     if (clockMs >= this.#samples.at(-1)!.clockMs + this.#sampleIntervalMs) this.#addSample(clockMs, machine.revision);
     let expiredRevision = 0;
     for (const sample of this.#samples) {
-      if (sample.clockMs <= clockMs - ageMs) expiredRevision = sample.revision;
+      if (sample.clockMs <= clockMs - historyMs) expiredRevision = sample.revision;
     }
-    const revision = Math.min(expiredRevision, machine.revision - minRevisions);
+    const revision = Math.min(expiredRevision, machine.revision - minHistoryRevisions);
     if (revision > machine.readableFrom) batch.compact(revision);
     const commands = batch.count;
     return commands === 0 ? undefined : { record: batch.finish(), commands, bytes: 0 };
@@ -103,17 +106,17 @@ export class AutoCompactor {
 
   /** Returns whether the state's limits differ from this policy. */
   #limitsDiffer({ history }: KvMachine): boolean {
-    return history.maxRevisions !== this.policy.maxRevisions || history.maxBytes !== this.policy.maxBytes;
+    return history.maxRevisions !== this.policy.maxHistoryRevisions || history.maxBytes !== this.policy.maxHistoryBytes;
   }
 
   #quotaDiffers({ unversioned }: KvMachine): boolean {
-    return this.policy.quotaBytes !== undefined && unversioned.quotaBytes !== this.policy.quotaBytes;
+    return this.#quotaBytes !== undefined && unversioned.quotaBytes !== this.#quotaBytes;
   }
 
   #addSample(clockMs: number, revision: number): void {
     this.#samples.push({ clockMs, revision });
     // Only the newest of the sufficiently old samples is needed.
-    while (this.#samples.length > 2 && this.#samples[1]!.clockMs <= clockMs - this.policy.ageMs) this.#samples.shift();
+    while (this.#samples.length > 2 && this.#samples[1]!.clockMs <= clockMs - this.policy.historyMs) this.#samples.shift();
     if (this.#samples.length > HISTORY_SAMPLES_MAX) this.#samples.shift();
   }
 }

@@ -5,7 +5,7 @@
  */
 import type { NodeOptions } from "../context/node-options.ts";
 import { assert } from "../../core/assert.ts";
-import { SUSPENSION_MS, RESULT_BYTES_MAX } from "../../core/limits.ts";
+import { SUSPENSION_MS, RESULT_BYTES_MAX, DATA_BYTES_MAX } from "../../core/limits.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { classifyGrowth, rejectGrowth } from "../../core/kv/commands/no-space.ts";
@@ -31,10 +31,11 @@ import {
   type CallId,
   type ReadCall,
   type SharedMemory,
+  type TimedCall,
 } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
-import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
+import { isManualOnly } from "../context/retention-policy.ts";
 import { AutoCompactor } from "./auto-compaction.ts";
 import { revokeAtExit } from "../../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
@@ -61,11 +62,10 @@ import { NODE_FEATURES } from "../../features/node.ts";
 import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 import type { ReadContext } from "./read-context.ts";
 import { UnreadResponses } from "./unread-responses.ts";
+import type { StoreProgress } from "../persistence/stored-state.ts";
 
 const LEADER_TASKS = NODE_FEATURES.flatMap(({ leaderTask }) => leaderTask ?? []);
 
-/** Records visited per slice of memory maintenance between entries. */
-const MAINTENANCE_SLICE_RECORDS = 1_000;
 /** How long a hash or an export, whose own timeout is long, waits for a restarted node to catch up. */
 const MAINTENANCE_CATCH_UP_MS_MAX = 5_000;
 /**
@@ -83,8 +83,6 @@ const WATCH_KEY_BYTES_MIN = 1 << 20;
 /** Measured memory per key and per lease beyond their logical size, including the copies made for a checkpoint. */
 export const KEY_INDEX_BYTES = 80;
 export const LEASE_INDEX_BYTES = 320;
-
-type TimedCall = Pick<ReadCall, "call" | "timeoutMs">;
 
 export interface KvStateOptions {
   readonly machine: NodeMachine;
@@ -136,7 +134,7 @@ export class KvState implements ReplicatedState {
     const { post } = host;
     this.#machine = machine;
     this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
-    this.#compactor = new AutoCompactor(toRetentionPolicy(options), machine.kv);
+    this.#compactor = new AutoCompactor(options, machine.kv, Math.min(options.maxDataBytes, DATA_BYTES_MAX));
     this.#host = host;
     this.#clock = clock;
     this.#random = random;
@@ -149,13 +147,14 @@ export class KvState implements ReplicatedState {
       maxResponseBytes,
       now: () => clock.now(),
       clockMs: () => host.leaseClock(),
+      featureLevel: () => host.featureLevel(),
       post,
       fail: (call, error) => post({ kind: "failed", call, error: toWire(error) }),
     };
     this.#ranges = new RangeReads(this.#context, maxIterationRecords);
     this.#leases = new LeaseQueries(this.#context);
     this.#lookups = new Lookups(this.#context);
-    this.#maintenance = new MaintenanceCalls(this.#context, () => host.featureLevel());
+    this.#maintenance = new MaintenanceCalls(this.#context);
     this.#readers = [this.#ranges, this.#leases, this.#lookups, this.#maintenance];
     this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
     this.#authSubscribers = new AuthSubscribers(host, machine);
@@ -209,9 +208,12 @@ export class KvState implements ReplicatedState {
     };
   }
 
-  /** The current state machine. */
   get kv(): KvMachine {
     return this.#machine.kv;
+  }
+
+  get stored(): StoreProgress | undefined {
+    return this.#machine.stored;
   }
 
   get appliedIndex(): number {
@@ -253,26 +255,6 @@ export class KvState implements ReplicatedState {
     this.unread.onSent(call, bytes);
     const pin = this.#machine.kv.pinOmittedValues();
     if (pin !== undefined) this.#ranges.pinValues(call, pin, this.#clock.now());
-  }
-
-  isCallerBehind(call: CallId): boolean {
-    return this.unread.isFarBehind(call);
-  }
-
-  nextExpiry(): number | undefined {
-    return this.#machine.kv.nextDue();
-  }
-
-  nextUpkeepAt(): number {
-    return this.#machine.kv.nextUpkeepAt();
-  }
-
-  get supersededBytes(): number {
-    return this.#machine.kv.unversioned.supersededBytes;
-  }
-
-  maintain(): boolean {
-    return this.#machine.kv.maintain(MAINTENANCE_SLICE_RECORDS);
   }
 
   get usedBytes(): number {

@@ -42,7 +42,7 @@ function create(): {
   while (!machine.step(100));
   const posted: FromNode[] = [];
   const context = createReadContext(machine, posted);
-  return { machine, posted, context, calls: new MaintenanceCalls(context, () => 1) };
+  return { machine, posted, context, calls: new MaintenanceCalls(context) };
 }
 
 const codes = (posted: readonly FromNode[]): unknown[] =>

@@ -76,8 +76,6 @@ function snapshotTooSlowError(max: number): EngineError {
 
 export class MaintenanceCalls {
   readonly #context: ReadContext;
-  /** Returns the cluster's feature level according to this member's log. */
-  readonly #featureLevel: () => number;
   /** Only the first is in progress. */
   readonly #hashes: PendingHash[] = [];
   readonly #snapshots = new Map<CallId, Snapshot>();
@@ -93,9 +91,8 @@ export class MaintenanceCalls {
   #busyUntil = 0;
   #appliedIndex = 0;
 
-  constructor(context: ReadContext, featureLevel: () => number) {
+  constructor(context: ReadContext) {
     this.#context = context;
-    this.#featureLevel = featureLevel;
   }
 
   onHash(call: Call<"hash">, now: number): void {
@@ -196,7 +193,7 @@ export class MaintenanceCalls {
     if (this.#snapshots.size >= SNAPSHOT_EXPORTS_MAX) return this.#reject(call.call, "snapshots", SNAPSHOT_EXPORTS_MAX);
     const { machine } = this.#context;
     const { revision, compactRevision, appliedIndex: index, clockMs } = machine;
-    const [{ sequence }, featureLevel] = [machine.unversioned, this.#featureLevel()];
+    const [{ sequence }, featureLevel] = [machine.unversioned, this.#context.featureLevel()];
     const description = { revision, sequence, compactRevision, index, clockMs, featureLevel, writtenBy: VERSION };
     const { etcdClusterId: clusterId } = call;
     const reader =

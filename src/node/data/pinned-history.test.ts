@@ -45,7 +45,7 @@ function overwrite(machine: KvMachine, times: number): void {
 test("a snapshot that pins too much history is aborted with an error, and the history is freed", () => {
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const posted: FromNode[] = [];
-  const calls = new MaintenanceCalls(createReadContext(machine, posted), () => 1);
+  const calls = new MaintenanceCalls(createReadContext(machine, posted));
   const pinned = new PinnedHistoryLimiter(calls, new RangeReads(createReadContext(machine)), 50 * VALUE_BYTES);
   overwrite(machine, 2);
   for (const call of [1, 2]) {
@@ -97,7 +97,7 @@ test("no further reader is aborted while the pinned history is shrinking", () =>
 for (const oldest of ["a scan", "a snapshot", "the node itself"]) {
   test(`newer readers are not aborted for the history that ${oldest} pins`, () => {
     const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
-    const snapshots = new MaintenanceCalls(createReadContext(machine), () => 1);
+    const snapshots = new MaintenanceCalls(createReadContext(machine));
     const scans = new RangeReads(createReadContext(machine));
     const limiter = new PinnedHistoryLimiter(snapshots, scans, 50 * VALUE_BYTES);
     const startSnapshot = (call: number): void => {

@@ -14,6 +14,8 @@ export interface ReadContext {
   now(): number;
   /** Returns this member's reading of the lease clock, which is ahead of the last applied entry. */
   readonly clockMs: () => number;
+  /** Returns the cluster's feature level according to this member's log. */
+  featureLevel(): number;
   post(message: FromNode): void;
   fail(call: CallId, error: EngineError): void;
 }

@@ -231,12 +231,14 @@ const SLOW_REQUEST_KEY_BYTES_MAX = 200;
 
 type TracedCall = Call<"write" | "read" | "range" | "readTxn" | "query">;
 
-/** Describes a batch of calls by its first one. Never reveals a value. */
 function countCalls(call: TracedCall): number {
   return call.kind === "write" ? call.commands : call.kind === "read" || call.kind === "query" ? call.count : 1;
 }
 
-/** The commands of a custom state machine are opaque, so they are not parsed unless `isKeyValue`. */
+/**
+ * Describes a batch of calls by its first one. Never reveals a value. The commands of a custom state machine are opaque, so
+ * they are not parsed unless `isKeyValue`.
+ */
 function describeBatch(call: TracedCall, isKeyValue: boolean): Pick<EncodedSlowRequest, "operation" | "key" | "user"> {
   if (!isKeyValue || call.kind === "query") return { operation: call.kind, key: undefined, user: undefined };
   if (call.kind === "read") return { operation: "get", key: formatKey(new ByteStringReader(call.reads).next()), user: undefined };

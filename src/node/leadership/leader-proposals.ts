@@ -59,8 +59,8 @@ export class LeaderProposals implements PolledComponent {
   }
 
   #nextDueAt(): number {
-    const { state } = this.#context;
-    return Math.min(state.nextExpiry?.() ?? Number.POSITIVE_INFINITY, state.nextUpkeepAt?.() ?? Number.POSITIVE_INFINITY);
+    const { kv } = this.#context.state;
+    return Math.min(kv?.nextDue() ?? Number.POSITIVE_INFINITY, kv?.nextUpkeepAt() ?? Number.POSITIVE_INFINITY);
   }
 
   deadline(raft: Raft, now: number): number {

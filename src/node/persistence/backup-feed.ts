@@ -15,6 +15,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import { decodeBackupReport, encodeBackupReport } from "../frames/backup-frames.ts";
 import type { EncodedBackupStatus } from "../../protocol/diagnostics-messages.ts";
 import { WARNING_PHRASES } from "../../protocol/warning-kinds.ts";
+import { ByteWriter } from "../../core/bytes.ts";
 
 /** The uploader reports every second. After this long without a report, no member is running the continuous backup. */
 const BACKUP_REPORT_STALE_MS = 30_000;
@@ -118,13 +119,9 @@ export class BackupFeed implements PolledComponent {
   onEntriesCall({ call, from, through, maxBytes }: Call<"backupEntries">): void {
     const { raft, storage, post, defer } = this.#context;
     const respond = (entries: readonly Entry[]): void => {
-      const bytes = new Uint8Array(entries.reduce((sum, { record }) => sum + record.byteLength, 0));
-      let offset = 0;
-      for (const { record } of entries) {
-        bytes.set(record, offset);
-        offset += record.byteLength;
-      }
-      post({ kind: "backupEntries", call, bytes, count: entries.length });
+      const writer = new ByteWriter(entries.reduce((sum, { record }) => sum + record.byteLength, 0));
+      for (const { record } of entries) writer.raw(record);
+      post({ kind: "backupEntries", call, bytes: writer.take(), count: entries.length });
     };
     if (raft === undefined || through > raft.commitIndex) return respond([]);
     const inMemory = raft.entries(from, through, maxBytes);

@@ -44,7 +44,6 @@ const FULL_DISK_HISTORY_FRACTION = 1 / 64;
 const FULL_DISK_COMPACTION_TIMEOUT_MS = 10_000;
 
 export interface FullDiskOptions {
-  readonly context: NodeContext;
   readonly snapshots: Pick<RaftSnapshots, "isReclaiming" | "reclaimDisk">;
   /** Writes like any caller, through the current leader. */
   write(write: InternalWrite): void;
@@ -62,8 +61,7 @@ export class FullDisk implements PolledComponent {
   #reclaimBackoffMs = FULL_DISK_PROBE_INTERVAL_MS;
   #reclaimingUntil = 0;
 
-  constructor(options: FullDiskOptions) {
-    const { context } = options;
+  constructor(context: NodeContext, options: FullDiskOptions) {
     this.#options = options;
     this.#context = context;
     context.storage.onFullChange(() => {

@@ -32,18 +32,18 @@ export function createMachine(random: Random): NodeMachine {
 
 /**
  * Returns a node's initial state. Rejects with CORRUPT or INCOMPATIBLE if the store that the log
- * references is unreadable.
+ * references is unreadable. Without `options`, the state is only read, and no node writes to that store.
  */
 export async function restoreMachine(
   { store }: Storage,
-  options: NodeOptions,
   random: Random,
-  onProgress: (progress: number) => void,
+  options?: NodeOptions,
+  onProgress: (progress: number) => void = () => {},
 ): Promise<NodeMachine> {
   if (store === undefined) return createMachine(random);
   const { machine, stored } = await loadStoredState(store, random, onProgress);
   if (stored === undefined) return machine;
-  if (usesStore(options) && store.file.startsWith("module-") === (typeof options.store === "object"))
+  if (options !== undefined && usesStore(options) && store.file.startsWith("module-") === (typeof options.store === "object"))
     return { ...machine, stored };
   stored.pin.release();
   return machine;

@@ -19,7 +19,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { SpaceAlarms } from "../membership/space-alarms.ts";
-import { isManualOnly, toRetentionPolicy } from "../context/retention-policy.ts";
+import { isManualOnly } from "../context/retention-policy.ts";
 
 const QUOTA_RESUME_FRACTION = 0.95;
 /** Fraction of the quota above which a leader compacts history early, before rejecting any write. */
@@ -61,7 +61,7 @@ export class Quota implements PolledComponent {
   constructor(context: NodeContext, disks: SpaceAlarms) {
     this.#context = context;
     this.#disks = disks;
-    this.#keepsHistory = isManualOnly(toRetentionPolicy(context.options));
+    this.#keepsHistory = isManualOnly(context.options);
   }
 
   /** Why growth is currently rejected, or undefined. */
@@ -70,11 +70,6 @@ export class Quota implements PolledComponent {
     const used = storage.full ? storage.diskBytes : this.#disks.usedBytes;
     if (used !== undefined) return { of: "disk", used, max: used };
     return this.#exceeded === undefined ? undefined : this.#describeExcess(this.#exceeded.of);
-  }
-
-  /** Peers that are out of space. */
-  get spaceAlarms(): readonly string[] {
-    return this.#disks.fullPeers;
   }
 
   error(): EngineError {

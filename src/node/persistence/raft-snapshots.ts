@@ -20,7 +20,7 @@ import type { PolledComponent } from "../context/node-component.ts";
 import { decodeSnapshotBegin } from "../frames/peer-frames.ts";
 import { CheckpointLag } from "./checkpoint-lag.ts";
 import { LogRetention } from "./log-retention.ts";
-import { Snapshotter } from "./snapshotter.ts";
+import { Snapshotter, type CheckpointOptions } from "./snapshotter.ts";
 import { SnapshotReceiver, SnapshotSender } from "./snapshot-transfer.ts";
 import type { SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
 import { StateStream } from "./state-stream.ts";
@@ -36,6 +36,8 @@ import { EngineError } from "../../errors.ts";
  * although it applies only the end.
  */
 const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
+/** Records visited per slice of memory maintenance between entries. */
+const MAINTENANCE_SLICE_RECORDS = 1_000;
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
 
@@ -96,7 +98,7 @@ export class RaftSnapshots implements PolledComponent {
   /** Called once Raft has started. The log starts after `baseIndex`. */
   start(raft: Raft, baseIndex: number): void {
     assert(this.#snapshotter === undefined && this.#writer === undefined, "snapshots are started once");
-    const { state, storage, options, environment, wake } = this.#context;
+    const { state, storage, options, environment } = this.#context;
     const { kv } = state;
     if (kv !== undefined && usesStore(options)) {
       this.#writer = this.#createWriter(kv, this.#options.stored);
@@ -104,9 +106,8 @@ export class RaftSnapshots implements PolledComponent {
     }
     const logLimiter = new LogRateLimiter();
     this.#snapshotter = new Snapshotter({
-      storage,
+      ...this.#checkpointOptions(),
       minLogBytes: options.minSnapshotLogBytes,
-      lag: this.lag,
       now: () => environment.clock.now(),
       begin: () => {
         const { appliedIndex } = state;
@@ -122,38 +123,30 @@ export class RaftSnapshots implements PolledComponent {
         const source = meta === undefined ? undefined : needsContent ? state.snapshot() : NO_CONTENT;
         return meta === undefined || source === undefined ? undefined : { meta, source };
       },
-      isPersisted: (index) => raft.persistedIndex >= index,
-      discardable: (index) => this.#discardable(index),
-      onDiscarded: () => this.#onDiscarded(),
       onFailed: (error) => {
         const message = "failed to store a snapshot, so the log keeps growing";
         const times = logLimiter.record(message, environment.clock.now());
         const reason = EngineError.is(error) ? error.message : "the state machine failed";
         if (times > 0) this.#context.log("warn", message, { reason, times });
       },
-      pause: this.#pause,
-      onDone: wake,
     });
   }
 
   #createWriter(kv: KvMachine, stored: StoreProgress | undefined): StoreWriter {
-    const { storage, options, wake, fail } = this.#context;
-    return new StoreWriter({
-      storage,
-      kv,
-      stored,
-      minLogBytes: Math.min(options.minSnapshotLogBytes, CHECKPOINT_LOG_BYTES_MAX),
+    const { options, fail } = this.#context;
+    const minLogBytes = Math.min(options.minSnapshotLogBytes, CHECKPOINT_LOG_BYTES_MAX);
+    return new StoreWriter({ ...this.#checkpointOptions(), kv, stored, minLogBytes, meta: () => this.#meta(), onFailed: fail });
+  }
+
+  #checkpointOptions(): CheckpointOptions {
+    return {
+      storage: this.#context.storage,
       lag: this.lag,
-      meta: () => this.#meta(),
       isPersisted: (index) => (this.#context.raft?.persistedIndex ?? 0) >= index,
-      onCheckpoint: async ({ lastIncludedIndex }) => {
-        await storage.discard(this.#discardable(lastIncludedIndex));
-        this.#onDiscarded();
-      },
+      onCheckpoint: ({ lastIncludedIndex }) => this.#discard(lastIncludedIndex),
       pause: this.#pause,
-      onDone: wake,
-      onFailed: fail,
-    });
+      onDone: this.#context.wake,
+    };
   }
 
   readonly #pause = (): Promise<void> => new Promise((resolve) => this.#context.environment.clock.defer(resolve));
@@ -189,8 +182,9 @@ export class RaftSnapshots implements PolledComponent {
     return Math.min(this.#retention.discardable(index, readers, thresholdBytes), ...inFlightIndexes);
   }
 
-  #onDiscarded(): void {
+  async #discard(index: number): Promise<void> {
     const { storage, defer } = this.#context;
+    await storage.discard(this.#discardable(index));
     // Storage may be ahead of Raft: during a snapshot install, the on-disk log may start after this
     // node's commit index.
     defer(() => {
@@ -215,6 +209,7 @@ export class RaftSnapshots implements PolledComponent {
     this.#stopSending();
     this.#receiver?.abort("the node is stopping");
   }
+
   isIdle(): boolean {
     return false;
   }
@@ -247,7 +242,7 @@ export class RaftSnapshots implements PolledComponent {
       (this.#snapshotter === undefined) !== (this.#writer === undefined),
       "a node has either a snapshotter or a store writer",
     );
-    if (this.#context.state.maintain?.() === false) this.#context.wake();
+    if (this.#context.state.kv?.maintain(MAINTENANCE_SLICE_RECORDS) === false) this.#context.wake();
     this.#abortStaleReceiver();
     this.#snapshotter?.poll();
     if (this.#receiver === undefined) this.#writer?.poll();
@@ -260,13 +255,9 @@ export class RaftSnapshots implements PolledComponent {
 
   /** Reclaims files on a full disk if a large share of them is no longer needed by the state. */
   reclaimDisk(): void {
-    const { storage, state } = this.#context;
     if (this.#writer === undefined || this.#receiver !== undefined || this.#writer.reclaim()) return;
     // Followers may have caught up since the log was last discarded, so more entries may be discardable now.
-    storage.discard(this.#discardable(state.appliedIndex)).then(
-      () => this.#onDiscarded(),
-      () => {}, // Storage reports its own failures.
-    );
+    this.#discard(this.#context.state.appliedIndex).catch(() => {}); // Storage reports its own failures.
   }
 
   /** A transfer pins what is overwritten meanwhile, also while its follower is down. Starting over beats running out of memory. */
@@ -302,7 +293,6 @@ export class RaftSnapshots implements PolledComponent {
     const { electionTimeoutMs } = options;
     const sender = new SnapshotSender(
       {
-        to,
         term: raft.term,
         transfer: this.#nextTransferId++,
         stream: new StateStream({ meta, source, pause: this.#pause }),
@@ -344,6 +334,7 @@ export class RaftSnapshots implements PolledComponent {
   onAck(from: MemberId, frame: Uint8Array, now: number): void {
     this.#senders.get(from)?.onAck(frame, now);
   }
+
   onBegin(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const begin = decodeSnapshotBegin(frame);
     if (begin === undefined || this.#options.isTooNew(from, begin.meta.configuration.featureLevel)) return;

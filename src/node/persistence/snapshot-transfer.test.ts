@@ -65,7 +65,6 @@ test("a sender rewinds to the last acknowledged byte, and aborts if the receiver
   const outcomes: boolean[] = [];
   const sender = new SnapshotSender(
     {
-      to: "00000000000000bb",
       term: 1,
       transfer: 3,
       stream: new StateStream({ meta, source, pause: nextIteration }),
@@ -117,8 +116,7 @@ test("the node keeps iterating while a snapshot is written, even if a slice is e
         source: { read: () => (slices++ < 100 ? new Uint8Array(slices % 2) : undefined), cancel: () => {} },
       }),
       isPersisted: () => true,
-      discardable: (index) => index,
-      onDiscarded: () => {},
+      onCheckpoint: () => Promise.resolve(),
       pause: () =>
         new Promise((resume) => {
           iterations++;
@@ -139,7 +137,6 @@ async function measureWindows(link: { readonly roundTripMs: number; readonly max
   let [sent, acked] = [0, 0];
   const sender = new SnapshotSender(
     {
-      to: "00000000000000bb",
       term: 1,
       transfer: 3,
       stream: new StateStream({ meta, source, pause: () => Promise.resolve() }),

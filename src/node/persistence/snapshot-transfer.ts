@@ -32,7 +32,6 @@ const SNAPSHOT_WINDOW_BYTES_MIN = 2 << 20;
 const SNAPSHOT_WINDOW_GAIN = 3;
 
 export interface SnapshotSenderOptions {
-  readonly to: MemberId;
   readonly term: number;
   readonly transfer: number;
   readonly stream: StateStream;

@@ -13,26 +13,30 @@ import type { CheckpointLag } from "./checkpoint-lag.ts";
 /** Retry delay after a snapshot could not be written, for example on a full disk. */
 const SNAPSHOT_WRITE_RETRY_MS = 5_000;
 
-export interface SnapshotterOptions {
+/** What is needed to write the state to disk, whether as a snapshot or as records (store-writer.ts). */
+export interface CheckpointOptions {
   readonly storage: Storage;
-  readonly minLogBytes: number;
   readonly lag?: CheckpointLag | undefined;
+  /** Returns whether the log is durable locally through this index. */
+  isPersisted(index: number): boolean;
+  /** Called once the log references the store. The log before this entry may be discarded. */
+  onCheckpoint(meta: SnapshotMeta): Promise<void>;
+  /** Yields to the node's other work for one iteration. */
+  pause(): Promise<void>;
+  /** Called when a snapshot or a batch completes or is abandoned. */
+  onDone(): void;
+}
+
+export interface SnapshotterOptions extends CheckpointOptions {
+  readonly minLogBytes: number;
   now(): number;
   /**
    * Returns the current state, between entries, and its log position. Returns undefined if no
    * snapshot can be taken now.
    */
   begin(): { readonly meta: SnapshotMeta; readonly source: SnapshotSource } | undefined;
-  /** Returns whether the log is durable locally through this index. */
-  isPersisted(index: number): boolean;
-  /** Returns the index up to which the log may be discarded after this snapshot. */
-  discardable(lastIncludedIndex: number): number;
-  onDiscarded(): void;
-  /** Yields to the node's other work for one iteration. */
-  pause(): Promise<void>;
   /** The snapshot is retried later, and the log keeps growing until then. */
   onFailed(error: unknown): void;
-  onDone(): void;
 }
 
 export class Snapshotter {
@@ -81,8 +85,7 @@ export class Snapshotter {
   }
 
   async #write({ meta, source }: { readonly meta: SnapshotMeta; readonly source: SnapshotSource }): Promise<void> {
-    const { storage } = this.#options;
-    const writer = new SnapshotStreamWriter(storage, meta);
+    const writer = new SnapshotStreamWriter(this.#options.storage, meta);
     try {
       await writer.writeAll(source, async () => {
         await this.#options.pause();
@@ -97,8 +100,6 @@ export class Snapshotter {
       source.cancel();
       await writer.abandon();
     }
-    if (this.#stopped) return;
-    await storage.discard(this.#options.discardable(meta.lastIncludedIndex));
-    this.#options.onDiscarded();
+    if (!this.#stopped) await this.#options.onCheckpoint(meta);
   }
 }

@@ -21,22 +21,21 @@
  */
 import { assert } from "../../core/assert.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
-import type { KvMachine, Pin } from "../../core/kv/machine/machine.ts";
+import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { CAUSES } from "../../core/kv/table/event-queue.ts";
 import { DELETE_HEADER_BYTES, TAG_DELETE, TAG_PUT } from "../../core/kv/snapshots/format.ts";
 import { KV_HEADER_BYTES, packKv } from "../../core/kv/table/packed-kv.ts";
-import { ByteWriter, equalBytes } from "../../core/bytes.ts";
-import type { Table, TableCursor } from "../../core/kv/table/table.ts";
+import { ByteWriter, equalBytes, EMPTY_BYTES } from "../../core/bytes.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, asEngineError } from "../../errors.ts";
 import { NUMBER_KEY_BYTES, numberKey, writeNumberKey } from "../../storage/records/record-index.ts";
 import { PAGE_TAG } from "../../storage/snapshot-stream.ts";
 import { PartWriter } from "../../storage/records/store-format.ts";
-import type { StateStore, Storage } from "../../storage/storage.ts";
-import { STORE_PAGE_BYTES, RECORD_TAG, type StoreProgress } from "./stored-state.ts";
-import type { CheckpointLag } from "./checkpoint-lag.ts";
+import type { StateStore } from "../../storage/storage.ts";
+import { STORE_PAGE_BYTES, RECORD_TAG, pinPosition, type StoreProgress, type StorePosition } from "./stored-state.ts";
 import { SubRevisions } from "./sub-revisions.ts";
-import { unversionedPositionOf, writeUnversioned, type UnversionedPosition } from "./unversioned-batch.ts";
+import { writeUnversioned } from "./unversioned-batch.ts";
+import type { CheckpointOptions } from "./snapshotter.ts";
 
 /**
  * Minimum log size that triggers a checkpoint; every batch exceeds it. Between this and the
@@ -62,36 +61,22 @@ const STORE_ITERATION_RECORDS_MAX = 4_096;
 /** Preamble pages compared per iteration, whether or not they are written. */
 const STORE_ITERATION_PAGES_MAX = 64;
 
-export interface StoreWriterOptions {
-  readonly storage: Storage;
+export interface StoreWriterOptions extends CheckpointOptions {
   readonly kv: KvMachine;
   /** What the store already holds. If undefined, the entire state is written to a new store. */
   readonly stored: StoreProgress | undefined;
   /** A checkpoint is taken once the log has grown by this many bytes since the last one, or sooner if the state is small. */
   readonly minLogBytes: number;
-  readonly lag?: CheckpointLag | undefined;
   /** Describes the last applied entry, or returns undefined if it is currently unknown. */
   meta(): SnapshotMeta | undefined;
-  /** Returns whether the log is durable locally through this index. */
-  isPersisted(index: number): boolean;
-  /** Called once the log references the store. The log before this entry may be discarded. */
-  onCheckpoint(meta: SnapshotMeta): Promise<void>;
-  /** Yields to the node's other work for one iteration. */
-  pause(): Promise<void>;
-  /** Called when a batch completes or is abandoned. */
-  onDone(): void;
   onFailed(error: EngineError): void;
 }
 
 /** The state that the store will hold once a batch completes. */
 interface StoreTarget {
   readonly meta: SnapshotMeta;
-  readonly endEvent: number;
-  readonly revision: number;
-  readonly compactRevision: number;
-  readonly unversioned: UnversionedPosition;
   readonly preamble: { read(maxBytes: number): Uint8Array | undefined; cancel(): void };
-  readonly pin: Pin;
+  readonly position: StorePosition;
   readonly logBytes: number;
 }
 
@@ -208,16 +193,7 @@ export class StoreWriter {
     const meta = this.#options.meta();
     if (meta === undefined || meta.lastIncludedIndex === this.stored?.appliedIndex) return undefined;
     this.#options.lag?.begin();
-    return {
-      meta,
-      endEvent: kv.table.endEvent,
-      revision: kv.revision,
-      compactRevision: kv.compactRevision,
-      unversioned: unversionedPositionOf(kv.unversioned),
-      preamble: readSnapshot(kv).onlyPreamble(),
-      pin: kv.holdHistory(),
-      logBytes: storage.logBytes,
-    };
+    return { meta, preamble: readSnapshot(kv).onlyPreamble(), position: pinPosition(kv), logBytes: storage.logBytes };
   }
 
   #run(target: StoreTarget): void {
@@ -249,7 +225,7 @@ export class StoreWriter {
     if (target === undefined) return;
     this.#options.lag?.end();
     target.preamble.cancel();
-    if (this.stored?.pin !== target.pin) target.pin.release();
+    if (this.stored?.pin !== target.position.pin) target.position.pin.release();
   }
 
   async #checkpoint(store: StateStore, meta: SnapshotMeta, isNew: boolean): Promise<void> {
@@ -271,10 +247,10 @@ export class StoreWriter {
     if (!this.#stopped) await this.#options.onCheckpoint(meta);
   }
 
-  /** Resolves when the batch is complete. */
   async #write(target: StoreTarget): Promise<StateStore> {
     const { kv, storage } = this.#options;
-    const { meta, endEvent, revision, compactRevision, unversioned, pin } = target;
+    const { meta, position } = target;
+    const { endEvent, revision, compactRevision } = position;
     const previous = this.stored;
     assert(compactRevision <= revision, "history is not compacted beyond the current revision");
     assert(revision >= (previous?.revision ?? 0), "a store's revision never decreases");
@@ -282,48 +258,21 @@ export class StoreWriter {
     const store = previous?.store ?? (await storage.createStore());
     try {
       this.#parts.clear();
-      const batch = new Batch(kv.table, previous?.subRevisions, this.#parts);
+      const batch = new Batch(kv, previous, this.#parts);
       const preamble = await this.#readPreamble(target);
       this.#logBytesAtLastBatch = target.logBytes;
-      if (previous === undefined) {
-        batch.beginBase(compactRevision);
-        // Only the last of these batches has a header, so the store holds no state until it is
-        // complete.
-        while (this.#continueIf(batch.writeBase())) await this.#flush(store, batch, true);
-        batch.beginEvents(kv.table.seekEvent(compactRevision + 1), endEvent);
-      } else {
-        batch.beginDeletes(
-          kv.table.seekEvent(previous.compactRevision + 1),
-          kv.table.seekEvent(compactRevision + 1),
-          previous.revision,
-        );
-        while (this.#continueIf(batch.writeDeletes())) await this.#flush(store, batch, false);
-        batch.beginEvents(previous.endEvent, endEvent);
-      }
-      while (this.#continueIf(batch.writeEvents(compactRevision))) await this.#flush(store, batch, previous === undefined);
-      const records = writeUnversioned(batch.parts, kv.unversioned.table, previous?.unversioned, unversioned);
-      while (this.#continueIf(batch.advance(records))) await this.#flush(store, batch, previous === undefined);
-      const pageBytes = Math.max(preamble.length, previous?.preamble.length ?? 0);
-      for (let pageNumber = 0; pageNumber * STORE_PAGE_BYTES < pageBytes; pageNumber++) {
-        batch.writePage(pageNumber, preamble, previous?.preamble);
-        if (batch.parts.isFull || pageNumber % STORE_ITERATION_PAGES_MAX === STORE_ITERATION_PAGES_MAX - 1)
-          await this.#flush(store, batch, previous === undefined);
+      // Only the last of a new store's batches has a header, so it holds no state until it is complete.
+      const isLast = previous === undefined;
+      for (const _ of batch.collect(position, preamble)) {
+        this.#throwIfStopped();
+        if (this.#parts.isFull) await store.write(this.#parts.take(), { last: isLast });
+        await this.#options.pause();
       }
       this.#throwIfStopped();
-      await store.write(batch.parts.take(), { last: true, header: { meta, pageBytes: preamble.length, isSnapshot: false } });
+      await store.write(this.#parts.take(), { last: true, header: { meta, pageBytes: preamble.length, isSnapshot: false } });
       batch.commit();
       previous?.pin.release();
-      this.stored = {
-        store,
-        subRevisions: batch.subRevisions,
-        preamble,
-        endEvent,
-        revision,
-        compactRevision,
-        unversioned,
-        appliedIndex: meta.lastIncludedIndex,
-        pin,
-      };
+      this.stored = { store, subRevisions: batch.subRevisions, preamble, ...position };
       return store;
     } catch (error) {
       if (previous === undefined) await store.abandon().catch(() => {}); // Report the original error.
@@ -342,30 +291,19 @@ export class StoreWriter {
     return writer.written().slice();
   }
 
-  #continueIf(more: boolean): boolean {
-    this.#throwIfStopped();
-    return more;
-  }
-
   #throwIfStopped(): void {
     if (this.#stopped) throw new EngineError("CLOSED", "the node is stopping", {});
   }
-
-  async #flush(store: StateStore, batch: Batch, isLast: boolean): Promise<void> {
-    if (batch.parts.isFull) await store.write(batch.parts.take(), { last: isLast });
-    await this.#options.pause();
-  }
 }
 
-/**
- * Collects one batch's records, a slice at a time. Each step returns true if more records of its
- * kind remain.
- */
+/** Collects one batch's records. Its generators yield after each slice. */
 class Batch {
-  readonly parts: PartWriter;
+  /** Belongs to the store. A new store gets its own, so that an abandoned batch leaves nothing behind. */
   readonly subRevisions: SubRevisions;
-  readonly #table: Table;
-  readonly #isNew: boolean;
+  readonly #kv: KvMachine;
+  /** Undefined for a new store. */
+  readonly #stored: StoreProgress | undefined;
+  readonly #parts: PartWriter;
   /**
    * References and positions of the records that this batch adds, and references of those that it
    * deletes. They are applied to `subRevisions` only in commit(), because an abandoned batch is retried.
@@ -374,103 +312,82 @@ class Batch {
   readonly #deleted: number[] = [];
   /** Records superseded before any batch wrote them, which this batch can skip too. */
   readonly #skipped = new Set<number>();
-  #cursor: TableCursor | undefined;
-  #compactRevision = 0;
-  #nextEvent = 0;
-  #endEvent = 0;
-  #storedRevision = 0;
-  #baseCount = 0;
-  /** The last event's revision, used to number the events within a revision. */
-  #revision = -1;
-  #subRevision = 0;
+  #sliceRecords = 0;
 
-  /**
-   * `subRevisions` belongs to the store. It is undefined for a new store, so that an abandoned batch
-   * leaves nothing behind.
-   */
-  constructor(table: Table, subRevisions: SubRevisions | undefined, parts: PartWriter) {
-    this.#table = table;
-    this.parts = parts;
-    this.#isNew = subRevisions === undefined;
-    this.subRevisions = subRevisions ?? new SubRevisions();
+  constructor(kv: KvMachine, stored: StoreProgress | undefined, parts: PartWriter) {
+    this.#kv = kv;
+    this.#stored = stored;
+    this.#parts = parts;
+    this.subRevisions = stored?.subRevisions ?? new SubRevisions();
   }
 
-  beginBase(compactRevision: number): void {
-    this.#compactRevision = compactRevision;
-    this.#cursor = this.#table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", compactRevision);
+  *collect(target: StorePosition, preamble: Uint8Array): Generator<void> {
+    const stored = this.#stored;
+    if (stored === undefined) yield* this.#putBase(target);
+    else yield* this.#deleteCompacted(stored, target);
+    yield* this.#putEvents(stored?.endEvent ?? this.#kv.table.seekEvent(target.compactRevision + 1), target);
+    for (const _ of writeUnversioned(this.#parts, this.#kv.unversioned.table, stored?.unversioned, target.unversioned))
+      if (this.#endsSlice()) yield;
+    yield* this.#writeChangedPages(preamble, stored?.preamble ?? EMPTY_BYTES);
   }
 
-  writeBase(): boolean {
-    const table = this.#table;
-    for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--) {
-      const newest = this.#cursor!.next();
-      if (newest === 0) return false;
-      const ref = table.asOf(newest, this.#compactRevision);
-      if (ref === 0 || table.version(ref) === 0) continue;
+  /** Counts a record as examined, and returns whether it is the last of its slice. */
+  #endsSlice(): boolean {
+    if (++this.#sliceRecords < STORE_ITERATION_RECORDS_MAX && !this.#parts.isFull) return false;
+    this.#sliceRecords = 0;
+    return true;
+  }
+
+  *#putBase({ compactRevision }: StorePosition): Generator<void> {
+    const { table } = this.#kv;
+    const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", compactRevision);
+    let count = 0;
+    for (let newest = cursor.next(); newest !== 0; newest = cursor.next()) {
+      const ref = table.asOf(newest, compactRevision);
       // Records arrive in key order, not revision order, so each gets a distinct number, which
       // makes it unique within its revision.
-      this.#put(ref, ++this.#baseCount);
+      if (ref !== 0 && table.version(ref) !== 0) this.#put(ref, ++count);
+      if (this.#endsSlice()) yield;
     }
-    return true;
   }
 
-  /**
-   * Deletes the records superseded by the events from `from` to `end`. No batch has written records
-   * above `storedRevision`.
-   */
-  beginDeletes(from: number, end: number, storedRevision: number): void {
-    this.#nextEvent = from;
-    this.#endEvent = end;
-    this.#storedRevision = storedRevision;
-  }
-
-  writeDeletes(): boolean {
-    const table = this.#table;
-    for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--) {
-      if (this.#nextEvent >= this.#endEvent) return false;
-      const event = table.event(this.#nextEvent++);
+  /** Deletes the records superseded by the events that have been compacted since the last batch. */
+  *#deleteCompacted(stored: StorePosition, target: StorePosition): Generator<void> {
+    const { table } = this.#kv;
+    const end = table.seekEvent(target.compactRevision + 1);
+    for (let at = table.seekEvent(stored.compactRevision + 1); at < end; at++) {
+      const event = table.event(at);
       const previous = table.previous(event);
-      if (previous !== 0 && table.version(previous) > 0) this.#delete(previous);
-      if (table.version(event) === 0) this.#delete(event);
+      if (previous !== 0 && table.version(previous) > 0) this.#delete(previous, stored.revision);
+      if (table.version(event) === 0) this.#delete(event, stored.revision);
+      if (this.#endsSlice()) yield;
     }
-    return true;
   }
 
-  beginEvents(from: number, end: number): void {
-    this.#nextEvent = from;
-    this.#endEvent = end;
-    this.#revision = -1;
-  }
-
-  writeEvents(compactRevision: number): boolean {
-    const table = this.#table;
-    for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--) {
-      if (this.#nextEvent >= this.#endEvent) return false;
-      const ref = table.event(this.#nextEvent++);
+  *#putEvents(from: number, { endEvent, compactRevision }: StorePosition): Generator<void> {
+    const { table } = this.#kv;
+    let lastRevision = -1;
+    let subRevision = 0;
+    for (let at = from; at < endEvent; at++) {
+      const ref = table.event(at);
       const revision = table.revision(ref);
-      this.#subRevision = revision === this.#revision ? this.#subRevision + 1 : 0;
-      this.#revision = revision;
+      subRevision = revision === lastRevision ? subRevision + 1 : 0;
+      lastRevision = revision;
       const isCompacted = revision <= compactRevision && (table.version(ref) === 0 || this.#skipped.has(ref));
-      if (!isCompacted) this.#put(ref, this.#subRevision);
+      if (!isCompacted) this.#put(ref, subRevision);
+      if (this.#endsSlice()) yield;
     }
-    return true;
   }
 
-  advance(records: Iterator<void>): boolean {
-    for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--)
-      if (records.next().done === true) return false;
-    return true;
-  }
-
-  /** Writes a page of the preamble if it has changed. */
-  writePage(pageNumber: number, preamble: Uint8Array, previousPreamble: Uint8Array | undefined): void {
-    const from = pageNumber * STORE_PAGE_BYTES;
-    const page = preamble.subarray(from, from + STORE_PAGE_BYTES);
-    const old = previousPreamble?.subarray(from, from + STORE_PAGE_BYTES) ?? new Uint8Array(0);
-    if (equalBytes(page, old)) return;
-    const key = numberKey(PAGE_TAG, pageNumber, 0);
-    if (page.length > 0) this.parts.put(key, page);
-    else this.parts.delete(key);
+  *#writeChangedPages(preamble: Uint8Array, storedPreamble: Uint8Array): Generator<void> {
+    for (let pageNumber = 0; pageNumber * STORE_PAGE_BYTES < Math.max(preamble.length, storedPreamble.length); pageNumber++) {
+      const from = pageNumber * STORE_PAGE_BYTES;
+      const page = preamble.subarray(from, from + STORE_PAGE_BYTES);
+      if (page.length === 0) this.#parts.delete(numberKey(PAGE_TAG, pageNumber, 0));
+      else if (!equalBytes(page, storedPreamble.subarray(from, from + STORE_PAGE_BYTES)))
+        this.#parts.put(numberKey(PAGE_TAG, pageNumber, 0), page);
+      if (this.#parts.isFull || pageNumber % STORE_ITERATION_PAGES_MAX === STORE_ITERATION_PAGES_MAX - 1) yield;
+    }
   }
 
   /** Called when the batch is complete. */
@@ -480,25 +397,26 @@ class Batch {
       this.subRevisions.set(this.#added[offset]!, this.#added[offset + 1]!);
   }
 
-  #delete(ref: number): void {
-    const revision = this.#table.revision(ref);
-    if (revision > this.#storedRevision) {
+  /** No batch has written records above `storedRevision`. */
+  #delete(ref: number, storedRevision: number): void {
+    const revision = this.#kv.table.revision(ref);
+    if (revision > storedRevision) {
       this.#skipped.add(ref);
       return;
     }
-    const offset = this.parts.beginDelete(NUMBER_KEY_BYTES);
-    writeNumberKey(this.parts.view, offset, { tag: RECORD_TAG, high: revision, low: this.subRevisions.get(ref) });
+    const offset = this.#parts.beginDelete(NUMBER_KEY_BYTES);
+    writeNumberKey(this.#parts.view, offset, { tag: RECORD_TAG, high: revision, low: this.subRevisions.get(ref) });
     this.#deleted.push(ref);
   }
 
   #put(ref: number, subRevision: number): void {
-    const table = this.#table;
+    const { table } = this.#kv;
     const cause = table.deletionCause(ref);
     const keyBytes = table.keyBytes(ref);
     const bytes = cause === undefined ? 1 + KV_HEADER_BYTES + keyBytes + table.valueBytes(ref) : DELETE_HEADER_BYTES + keyBytes;
-    const offset = this.parts.beginPut(NUMBER_KEY_BYTES, bytes);
-    writeNumberKey(this.parts.view, offset, { tag: RECORD_TAG, high: table.revision(ref), low: subRevision });
-    const { bytes: part, view } = this.parts;
+    const offset = this.#parts.beginPut(NUMBER_KEY_BYTES, bytes);
+    writeNumberKey(this.#parts.view, offset, { tag: RECORD_TAG, high: table.revision(ref), low: subRevision });
+    const { bytes: part, view } = this.#parts;
     const valueOffset = offset + NUMBER_KEY_BYTES;
     if (cause === undefined) {
       part[valueOffset] = TAG_PUT;
@@ -510,7 +428,7 @@ class Batch {
       part.set(table.key(ref), valueOffset + DELETE_HEADER_BYTES);
     }
     if (subRevision === 0) return;
-    if (this.#isNew) this.subRevisions.set(ref, subRevision);
+    if (this.#stored === undefined) this.subRevisions.set(ref, subRevision);
     else this.#added.push(ref, subRevision);
   }
 }

@@ -38,22 +38,33 @@ export function usesStore({ directory, store }: NodeOptions): boolean {
 export const RECORD_TAG = 114;
 export const STORE_PAGE_BYTES = 4096;
 
-/** What a store holds, and everything needed to continue writing to it. */
-export interface StoreProgress {
-  readonly store: StateStore;
-  /** Each stored record's position within its revision. */
-  readonly subRevisions: SubRevisions;
-  /** The preamble as stored. */
-  readonly preamble: Uint8Array;
+/** A state between two entries, as a store holds it or will hold it. */
+export interface StorePosition {
   /** The store has all events before this one. */
   readonly endEvent: number;
   readonly revision: number;
   readonly compactRevision: number;
   readonly unversioned: UnversionedPosition;
-  /** Index of the last entry in the last complete batch. */
+  /** Index of the last entry in the batch that completes the state. */
   readonly appliedIndex: number;
-  /** Pins the history after the stored compact revision in memory. */
+  /** Pins the history after the compact revision in memory. */
   readonly pin: Pin;
+}
+
+/** What a store holds, and everything needed to continue writing to it. */
+export interface StoreProgress extends StorePosition {
+  readonly store: StateStore;
+  /** Each stored record's position within its revision. */
+  readonly subRevisions: SubRevisions;
+  /** The preamble as stored. */
+  readonly preamble: Uint8Array;
+}
+
+/** Pins the current state. The caller must release the pin. */
+export function pinPosition(kv: KvMachine): StorePosition {
+  const { table, revision, compactRevision, appliedIndex } = kv;
+  const unversioned = unversionedPositionOf(kv.unversioned);
+  return { endEvent: table.endEvent, revision, compactRevision, unversioned, appliedIndex, pin: kv.holdHistory() };
 }
 
 /**
@@ -82,19 +93,7 @@ export async function loadStoredState(
   if (kv instanceof SnapshotFault) throw corruptStoreError(store, `${kv.reason} at the end`);
   const machine = { kv, table };
   if (header.isSnapshot) return { machine, stored: undefined };
-  const { revision, compactRevision } = kv;
-  const stored = {
-    store,
-    subRevisions: loader.subRevisions,
-    preamble: loader.preamble,
-    endEvent: table.endEvent,
-    revision,
-    compactRevision,
-    unversioned: unversionedPositionOf(kv.unversioned),
-    appliedIndex: index,
-    pin: kv.holdHistory(),
-  };
-  return { machine, stored };
+  return { machine, stored: { store, subRevisions: loader.subRevisions, preamble: loader.preamble, ...pinPosition(kv) } };
 }
 
 class StoreLoader {

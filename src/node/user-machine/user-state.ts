@@ -11,11 +11,11 @@
  * read until the restore completes.
  */
 import { assert } from "../../core/assert.ts";
-import { ByteWriter } from "../../core/bytes.ts";
+import { ByteWriter, EMPTY_BYTES } from "../../core/bytes.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { StateStore } from "../../storage/storage.ts";
+import type { Storage } from "../../storage/storage.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
 import type { ReplicatedState, StateHandlers, StateHost, SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
 import { OPAQUE_COMMANDS_MAX } from "../limits.ts";
@@ -27,6 +27,7 @@ import { queueTimeoutError } from "../shutdown.ts";
 import { encodeText } from "../../host/text.ts";
 import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 import { ByteStringReader } from "../../core/byte-reader.ts";
+import { expireDue } from "../context/node-component.ts";
 
 /** Maximum number of commands per apply() call, as documented on StateMachine. */
 const APPLY_COMMANDS_MAX = 256;
@@ -36,7 +37,6 @@ const QUERY_ITERATION_MS_MAX = 4;
 const USER_SNAPSHOT_RETRY_MS = 10_000;
 /** A snapshot is aborted if the machine produces no slice for this long. */
 const USER_SNAPSHOT_CHUNK_TIMEOUT_MS = 60_000;
-const EMPTY: Uint8Array = new Uint8Array(0);
 
 export interface UserStateOptions {
   readonly machine: UserMachine;
@@ -44,12 +44,10 @@ export interface UserStateOptions {
   readonly clock: Clock;
   /** The last entry that the machine's state reflects: the bootstrap entry or the restored snapshot's. */
   readonly applied: { readonly index: number; readonly clockMs: number };
-  /** Returns the store that the log references. */
-  openStore(): StateStore | undefined;
+  readonly storage: Pick<Storage, "store">;
 }
 
 interface Query {
-  readonly call: CallId;
   readonly deadline: number;
   readonly timeoutMs: number;
   readonly reader: ByteStringReader;
@@ -69,32 +67,33 @@ export class UserState implements ReplicatedState {
   readonly #machine: UserMachine;
   readonly #host: StateHost;
   readonly #clock: Clock;
-  readonly #openStore: () => StateStore | undefined;
+  readonly #storage: UserStateOptions["storage"];
 
   /** The entry being applied. */
   #entry: MachineEntry | undefined;
-  #commands: ByteStringReader = new ByteStringReader(EMPTY);
+  #commands: ByteStringReader = new ByteStringReader(EMPTY_BYTES);
   #remainingCommands = 0;
   #wantResults = false;
   readonly #results = new ByteWriter();
 
   /** Queries in the order in which they became servable. Bounded by the limit on callers' pending calls. */
-  #queries: Query[] = [];
+  readonly #queries = new Map<CallId, Query>();
   #queriesExpireAt = Number.POSITIVE_INFINITY;
   /** Set while the machine is restoring a snapshot. Never rejects. */
   #restoring: Promise<void> | undefined;
   #isClosing = false;
   #snapshotNotBefore = Number.NEGATIVE_INFINITY;
 
-  constructor({ machine, host, clock, applied, openStore }: UserStateOptions) {
+  constructor({ machine, host, clock, applied, storage }: UserStateOptions) {
     this.#machine = machine;
     this.#host = host;
     this.#clock = clock;
     this.appliedIndex = applied.index;
     this.clockMs = applied.clockMs;
-    this.#openStore = openStore;
+    this.#storage = storage;
     machine.log = host.log;
   }
+
   get isReady(): boolean {
     return this.#restoring === undefined;
   }
@@ -106,7 +105,7 @@ export class UserState implements ReplicatedState {
     this.#wantResults = call !== undefined;
     this.clockMs = Math.max(this.clockMs, entry.clockMs);
     // Copy, because the machine may mutate bytes that the log and the peer connections still need.
-    this.#commands = new ByteStringReader(entry.commands === undefined ? EMPTY : new Uint8Array(entry.commands));
+    this.#commands = new ByteStringReader(entry.commands === undefined ? EMPTY_BYTES : new Uint8Array(entry.commands));
     this.#remainingCommands = Math.min(entry.count, OPAQUE_COMMANDS_MAX);
     if (this.#wantResults) this.#results.f64(entry.index);
   }
@@ -129,7 +128,7 @@ export class UserState implements ReplicatedState {
     }
     if (this.#remainingCommands > 0) return false;
     this.#entry = undefined;
-    this.#commands = new ByteStringReader(EMPTY);
+    this.#commands = new ByteStringReader(EMPTY_BYTES);
     this.appliedIndex = index;
     return true;
   }
@@ -190,12 +189,12 @@ export class UserState implements ReplicatedState {
 
   replace(_restored: StateRestorer, meta: SnapshotMeta): void {
     this.#entry = undefined;
-    this.#commands = new ByteStringReader(EMPTY);
+    this.#commands = new ByteStringReader(EMPTY_BYTES);
     this.#remainingCommands = 0;
     this.#results.take();
     this.appliedIndex = meta.lastIncludedIndex;
     this.clockMs = meta.clockMs;
-    const store = this.#openStore();
+    const { store } = this.#storage;
     assert(store?.header?.meta.lastIncludedIndex === meta.lastIncludedIndex, "the log must reference the installed snapshot");
     this.#restoring = this.#machine.restore(store).then(
       () => {
@@ -216,37 +215,29 @@ export class UserState implements ReplicatedState {
   };
 
   #addQuery({ call, queries, count, timeoutMs }: ToNode & { readonly kind: "query" }, deadline: number): void {
-    this.#queries.push({
-      call,
-      deadline,
-      timeoutMs,
-      reader: new ByteStringReader(queries),
-      results: new ByteWriter(),
-      remaining: count,
-    });
+    const reader = new ByteStringReader(queries);
+    this.#queries.set(call, { deadline, timeoutMs, reader, results: new ByteWriter(), remaining: count });
     this.#queriesExpireAt = Math.min(this.#queriesExpireAt, deadline);
   }
 
   pump(): boolean {
-    if (this.#queries.length === 0 || !this.isReady) return false;
+    if (this.#queries.size === 0 || !this.isReady) return false;
     const yieldAt = this.#clock.now() + QUERY_ITERATION_MS_MAX;
-    let completed = 0;
-    for (const query of this.#queries) {
+    for (const [call, query] of this.#queries) {
       while (query.remaining > 0 && this.#clock.now() < yieldAt) {
         query.remaining--;
         this.#evaluate(query);
       }
       if (query.remaining > 0) break;
-      this.#host.post({ kind: "queryResults", call: query.call, results: query.results.take() });
-      completed++;
+      this.#host.post({ kind: "queryResults", call, results: query.results.take() });
+      this.#queries.delete(call);
     }
-    this.#queries.splice(0, completed);
-    return this.#queries.length > 0;
+    return this.#queries.size > 0;
   }
 
   #evaluate({ reader, results }: Query): void {
     try {
-      writeOpaqueResult(results, "ok", this.#machine.read(new Uint8Array(reader.next() ?? EMPTY)));
+      writeOpaqueResult(results, "ok", this.#machine.read(new Uint8Array(reader.next() ?? EMPTY_BYTES)));
     } catch (error) {
       writeOpaqueResult(results, "rejected", encodeText(describeThrown(error)));
     }
@@ -254,27 +245,23 @@ export class UserState implements ReplicatedState {
 
   expire(now: number): number {
     if (now < this.#queriesExpireAt) return this.#queriesExpireAt;
-    let nextDeadline = Number.POSITIVE_INFINITY;
-    this.#queries = this.#queries.filter(({ call, deadline, timeoutMs }) => {
-      if (deadline > now) {
-        nextDeadline = Math.min(nextDeadline, deadline);
-        return true;
-      }
-      const error = queueTimeoutError(`state machine query timed out after ${timeoutMs} ms`, timeoutMs);
-      this.#host.post({ kind: "failed", call, error: toWire(error) });
-      return false;
-    });
-    this.#queriesExpireAt = nextDeadline;
-    return nextDeadline;
+    this.#queriesExpireAt = expireDue(this.#queries, now, (call, { timeoutMs }) =>
+      this.#fail(call, queueTimeoutError(`state machine query timed out after ${timeoutMs} ms`, timeoutMs)),
+    );
+    return this.#queriesExpireAt;
   }
 
   get expireAt(): number {
-    return this.#queries.length === 0 ? Number.POSITIVE_INFINITY : this.#queriesExpireAt;
+    return this.#queries.size === 0 ? Number.POSITIVE_INFINITY : this.#queriesExpireAt;
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
-    for (const { call } of this.#queries) this.#host.post({ kind: "failed", call, error: toWire(createError(false)) });
-    this.#queries = [];
+    for (const call of this.#queries.keys()) this.#fail(call, createError(false));
+  }
+
+  #fail(call: CallId, error: EngineError): void {
+    this.#queries.delete(call);
+    this.#host.post({ kind: "failed", call, error: toWire(error) });
   }
 
   async close(): Promise<void> {

@@ -276,8 +276,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       },
       {
         file: "node/persistence/store-writer.ts",
-        find: "await store.write(batch.parts.take(), { last: isLast });",
-        replace: "await store.write(batch.parts.take(), { last: true });",
+        find: "await store.write(this.#parts.take(), { last: isLast });",
+        replace: "await store.write(this.#parts.take(), { last: true });",
       },
     ],
     profile: STORES,
@@ -319,8 +319,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/persistence/store-writer.ts",
-        find: "kv.table.seekEvent(compactRevision + 1),\n          previous.revision,\n        );",
-        replace: "kv.table.seekEvent(revision + 1), previous.revision);",
+        find: "const end = table.seekEvent(target.compactRevision + 1);",
+        replace: "const end = table.seekEvent(target.revision + 1);",
       },
     ],
     profile: STORES,
@@ -744,9 +744,9 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/consensus/applier.ts",
-        find: "      this.#options.onTerm(entry.term);\n",
+        find: "      proposals.onTermApplied(entry.term);\n",
         replace:
-          "      this.#options.onTerm(entry.term);\n      const { kv } = this.#options.state as any;\n      const { count, idHigh, idLow } = kv.leaseColumns();\n      const hex = (word: number): string => word.toString(16).padStart(8, '0');\n      for (let at = 0; at < count; at++) kv.data.leases.renew(hex(idHigh[at]) + hex(idLow[at]), Math.max(kv.clockMs, entry.clockMs));\n",
+          "      proposals.onTermApplied(entry.term);\n      const { kv } = this.#state as any;\n      const { count, idHigh, idLow } = kv.leaseColumns();\n      const hex = (word: number): string => word.toString(16).padStart(8, '0');\n      for (let at = 0; at < count; at++) kv.data.leases.renew(hex(idHigh[at]) + hex(idLow[at]), Math.max(kv.clockMs, entry.clockMs));\n",
       },
     ],
     profile: FAILOVERS,
@@ -800,7 +800,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       {
         file: "node/consensus/applier.ts",
         find: "clockMs: entry.clockMs,",
-        replace: "clockMs: this.#options.raft.leaseClock(),",
+        replace: "clockMs: raft.leaseClock(),",
       },
     ],
     profile: LEASE_HOLDERS,

@@ -56,8 +56,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       },
       {
         file: "node/persistence/store-writer.ts",
-        find: "await store.write(batch.parts.take(), { last: isLast });",
-        replace: "await store.write(batch.parts.take(), { last: true });",
+        find: "await store.write(this.#parts.take(), { last: isLast });",
+        replace: "await store.write(this.#parts.take(), { last: true });",
       },
     ],
     profile: { ...TRANSACTIONS, faults: { crash: 2, crashLeader: 1, kill: 3, crashAll: 1 } },
@@ -93,8 +93,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/data/auto-compaction.ts",
-        find: "if (sample.clockMs <= clockMs - ageMs) expiredRevision = sample.revision;",
-        replace: "if (sample.clockMs <= clockMs - ageMs / 4) expiredRevision = sample.revision;",
+        find: "if (sample.clockMs <= clockMs - historyMs) expiredRevision = sample.revision;",
+        replace: "if (sample.clockMs <= clockMs - historyMs / 4) expiredRevision = sample.revision;",
       },
     ],
     profile: HISTORICAL_READS,
