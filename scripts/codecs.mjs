@@ -1,5 +1,5 @@
 // Generates the codecs of the features' hot commands from their layouts, by unrolling the loops of codecOf() in
-// src/core/kv/declarations/layout.ts. Every build runs it, and the result is committed.
+// src/core/kv/declarations/layout.ts. Every build runs it.
 import { existsSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { format } from "oxfmt";

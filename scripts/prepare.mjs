@@ -152,8 +152,9 @@ export async function build(instrument) {
   const last = readJson(STAMP_FILE) ?? {};
   if (hasBackdatedSource(last)) removeBuildInfo();
   else if (instrument === undefined && last.stamp === buildStamp()) return true;
-  // It precedes the start, or its output would count as a source that was saved during the build.
-  const isGenerated = await step("Generating codecs", () => runCommand(process.execPath, ["scripts/codecs.mjs"]));
+  // They precede the start, or their output would count as a source that was saved during the build.
+  const generate = (script) => runCommand(process.execPath, [`scripts/${script}.mjs`]);
+  const isGenerated = await step("Generating codecs", async () => (await generate("schema")) ?? generate("codecs"));
   const startedMs = Date.now();
   removeStale(last);
   const tsc = (...args) => runCommand(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), ...args]);

@@ -14,7 +14,7 @@
 import { CliCommand, type ProcessIo, type CommandLine, type CommandOutcome, type Run } from "./command.ts";
 import { clientMethod, untypedMethod, type RowRequest, type RowResponse } from "../wire/codec/client-methods.ts";
 import type { MessageInit } from "../wire/schema/messages.ts";
-import type { SERVICES } from "../wire/schema/tables.ts";
+import type { SERVICES } from "../wire/schema/tables.generated.ts";
 import { RpcClient, RpcError, type Method, type MethodKind } from "../rpc/index.ts";
 import { blameUsage } from "./exit.ts";
 import { connectionOf, REQUEST_OPTIONS, type Connection } from "./connection.ts";

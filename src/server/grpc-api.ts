@@ -16,7 +16,7 @@ import { RULES, type KernelServiceName } from "./method-permissions.ts";
 import type { Authenticator } from "./auth/authenticator.ts";
 import { gatewayPathsOf, type MethodRow } from "../wire/schema/services.ts";
 import type { CallContext } from "../rpc/index.ts";
-import { SERVICES } from "../wire/schema/tables.ts";
+import { SERVICES } from "../wire/schema/tables.generated.ts";
 import { throwWireError } from "./grpc/etcd-errors.ts";
 import { assert } from "../core/assert.ts";
 import { SERVER_FEATURES } from "../features/server.ts";

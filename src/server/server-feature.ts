@@ -5,7 +5,7 @@ import type { ServiceContext } from "./grpc/service-context.ts";
 import type { Route } from "./http/route.ts";
 import type { MessageName, ProtoMessage } from "../wire/schema/messages.ts";
 import type { ServiceName } from "../wire/schema/services.ts";
-import type { SERVICES } from "../wire/schema/tables.ts";
+import type { SERVICES } from "../wire/schema/tables.generated.ts";
 import type { OperationTable } from "./operations/operation.ts";
 
 type RuleOf<Row> = Row extends readonly [infer Kind, infer Request extends MessageName, unknown]

@@ -9,7 +9,7 @@ import { git } from "../support/shipped-code.ts";
 export type SourceTree = ReadonlyMap<string, string>;
 
 /** They decide how all code is compiled, and which dependencies it has. */
-const BUILD_FILES = ["package.json", "package-lock.json", "tsconfig.base.json", "scripts/codecs.mjs"];
+const BUILD_FILES = ["package.json", "package-lock.json", "tsconfig.base.json"];
 const PACKAGE_FILES = ["src/", "rolldown.config.mjs", "scripts/bundle.mjs"];
 /** The start of a string, up to its end or its first placeholder, if it looks like a path. */
 const PATH_LITERAL = /(?<=["`])[\w.-]*[./][\w./-]*(?=["`]|\$\{)/g;
@@ -21,9 +21,10 @@ const PACKAGE_IMPORT = /from "(?:d-engine["/]|node:child_process)/;
 const isIgnored = (file: string): boolean => file.endsWith(".md") || file.startsWith("docs/") || file.startsWith(".");
 const isTest = (file: string): boolean => file.endsWith(".test.ts") || file.includes("/test/");
 
-/** Includes uncommitted files. */
+/** Includes uncommitted files, and those that the build generates. */
 export function readSourceTree(): SourceTree {
   const files = git("ls-files", "--cached", "--others", "--exclude-standard", "-z").split("\0");
+  files.push(...git("ls-files", "--others", "--ignored", "--exclude-standard", "-z", "src/*.generated.ts").split("\0"));
   const present = files.filter((file) => file !== "" && !isIgnored(file) && existsSync(repoPath(file)));
   return new Map(present.map((file) => [file, readFileSync(repoPath(file), "latin1")]));
 }

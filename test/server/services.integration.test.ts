@@ -7,7 +7,7 @@ import { test } from "node:test";
 import type { LogRecord } from "../../src/index.ts";
 import type { ProtoMessage, MessageInit } from "../../src/wire/schema/messages.ts";
 import { decodeProto } from "../../src/wire/codec/message-codec.ts";
-import { PROTO_FILES } from "../../src/wire/schema/tables.ts";
+import { PROTO_FILES } from "../../src/wire/schema/tables.generated.ts";
 import type { ClientCall } from "../../src/rpc/index.ts";
 import { bytes, startServed, text, type WireClient } from "../../src/server/test/wire.ts";
 import { until } from "../../src/host/test/until.ts";

@@ -1,6 +1,6 @@
 /** etcd's RPC methods, and what the translation layer needs to call them. */
 import { untypedMethod, type RowRequest, type RowResponse } from "../../wire/codec/client-methods.ts";
-import type { SERVICES } from "../../wire/schema/tables.ts";
+import type { SERVICES } from "../../wire/schema/tables.generated.ts";
 import { messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { ClientCall } from "../../rpc/grpc/client-call.ts";

@@ -8,7 +8,7 @@ import type { Requester } from "../../client/auth/fair-queue.ts";
 import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import { isAuthName, type Caller } from "../../core/kv/auth/caller.ts";
 import { messageOf } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
 import { etcdError } from "../grpc/etcd-errors.ts";
 import { TokenKeys, type AcceptedKey, type KeySource } from "./token-keys.ts";
 import {
@@ -44,12 +44,12 @@ export class SignedTokens implements TokenProvider {
   readonly #deps: SignedTokenDeps;
   readonly #keys: TokenKeys;
   #reloadedAt = -Infinity;
-  readonly #timer: NodeJS.Timeout;
+  #timer: Timer | undefined;
 
   constructor(deps: SignedTokenDeps) {
     this.#deps = deps;
     this.#keys = new TokenKeys(deps.source, deps.ttlMs);
-    this.#timer = setInterval(() => this.#reloadKeys(), TOKEN_KEY_RELOAD_MS).unref();
+    this.#scheduleReload();
   }
 
   async issue(caller: Caller, requester: Requester): Promise<string> {
@@ -91,7 +91,7 @@ export class SignedTokens implements TokenProvider {
   }
 
   close(): void {
-    clearInterval(this.#timer);
+    this.#timer?.cancel();
   }
 
   #verifyWithKeys(token: string, keys: readonly AcceptedKey[], requester: Requester) {
@@ -115,5 +115,13 @@ export class SignedTokens implements TokenProvider {
     } catch (error) {
       warn("failed to reload token keys; keeping the previous keys", messageOf(error));
     }
+  }
+
+  #scheduleReload(): void {
+    this.#timer = this.#deps.clock.setTimer(TOKEN_KEY_RELOAD_MS, () => {
+      this.#reloadKeys();
+      this.#scheduleReload();
+    });
+    this.#timer.unref?.();
   }
 }

@@ -16,7 +16,7 @@ import { decodePutRequest, decodeRangeRequest } from "../../wire/codec/fast-deco
 import { decodeProto, encodeProto, maxRequestFields } from "../../wire/codec/message-codec.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../../wire/schema/messages.ts";
 import type { MethodRow, ServiceName } from "../../wire/schema/services.ts";
-import type { SERVICES } from "../../wire/schema/tables.ts";
+import type { SERVICES } from "../../wire/schema/tables.generated.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { RpcError, GrpcStatus } from "../../rpc/grpc/status.ts";
 import { TooManyFields, MalformedMessage } from "../../wire/codec/proto-reader.ts";

@@ -14,7 +14,7 @@ import { prefixRange, unpackRange } from "../grpc/range-pages.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceHandlers, ServiceStream } from "../grpc/handlers.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
-import { PROTO_ENUMS } from "../../wire/schema/tables.ts";
+import { PROTO_ENUMS } from "../../wire/schema/tables.generated.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
 import { READ_KEYS_MAX } from "../../wire/limits.ts";

@@ -6,7 +6,7 @@ import type { Timer } from "../../host/clock.ts";
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
-import { PROTO_ENUMS } from "../../wire/schema/tables.ts";
+import { PROTO_ENUMS } from "../../wire/schema/tables.generated.ts";
 
 /** Interval at which a gRPC health watch polls the node, and so the longest delay before it reports a change. */
 const HEALTH_WATCH_POLL_MS = 1_000;

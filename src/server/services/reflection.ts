@@ -2,7 +2,7 @@
 import { fileDescriptor, type ProtoFile } from "../../wire/codec/file-descriptors.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import { ENUMS, MESSAGES, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
-import { SERVICES, PROTO_FILES } from "../../wire/schema/tables.ts";
+import { SERVICES, PROTO_FILES } from "../../wire/schema/tables.generated.ts";
 import { GrpcStatus } from "../../rpc/index.ts";
 import { methodRows } from "../../wire/schema/services.ts";
 

@@ -11,7 +11,7 @@ import { decodeProto, encodeProto } from "../../wire/codec/message-codec.ts";
 import { messageToJson } from "../../wire/codec/json-codec.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../../wire/schema/messages.ts";
 import type { MethodRow, ServiceName } from "../../wire/schema/services.ts";
-import { SERVICES } from "../../wire/schema/tables.ts";
+import { SERVICES } from "../../wire/schema/tables.generated.ts";
 import { RpcClient, RpcError, type RpcCallOptions, type ClientCall, type Method } from "../../rpc/index.ts";
 import { serve, type ServeOptions, type Server } from "../serve.ts";
 

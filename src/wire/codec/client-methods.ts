@@ -1,7 +1,7 @@
 /** Turns the service table into method descriptors for the gRPC client. */
 import type { Method } from "../../rpc/index.ts";
 import type { MessageInit, MessageName, ProtoMessage } from "../schema/messages.ts";
-import { SERVICES } from "../schema/tables.ts";
+import { SERVICES } from "../schema/tables.generated.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
 import { type MethodRow } from "../schema/services.ts";
 

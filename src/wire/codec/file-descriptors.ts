@@ -2,7 +2,7 @@
 import { encodeProto } from "./message-codec.ts";
 import { ENUMS, fieldsOf, fieldTypeOf, MESSAGES, toJsonName, type MessageInit, type ScalarKind } from "../schema/messages.ts";
 import { methodRows } from "../schema/services.ts";
-import { PROTO_FILES, SERVICES } from "../schema/tables.ts";
+import { PROTO_FILES, SERVICES } from "../schema/tables.generated.ts";
 
 export type ProtoFile = (typeof PROTO_FILES)[number];
 

@@ -11,7 +11,7 @@ import fc from "fast-check";
 import { fileDescriptor } from "./file-descriptors.ts";
 import { messageFromJson, messageToJson, parseJson } from "./json-codec.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
-import { PROTO_FILES } from "../schema/tables.ts";
+import { PROTO_FILES } from "../schema/tables.generated.ts";
 import type { MessageName } from "../schema/messages.ts";
 import { messageArbitrary, SERVED_MESSAGES } from "../test/message-arbitraries.ts";
 import { repoPath } from "../../../test/support/paths.ts";

@@ -9,7 +9,7 @@
  * `jstype = JS_STRING`. All other 64-bit integers are numbers.
  */
 import { DESCRIPTOR_MESSAGES } from "./descriptors.ts";
-import { PROTO_ENUMS, PROTO_MESSAGES } from "./tables.ts";
+import { PROTO_ENUMS, PROTO_MESSAGES } from "./tables.generated.ts";
 
 type MessageTable = typeof PROTO_MESSAGES & typeof DESCRIPTOR_MESSAGES;
 

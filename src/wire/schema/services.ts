@@ -1,6 +1,6 @@
 /** The service methods and their paths in etcd's JSON gateway. */
 import type { MethodKind } from "../../rpc/index.ts";
-import { SERVICES } from "./tables.ts";
+import { SERVICES } from "./tables.generated.ts";
 import type { MessageName } from "./messages.ts";
 
 /** A fully qualified service name. */

@@ -1,5 +1,5 @@
 /** The operations on queues. Their fields match wire/proto/d_engine_queues.proto, which a test checks. */
-import type { SERVICES } from "../../../wire/schema/tables.ts";
+import type { SERVICES } from "../../../wire/schema/tables.generated.ts";
 import type { Schema, Fields } from "../../../server/operations/schema.ts";
 import {
   JOB_DELAY_MS_MAX,

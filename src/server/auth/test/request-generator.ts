@@ -15,7 +15,7 @@ import type { ToNode } from "../../../protocol/messages.ts";
 import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import { decodeProto, encodeProto } from "../../../wire/codec/message-codec.ts";
 import type { MessageInit, MessageName } from "../../../wire/schema/messages.ts";
-import { SERVICES } from "../../../wire/schema/tables.ts";
+import { SERVICES } from "../../../wire/schema/tables.generated.ts";
 import type { Rule } from "../rule.ts";
 import { RULES } from "../../method-permissions.ts";
 import { packCommands } from "./batches.ts";

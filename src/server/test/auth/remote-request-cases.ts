@@ -4,7 +4,7 @@
  * packed by hand, because an attacker would not use connect().
  */
 import { unpackRemoteResponse, type RemoteResponse } from "../../../wire/remote-protocol.ts";
-import type { PROTO_MESSAGES } from "../../../wire/schema/tables.ts";
+import type { PROTO_MESSAGES } from "../../../wire/schema/tables.generated.ts";
 import { BATCH_PREFIX_BYTES } from "../../../core/batch.ts";
 import type * as header from "../../../core/kv/commands/command-header.ts";
 import { CommandBatch } from "../../../core/kv/commands/command.ts";

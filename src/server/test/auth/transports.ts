@@ -10,7 +10,7 @@ import { messageFromJson, messageToJson } from "../../../wire/codec/json-codec.t
 import { encodeProto } from "../../../wire/codec/message-codec.ts";
 import type { MessageInit, MessageName, ProtoMessage } from "../../../wire/schema/messages.ts";
 import { gatewayPathsOf, methodRows, type ServiceName } from "../../../wire/schema/services.ts";
-import type { SERVICES } from "../../../wire/schema/tables.ts";
+import type { SERVICES } from "../../../wire/schema/tables.generated.ts";
 import { GrpcStatus, RpcClient, RpcError, type Method, type MethodKind } from "../../../rpc/index.ts";
 import { listenTo } from "../../../rpc/test/streams.ts";
 import { methodOf, type CleanupScope } from "../wire.ts";
