@@ -233,7 +233,6 @@ export function addObject(
   select(clusterId, Number(branch))?.add(header, Number(part), end !== undefined, bytes);
 }
 
-/** Returns the upload with the highest value of a field. */
 export function highestBy(uploads: readonly Upload[], field: "last" | "revision" | "sequence" | "timeMs"): Upload | undefined {
   return uploads.reduce<Upload | undefined>(
     (best, upload) => (best === undefined || upload[field] > best[field] ? upload : best),

@@ -9,7 +9,6 @@ export interface SignalHandling {
   addCleanup(cleanup: ShutdownHandler): void;
   /** Called when only a restart of the process can make a replica serve again. */
   onFailed?(reason: string): void;
-  /** Called when the client has closed. */
   onClosed(): void;
 }
 

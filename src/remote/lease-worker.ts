@@ -18,7 +18,6 @@ import { createLocalRouter, reconnectToNode } from "./local/local-router.ts";
 import { EndpointList } from "./routing/endpoint-list.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 
-/** The thread's workerData. */
 export interface LeaseWorkerData {
   readonly version: string;
   readonly target:

@@ -5,7 +5,6 @@
 import type { Routes } from "./http/routes.ts";
 import type { ListenerTls } from "./serve-options.ts";
 
-/** The certificate presented to clients. */
 export interface PresentedCertificate {
   /** Undefined without TLS. */
   tls: ListenerTls | undefined;

@@ -32,7 +32,6 @@ export interface IssuedCertificate {
   readonly isRenewalDue: boolean;
 }
 
-/** Whom a certificate is issued to. */
 export type CertificateSubject = Pick<IssuedCertificate, "name" | "kind" | "hosts">;
 
 const CA_FILE = "root-ca.pem";

@@ -84,7 +84,6 @@ export class LocalWatches implements FeedManager, WatchRegistry {
   /** Feeds that other watches can join, by key. */
   readonly #sharedFeeds = new Map<string, WatchFeed>();
   readonly #limitWarning: LimitWarning;
-  /** The number of open watches. */
   count = 0;
   /** Number of restores that a remote client has detected. */
   restores = 0;

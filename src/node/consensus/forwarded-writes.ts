@@ -33,7 +33,6 @@ interface InboundStream {
   readonly term: number;
   readonly bootId: number;
   readonly isUrgent: boolean;
-  /** The next expected ordinal. */
   nextOrdinal: number;
   acked: number;
   ackedAt: number;

@@ -75,7 +75,6 @@ export interface StateHost {
   clusterId(): string;
   /** Returns how stale this member's auth store may have been at startup. */
   authStaleness(): AuthStaleness;
-  /** Persists whether auth is enabled. */
   saveAuthEnabled(isEnabled: boolean): void;
 }
 

@@ -9,7 +9,6 @@ export interface ReadContext {
   machine: KvMachine;
   /** Backpressure: large responses wait until their thread has consumed earlier ones. */
   readonly unread: UnreadResponses;
-  /** Limit on the size of one response. */
   readonly maxResponseBytes: number;
   now(): number;
   /** Returns this member's reading of the lease clock, which is ahead of the last applied entry. */

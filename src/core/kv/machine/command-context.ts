@@ -82,7 +82,6 @@ export class CommandContext implements WritePosition, RecordContext {
     return this.wantsResult || this.sessions.isInProgress;
   }
 
-  /** Rejects the current command. */
   reject(code: RejectionCode, lease?: string, max?: number): void {
     if (this.wantsRejection) this.results.reject(this.commands.op, this.revision, code, lease, max);
   }

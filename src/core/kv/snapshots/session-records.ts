@@ -42,7 +42,6 @@ export function writeSession(writer: ByteWriter, session: Readonly<Session>): vo
   writer.setU32(start + SESSION_HEADER_BYTES - 4, resultCount);
 }
 
-/** Writes the body of a cached result. */
 export function writeCachedResult(writer: ByteWriter, { session, sequence, bytes }: CachedResult): void {
   writer.u32(TAG_RESULT);
   writer.u32(session.high);

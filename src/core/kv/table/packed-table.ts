@@ -438,7 +438,6 @@ export class PackedTable implements Table {
     return ref;
   }
 
-  /** Adds a key with its first record. */
   #addKey(key: Uint8Array, hash: number, record: RecordRef): void {
     const ref = this.#slabs.allocate(KEY_HEADER_BYTES + key.length);
     const slab = ref >>> SLAB_UNITS_LOG2;

@@ -45,7 +45,6 @@ export interface Table {
   readonly hashSeed: HashSeed;
   /** The number of live keys. */
   readonly keys: number;
-  /** The table's memory usage in bytes. */
   readonly memoryBytes: number;
 
   /** Returns the key's newest record, which may be a tombstone, or 0 if there is none. */

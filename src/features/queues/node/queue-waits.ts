@@ -38,7 +38,6 @@ const SKIP_ADVICE = {
 type QueueWait = LookupWait<QueueLookup & { readonly kind: "job" | "worker" | "claimable" }>;
 type ClaimWait = QueueWait & { readonly query: { readonly kind: "claimable" } };
 
-/** The waits for one queue. */
 interface WaitingQueue {
   readonly prefix: Uint8Array;
   /** Idle workers, in FIFO order. */

@@ -78,7 +78,6 @@ export class QueueStore {
     return ref === 0 ? undefined : this.#remember(prefix, records.decodeQueue(this.records.read(ref))!);
   }
 
-  /** Returns the queue that a record belongs to. */
   queueOf(ref: RecordRef): StoredQueue | undefined {
     return this.findQueue(splitRecordKey(this.records.key(ref)).prefix);
   }
