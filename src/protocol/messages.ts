@@ -14,7 +14,7 @@ import type { Caller } from "../core/kv/auth/caller.ts";
 import type { LeaseIds } from "../core/kv/reads/lease-reads.ts";
 import type { KeyInterval } from "../core/bytes.ts";
 import type { RangeRequest } from "../core/kv/commands/range-request.ts";
-import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/shared-reader.ts";
+import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/layout.ts";
 import type { WireError } from "../errors.ts";
 import type { BackupPosition, BackupReport } from "./backup-messages.ts";
 import type { EncodedBackupStatus, EncodedCertificateStatus, EncodedDiagnostics, ThreadDelay } from "./diagnostics-messages.ts";

@@ -3,10 +3,11 @@
  * and UserCalls (engine/auth/user-calls.ts) authorizes them as a user.
  */
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
-import type { ResultReader, UnpackedKv } from "../../core/kv/results/result.ts";
+import type { ResultReader } from "../../core/kv/results/result.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallId, FromNode, ToNode, ReadCall } from "../../protocol/messages.ts";
+import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 
 export type RangeReply = FromNode & { readonly kind: "range" };
 

@@ -5,7 +5,6 @@
  */
 import type { KeyInterval } from "../../core/bytes.ts";
 import { SUSPENSION_MS, POINT_READS_MAX } from "../../core/limits.ts";
-import type { UnpackedKv } from "../../core/kv/results/result.ts";
 import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-reader.ts";
 import { invalidArgument } from "../../errors.ts";
 import {
@@ -33,7 +32,7 @@ import { LocalScan } from "./scan.ts";
 import { applyCursor, createRangeRequest, REVISION_FILTERS } from "../calls/range-request.ts";
 import type { Page, PageOptions } from "../common-types.ts";
 import { encodeCursor } from "../cursor.ts";
-import { decodeKvs } from "../../core/kv/table/packed-kv.ts";
+import { decodeKvs, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import { readResultsTooLargeError } from "../calls/rejection-errors.ts";
 import { ReadBatch, PointResultReader } from "../../core/kv/reads/point-reads.ts";
 

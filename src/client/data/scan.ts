@@ -1,6 +1,5 @@
 /** Reads a range page by page at one revision, holding at most one page in memory. */
 import { type SenderContext, throwIfCallAborted } from "../calls/client-context.ts";
-import { decodeKv } from "../../core/kv/results/result.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
@@ -12,6 +11,7 @@ import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import { ANY_STALENESS, type CallId } from "../../protocol/messages.ts";
+import { decodeKv } from "../../core/kv/table/packed-kv.ts";
 
 export class LocalScan implements Scan {
   readonly #context: SenderContext;

@@ -6,13 +6,14 @@
  */
 import { ENTRY_HEADER_BYTES } from "./entry.ts";
 import type { Configuration, Win } from "./configuration.ts";
-import { encodeConfiguration, isJoint, leaveJoint } from "./membership.ts";
+import { isJoint, leaveJoint } from "./membership.ts";
 import { quorumValue } from "./quorum.ts";
 import { appendAsLeader, becomeFollower } from "./roles.ts";
 import type { RaftState } from "./state.ts";
 import { winsOf } from "./tiebreak-state.ts";
 import { transferOnStepDown } from "./transfer.ts";
 import { confirmRounds } from "./read-index.ts";
+import { encodeConfiguration } from "./configuration-codec.ts";
 
 /**
  * Commits the entries that a quorum has persisted. The leader's own disk counts toward the quorum

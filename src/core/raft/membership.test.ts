@@ -2,16 +2,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import type { Configuration } from "./configuration.ts";
-import { isWellFormed } from "./configuration-codec.ts";
+import { isWellFormed, decodeConfiguration, encodeConfiguration } from "./configuration-codec.ts";
 import { MEMBERS_MAX } from "../limits.ts";
-import {
-  changeConfiguration,
-  ConfigurationHistory,
-  decodeConfiguration,
-  encodeConfiguration,
-  isJoint,
-  leaveJoint,
-} from "./membership.ts";
+import { changeConfiguration, ConfigurationHistory, isJoint, leaveJoint } from "./membership.ts";
 import { createConfiguration, memberIdOf, memberRecord } from "./test/cluster.ts";
 import { changeTo } from "./test/scripted-scenarios.ts";
 

@@ -12,8 +12,6 @@ import { decodeConfiguration, isFeatureLevel, isMemberId, isMemberRecord, isWell
 import { MEMBERS_MAX } from "../limits.ts";
 import { entryPayload, type Entry } from "./entry.ts";
 
-export { decodeConfiguration, encodeConfiguration } from "./configuration-codec.ts";
-
 /** The desired membership. Every ID in `voters` and `learners` has one record in `members`. */
 export interface ConfigurationChange {
   readonly voters: readonly MemberId[];

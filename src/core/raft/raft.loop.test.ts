@@ -4,10 +4,11 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
 import type { Message } from "./message.ts";
-import { Raft, type RaftOptions } from "./raft.ts";
+import { Raft } from "./raft.ts";
 import type { ReadState, Vote } from "./ready.ts";
 import { createConfiguration, memberIdOf } from "./test/cluster.ts";
 import { repoPath, readText } from "../../../test/support/paths.ts";
+import type { RaftOptions } from "./options.ts";
 
 // The loop begins here.
 /** The services that the host provides to Raft. */

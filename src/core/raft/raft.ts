@@ -74,11 +74,6 @@ import { onDurableIndex, commitOnFollower, needsDurableIndex } from "./follower-
  */
 const MATCHED_ENTRIES_BYTES_MAX = 512 << 10;
 
-export type { RaftLimits } from "../limits.ts";
-export type { RaftOptions, RaftTiming } from "./options.ts";
-export type { MemberProgress } from "./progress.ts";
-export type { AddressChange, ConfigurationChange } from "./membership.ts";
-
 export class Raft {
   readonly #state: RaftState;
 
@@ -210,7 +205,6 @@ export class Raft {
     return this.#state.log.unsettledBytes;
   }
 
-  /** Total size of the entries in memory. */
   get entriesInMemoryBytes(): number {
     return this.#state.log.memoryBytes;
   }

@@ -4,8 +4,6 @@
 export const JOB_ID_BYTES_MAX = 768;
 /** The part of a process's name that its workers register, which fits their description even if JSON escapes all of it. */
 export const WORKER_OWNER_LENGTH_MAX = 75;
-/** Default page size of list(). */
-export const QUEUE_LIST_JOBS_DEFAULT = 100;
 /** Duration of a long poll. It is well below the idle timeouts of proxies, and an idle worker sends little else. */
 export const QUEUE_WAIT_MS = 20_000;
 /** A deduplication key with its mode, a separator and its group. Replicated. */

@@ -5,7 +5,6 @@
  * thread that is not consuming its responses gets no more until it does.
  */
 import { PINS_MAX, RESULT_BYTES_MAX } from "../../core/limits.ts";
-import type { Pin } from "../../core/kv/machine/machine.ts";
 import { isPageTruncated } from "../../core/kv/commands/range-request.ts";
 import { omittedReads, type ReadRejection } from "../../core/kv/reads/point-reads.ts";
 import type { RangeReader } from "../../core/kv/reads/range-reader.ts";
@@ -18,6 +17,7 @@ import { parseListingQuery, ListingReader } from "./listing-reader.ts";
 import { queueTimeoutError } from "../shutdown.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { ReadContext } from "./read-context.ts";
+import type { Pin } from "../../core/kv/table/pins.ts";
 
 /** Recheck interval for reads held back by backpressure, which do not time out meanwhile. */
 const READ_BACKPRESSURE_RECHECK_MS = 1_000;

@@ -5,12 +5,12 @@
 import { assert } from "../../core/assert.ts";
 import { SCANS_MAX } from "../../core/limits.ts";
 import type { UserQuota } from "../../core/kv/auth/user-quota.ts";
-import type { Pin } from "../../core/kv/machine/machine.ts";
 import { overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { userQuotaError } from "../../protocol/user-quota-error.ts";
 import { expireDue } from "../context/node-component.ts";
+import type { Pin } from "../../core/kv/table/pins.ts";
 
 /**
  * Idle time after which a scan loses its pin, so that an abandoned scan does not retain history. It

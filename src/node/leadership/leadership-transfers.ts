@@ -9,13 +9,14 @@
  * transfer.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
-import type { MemberProgress, Raft } from "../../core/raft/raft.ts";
+import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError, toWire, overLimitError } from "../../errors.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { moveLeaderFrame, moveLeaderResponseFrame, type MoveLeaderFrame, type MoveOutcome } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { Call } from "../../protocol/call-table.ts";
+import type { MemberProgress } from "../../core/raft/progress.ts";
 
 /** Maximum number of pending leadership transfer requests from local callers. */
 export const LEADER_TRANSFERS_MAX = 64;

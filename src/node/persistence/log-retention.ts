@@ -11,8 +11,8 @@
  * bursts.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
-import type { MemberProgress } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
+import type { MemberProgress } from "../../core/raft/progress.ts";
 
 export class LogRetention {
   readonly #storage: Pick<Storage, "firstIndex" | "lastIndex" | "oldLogBytes">;

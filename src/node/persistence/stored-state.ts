@@ -17,7 +17,7 @@ import { KV_HEADER_BYTES } from "../../core/kv/table/packed-kv.ts";
 import { DELETE_HEADER_BYTES, SNAPSHOT_HEADER_BYTES, TAG_BASE, TAG_PUT } from "../../core/kv/snapshots/format.ts";
 import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
 import { createSeededTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
-import type { Pin, KvMachine } from "../../core/kv/machine/machine.ts";
+import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
 import type { Random } from "../../host/random.ts";
 import { readPages } from "../../storage/snapshot-stream.ts";
@@ -29,6 +29,7 @@ import type { NodeOptions } from "../context/node-options.ts";
 import { SubRevisions } from "./sub-revisions.ts";
 import { UNVERSIONED_TAG, unversionedPositionOf, type UnversionedPosition } from "./unversioned-batch.ts";
 import { corruptDataError } from "../../storage/storage-errors.ts";
+import type { Pin } from "../../core/kv/table/pins.ts";
 
 /** Returns whether the node stores its data as records. */
 export function usesStore({ directory, store }: NodeOptions): boolean {
@@ -56,7 +57,6 @@ export interface StoreProgress extends StorePosition {
   readonly store: StateStore;
   /** Each stored record's position within its revision. */
   readonly subRevisions: SubRevisions;
-  /** The preamble as stored. */
   readonly preamble: Uint8Array;
 }
 

@@ -4,19 +4,18 @@
  */
 import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, RECORD_PREFIX_BYTES_MAX } from "../../limits.ts";
 import * as header from "./command-header.ts";
-import type { CommandShape } from "./command-header.ts";
 import { isTtl } from "../limit-checks.ts";
 import type { RejectionCode } from "../rejections.ts";
 
 /** Returns the reason for rejecting a command, or undefined. */
-export type CommandLayout = (shape: Readonly<CommandShape>) => RejectionCode | undefined;
+export type CommandLayout = (shape: Readonly<header.CommandShape>) => RejectionCode | undefined;
 
 /** A command that writes a key or a range, and may have these flags. */
 export function keyLayout(knownFlags: number): CommandLayout {
   return (shape) => ((shape.flags & ~knownFlags) === 0 ? checkKeyCommand(shape) : "unsupported");
 }
 
-function checkKeyCommand(shape: Readonly<CommandShape>): RejectionCode | undefined {
+function checkKeyCommand(shape: Readonly<header.CommandShape>): RejectionCode | undefined {
   const { op, flags, keyBytes } = shape;
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (op === header.OP_DELETE_RANGE) {
@@ -41,7 +40,7 @@ function checkKeyCommand(shape: Readonly<CommandShape>): RejectionCode | undefin
   return undefined;
 }
 
-function isValidDeletion({ flags, valueBytes, expectedBytes }: Readonly<CommandShape>): boolean {
+function isValidDeletion({ flags, valueBytes, expectedBytes }: Readonly<header.CommandShape>): boolean {
   const isConditional = flags === (header.FLAG_EXPECTED | header.FLAG_COMMAND_LEASE) && expectedBytes === 8;
   return valueBytes === 0 && (isConditional || (flags & ~header.FLAG_PREV_KV) === 0);
 }

@@ -6,7 +6,6 @@ import { assert } from "../../assert.ts";
 import * as header from "./command-header.ts";
 import { readAuthChange } from "../auth/auth-change.ts";
 import { REQUIRES_ADMIN, REQUIRES_USER, REQUIRES_NOTHING, type RequiredPermission } from "../auth/authorizer.ts";
-import type { CommandView, CommandShape } from "./command-header.ts";
 import {
   valueLayout,
   keyLayout,
@@ -40,11 +39,11 @@ export interface CommandDeclaration extends CommandTraits {
   /** What follows the header of its result (results/result.ts). */
   readonly result: "none" | "previous" | "deletion" | "counter" | "index" | "renewal" | "session" | "txn" | "record";
   /** They may alias the command's bytes. */
-  readonly permissions: (command: CommandView) => readonly RequiredPermission[];
+  readonly permissions: (command: header.CommandView) => readonly RequiredPermission[];
   /** What it can add to the store, which rejects it when full. A transaction adds what its "operations" do. */
   readonly growth: "none" | "key" | "record" | "operations";
   /** Whether it counts toward the operation limits of users and prefixes. Deletions and renewals never do. */
-  readonly countsTowardRate: boolean | ((command: CommandView) => boolean);
+  readonly countsTowardRate: boolean | ((command: header.CommandView) => boolean);
   /** Otherwise only members propose it, and a server rejects it. */
   readonly fromClients: boolean;
 }
@@ -248,7 +247,7 @@ const FAMILY_COMMANDS = DECLARATIONS.map(() => undefined as { family: CommandFam
 for (const family of Object.values(FAMILIES) as CommandFamily[]) {
   assert(DECLARATIONS[family.opcode] === undefined, "no two commands have the same opcode");
   const { name } = family.declaration;
-  const permissions = (command: CommandView): readonly RequiredPermission[] => {
+  const permissions = (command: header.CommandView): readonly RequiredPermission[] => {
     const decoded = family.read(command.value(), command.featureLevel);
     return decoded === undefined ? REQUIRES_ADMIN : recordPermissions(family, command.key(), decoded);
   };
@@ -262,7 +261,7 @@ for (const family of Object.values(FAMILIES) as CommandFamily[]) {
   FAMILY_COMMANDS[family.opcode] = { family, byCode };
 }
 
-function leaseOf({ flags, lease }: CommandView): string | undefined {
+function leaseOf({ flags, lease }: header.CommandView): string | undefined {
   return (flags & FLAG_COMMAND_LEASE) === 0 ? undefined : lease;
 }
 
@@ -277,7 +276,7 @@ export function familyOf(op: number): CommandFamily | undefined {
 }
 
 /** Validates a command at the given feature level, as far as is possible without the data. Returns why it is rejected, if it is. */
-export function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): RejectionCode | undefined {
+export function checkCommand(shape: Readonly<header.CommandShape>, featureLevel: number): RejectionCode | undefined {
   const declaration = DECLARATIONS[shape.op];
   return declaration === undefined || declaration.featureLevel > featureLevel ? "unsupported" : declaration.layout(shape);
 }

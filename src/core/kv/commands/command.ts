@@ -14,7 +14,6 @@ import { copyBytes, EMPTY_BYTES, EMPTY_VIEW, ByteWriter, type KeyInterval } from
 import { packLeaseIds, canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { TxnCommand } from "./txn-command.ts";
 import * as header from "./command-header.ts";
-import type { CommandShape, CommandView } from "./command-header.ts";
 import { checkCommand, declarationOf, type CommandDeclaration, type KernelOpcode } from "./command-table.ts";
 import type { TxnReader } from "./txn-codec.ts";
 import type { RecordCommand, CommandFamily } from "../declarations/command-family.ts";
@@ -57,7 +56,7 @@ export class CommandBatch {
   #commands = 0;
   #callers: CallerRuns | undefined = undefined;
   /** Reused for every command to avoid allocation. */
-  readonly #shape: CommandShape = {
+  readonly #shape: header.CommandShape = {
     op: 0,
     flags: 0,
     length: 0,
@@ -377,7 +376,7 @@ function packNumbers(...numbers: readonly number[]): Uint8Array {
  * Decodes commands one at a time on the member that applies them. A single instance is reused, and
  * its fields describe the most recently read command.
  */
-export class CommandReader implements CommandView {
+export class CommandReader implements header.CommandView {
   op = 0;
   flags = 0;
   length = 0;

@@ -17,7 +17,6 @@ import type { Pins } from "../table/pins.ts";
 import type { CommandContext } from "./command-context.ts";
 import { CommandAuthorizer } from "./command-authorizer.ts";
 import * as control from "./control-commands.ts";
-import type { AuthChangeListener } from "./control-commands.ts";
 import { beginDeleteRange, continueDeleteRange, deleteKey, increment, put } from "./key-commands.ts";
 import { LeaseChanges } from "./lease-changes.ts";
 import { TxnGrowth } from "./txn-growth.ts";
@@ -69,7 +68,7 @@ export class EntryApplier {
   hasLeasedWrite = false;
   readonly #context: CommandContext;
   readonly #pins: Pins;
-  readonly #onAuthChanged: AuthChangeListener;
+  readonly #onAuthChanged: control.AuthChangeListener;
   readonly #callers: CallerReader = new CallerReader();
   readonly #authorizer: CommandAuthorizer;
   readonly #leaseChanges: LeaseChanges;
@@ -86,7 +85,7 @@ export class EntryApplier {
   /** The cost of the unversioned writes that the slice budget has not been charged for yet, in records. */
   #unchargedCost = 0;
 
-  constructor(context: CommandContext, pins: Pins, onAuthChanged: AuthChangeListener) {
+  constructor(context: CommandContext, pins: Pins, onAuthChanged: control.AuthChangeListener) {
     this.#context = context;
     this.#pins = pins;
     this.#onAuthChanged = onAuthChanged;

@@ -14,7 +14,7 @@ import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { classifyGrowth, rejectGrowth } from "../commands/no-space.ts";
 import { growthCost } from "../commands/growth-cost.ts";
-import { KvMachine, type MachineEntry } from "./machine.ts";
+import { KvMachine } from "./machine.ts";
 import { ResultReader } from "../results/result.ts";
 import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
@@ -28,6 +28,7 @@ import type { RangeRequest } from "../commands/range-request.ts";
 import { COMMAND_HEADER_BYTES } from "../commands/command-header.ts";
 import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-codecs.generated.ts";
 import { stateHash } from "../test/state-hash.ts";
+import type { MachineEntry } from "./entry-applier.ts";
 
 const SEEDS = 150;
 const ENTRIES = 40;

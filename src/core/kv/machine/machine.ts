@@ -44,9 +44,6 @@ import type { FeatureMachines } from "../../../features/state.ts";
 /** The history limits until a command sets others. Replicated. */
 const DEFAULT_HISTORY_LIMITS: HistoryLimits = { maxRevisions: 100_000, maxBytes: 67_108_864 };
 
-export type { Pin } from "../table/pins.ts";
-export type { MachineEntry } from "./entry-applier.ts";
-
 /** The initial state of a machine that does not start empty. */
 export interface MachineState {
   readonly data: MvccStore;

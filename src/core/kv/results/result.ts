@@ -43,8 +43,6 @@ import { declarationOf, type CommandDeclaration } from "../commands/command-tabl
  */
 const RESULT_SLACK_BYTES_MAX = 65_536;
 
-export { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
-
 export const RESULT_HEADER_BYTES = 16;
 /** Size of the two counts (keys deleted and keys returned) that precede a deletion's key-values. */
 export const DELETION_BYTES = 12;

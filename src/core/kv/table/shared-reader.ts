@@ -66,8 +66,6 @@ const SHARED_READ_POOLED_BYTES_MAX = 1024;
 /** Size of one pooled buffer. A small value retains its whole buffer, so this is kept small. */
 const SHARED_READ_POOL_BYTES = 16_384;
 
-export type { SharedTableGrowth, SharedTableHandle } from "./layout.ts";
-
 /** A key's record at the published revision, owned by the caller. */
 export interface SharedHit {
   readonly createRevision: number;

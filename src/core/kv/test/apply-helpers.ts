@@ -2,11 +2,12 @@
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchCallers } from "../../batch.ts";
 import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import { CommandBatch } from "../commands/command.ts";
-import { KvMachine, type KvMachineOptions, type MachineEntry } from "../machine/machine.ts";
+import { KvMachine, type KvMachineOptions } from "../machine/machine.ts";
 import { ResultReader } from "../results/result.ts";
 import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
 import { SnapshotSerializer } from "../snapshots/snapshot-serializer.ts";
+import type { MachineEntry } from "../machine/entry-applier.ts";
 
 /** Adds commands to a batch. */
 export type Build = (batch: CommandBatch) => void;

@@ -9,7 +9,7 @@ import { CommandBatch } from "../commands/command.ts";
 import { ByteWriter } from "../../bytes.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { unpackLeaseKeys } from "../reads/lease-reads.ts";
-import { KvMachine, type MachineEntry } from "../machine/machine.ts";
+import { KvMachine } from "../machine/machine.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
@@ -19,13 +19,14 @@ import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import type { Table } from "../table/table.ts";
 import { decodeWatchEvent } from "../watches/event.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES, type PartLimits } from "../../limits.ts";
-import type { WatchOutput, WatchRequest } from "../watches/hub.ts";
 import { sessionId, type EntrySession, type PlainCommand } from "./model-sessions.ts";
 import { runTxn, type ModelTxn } from "./model-txn.ts";
 import { bytesOf, intervalOf, Model, textOf, type ModelCommand, type ModelEvent, type ModelKv } from "./model.ts";
 import { toModelResults, appendTxn, increment, readOnlyTxn, toTxnCommand, txn } from "./txn-arbitraries.ts";
 import { OP_TXN } from "../commands/command-header.ts";
 import { stateHash } from "./state-hash.ts";
+import type { MachineEntry } from "../machine/entry-applier.ts";
+import type { WatchOutput, WatchRequest } from "../watches/watcher.ts";
 
 export interface ModelHarnessOptions {
   readonly createTable: () => Table;

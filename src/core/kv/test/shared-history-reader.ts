@@ -1,7 +1,7 @@
 /** The reader thread. It reads random keys until it has enough results, checking each against the history. */
 import assert from "node:assert/strict";
 import { parentPort, receiveMessageOnPort, workerData, type MessagePort } from "node:worker_threads";
-import { SharedTableReader, type SharedHit, type SharedTableGrowth, type SharedTableHandle } from "../table/shared-reader.ts";
+import { SharedTableReader, type SharedHit } from "../table/shared-reader.ts";
 import {
   createRevisionOf,
   HISTORY_KEYS,
@@ -11,6 +11,7 @@ import {
   valueBytesOf,
   versionOf,
 } from "./shared-history.ts";
+import type { SharedTableGrowth, SharedTableHandle } from "../table/layout.ts";
 
 export interface ReaderInput {
   readonly handle: SharedTableHandle;

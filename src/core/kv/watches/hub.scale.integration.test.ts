@@ -8,7 +8,8 @@ import { KvMachine } from "../machine/machine.ts";
 import type { RecordRef } from "../table/table.ts";
 import { bytesOf, intervalOf } from "../test/model.ts";
 import { SimpleTable } from "../test/simple-table.ts";
-import { COHORTS_MAX, WATCHES_OUTSTANDING_BYTES_MAX, type WatchOutput, type WatchRequest } from "./hub.ts";
+import { COHORTS_MAX, WATCHES_OUTSTANDING_BYTES_MAX } from "./hub.ts";
+import type { WatchOutput, WatchRequest } from "./watcher.ts";
 
 const WATCHER_COUNT = 10_000;
 

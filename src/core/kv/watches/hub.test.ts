@@ -11,8 +11,9 @@ import { loadKvInternals } from "../test/load-internals.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { decodeWatchEvent } from "./event.ts";
-import { REVISION_PART_RESUME_MS, type WatchOutput, type WatchRequest } from "./hub.ts";
+import { REVISION_PART_RESUME_MS } from "./hub.ts";
 import { RESET_BYTES_MAX, REVISION_PART_EVENTS, WATCH_MESSAGE_OVERHEAD_BYTES } from "../../limits.ts";
+import type { WatchOutput, WatchRequest } from "./watcher.ts";
 
 function create(maxRevisions = 100): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history: { maxRevisions, maxBytes: 1_000_000_000 } });

@@ -67,8 +67,6 @@ const RESET_BYTES_MIN = 4_096;
 /** Keeps each part of a large revision, and all buffered parts together, to a bounded amount of memory. */
 const PART_LIMITS: PartLimits = { events: REVISION_PART_EVENTS, bytes: 2 << 20, totalBytes: 32 << 20, minBytes: 4_096 };
 
-export type { WatchOutput, WatchRequest } from "./watcher.ts";
-
 const EMPTY = { bytes: new Uint8Array(0), count: 0, reason: undefined, compactRevision: undefined, more: false } as const;
 
 /** One per node. The hub survives when a snapshot replaces the state machine. */
@@ -82,7 +80,6 @@ export class WatchHub {
   readonly partLimits: PartLimits = { ...PART_LIMITS };
   #machine: KvMachine;
   readonly #watchers: Map<number, Watcher> = new Map();
-  /** The cohort of synced watchers. */
   #synced: WatchCohort;
   /** The cohorts that are catching up. None is empty. */
   #cohorts: WatchCohort[] = [];

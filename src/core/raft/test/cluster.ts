@@ -7,8 +7,10 @@ import { assert } from "../../assert.ts";
 import type { Configuration, MemberId, MemberRecord } from "../configuration.ts";
 import { ENTRY_HEADER_BYTES, type Entry, sealEntry } from "../entry.ts";
 import type { Message, SnapshotMeta } from "../message.ts";
-import { Raft, type RaftLimits, type RaftTiming } from "../raft.ts";
+import { Raft } from "../raft.ts";
 import type { LogRead, ReadState, RecoveredLog, Vote } from "../ready.ts";
+import type { RaftLimits } from "../../limits.ts";
+import type { RaftTiming } from "../options.ts";
 
 export const TIMING: RaftTiming = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 

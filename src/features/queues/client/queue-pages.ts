@@ -19,7 +19,7 @@ import type {
 import { CALL_OPTIONS, checkNumber, checkOptions, checkName, checkChoice, checkCallback } from "../../../client/validation.ts";
 import { decodeName, decodeValue, toJobInfo } from "./job-records.ts";
 import { QUEUES_PREFIX, type QueueContext } from "./queue-options.ts";
-import { JOB_ID_BYTES_MAX, JOB_PAGE_JOBS_MAX, QUEUE_LIST_JOBS_DEFAULT } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
 import type { QueueListingItems } from "../state/queue-listings.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
@@ -29,6 +29,9 @@ import { STATES_OF_LISTS, toQueueCounts } from "./queue-calls.ts";
 import type { QueueCommand } from "../commands/queue-command.ts";
 import type { JobPosition, JobCounts } from "../state/queue-lookups.ts";
 import { listOf } from "../state/queue-records.ts";
+
+/** Default page size of list(). */
+const QUEUE_LIST_JOBS_DEFAULT = 100;
 
 export const JOB_STATES: readonly JobState[] = [...new Set(STATES_OF_LISTS)];
 

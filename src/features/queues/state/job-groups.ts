@@ -23,7 +23,6 @@ import * as records from "./queue-records.ts";
 import { readGroupLimits, writeGroupLimits, type GroupLimits } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
-import { TYPE_QUEUE_METADATA } from "./queue-records.ts";
 
 /** The size of a group's value with one bucket. */
 export const GROUP_BYTES: number = HEADER_BYTES + 4 + 8 * 8;
@@ -165,7 +164,7 @@ export class JobGroups {
     }
     const staysInPlace = change !== "back" && list === group.list && rank === group.rank;
     if (staysInPlace && change === "jobs") return;
-    const writer = records.beginPlain(TYPE_QUEUE_METADATA, list, rank, staysInPlace ? group.tiebreak : all.sequence + 1);
+    const writer = records.beginPlain(records.TYPE_QUEUE_METADATA, list, rank, staysInPlace ? group.tiebreak : all.sequence + 1);
     writer.f64(group.id);
     writer.u32(group.running);
     writer.f64(group.pausedUntil);

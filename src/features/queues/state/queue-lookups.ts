@@ -11,7 +11,6 @@ import { isCount } from "../../../core/count.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import * as records from "./queue-records.ts";
-import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue, RunCounts } from "./queue-store.ts";
 import { JOB_ID_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
 
@@ -65,7 +64,7 @@ export interface FoundJob {
   readonly id: Uint8Array;
   /** It grows with every change. */
   readonly version: number;
-  readonly record: JobRecord;
+  readonly record: records.JobRecord;
   readonly payload: Uint8Array;
 }
 
@@ -158,7 +157,7 @@ export function readWorkerState(store: QueueStore, prefix: Uint8Array, lease: st
 /** Encodes the result of a lookup that has found this job, or none. */
 export function encodeFoundJob(
   id: Uint8Array,
-  job: JobRecord | undefined,
+  job: records.JobRecord | undefined,
   version = 0,
   payload: Uint8Array = EMPTY_BYTES,
 ): Uint8Array {

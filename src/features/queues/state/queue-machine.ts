@@ -28,7 +28,6 @@ import {
   type RunReport,
 } from "../commands/queue-command.ts";
 import * as records from "./queue-records.ts";
-import type { WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "../commands/queue-settings.ts";
 import { QueueStore, type RunCounts, type StoredQueue } from "./queue-store.ts";
 import { QueueUpkeep } from "./queue-upkeep.ts";
@@ -287,7 +286,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     return slots <= 0 ? 0 : Math.max(0, Math.min(slots, claimAllowance(this.store, queue)));
   }
 
-  #claim(queue: StoredQueue, worker: WorkerRecord, exchange: Exchange, activity: RunCounts): void {
+  #claim(queue: StoredQueue, worker: records.WorkerRecord, exchange: Exchange, activity: RunCounts): void {
     const { store, jobs, result } = this;
     const { maxJobs, maxBytes, wantsSuspect } = exchange;
     const list = wantsSuspect ? records.SUSPECT : records.READY;
@@ -332,7 +331,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     return (group.rank === rank ? group.tiebreak < queue.turn : group.rank < rank) ? group : undefined;
   }
 
-  #settle(queue: StoredQueue, worker: WorkerRecord, settlement: Settlement): SettlementResult {
+  #settle(queue: StoredQueue, worker: records.WorkerRecord, settlement: Settlement): SettlementResult {
     const { store, jobs } = this;
     const ref = store.findClaimed(queue, worker, settlement);
     if (ref === 0) return "lost";

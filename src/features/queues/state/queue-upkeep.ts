@@ -11,7 +11,6 @@ import { DEFAULT_SETTINGS, includesSettings } from "../commands/queue-settings.t
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 import { JOB_SHARES, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
-import { DEAD_WORKERS, COMPLETED_SIZES, FAILED_SIZES } from "./queue-records.ts";
 
 /**
  * Beyond this many deferrals of a job, an unconfirmed claim uses a stall too, because the job may be killing its workers before
@@ -31,7 +30,7 @@ export class QueueUpkeep {
   /** Whether step() has work that does not depend on time. */
   get isPending(): boolean {
     const { records: all } = this.#store;
-    return all.hasStaleWorkers || all.countOf(DEAD_WORKERS) > 0 || this.#largestInExcess() !== 0;
+    return all.hasStaleWorkers || all.countOf(records.DEAD_WORKERS) > 0 || this.#largestInExcess() !== 0;
   }
 
   /** Does one step of the pending work. Returns false if there is none. */
@@ -44,7 +43,7 @@ export class QueueUpkeep {
       else all.hasStaleWorkers = false;
       return true;
     }
-    const dead = all.seek(DEAD_WORKERS);
+    const dead = all.seek(records.DEAD_WORKERS);
     const largest = dead === 0 ? this.#largestInExcess() : 0;
     if (dead !== 0) this.#requeueJobsOf(dead);
     else if (largest !== 0) this.#evict(largest);
@@ -84,7 +83,7 @@ export class QueueUpkeep {
     const lease = mapKey(format.splitRecordKey(all.key(ref)).name);
     if (queue === undefined || store.anyJobOf(queue, worker) === 0) all.delete(ref);
     else {
-      const position = { list: DEAD_WORKERS, rank: 0, tiebreak: all.sequence + 1 };
+      const position = { list: records.DEAD_WORKERS, rank: 0, tiebreak: all.sequence + 1 };
       all.replace(ref, records.encodeWorker({ ...worker, ...position, isClosing: worker.isClosing || isBlameless }));
     }
     if (queue !== undefined) this.afterChange(queue, lease);
@@ -127,8 +126,8 @@ export class QueueUpkeep {
     const { id } = queue;
     const completedSize = sizeClass(store.records.bytesOf(id + records.COMPLETED));
     const failedSize = sizeClass(store.records.bytesOf(id + records.FAILED, id + records.CANCELED));
-    store.setRanking(queue, records.TAG_COMPLETED_SIZE, COMPLETED_SIZES, completedSize);
-    store.setRanking(queue, records.TAG_FAILED_SIZE, FAILED_SIZES, failedSize);
+    store.setRanking(queue, records.TAG_COMPLETED_SIZE, records.COMPLETED_SIZES, completedSize);
+    store.setRanking(queue, records.TAG_FAILED_SIZE, records.FAILED_SIZES, failedSize);
     const isEmpty = store.count(queue, records.READY, records.SCHEDULES) === 0;
     if (isEmpty && includesSettings(queue.settings, DEFAULT_SETTINGS) && store.countWorkers(queue) === 0)
       store.deleteQueue(queue);
@@ -163,15 +162,15 @@ export class QueueUpkeep {
   /** If finished jobs exceed their share of the quota, returns the size record of about the largest queue. Otherwise returns 0. */
   #largestInExcess(): RecordRef {
     const { records: all, data } = this.#store;
-    const completed = hasExcessCompletedJobs(data) ? all.last(COMPLETED_SIZES) : 0;
-    return completed === 0 && hasExcessFailedJobs(data) ? all.last(FAILED_SIZES) : completed;
+    const completed = hasExcessCompletedJobs(data) ? all.last(records.COMPLETED_SIZES) : 0;
+    return completed === 0 && hasExcessFailedJobs(data) ? all.last(records.FAILED_SIZES) : completed;
   }
 
   #evict(sizeRef: RecordRef): void {
     const store = this.#store;
     const queue = store.queueOf(sizeRef);
     const oldestOf = (list: number): RecordRef => (queue === undefined ? 0 : store.records.seek(queue.id + list));
-    const isCompleted = store.records.header(sizeRef).list === COMPLETED_SIZES;
+    const isCompleted = store.records.header(sizeRef).list === records.COMPLETED_SIZES;
     const oldest = isCompleted ? oldestOf(records.COMPLETED) : oldestOf(records.CANCELED) || oldestOf(records.FAILED);
     if (oldest === 0) return store.records.delete(sizeRef);
     this.#jobs.delete(queue!, oldest);

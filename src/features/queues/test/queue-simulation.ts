@@ -13,7 +13,7 @@ import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { createCaller } from "../../../core/kv/auth/caller.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../../core/kv/commands/txn-command.ts";
-import type { KvMachine, MachineEntry } from "../../../core/kv/machine/machine.ts";
+import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { ResultReader } from "../../../core/kv/results/result.ts";
 import { readBootstrapSnapshot, readSnapshot } from "../../../core/kv/snapshots/snapshot-serializer.ts";
 import { newMachine, nextEntry, type Build } from "../../../core/kv/test/apply-helpers.ts";
@@ -38,6 +38,7 @@ import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.t
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
 import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
 import { retainedBytesOf } from "../../../core/kv/test/simple-table.ts";
+import type { MachineEntry } from "../../../core/kv/machine/entry-applier.ts";
 
 export interface QueueSimulationOptions {
   readonly seed: number;

@@ -12,9 +12,10 @@ import {
   SEGMENT_SLOTS_LOG2,
   SEGMENTS_LOG2,
   SLAB_BYTES,
+  type SharedTableGrowth,
 } from "../layout.ts";
 import { createTable, type PackedTable } from "../packed-table.ts";
-import { SharedTableReader, type SharedHit, type SharedTableGrowth } from "../shared-reader.ts";
+import { SharedTableReader, type SharedHit } from "../shared-reader.ts";
 import { RecordedMemory } from "./recorded-memory.ts";
 
 const hashSeed = { low: 1, high: 2 };
