@@ -5,19 +5,7 @@
 import { formatVersionError, corruptFileError } from "../storage/storage-errors.ts";
 import { EngineError } from "../errors.ts";
 import { compareBytes, mapKey } from "../core/bytes.ts";
-import {
-  BBOLT_MAGIC,
-  BBOLT_VERSION,
-  BUCKET_HEADER_BYTES,
-  META_BYTES,
-  metaChecksum,
-  PAGE_BRANCH,
-  PAGE_ELEMENT_BYTES,
-  PAGE_HEADER_BYTES,
-  PAGE_LEAF,
-  DEVELOPMENT_MAGIC,
-  SNAPSHOT_FILE_VERSION,
-} from "./format.ts";
+import * as format from "./format.ts";
 import { BBOLT_PAGE_BYTES_MAX } from "./limits.ts";
 
 /** The range of page sizes that are read. bbolt uses the memory page size of the machine that created the file. */
@@ -47,18 +35,22 @@ const uint64LE = (view: DataView, at: number): number => view.getUint32(at + 4, 
 
 /** Returns the newer of the valid meta pages. `start` holds the first two pages, or the whole file if it is shorter. */
 export function readBboltMeta(start: Uint8Array): BboltMeta {
-  if (start.length < META_BYTES) throw corruptSnapshotError(start.length, "a meta page", "end of file");
+  if (start.length < format.META_BYTES) throw corruptSnapshotError(start.length, "a meta page", "end of file");
   const view = viewOf(start);
-  if (view.getUint32(0, true) === DEVELOPMENT_MAGIC)
-    throw formatVersionError("the snapshot", { found: 1, supported: SNAPSHOT_FILE_VERSION });
-  if (view.getUint32(16, true) !== BBOLT_MAGIC) throw corruptSnapshotError(16, "the magic number of a snapshot", "other bytes");
+  if (view.getUint32(0, true) === format.DEVELOPMENT_MAGIC)
+    throw formatVersionError("the snapshot", { found: 1, supported: format.SNAPSHOT_FILE_VERSION });
+  if (view.getUint32(16, true) !== format.BBOLT_MAGIC)
+    throw corruptSnapshotError(16, "the magic number of a snapshot", "other bytes");
   const pageBytes = view.getUint32(24, true);
   if (pageBytes < BBOLT_PAGE_BYTES_MIN || pageBytes > BBOLT_PAGE_BYTES_MAX || (pageBytes & (pageBytes - 1)) !== 0)
     throw corruptSnapshotError(24, "a valid page size", String(pageBytes));
   if (start.length < 2 * pageBytes) throw corruptSnapshotError(start.length, "two meta pages", "end of file");
   const [at] = [0, pageBytes]
-    .filter((page) => view.getUint32(page + 16, true) === BBOLT_MAGIC && view.getUint32(page + 20, true) === BBOLT_VERSION)
-    .filter((page) => view.getBigUint64(page + 72, true) === metaChecksum(start, page))
+    .filter(
+      (page) =>
+        view.getUint32(page + 16, true) === format.BBOLT_MAGIC && view.getUint32(page + 20, true) === format.BBOLT_VERSION,
+    )
+    .filter((page) => view.getBigUint64(page + 72, true) === format.metaChecksum(start, page))
     .toSorted((a, b) => uint64LE(view, b + 64) - uint64LE(view, a + 64));
   if (at === undefined) throw corruptSnapshotError(16, "a meta page with a valid version and checksum", "none");
   const pageCount = uint64LE(view, at + 56);
@@ -79,16 +71,16 @@ export class BboltLeaf {
     this.offset = offset;
     this.bytes = bytes;
     this.view = viewOf(bytes);
-    if (bytes.length < PAGE_HEADER_BYTES || this.view.getUint16(8, true) !== PAGE_LEAF)
+    if (bytes.length < format.PAGE_HEADER_BYTES || this.view.getUint16(8, true) !== format.PAGE_LEAF)
       throw corruptSnapshotError(offset, "a leaf or branch page", "another kind");
     this.count = this.view.getUint16(10, true);
-    let end = PAGE_HEADER_BYTES + this.count * PAGE_ELEMENT_BYTES;
+    let end = format.PAGE_HEADER_BYTES + this.count * format.PAGE_ELEMENT_BYTES;
     if (end > bytes.length) throw corruptSnapshotError(offset + 10, "elements that fit their page", String(this.count));
     for (let index = 0; index < this.count; index++) {
       const start = this.keyStart(index);
       if (start !== end || this.valueStart(index) === start || (end = this.valueEnd(index)) > bytes.length)
         throw corruptSnapshotError(
-          offset + (index + 1) * PAGE_ELEMENT_BYTES,
+          offset + (index + 1) * format.PAGE_ELEMENT_BYTES,
           "consecutive entries within their page",
           "another position",
         );
@@ -96,16 +88,16 @@ export class BboltLeaf {
   }
 
   keyStart(index: number): number {
-    const element = (index + 1) * PAGE_ELEMENT_BYTES;
+    const element = (index + 1) * format.PAGE_ELEMENT_BYTES;
     return element + this.view.getUint32(element + 4, true);
   }
 
   valueStart(index: number): number {
-    return this.keyStart(index) + this.view.getUint32((index + 1) * PAGE_ELEMENT_BYTES + 8, true);
+    return this.keyStart(index) + this.view.getUint32((index + 1) * format.PAGE_ELEMENT_BYTES + 8, true);
   }
 
   valueEnd(index: number): number {
-    return this.valueStart(index) + this.view.getUint32((index + 1) * PAGE_ELEMENT_BYTES + 12, true);
+    return this.valueStart(index) + this.view.getUint32((index + 1) * format.PAGE_ELEMENT_BYTES + 12, true);
   }
 
   key(index: number): Uint8Array {
@@ -148,11 +140,11 @@ export class BboltReader {
       for (let index = 0; index < leaf.count; index++) {
         const offset = leaf.offset + leaf.valueStart(index);
         const { length } = leaf.value(index);
-        if (leaf.view.getUint32((index + 1) * PAGE_ELEMENT_BYTES, true) !== 1 || length < BUCKET_HEADER_BYTES)
+        if (leaf.view.getUint32((index + 1) * format.PAGE_ELEMENT_BYTES, true) !== 1 || length < format.BUCKET_HEADER_BYTES)
           throw corruptSnapshotError(offset, "a bucket", "a plain value");
         const name = mapKey(leaf.key(index).subarray(0, 64));
         const page = uint64LE(leaf.view, leaf.valueStart(index));
-        const inline = { offset: offset + BUCKET_HEADER_BYTES, length: length - BUCKET_HEADER_BYTES };
+        const inline = { offset: offset + format.BUCKET_HEADER_BYTES, length: length - format.BUCKET_HEADER_BYTES };
         if (names.includes(name)) this.#buckets.set(name, page === 0 ? inline : { page, offset });
       }
       yield leaf;
@@ -193,16 +185,16 @@ export class BboltReader {
       bytes = this.#file.read(offset, pages * pageBytes);
       view = viewOf(bytes);
     }
-    if (view.getUint16(8, true) !== PAGE_BRANCH) {
+    if (view.getUint16(8, true) !== format.PAGE_BRANCH) {
       yield new BboltLeaf(bytes, offset);
       return;
     }
     const count = view.getUint16(10, true);
-    if (count === 0 || (count + 1) * PAGE_ELEMENT_BYTES > bytes.length)
+    if (count === 0 || (count + 1) * format.PAGE_ELEMENT_BYTES > bytes.length)
       throw corruptSnapshotError(offset + 10, "children that fit their branch", String(count));
-    const children = Array.from({ length: count }, (_, index) => uint64LE(view, (index + 1) * PAGE_ELEMENT_BYTES + 8));
+    const children = Array.from({ length: count }, (_, index) => uint64LE(view, (index + 1) * format.PAGE_ELEMENT_BYTES + 8));
     for (const [index, child] of children.entries())
-      yield* this.#walk(child, offset + (index + 1) * PAGE_ELEMENT_BYTES + 8, depth + 1);
+      yield* this.#walk(child, offset + (index + 1) * format.PAGE_ELEMENT_BYTES + 8, depth + 1);
   }
 }
 

@@ -4,17 +4,7 @@
  */
 import { assert } from "../core/assert.ts";
 import { ByteWriter } from "../core/bytes.ts";
-import {
-  BBOLT_MAGIC,
-  BBOLT_VERSION,
-  BUCKET_HEADER_BYTES,
-  metaChecksum,
-  PAGE_BRANCH,
-  PAGE_ELEMENT_BYTES,
-  PAGE_HEADER_BYTES,
-  PAGE_LEAF,
-  PAGE_META,
-} from "./format.ts";
+import * as format from "./format.ts";
 import { SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
 
 /** The page size of the files that are written, which is that of etcd on Linux. */
@@ -66,17 +56,17 @@ const pagesFor = (bytes: number): number => Math.ceil(bytes / BBOLT_PAGE_BYTES);
 function* planBucket(source: BucketSource): SlicedWork<BucketPlan> {
   const leafEnds: number[] = [];
   const leafPages: number[] = [];
-  let used = PAGE_HEADER_BYTES;
+  let used = format.PAGE_HEADER_BYTES;
   let maxKeyBytes = 0;
   for (let index = 0; index < source.count; index++) {
     const keyBytes = source.keyBytes(index);
-    const bytes = PAGE_ELEMENT_BYTES + keyBytes + source.valueBytes(index);
+    const bytes = format.PAGE_ELEMENT_BYTES + keyBytes + source.valueBytes(index);
     const capacity = pagesFor(used) * BBOLT_PAGE_BYTES;
     // A leaf overflows rather than leave more than an eighth unused, because the file counts against etcd's quota.
     if (used + bytes > capacity && capacity - used <= capacity / 8) {
       leafEnds.push(index);
       leafPages.push(pagesFor(used));
-      used = PAGE_HEADER_BYTES;
+      used = format.PAGE_HEADER_BYTES;
     }
     used += bytes;
     maxKeyBytes = Math.max(maxKeyBytes, keyBytes);
@@ -84,7 +74,7 @@ function* planBucket(source: BucketSource): SlicedWork<BucketPlan> {
   }
   leafEnds.push(source.count);
   leafPages.push(pagesFor(used));
-  const fanout = Math.floor((BBOLT_PAGE_BYTES - PAGE_HEADER_BYTES) / (PAGE_ELEMENT_BYTES + maxKeyBytes));
+  const fanout = Math.floor((BBOLT_PAGE_BYTES - format.PAGE_HEADER_BYTES) / (format.PAGE_ELEMENT_BYTES + maxKeyBytes));
   assert(fanout >= 3, "keys must be short enough for every branch to have two children");
   let pages = leafPages.reduce((sum, count) => sum + count, 0);
   for (let nodes = leafEnds.length; nodes > 1; pages += nodes) nodes = Math.ceil(nodes / fanout);
@@ -114,7 +104,7 @@ export class BboltWriter {
     this.#writeMeta(pageCount, 1n);
     const roots: BucketEntry[] = [];
     for (const plan of plans) {
-      const value = Buffer.alloc(BUCKET_HEADER_BYTES);
+      const value = Buffer.alloc(format.BUCKET_HEADER_BYTES);
       value.writeUInt32LE(yield* this.#writeBucket(plan));
       roots.push([Buffer.from(plan.source.name), value]);
     }
@@ -138,16 +128,16 @@ export class BboltWriter {
   }
 
   #writeMeta(pageCount: number, transaction: bigint): void {
-    const start = this.#addPage(PAGE_META, 0, 1);
+    const start = this.#addPage(format.PAGE_META, 0, 1);
     const { view } = this.output;
-    view.setUint32(start + 16, BBOLT_MAGIC, true);
-    view.setUint32(start + 20, BBOLT_VERSION, true);
+    view.setUint32(start + 16, format.BBOLT_MAGIC, true);
+    view.setUint32(start + 20, format.BBOLT_VERSION, true);
     view.setUint32(start + 24, BBOLT_PAGE_BYTES, true);
     view.setUint32(start + 32, pageCount - 1, true);
     view.setBigInt64(start + 48, -1n, true); // There is no freelist.
     view.setUint32(start + 56, pageCount, true);
     view.setBigUint64(start + 64, transaction, true);
-    view.setBigUint64(start + 72, metaChecksum(this.output.written(), start), true);
+    view.setBigUint64(start + 72, format.metaChecksum(this.output.written(), start), true);
   }
 
   *#writeBucket({ source, leafEnds, leafPages, fanout }: BucketPlan): SlicedWork<number> {
@@ -183,12 +173,12 @@ export class BboltWriter {
 
   /** Returns a view of the leaf's keys and values. */
   #writeLeaf(source: BucketSource, first: number, end: number, pages: number, flags: number): Uint8Array {
-    let element = this.#addPage(PAGE_LEAF, end - first, pages) + PAGE_HEADER_BYTES;
+    let element = this.#addPage(format.PAGE_LEAF, end - first, pages) + format.PAGE_HEADER_BYTES;
     const { view } = this.output;
     const bytes = this.output.written();
-    const dataStart = element + (end - first) * PAGE_ELEMENT_BYTES;
+    const dataStart = element + (end - first) * format.PAGE_ELEMENT_BYTES;
     let offset = dataStart;
-    for (let index = first; index < end; index++, element += PAGE_ELEMENT_BYTES) {
+    for (let index = first; index < end; index++, element += format.PAGE_ELEMENT_BYTES) {
       const keyBytes = source.keyBytes(index);
       const valueBytes = source.valueBytes(index);
       view.setUint32(element, flags, true);
@@ -202,11 +192,11 @@ export class BboltWriter {
   }
 
   #writeBranch(level: Level, keys: Uint8Array, first: number, end: number): void {
-    let element = this.#addPage(PAGE_BRANCH, end - first, 1) + PAGE_HEADER_BYTES;
+    let element = this.#addPage(format.PAGE_BRANCH, end - first, 1) + format.PAGE_HEADER_BYTES;
     const { view } = this.output;
     const bytes = this.output.written();
-    let offset = element + (end - first) * PAGE_ELEMENT_BYTES;
-    for (let child = first; child < end; child++, element += PAGE_ELEMENT_BYTES) {
+    let offset = element + (end - first) * format.PAGE_ELEMENT_BYTES;
+    for (let child = first; child < end; child++, element += format.PAGE_ELEMENT_BYTES) {
       const key = keys.subarray(level.keyStarts[child], level.keyEnds[child]);
       view.setUint32(element, offset - element, true);
       view.setUint32(element + 4, key.length, true);

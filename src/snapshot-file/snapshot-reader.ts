@@ -35,18 +35,7 @@ import {
   type RandomAccessFile,
   corruptSnapshotError,
 } from "./bbolt-reader.ts";
-import {
-  DIGESTED_BUCKETS,
-  EXTRA_BUCKET,
-  EXTRA_KEYS,
-  FILE_DIGEST_BYTES,
-  REVISION_KEY_BYTES,
-  REVISION_SEPARATOR,
-  TOMBSTONE_MARK,
-  SNAPSHOT_FILE_VERSION,
-  UNVERSIONED_BUCKET,
-  UNVERSIONED_KEYS,
-} from "./format.ts";
+import * as format from "./format.ts";
 import { BBOLT_PAGE_BYTES_MAX, ETCD_LEASE_TTL_SECONDS_MAX, SNAPSHOT_READ_STEP_BYTES } from "./limits.ts";
 import { readUnversionedHeader } from "./unversioned-bucket.ts";
 import { JOB_RECORD_TYPES } from "../features/state.ts";
@@ -123,11 +112,11 @@ class SnapshotLoader {
     const meta = readBboltMeta(file.read(0, Math.min(file.size, 2 * BBOLT_PAGE_BYTES_MAX)));
     const end = meta.pageBytes * meta.pageCount;
     if (file.size < end) throw corruptSnapshotError(file.size, `${meta.pageCount} pages`, "end of file");
-    if (!options.skipHashCheck && file.size !== end + FILE_DIGEST_BYTES)
+    if (!options.skipHashCheck && file.size !== end + format.FILE_DIGEST_BYTES)
       throw corruptSnapshotError(
-        Math.min(file.size, end + FILE_DIGEST_BYTES),
+        Math.min(file.size, end + format.FILE_DIGEST_BYTES),
         "a SHA-256 digest at the end",
-        `${file.size < end + FILE_DIGEST_BYTES ? "end of file" : "trailing bytes"}; for a copy of member/snap/db, skip the hash check`,
+        `${file.size < end + format.FILE_DIGEST_BYTES ? "end of file" : "trailing bytes"}; for a copy of member/snap/db, skip the hash check`,
       );
     this.#databaseBytes = end;
     this.#database = new BboltReader(file, meta);
@@ -176,7 +165,7 @@ class SnapshotLoader {
       await this.#options.pause();
     }
     const digest = hash.digest();
-    if (!digest.equals(this.#file.read(end, FILE_DIGEST_BYTES)))
+    if (!digest.equals(this.#file.read(end, format.FILE_DIGEST_BYTES)))
       throw corruptSnapshotError(
         end,
         "a matching SHA-256 digest",
@@ -186,7 +175,7 @@ class SnapshotLoader {
   }
 
   async #indexFile(): Promise<void> {
-    const buckets = [EXTRA_BUCKET, ...DIGESTED_BUCKETS, "meta", UNVERSIONED_BUCKET];
+    const buckets = [format.EXTRA_BUCKET, ...format.DIGESTED_BUCKETS, "meta", format.UNVERSIONED_BUCKET];
     for (const leaf of this.#database.findBuckets(buckets)) if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
     if (!this.#database.has("meta")) throw corruptSnapshotError(32, "an etcd database", "one without a meta bucket");
     for (const bucket of buckets) {
@@ -195,7 +184,7 @@ class SnapshotLoader {
       for (const leaf of this.#database.leaves(bucket)) {
         if (leaf.count > 0) {
           extents.push({ offset: leaf.offset, length: leaf.valueEnd(leaf.count - 1) });
-          if (bucket === UNVERSIONED_BUCKET) this.#indexUnversionedLeaf(leaf);
+          if (bucket === format.UNVERSIONED_BUCKET) this.#indexUnversionedLeaf(leaf);
           else this.#indexLeaf(bucket, leaf);
         }
         if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
@@ -218,25 +207,25 @@ class SnapshotLoader {
     for (let index = 0; index < leaf.count; index++) {
       this.#offset = leaf.offsetOf(index);
       const name = entryName(leaf, index);
-      if (name === UNVERSIONED_KEYS.header || name === UNVERSIONED_KEYS.digest)
-        this.#unversioned[name === UNVERSIONED_KEYS.header ? "header" : "digest"] = new Uint8Array(
+      if (name === format.UNVERSIONED_KEYS.header || name === format.UNVERSIONED_KEYS.digest)
+        this.#unversioned[name === format.UNVERSIONED_KEYS.header ? "header" : "digest"] = new Uint8Array(
           leaf.value(index).subarray(0, SNAPSHOT_DESCRIPTION_BYTES_MAX),
         );
-      if (name !== UNVERSIONED_KEYS.digest)
+      if (name !== format.UNVERSIONED_KEYS.digest)
         this.#unversionedHash.update(leaf.bytes.subarray(leaf.keyStart(index), leaf.valueEnd(index)));
     }
   }
 
   /** Adds the unversioned bucket to the main digest, and returns its scalars. A file is rejected rather than restored without its jobs. */
   #verifyUnversioned(): object | undefined {
-    if (!this.#database.has(UNVERSIONED_BUCKET)) {
+    if (!this.#database.has(format.UNVERSIONED_BUCKET)) {
       if ((this.#storedDescription?.sequence ?? 0) > 0)
-        throw this.#corrupt(`the jobs in bucket ${UNVERSIONED_BUCKET}`, "no such bucket");
+        throw this.#corrupt(`the jobs in bucket ${format.UNVERSIONED_BUCKET}`, "no such bucket");
       return undefined;
     }
     const digest = this.#unversionedHash.digest();
     const scalars = digest.equals(this.#unversioned.digest) ? readUnversionedHeader(this.#unversioned.header) : undefined;
-    if (scalars === undefined) throw this.#corrupt(`the jobs in bucket ${UNVERSIONED_BUCKET}`, "a wrong digest or header");
+    if (scalars === undefined) throw this.#corrupt(`the jobs in bucket ${format.UNVERSIONED_BUCKET}`, "a wrong digest or header");
     this.#hash.update(digest);
     return scalars;
   }
@@ -251,7 +240,7 @@ class SnapshotLoader {
       return true;
     }
     if (bucket === "lease" && ++this.#leaseCount > LEASES_MAX) throw this.#unsupported("too many leases", `up to ${LEASES_MAX}`);
-    if (bucket !== "meta" && bucket !== EXTRA_BUCKET) return true;
+    if (bucket !== "meta" && bucket !== format.EXTRA_BUCKET) return true;
     const name = entryName(leaf, index);
     if (bucket === "meta") {
       this.#hasEtcdRun ||= name === "consistent_index";
@@ -260,14 +249,14 @@ class SnapshotLoader {
       return false;
     }
     const value = leaf.value(index).subarray(0, SNAPSHOT_DESCRIPTION_BYTES_MAX);
-    if (name === EXTRA_KEYS.description) this.#storedDescription = readDescription(decodeJson(value));
-    if (name === EXTRA_KEYS.digest) this.#storedDigest = Buffer.from(value).toString("hex");
-    return name !== EXTRA_KEYS.digest;
+    if (name === format.EXTRA_KEYS.description) this.#storedDescription = readDescription(decodeJson(value));
+    if (name === format.EXTRA_KEYS.digest) this.#storedDigest = Buffer.from(value).toString("hex");
+    return name !== format.EXTRA_KEYS.digest;
   }
 
   #readRevision({ bytes, view }: BboltLeaf, start: number, end: number): number {
-    const length = end - start - (end - start > REVISION_KEY_BYTES && bytes[end - 1] === TOMBSTONE_MARK ? 1 : 0);
-    if (length !== REVISION_KEY_BYTES || bytes[start + 8] !== REVISION_SEPARATOR)
+    const length = end - start - (end - start > format.REVISION_KEY_BYTES && bytes[end - 1] === format.TOMBSTONE_MARK ? 1 : 0);
+    if (length !== format.REVISION_KEY_BYTES || bytes[start + 8] !== format.REVISION_SEPARATOR)
       throw this.#corrupt("a revision", "other bytes");
     const revision = view.getUint32(start) * 2 ** 32 + view.getUint32(start + 4);
     if (revision >= Number.MAX_SAFE_INTEGER) throw this.#corrupt("a revision below 2^53", String(view.getBigUint64(start)));
@@ -295,11 +284,11 @@ class SnapshotLoader {
     const revision = Math.max(this.#lastRevision, this.#compactedAt);
     const stored = this.#storedDescription;
     const isTrusted = stored !== undefined && contentDigest === this.#storedDigest && this.#hasRevisionsOf(stored, revision);
-    if (isTrusted && stored.version !== SNAPSHOT_FILE_VERSION)
-      throw formatVersionError("the snapshot", { found: stored.version, supported: SNAPSHOT_FILE_VERSION });
+    if (isTrusted && stored.version !== format.SNAPSHOT_FILE_VERSION)
+      throw formatVersionError("the snapshot", { found: stored.version, supported: format.SNAPSHOT_FILE_VERSION });
     if (isTrusted && stored.featureLevel > FEATURE_LEVEL)
       throw newerFeatureLevelError("the snapshot", { found: stored.featureLevel, writtenBy: stored.writtenBy });
-    const hasExtra = this.#database.has(EXTRA_BUCKET);
+    const hasExtra = this.#database.has(format.EXTRA_BUCKET);
     if (hasExtra && !isTrusted)
       this.#warn(
         "the data has changed since d-engine wrote it, so its usage limits, authors, timestamps and exact TTLs are ignored",
@@ -391,8 +380,8 @@ class SnapshotLoader {
 
   async #loadUnversioned(restorer: SnapshotRestorer): Promise<void> {
     this.#jobs = 0;
-    await this.#visit(UNVERSIONED_BUCKET, (leaf, index) => {
-      if (!entryName(leaf, index).startsWith(UNVERSIONED_KEYS.record)) return;
+    await this.#visit(format.UNVERSIONED_BUCKET, (leaf, index) => {
+      if (!entryName(leaf, index).startsWith(format.UNVERSIONED_KEYS.record)) return;
       const packed = leaf.value(index);
       const record = packed.length > 0 && packedKvBytes(packed, 0) === packed.length ? decodeKv(packed, 0) : undefined;
       if (record === undefined || restorer.addUnversioned(record) !== undefined)
@@ -462,7 +451,7 @@ class SnapshotLoader {
     if (table.keys > KEYS_MAX || !table.fits(key.length + value.length))
       throw this.#unsupported("too much data", `up to ${KEYS_MAX} keys`);
     const revision = this.#revisionOf(leaf, index);
-    if (leaf.valueStart(index) - leaf.keyStart(index) > REVISION_KEY_BYTES)
+    if (leaf.valueStart(index) - leaf.keyStart(index) > format.REVISION_KEY_BYTES)
       return { key, value: EMPTY, createRevision: 0, modRevision: revision, version: 0, lease: undefined, next: 0 };
     if (modRevision !== revision || createRevision < 2 || createRevision > revision || version < 1)
       throw this.#corrupt(
@@ -478,10 +467,10 @@ class SnapshotLoader {
   }
 
   async #loadExtraBucket(restorer: SnapshotRestorer, causes: ByteWriter): Promise<void> {
-    await this.#visit(EXTRA_BUCKET, (leaf, index) => {
+    await this.#visit(format.EXTRA_BUCKET, (leaf, index) => {
       const name = entryName(leaf, index);
-      if (name.startsWith(EXTRA_KEYS.causes)) causes.raw(leaf.value(index));
-      if (name.startsWith(EXTRA_KEYS.records)) this.#feed(restorer, leaf.value(index), "a valid record");
+      if (name.startsWith(format.EXTRA_KEYS.causes)) causes.raw(leaf.value(index));
+      if (name.startsWith(format.EXTRA_KEYS.records)) this.#feed(restorer, leaf.value(index), "a valid record");
     });
   }
 

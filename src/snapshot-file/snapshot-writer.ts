@@ -16,17 +16,7 @@ import { createHash } from "../host/node-builtins.ts";
 import { encodeJson } from "../host/text.ts";
 import type { SnapshotDescription } from "../protocol/messages.ts";
 import { BboltWriter, listBucket, type BucketEntry, type BucketSource, type SlicedWork } from "./bbolt-writer.ts";
-import {
-  ETCD_ACCESS_TYPES,
-  EXTRA_BUCKET,
-  EXTRA_KEYS,
-  FILE_DIGEST_BYTES,
-  REVISION_KEY_BYTES,
-  REVISION_SEPARATOR,
-  TOMBSTONE_MARK,
-  writeUint64BE,
-  SNAPSHOT_FILE_VERSION,
-} from "./format.ts";
+import * as format from "./format.ts";
 import { ETCD_LEASE_TTL_SECONDS_MAX, SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
 import { unversionedBucket } from "./unversioned-bucket.ts";
 
@@ -79,12 +69,12 @@ function* writeDatabase(database: BboltWriter, source: SnapshotView, description
   const causes = new ByteWriter();
   const refs = yield* collectRecords(source, causes);
   const extra: BucketEntry[] = [];
-  addChunks(extra, EXTRA_KEYS.causes, causes.written());
-  extra.push([Buffer.from(EXTRA_KEYS.description), encodeJson({ version: SNAPSHOT_FILE_VERSION, ...description })]);
+  addChunks(extra, format.EXTRA_KEYS.causes, causes.written());
+  extra.push([Buffer.from(format.EXTRA_KEYS.description), encodeJson({ version: format.SNAPSHOT_FILE_VERSION, ...description })]);
   // Everything but keys, in the internal format. A restore discards the sessions anyway.
   const preamble = new SnapshotSerializer({ ...source, sessions: { sessions: [], results: [] } }).onlyPreamble();
   for (let slice = preamble.read(EXTRA_CHUNK_BYTES); slice !== undefined; slice = preamble.read(EXTRA_CHUNK_BYTES)) {
-    addChunks(extra, EXTRA_KEYS.records, slice);
+    addChunks(extra, format.EXTRA_KEYS.records, slice);
     yield;
   }
   const hash = createHash("sha256");
@@ -97,8 +87,8 @@ function* writeDatabase(database: BboltWriter, source: SnapshotView, description
     source.unversioned.sequence === 0
       ? []
       : [yield* unversionedBucket(source.unversioned, description, (itsDigest) => hash.update(itsDigest))];
-  const digest = new Uint8Array(FILE_DIGEST_BYTES);
-  const extraBucket = listBucket(EXTRA_BUCKET, [...extra, [Buffer.from(EXTRA_KEYS.digest), digest]]);
+  const digest = new Uint8Array(format.FILE_DIGEST_BYTES);
+  const extraBucket = listBucket(format.EXTRA_BUCKET, [...extra, [Buffer.from(format.EXTRA_KEYS.digest), digest]]);
   yield* database.write([
     ...digested.map((bucket) => ({ ...bucket, onWritten: (data: Uint8Array) => void hash.update(data) })),
     ...unversioned,
@@ -219,18 +209,18 @@ function* keyBucket({ table }: SnapshotView, refs: Uint32Array): SlicedWork<Buck
     const revision = table.revision(ref);
     subRevision = revision === lastRevision ? subRevision + 1 : 0;
     lastRevision = revision;
-    writeUint64BE(view, start, revision);
-    bytes[start + 8] = REVISION_SEPARATOR;
-    writeUint64BE(view, start + 9, subRevision);
-    let offset = start + REVISION_KEY_BYTES;
-    if (isDeletion[index] === 1) bytes[offset++] = TOMBSTONE_MARK;
+    format.writeUint64BE(view, start, revision);
+    bytes[start + 8] = format.REVISION_SEPARATOR;
+    format.writeUint64BE(view, start + 9, subRevision);
+    let offset = start + format.REVISION_KEY_BYTES;
+    if (isDeletion[index] === 1) bytes[offset++] = format.TOMBSTONE_MARK;
     const keyBytes = table.keyBytes(ref);
     const valueBytes = table.valueBytes(ref);
     offset = writeNumberField(bytes, offset, 0x0a, keyBytes);
     table.copyKeyAndValue(ref, view, offset, valueBytes === 0);
     if (isDeletion[index] === 1) return;
     offset += keyBytes;
-    const end = start + REVISION_KEY_BYTES + sizes[index]!;
+    const end = start + format.REVISION_KEY_BYTES + sizes[index]!;
     const lease = table.lease(ref);
     const valueEnd = lease === undefined ? end : end - 1 - varint64Bytes(leaseHigh(lease), leaseLow(lease));
     // Moving the value is faster than copying it from shared memory to an unaligned offset on its own.
@@ -246,7 +236,7 @@ function* keyBucket({ table }: SnapshotView, refs: Uint32Array): SlicedWork<Buck
   return {
     name: "key",
     count: refs.length,
-    keyBytes: (index) => REVISION_KEY_BYTES + isDeletion[index]!,
+    keyBytes: (index) => format.REVISION_KEY_BYTES + isDeletion[index]!,
     valueBytes: (index) => sizes[index]!,
     write,
   };
@@ -310,7 +300,7 @@ function* authBuckets(source: SnapshotView): SlicedWork<readonly BucketSource[]>
     const permissions = grants.map(([access, key, end]) =>
       field(
         2,
-        Buffer.from(access === "read" ? [] : [0x08, ETCD_ACCESS_TYPES.indexOf(access)]),
+        Buffer.from(access === "read" ? [] : [0x08, format.ETCD_ACCESS_TYPES.indexOf(access)]),
         field(2, mapKeyToBytes(key)),
         ...(end === "" ? [] : [field(3, mapKeyToBytes(end))]),
       ),
@@ -346,9 +336,9 @@ function* authBuckets(source: SnapshotView): SlicedWork<readonly BucketSource[]>
 function metaBucket({ revision, compactRevision }: SnapshotView): BucketSource {
   if (compactRevision === 0) return listBucket("meta", []);
   // etcd's compaction revision is the oldest readable one.
-  const value = Buffer.alloc(REVISION_KEY_BYTES);
+  const value = Buffer.alloc(format.REVISION_KEY_BYTES);
   value.writeBigUInt64BE(BigInt(Math.min(compactRevision + 1, revision)));
-  value[8] = REVISION_SEPARATOR;
+  value[8] = format.REVISION_SEPARATOR;
   return listBucket("meta", [
     [Buffer.from("finishedCompactRev"), value],
     [Buffer.from("scheduledCompactRev"), value],

@@ -17,26 +17,7 @@ import {
   unversionedUnsupported,
 } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, toUnpackedKv, type WithResponseHeader } from "./etcd-results.ts";
-import {
-  OP_PUT,
-  FLAG_COUNT_SIBLINGS,
-  OP_DELETE_KEY,
-  OP_DELETE_RANGE,
-  FLAG_EXPECTED,
-  OP_COMPARE_AND_SWAP,
-  OP_TXN,
-  OP_COMPACT,
-  OP_LEASE_GRANT,
-  OP_LEASE_REVOKE,
-  OP_LEASE_RENEW,
-  OP_AUTH,
-  FLAG_TTL,
-  FLAG_PREV_KV,
-  FLAG_IGNORE_VALUE,
-  FLAG_IGNORE_LEASE,
-  siblingsOf,
-  FLAG_NO_END,
-} from "../../core/kv/commands/command-header.ts";
+import * as header from "../../core/kv/commands/command-header.ts";
 import { familyOf } from "../../core/kv/commands/command-table.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/table/lease-id.ts";
 
@@ -50,24 +31,24 @@ export function readSingleCommand(record: Uint8Array): CommandReader {
 
 export async function writeToEtcd(etcd: EtcdCalls, reader: CommandReader): Promise<Uint8Array> {
   switch (reader.op) {
-    case OP_PUT:
-      return hasFlag(reader, FLAG_COUNT_SIBLINGS) ? countingPut(etcd, reader) : put(etcd, reader);
-    case OP_DELETE_KEY:
-    case OP_DELETE_RANGE:
-      return hasFlag(reader, FLAG_EXPECTED) ? deleteIfHeld(etcd, reader) : deleteKeys(etcd, reader);
-    case OP_COMPARE_AND_SWAP:
+    case header.OP_PUT:
+      return hasFlag(reader, header.FLAG_COUNT_SIBLINGS) ? countingPut(etcd, reader) : put(etcd, reader);
+    case header.OP_DELETE_KEY:
+    case header.OP_DELETE_RANGE:
+      return hasFlag(reader, header.FLAG_EXPECTED) ? deleteIfHeld(etcd, reader) : deleteKeys(etcd, reader);
+    case header.OP_COMPARE_AND_SWAP:
       return packEtcdTxn(await etcd.request("KV", "Txn", toEtcdTxn(toCompareAndSwapTxn(reader))));
-    case OP_TXN:
+    case header.OP_TXN:
       return packEtcdTxn(await etcd.request("KV", "Txn", toEtcdTxn(readTxn(reader.value()) as TxnCommand)));
-    case OP_COMPACT:
+    case header.OP_COMPACT:
       return packEmptyResult(reader, await etcd.request("KV", "Compact", { revision: reader.number(0) }));
-    case OP_LEASE_GRANT:
+    case header.OP_LEASE_GRANT:
       return packEmptyResult(reader, await grant(etcd, reader));
-    case OP_LEASE_REVOKE:
+    case header.OP_LEASE_REVOKE:
       return packEmptyResult(reader, await etcd.request("Lease", "LeaseRevoke", { ID: reader.lease }));
-    case OP_LEASE_RENEW:
+    case header.OP_LEASE_RENEW:
       return etcd.connection.channel.withTokenRetry(() => renew(etcd, reader.value()));
-    case OP_AUTH:
+    case header.OP_AUTH:
       return changeEtcdAuth(etcd, reader.value());
     default:
       throw familyOf(reader.op) === undefined ? incrementUnsupported() : unversionedUnsupported();
@@ -90,15 +71,15 @@ function toTxnPut(reader: CommandReader): TxnPut {
     key: reader.key(),
     value: reader.value(),
     lease: reader.lease,
-    ttlMs: hasFlag(reader, FLAG_TTL) ? reader.ttlMs : undefined,
-    prevKv: hasFlag(reader, FLAG_PREV_KV),
-    ignoreValue: hasFlag(reader, FLAG_IGNORE_VALUE),
-    ignoreLease: hasFlag(reader, FLAG_IGNORE_LEASE),
+    ttlMs: hasFlag(reader, header.FLAG_TTL) ? reader.ttlMs : undefined,
+    prevKv: hasFlag(reader, header.FLAG_PREV_KV),
+    ignoreValue: hasFlag(reader, header.FLAG_IGNORE_VALUE),
+    ignoreLease: hasFlag(reader, header.FLAG_IGNORE_LEASE),
   };
 }
 
 function toCompareAndSwapTxn(reader: CommandReader): TxnCommand {
-  const target = hasFlag(reader, FLAG_EXPECTED) ? "value" : "version";
+  const target = hasFlag(reader, header.FLAG_EXPECTED) ? "value" : "version";
   const compare: TxnCompare = {
     where: reader.key(),
     target,
@@ -118,7 +99,7 @@ async function put(etcd: EtcdCalls, reader: CommandReader): Promise<Uint8Array> 
 }
 
 async function countingPut(etcd: EtcdCalls, reader: CommandReader): Promise<Uint8Array> {
-  const count = { request_range: { ...toEtcdKeys(siblingsOf(reader.key())), count_only: true } };
+  const count = { request_range: { ...toEtcdKeys(header.siblingsOf(reader.key())), count_only: true } };
   const response = await etcd.request("KV", "Txn", { success: [{ request_put: toEtcdPut(toTxnPut(reader)) }, count] });
   const results = new ResultWriter();
   results.counter(reader.op, revisionOfResponse(response), response.responses[1]!.response_range!.count - 1);
@@ -138,9 +119,9 @@ async function deleteIfHeld(etcd: EtcdCalls, reader: CommandReader): Promise<Uin
 }
 
 async function deleteKeys(etcd: EtcdCalls, reader: CommandReader): Promise<Uint8Array> {
-  const end = hasFlag(reader, FLAG_NO_END) ? undefined : reader.value();
-  const keys = toEtcdKeys(reader.op === OP_DELETE_KEY ? reader.key() : { start: reader.key(), end });
-  const response = await etcd.request("KV", "DeleteRange", { ...keys, prev_kv: hasFlag(reader, FLAG_PREV_KV) });
+  const end = hasFlag(reader, header.FLAG_NO_END) ? undefined : reader.value();
+  const keys = toEtcdKeys(reader.op === header.OP_DELETE_KEY ? reader.key() : { start: reader.key(), end });
+  const response = await etcd.request("KV", "DeleteRange", { ...keys, prev_kv: hasFlag(reader, header.FLAG_PREV_KV) });
   const results = new ResultWriter();
   results.beginDelete(reader.op);
   for (const kv of response.prev_kvs) results.addUnpacked(toUnpackedKv(kv));

@@ -7,23 +7,11 @@ import type { HeaderBlock } from "../hpack/header-field.ts";
 import type { Http2Connection } from "./connection.ts";
 import type { FrameSink } from "./frame-reader.ts";
 import { parseMessageHead, validateRequestHead, validateResponseHead, validateTrailers } from "./message-head.ts";
-import {
-  Http2ErrorCode,
-  FLAG_ACK,
-  FLAG_END_HEADERS,
-  FLAG_END_STREAM,
-  FLAG_PADDED,
-  FLAG_PRIORITY,
-  FRAME_BYTES_DEFAULT,
-  FRAME_BYTES_MAX,
-  FrameType,
-  Http2Setting,
-  WINDOW_BYTES_MAX,
-} from "./protocol.ts";
+import * as protocol from "./protocol.ts";
 import type { Stream } from "./stream.ts";
 import { GOAWAY_REASON_BYTES_MAX } from "../limits.ts";
 
-const { ENHANCE_YOUR_CALM, FLOW_CONTROL_ERROR, FRAME_SIZE_ERROR, PROTOCOL_ERROR, STREAM_CLOSED } = Http2ErrorCode;
+const { ENHANCE_YOUR_CALM, FLOW_CONTROL_ERROR, FRAME_SIZE_ERROR, PROTOCOL_ERROR, STREAM_CLOSED } = protocol.Http2ErrorCode;
 
 export class FrameHandler implements FrameSink {
   readonly #connection: Http2Connection;
@@ -39,31 +27,31 @@ export class FrameHandler implements FrameSink {
 
   onFrame(type: number, flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (!connection.settingsReceived && type !== FrameType.settings)
+    if (!connection.settingsReceived && type !== protocol.FrameType.settings)
       return connection.fail(PROTOCOL_ERROR, "first frame is not SETTINGS");
     if (this.#blockStreamId === 0) connection.framesReceived++;
-    else if (type !== FrameType.continuation || streamId !== this.#blockStreamId)
+    else if (type !== protocol.FrameType.continuation || streamId !== this.#blockStreamId)
       return connection.fail(PROTOCOL_ERROR, "header block interrupted by another frame");
     switch (type) {
-      case FrameType.data:
+      case protocol.FrameType.data:
         return this.#onData(flags, streamId, source, start, end);
-      case FrameType.headers:
+      case protocol.FrameType.headers:
         return this.#onHeaders(flags, streamId, source, start, end);
-      case FrameType.windowUpdate:
+      case protocol.FrameType.windowUpdate:
         return this.#onWindowUpdate(streamId, source, start, end);
-      case FrameType.rstStream:
+      case protocol.FrameType.rstStream:
         return this.#onRstStream(streamId, source, start, end);
-      case FrameType.settings:
+      case protocol.FrameType.settings:
         return this.#onSettings(flags, streamId, source, start, end);
-      case FrameType.ping:
+      case protocol.FrameType.ping:
         return this.#onPing(flags, streamId, source, start, end);
-      case FrameType.goaway:
+      case protocol.FrameType.goaway:
         return this.#onGoaway(streamId, source, start, end);
-      case FrameType.continuation:
+      case protocol.FrameType.continuation:
         return this.#onContinuation(flags, source, start, end);
-      case FrameType.pushPromise:
+      case protocol.FrameType.pushPromise:
         return connection.fail(PROTOCOL_ERROR, "PUSH_PROMISE is not enabled");
-      case FrameType.priority:
+      case protocol.FrameType.priority:
         return this.#onPriority(streamId, end - start);
       default:
         return this.#chargeOverhead();
@@ -97,7 +85,7 @@ export class FrameHandler implements FrameSink {
     const stream = connection.streams.get(streamId);
     if (!connection.receiveWindow.onReceived(length))
       return connection.fail(FLOW_CONTROL_ERROR, "connection flow-control window exceeded");
-    if ((flags & FLAG_PADDED) !== 0) {
+    if ((flags & protocol.FLAG_PADDED) !== 0) {
       const padding = length === 0 ? 1 : source[start]! + 1;
       if (padding > length) return connection.fail(PROTOCOL_ERROR, "padding exceeds frame length");
       end -= padding - 1;
@@ -107,7 +95,7 @@ export class FrameHandler implements FrameSink {
       connection.onRead(length);
       return this.#onClosedStream(streamId, length);
     }
-    const last = (flags & FLAG_END_STREAM) !== 0;
+    const last = (flags & protocol.FLAG_END_STREAM) !== 0;
     stream.receiveWindow -= length;
     if (stream.receiveWindow < 0) {
       connection.onRead(length);
@@ -168,16 +156,16 @@ export class FrameHandler implements FrameSink {
   #onHeaders(flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
     if (streamId === 0) return connection.fail(PROTOCOL_ERROR, "HEADERS on stream 0");
-    if ((flags & (FLAG_PADDED | FLAG_PRIORITY)) !== 0) {
+    if ((flags & (protocol.FLAG_PADDED | protocol.FLAG_PRIORITY)) !== 0) {
       const length = end - start;
-      const fixedBytes = ((flags & FLAG_PADDED) !== 0 ? 1 : 0) + ((flags & FLAG_PRIORITY) !== 0 ? 5 : 0);
-      const padding = (flags & FLAG_PADDED) !== 0 && length > 0 ? source[start]! : 0;
+      const fixedBytes = ((flags & protocol.FLAG_PADDED) !== 0 ? 1 : 0) + ((flags & protocol.FLAG_PRIORITY) !== 0 ? 5 : 0);
+      const padding = (flags & protocol.FLAG_PADDED) !== 0 && length > 0 ? source[start]! : 0;
       if (fixedBytes > length) return connection.fail(FRAME_SIZE_ERROR, "HEADERS too short for its flags");
       if (fixedBytes + padding > length) return connection.fail(PROTOCOL_ERROR, "padding exceeds frame length");
       start += fixedBytes;
       end -= padding;
     }
-    if ((flags & FLAG_END_HEADERS) !== 0) return this.#onBlock(streamId, flags, source, start, end);
+    if ((flags & protocol.FLAG_END_HEADERS) !== 0) return this.#onBlock(streamId, flags, source, start, end);
     this.#blockStreamId = streamId;
     this.#blockFlags = flags;
     return this.#addFragment(source, start, end);
@@ -186,7 +174,7 @@ export class FrameHandler implements FrameSink {
   #onContinuation(flags: number, source: Buffer, start: number, end: number): boolean {
     if (this.#blockStreamId === 0) return this.#connection.fail(PROTOCOL_ERROR, "CONTINUATION without HEADERS");
     if (!this.#addFragment(source, start, end)) return false;
-    if ((flags & FLAG_END_HEADERS) === 0) return true;
+    if ((flags & protocol.FLAG_END_HEADERS) === 0) return true;
     const block = Buffer.concat(this.#fragments, this.#fragmentBytes);
     const streamId = this.#blockStreamId;
     this.#blockStreamId = 0;
@@ -212,8 +200,8 @@ export class FrameHandler implements FrameSink {
     if (end - start > connection.limits.maxHeaderBlockBytes) return connection.fail(ENHANCE_YOUR_CALM, "header block too large");
     // Decode every block, even for a closed stream, to keep both sides' HPACK tables in sync.
     const block = connection.decoder.decode(source, start, end);
-    if (block === undefined) return connection.fail(Http2ErrorCode.COMPRESSION_ERROR, connection.decoder.error);
-    const last = (flags & FLAG_END_STREAM) !== 0;
+    if (block === undefined) return connection.fail(protocol.Http2ErrorCode.COMPRESSION_ERROR, connection.decoder.error);
+    const last = (flags & protocol.FLAG_END_STREAM) !== 0;
     const stream = connection.streams.get(streamId);
     if (stream === undefined) {
       if (connection.isServer && (streamId & 1) === 1 && streamId > connection.lastStreamId)
@@ -255,7 +243,7 @@ export class FrameHandler implements FrameSink {
     let rejectionCode = -1;
     if (violation !== "") rejectionCode = block.oversized ? ENHANCE_YOUR_CALM : PROTOCOL_ERROR;
     else if (last && head.contentLength > 0) rejectionCode = PROTOCOL_ERROR;
-    else if (!connection.canOpen(streamId)) rejectionCode = Http2ErrorCode.REFUSED_STREAM;
+    else if (!connection.canOpen(streamId)) rejectionCode = protocol.Http2ErrorCode.REFUSED_STREAM;
     if (rejectionCode >= 0) {
       connection.closedStreams.add(streamId, true);
       connection.sender.rstStream(streamId, rejectionCode);
@@ -273,7 +261,7 @@ export class FrameHandler implements FrameSink {
     const stream = connection.streams.get(streamId);
     if (stream === undefined) return this.#chargeOverhead();
     const code = source.readUInt32BE(start);
-    connection.onPeerReset(stream, code, code === Http2ErrorCode.REFUSED_STREAM, "stream reset by peer");
+    connection.onPeerReset(stream, code, code === protocol.Http2ErrorCode.REFUSED_STREAM, "stream reset by peer");
     // A server may refuse streams or end them early, but a client that resets streams causes wasted
     // work and is charged.
     return connection.isServer ? this.#connection.chargeReset() : !connection.isClosed;
@@ -302,7 +290,7 @@ export class FrameHandler implements FrameSink {
     const connection = this.#connection;
     const length = end - start;
     if (streamId !== 0) return connection.fail(PROTOCOL_ERROR, "SETTINGS on a stream");
-    if ((flags & FLAG_ACK) !== 0) {
+    if ((flags & protocol.FLAG_ACK) !== 0) {
       if (length !== 0) return connection.fail(FRAME_SIZE_ERROR, "SETTINGS acknowledgment with a payload");
       if (!connection.settingsReceived) return connection.fail(PROTOCOL_ERROR, "first frame is not SETTINGS");
       if (!this.#chargeOverhead()) return false;
@@ -317,15 +305,15 @@ export class FrameHandler implements FrameSink {
     for (let offset = start; offset < end; offset += 6) {
       const id = source.readUInt16BE(offset);
       const value = source.readUInt32BE(offset + 2);
-      if (id === Http2Setting.enablePush && (value > 1 || (value === 1 && !connection.isServer)))
+      if (id === protocol.Http2Setting.enablePush && (value > 1 || (value === 1 && !connection.isServer)))
         return connection.fail(PROTOCOL_ERROR, "invalid ENABLE_PUSH");
-      if (id === Http2Setting.initialWindowSize && value > WINDOW_BYTES_MAX)
+      if (id === protocol.Http2Setting.initialWindowSize && value > protocol.WINDOW_BYTES_MAX)
         return connection.fail(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE too large");
-      if (id === Http2Setting.maxFrameSize && (value < FRAME_BYTES_DEFAULT || value > FRAME_BYTES_MAX))
+      if (id === protocol.Http2Setting.maxFrameSize && (value < protocol.FRAME_BYTES_DEFAULT || value > protocol.FRAME_BYTES_MAX))
         return connection.fail(PROTOCOL_ERROR, "invalid MAX_FRAME_SIZE");
-      if (id === Http2Setting.headerTableSize) connection.sender.encoder.setMaxTableBytes(value);
-      else if (id === Http2Setting.maxConcurrentStreams) connection.maxPeerStreams = value;
-      else if (id === Http2Setting.initialWindowSize) initialWindow = value;
+      if (id === protocol.Http2Setting.headerTableSize) connection.sender.encoder.setMaxTableBytes(value);
+      else if (id === protocol.Http2Setting.maxConcurrentStreams) connection.maxPeerStreams = value;
+      else if (id === protocol.Http2Setting.initialWindowSize) initialWindow = value;
     }
     if (initialWindow >= 0 && !connection.sender.changeInitialWindow(connection.streams.values(), initialWindow))
       return connection.fail(FLOW_CONTROL_ERROR, "stream flow-control window overflow");
@@ -339,7 +327,7 @@ export class FrameHandler implements FrameSink {
     if (streamId !== 0) return connection.fail(PROTOCOL_ERROR, "PING on a stream");
     if (end - start !== 8) return connection.fail(FRAME_SIZE_ERROR, "invalid PING length");
     if (!this.#chargeOverhead()) return false;
-    if ((flags & FLAG_ACK) !== 0) connection.onPingAck();
+    if ((flags & protocol.FLAG_ACK) !== 0) connection.onPingAck();
     else connection.sender.ping(true, source, start);
     return !connection.isClosed;
   }

@@ -29,22 +29,7 @@ import { FileError, type FileHandle } from "../../host/file-system.ts";
 import { assert } from "../../core/assert.ts";
 import { GroupIndex } from "./group-index.ts";
 import { GroupReader } from "./group-reader.ts";
-import {
-  GROUP_HEADER_BYTES,
-  GroupBuffer,
-  LOG_FORMAT_VERSION,
-  RECORD_BASE,
-  RECORD_ENTRY,
-  LOG_RECORD_HEADER_BYTES,
-  decodeGroup,
-  encodeGroup,
-  createJsonGroup,
-  readGroupHeader,
-  roundUpToSector,
-  storedBytes,
-  verifyGroup,
-  roundDownToSector,
-} from "./log-format.ts";
+import * as format from "./log-format.ts";
 import { LogState, type LogBase, type SegmentHead } from "./log-state.ts";
 import { HEAD_TEMP_NAME, createSegment, type NewSegment, type SegmentLogOptions } from "./segment-creation.ts";
 import type { InlineGrant, InlineReport } from "./inline-appender.ts";
@@ -105,7 +90,7 @@ export class SegmentLog {
   readonly #groupReader: GroupReader;
   /** Scratch buffer in which read() collects entries, and into which inline-appended groups are read. */
   #scratch = new Uint8Array(0);
-  readonly #buffer = new GroupBuffer();
+  readonly #buffer = new format.GroupBuffer();
   #groupNumber: number;
   /** The last segment's file is written up to this offset, with groups or zeros. */
   #zeroedTo: number;
@@ -254,7 +239,7 @@ export class SegmentLog {
    * GROUP_HEADER_BYTES of unused space, followed by its records.
    */
   append(parts: readonly Uint8Array[]): void {
-    const joined = parts.map((part, index) => (index === 0 ? part : part.subarray(GROUP_HEADER_BYTES)));
+    const joined = parts.map((part, index) => (index === 0 ? part : part.subarray(format.GROUP_HEADER_BYTES)));
     this.#writeGroup(joined);
   }
 
@@ -277,14 +262,16 @@ export class SegmentLog {
     current.file!.read(groups, current.usedBytes);
     for (let cursor = 0; cursor < bytes;) {
       const offset = current.usedBytes;
-      const header = readGroupHeader(groups.subarray(cursor));
-      const length = roundUpToSector(storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0)));
+      const header = format.readGroupHeader(groups.subarray(cursor));
+      const length = format.roundUpToSector(
+        format.storedBytes(format.LOG_FORMAT_VERSION, format.GROUP_HEADER_BYTES + (header?.recordBytes ?? 0)),
+      );
       const isNext = header?.number === this.#groupNumber + 1 && cursor + length <= bytes;
-      const group = isNext ? decodeGroup(header, groups.subarray(cursor), this.#buffer) : undefined;
-      if (group === undefined || !verifyGroup({ segment: current.number, nonce: current.nonce, offset }, group))
+      const group = isNext ? format.decodeGroup(header, groups.subarray(cursor), this.#buffer) : undefined;
+      if (group === undefined || !format.verifyGroup({ segment: current.number, nonce: current.nonce, offset }, group))
         throw corruptFileError(current.path, offset, "a valid inline-appended group", "invalid bytes");
       this.#groupNumber++;
-      this.#fold(group, GROUP_HEADER_BYTES, current, offset);
+      this.#fold(group, format.GROUP_HEADER_BYTES, current, offset);
       cursor += length;
       current.usedBytes += length;
     }
@@ -311,7 +298,7 @@ export class SegmentLog {
       "a base that keeps the log matches the log's term at its last index",
     );
     assert(lastIncludedIndex >= this.#state.base.meta.lastIncludedIndex, "a new base is not older than the previous base");
-    this.#writeGroup([createJsonGroup(RECORD_BASE, base)]);
+    this.#writeGroup([format.createJsonGroup(format.RECORD_BASE, base)]);
   }
 
   /**
@@ -449,7 +436,7 @@ export class SegmentLog {
   #shrinkReserve(): void {
     const { directory, fileSystem } = this.#options;
     const current = this.#activeSegment;
-    const bytes = roundDownToSector(this.#spareBytes * WAL_RESERVE_RETAINED_FRACTION);
+    const bytes = format.roundDownToSector(this.#spareBytes * WAL_RESERVE_RETAINED_FRACTION);
     if (bytes >= SEGMENT_BYTES_MIN) {
       this.#spareFile ??= fileSystem.open(`${directory}/${SPARE_NAME}`, "write");
       this.#spareFile.truncate(bytes);
@@ -457,7 +444,8 @@ export class SegmentLog {
       this.#spareFile.dataSync();
       return;
     }
-    const end = current.usedBytes + roundDownToSector((this.#zeroedTo - current.usedBytes) * WAL_RESERVE_RETAINED_FRACTION);
+    const end =
+      current.usedBytes + format.roundDownToSector((this.#zeroedTo - current.usedBytes) * WAL_RESERVE_RETAINED_FRACTION);
     if (end >= this.#zeroedTo || current.fileBytes > this.#zeroedTo) return;
     current.file!.truncate(end);
     current.fileBytes = end;
@@ -526,7 +514,7 @@ export class SegmentLog {
     const current = this.#activeSegment;
     const isEmptySegment = current.usedBytes === current.headBytes;
     // A group larger than a segment gets its own segment.
-    const end = current.usedBytes + storedBytes(LOG_FORMAT_VERSION, bytes);
+    const end = current.usedBytes + format.storedBytes(format.LOG_FORMAT_VERSION, bytes);
     if (end > this.#activeEnd && !isEmptySegment) this.#roll();
     if (bytes > this.#maxGroupBytes) {
       this.#maxGroupBytes = bytes;
@@ -553,7 +541,11 @@ export class SegmentLog {
     const offset = current.usedBytes;
     const number = this.#groupNumber + 1;
     const position = { segment: current.number, nonce: current.nonce, offset };
-    const stored = encodeGroup({ position, kind: "data", number, version: LOG_FORMAT_VERSION }, parts, this.#buffer);
+    const stored = format.encodeGroup(
+      { position, kind: "data", number, version: format.LOG_FORMAT_VERSION },
+      parts,
+      this.#buffer,
+    );
     const file = current.file!;
     file.write(stored, offset);
     const startedAt = this.#options.now();
@@ -563,11 +555,11 @@ export class SegmentLog {
     this.syncTotalMs += this.syncMs;
     checkFileExists(this.#options.fileSystem, current.path);
     this.#groupNumber = number;
-    current.usedBytes = offset + roundUpToSector(stored.byteLength);
+    current.usedBytes = offset + format.roundUpToSector(stored.byteLength);
     current.fileBytes = Math.max(current.fileBytes, offset + stored.byteLength);
     this.#zeroedTo = Math.max(this.#zeroedTo, current.usedBytes);
     for (let index = 0; index < parts.length; index++)
-      this.#fold(parts[index]!, index === 0 ? GROUP_HEADER_BYTES : 0, current, offset);
+      this.#fold(parts[index]!, index === 0 ? format.GROUP_HEADER_BYTES : 0, current, offset);
   }
 
   #fold(part: Uint8Array, start: number, segment: Segment, offset: number): void {
@@ -658,10 +650,10 @@ export class SegmentLog {
 function findEntryRecords(group: Uint8Array, range: { readonly from: number; readonly through: number }): Uint8Array[] {
   const view = new DataView(group.buffer, group.byteOffset, group.byteLength);
   const records: Uint8Array[] = [];
-  for (let offset = GROUP_HEADER_BYTES; offset + LOG_RECORD_HEADER_BYTES <= group.byteLength;) {
-    const start = offset + LOG_RECORD_HEADER_BYTES;
+  for (let offset = format.GROUP_HEADER_BYTES; offset + format.LOG_RECORD_HEADER_BYTES <= group.byteLength;) {
+    const start = offset + format.LOG_RECORD_HEADER_BYTES;
     const end = start + view.getUint32(offset, true);
-    if (view.getUint32(offset + 4, true) === RECORD_ENTRY) {
+    if (view.getUint32(offset + 4, true) === format.RECORD_ENTRY) {
       const index = view.getFloat64(start + 8, true);
       // An entry replaces the one with its index and all after it.
       if (index - range.from < records.length) records.length = Math.max(0, index - range.from);
@@ -683,7 +675,7 @@ function writeZeros(file: FileHandle, position: number, end: number): number {
     file.write(ZEROS.subarray(0, bytes), position);
   } catch (error) {
     if (!isNoSpace(error)) throw error;
-    bytes = Math.min(bytes, roundDownToSector(file.size() - position));
+    bytes = Math.min(bytes, format.roundDownToSector(file.size() - position));
     if (bytes <= 0) throw error;
   }
   file.dataSync();

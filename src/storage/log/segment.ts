@@ -4,22 +4,7 @@
  */
 import { decodeJson } from "../../host/text.ts";
 import { FileError, withOpenFile, type FileHandle, type FileSystem } from "../../host/file-system.ts";
-import {
-  GROUP_HEADER_BYTES,
-  GroupBuffer,
-  LOG_FORMAT_VERSION,
-  RECORD_HEAD,
-  LOG_RECORD_HEADER_BYTES,
-  SECTOR_BYTES,
-  decodeGroup,
-  readGroupHeader,
-  roundUpToSector,
-  sectorState,
-  stampedBytes,
-  storedBytes,
-  verifyGroup,
-  type GroupHeader,
-} from "./log-format.ts";
+import * as format from "./log-format.ts";
 import { readSegmentHead, type SegmentHead } from "./log-state.ts";
 import { corruptFileError, formatVersionError, unlessNoSpace } from "../storage-errors.ts";
 import { wordAt } from "../../core/bytes.ts";
@@ -101,7 +86,7 @@ export function parseSegmentNumber(name: string): number | undefined {
 /** The buffer through which segments are read. Readers may share it if they do not use it concurrently. */
 export class ReadWindow {
   buffer: Uint8Array = new Uint8Array(0);
-  readonly decoded: GroupBuffer = new GroupBuffer();
+  readonly decoded: format.GroupBuffer = new format.GroupBuffer();
   filledBy: SegmentReader | undefined;
 }
 
@@ -112,7 +97,7 @@ export class SegmentReader {
   /** Set by readHead(). */
   nonce = 0;
   /** The format version of this kind of segment. */
-  version: number = LOG_FORMAT_VERSION;
+  version: number = format.LOG_FORMAT_VERSION;
   readonly #file: FileHandle;
   /** Reused for each part of the file, to reduce GC pressure. */
   readonly #sharedWindow: ReadWindow;
@@ -156,26 +141,28 @@ export class SegmentReader {
    * Returns a view of the group at `offset`, including its header, or undefined if there is no
    * valid group. `end` is the offset of the next group. Throws INCOMPATIBLE for another format.
    */
-  readGroup(offset: number): { readonly header: GroupHeader; readonly bytes: Uint8Array; readonly end: number } | undefined {
-    const header = readGroupHeader(this.view(offset, GROUP_HEADER_BYTES));
+  readGroup(
+    offset: number,
+  ): { readonly header: format.GroupHeader; readonly bytes: Uint8Array; readonly end: number } | undefined {
+    const header = format.readGroupHeader(this.view(offset, format.GROUP_HEADER_BYTES));
     if (header === undefined || (offset > 0 && header.nonce !== this.nonce)) return undefined;
-    const length = storedBytes(header.version, GROUP_HEADER_BYTES + header.recordBytes);
+    const length = format.storedBytes(header.version, format.GROUP_HEADER_BYTES + header.recordBytes);
     if (offset + length > this.fileBytes) return undefined;
     const stored = this.view(offset, length);
     if (stored.byteLength < length) return undefined;
-    const bytes = decodeGroup(header, stored, this.#sharedWindow.decoded);
-    if (!verifyGroup({ segment: this.number, nonce: header.nonce, offset }, bytes)) return undefined;
+    const bytes = format.decodeGroup(header, stored, this.#sharedWindow.decoded);
+    if (!format.verifyGroup({ segment: this.number, nonce: header.nonce, offset }, bytes)) return undefined;
     if (header.version !== this.version) throw formatVersionError(this.path, { found: header.version, supported: this.version });
-    return { header, bytes, end: offset + roundUpToSector(length) };
+    return { header, bytes, end: offset + format.roundUpToSector(length) };
   }
 
   /** Returns the error for an offset at which the expected group is missing. */
   corruptError(offset: number, expected: string): Error {
-    return corruptFileError(this.path, offset, expected, describeBytes(this.view(offset, GROUP_HEADER_BYTES)));
+    return corruptFileError(this.path, offset, expected, describeBytes(this.view(offset, format.GROUP_HEADER_BYTES)));
   }
 
   readLogHead(): SegmentStart<SegmentHead> {
-    return this.readHead(RECORD_HEAD, readSegmentHead);
+    return this.readHead(format.RECORD_HEAD, readSegmentHead);
   }
 
   /**
@@ -187,8 +174,10 @@ export class SegmentReader {
     read: (value: object | undefined) => Head | undefined,
   ): SegmentStart<Head> {
     const group = this.readGroup(0);
-    const isHead = group?.header.kind === "head" && wordAt(group.bytes, GROUP_HEADER_BYTES + 4) === kind;
-    const head = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
+    const isHead = group?.header.kind === "head" && wordAt(group.bytes, format.GROUP_HEADER_BYTES + 4) === kind;
+    const head = isHead
+      ? read(decodeJson(group.bytes.subarray(format.GROUP_HEADER_BYTES + format.LOG_RECORD_HEADER_BYTES)))
+      : undefined;
     if (group === undefined || head?.segment !== this.number) throw this.corruptError(0, `head of segment ${this.number}`);
     this.nonce = group.header.nonce;
     const { number, path, nonce, fileBytes } = this;
@@ -203,14 +192,14 @@ export class SegmentReader {
   tornBytes(offset: number, number: number): number | undefined {
     const { nonce } = this;
     // If all of the group's sectors were written, it is not torn: it may have been acknowledged and then corrupted.
-    for (let position = offset; ; position += SECTOR_BYTES) {
-      const state = sectorState({ nonce, offset: position }, this.view(position, SECTOR_BYTES));
+    for (let position = offset; ; position += format.SECTOR_BYTES) {
+      const state = format.sectorState({ nonce, offset: position }, this.view(position, format.SECTOR_BYTES));
       if (state === "unwritten") break;
       if (state !== "written") return undefined;
     }
     let end = offset;
     for (let position = offset; position < this.fileBytes; position += SEGMENT_READ_BUFFER_BYTES) {
-      const bytes = stampedBytes(nonce, this.view(position, SEGMENT_READ_BUFFER_BYTES));
+      const bytes = format.stampedBytes(nonce, this.view(position, SEGMENT_READ_BUFFER_BYTES));
       if (bytes > 0) end = position + bytes;
     }
     return end > offset && this.#hasGroupAfter(offset, number) ? undefined : end - offset;
@@ -222,11 +211,11 @@ export class SegmentReader {
    * are verified, and callers never see the nonce, so stored values cannot make this slow.
    */
   #hasGroupAfter(offset: number, number: number): boolean {
-    for (let position = offset; position + GROUP_HEADER_BYTES <= this.fileBytes; position += SECTOR_BYTES) {
+    for (let position = offset; position + format.GROUP_HEADER_BYTES <= this.fileBytes; position += format.SECTOR_BYTES) {
       const firstByte = this.#sharedWindow.filledBy === this ? this.#window[position - this.#windowOffset] : undefined;
       // Most of these sectors hold zeros, and no header begins with a zero.
       if (firstByte === 0) continue;
-      const header = readGroupHeader(this.view(position, GROUP_HEADER_BYTES));
+      const header = format.readGroupHeader(this.view(position, format.GROUP_HEADER_BYTES));
       if (header === undefined || header.nonce !== this.nonce || header.number <= number) continue;
       if (this.readGroup(position) !== undefined) return true;
     }
@@ -236,8 +225,8 @@ export class SegmentReader {
 
 /** Describes what was found instead of a group, for a CORRUPT error message. */
 export function describeBytes(bytes: Uint8Array): string {
-  if (bytes.byteLength < GROUP_HEADER_BYTES) return "end of file";
-  const header = readGroupHeader(bytes);
+  if (bytes.byteLength < format.GROUP_HEADER_BYTES) return "end of file";
+  const header = format.readGroupHeader(bytes);
   if (header !== undefined) return `a checksum or sequence mismatch (group ${header.number}, ${header.recordBytes} bytes)`;
   return bytes.every((byte) => byte === 0) ? "zeros" : "no group header";
 }

@@ -12,17 +12,7 @@ import { assert } from "../../core/assert.ts";
 import { AppendBatcher, logWriteBytes, type AppendBatch } from "../log/append-batcher.ts";
 import { APPENDS_IN_FLIGHT_MAX, IDENTITY_BYTES_MAX, SNAPSHOT_SLICE_BYTES } from "../limits.ts";
 import { LatencyHistogram } from "../../core/latency-histogram.ts";
-import type {
-  DiskGauges,
-  DiskPort,
-  DiskProgress,
-  DiskReply,
-  DiskRequest,
-  DiskValue,
-  RecoveredWire,
-  RecoveredLogWire,
-  DiskRequestBody,
-} from "./disk-protocol.ts";
+import type * as protocol from "./disk-protocol.ts";
 import { checkLogRange, LogBounds } from "../log/log-bounds.ts";
 import { STORE_HEADER_KEY } from "../records/store-manager.ts";
 import { PartWriter } from "../records/store-format.ts";
@@ -40,7 +30,7 @@ const LOG_UNSYNCED_BYTES_MAX = 256 * 1024 * 1024;
 const LOG_RECOVERED_TAIL_BYTES_MAX = 64 * 1024 * 1024;
 
 export interface OpenStorageOptions {
-  readonly port: DiskPort;
+  readonly port: protocol.DiskPort;
   /** Skips recovery, which has failed with CORRUPT. See Storage.archiveCorrupt(). */
   readonly isCorrupt?: boolean | undefined;
   /** Bytes of trailing log entries to load into memory on open. Default 64 MiB. */
@@ -52,7 +42,7 @@ export interface OpenStorageOptions {
   readonly maxBatchedBytes?: number;
   /** The file system and clock for appendInline(), which always returns false without them. */
   readonly inlineHost?: InlineAppendHost | undefined;
-  readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
+  readonly onProgress?: ((progress: protocol.DiskProgress) => void) | undefined;
 }
 
 /**
@@ -72,11 +62,11 @@ export async function openStorage(options: OpenStorageOptions): Promise<Storage>
 
 class DiskClient implements Storage {
   readonly failed: Promise<EngineError>;
-  readonly #port: DiskPort;
-  readonly #onProgress: ((progress: DiskProgress) => void) | undefined;
+  readonly #port: protocol.DiskPort;
+  readonly #onProgress: ((progress: protocol.DiskProgress) => void) | undefined;
   readonly #maxBatchedBytes: number;
   readonly #batcher = new AppendBatcher();
-  readonly #pending = new Map<number, { resolve(value: DiskValue): void; reject(error: Error): void }>();
+  readonly #pending = new Map<number, { resolve(value: protocol.DiskValue): void; reject(error: Error): void }>();
   readonly #appendsInFlight = new Map<number, AppendBatch>();
   readonly #inlineAppender: InlineAppender | undefined;
   /** Set if appendInline() had no space granted, so that the next append requests a grant. */
@@ -97,7 +87,7 @@ class DiskClient implements Storage {
    * first index.
    */
   #resetsInFlight = 0;
-  #gauges: DiskGauges = {
+  #gauges: protocol.DiskGauges = {
     firstIndex: 0,
     logBytes: 0,
     oldLogBytes: 0,
@@ -125,7 +115,7 @@ class DiskClient implements Storage {
   }
 
   async open(maxTailBytes: number, isCorrupt: boolean | undefined): Promise<void> {
-    const { identity, log } = (await this.request({ kind: "open", maxTailBytes, isCorrupt })) as RecoveredWire;
+    const { identity, log } = (await this.request({ kind: "open", maxTailBytes, isCorrupt })) as protocol.RecoveredWire;
     if (log === undefined) {
       this.recovered = { identity, log: undefined };
       return;
@@ -146,7 +136,7 @@ class DiskClient implements Storage {
   }
 
   /** Opens the store that the log references, and checks its header against the log. */
-  async #openStore(file: string, log: RecoveredLogWire): Promise<StoreClient & { readonly header: StoreHeader }> {
+  async #openStore(file: string, log: protocol.RecoveredLogWire): Promise<StoreClient & { readonly header: StoreHeader }> {
     const header = readStoreHeader((await this.request({ kind: "openStore", store: file })) as Uint8Array | undefined);
     if (header === undefined) throw corruptFileError(file, 0, "a store header", "none");
     const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
@@ -234,7 +224,7 @@ class DiskClient implements Storage {
   }
 
   /** Sends any request other than an inline-append report. */
-  #post(request: DiskRequest): void {
+  #post(request: protocol.DiskRequest): void {
     this.#inlineAppender?.release();
     this.#port.post(request);
   }
@@ -385,7 +375,7 @@ class DiskClient implements Storage {
     this.#post({ id, kind: "append", records: batch.buffer.subarray(0, batch.usedBytes) });
   }
 
-  request(body: DiskRequestBody): Promise<DiskValue> {
+  request(body: protocol.DiskRequestBody): Promise<protocol.DiskValue> {
     if (this.#terminalError !== undefined) return Promise.reject(this.#terminalError);
     return new Promise((resolve, reject) => {
       const id = this.#nextId++;
@@ -394,7 +384,7 @@ class DiskClient implements Storage {
     });
   }
 
-  #onReply(reply: DiskReply): void {
+  #onReply(reply: protocol.DiskReply): void {
     if (reply.progress !== undefined) this.#onProgress?.(reply.progress);
     if (reply.discarded !== undefined) this.#discarded.push(...reply.discarded);
     if (reply.fatal === true) return this.#fail(fromWire(reply.error!));
