@@ -82,7 +82,7 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
   for (const { id, name, role, peerAddress, error, errorKind } of members) {
     if (errorKind === undefined) continue;
     const removal = hasQuorum
-      ? ` If it is gone for good, run \`d-engine member remove ${name || id}\`, unless discovery removes it for you.`
+      ? ` With discovery, the leader removes it by itself. Otherwise, if it is gone for good, run \`d-engine member remove ${name || id}\`.`
       : "";
     const route = peerAddress === "" ? "it can reach" : `${peerAddress} is reachable from`;
     const advice = `Check that it is running and that ${route} the other members.${removal}`;
@@ -93,7 +93,7 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
 
 /** The findings that members report as status warnings. */
 const WARNING_CHECKS = [
-  ["redundancy", "noRedundancy", "Run at least two replicas with a discovery bucket, or three without one."],
+  ["redundancy", "noRedundancy", "Run at least two replicas with discovery through a bucket or PostgreSQL, or three without."],
   [
     "discovery",
     "bucketFailing",

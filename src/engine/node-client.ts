@@ -60,8 +60,8 @@ export abstract class NodeClient {
   }
 
   health(): ReturnType<Engine["health"]> {
-    // Otherwise, every deployment would have a moment in which no replica is ready.
-    const state: EngineState = this.#status.isInTransfer ? { kind: "ready" } : this.#status.state.value;
+    // Otherwise, every deployment and every crash of a leader would have a moment in which no replica is ready.
+    const state: EngineState = this.#status.isChangingLeader ? { kind: "ready" } : this.#status.state.value;
     const { peerProblems, isStalled } = this.#status.node;
     const isServing = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
     const stalls = isServing && (isStalled === true || this.#context.calls.isNodeHung);

@@ -32,7 +32,7 @@ class ChangeDetector {
 interface StatusSources {
   readonly quota: Quota;
   readonly spaceAlarms: { readonly fullPeers: readonly MemberId[] };
-  readonly membership: Pick<Membership, "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger" | "readiness">;
+  readonly membership: Pick<Membership, "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger" | "liveness" | "readiness">;
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
   readonly reads: { readonly hasCaughtUp: boolean };
@@ -85,6 +85,7 @@ export class StatusReporter {
     const isCurrent = hasCommittedInTerm && raft.hasCaughtUp && servesReads;
     const hasCaughtUp = raft !== undefined && !membership.readiness.awaitsPair(raft, isCurrent, now) && isCurrent;
     const isStalled = raft !== undefined && membership.readiness.isStalled(raft, isCurrent, now);
+    const isTakingOver = !hasCommittedInTerm && raft !== undefined && membership.liveness.hasPartnerExited(raft);
     const leader = raft?.leader;
     const role = raft?.role ?? "follower";
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
@@ -106,6 +107,7 @@ export class StatusReporter {
     inputs.observe(hasCaughtUp);
     inputs.observe(servesReads);
     inputs.observe(isStalled);
+    inputs.observe(isTakingOver);
     inputs.observe(configurationIndex);
     inputs.observe(isCommitted);
     inputs.observe(quota.rejection?.of);
@@ -163,6 +165,7 @@ export class StatusReporter {
       isAuthEnabled,
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
       ...(isStalled ? { isStalled } : {}),
+      ...(isTakingOver ? { isTakingOver } : {}),
       ...(ledgerRequests === undefined ? {} : { ledgerRequests }),
     };
     this.#context.post({ kind: "status", status: this.#status });

@@ -309,6 +309,8 @@ export interface NodeStatus {
   readonly caughtUpRevision?: number | undefined;
   /** Set while entries take too long to be committed, or to be applied here. */
   readonly isStalled?: true;
+  /** Set while a voter of a pair has no quorum because the other has exited. */
+  readonly isTakingOver?: true;
   /** Set once the log has the cluster's seal, which may not be committed yet. */
   readonly isSealed?: true;
   readonly members: MembersState;

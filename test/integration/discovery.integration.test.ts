@@ -177,6 +177,22 @@ test("a replica with the wrong join key is rejected", async (context) => {
   await assert.rejects(opening, { code: "UNAUTHENTICATED", message: /do not accept peer\.joinKey.*same join key/ });
 });
 
+test("a replica without a join key is told that it may need one", async (context) => {
+  const { ports, logs, open } = await createDeployment(context);
+  await open(0);
+  const abort = new AbortController();
+  const opening = open(1, { peer: { listen: `127.0.0.1:${ports[1]}` }, signal: abort.signal });
+  await until(() => logs.some((line) => line.includes("This replica has no join key")));
+  abort.abort();
+  await assert.rejects(opening, { code: "ABORTED" });
+});
+
+test("a replica that lacks the sealed backup's encryption key is rejected", async (context) => {
+  const { url, open } = await createDeployment(context);
+  await (await open(0, { backup: { url, encryptionKey: "e".repeat(32) } })).close();
+  await assert.rejects(open(1), { code: "INVALID_ARGUMENT", message: /no key was given.*D_ENGINE_BACKUP_ENCRYPTION_KEY/ });
+});
+
 test("replicas that only dial wait for a cluster, reach each other, and survive the replacement of its voter", async (context) => {
   const { logs, open } = await createDeployment(context);
   const peer = { listen: false, joinKey } as const;

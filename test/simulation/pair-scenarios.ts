@@ -185,6 +185,15 @@ export const SCENARIOS: Scenarios = {
     }
   },
 
+  "the survivor of a crash stays ready": (seed) =>
+    forEitherVoter(seed, async (deployment, crashed, survivor) => {
+      const { scheduler } = deployment;
+      const deadline = scheduler.now + 3_000;
+      deployment.crash(crashed);
+      await scheduler.run(() => !isReady(survivor) || scheduler.now > deadline);
+      assert.ok(isReady(survivor), `no replica is ready: ${survivor.engine!.health().reasons.join()}`);
+    }),
+
   "a short pause costs no vote": (seed) =>
     forEitherVoter(seed, async (deployment, paused, other) => {
       for (const pauseMs of [500, 600, 700, 800]) {

@@ -12,6 +12,12 @@ testScenarios(SCENARIOS);
 
 testMutants("test/simulation/pair-scenarios.ts", [
   [
+    "a takeover makes the survivor unready",
+    "the survivor of a crash",
+    /no replica is ready/,
+    ["node/membership/peer-liveness.ts", "tiebreaker !== undefined && incoming", "false && incoming"],
+  ],
+  [
     "a claim without an outcome is forgotten",
     "a claim that takes effect late",
     STOPS,

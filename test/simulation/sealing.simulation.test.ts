@@ -97,8 +97,8 @@ const MUTANTS = [
     "five seconds",
     /seal failed/,
     "node/membership/departures.ts",
-    "(deadline - now) / 3",
-    "Infinity",
+    "electionTimeoutMs, (deadline - now) / 3",
+    "electionTimeoutMs, Infinity",
   ],
   [
     "a failed seal is only logged",

@@ -40,6 +40,7 @@ export class StatusTracker {
   /** When the node last lost its leader. */
   #leaderLostAt: number | undefined;
   #wasTransfer = false;
+  #wasReady = false;
 
   constructor(context: ClientContext, status: NodeStatus) {
     this.#context = context;
@@ -59,9 +60,10 @@ export class StatusTracker {
     return this.#leaderLostAt === undefined ? 0 : this.#context.clock.now() - this.#leaderLostAt;
   }
 
-  /** Whether a ready node has just entered the election of a leadership transfer, which only delays its calls. */
-  get isInTransfer(): boolean {
-    return this.#wasTransfer && this.state.value.kind === "noQuorum" && this.leaderlessMs < TRANSFER_ELECTION_WARNING_MS;
+  /** Whether a ready node has just entered a leadership transfer, or is taking over its pair. Either only delays its calls. */
+  get isChangingLeader(): boolean {
+    const isBrief = this.#wasTransfer || this.#status.isTakingOver === true;
+    return this.#wasReady && isBrief && this.state.value.kind === "noQuorum" && this.leaderlessMs < TRANSFER_ELECTION_WARNING_MS;
   }
 
   /** Handles a status update from the node. Returns the error if the node has just failed. */
@@ -72,7 +74,10 @@ export class StatusTracker {
     if (status.ready !== previous.ready) this.#leaderLostAt = status.ready ? undefined : this.#context.clock.now();
     // A leadership transfer starts an election and bumps the term immediately, whereas losing a
     // leader initially leaves the term unchanged.
-    if (state.kind !== previous.state.kind) this.#wasTransfer = previous.state.kind === "ready" && status.term > previous.term;
+    if (state.kind !== previous.state.kind) {
+      this.#wasReady = previous.state.kind === "ready";
+      this.#wasTransfer = status.term > previous.term;
+    }
     const hasLostLeader =
       state.kind === "noQuorum" && status.leader === undefined && status.term === previous.term && this.#hadLeader;
     this.#hadLeader ||= status.leader !== undefined;

@@ -12,7 +12,7 @@ import { describeMissingNetwork } from "../../host/hosting-platform.ts";
 import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { JOIN_REJECTION } from "../../protocol/peer-problems.ts";
-import { isHandshakeRejection, isJoinKeyMismatch } from "../../transport/socket-errors.ts";
+import { isHandshakeRejection, isJoinKeyMismatch, CLOSED_BY_PEER } from "../../transport/socket-errors.ts";
 import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS } from "../limits.ts";
 import type { ResolvedDiscovery } from "../options/discovery-options.ts";
 import { Wait } from "./wait.ts";
@@ -27,6 +27,7 @@ const DISCOVERY_CAUSE_MS_MIN = 1_500;
 const DISCOVERY_DIAGNOSIS_INTERVAL_MS = 250;
 /** Maximum number of causes that it remembers, so as not to repeat them. */
 const DISCOVERY_CAUSES_MAX = 32;
+const MISSING_KEY_ADVICE = "This replica has no join key; if the others have one, set it (peer.joinKey, D_ENGINE_JOIN_KEY)";
 
 export interface WaitReporterHost {
   readonly clock: Clock;
@@ -191,7 +192,9 @@ export class WaitReporter {
     const isOwn = !hasJoined && join.every((address) => isSameListener(own, address));
     const problems = isOwn ? [`${join[0]}: that is this replica's own address`] : status.peerProblems;
     const details = problems.length === 0 ? "" : ` (${problems.join("; ")})`;
-    const advice = this.#networkAdvice;
+    // A listener that requires TLS closes a plaintext connection without a reason.
+    const mayLackKey = node.peer!.tls === undefined && problems.some((each) => each.includes(CLOSED_BY_PEER));
+    const advice = mayLackKey ? `${MISSING_KEY_ADVICE}. ${this.#networkAdvice}` : this.#networkAdvice;
     if (cluster === undefined && !hasJoined)
       return { key: "bootstrap", reason: (details && `${advice}${details}. So far, `) + this.#bootstrapAdvice };
     if (cluster?.advice !== undefined) return { key: "vanished", reason: cluster.advice, minMs: 0 };

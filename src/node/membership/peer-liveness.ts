@@ -67,6 +67,11 @@ export class PeerLiveness {
     return this.#exited.has(peer);
   }
 
+  /** Returns whether this member is a voter of a pair with a tiebreaker, and the other has exited. */
+  hasPartnerExited({ id, configuration: { incoming, tiebreaker } }: Raft): boolean {
+    return tiebreaker !== undefined && incoming.includes(id) && incoming.some((voter) => this.#exited.has(voter));
+  }
+
   isConnected(peer: MemberId): boolean {
     return this.#upSince.has(peer);
   }
