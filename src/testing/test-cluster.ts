@@ -336,7 +336,7 @@ class VirtualCluster implements TestCluster {
     disk.fileSystem.clearFaults();
     disk.speed = fault === "slow" ? SLOW_DISK : HEALTHY_DISK;
     if (fault === "full") disk.fileSystem.limit(0);
-    if (fault === "failing") disk.fileSystem.fail({ operation: "dataSync", errno: "EIO", times: Number.POSITIVE_INFINITY });
+    disk.fileSystem.failsSyncs = fault === "failing";
   }
 
   async settle(): Promise<void> {

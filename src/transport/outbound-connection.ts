@@ -139,8 +139,8 @@ export class OutboundConnection {
     return this.isUp ? Math.min(...this.#roundTripsMs) : 0;
   }
 
-  /** Sends a frame. Returns false if it was dropped, in which case `onWritten` is not called. */
-  send(lane: Lane, parts: readonly Uint8Array[], onWritten: (() => void) | undefined): boolean {
+  /** Sends a frame. Returns false if it was dropped. */
+  send(lane: Lane, parts: readonly Uint8Array[]): boolean {
     if (this.#purpose === "snapshot") {
       if (this.#state === "idle") this.start();
       // Frames sent while dialing are queued until the connection is up, and dropped if the dial
@@ -148,7 +148,7 @@ export class OutboundConnection {
       if (this.#state === "dialing" && this.#rejection !== undefined) return false;
     } else if (this.#state !== "up") return false;
     this.#idleIntervals = 0;
-    return this.queue?.offer(lane, parts, onWritten) ?? false;
+    return this.queue?.offer(lane, parts) ?? false;
   }
 
   /** Makes the next dial go where `other` is connected. Frames that are queued for a dial would be lost if it went astray. */

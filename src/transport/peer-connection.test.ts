@@ -68,7 +68,7 @@ test("a connection stays open while the peer reads, however slowly", TEST_TIMEOU
   const { connection, remote, received, closed } = await openConnection(t);
   remote.pause();
   for (let idleIterations = 0; idleIterations < 30; idleIterations += 1) {
-    while (connection.queue.offer("bulk", [new Uint8Array(500_000)], undefined)) idleIterations = 0;
+    while (connection.queue.offer("bulk", [new Uint8Array(500_000)])) idleIterations = 0;
     await new Promise<void>((resolve) => setImmediate(resolve));
   }
   for (let beat = 1; beat <= 3 * TRANSPORT_LIMITS.maxSilentIntervals; beat += 1) {

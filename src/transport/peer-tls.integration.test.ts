@@ -35,16 +35,11 @@ test("members with certificates from one CA can communicate", TEST_TIMEOUT, asyn
   for (const member of [a, b]) member.transport.setPeers([a.address, b.address]);
   await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
   const large = "x".repeat(3_000_000);
-  let written = 0;
-  assert.equal(
-    a.transport.send(b.id, "bulk", [new TextEncoder().encode(large)], () => (written += 1)),
-    true,
-  );
+  assert.equal(a.transport.send(b.id, "bulk", [new TextEncoder().encode(large)]), true);
   assert.equal(b.send(a, "urgent", "small"), true);
   assert.equal(b.send(a, "snapshot", "chunk"), true);
   await b.waitUntil(() => b.texts(a).includes(large));
   await a.waitUntil(() => a.received.length === 2);
-  await eventually(() => written === 1);
   await eventually(() => a.transport.connections.handshaking === 0 && b.transport.connections.handshaking === 0);
   assert.equal(a.transport.connections.accepted, 2);
 });

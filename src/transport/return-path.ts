@@ -56,9 +56,9 @@ export class ReturnPath {
     events.onPong?.(this.#peer);
   }
 
-  /** Returns false if the frame was dropped, in which case `onWritten` is not called. */
-  send(lane: Lane, parts: readonly Uint8Array[], onWritten: (() => void) | undefined): boolean {
-    return this.queue?.offer(lane, parts, onWritten) ?? false;
+  /** Returns false if the frame was dropped. */
+  send(lane: Lane, parts: readonly Uint8Array[]): boolean {
+    return this.queue?.offer(lane, parts) ?? false;
   }
 
   ping(): void {

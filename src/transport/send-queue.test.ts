@@ -95,8 +95,8 @@ test("the frames of one iteration are sent in one write", TEST_TIMEOUT, async (t
   const { local, read } = await pair(t);
   const queue = new PeerSendQueue(local, LIMITS);
   queue.open();
-  for (let i = 0; i < 200; i += 1) queue.offer("urgent", [new Uint8Array(30).fill(i)], undefined);
-  queue.offer("bulk", [new Uint8Array(10_000)], undefined);
+  for (let i = 0; i < 200; i += 1) queue.offer("urgent", [new Uint8Array(30).fill(i)]);
+  queue.offer("bulk", [new Uint8Array(10_000)]);
   await eventually(() => read.length === 201 && !queue.isWriting);
   assert.equal(queue.completedWrites, 1);
 });
@@ -126,7 +126,7 @@ test("the overhead of many small frames counts toward the limit", TEST_TIMEOUT, 
   const { local } = await pair(t);
   const queue = new PeerSendQueue(local, LIMITS);
   let accepted = 0;
-  while (queue.offer("urgent", [Uint8Array.of(1)], undefined)) accepted += 1;
+  while (queue.offer("urgent", [Uint8Array.of(1)])) accepted += 1;
   assert.ok(accepted > 1000 && accepted <= LIMITS.maxUrgentBytes / 64, `${accepted} frames`);
 });
 

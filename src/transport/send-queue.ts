@@ -77,7 +77,7 @@ export class PeerSendQueue {
    * Enqueues a frame. Returns false if the lane is full or the queue is closed, in which case
    * `onWritten` is not called.
    */
-  offer(lane: FrameLane, parts: readonly Uint8Array[], onWritten: (() => void) | undefined): boolean {
+  offer(lane: FrameLane, parts: readonly Uint8Array[], onWritten?: () => void): boolean {
     const laneIndex = LANE_ORDER.indexOf(lane);
     let bytes = PEER_FRAME_HEADER_BYTES;
     for (const part of parts) bytes += part.byteLength;

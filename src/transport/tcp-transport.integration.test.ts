@@ -101,23 +101,19 @@ test("a member with several addresses is reached at one that responds, which may
   }
 });
 
-test("three members preserve each lane's order and call `written` once per frame", TEST_TIMEOUT, async (t) => {
+test("three members preserve each lane's order", TEST_TIMEOUT, async (t) => {
   const members = [await open(t, 1), await open(t, 2), await open(t, 3)];
   introduce(...members);
   for (const member of members)
     await member.waitUntil(() => member.reports.filter((report) => report.startsWith("up")).length === 2);
   const frames = 500;
-  let written = 0;
   for (let i = 0; i < frames; i += 1) {
     // Sizes range from tiny frames, which are coalesced, to frames of several slices.
     const text = `${i} `.padEnd(i % 50 === 0 ? 400_000 : (i * 37) % 6000, "x");
     for (const from of members) {
       for (const to of members) {
         if (from === to) continue;
-        while (!from.transport.send(to.id, "bulk", toFrameParts(text), () => (written += 1))) {
-          written -= 1;
-          await waitIterations(1);
-        }
+        while (!from.transport.send(to.id, "bulk", toFrameParts(text))) await waitIterations(1);
       }
     }
   }
@@ -131,8 +127,7 @@ test("three members preserve each lane's order and call `written` once per frame
         );
     }
   }
-  await eventually(() => written === 6 * frames);
-  for (const from of members) for (const to of members) assert.equal(from.transport.pendingBytes(to.id, "bulk"), 0);
+  for (const from of members) for (const to of members) await eventually(() => from.transport.pendingBytes(to.id, "bulk") === 0);
 });
 
 test("urgent frames overtake queued bulk frames, and queued bytes are limited", TEST_TIMEOUT, async (t) => {
@@ -150,25 +145,18 @@ test("urgent frames overtake queued bulk frames, and queued bytes are limited", 
   const frameBytes = 10_000;
   const bulk = [new Uint8Array(frameBytes)];
   let sent = 0;
-  let written = 0;
-  let dropped = 0;
-  const onWritten = (): void => {
-    written += 1;
-  };
   // Send until both our buffers and the OS's are full, and nothing has moved for many iterations.
   for (let idleIterations = 0; idleIterations < 50; idleIterations += 1) {
-    while (a.transport.send(b, "bulk", bulk, onWritten)) {
+    while (a.transport.send(b, "bulk", bulk)) {
       sent += 1;
       idleIterations = 0;
     }
-    dropped += 1;
     await waitIterations(1);
     assert.ok(a.transport.pendingBytes(b, "bulk") <= limits.maxBulkBytes);
   }
   assert.ok(a.transport.pendingBytes(b, "bulk") > limits.maxBulkBytes - 2 * frameBytes);
-  assert.equal(a.transport.send(b, "urgent", toFrameParts("first"), onWritten), true);
-  while (a.transport.send(b, "urgent", bulk, onWritten)) sent += 1;
-  dropped += 1;
+  assert.equal(a.transport.send(b, "urgent", toFrameParts("first")), true);
+  while (a.transport.send(b, "urgent", bulk)) sent += 1;
   reader.socket.resume();
   await eventually(() => reader.frames.length === sent + 1 + 1);
   const frames = reader.frames.filter(({ lane }) => lane !== "control");
@@ -178,10 +166,10 @@ test("urgent frames overtake queued bulk frames, and queued bytes are limited", 
   assert.ok(frames.slice(firstUrgent, lastUrgent + 1).every(({ lane }) => lane === "urgent"));
   const overtaken = (frames.length - 1 - lastUrgent) * frameBytes;
   assert.ok(overtaken >= limits.maxBulkBytes - limits.maxSocketBytes - 4 * frameBytes, `${overtaken} bytes were overtaken`);
-  await eventually(() => written === sent + 1 + dropped);
+  await eventually(() => a.transport.pendingBytes(b, "bulk") === 0);
 });
 
-test("a broken connection calls `written` once for each queued frame", TEST_TIMEOUT, async (t) => {
+test("a broken connection drops its queued frames", TEST_TIMEOUT, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
   listener.onPeer = (peer) => peer.sendHello(createTestHello(2));
@@ -190,46 +178,27 @@ test("a broken connection calls `written` once for each queued frame", TEST_TIME
   a.transport.setPeers([{ id: b, address: await listener.listen() }]);
   await a.waitForReport(`up ${b}`);
   listener.peers[0]?.socket.pause();
-  const calls: number[] = [];
-  let sent = 0;
   for (let idleIterations = 0; idleIterations < 30; idleIterations += 1) {
-    for (;;) {
-      const number = sent;
-      calls[number] = 0;
-      sent += 1;
-      if (!a.transport.send(b, "bulk", [new Uint8Array(50_000)], () => (calls[number] = (calls[number] as number) + 1))) break;
-      idleIterations = 0;
-    }
+    while (a.transport.send(b, "bulk", [new Uint8Array(50_000)])) idleIterations = 0;
     await waitIterations(1);
   }
-  assert.ok(calls.some((count) => count === 0));
+  assert.ok(a.transport.pendingBytes(b, "bulk") > 0);
   listener.peers[0]?.socket.destroy();
   await a.waitForReport(`down ${b}`);
   await waitIterations();
-  assert.ok(calls.every((count) => count === 1));
   assert.equal(a.transport.pendingBytes(b, "bulk"), 0);
 });
 
-test(
-  "a frame is dropped, and `written` is called, if it is too large, has no peer, or its connection is down",
-  TEST_TIMEOUT,
-  async (t) => {
-    const a = await open(t, 1, { limits: { maxFrameBytes: 1000 } });
-    const b = await open(t, 2);
-    let written = 0;
-    const onWritten = (): void => {
-      written += 1;
-    };
-    assert.equal(a.transport.send(b.id, "urgent", toFrameParts("x"), onWritten), false);
-    assert.equal(written, 0, "the callback is never called within send()");
-    a.transport.setPeers([b.address]);
-    assert.equal(a.transport.send(b.id, "urgent", toFrameParts("x"), onWritten), false);
-    await a.waitForReport(`up ${b.id}`);
-    assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1001)], onWritten), false);
-    assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1000)], onWritten), true);
-    await eventually(() => written === 4);
-  },
-);
+test("a frame is dropped if it is too large, has no peer, or its connection is down", TEST_TIMEOUT, async (t) => {
+  const a = await open(t, 1, { limits: { maxFrameBytes: 1000 } });
+  const b = await open(t, 2);
+  assert.equal(a.transport.send(b.id, "urgent", toFrameParts("x")), false);
+  a.transport.setPeers([b.address]);
+  assert.equal(a.transport.send(b.id, "urgent", toFrameParts("x")), false);
+  await a.waitForReport(`up ${b.id}`);
+  assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1001)]), false);
+  assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1000)]), true);
+});
 
 test("connections recover when the peer restarts on the same port", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
@@ -766,12 +735,10 @@ test("close() completes immediately, is idempotent, and nothing is reported afte
   const b = await open(t, 2);
   introduce(a, b);
   await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
-  let written = 0;
-  for (let i = 0; i < 10; i += 1) a.transport.send(b.id, "bulk", [new Uint8Array(1 << 20)], () => (written += 1));
+  for (let i = 0; i < 10; i += 1) a.transport.send(b.id, "bulk", [new Uint8Array(1 << 20)]);
   const closing = a.transport.close();
   assert.equal(a.transport.close(), closing);
   assert.equal(a.transport.listening, undefined);
-  assert.equal(written, 10);
   await closing;
   assert.deepEqual(a.reports, [`up ${b.id}`]);
   a.transport.setPeers([b.address]);

@@ -201,19 +201,16 @@ export class TcpTransport implements Transport {
     }
   }
 
-  send(to: MemberId, lane: Lane, frame: readonly Uint8Array[], onWritten?: () => void): boolean {
+  send(to: MemberId, lane: Lane, frame: readonly Uint8Array[]): boolean {
     const peer = this.#peers.get(to);
     const connection = pathOf(peer, lane);
     if (lane === "snapshot") peer?.dialed?.snapshot.follow(peer.dialed.consensus);
     let bytes = 0;
     for (const part of frame) bytes += part.byteLength;
     assert(bytes > 0, "a frame must contain at least its type");
-    if (connection !== undefined && bytes <= this.#context.limits.maxFrameBytes && connection.send(lane, frame, onWritten))
-      return true;
+    if (connection !== undefined && bytes <= this.#context.limits.maxFrameBytes && connection.send(lane, frame)) return true;
     const meter = this.#meters.get(to);
     if (meter !== undefined) meter.sendFailures++;
-    // oxlint-disable-next-line no-restricted-globals -- importing node:process would initialize the standard streams
-    if (onWritten !== undefined) process.nextTick(onWritten);
     return false;
   }
 

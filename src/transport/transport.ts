@@ -108,10 +108,9 @@ export interface Transport {
    * Sends a frame. Returns false if it was dropped because the connection is down or a limit was
    * reached.
    *
-   * The bytes must not change until `onWritten` is called, which always happens exactly once, and
-   * never synchronously from send().
+   * The bytes are not copied, and must not change afterward.
    */
-  send(to: MemberId, lane: Lane, frame: readonly Uint8Array[], onWritten?: () => void): boolean;
+  send(to: MemberId, lane: Lane, frame: readonly Uint8Array[]): boolean;
   /**
    * Sends all queued frames synchronously. Otherwise they are sent once the currently running code
    * finishes, in one write per peer.

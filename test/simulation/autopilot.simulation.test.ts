@@ -4,7 +4,7 @@ import { test } from "node:test";
 import type { LogRecord } from "../../src/client/settings.ts";
 import type { NodeOptions } from "../../src/node/context/node-options.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import type { FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const TIMING = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 const AUTOPILOT_DELAYS: Partial<NodeOptions> = { replaceAfterMs: 20_000, removeAfterMs: 60_000 };
@@ -39,11 +39,11 @@ class AutopilotFixture {
     }
   }
 
-  get leader(): SimNode {
+  get leader(): FaultyNode {
     return this.cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
   }
 
-  follower(isVoter = true): SimNode {
+  follower(isVoter = true): FaultyNode {
     return this.cluster.nodes.find((node) => node !== this.leader && this.cluster.inspect(node)?.raft?.isVoter() === isVoter)!;
   }
 

@@ -1,13 +1,13 @@
 /** Three simulated members that back up to a bucket without faults. */
 import type { Engine } from "../../src/engine/engine.ts";
-import type { SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { BackupChecker } from "./checkers/backup-checker.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
+import type { FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 export interface BackupFixture {
   readonly cluster: ObservedCluster;
   readonly backup: BackupChecker;
-  readonly leader: () => SimNode;
+  readonly leader: () => FaultyNode;
   /** Writes every 50 ms. */
   readonly write: (count: number, value?: string) => Promise<void>;
   readonly followerStatus: () => ReturnType<Engine["maintenance"]["status"]>;

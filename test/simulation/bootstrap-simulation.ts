@@ -13,11 +13,11 @@ import type { LoadedSnapshotFile } from "../../src/snapshot-file/snapshot-reader
 import { EngineError } from "../../src/errors.ts";
 import { type DataModel, CheckFailure } from "./checkers/history.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import { HEALTHY_LINK } from "../../src/testing/simulated/sim-network.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { LivenessFailure } from "./simulation.ts";
+import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 /** A backup and the model of the cluster that it was taken from. */
 export interface BackupWithModel {
@@ -80,7 +80,7 @@ class BootstrapSimulation {
   readonly #restored: BackupWithModel | undefined;
 
   constructor({ seed, nodes, restored, crashesCoordinator = false, trace }: BootstrapSimulationOptions) {
-    const random = new SimCluster({ seed, nodes: 0 }).random.split("founding");
+    const random = new FaultyCluster({ seed, nodes: 0 }).random.split("founding");
     this.cluster = new ObservedCluster({
       seed,
       nodes: nodes ?? random.pick([3, 3, 5]),
@@ -189,7 +189,7 @@ class BootstrapSimulation {
     );
   }
 
-  #inject(node: SimNode, kind: "crash" | "wipe" | "kill" | "pause" | "slow" | "hang" | "cut" | "reset" | "lossy"): void {
+  #inject(node: FaultyNode, kind: "crash" | "wipe" | "kill" | "pause" | "slow" | "hang" | "cut" | "reset" | "lossy"): void {
     const { cluster } = this;
     const random = this.#random;
     const other = random.pick(cluster.nodes);
@@ -252,7 +252,7 @@ class BootstrapSimulation {
     this.cluster.scheduler.after(FAILURE_POLL_MS, () => this.#restartFailedNodes());
   }
 
-  #wipe(node: SimNode): void {
+  #wipe(node: FaultyNode): void {
     this.#wipes++;
     this.cluster.wipe(node);
   }
@@ -261,7 +261,7 @@ class BootstrapSimulation {
    * Returns whether the node's disk may be lost, and if so counts it as lost. Only a minority of
    * the disks with the same bootstrap record may be lost. The node must be down.
    */
-  #mayLose(node: SimNode): boolean {
+  #mayLose(node: FaultyNode): boolean {
     const { initialBase } = this.cluster.identity(node) ?? {};
     if (initialBase === undefined) return true;
     const { members } = initialBase.configuration;
@@ -278,7 +278,7 @@ class BootstrapSimulation {
   }
 
   /** Returns whether the active members know this member by a different disk than its current one. */
-  #isRejected(node: SimNode): boolean {
+  #isRejected(node: FaultyNode): boolean {
     const identity = this.cluster.identity(node);
     return this.#identities().some(
       ({ phase, initialBase }) =>
@@ -314,7 +314,7 @@ class BootstrapSimulation {
     }
   }
 
-  async #put(node: SimNode): Promise<void> {
+  async #put(node: FaultyNode): Promise<void> {
     await this.#settle(`${node.name} accepts a write`, node.engine!.put(`from/${node.name}`, node.name));
   }
 
@@ -322,7 +322,7 @@ class BootstrapSimulation {
    * Checks a member that is open but not bootstrapped yet. It must have the backup's state, with
    * every lease reset to its full TTL.
    */
-  #checkLoadedSnapshotFile(node: SimNode, { backup }: BackupWithModel): void {
+  #checkLoadedSnapshotFile(node: FaultyNode, { backup }: BackupWithModel): void {
     const { raft, machine } = this.cluster.inspect(node) ?? {};
     if (machine === undefined || raft !== undefined) return;
     const { index, clockMs, revision } = backup.description;
@@ -338,7 +338,7 @@ class BootstrapSimulation {
   }
 
   /** Compares the member's data at the backup's revision with the model of the source cluster. */
-  async #checkRestored(node: SimNode, { backup, model }: BackupWithModel): Promise<void> {
+  async #checkRestored(node: FaultyNode, { backup, model }: BackupWithModel): Promise<void> {
     const { revision } = backup.description;
     const { kvs } = await this.#settle(`${node.name} serves a read`, node.engine!.range({ all: true }, { revision }));
     const actual = kvs.map((kv) =>

@@ -6,9 +6,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ObservedCluster } from "./observed-cluster.ts";
-import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { buildSimulator, type Edit } from "./mutants/mutant-bundle.ts";
 import { simulate, type BootstrapSimulationOptions, type SimulateBootstrap } from "./bootstrap-simulation.ts";
+import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const SEEDS = 30;
 
@@ -41,7 +41,7 @@ test("a coordinator that loses power after starting its log bootstraps again wit
 
 test("a member that returns with a different disk while the coordinator starts its log is rejected and reports it", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
-  const [coordinator, wiped, other] = cluster.nodes as [SimNode, SimNode, SimNode];
+  const [coordinator, wiped, other] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
   coordinator.disk.hangAt("bootstrap");
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(1_000);
@@ -66,10 +66,10 @@ test("a member that returns with a different disk while the coordinator starts i
 test("a list bootstraps no cluster alongside an old cluster's disk, but with all disks empty it bootstraps one that rejects the old disk", async () => {
   for (let seed = 1; seed <= 8; seed++) {
     // The runtime checks assume a single cluster.
-    const cluster = new SimCluster({ seed, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+    const cluster = new FaultyCluster({ seed, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
     const { nodes, scheduler } = cluster;
     const random = cluster.random.split("old disk");
-    const stateOf = ({ engine }: SimNode): string | undefined => engine?.state.kind;
+    const stateOf = ({ engine }: FaultyNode): string | undefined => engine?.state.kind;
     /** Runs the members with occasional power failures. */
     const run = async (): Promise<void> => {
       for (let attempt = 0; attempt < 10; attempt++) {
@@ -82,7 +82,7 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
       await scheduler.advance(10_000);
     };
     const clusterIds = (): readonly string[] => nodes.map((node) => cluster.identity(node)!.clusterId);
-    const wipe = (node: SimNode): void => {
+    const wipe = (node: FaultyNode): void => {
       cluster.crash(node);
       cluster.wipe(node);
     };
@@ -122,7 +122,7 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
 test("if all disks are lost in turn, the members bootstrap a new cluster even though some had started joining the old one", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const engine = { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped: "replace" } as const;
-    const cluster = new SimCluster({ seed, nodes: 3, engine });
+    const cluster = new FaultyCluster({ seed, nodes: 3, engine });
     const { nodes, scheduler } = cluster;
     for (const node of nodes) cluster.start(node);
     // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
@@ -153,7 +153,7 @@ const REJECTION = "the cluster knows you with another data directory";
 
 test("a member waiting for its cluster does not fail if impostors respond for one member and then another", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
-  const [first, second, waiting] = cluster.nodes as [SimNode, SimNode, SimNode];
+  const [first, second, waiting] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
   cluster.start(waiting);
   for (const absent of [first, second, first]) {
     cluster.setImpostor(absent, REJECTION);
@@ -171,7 +171,7 @@ test("a member waiting for its cluster does not fail if impostors respond for on
 
 test("a member with a log does not fail even if impostors respond for all other members", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
-  const [first, second, survivor] = cluster.nodes as [SimNode, SimNode, SimNode];
+  const [first, second, survivor] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(3_000);
   for (const lost of [first, second]) {

@@ -5,10 +5,10 @@
 import assert from "node:assert/strict";
 import type { Client } from "../../src/client/client.ts";
 import { SimClients } from "../../src/testing/simulated/sim-clients.ts";
-import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { HEALTHY_LINK, type LinkFaults } from "../../src/testing/simulated/sim-network.ts";
 import { ChannelChecker } from "./checkers/channel-checker.ts";
 import type { Scenarios } from "./scenario-tests.ts";
+import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const QUIET_MS = 15_000;
 /** 256 kbit/s. */
@@ -16,13 +16,13 @@ const SLOW_LINK: LinkFaults = { ...HEALTHY_LINK, delayMinMs: 10, delayMaxMs: 12,
 const CUT: LinkFaults = { ...HEALTHY_LINK, cut: true };
 
 class ChannelDeployment {
-  readonly cluster: SimCluster;
+  readonly cluster: FaultyCluster;
   readonly checker: ChannelChecker;
   readonly #simClients: SimClients;
   readonly #remoteClients = new Map<string, Client>();
 
   private constructor(seed: number) {
-    const cluster = (this.cluster = new SimCluster({ seed, nodes: 4, joiners: 1 }));
+    const cluster = (this.cluster = new FaultyCluster({ seed, nodes: 4, joiners: 1 }));
     this.checker = new ChannelChecker(() => cluster.scheduler.now);
     this.#simClients = new SimClients(cluster);
     cluster.onOpened = (node) => {
@@ -45,15 +45,15 @@ class ChannelDeployment {
     return deployment;
   }
 
-  get members(): readonly SimNode[] {
+  get members(): readonly FaultyNode[] {
     return this.cluster.nodes.slice(0, 3);
   }
 
-  get leader(): SimNode {
+  get leader(): FaultyNode {
     return this.members.find(({ engine }) => engine?.isLeader())!;
   }
 
-  get follower(): SimNode {
+  get follower(): FaultyNode {
     return this.members.find((node) => node !== this.leader)!;
   }
 
@@ -63,7 +63,7 @@ class ChannelDeployment {
     return [...running.map(({ name, boot, engine }) => [`${name}.${boot}`, engine!] as const), ...this.#remoteClients];
   }
 
-  subscribe(node: SimNode, channel: string, pause?: () => Promise<void>): void {
+  subscribe(node: FaultyNode, channel: string, pause?: () => Promise<void>): void {
     const { process } = node;
     this.checker.subscribe(node.engine!, node.name, channel, () => node.process === process, pause);
   }
@@ -120,7 +120,7 @@ class ChannelDeployment {
   }
 }
 
-type Fault = (deployment: ChannelDeployment, node: SimNode, other: SimNode) => Promise<void> | void;
+type Fault = (deployment: ChannelDeployment, node: FaultyNode, other: FaultyNode) => Promise<void> | void;
 
 const FAULTS: Readonly<Record<string, readonly [ms: number, Fault]>> = {
   "a brief cut in one direction": [200, ({ cluster }, node, other) => cluster.network.setLinkFaults(node.name, other.name, CUT)],

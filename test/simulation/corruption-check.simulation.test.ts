@@ -6,15 +6,15 @@ import { internalsOf } from "../../src/engine/engine-internals.ts";
 import type { Table } from "../../src/core/kv/table/table.ts";
 import { recordsOf } from "../../src/core/kv/unversioned/unversioned-store.ts";
 import { CORRUPTION_CHECKS } from "./profiles.ts";
-import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
+import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const CHECK_MS = 5_000;
 const CORRUPT = { code: "UNAVAILABLE", details: { reason: "corrupt" } };
 
 class CheckedCluster {
   // The observer is off because it would report the divergence before the members do.
-  readonly cluster: SimCluster = new SimCluster({
+  readonly cluster: FaultyCluster = new FaultyCluster({
     seed: 1,
     nodes: 3,
     engine: { timeoutMs: 20_000 },
@@ -42,7 +42,7 @@ class CheckedCluster {
   }
 
   /** Makes a call on a member while advancing time. */
-  async callOn<T>(node: SimNode, call: (engine: Engine) => Promise<T>): Promise<T> {
+  async callOn<T>(node: FaultyNode, call: (engine: Engine) => Promise<T>): Promise<T> {
     let outcome: { readonly value: T } | { readonly error: unknown } | undefined;
     node.process!.deliver(() => {
       call(node.engine!).then(
@@ -55,21 +55,21 @@ class CheckedCluster {
     return outcome!.value;
   }
 
-  get leader(): SimNode {
+  get leader(): FaultyNode {
     return this.cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
   }
 
-  get follower(): SimNode {
+  get follower(): FaultyNode {
     return this.cluster.nodes.find((node) => node !== this.leader)!;
   }
 
   /** Flips one bit of one value in a member's memory. */
-  damage(node: SimNode): void {
+  damage(node: FaultyNode): void {
     const table: Table = this.cluster.inspect(node)!.machine!.table;
     table.value(table.find(new TextEncoder().encode("k/7")))[0]! ^= 4;
   }
 
-  readText(node: SimNode, consistency: "linearizable" | "lease" | "eventual"): Promise<string | undefined> {
+  readText(node: FaultyNode, consistency: "linearizable" | "lease" | "eventual"): Promise<string | undefined> {
     return this.callOn(node, async (engine) => (await engine.get("k/7", { consistency }))?.text());
   }
 }

@@ -2,16 +2,16 @@
 import { SECTOR_BYTES } from "../../src/storage/log/log-format.ts";
 import { parseSegmentNumber } from "../../src/storage/log/segment.ts";
 import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
-import type { SimFileSystem } from "../../src/testing/simulated/sim-file-system.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { flipSimBit, garbleSimSector, truncateSimFile } from "../../src/testing/test/sim-files.ts";
+import type { FaultyFileSystem } from "../../src/testing/test/faulty-file-system.ts";
 
 /**
  * Flips a bit or garbles a sector. After a clean shutdown it may also truncate or remove the file.
  * Half of the damage hits the end of the log, where it is easiest to mistake for a torn write.
  * Returns what was done, or undefined if there is no file to damage.
  */
-export function corruptFile(fileSystem: SimFileSystem, random: SimRandom, wasClean: boolean): string | undefined {
+export function corruptFile(fileSystem: FaultyFileSystem, random: SimRandom, wasClean: boolean): string | undefined {
   const nameOf = (path: string): string => path.slice(DISK_DIRECTORY.length + 1);
   const paths = fileSystem.paths().filter((path) => !/^(corrupt-|spare)/.test(nameOf(path)));
   const lastSegment = paths.findLast((path) => parseSegmentNumber(nameOf(path)) !== undefined);

@@ -30,15 +30,16 @@ import type { LogRecord } from "../../src/client/settings.ts";
 import type { Environment } from "../../src/node/context/environment.ts";
 import { openInlineNode } from "../../src/node/threads/inline-port.ts";
 import { openStorage } from "../../src/storage/thread/disk-client.ts";
-import { DISK_DIRECTORY, SimDisk } from "../../src/testing/simulated/sim-disk.ts";
+import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import { SimulatedCrash } from "../../src/testing/simulated/sim-file-system.ts";
-import { SimNetwork } from "../../src/testing/simulated/sim-network.ts";
-import { SimMachine, SimProcess } from "../../src/testing/simulated/sim-process.ts";
 import { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { SimScheduler } from "../../src/testing/simulated/sim-scheduler.ts";
 import type { Transport, TransportEvents } from "../../src/transport/transport.ts";
 import { SimBucket } from "./sim-bucket.ts";
 import { delayPort } from "../../src/testing/simulated/sim-cluster.ts";
+import { FaultyDisk } from "../../src/testing/test/faulty-disk.ts";
+import { FaultyNetwork } from "../../src/testing/test/faulty-network.ts";
+import { FaultyMachine, FaultyProcess } from "../../src/testing/test/faulty-process.ts";
 
 export interface DeploymentOptions {
   readonly seed: number;
@@ -57,8 +58,8 @@ export interface DeploymentOptions {
 
 export interface SimReplica {
   readonly name: string;
-  readonly process: SimProcess;
-  readonly disk: SimDisk;
+  readonly process: FaultyProcess;
+  readonly disk: FaultyDisk;
   readonly abort: AbortController;
   readonly logs: string[];
   /** Undefined until Engine.open resolves. */
@@ -84,7 +85,7 @@ export interface ReplicaStart extends Pick<
   "abandonCluster" | "closeTimeoutMs" | "ifQuorumLost" | "restoreTo" | "role"
 > {
   /** A disk that no running replica has. Default: a new one. */
-  readonly disk?: SimDisk | undefined;
+  readonly disk?: FaultyDisk | undefined;
   /** Default: a new name, and with it a new address. */
   readonly name?: string | undefined;
   /** The `name` option, if it differs from the machine's name. */
@@ -110,7 +111,7 @@ function close(replica: SimReplica): Promise<void> {
 export class SimDeployment {
   readonly scheduler: SimScheduler = new SimScheduler();
   readonly random: SimRandom;
-  readonly network: SimNetwork;
+  readonly network: FaultyNetwork;
   readonly bucket: SimBucket;
   /** Every replica that was ever started. */
   readonly replicas: SimReplica[] = [];
@@ -146,7 +147,7 @@ export class SimDeployment {
   constructor(options: DeploymentOptions) {
     this.#options = options;
     this.random = new SimRandom(options.seed);
-    this.network = new SimNetwork({ scheduler: this.scheduler, random: this.random.split("network") });
+    this.network = new FaultyNetwork({ scheduler: this.scheduler, random: this.random.split("network") });
     this.bucket = new SimBucket(this.random.split("bucket"));
     this.scheduler.afterEvent = () => {
       if (this.#violation !== undefined) throw this.#violation;
@@ -166,10 +167,10 @@ export class SimDeployment {
     const random = this.random.split(`replica ${this.replicas.length}`);
     const replica: SimReplica = {
       name,
-      process: new SimProcess(
-        new SimMachine({ name, scheduler, rate: 1 + random.between(-1, 1) * (this.#options.clockDrift ?? 0) }),
+      process: new FaultyProcess(
+        new FaultyMachine({ name, scheduler, rate: 1 + random.between(-1, 1) * (this.#options.clockDrift ?? 0) }),
       ),
-      disk: disk ?? new SimDisk({ scheduler, random: random.split("disk"), segmentBytes: 64 << 10 }),
+      disk: disk ?? new FaultyDisk({ scheduler, random: random.split("disk"), segmentBytes: 64 << 10 }),
       abort: new AbortController(),
       logs: [],
       warnings: [],
@@ -227,8 +228,8 @@ export class SimDeployment {
   }
 
   /** Returns a snapshot of the replica's volume, as of this instant. */
-  copyDisk({ disk }: SimReplica): SimDisk {
-    const copy = new SimDisk({
+  copyDisk({ disk }: SimReplica): FaultyDisk {
+    const copy = new FaultyDisk({
       scheduler: this.scheduler,
       random: this.random.split(`copy ${this.scheduler.now}`),
       segmentBytes: disk.segmentBytes,

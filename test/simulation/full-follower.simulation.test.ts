@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import type { FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 test("snapshot offers to a follower with a full disk back off, and it accepts one once there is space", async () => {
   const cluster = new ObservedCluster({
@@ -22,7 +22,7 @@ test("snapshot offers to a follower with a full disk back off, and it accepts on
     // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     while (!condition()) await scheduler.advance(20).then(() => assert.ok(scheduler.now < deadline, description));
   };
-  const leader = (): SimNode => nodes.find(({ engine }) => engine?.isLeader() === true)!;
+  const leader = (): FaultyNode => nodes.find(({ engine }) => engine?.isLeader() === true)!;
   for (const node of nodes) cluster.start(node);
   await waitUntil("all members are ready", () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
   const follower = nodes.find((node) => node !== leader())!;
@@ -74,8 +74,8 @@ for (const [lag, { writes, valueBytes, minSnapshotLogBytes }] of Object.entries(
         for (const deadline = scheduler.now + 20_000; !condition(); await scheduler.advance(5))
           assert.ok(scheduler.now < deadline, `seed ${seed}: ${description}: ${JSON.stringify(follower?.engine?.state)}`);
       };
-      const leader = (): SimNode | undefined => nodes.find(({ engine }) => engine?.isLeader() === true);
-      let follower: SimNode | undefined;
+      const leader = (): FaultyNode | undefined => nodes.find(({ engine }) => engine?.isLeader() === true);
+      let follower: FaultyNode | undefined;
       for (const node of nodes) cluster.start(node);
       await waitUntil("all members are ready", () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
       await scheduler.advance(2_000);
@@ -84,7 +84,7 @@ for (const [lag, { writes, valueBytes, minSnapshotLogBytes }] of Object.entries(
       cluster.kill(lagging);
       await waitUntil("there is a leader", () => leader() !== undefined);
       let isWritten = false;
-      const write = async ({ engine }: SimNode): Promise<void> => {
+      const write = async ({ engine }: FaultyNode): Promise<void> => {
         for (let i = 0; i < writes; i++)
           await (valueBytes === 0 ? engine!.delete("k".repeat(1_000)) : engine!.put(`k${i}`, "x".repeat(valueBytes)));
         await engine!.put("last", "1");

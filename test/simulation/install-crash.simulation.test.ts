@@ -11,7 +11,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { EngineError } from "../../src/errors.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import type { FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const SEED = 5;
 const ROUNDS = 12;
@@ -21,7 +21,7 @@ const OPERATIONS_MAX = 400;
 class Installation {
   readonly cluster: ObservedCluster;
   readonly #store: "segments" | "memory";
-  #follower: SimNode | undefined;
+  #follower: FaultyNode | undefined;
   #written = 0;
   #failure: Error | undefined;
   responses = 0;
@@ -37,11 +37,11 @@ class Installation {
     });
   }
 
-  get follower(): SimNode {
+  get follower(): FaultyNode {
     return this.#follower!;
   }
 
-  get #leader(): SimNode {
+  get #leader(): FaultyNode {
     return this.cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
   }
 
@@ -98,7 +98,7 @@ class Installation {
    * Watches all keys. Each revision's events must be complete and arrive once and in order.
    * Revisions may be missing only before a reset.
    */
-  #watch(node: SimNode): void {
+  #watch(node: FaultyNode): void {
     const { model } = this.cluster.observer;
     const run = async (): Promise<void> => {
       let last = 0;

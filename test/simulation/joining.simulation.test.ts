@@ -6,8 +6,8 @@ import { FEATURE_LEVEL } from "../../src/core/feature-levels.ts";
 import type { MemberRecord } from "../../src/core/raft/configuration.ts";
 import { decodeJoinResponse, encodeJoinRequest } from "../../src/node/frames/join-frames.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { SimMachine, SimProcess } from "../../src/testing/simulated/sim-process.ts";
+import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 test("a member logs which peers it is waiting for every five seconds until the cluster is bootstrapped", async () => {
   const records: LogRecord[] = [];
@@ -16,7 +16,7 @@ test("a member logs which peers it is waiting for every five seconds until the c
     records
       .filter(({ message }) => message.startsWith("waiting for all initial members"))
       .map(({ fields }) => String(fields["waitsFor"]));
-  const [n1, n2, n3] = cluster.nodes as [SimNode, SimNode, SimNode];
+  const [n1, n2, n3] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
   cluster.start(n2);
   await cluster.scheduler.advance(11_000);
   assert.deepEqual(
@@ -37,7 +37,7 @@ test("a member logs which peers it is waiting for every five seconds until the c
 });
 
 /** Returns a function that requests to join but never connects. It resolves with the kind of response. */
-function openUnknownPeer({ scheduler, network }: SimCluster) {
+function openUnknownPeer({ scheduler, network }: FaultyCluster) {
   const peerProcess = new SimProcess(new SimMachine({ name: "gone", scheduler }));
   const noop = (): void => {};
   const events = {
@@ -54,7 +54,7 @@ function openUnknownPeer({ scheduler, network }: SimCluster) {
     hello: () => assert.fail("an unknown peer sends no hello"),
     events,
   });
-  return async (target: SimNode, record: MemberRecord, lost: readonly string[]): Promise<string | undefined> => {
+  return async (target: FaultyNode, record: MemberRecord, lost: readonly string[]): Promise<string | undefined> => {
     const request = encodeJoinRequest({ record, state: undefined, replaces: true, lost, featureLevel: FEATURE_LEVEL });
     let kind: string | undefined;
     transport.sendRequest!(`${target.name}:7000`, request).then((response) => (kind = decodeJoinResponse(response)?.kind), noop);
@@ -66,10 +66,10 @@ function openUnknownPeer({ scheduler, network }: SimCluster) {
 test("a late request from a dead node does not displace its successor", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { ifWiped: "replace" } });
   const { scheduler } = cluster;
-  const [n1, n2, n3] = cluster.nodes as [SimNode, SimNode, SimNode];
+  const [n1, n2, n3] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
   for (const node of cluster.nodes) cluster.start(node);
   await scheduler.advance(5_000);
-  const leader = (): SimNode => cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
+  const leader = (): FaultyNode => cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
   const members = (): readonly MemberRecord[] => cluster.inspect(leader())!.raft!.configuration.members;
   const n3Incarnations = (): readonly string[] =>
     members().flatMap(({ name, incarnation }) => (name === "n3" ? [incarnation] : []));
@@ -129,7 +129,7 @@ for (const joiners of [0, 2]) {
       const text = Object.values(fields).find((value) => String(value).includes("the disks of n2, n3 are lost"));
       if (text !== undefined) warnings.set(String(fields["name"]), String(text));
     };
-    const [n1, ...others] = cluster.nodes as [SimNode, SimNode, SimNode];
+    const [n1, ...others] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
     cluster.start(n1);
     await cluster.scheduler.advance(joiners === 0 ? 0 : 5_000);
     for (const node of others) cluster.start(node);
@@ -157,7 +157,7 @@ test("a learner that does not catch up is reported once, and stays removed after
   };
   const cluster = new ObservedCluster({ seed: 1, nodes: 2, joiners: 1, engine: { log } });
   const { scheduler } = cluster;
-  const [voter, learner] = cluster.nodes as [SimNode, SimNode];
+  const [voter, learner] = cluster.nodes as [FaultyNode, FaultyNode];
   const settle = async <T>(call: Promise<T>, ms = 1_000): Promise<T> => (await Promise.all([call, scheduler.advance(ms)]))[0];
   for (const node of cluster.nodes) cluster.start(node);
   await scheduler.advance(130_000);

@@ -3,8 +3,8 @@ import { test } from "node:test";
 import type { Engine } from "../../src/engine/engine.ts";
 import { CROWDED, FAILOVERS, RESTARTS } from "./profiles.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { simulate } from "./simulation.ts";
+import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 test("with a leader lost every second for ten minutes, kept-alive leases survive and others expire on time", async (context) => {
   // A 5 s lease may outlive its TTL by 100 ms per failover during its life, plus any leaderless
@@ -35,8 +35,8 @@ test("if a single member restarts every second, unrenewed leases expire on time 
 
 /** A single member whose keys are named after their TTL in seconds. */
 class SingleMember {
-  readonly cluster: SimCluster;
-  readonly node: SimNode;
+  readonly cluster: FaultyCluster;
+  readonly node: FaultyNode;
 
   constructor() {
     this.cluster = new ObservedCluster({ seed: 1, nodes: 1, segmentBytes: 4 << 10, node: { minSnapshotLogBytes: 4 << 10 } });

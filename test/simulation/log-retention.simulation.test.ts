@@ -2,17 +2,17 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { countFileOperations } from "../../src/testing/test/sim-files.ts";
+import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const LIMIT_BYTES = 32 << 10;
 const SEGMENT_BYTES = 8 << 10;
 const VALUE = "v".repeat(2_000);
 
 class Fixture {
-  readonly cluster: SimCluster;
-  leader!: SimNode;
-  follower!: SimNode;
+  readonly cluster: FaultyCluster;
+  leader!: FaultyNode;
+  follower!: FaultyNode;
 
   constructor(store: "segments" | "memory") {
     this.cluster = new ObservedCluster({

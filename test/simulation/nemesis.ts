@@ -8,11 +8,12 @@ import { EngineError } from "../../src/errors.ts";
 import { loadShutdownRecord } from "../../src/storage/log/shutdown-record.ts";
 import { corruptFile } from "./corruption.ts";
 import type { ObservedCluster } from "./observed-cluster.ts";
-import type { SimNodeClient, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
-import { DISK_DIRECTORY, HEALTHY_DISK, type DiskSpeed } from "../../src/testing/simulated/sim-disk.ts";
+import { DISK_DIRECTORY, HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import { HEALTHY_LINK, type LinkFaults } from "../../src/testing/simulated/sim-network.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import type { FaultKind, SwarmPlan } from "./fault-plan.ts";
+import type { SimNodeClient, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import type { FaultyDiskSpeed } from "../../src/testing/test/faulty-disk.ts";
 
 /** Interval between checks for failed nodes. */
 const FAILURE_POLL_MS = 100;
@@ -96,7 +97,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
     return this.#closingEngines.has(engine);
   }
 
-  get #diskSpeed(): DiskSpeed {
+  get #diskSpeed(): FaultyDiskSpeed {
     return { minMs: HEALTHY_DISK.minMs, maxMs: this.#plan.diskMaxMs };
   }
 
@@ -152,11 +153,11 @@ export class Nemesis<E extends SimNodeClient = Engine> {
     }
   }
 
-  #running(): readonly SimNode<E>[] {
+  #running(): readonly FaultyNode<E>[] {
     return this.#cluster.nodes.filter((node) => node.process?.isRunning === true);
   }
 
-  #leader(): SimNode<E> | undefined {
+  #leader(): FaultyNode<E> | undefined {
     return this.#running().find((node) => node.engine?.isLeader() === true);
   }
 
@@ -263,7 +264,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
   }
 
   /** Resets the leader's connections, provided that the cluster has had time to recover from the last such fault. */
-  #resetLeader(kind: "killLeader" | "severLeader" | "resetLeader", leader: SimNode<E>): boolean {
+  #resetLeader(kind: "killLeader" | "severLeader" | "resetLeader", leader: FaultyNode<E>): boolean {
     const cluster = this.#cluster;
     if (cluster.scheduler.now < this.#recoveredAt || !this.#isAllReady) return false;
     this.#recoveredAt = cluster.scheduler.now + this.#plan.maxFaultMs + 2 * this.#plan.electionTimeoutMs;
@@ -299,7 +300,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
    * An old copy of a member's disk responds in its place, and knows the other members by the disks
    * that they had back then. Only one such copy exists at a time.
    */
-  #impersonate(node: SimNode<E>): boolean {
+  #impersonate(node: FaultyNode<E>): boolean {
     if (this.#hasImpostor) return false;
     this.#hasImpostor = true;
     this.#cluster.kill(node);
@@ -313,7 +314,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
   }
 
   /** Simulates a rolling restart of containers without volumes, which proceeds once all members are ready. */
-  #loseDisk(node: SimNode<E>): boolean {
+  #loseDisk(node: FaultyNode<E>): boolean {
     const cluster = this.#cluster;
     if (!this.#isAllReady) return false;
     cluster.crash(node);
@@ -323,11 +324,12 @@ export class Nemesis<E extends SimNodeClient = Engine> {
   }
 
   get #isAllReady(): boolean {
-    const isReady = ({ process, engine }: SimNode<E>): boolean => process?.isRunning === true && engine?.state.kind === "ready";
+    const isReady = ({ process, engine }: FaultyNode<E>): boolean =>
+      process?.isRunning === true && engine?.state.kind === "ready";
     return !this.#isCorrupting && this.#cluster.nodes.every(isReady);
   }
 
-  #mayDamage(node: SimNode<E>, isWiped: boolean): boolean {
+  #mayDamage(node: FaultyNode<E>, isWiped: boolean): boolean {
     const damaged = new Set([...this.wiped, ...this.corrupted, node.name]);
     // Bootstrap needs every member once. A member whose disk is replaced before then takes part
     // with the new disk.
@@ -342,7 +344,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
     );
   }
 
-  #partition(kind: "partition" | "oneWay" | "isolateLeader", node: SimNode<E>): void {
+  #partition(kind: "partition" | "oneWay" | "isolateLeader", node: FaultyNode<E>): void {
     const { network, nodes } = this.#cluster;
     const random = this.#random;
     const names = nodes.map(({ name }) => name);
@@ -366,7 +368,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
    * Isolates the leader and suspends or pauses it between gathering its input and running its
    * iteration. For a while, nothing informs it of what it missed.
    */
-  #strand(node: SimNode<E>, sleeps: boolean): void {
+  #strand(node: FaultyNode<E>, sleeps: boolean): void {
     const cluster = this.#cluster;
     const { electionTimeoutMs } = this.#plan;
     this.#partition("isolateLeader", node);
@@ -389,7 +391,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
     const leader = this.#leader();
     const [candidate, voter] = this.#random.shuffle(this.#running().filter((node) => node !== leader));
     if (leader === undefined || candidate === undefined || voter === undefined || cluster.nodes.length !== 3) return false;
-    const cut = (a: SimNode<E>, b: SimNode<E>, faults: (from: string, to: string) => LinkFaults | undefined): void => {
+    const cut = (a: FaultyNode<E>, b: FaultyNode<E>, faults: (from: string, to: string) => LinkFaults | undefined): void => {
       cluster.network.setLinkFaults(a.name, b.name, faults(a.name, b.name));
       cluster.network.setLinkFaults(b.name, a.name, faults(b.name, a.name));
     };
@@ -435,7 +437,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
     return { ...this.#cluster.network.linkFaults(from, to), cut: true };
   }
 
-  #close(node: SimNode<E>, engine: E, onClosed?: () => void): void {
+  #close(node: FaultyNode<E>, engine: E, onClosed?: () => void): void {
     const { process } = node;
     const done = (): void => {
       if (node.process !== process) return;
@@ -452,7 +454,7 @@ export class Nemesis<E extends SimNodeClient = Engine> {
   }
 
   /** Stops a member, cleanly or not, and corrupts one of its files. */
-  #corrupt(node: SimNode<E>): boolean {
+  #corrupt(node: FaultyNode<E>): boolean {
     const cluster = this.#cluster;
     const random = this.#random;
     const isAllowed = this.#plan.replacesLostDisks

@@ -3,26 +3,26 @@ import type { Engine } from "../../src/engine/engine.ts";
 import type { Environment } from "../../src/node/context/environment.ts";
 import { ClusterObserver } from "./checkers/cluster-observer.ts";
 import { ObservedStorage } from "./checkers/observed-storage.ts";
-import {
-  SimCluster,
-  type SimClusterOptions,
-  type SimNodeClient,
-  type SimNode,
-  addressOf,
-} from "../../src/testing/simulated/sim-cluster.ts";
-import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
-import type { Impostor } from "../../src/testing/simulated/sim-network.ts";
+import { addressOf } from "../../src/testing/simulated/sim-cluster.ts";
 import { EngineError } from "../../src/errors.ts";
 import { encodeBootstrapResponse } from "../../src/node/frames/bootstrap-frames.ts";
 import { writeRestoredMember, type InitialState } from "../../src/node/membership/restored-member.ts";
 import { openStorage } from "../../src/storage/thread/disk-client.ts";
+import {
+  FaultyCluster,
+  type FaultyClusterOptions,
+  type SimNodeClient,
+  type FaultyNode,
+} from "../../src/testing/test/faulty-cluster.ts";
+import type { Impostor } from "../../src/testing/test/faulty-network.ts";
+import type { FaultyProcess } from "../../src/testing/test/faulty-process.ts";
 
-interface ObservedClusterOptions<E extends SimNodeClient> extends SimClusterOptions<E> {
+interface ObservedClusterOptions<E extends SimNodeClient> extends FaultyClusterOptions<E> {
   /** A member whose disk is empty restores this backup before it opens. */
   readonly restored?: InitialState;
 }
 
-export class ObservedCluster<E extends SimNodeClient = Engine> extends SimCluster<E> {
+export class ObservedCluster<E extends SimNodeClient = Engine> extends FaultyCluster<E> {
   readonly observer: ClusterObserver = new ClusterObserver();
   readonly #restored: InitialState | undefined;
 
@@ -36,7 +36,7 @@ export class ObservedCluster<E extends SimNodeClient = Engine> extends SimCluste
   }
 
   /** The initial members, which bootstrap the cluster. */
-  get initialMembers(): readonly SimNode<E>[] {
+  get initialMembers(): readonly FaultyNode<E>[] {
     return this.nodes.filter(({ name }) => name in this.bootstrap);
   }
 
@@ -45,7 +45,7 @@ export class ObservedCluster<E extends SimNodeClient = Engine> extends SimCluste
    * cluster knows the caller with a different data directory. Passing undefined removes the
    * impostor.
    */
-  setImpostor(node: SimNode<E>, rejection: string | undefined): void {
+  setImpostor(node: FaultyNode<E>, rejection: string | undefined): void {
     this.scheduler.note(`an impostor ${rejection === undefined ? "leaves" : "responds at"} the address of ${node.name}`);
     const createImpostor = (reason: string): Impostor => ({
       rejection: `incarnation: ${reason}`,
@@ -55,7 +55,7 @@ export class ObservedCluster<E extends SimNodeClient = Engine> extends SimCluste
   }
 
   /** Returns whether the member is active in a cluster, and would still be after a power loss. */
-  isActive(node: SimNode<E>): boolean {
+  isActive(node: FaultyNode<E>): boolean {
     try {
       return this.identity(node)?.phase === "active";
     } catch (error) {
@@ -65,18 +65,18 @@ export class ObservedCluster<E extends SimNodeClient = Engine> extends SimCluste
     }
   }
 
-  override wipe(node: SimNode<E>): void {
+  override wipe(node: FaultyNode<E>): void {
     super.wipe(node);
     this.observer.wiped(node.name);
   }
 
-  protected override openNode(node: SimNode<E>, process: SimProcess): Promise<E> {
+  protected override openNode(node: FaultyNode<E>, process: FaultyProcess): Promise<E> {
     if (this.#restored === undefined) return super.openNode(node, process);
     return this.#restore(node, process, this.#restored).then(() => super.openNode(node, process));
   }
 
   /** Restores into a new directory, as an operator would. */
-  async #restore(node: SimNode<E>, process: SimProcess, backup: InitialState): Promise<void> {
+  async #restore(node: FaultyNode<E>, process: FaultyProcess, backup: InitialState): Promise<void> {
     const storage = await openStorage({ port: node.disk.open(process) });
     if (storage.recovered.identity === undefined) {
       await writeRestoredMember({
@@ -92,12 +92,12 @@ export class ObservedCluster<E extends SimNodeClient = Engine> extends SimCluste
     await storage.close();
   }
 
-  protected override endProcess(node: SimNode<E>): void {
+  protected override endProcess(node: FaultyNode<E>): void {
     super.endProcess(node);
     this.observer.closed(node.name);
   }
 
-  protected override createEnvironment(node: SimNode<E>, process: SimProcess): Environment {
+  protected override createEnvironment(node: FaultyNode<E>, process: FaultyProcess): Environment {
     const listener = this.observer.open(node.machine, node.memberId);
     const environment = super.createEnvironment(node, process);
     return {

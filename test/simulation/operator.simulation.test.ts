@@ -5,19 +5,19 @@ import type { Engine } from "../../src/engine/engine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { EngineError, type AnyEngineError } from "../../src/errors.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { createTestCluster } from "../../src/testing/test-cluster.ts";
+import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
-type ThreeNodes = readonly [SimNode, SimNode, SimNode];
+type ThreeNodes = readonly [FaultyNode, FaultyNode, FaultyNode];
 
-async function startThreeMembers(seed: number): Promise<{ readonly cluster: SimCluster; readonly nodes: ThreeNodes }> {
+async function startThreeMembers(seed: number): Promise<{ readonly cluster: FaultyCluster; readonly nodes: ThreeNodes }> {
   const cluster = new ObservedCluster({ seed, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   for (const node of cluster.nodes) cluster.start(node);
   await waitUntil(cluster, () => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
   return { cluster, nodes: cluster.nodes as unknown as ThreeNodes };
 }
 
-async function waitUntil(cluster: SimCluster, condition: () => boolean): Promise<void> {
+async function waitUntil(cluster: FaultyCluster, condition: () => boolean): Promise<void> {
   const deadline = cluster.scheduler.now + 60_000;
   while (!condition()) {
     assert.ok(cluster.scheduler.now < deadline, "timed out after a minute");
@@ -26,7 +26,7 @@ async function waitUntil(cluster: SimCluster, condition: () => boolean): Promise
 }
 
 /** Advances virtual time until the promise settles, and returns its outcome. */
-async function settle(cluster: SimCluster, promise: Promise<void>): Promise<AnyEngineError | "done"> {
+async function settle(cluster: FaultyCluster, promise: Promise<void>): Promise<AnyEngineError | "done"> {
   let outcome: AnyEngineError | "done" | undefined;
   promise.then(
     () => (outcome = "done"),
@@ -36,11 +36,11 @@ async function settle(cluster: SimCluster, promise: Promise<void>): Promise<AnyE
   return outcome!;
 }
 
-function announce(node: SimNode, urls: readonly string[]): void {
+function announce(node: FaultyNode, urls: readonly string[]): void {
   node.process!.deliver(() => internalsOf(node.engine!)!.addresses.add(urls));
 }
 
-function findLeader(nodes: ThreeNodes): SimNode {
+function findLeader(nodes: ThreeNodes): FaultyNode {
   const leader = nodes.find(({ engine }) => engine?.isLeader() === true);
   assert.ok(leader !== undefined);
   return leader;
@@ -144,7 +144,7 @@ test("any member can transfer leadership to any voter, and writes continue", asy
 test("every member rejects a transfer to a member that is unknown, a learner, silent or far behind", async () => {
   const { cluster, nodes } = await startThreeMembers(4);
   const leader = findLeader(nodes);
-  const [absent, requester] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
+  const [absent, requester] = nodes.filter((node) => node !== leader) as [FaultyNode, FaultyNode];
   const rejectionReasons = async (to: string | undefined): Promise<readonly string[]> => {
     const reasons: string[] = [];
     for (const { engine } of [leader, requester]) {
@@ -214,7 +214,7 @@ test("every member rejects a transfer to a member that is unknown, a learner, si
 test("a leadership transfer waits for a leader until its timeout, and an aborted one ends immediately", async () => {
   const { cluster, nodes } = await startThreeMembers(5);
   const leader = findLeader(nodes);
-  const [survivor, other] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
+  const [survivor, other] = nodes.filter((node) => node !== leader) as [FaultyNode, FaultyNode];
   cluster.crash(leader);
   cluster.crash(other);
   await waitUntil(cluster, () => survivor.engine!.leader() === undefined);
@@ -251,7 +251,7 @@ test("a membership change waits for a leader without the node spinning", async (
 test("a node becomes the member added for its address, even if the leader is lost meanwhile", async () => {
   for (let seed = 1; seed <= 6; seed++) {
     const cluster = new ObservedCluster({ seed, nodes: 4, joiners: 1, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
-    const [n1, n2, n3, joiner] = cluster.nodes as readonly [SimNode, SimNode, SimNode, SimNode];
+    const [n1, n2, n3, joiner] = cluster.nodes as readonly [FaultyNode, FaultyNode, FaultyNode, FaultyNode];
     const initialMembers = [n1, n2, n3] as const;
     for (const node of initialMembers) cluster.start(node);
     await waitUntil(cluster, () => initialMembers.every(({ engine }) => engine?.state.kind === "ready"));

@@ -7,8 +7,8 @@ import type { Engine } from "../../src/engine/engine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { EngineError, type ErrorCode } from "../../src/errors.ts";
 import { CheckFailure } from "./checkers/history.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
+import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const MOVE_TIMEOUT_MS = 3_000;
 /** Errors that a transfer may return during faults. */
@@ -23,7 +23,7 @@ const EXPECTED_ERROR_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 export class Operator {
   /** How often each action was performed. */
   readonly counts: { announced: number; moved: number; notMoved: number } = { announced: 0, moved: 0, notMoved: 0 };
-  readonly #cluster: SimCluster;
+  readonly #cluster: FaultyCluster;
   readonly #leaders: ReadonlyMap<number, string>;
   readonly #random: SimRandom;
   readonly #onFailure: (error: unknown) => void;
@@ -31,7 +31,7 @@ export class Operator {
   #isStopped = false;
 
   /** `leaders` has the leader of each term as `name#boot`, in the order of their elections. */
-  constructor(cluster: SimCluster, leaders: ReadonlyMap<number, string>, onFailure: (error: unknown) => void) {
+  constructor(cluster: FaultyCluster, leaders: ReadonlyMap<number, string>, onFailure: (error: unknown) => void) {
     this.#leaders = leaders;
     this.#cluster = cluster;
     this.#random = cluster.random.split("operator");
@@ -54,7 +54,7 @@ export class Operator {
    * Gives each member a final address and stops. Returns a predicate for whether every member knows
    * all addresses.
    */
-  stop(nodes: readonly SimNode[]): () => boolean {
+  stop(nodes: readonly FaultyNode[]): () => boolean {
     this.#isStopped = true;
     const urls = new Map(nodes.map((node) => [node.memberId, [`http://${node.name}:2379/last`]]));
     for (const node of nodes) this.#announce(node, urls.get(node.memberId)!);
@@ -79,7 +79,7 @@ export class Operator {
     });
   }
 
-  #announce(node: SimNode, urls: readonly string[]): void {
+  #announce(node: FaultyNode, urls: readonly string[]): void {
     const { engine } = node;
     node.process?.deliver(() => {
       const { addresses } = internalsOf(engine!)!;

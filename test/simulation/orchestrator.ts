@@ -10,9 +10,9 @@
  * The tolerable events include a cloned volume, and a bucket that converges late, after which one side must stop.
  */
 import assert from "node:assert/strict";
-import type { SimDisk } from "../../src/testing/simulated/sim-disk.ts";
 import { SimDeployment, type SimReplica } from "./discovery-deployment.ts";
 import type { Scenarios } from "./scenario-tests.ts";
+import type { FaultyDisk } from "../../src/testing/test/faulty-disk.ts";
 
 export const MODES = ["tolerable", "hostile", "recovering"] as const;
 
@@ -67,7 +67,7 @@ class Orchestrator {
   #pods: Pod[] = [];
   readonly #competing = new Set<SimReplica>();
   /** The disks of killed replicas, with the names that they had. */
-  readonly #detached = new Map<SimDisk, string>();
+  readonly #detached = new Map<FaultyDisk, string>();
   /** Whether the application calls close() on SIGTERM. */
   readonly #closes: boolean;
   readonly #memberName: string | undefined;
@@ -305,7 +305,7 @@ class Orchestrator {
     return random.chance(0.3) ? random.shuffle(replicas)[0]?.name : undefined;
   }
 
-  #start(disk: SimDisk | undefined, name: string | undefined): SimReplica {
+  #start(disk: FaultyDisk | undefined, name: string | undefined): SimReplica {
     const deployment = this.#deployment;
     if (disk !== undefined) this.#detached.delete(disk);
     const isTaken = deployment.running.some((replica) => replica.name === name);

@@ -2,12 +2,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 /** Starts a cluster with the given member priorities, and counts leader changes. */
 async function start(
   priorities: readonly number[],
-): Promise<{ readonly cluster: SimCluster; leader(): string; terms(): number }> {
+): Promise<{ readonly cluster: FaultyCluster; leader(): string; terms(): number }> {
   const cluster = new ObservedCluster({ seed: 3, nodes: priorities.length, priorities });
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(40_000);
@@ -38,7 +38,7 @@ test("the highest-priority voter leads, and regains leadership after an outage",
 test("leadership does not flap if the highest-priority voter cannot keep it", async () => {
   const { cluster, leader, terms } = await start([0, 0, 5]);
   assert.equal(leader(), "n3");
-  const n3: SimNode = cluster.node("n3");
+  const n3: FaultyNode = cluster.node("n3");
   // Each write takes longer than a leader may wait for its disk.
   n3.disk.speed = { minMs: 3_000, maxMs: 4_000 };
   const before = terms();

@@ -13,9 +13,9 @@ import { RecordingMachine, type RecordingResult } from "../../src/node/user-mach
 import { CheckFailure } from "./checkers/history.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import { SimCluster, type SimNodeKind, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { LivenessFailure } from "./simulation.ts";
 import { generatePlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
+import { FaultyCluster, type SimNodeKind, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 export interface RaftSimulationOptions {
   readonly seed: number;
@@ -74,7 +74,7 @@ class RaftSimulation {
   #failure: Error | undefined;
 
   constructor({ seed, profile, trace }: RaftSimulationOptions) {
-    const planRandom = new SimCluster({ seed, nodes: 0 }).random.split("plan");
+    const planRandom = new FaultyCluster({ seed, nodes: 0 }).random.split("plan");
     const plan = generatePlan(planRandom, profile);
     this.#plan = plan;
     const { electionTimeoutMs, heartbeatMs, minSnapshotLogBytes, segmentBytes, clockDrift, nodes } = plan;
@@ -116,7 +116,7 @@ class RaftSimulation {
     this.#nemesis.start();
     await scheduler.advance(this.#plan.faultsMs);
     this.#nemesis.stop();
-    const healthy = (): readonly SimNode<RaftNode>[] => nodes.filter((node) => !this.#isLost(node));
+    const healthy = (): readonly FaultyNode<RaftNode>[] => nodes.filter((node) => !this.#isLost(node));
     await this.#waitUntil("all members are ready", () => healthy().every((node) => node.engine?.state.kind === "ready"));
     const waiting = new Set(healthy());
     for (const node of waiting) this.#finalWrite(node, () => waiting.delete(node));
@@ -138,13 +138,13 @@ class RaftSimulation {
     };
   }
 
-  #isLost(node: SimNode<RaftNode>): boolean {
+  #isLost(node: FaultyNode<RaftNode>): boolean {
     if (this.#nemesis.corrupted.has(node.name) && node.openError !== undefined) return true;
     return this.#nemesis.wiped.has(node.name) && node.engine?.state.kind !== "ready";
   }
 
   /** Starts clients on a node. They run for the lifetime of its process. */
-  #attach(node: SimNode<RaftNode>, raftNode: RaftNode): void {
+  #attach(node: FaultyNode<RaftNode>, raftNode: RaftNode): void {
     const { process } = node;
     if (process === undefined) return;
     const { workload } = this.#plan;
@@ -196,7 +196,7 @@ class RaftSimulation {
     }
   }
 
-  #finalWrite(node: SimNode<RaftNode>, done: () => void, attempt = 0): void {
+  #finalWrite(node: FaultyNode<RaftNode>, done: () => void, attempt = 0): void {
     if (node.engine === undefined) return;
     this.#propose(node.engine, `final ${attempt}@${node.name}`).then(
       ({ outcome }) => (outcome === "acknowledged" ? done() : this.#finalWrite(node, done, attempt + 1)),
@@ -204,7 +204,7 @@ class RaftSimulation {
     );
   }
 
-  async #lists(nodes: readonly SimNode<RaftNode>[]): Promise<readonly (readonly string[])[]> {
+  async #lists(nodes: readonly FaultyNode<RaftNode>[]): Promise<readonly (readonly string[])[]> {
     const lists: (readonly string[])[] = [];
     for (const { engine } of nodes) {
       engine?.read(encoder.encode("all"), { consistency: "eventual" }).then(

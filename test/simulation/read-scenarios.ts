@@ -1,14 +1,14 @@
 /** Races of follower commits and read leases that random faults would take too long to find. Each rejects if a read is stale. */
 import assert from "node:assert/strict";
 import { SimClients } from "../../src/testing/simulated/sim-clients.ts";
-import type { SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import type { Scenarios } from "./scenario-tests.ts";
 import { openSessions, saveSession, ScriptedCluster } from "./scripted-cluster.ts";
+import type { FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const ID = "a";
 const SHORT_TTL_MS = 10_000;
 
-const logOut = ({ engine }: SimNode): Promise<boolean> => openSessions(engine!).destroy(ID);
+const logOut = ({ engine }: FaultyNode): Promise<boolean> => openSessions(engine!).destroy(ID);
 
 /** Resolves with a cluster that has one session. */
 async function openWithSession(options: Parameters<typeof ScriptedCluster.open>[0], ttlMs?: number): Promise<ScriptedCluster> {
@@ -18,13 +18,13 @@ async function openWithSession(options: Parameters<typeof ScriptedCluster.open>[
 }
 
 /** Makes the node ask for a lease, and lets the grant arrive. */
-async function startReading(cluster: ScriptedCluster, { engine }: SimNode): Promise<void> {
+async function startReading(cluster: ScriptedCluster, { engine }: FaultyNode): Promise<void> {
   assert.ok(await cluster.wait(openSessions(engine!).get(ID)));
   await cluster.scheduler.advance(10);
 }
 
 /** A read may wait, but must not find the session, neither in shared memory nor through the node. */
-async function assertEnded(cluster: ScriptedCluster, { name, engine }: SimNode): Promise<void> {
+async function assertEnded(cluster: ScriptedCluster, { name, engine }: FaultyNode): Promise<void> {
   const reads = (["shared", "shared", "node"] as const).map(async (path) => (await openSessions(engine!, path).get(ID)) && path);
   const paths = (await cluster.resultsWithin(5, reads)).filter((path) => path !== undefined);
   assert.ok(paths.length === 0, `stale session on ${name}: ${paths.join()}`);
@@ -38,8 +38,13 @@ async function openWithHolder(seed: number, nodes = 3): Promise<ScriptedCluster>
 }
 
 /** Elects the successor, while the leader and one follower hear only each other. */
-async function deposeUnnoticed(cluster: ScriptedCluster, leader: SimNode, successor: SimNode, follower: SimNode): Promise<void> {
-  const isBehind = (node: SimNode | undefined): boolean => node === leader || node === follower;
+async function deposeUnnoticed(
+  cluster: ScriptedCluster,
+  leader: FaultyNode,
+  successor: FaultyNode,
+  follower: FaultyNode,
+): Promise<void> {
+  const isBehind = (node: FaultyNode | undefined): boolean => node === leader || node === follower;
   await cluster.scheduler.advance(200);
   cluster.withholds = ({ from, to, kind }) => isBehind(from) !== isBehind(to) && kind !== "TimeoutNow";
   cluster.raft(leader).transferLeadership(successor.memberId);

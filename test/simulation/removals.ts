@@ -3,9 +3,9 @@
  * member keeps running on its disk for a while, then restarts with an empty disk and rejoins.
  */
 import { EngineError, type ErrorCode } from "../../src/errors.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
-import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
+import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import type { FaultyProcess } from "../../src/testing/test/faulty-process.ts";
 
 const REMOVAL_POLL_MS = 100;
 const REMOVE_TIMEOUT_MS = 1_000;
@@ -21,14 +21,14 @@ const EXPECTED_ERROR_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 export class Removals {
   /** How many members have learned of their removal. */
   readonly counts: { removed: number } = { removed: 0 };
-  readonly #cluster: SimCluster;
+  readonly #cluster: FaultyCluster;
   readonly #random: SimRandom;
   readonly #onFailure: (error: unknown) => void;
   /** The process that is waiting for a removal to complete. */
-  #requester: SimProcess | undefined;
+  #requester: FaultyProcess | undefined;
   #isStopped = false;
 
-  constructor(cluster: SimCluster, onFailure: (error: unknown) => void) {
+  constructor(cluster: FaultyCluster, onFailure: (error: unknown) => void) {
     this.#cluster = cluster;
     this.#random = cluster.random.split("removals");
     this.#onFailure = onFailure;
@@ -74,7 +74,7 @@ export class Removals {
     });
   }
 
-  #rejoin(node: SimNode): void {
+  #rejoin(node: FaultyNode): void {
     this.counts.removed++;
     this.#cluster.crash(node);
     this.#cluster.wipe(node);

@@ -10,15 +10,19 @@ import { EngineError } from "../../src/errors.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ELECTIONS } from "./profiles.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { generatePlan } from "./fault-plan.ts";
 import { simulate, type BackupWithModel } from "./bootstrap-simulation.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
 import { simulate as simulateStart } from "./start-revision-simulation.ts";
+import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 /** Takes a backup under faults, and returns it with its cluster's model. */
 async function takeBackup(seed: number, store: "segments" | "memory"): Promise<BackupWithModel> {
-  const plan = generatePlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), { ...ELECTIONS, store, faultEveryMs: 100 });
+  const plan = generatePlan(new FaultyCluster({ seed, nodes: 0 }).random.split("plan"), {
+    ...ELECTIONS,
+    store,
+    faultEveryMs: 100,
+  });
   const { electionTimeoutMs, heartbeatMs } = plan;
   const cluster = new ObservedCluster({
     seed,
@@ -37,7 +41,7 @@ async function takeBackup(seed: number, store: "segments" | "memory"): Promise<B
     if (!EngineError.is(error)) failure ??= error;
   };
   let writes = 0;
-  const write = (node: SimNode): void => {
+  const write = (node: FaultyNode): void => {
     const { engine } = node;
     if (engine === undefined) return;
     const key = `k/${writerRandom.below(30)}`;
@@ -53,7 +57,7 @@ async function takeBackup(seed: number, store: "segments" | "memory"): Promise<B
     else engine.put(key, value).catch(ignoreEngineError);
   };
   const backups: Uint8Array[] = [];
-  const backUp = async (node: SimNode): Promise<void> => {
+  const backUp = async (node: FaultyNode): Promise<void> => {
     const chunks: Uint8Array[] = [];
     for await (const chunk of node.engine!.maintenance.snapshot()) chunks.push(chunk);
     backups.push(Buffer.concat(chunks));

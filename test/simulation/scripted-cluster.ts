@@ -8,16 +8,16 @@ import { WebSessionStore } from "../../src/features/web-sessions/client/web-sess
 import type { Environment } from "../../src/node/context/environment.ts";
 import { FRAME_READ_LEASE, readLeaseFrame } from "../../src/node/frames/read-lease-frames.ts";
 import type { InitialState } from "../../src/node/membership/restored-member.ts";
-import { SimCluster, type SimClusterOptions, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
-import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
+import { FaultyCluster, type FaultyClusterOptions, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import type { FaultyProcess } from "../../src/testing/test/faulty-process.ts";
 
 const WAIT_MS_MAX = 20_000;
 
 export interface ScriptedFrame {
-  readonly from: SimNode | undefined;
-  readonly to: SimNode;
+  readonly from: FaultyNode | undefined;
+  readonly to: FaultyNode;
   /** That of a Raft message, the step of a read lease, or "other". */
   readonly kind: string;
   /** Delivers it to the process that is running by then. */
@@ -28,10 +28,10 @@ export class ScriptedCluster extends ObservedCluster {
   /** Selects the frames that go to `withheld` instead of their receiver. */
   withholds: (frame: ScriptedFrame) => boolean = () => false;
   readonly withheld: ScriptedFrame[] = [];
-  readonly #receivers = new Map<SimNode, (from: string, bytes: Uint8Array) => void>();
+  readonly #receivers = new Map<FaultyNode, (from: string, bytes: Uint8Array) => void>();
 
   /** Resolves once the first leader no longer waits for earlier read leases. */
-  static async open(options: SimClusterOptions & { readonly featureLevel?: 1 }): Promise<ScriptedCluster> {
+  static async open(options: FaultyClusterOptions & { readonly featureLevel?: 1 }): Promise<ScriptedCluster> {
     const restored = options.featureLevel === undefined ? {} : { restored: await createLevelOneState() };
     const cluster = new ScriptedCluster({ ...options, ...restored });
     cluster.network.resetOnExitRate = 1;
@@ -42,22 +42,22 @@ export class ScriptedCluster extends ObservedCluster {
   }
 
   /** The leader, and then the others. */
-  get members(): readonly [SimNode, SimNode, SimNode, ...SimNode[]] {
-    const rank = (node: SimNode): number => (this.inspect(node)?.raft?.role === "leader" ? 0 : 1);
-    return this.nodes.toSorted((a, b) => rank(a) - rank(b)) as [SimNode, SimNode, SimNode];
+  get members(): readonly [FaultyNode, FaultyNode, FaultyNode, ...FaultyNode[]] {
+    const rank = (node: FaultyNode): number => (this.inspect(node)?.raft?.role === "leader" ? 0 : 1);
+    return this.nodes.toSorted((a, b) => rank(a) - rank(b)) as [FaultyNode, FaultyNode, FaultyNode];
   }
 
-  raft(node: SimNode): Raft {
+  raft(node: FaultyNode): Raft {
     return this.inspect(node)!.raft!;
   }
 
   /** Withholds every frame from or to the node. */
-  isolate(node: SimNode): void {
+  isolate(node: FaultyNode): void {
     this.withholds = ({ from, to }) => from === node || to === node;
   }
 
   /** Makes a follower a learner for good. */
-  async demote({ memberId }: SimNode): Promise<void> {
+  async demote({ memberId }: FaultyNode): Promise<void> {
     const raft = this.raft(this.members[0]);
     const voters = raft.configuration.incoming.filter((id) => id !== memberId);
     const members = raft.configuration.members.map((member) => ({ ...member, promotable: member.id !== memberId }));
@@ -96,7 +96,7 @@ export class ScriptedCluster extends ObservedCluster {
     return [...results];
   }
 
-  protected override createEnvironment(node: SimNode, process: SimProcess): Environment {
+  protected override createEnvironment(node: FaultyNode, process: FaultyProcess): Environment {
     const environment = super.createEnvironment(node, process);
     const createTransport: Environment["createTransport"] = (hello, events) => {
       this.#receivers.set(node, (from, bytes) => process.deliverAfter(0, () => events.onFrame(from, "urgent", bytes)));
@@ -120,7 +120,7 @@ export class ScriptedCluster extends ObservedCluster {
 
 /** A cluster that is restored from this state starts at feature level 1. */
 async function createLevelOneState(): Promise<InitialState> {
-  const cluster = new SimCluster({ seed: 1, nodes: 1 });
+  const cluster = new FaultyCluster({ seed: 1, nodes: 1 });
   const node = cluster.nodes[0]!;
   cluster.start(node);
   await cluster.scheduler.advance(100);

@@ -18,10 +18,10 @@ import type { FromNode, NodePort } from "../../src/protocol/messages.ts";
 import { CheckFailure } from "./checkers/history.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import { SimCluster, type SimNodeClient, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { LivenessFailure } from "./simulation.ts";
 import { generatePlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
+import { FaultyCluster, type SimNodeClient, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 export interface SessionSimulationOptions {
   readonly seed: number;
@@ -260,7 +260,7 @@ class SessionSimulation {
   #failure: Error | undefined;
 
   constructor({ seed, profile }: SessionSimulationOptions) {
-    const plan = generatePlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), profile);
+    const plan = generatePlan(new FaultyCluster({ seed, nodes: 0 }).random.split("plan"), profile);
     this.#plan = plan;
     const { electionTimeoutMs, heartbeatMs, minSnapshotLogBytes, segmentBytes, clockDrift, nodes, store } = plan;
     this.#cluster = new ObservedCluster<SessionEngine>({
@@ -311,7 +311,7 @@ class SessionSimulation {
     return { traceHash: scheduler.traceHash, ...this.#counts };
   }
 
-  #isLost(node: SimNode<SessionEngine>): boolean {
+  #isLost(node: FaultyNode<SessionEngine>): boolean {
     return this.#nemesis.wiped.has(node.name) || this.#nemesis.corrupted.has(node.name);
   }
 

@@ -1,9 +1,10 @@
 /** A bucket in memory with faults: slow and stalled requests, outages, lost responses, and a full quota. */
 import type { Bucket } from "../../src/backup/buckets/bucket.ts";
 import { EngineError } from "../../src/errors.ts";
-import { WALL_EPOCH_MS, type SimProcess } from "../../src/testing/simulated/sim-process.ts";
+import { WALL_EPOCH_MS } from "../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { dateOf } from "../../src/host/clock.ts";
+import type { FaultyProcess } from "../../src/testing/test/faulty-process.ts";
 
 export class SimBucket {
   readonly objects: Map<string, Uint8Array> = new Map();
@@ -22,9 +23,9 @@ export class SimBucket {
   maxObjectBytes: number = Number.POSITIVE_INFINITY;
   deniesDeletes = false;
   /** Processes whose requests all fail. */
-  readonly cutOff: Set<SimProcess> = new Set();
+  readonly cutOff: Set<FaultyProcess> = new Set();
   /** Selects the requests that never get a response, and says whether they take effect. */
-  stall: ((operation: string, process: SimProcess) => "before" | "after" | undefined) | undefined;
+  stall: ((operation: string, process: FaultyProcess) => "before" | "after" | undefined) | undefined;
   /** When a stalled request times out. By default it never does. */
   stallTimeoutMs: number | undefined;
   /** Objects get their timestamps from the host that stores them, as on some shared file systems. */
@@ -36,7 +37,7 @@ export class SimBucket {
   /** A second region, with its own copy of the objects, and the objects that either has stored since they last agreed, oldest first. */
   #region:
     | {
-        includes(process: SimProcess): boolean;
+        includes(process: FaultyProcess): boolean;
         readonly objects: Map<string, Uint8Array>;
         readonly stored: [string, Uint8Array][];
       }
@@ -47,7 +48,7 @@ export class SimBucket {
   }
 
   /** From now on, the selected processes are in a region that checks conditions by itself, and exchanges nothing with the other. */
-  diverge(includes: (process: SimProcess) => boolean): void {
+  diverge(includes: (process: FaultyProcess) => boolean): void {
     this.#region = { includes, objects: new Map(this.objects), stored: [] };
   }
 
@@ -60,7 +61,7 @@ export class SimBucket {
   }
 
   /** Returns a process's client, whose requests take effect even if it dies meanwhile. Without one, there are no faults or delays. */
-  open(process?: SimProcess): Bucket {
+  open(process?: FaultyProcess): Bucket {
     const objects = (): Map<string, Uint8Array> =>
       process !== undefined && this.#region?.includes(process) === true ? this.#region.objects : this.objects;
     const send = <T>(operation: string, apply: () => T, bytes = 0): Promise<T> => {

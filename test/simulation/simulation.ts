@@ -20,13 +20,13 @@ import { Nemesis } from "./nemesis.ts";
 import { Operator } from "./operator.ts";
 import { Removals } from "./removals.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import type { Message } from "../../src/core/raft/message.ts";
 import { TxnWorkload } from "./workloads/txn-workload.ts";
 import { generatePlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
 import { checkWatch } from "./checkers/watch-checker.ts";
 import { TTL_PREFIX, Workload, type WorkloadCounts } from "./workloads/workload.ts";
+import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 /** The cluster did not recover after everything had healed. */
 export class LivenessFailure extends Error {
@@ -101,7 +101,7 @@ class Simulation {
 
   constructor(options: SimulationOptions) {
     this.#options = options;
-    const planRandom = new SimCluster({ seed: options.seed, nodes: 0 }).random.split("plan");
+    const planRandom = new FaultyCluster({ seed: options.seed, nodes: 0 }).random.split("plan");
     const plan = generatePlan(planRandom, options.profile);
     this.#plan = plan;
     const { electionTimeoutMs, heartbeatMs } = plan;
@@ -293,7 +293,7 @@ class Simulation {
   }
 
   /** Returns the members that must serve once everything has healed. */
-  #healthy(): readonly SimNode[] {
+  #healthy(): readonly FaultyNode[] {
     return this.#cluster.nodes.filter((node) => {
       const staysDown = this.#nemesis.corrupted.has(node.name) && !this.#plan.replacesLostDisks;
       if (staysDown && node.openError !== undefined) return false;
@@ -303,7 +303,7 @@ class Simulation {
 
   async #recover(): Promise<void> {
     if (this.#plan.removesMembers) await this.#waitUntil("all removed members have rejoined", () => this.#removals.isStable);
-    const isReady = ({ engine }: SimNode): boolean => engine?.state.kind === "ready" && !this.#nemesis.isClosing(engine);
+    const isReady = ({ engine }: FaultyNode): boolean => engine?.state.kind === "ready" && !this.#nemesis.isClosing(engine);
     await this.#waitUntil("all members are ready", () => this.#healthy().every(isReady));
     if ((this.#plan.joiners > 0 || this.#plan.replacesLostDisks) && this.#plan.membershipEveryMs === undefined)
       await this.#waitUntil("all members are voters", () =>
@@ -317,7 +317,7 @@ class Simulation {
   }
 
   /** Writes through the node, retrying until the write is acknowledged. */
-  #finalWrite(node: SimNode, done: () => void): void {
+  #finalWrite(node: FaultyNode, done: () => void): void {
     const value = this.#workload.uniqueValue(`final@${node.name}`);
     const operation: Operation = {
       client: `final@${node.name}`,
@@ -430,7 +430,7 @@ class Simulation {
    * A member that lost its disk after bootstrap must have been rejected. One with corrupted files
    * must report the corruption, or have found none.
    */
-  #checkDamaged(node: SimNode): void {
+  #checkDamaged(node: FaultyNode): void {
     const error = node.openError;
     if (error !== undefined && !this.#nemesis.corrupted.has(node.name)) throw error;
     if (error !== undefined && !("code" in error && error.code === "CORRUPT")) throw error;
@@ -464,7 +464,7 @@ class Simulation {
     return this.#cluster.nodes.map((node) => this.#describeNode(node)).join("\n  ");
   }
 
-  #describeNode(node: SimNode): string {
+  #describeNode(node: FaultyNode): string {
     const { engine, openError, process: running } = node;
     if (engine === undefined) return `${node.name}: ${openError?.message ?? (running === undefined ? "down" : "opening")}`;
     const { raft, machine } = this.#cluster.inspect(node) ?? {};

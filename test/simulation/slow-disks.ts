@@ -1,8 +1,9 @@
 /** Runs a cluster whose disks all become slow, and counts its elections. */
-import { HEALTHY_DISK, type DiskSpeed } from "../../src/testing/simulated/sim-disk.ts";
+import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
+import type { FaultyDiskSpeed } from "../../src/testing/test/faulty-disk.ts";
 
-export const SLOW_SYNCS: DiskSpeed = { ...HEALTHY_DISK, syncMs: 400 };
+export const SLOW_SYNCS: FaultyDiskSpeed = { ...HEALTHY_DISK, syncMs: 400 };
 const DURATION_MS = 30_000;
 
 export interface SlowDisksOptions {

@@ -1,14 +1,15 @@
 /** Copied disks and buckets that converge late. Each scenario rejects if a guarantee is violated. */
 import assert from "node:assert/strict";
-import { DISK_DIRECTORY, type SimDisk } from "../../src/testing/simulated/sim-disk.ts";
+import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import { deploy, deployVoters, expectWrite, followerOf, split, startReady } from "./availability-scenarios.ts";
 import { SimDeployment, type SimReplica } from "./discovery-deployment.ts";
 import { expectRoles, expectWaiting, identityOf, withBucket } from "./discovery-scenarios.ts";
 import type { Scenarios } from "./scenario-tests.ts";
 import { garbleSimSector } from "../../src/testing/test/sim-files.ts";
+import type { FaultyDisk } from "../../src/testing/test/faulty-disk.ts";
 
 /** Starts a replica on the disk, and waits until it has set the member's files aside and joined as another. */
-async function expectNewMember(deployment: SimDeployment, disk: SimDisk, { engine }: SimReplica): Promise<SimReplica> {
+async function expectNewMember(deployment: SimDeployment, disk: FaultyDisk, { engine }: SimReplica): Promise<SimReplica> {
   const replica = deployment.start({ disk });
   await deployment.until(`${replica.name} is ready`, () => replica.engine !== undefined, 20_000);
   await deployment.scheduler.advance(1_000);
@@ -30,7 +31,7 @@ function hideFromNext({ network, replicas }: SimDeployment, hidden: readonly Sim
 }
 
 /** A copy that is made just after a heartbeat has everything that the bucket knows of. */
-async function copyFresh(deployment: SimDeployment, original: SimReplica): Promise<SimDisk> {
+async function copyFresh(deployment: SimDeployment, original: SimReplica): Promise<FaultyDisk> {
   const list = (): string => [...deployment.bucket.objects.keys()].findLast((name) => name.includes("/heartbeats/"))!;
   const last = list();
   await deployment.until("there is a new heartbeat", () => list() !== last);

@@ -10,13 +10,13 @@ import { buildSimulator } from "./mutants/mutant-bundle.ts";
 import { simulate, SLOW_SYNCS } from "./slow-disks.ts";
 import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const TIMING = { electionTimeoutMs: 300, heartbeatMs: 30 };
 const STALL_MS = 5_000;
 
 class StallFixture {
-  readonly cluster: SimCluster;
+  readonly cluster: FaultyCluster;
   /** Call latencies in milliseconds, by call kind and node. */
   readonly latencies = new Map<string, number[]>();
 
@@ -39,7 +39,7 @@ class StallFixture {
     await this.waitUntil(() => this.cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
   }
 
-  get leader(): SimNode {
+  get leader(): FaultyNode {
     return this.cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
   }
 
@@ -47,7 +47,7 @@ class StallFixture {
     return this.cluster.nodes.map((node) => this.cluster.inspect(node)?.raft?.term);
   }
 
-  call(label: string, node: SimNode, run: (engine: Engine) => Promise<unknown>): void {
+  call(label: string, node: FaultyNode, run: (engine: Engine) => Promise<unknown>): void {
     const { scheduler } = this.cluster;
     const startedAt = scheduler.now;
     const latencies = this.latencies.get(label) ?? [];
@@ -77,7 +77,7 @@ class StallFixture {
   }
 
   /** Partitions a follower while the others write, and returns it. */
-  async leaveBehind(writes: number): Promise<SimNode> {
+  async leaveBehind(writes: number): Promise<FaultyNode> {
     const { cluster, leader } = this;
     const lagging = cluster.nodes.find((node) => node !== leader)!;
     const names = cluster.nodes.map(({ name }) => name);

@@ -9,15 +9,15 @@ import { writeRestoredMember } from "../../src/node/membership/restored-member.t
 import { chooseRevisionBump } from "../../src/node/membership/start-revision.ts";
 import { createMachine } from "../../src/node/persistence/node-machine.ts";
 import { openStorage } from "../../src/storage/thread/disk-client.ts";
-import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
-import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
 import { stateHash } from "../../src/core/kv/test/state-hash.ts";
+import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import type { FaultyProcess } from "../../src/testing/test/faulty-process.ts";
 
-class RestoredCluster extends SimCluster {
+class RestoredCluster extends FaultyCluster {
   /** The revision to which each member's current disk was restored. */
   readonly restoredTo = new Map<string, number>();
 
-  protected override async openNode(node: SimNode, process: SimProcess): Promise<Engine> {
+  protected override async openNode(node: FaultyNode, process: FaultyProcess): Promise<Engine> {
     if (!this.restoredTo.has(node.name)) {
       const random = this.random.split(`restore ${node.name} ${node.boot}`);
       const { kv } = createMachine(random);
@@ -49,7 +49,7 @@ export async function simulate({ seed }: { readonly seed: number }): Promise<voi
       assert.ok(scheduler.now < deadline, `seed ${seed}: no progress until ${description}`);
     }
   };
-  const [coordinator, ...others] = nodes as [SimNode, ...SimNode[]];
+  const [coordinator, ...others] = nodes as [FaultyNode, ...FaultyNode[]];
   for (let round = 0; round < 3; round++) {
     // The coordinator is the first to become active. Until then, any disk may be replaced.
     const isReplaceable = round > 0 && cluster.identity(coordinator)?.phase !== "active";

@@ -6,12 +6,12 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Engine } from "../../src/engine/engine.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const HEARTBEAT_MS = 1_500;
 const PROMPT_MS = 100;
 
-async function start(nodes: number): Promise<SimCluster> {
+async function start(nodes: number): Promise<FaultyCluster> {
   const engine = { electionTimeoutMs: 10 * HEARTBEAT_MS, heartbeatMs: HEARTBEAT_MS, timeoutMs: 100_000 };
   const cluster = new ObservedCluster({ seed: 1, nodes, engine });
   for (const node of cluster.nodes) cluster.start(node);
@@ -20,7 +20,7 @@ async function start(nodes: number): Promise<SimCluster> {
 }
 
 /** Makes a call in a node's process. Returns a function that reports whether it has succeeded yet. */
-function call(node: SimNode, run: (engine: Engine) => Promise<unknown>): () => boolean {
+function call(node: FaultyNode, run: (engine: Engine) => Promise<unknown>): () => boolean {
   let isDone = false;
   node.process!.deliver(() => void run(node.engine!).then(() => (isDone = true)));
   return () => isDone;
@@ -41,7 +41,7 @@ test("a write forwarded to a leader that is transferring leadership is promptly 
   const { nodes, scheduler } = await start(3);
   for (let round = 0; round < 10; round++) {
     const leader = nodes.find(({ engine }) => engine!.isLeader())!;
-    const [next, follower] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
+    const [next, follower] = nodes.filter((node) => node !== leader) as [FaultyNode, FaultyNode];
     call(leader, (engine) => engine.cluster.moveLeader(next.engine!.memberId));
     await scheduler.advance((round % 5) * 0.3);
     const isDone = call(follower, (engine) => engine.put("a", "b"));

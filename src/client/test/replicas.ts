@@ -1,13 +1,13 @@
 /** Three simulated members for recipe tests. Time advances only in advance() and wait(). */
 import type { TestContext } from "node:test";
-import { SimCluster } from "../../testing/simulated/sim-cluster.ts";
 import { WALL_EPOCH_MS } from "../../testing/simulated/sim-process.ts";
 import type { Engine } from "../../engine/engine.ts";
+import { FaultyCluster } from "../../testing/test/faulty-cluster.ts";
 
 const WAIT_MS_MAX = 120_000;
 const NAMES = ["n1", "n2", "n3"];
 
-export class Replicas extends SimCluster {
+export class Replicas extends FaultyCluster {
   static async open(context: TestContext): Promise<Replicas> {
     // The last member is the leader, so faults on the first two cause no election.
     const replicas = new Replicas({ seed: 14, nodes: NAMES.length, priorities: [0, 0, 1] });

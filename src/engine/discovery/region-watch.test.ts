@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SimBucket } from "../../../test/simulation/sim-bucket.ts";
 import type { Variables } from "../../backup/buckets/bucket-environment.ts";
-import { SimMachine, SimProcess } from "../../testing/simulated/sim-process.ts";
+import { FaultyMachine, FaultyProcess } from "../../testing/test/faulty-process.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { SimScheduler } from "../../testing/simulated/sim-scheduler.ts";
 import { DISCOVERY_REGION_PERIOD_MS, watchRegions } from "./region-watch.ts";
@@ -12,7 +12,7 @@ function create() {
   const scheduler = new SimScheduler();
   const store = new SimBucket(new SimRandom(1));
   const start = (env: Variables, endpoint = "https://fly.storage.tigris.dev/bucket/", url = "s3://bucket") => {
-    const process = new SimProcess(new SimMachine({ name: "a", scheduler }));
+    const process = new FaultyProcess(new FaultyMachine({ name: "a", scheduler }));
     const bucket = { ...store.open(process), endpoint };
     const logs: string[] = [];
     const watch = watchRegions({ bucket, url, clock: process.clock, log: ({ message }) => logs.push(message) }, env);

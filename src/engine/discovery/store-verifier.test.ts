@@ -3,12 +3,12 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { interposeServer } from "../../../test/simulation/flawed-stores.ts";
 import { SimBucket } from "../../../test/simulation/sim-bucket.ts";
-import { SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
-import { SimMachine, SimProcess } from "../../testing/simulated/sim-process.ts";
+import { FaultyMachine, FaultyProcess } from "../../testing/test/faulty-process.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { SimScheduler } from "../../testing/simulated/sim-scheduler.ts";
 import type { Generation } from "./ledger.ts";
 import { DISCOVERY_PROBE_INTERVAL_MS, DISCOVERY_PROBE_RETRY_MS, StoreVerifier } from "./store-verifier.ts";
+import { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
 const GENERATION: Generation = {
   number: 1,
@@ -22,8 +22,8 @@ const GENERATION: Generation = {
 
 function create() {
   const [scheduler, random] = [new SimScheduler(), new SimRandom(1)];
-  const process = new SimProcess(new SimMachine({ name: "a", scheduler }));
-  const [store, fileSystem] = [new SimBucket(random), new SimFileSystem({ random })];
+  const process = new FaultyProcess(new FaultyMachine({ name: "a", scheduler }));
+  const [store, fileSystem] = [new SimBucket(random), new FaultyFileSystem({ random })];
   const server = interposeServer(store);
   fileSystem.makeDirectory("/data");
   const start = (): StoreVerifier =>

@@ -1,11 +1,11 @@
 /** The part of a simulated day in which every replica takes part in a distribution, a semaphore and shared locks. */
 import { EngineError } from "../../errors.ts";
-import type { SimProcess } from "../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 import type { Client } from "../../client/client.ts";
 import type { LockContext } from "../locks/api.ts";
 import { whenAborted } from "../../client/test/wait-helpers.ts";
 import type { SoakChecker } from "./soak-checker.ts";
+import type { FaultyProcess } from "../../testing/test/faulty-process.ts";
 
 const ITEMS = Array.from({ length: 12 }, (_, at) => `item${at}`);
 const REPLICAS = 5;
@@ -15,7 +15,7 @@ const OUTAGE_CODES: ReadonlySet<string> = new Set(["LOST", "TIMEOUT", "UNAVAILAB
 
 interface Replica {
   readonly engine: Client;
-  readonly process: SimProcess;
+  readonly process: FaultyProcess;
   readonly random: SimRandom;
   readonly owner: string;
 }

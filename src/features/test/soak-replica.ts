@@ -1,11 +1,11 @@
 /** The application that runs on each machine in a simulated day. It uses every recipe. */
 import { EngineError } from "../../errors.ts";
-import type { SimProcess } from "../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 import type { Engine } from "../../engine/engine.ts";
 import type { LockContext } from "../locks/api.ts";
 import type { View } from "../../client/view.ts";
 import type { SoakChecker } from "./soak-checker.ts";
+import type { FaultyProcess } from "../../testing/test/faulty-process.ts";
 
 export const SOAK_SCHEDULE_INTERVAL_MS = 5_000;
 export const SOAK_VIEW_RANGE = { prefix: "seen/" };
@@ -15,7 +15,7 @@ const OUTAGE_CODES: ReadonlySet<string> = new Set(["LOST", "TIMEOUT", "UNAVAILAB
 
 interface Dependencies {
   readonly engine: Engine;
-  readonly process: SimProcess;
+  readonly process: FaultyProcess;
   readonly random: SimRandom;
   readonly checker: SoakChecker;
   /** Unique to each start of a machine. */

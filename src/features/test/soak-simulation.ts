@@ -3,7 +3,6 @@
  * by a quiet period, by the end of which everything must work again. The seed determines the whole
  * run.
  */
-import { SimCluster, type SimNode } from "../../testing/simulated/sim-cluster.ts";
 import { HEALTHY_LINK } from "../../testing/simulated/sim-network.ts";
 import { WALL_EPOCH_MS } from "../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
@@ -15,6 +14,7 @@ import { SoakQueue } from "../queues/test/soak-queue.ts";
 import { SoakRateLimiter } from "../rate-limits/test/soak-rate-limiter.ts";
 import { SOAK_SCHEDULE_INTERVAL_MS, SOAK_VIEW_RANGE, SoakReplica } from "./soak-replica.ts";
 import { SoakTenants } from "../queues/test/soak-tenants.ts";
+import { FaultyCluster, type FaultyNode } from "../../testing/test/faulty-cluster.ts";
 
 export const SOAK_FAULTS = ["kill", "power cut", "partition", "pause", "suspension", "clock step"] as const;
 const FAULT_MS_MAX = 25_000;
@@ -68,7 +68,7 @@ function workloadsFor(stopOn: SoakGuarantee | undefined): Workloads {
 const textOf = (kvs: Iterable<KeyValue>): string => Array.from(kvs, (kv) => `${kv.key}=${kv.text()}@${kv.modRevision}`).join(" ");
 
 class SoakSimulation {
-  readonly #cluster: SimCluster;
+  readonly #cluster: FaultyCluster;
   readonly #random: SimRandom;
   readonly #workloads: Workloads;
   readonly #checker = new SoakChecker();
@@ -77,7 +77,7 @@ class SoakSimulation {
   readonly #tenants = new SoakTenants(this.#checker);
   readonly #limiter = new SoakRateLimiter(this.#checker);
   readonly #coordination = new SoakCoordination(this.#checker);
-  readonly #replicas = new Map<SimNode, SoakReplica>();
+  readonly #replicas = new Map<FaultyNode, SoakReplica>();
   /** What the views showed at each revision since the last quiet period. */
   readonly #viewContents = new Map<number, Set<string>>();
   /** Faults come in shuffled rounds so that even a short run includes every kind. */
@@ -86,7 +86,7 @@ class SoakSimulation {
 
   constructor(seed: number, workloads: Workloads) {
     this.#workloads = workloads;
-    this.#cluster = new SimCluster({ seed, nodes: 5, clockDrift: 0.02, engine: TIMING, node: SHORT_RETENTION });
+    this.#cluster = new FaultyCluster({ seed, nodes: 5, clockDrift: 0.02, engine: TIMING, node: SHORT_RETENTION });
     this.#random = this.#cluster.random.split("day");
     this.#cluster.onOpened = (node, engine) => {
       const owner = `${node.name}/${node.boot}`;
@@ -148,7 +148,7 @@ class SoakSimulation {
   }
 
   /** Injects the next fault and returns a function that heals it. */
-  #injectFault(node: SimNode): () => void {
+  #injectFault(node: FaultyNode): () => void {
     const cluster = this.#cluster;
     if (this.#faults.length === 0) this.#faults = this.#random.shuffle(SOAK_FAULTS);
     const fault = this.#faults.pop()!;

@@ -1,20 +1,20 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SimCluster, type SimNode } from "../../testing/simulated/sim-cluster.ts";
 import { HEALTHY_DISK } from "../../testing/simulated/sim-disk.ts";
 import { HEALTHY_LINK } from "../../testing/simulated/sim-network.ts";
 import { decodeRaftMessage } from "../../transport/message-codec.ts";
+import { FaultyCluster, type FaultyNode } from "../../testing/test/faulty-cluster.ts";
 
 const STALL_MS = 10_000;
 
 test("a follower does not acknowledge entries that a newer leader replaced while they waited for the disk", async () => {
-  const cluster = new SimCluster({ seed: 1, nodes: 5 });
+  const cluster = new FaultyCluster({ seed: 1, nodes: 5 });
   const { nodes, network, scheduler } = cluster;
-  const raftOf = (node: SimNode) => cluster.inspect(node)!.raft!;
+  const raftOf = (node: FaultyNode) => cluster.inspect(node)!.raft!;
   for (const node of nodes) cluster.start(node);
   await scheduler.advance(10_000);
   const deposed = nodes.find((node) => raftOf(node).role === "leader")!;
-  const [follower, ...others] = nodes.filter((node) => node !== deposed) as [SimNode, ...SimNode[]];
+  const [follower, ...others] = nodes.filter((node) => node !== deposed) as [FaultyNode, ...FaultyNode[]];
   const { term, lastIndex } = raftOf(deposed);
   const index = lastIndex + 1;
   const acknowledgedTerms = new Set<number>();

@@ -4,9 +4,9 @@ import { isDeepStrictEqual } from "node:util";
 import type { LogRecord } from "../../client/settings.ts";
 import { parseSegmentNumber } from "../../storage/log/segment.ts";
 import { ObservedCluster } from "../../../test/simulation/observed-cluster.ts";
-import type { SimNode } from "../../testing/simulated/sim-cluster.ts";
 import { DISK_DIRECTORY } from "../../testing/simulated/sim-disk.ts";
 import { flipSimBit } from "../../testing/test/sim-files.ts";
+import type { FaultyNode } from "../../testing/test/faulty-cluster.ts";
 
 const VALUE = "acknowledged";
 
@@ -23,7 +23,7 @@ async function afterCorruption(ifWiped: "fail" | "replace", stop: "close" | "cra
     const deadline = scheduler.now + 30_000;
     while (!condition()) await scheduler.advance(10).then(() => assert.ok(scheduler.now < deadline, String(condition)));
   };
-  const call = async <T>(node: SimNode, run: (engine: NonNullable<SimNode["engine"]>) => Promise<T>): Promise<T> => {
+  const call = async <T>(node: FaultyNode, run: (engine: NonNullable<FaultyNode["engine"]>) => Promise<T>): Promise<T> => {
     let result: Promise<T> | undefined;
     scheduler.after(0, () => {
       const running = run(node.engine!);
@@ -37,7 +37,7 @@ async function afterCorruption(ifWiped: "fail" | "replace", stop: "close" | "cra
   for (const node of nodes) cluster.start(node);
   await allReady();
   const leader = nodes.find((node) => node.engine!.isLeader())!;
-  const [damaged, lagging] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
+  const [damaged, lagging] = nodes.filter((node) => node !== leader) as [FaultyNode, FaultyNode];
   cluster.crash(lagging);
   await call(leader, (client) => client.put("key", VALUE));
   if (stop === "close") await call(damaged, (client) => client.close());

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SimCluster } from "../../testing/simulated/sim-cluster.ts";
+import { FaultyCluster } from "../../testing/test/faulty-cluster.ts";
 
 test("members restarted with a lower election timeout keep their earlier promises, and then record the new timeout", async () => {
   const electionTimeoutsMs = [4_000, 4_000, 4_000];
-  const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { heartbeatMs: 30 }, electionTimeoutsMs });
+  const cluster = new FaultyCluster({ seed: 1, nodes: 3, engine: { heartbeatMs: 30 }, electionTimeoutsMs });
   const { nodes, scheduler } = cluster;
   const hasLeader = (): boolean => nodes.some((node) => cluster.inspect(node)?.raft?.role === "leader");
   const recorded = (): readonly unknown[] => nodes.map((node) => cluster.identity(node)?.electionTimeoutMs);
@@ -31,7 +31,7 @@ test("members restarted with a lower election timeout keep their earlier promise
 
 test("a member that cannot record a higher election timeout does not start Raft", async () => {
   const electionTimeoutsMs = [500, 500];
-  const cluster = new SimCluster({ seed: 1, nodes: 2, engine: { heartbeatMs: 30 }, electionTimeoutsMs });
+  const cluster = new FaultyCluster({ seed: 1, nodes: 2, engine: { heartbeatMs: 30 }, electionTimeoutsMs });
   const node = cluster.node("n1");
   for (const each of cluster.nodes) cluster.start(each);
   await cluster.scheduler.advance(3_000);

@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SimCluster } from "../../testing/simulated/sim-cluster.ts";
 import { KEY_INDEX_BYTES, LEASE_INDEX_BYTES } from "../data/kv-state.ts";
+import { FaultyCluster } from "../../testing/test/faulty-cluster.ts";
 
 test("leases without keys do not use up the quota, and leases with keys do", async () => {
   const count = 200;
   // Enough for the keys, but not for as many leases.
   const maxDataBytes = count * (KEY_INDEX_BYTES + LEASE_INDEX_BYTES);
-  const cluster = new SimCluster({ seed: 1, nodes: 1, node: { maxDataBytes, indexBytesFree: 0 } });
+  const cluster = new FaultyCluster({ seed: 1, nodes: 1, node: { maxDataBytes, indexBytesFree: 0 } });
   const node = cluster.node("n1");
   cluster.start(node);
   await cluster.scheduler.advance(5_000);

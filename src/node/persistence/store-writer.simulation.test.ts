@@ -14,7 +14,7 @@ import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import { BATCH_HEADER_BYTES } from "../../core/batch.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
-import { SimulatedCrash, type SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
+import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import { type DirectPort, entry, meta, createSimFileSystem, openSim, seededRandom } from "../../storage/test/fixture.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { loadStoredState, type StoreProgress } from "./stored-state.ts";
@@ -23,6 +23,7 @@ import { MachineRestorer, type NodeMachine } from "./node-machine.ts";
 import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { stateHash } from "../../core/kv/test/state-hash.ts";
+import type { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
 const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
@@ -84,7 +85,7 @@ function randomEntry(
 }
 
 interface SimulatedNode {
-  readonly fileSystem: SimFileSystem;
+  readonly fileSystem: FaultyFileSystem;
   /** The state after each entry, by index. */
   readonly hashes: Map<number, string>;
   /** The index of the last state that the log referenced. */
@@ -129,7 +130,7 @@ async function apply(node: SimulatedNode, draw: Draw): Promise<void> {
 }
 
 async function createNode(
-  fileSystem: SimFileSystem,
+  fileSystem: FaultyFileSystem,
   seed: number,
   history: { maxRevisions: number; maxBytes: number },
 ): Promise<SimulatedNode> {

@@ -3,10 +3,11 @@ import { test } from "node:test";
 import { setImmediate as idle } from "node:timers/promises";
 import type { Entry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
-import { SimulatedCrash, type SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
+import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import type { Storage } from "../storage.ts";
 import { entry, meta, commitTestSnapshot, createSimFileSystem, openSim, formatEntries, readAll } from "../test/fixture.ts";
 import { countFileOperations } from "../../testing/test/sim-files.ts";
+import type { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
 /** Writes to a new log as the only member of a cluster does. */
 class Writer {
@@ -19,7 +20,7 @@ class Writer {
   storage!: Storage;
   #crash!: Promise<never>;
 
-  async open(fileSystem: SimFileSystem, segmentBytes: number): Promise<this> {
+  async open(fileSystem: FaultyFileSystem, segmentBytes: number): Promise<this> {
     const inlineHost = { fileSystem, now: () => (this.nowMs += this.stepMs) };
     const { storage, port } = await openSim(fileSystem, { seed: 1, segmentBytes, inlineHost });
     this.storage = storage;
@@ -47,7 +48,7 @@ class Writer {
 }
 
 /** Cuts the power and fails if an acknowledged entry is missing. At most one more entry may be present. */
-async function checkAfterCrash(fileSystem: SimFileSystem, { acknowledged }: Writer, segmentBytes: number): Promise<void> {
+async function checkAfterCrash(fileSystem: FaultyFileSystem, { acknowledged }: Writer, segmentBytes: number): Promise<void> {
   fileSystem.clearFaults();
   fileSystem.crash();
   const { storage } = await openSim(fileSystem, { segmentBytes });
@@ -74,7 +75,7 @@ test("the disk thread knows about every inline append, across reports and segmen
 });
 
 test("a crash at any file operation loses no acknowledged inline append", async () => {
-  const runWorkload = async (fileSystem: SimFileSystem, writer: Writer): Promise<void> => {
+  const runWorkload = async (fileSystem: FaultyFileSystem, writer: Writer): Promise<void> => {
     await writer.open(fileSystem, 8_192);
     await writer.write(30);
     await writer.unlessCrashed(commitTestSnapshot(writer.storage, { index: 25 }));

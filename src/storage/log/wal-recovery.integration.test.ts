@@ -3,7 +3,6 @@ import { describe, test } from "node:test";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { sealEntry, type Entry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
-import type { SectorOutcome, SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
 import {
   GROUP_HEADER_BYTES,
   GroupBuffer,
@@ -26,12 +25,13 @@ import {
 } from "../test/fixture.ts";
 import { VERSION } from "../../version.ts";
 import { truncateSimFile, flipSimBit, garbleSimSector, countUnsyncedSectors } from "../../testing/test/sim-files.ts";
+import type { SectorOutcome, FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
 /** Number of bytes in a sector before its stamp. */
 const SECTOR_DATA_BYTES = SECTOR_BYTES - 8;
 
 interface WrittenLog {
-  readonly fileSystem: SimFileSystem;
+  readonly fileSystem: FaultyFileSystem;
   /** The last, active segment. */
   readonly path: string;
   /** The groups in this segment, excluding its head. */
@@ -39,7 +39,7 @@ interface WrittenLog {
 }
 
 /** Finds groups by their headers, without verifying them. */
-function findGroups(fileSystem: SimFileSystem, path: string): { offset: number; bytes: number; number: number }[] {
+function findGroups(fileSystem: FaultyFileSystem, path: string): { offset: number; bytes: number; number: number }[] {
   const bytes = fileSystem.contents(path);
   const groups: { offset: number; bytes: number; number: number }[] = [];
   for (let offset = 0; offset < bytes.byteLength;) {
@@ -56,7 +56,7 @@ function fileOffset(group: { readonly offset: number }, offsetInGroup: number): 
   return group.offset + Math.floor(offsetInGroup / SECTOR_DATA_BYTES) * SECTOR_BYTES + (offsetInGroup % SECTOR_DATA_BYTES);
 }
 
-function listSegments(fileSystem: SimFileSystem): readonly string[] {
+function listSegments(fileSystem: FaultyFileSystem): readonly string[] {
   return fileSystem.paths().filter((path) => path.endsWith(".log"));
 }
 
@@ -76,7 +76,7 @@ async function writeLog(payloads: readonly number[], segmentBytes = 64 * 1024): 
 
 const PAYLOADS = [40, 900, 10, 300, 600, 77];
 
-async function recoverEntries(fileSystem: SimFileSystem): Promise<readonly string[]> {
+async function recoverEntries(fileSystem: FaultyFileSystem): Promise<readonly string[]> {
   const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
   const entries = formatEntries(await readAll(storage));
   assert.deepEqual(formatEntries(storage.recovered.log!.tail), entries);
@@ -86,7 +86,7 @@ async function recoverEntries(fileSystem: SimFileSystem): Promise<readonly strin
 const expected = (count: number): readonly string[] =>
   formatEntries(PAYLOADS.slice(0, count).map((payload, i) => entry(i + 1, 1, payload)));
 
-async function openError(fileSystem: SimFileSystem): Promise<EngineError> {
+async function openError(fileSystem: FaultyFileSystem): Promise<EngineError> {
   const opened = openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
   const error = await opened.then(
     () => assert.fail("opening must fail"),
@@ -97,7 +97,7 @@ async function openError(fileSystem: SimFileSystem): Promise<EngineError> {
 }
 
 async function assertCorrupt(
-  fileSystem: SimFileSystem,
+  fileSystem: FaultyFileSystem,
   location: { readonly path: string; readonly offset: number },
 ): Promise<void> {
   const error = await openError(fileSystem);
@@ -109,7 +109,7 @@ describe("a log with an unknown feature level", () => {
   const newer = (index: number, term: number): Entry =>
     sealEntry(entry(index, term).record, { index, term, clockMs: index, kind: "command", featureLevel: FEATURE_LEVEL + 1 });
 
-  async function assertIncompatible(fileSystem: SimFileSystem): Promise<void> {
+  async function assertIncompatible(fileSystem: FaultyFileSystem): Promise<void> {
     const contents = (): unknown =>
       fileSystem.paths().map((path) => [path, Buffer.from(fileSystem.contents(path)).toString("base64")]);
     const before = contents();
@@ -439,7 +439,7 @@ test("a log in the format of a record store is INCOMPATIBLE", async () => {
 async function unsyncedAppend(
   sectors: number,
   isRecycled: boolean,
-): Promise<{ fileSystem: SimFileSystem; sectors: number; synced: readonly Entry[]; unsynced: Entry }> {
+): Promise<{ fileSystem: FaultyFileSystem; sectors: number; synced: readonly Entry[]; unsynced: Entry }> {
   const fileSystem = createSimFileSystem();
   const { storage, port } = await openSim(fileSystem, { background: isRecycled, segmentBytes: isRecycled ? 8192 : 64 * 1024 });
   await storage.bootstrap(meta());

@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { EngineError } from "../../errors.ts";
-import { SimulatedCrash, type SectorOutcome, type SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
+import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import { createSimFileSystem, seededRandom } from "../test/fixture.ts";
 import { numberKey } from "./record-index.ts";
 import { SegmentStore } from "./segment-store.ts";
@@ -15,14 +15,15 @@ import { BatchReader, packBatch } from "./store-format.ts";
 import type { RecordBatch } from "./record-store.ts";
 import { countFileOperations, countUnsyncedSectors, truncateSimFile, flipSimBit } from "../../testing/test/sim-files.ts";
 import type { SegmentOptions } from "../log/segment-creation.ts";
+import type { SectorOutcome, FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
 const DIRECTORY = "/data/store";
 
-function storeOptions(fileSystem: SimFileSystem, segmentBytes = 4096): SegmentOptions {
+function storeOptions(fileSystem: FaultyFileSystem, segmentBytes = 4096): SegmentOptions {
   return { fileSystem, directory: DIRECTORY, segmentBytes, random: seededRandom(11) };
 }
 
-function lastSegment(fileSystem: SimFileSystem): string {
+function lastSegment(fileSystem: FaultyFileSystem): string {
   return `${DIRECTORY}/${fileSystem.list(DIRECTORY).findLast((name) => name.endsWith(".records"))!}`;
 }
 
@@ -98,7 +99,7 @@ function runWorkload(store: SegmentStore, model: Model, workload: { readonly see
   }
 }
 
-function run(fileSystem: SimFileSystem, workload: { readonly seed: number; readonly batches: number }): Model {
+function run(fileSystem: FaultyFileSystem, workload: { readonly seed: number; readonly batches: number }): Model {
   const model = new Model();
   try {
     const store = SegmentStore.create(storeOptions(fileSystem));
@@ -109,7 +110,7 @@ function run(fileSystem: SimFileSystem, workload: { readonly seed: number; reado
   return model;
 }
 
-function reopen(fileSystem: SimFileSystem, context: string): SegmentStore {
+function reopen(fileSystem: FaultyFileSystem, context: string): SegmentStore {
   try {
     return openSegmentStore(storeOptions(fileSystem));
   } catch (error) {
@@ -261,7 +262,7 @@ describe("store files", () => {
   function writeBatches(
     synced: number,
     unsynced: number,
-  ): { readonly fileSystem: SimFileSystem; readonly path: string; readonly model: Model } {
+  ): { readonly fileSystem: FaultyFileSystem; readonly path: string; readonly model: Model } {
     const fileSystem = createSimFileSystem();
     const model = new Model();
     const store = SegmentStore.create(storeOptions(fileSystem, 65_536));

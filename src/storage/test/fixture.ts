@@ -7,7 +7,7 @@ import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry } from "../../core/raft/entry.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Random } from "../../host/random.ts";
-import { SimFileSystem, SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
+import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import type { DiskPort, DiskReply, DiskRequest } from "../thread/disk-protocol.ts";
 import { DiskServer } from "../thread/disk-server.ts";
 import { DiskQueue } from "../thread/disk-queue.ts";
@@ -15,6 +15,7 @@ import { openStorage } from "../thread/disk-client.ts";
 import { SnapshotStreamWriter, readPages } from "../snapshot-stream.ts";
 import type { LogStore, Storage } from "../storage.ts";
 import type { InlineAppendHost } from "../log/inline-appender.ts";
+import { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
 export const DIRECTORY = "/data";
 export const SEGMENT_BYTES = 8192;
@@ -113,7 +114,7 @@ let openCount = 6;
 
 /** Opens a storage on a simulated disk. Rejects with SimulatedCrash if power fails while it is opening. */
 export async function openSim(
-  fileSystem: SimFileSystem,
+  fileSystem: FaultyFileSystem,
   options: {
     readonly seed?: number;
     readonly segmentBytes?: number;
@@ -136,8 +137,8 @@ export async function openSim(
   return { storage, port };
 }
 
-export function createSimFileSystem(seed = 1): SimFileSystem {
-  return new SimFileSystem({ random: seededRandom(seed) });
+export function createSimFileSystem(seed = 1): FaultyFileSystem {
+  return new FaultyFileSystem({ random: seededRandom(seed) });
 }
 
 /** Writes a snapshot of the state as of an entry, and makes the log reference it. */

@@ -6,10 +6,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError } from "../../errors.ts";
-import type { SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
 import { createMemoryStorage } from "../memory-storage.ts";
 import type { Storage } from "../storage.ts";
 import { entry, meta, commitTestSnapshot, createSimFileSystem, openSim, readSnapshotBytes } from "../test/fixture.ts";
+import type { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
 const SNAPSHOT = Buffer.alloc(1_000, 3);
 
@@ -21,7 +21,7 @@ function bootstrapMeta(incarnation: string): SnapshotMeta {
 const incarnation = (storage: Storage): string | undefined => storage.recovered.log?.base.configuration.members[0]?.incarnation;
 const isInvalidArgument = (error: unknown): boolean => EngineError.is(error, "INVALID_ARGUMENT");
 
-async function bootstrapLog(fileSystem: SimFileSystem, withSnapshot: boolean): Promise<void> {
+async function bootstrapLog(fileSystem: FaultyFileSystem, withSnapshot: boolean): Promise<void> {
   const { storage } = await openSim(fileSystem);
   if (withSnapshot) await commitTestSnapshot(storage, { index: 7, bytes: SNAPSHOT, resetLog: true });
   await storage.bootstrap(bootstrapMeta("1"));

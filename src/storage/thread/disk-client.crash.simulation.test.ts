@@ -9,7 +9,7 @@ import type { Entry } from "../../core/raft/entry.ts";
 import type { Vote } from "../../core/raft/ready.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
-import { SimFileSystem, SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
+import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import { SnapshotStreamWriter } from "../snapshot-stream.ts";
 import type { LogWrite, Storage } from "../storage.ts";
 import {
@@ -25,6 +25,7 @@ import {
   seededRandom,
 } from "../test/fixture.ts";
 import { countFileOperations } from "../../testing/test/sim-files.ts";
+import { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
 interface ModelState {
   readonly vote: Vote;
@@ -187,7 +188,7 @@ async function randomWorkload(model: Model, reopen: Reopen, random: Random): Pro
 
 /** Runs the calls until they finish or power fails. */
 async function run(
-  fileSystem: SimFileSystem,
+  fileSystem: FaultyFileSystem,
   seed: number,
   workload: (model: Model, reopen: Reopen) => Promise<void> = fixedWorkload,
 ): Promise<Model> {
@@ -355,7 +356,7 @@ describe("a crash at any file operation loses nothing acknowledged and exposes n
 });
 
 /** A disk that reports syncs without performing them. The checks above must detect this. */
-class LyingFileSystem extends SimFileSystem {
+class LyingFileSystem extends FaultyFileSystem {
   skippedSync: "sync" | "directory" = "sync";
 
   override open(path: string, mode: "create" | "write" | "read"): FileHandle {

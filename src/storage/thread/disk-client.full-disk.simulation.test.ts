@@ -7,7 +7,7 @@ import { describe, test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import type { Entry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
-import { SimFileSystem, SimulatedCrash, type SimOperation } from "../../testing/simulated/sim-file-system.ts";
+import { SimulatedCrash, type SimOperation } from "../../testing/simulated/sim-file-system.ts";
 import { loadIdentity } from "../identity-file.ts";
 import type { Storage } from "../storage.ts";
 import {
@@ -24,11 +24,12 @@ import {
   seededRandom,
 } from "../test/fixture.ts";
 import { countFileOperations } from "../../testing/test/sim-files.ts";
+import { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
 const SPARE = `${DIRECTORY}/spare`;
 
 /** Creates a bootstrapped log with a complete spare file, on a disk with `freeBytes` left. */
-async function logWithSpare(freeBytes?: number): Promise<{ fileSystem: SimFileSystem; storage: Storage; entries: Entry[] }> {
+async function logWithSpare(freeBytes?: number): Promise<{ fileSystem: FaultyFileSystem; storage: Storage; entries: Entry[] }> {
   const fileSystem = createSimFileSystem();
   const { storage, port } = await openSim(fileSystem);
   await storage.bootstrap(meta());
@@ -163,7 +164,7 @@ test("an identity is saved in the log's reserve, or else once there is space", a
  * Frees space on a full disk: the log releases part of its space, a snapshot is written and
  * referenced, and the log then discards its old entries.
  */
-async function freeSpaceWithSnapshot(fileSystem: SimFileSystem, storage: Storage, entries: Entry[]): Promise<void> {
+async function freeSpaceWithSnapshot(fileSystem: FaultyFileSystem, storage: Storage, entries: Entry[]): Promise<void> {
   assert.equal(await fill(storage, entries, 2, 60), undefined);
   await storage.releaseReserveAndRoll();
   const snapshotIndex = storage.lastIndex;
@@ -178,7 +179,7 @@ async function freeSpaceWithSnapshot(fileSystem: SimFileSystem, storage: Storage
 }
 
 /** Creates a multi-segment log on a disk that has filled up, with an incomplete spare file or none. */
-async function fullLog(hasSpare: boolean): Promise<{ fileSystem: SimFileSystem; storage: Storage; entries: Entry[] }> {
+async function fullLog(hasSpare: boolean): Promise<{ fileSystem: FaultyFileSystem; storage: Storage; entries: Entry[] }> {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { segmentBytes: hasSpare ? 1 << 20 : SEGMENT_BYTES });
   await storage.bootstrap(meta());
@@ -226,7 +227,11 @@ for (const hasSpare of [true, false]) {
 
 async function crashAt(
   crashPoint: number,
-  { fileSystem, storage, entries }: { readonly fileSystem: SimFileSystem; readonly storage: Storage; readonly entries: Entry[] },
+  {
+    fileSystem,
+    storage,
+    entries,
+  }: { readonly fileSystem: FaultyFileSystem; readonly storage: Storage; readonly entries: Entry[] },
 ): Promise<void> {
   fileSystem.crashAfterOperations(crashPoint);
   // This never settles after the crash.
@@ -268,7 +273,7 @@ test("a storage on a full disk can be reopened without using its reserve, and is
  * Creates a log with a store and fills a disk with `freeBytes` left, so that the spare is as large
  * as that space allows. Then writes a few small entries, as a node on a full disk does.
  */
-async function filledDisk(freeBytes: number, smallEntries: number): Promise<{ fileSystem: SimFileSystem; entries: Entry[] }> {
+async function filledDisk(freeBytes: number, smallEntries: number): Promise<{ fileSystem: FaultyFileSystem; entries: Entry[] }> {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { segmentBytes: FILLED_SEGMENT_BYTES });
   await storage.bootstrap(meta());

@@ -26,19 +26,21 @@ const SIM_CLIENT_LOSSES_MAX = 300;
 const SIM_CLIENT_MESSAGE_BYTES_MAX = 2 << 20;
 const SIM_CLIENT_CALLS_BYTES_MAX = 64 << 20;
 
+type Machines = Pick<SimCluster, "nodes" | "network" | "scheduler" | "random">;
+
 const clientUrl = ({ name }: SimNode): string => `http://${name}:2379`;
 
 export class SimClients {
   /** The names of the clients' machines: c1, c2 and so on. */
   readonly names: string[] = [];
-  readonly #cluster: SimCluster;
+  readonly #cluster: Machines;
   readonly #random: SimRandom;
   /** For each member's process, the functions that break its open streams. */
   readonly #streams = new WeakMap<SimProcess, Set<() => void>>();
   readonly #advertises: boolean;
 
   /** If `advertises` is false, members do not advertise their addresses, so that the caller can choose them. */
-  constructor(cluster: SimCluster, { advertises = true }: { readonly advertises?: boolean } = {}) {
+  constructor(cluster: Machines, { advertises = true }: { readonly advertises?: boolean } = {}) {
     this.#advertises = advertises;
     this.#cluster = cluster;
     this.#random = cluster.random.split("clients");

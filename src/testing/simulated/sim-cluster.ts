@@ -4,7 +4,6 @@
  * how often to inject them.
  */
 import type { Engine } from "../../engine/engine.ts";
-import type { EngineState } from "../../client/cluster.ts";
 import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
 import type { EngineOptions } from "../../engine/options/engine-options.ts";
 import { resolveOptions, type EngineSettings, type ResolvedOptions } from "../../engine/options/resolve-options.ts";
@@ -12,59 +11,23 @@ import { EngineError, invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { NodePort, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { Environment, NodeInternals } from "../../node/context/environment.ts";
-import { decodeIdentity } from "../../node/membership/identity.ts";
-import type { Identity } from "../../node/context/node-context.ts";
 import { openInlineNode } from "../../node/threads/inline-port.ts";
-import type { StateMachine } from "../../node/context/state-machine.ts";
-import type { NodeOptions } from "../../node/context/node-options.ts";
-import { loadIdentity } from "../../storage/identity-file.ts";
 import { openStorage } from "../../storage/thread/disk-client.ts";
-import { DISK_DIRECTORY, SimDisk } from "./sim-disk.ts";
+import { SimDisk } from "./sim-disk.ts";
 import { SimNetwork } from "./sim-network.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import { SimRandom } from "./sim-random.ts";
 import { SimScheduler } from "./sim-scheduler.ts";
 
-/** The interface required of any client in front of a node. */
-export interface SimNodeClient {
-  readonly state: EngineState;
-  isLeader(): boolean;
-  close(): Promise<void>;
-}
-
-/** The kind of node in a cluster. The default is key-value. */
-export interface SimNodeKind<E extends SimNodeClient> {
-  resolve(options: EngineOptions): ResolvedOptions;
-  openStateMachine?(): Promise<StateMachine>;
-  open(port: NodePort, clock: Clock, settings: EngineSettings, ids: SimRandom): Promise<E>;
-}
-
-const ENGINE: SimNodeKind<Engine> = { resolve: resolveOptions, open: openEmbeddedEngine };
-
-export interface SimClusterOptions<E extends SimNodeClient = Engine> {
+export interface SimClusterOptions {
   readonly seed: number;
   readonly nodes: number;
-  /** How many of the nodes, counted from the end, join the cluster formed by the others. Default: none. */
-  readonly joiners?: number;
   readonly engine?: Partial<EngineOptions>;
-  /** Options that applications cannot set. They exercise many code paths with little data. */
-  readonly node?: Partial<NodeOptions>;
-  readonly settings?: Partial<EngineSettings>;
-  /** Node priorities, in node order. Default: 0. */
-  readonly priorities?: readonly number[];
-  /** Election timeouts, in node order, which are read at each start. Default: that of `engine`. */
-  readonly electionTimeoutsMs?: readonly number[] | undefined;
-  /** Maximum drift of the machines' clocks. For example, 0.02 means up to 2% fast or slow. */
-  readonly clockDrift?: number;
-  readonly segmentBytes?: number;
-  readonly kind?: SimNodeKind<E>;
 }
 
 /** One machine, and what runs on it. */
-export interface SimNode<E extends SimNodeClient = Engine> {
+export interface SimNode<E = Engine> {
   readonly name: string;
-  /** Empty until the node's disk has an identity. Changes when the disk is replaced. */
-  memberId: string;
   readonly machine: SimMachine;
   readonly disk: SimDisk;
   /** How many times the node has been opened. */
@@ -79,35 +42,28 @@ export interface SimNode<E extends SimNodeClient = Engine> {
 }
 
 const PORT = 7000;
+export const SIM_SEGMENT_BYTES: number = 64 << 10;
 
-export class SimCluster<E extends SimNodeClient = Engine> {
+export class SimCluster<E = Engine> {
   readonly scheduler: SimScheduler = new SimScheduler();
   readonly random: SimRandom;
   readonly network: SimNetwork;
   readonly nodes: readonly SimNode<E>[];
   /** Called within the process when a node is open. */
-  onOpened: ((node: SimNode<E>, engine: E) => void) | undefined;
-  readonly #options: SimClusterOptions<E>;
-  readonly #kind: SimNodeKind<E>;
-  protected readonly bootstrap: Readonly<Record<string, string>>;
+  onOpened: ((node: this["nodes"][number], engine: E) => void) | undefined;
+  readonly #options: SimClusterOptions;
+  protected bootstrap: Readonly<Record<string, string>>;
 
-  constructor(options: SimClusterOptions<E>) {
+  constructor(options: SimClusterOptions, Network: typeof SimNetwork = SimNetwork) {
     this.#options = options;
-    // Without a kind, E is the default type.
-    this.#kind = options.kind ?? (ENGINE as unknown as SimNodeKind<E>);
     this.random = new SimRandom(options.seed);
-    const { scheduler } = this;
-    const { clockDrift: drift = 0, segmentBytes = 64 << 10 } = options;
-    this.network = new SimNetwork({ scheduler, random: this.random.split("network") });
+    this.network = new Network({ scheduler: this.scheduler, random: this.random.split("network") });
     const names = Array.from({ length: options.nodes }, (_, i) => `n${i + 1}`);
-    const initialMemberCount = options.nodes - (options.joiners ?? 0);
-    this.bootstrap = Object.fromEntries(names.slice(0, initialMemberCount).map((name) => [name, addressOf(name)]));
+    this.bootstrap = Object.fromEntries(names.map((name) => [name, addressOf(name)]));
     const clocks = this.random.split("clocks");
     this.nodes = names.map((name) => ({
       name,
-      memberId: "",
-      machine: new SimMachine({ name, scheduler, rate: 1 + clocks.between(-drift, drift), originMs: clocks.below(1_000_000) }),
-      disk: new SimDisk({ scheduler, random: this.random.split(`disk ${name}`), segmentBytes }),
+      ...this.createHardware(name, clocks, options),
       boot: 0,
       powerLosses: 0,
       process: undefined,
@@ -117,7 +73,7 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     }));
   }
 
-  node(name: string): SimNode<E> {
+  node(name: string): this["nodes"][number] {
     const node = this.nodes.find((item) => item.name === name);
     if (node !== undefined) return node;
     throw invalidArgument("name", `unknown node ${name}: the nodes are ${this.nodes.map((item) => item.name).join(", ")}`);
@@ -131,7 +87,7 @@ export class SimCluster<E extends SimNodeClient = Engine> {
   /** Starts a process on the node's machine and begins opening its engine. */
   start(node: SimNode<E>): void {
     if (node.process !== undefined) return;
-    const process = new SimProcess(node.machine);
+    const process = this.createProcess(node);
     node.process = process;
     node.engine = undefined;
     node.openError = undefined;
@@ -140,10 +96,7 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     process.deliverAfter(0, () => {
       this.openNode(node, process).then(
         (engine) => {
-          if (node.process !== process) return;
-          node.engine = engine;
-          if (node.memberId === "") node.memberId = this.identity(node)?.memberId ?? "";
-          this.onOpened?.(node, engine);
+          if (node.process === process) this.opened(node, engine);
         },
         (error: Error) => {
           if (node.process !== process) return;
@@ -176,13 +129,6 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     if (node.process !== undefined) throw new Error("cannot wipe the disk of a running machine");
     this.scheduler.note(`${node.name} gets an empty disk`);
     node.disk.wipe();
-    node.memberId = "";
-  }
-
-  /** Returns the identity that the member would have after a power loss now, or undefined. */
-  identity(node: SimNode<E>): Identity | undefined {
-    const bytes = loadIdentity(node.disk.fileSystem.durableCopy(), DISK_DIRECTORY);
-    return bytes === undefined ? undefined : decodeIdentity(bytes);
   }
 
   pause(node: SimNode<E>): void {
@@ -190,20 +136,29 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     node.process?.pause();
   }
 
-  resume(node: SimNode<E>, random?: SimRandom): void {
+  resume(node: SimNode<E>): void {
     this.scheduler.note(`${node.name} resumes`);
-    node.process?.resume(random);
+    node.process?.resume();
   }
 
-  suspend(node: SimNode<E>): void {
-    this.scheduler.note(`${node.name} is suspended`);
-    node.machine.suspend();
+  /** Called by the constructor. */
+  protected createHardware(name: string, clocks: SimRandom, _options: SimClusterOptions): Pick<SimNode, "machine" | "disk"> {
+    const { scheduler } = this;
+    // Skip the draw that a drifting clock takes, so that a seed gives the same origins with and without drift.
+    clocks.uint32();
+    return {
+      machine: new SimMachine({ name, scheduler, originMs: clocks.below(1_000_000) }),
+      disk: new SimDisk({ scheduler, random: this.random.split(`disk ${name}`), segmentBytes: SIM_SEGMENT_BYTES }),
+    };
   }
 
-  wake(node: SimNode<E>, random?: SimRandom): void {
-    this.scheduler.note(`${node.name} wakes`);
-    node.machine.wake();
-    node.process?.wake(random);
+  protected createProcess(node: SimNode<E>): SimProcess {
+    return new SimProcess(node.machine);
+  }
+
+  protected opened(node: SimNode<E>, engine: E): void {
+    node.engine = engine;
+    this.onOpened?.(node, engine);
   }
 
   protected endProcess(node: SimNode<E>): void {
@@ -223,33 +178,40 @@ export class SimCluster<E extends SimNodeClient = Engine> {
         openStorage({ port: node.disk.open(process), inlineHost: node.disk.tailHost(process), isCorrupt }),
       createTransport: (hello, events) =>
         Promise.resolve(this.network.open({ process, address: addressOf(node.name), hello, events })),
-      ...(this.#kind.openStateMachine === undefined ? {} : { openStateMachine: this.#kind.openStateMachine }),
       observe: (inspect) => {
         if (node.process === process) node.inspect = inspect;
       },
     };
   }
 
-  protected async openNode(node: SimNode<E>, process: SimProcess): Promise<E> {
-    const listen = addressOf(node.name);
-    const isInitialMember = Object.hasOwn(this.bootstrap, node.name);
-    const { node: nodeOptions, settings } = this.#kind.resolve({
+  protected engineOptions({ name }: SimNode<E>): EngineOptions {
+    return {
       ...this.#options.engine,
-      electionTimeoutMs: this.#options.electionTimeoutsMs?.[this.nodes.indexOf(node)] ?? this.#options.engine?.electionTimeoutMs,
-      dataDir: `/simulated/${node.name}`,
-      name: node.name,
+      dataDir: `/simulated/${name}`,
+      name,
       thread: "inline",
-      peer: { listen, insecure: true },
-      ...(isInitialMember ? { bootstrap: this.bootstrap } : { join: Object.values(this.bootstrap) }),
+      peer: { listen: addressOf(name), insecure: true },
+      bootstrap: this.bootstrap,
       // A node that bootstraps alone has no peer to ask for its old membership.
-      ...(isInitialMember && Object.keys(this.bootstrap).length === 1 ? { ifWiped: "fail" } : {}),
-    });
-    const priority = this.#options.priorities?.[this.nodes.indexOf(node)] ?? 0;
-    const port = await openInlineNode(this.createEnvironment(node, process), { ...nodeOptions, ...this.#options.node, priority });
+      ...(Object.keys(this.bootstrap).length === 1 ? { ifWiped: "fail" } : {}),
+    };
+  }
+
+  protected async openNode(node: SimNode<E>, process: SimProcess): Promise<E> {
+    const { node: nodeOptions, settings } = this.resolve(node);
+    const port = await openInlineNode(this.createEnvironment(node, process), nodeOptions);
     const delays = this.random.split(`boundary ${node.name} ${node.boot}`);
     const ids = this.random.split(`application ${node.name} ${node.boot}`);
-    const clientSettings = { ...settings, ...this.#options.settings };
-    return this.#kind.open(delayPort(port, process, delays), process.applicationClock, clientSettings, ids);
+    return this.openClient(delayPort(port, process, delays), process.applicationClock, settings, ids);
+  }
+
+  protected resolve(node: SimNode<E>): ResolvedOptions {
+    return resolveOptions(this.engineOptions(node));
+  }
+
+  /** A subclass whose E is not the default type must override this. */
+  protected openClient(port: NodePort, clock: Clock, settings: EngineSettings, ids: SimRandom): Promise<E> {
+    return openEmbeddedEngine(port, clock, settings, ids) as Promise<E>;
   }
 }
 

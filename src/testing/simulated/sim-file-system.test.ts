@@ -1,18 +1,19 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { FileError } from "../../host/file-system.ts";
-import { SimFileSystem, SimulatedCrash } from "./sim-file-system.ts";
+import { SimulatedCrash } from "./sim-file-system.ts";
 import { countUnsyncedSectors, countFileOperations, flipSimBit } from "../test/sim-files.ts";
+import { FaultyFileSystem } from "../test/faulty-file-system.ts";
 
-function createDisk(seed = 1): SimFileSystem {
+function createDisk(seed = 1): FaultyFileSystem {
   let state = seed;
   const random = { uint32: (): number => (state = (Math.imul(state, 1664525) + 1013904223) >>> 0) >>> 4 };
-  const disk = new SimFileSystem({ random });
+  const disk = new FaultyFileSystem({ random });
   disk.makeDirectory("/d");
   return disk;
 }
 
-const text = (disk: SimFileSystem, path: string): string => Buffer.from(disk.contents(path)).toString();
+const text = (disk: FaultyFileSystem, path: string): string => Buffer.from(disk.contents(path)).toString();
 
 test("synced data survives under its synced name", () => {
   const disk = createDisk();

@@ -1,7 +1,7 @@
 /**
  * A simulated file system with 512-byte sectors. On power loss, each unsynced sector survives or is
- * lost atomically, independently of the others. Unsynced directory entries can be lost too. Faults
- * can be scheduled, and all choices come from the injected Random.
+ * lost atomically, independently of the others. Unsynced directory entries can be lost too. All
+ * choices come from the injected Random.
  *
  * It has no notion of time: the caller simulates latency. Directories themselves are durable as
  * soon as they are created.
@@ -25,29 +25,7 @@ export class SimulatedCrash extends Error {
   }
 }
 
-/** Sector writes are atomic, so "garbage" is corruption, and happens only if a test chooses it. */
-export type SectorOutcome = "old" | "new" | "garbage";
-
-/** What happens to unsynced writes. By default, each choice is random. */
-export interface CrashChoices {
-  /** Decides the fate of one sector. `unsynced` numbers all of them in a fixed order. */
-  sector?(path: string, sector: number, unsynced: number): SectorOutcome;
-  /** Decides whether a directory operation survives. They are numbered in call order. */
-  entry?(operation: "create" | "rename" | "remove", path: string, unsynced: number): boolean;
-}
-
-export interface SimFault {
-  readonly operation: SimOperation;
-  readonly errno: "ENOSPC" | "EIO";
-  /** Number of matching calls that succeed first. Default: 0. */
-  readonly after?: number;
-  /** Fails only calls whose path contains this text. */
-  readonly pathPart?: string;
-  /** Number of calls that fail. Default: 1. */
-  readonly times?: number;
-}
-
-interface Inode {
+export interface SimInode {
   /**
    * The sectors that survive a power loss. Sectors are replaced rather than mutated, so zero
    * sectors and copies of the disk cost nothing.
@@ -64,106 +42,91 @@ interface Inode {
   readonly phantom: Map<number, Uint8Array>;
 }
 
-type EntryOperation =
-  | { readonly kind: "create"; readonly path: string; readonly inode: Inode }
-  | { readonly kind: "rename"; readonly from: string; readonly path: string; readonly inode: Inode }
+export type EntryOperation =
+  | { readonly kind: "create"; readonly path: string; readonly inode: SimInode }
+  | { readonly kind: "rename"; readonly from: string; readonly path: string; readonly inode: SimInode }
   | { readonly kind: "remove"; readonly path: string };
-
-interface PlannedFault {
-  readonly fault: SimFault;
-  skip: number;
-  remaining: number;
-}
 
 const ZEROS = new Uint8Array(SIM_SECTOR_BYTES);
 
 export class SimFileSystem implements FileSystem {
-  readonly #random: Random;
-  #directories = new Set<string>();
-  #entries = new Map<string, Inode>();
-  #durableEntries = new Map<string, Inode>();
-  #unsyncedOperations: EntryOperation[] = [];
-  #faults: PlannedFault[] = [];
+  /** Whether every sync of a file fails with EIO, until the faults are cleared or the power is cut. */
+  failsSyncs = false;
+  protected readonly random: Random;
+  protected directories: Set<string> = new Set();
+  protected entries: Map<string, SimInode> = new Map();
+  protected durableEntries: Map<string, SimInode> = new Map();
+  protected unsyncedOperations: EntryOperation[] = [];
   #operationsUntilCrash = Infinity;
-  #isPoweredOff = false;
+  protected isPoweredOff = false;
   #boot = 0;
   /**
    * Disk capacity in sectors. A write beyond it fails with ENOSPC after writing the part that fits.
    * Overwriting sectors that a file already has always succeeds.
    */
   #capacity = Infinity;
-  /** The number of calls so far, by kind. */
-  readonly counts: Record<SimOperation, number> = {
-    create: 0,
-    write: 0,
-    dataSync: 0,
-    rename: 0,
-    remove: 0,
-    syncDirectory: 0,
-    read: 0,
-  };
 
   constructor(options: { readonly random: Random }) {
-    this.#random = options.random;
+    this.random = options.random;
   }
 
   open(path: string, mode: "create" | "write" | "read"): FileHandle {
     if (mode !== "create") {
-      this.#startOperation("read", path);
+      this.startOperation("read", path);
       return this.#createHandle(path, this.inode(path, "open"), mode);
     }
-    this.#startOperation("create", path);
-    if (this.#entries.has(path)) throw new FileError({ operation: "open", path, errno: "EEXIST" });
-    if (!this.#directories.has(parentOf(path))) throw new FileError({ operation: "open", path, errno: "ENOENT" });
-    const inode: Inode = { durable: [], durableBytes: 0, bytes: 0, pending: new Map(), phantom: new Map() };
-    this.#entries.set(path, inode);
-    this.#unsyncedOperations.push({ kind: "create", path, inode });
+    this.startOperation("create", path);
+    if (this.entries.has(path)) throw new FileError({ operation: "open", path, errno: "EEXIST" });
+    if (!this.directories.has(parentOf(path))) throw new FileError({ operation: "open", path, errno: "ENOENT" });
+    const inode: SimInode = { durable: [], durableBytes: 0, bytes: 0, pending: new Map(), phantom: new Map() };
+    this.entries.set(path, inode);
+    this.unsyncedOperations.push({ kind: "create", path, inode });
     return this.#createHandle(path, inode, mode);
   }
 
   list(directory: string): readonly string[] {
-    this.#startOperation("read", directory);
-    const children = [...this.#entries.keys(), ...this.#directories].filter((path) => parentOf(path) === directory);
+    this.startOperation("read", directory);
+    const children = [...this.entries.keys(), ...this.directories].filter((path) => parentOf(path) === directory);
     return children.map((path) => path.slice(directory.length + 1)).sort();
   }
 
   exists(path: string): boolean {
-    this.#startOperation("read", path);
-    return this.#entries.has(path) || this.#directories.has(path);
+    this.startOperation("read", path);
+    return this.entries.has(path) || this.directories.has(path);
   }
 
   makeDirectory(path: string): void {
-    this.#startOperation("read", path);
-    for (let directory = path; directory !== ""; directory = parentOf(directory)) this.#directories.add(directory);
+    this.startOperation("read", path);
+    for (let directory = path; directory !== ""; directory = parentOf(directory)) this.directories.add(directory);
   }
 
   rename(from: string, to: string): void {
-    this.#startOperation("rename", to);
-    if (this.#directories.has(from)) return this.#renameDirectory(from, to);
+    this.startOperation("rename", to);
+    if (this.directories.has(from)) return this.#renameDirectory(from, to);
     const inode = this.inode(from, "rename");
-    this.#entries.delete(from);
-    this.#entries.set(to, inode);
-    this.#unsyncedOperations.push({ kind: "rename", from, path: to, inode });
+    this.entries.delete(from);
+    this.entries.set(to, inode);
+    this.unsyncedOperations.push({ kind: "rename", from, path: to, inode });
   }
 
   /** Immediately durable, like creating a directory. */
   #renameDirectory(from: string, to: string): void {
     const renamePath = (path: string): string => (`${path}/`.startsWith(`${from}/`) ? to + path.slice(from.length) : path);
-    const rekey = (entries: Map<string, Inode>): Map<string, Inode> =>
+    const rekey = (entries: Map<string, SimInode>): Map<string, SimInode> =>
       new Map([...entries].map(([path, inode]) => [renamePath(path), inode]));
-    this.#entries = rekey(this.#entries);
-    this.#durableEntries = rekey(this.#durableEntries);
-    this.#unsyncedOperations = this.#unsyncedOperations.map((operation) => ({
+    this.entries = rekey(this.entries);
+    this.durableEntries = rekey(this.durableEntries);
+    this.unsyncedOperations = this.unsyncedOperations.map((operation) => ({
       ...operation,
       path: renamePath(operation.path),
       ...(operation.kind === "rename" ? { from: renamePath(operation.from) } : {}),
     }));
-    this.#directories = new Set([...this.#directories].map(renamePath));
+    this.directories = new Set([...this.directories].map(renamePath));
   }
 
   remove(path: string): void {
-    this.#startOperation("remove", path);
-    if (this.#entries.delete(path)) this.#unsyncedOperations.push({ kind: "remove", path });
+    this.startOperation("remove", path);
+    if (this.entries.delete(path)) this.unsyncedOperations.push({ kind: "remove", path });
   }
 
   /**
@@ -171,29 +134,24 @@ export class SimFileSystem implements FileSystem {
    * does, so does its directory.
    */
   removeDirectory(path: string): void {
-    this.#startOperation("remove", path);
+    this.startOperation("remove", path);
     const prefix = `${path}/`;
-    for (const child of [...this.#entries.keys()]) {
+    for (const child of [...this.entries.keys()]) {
       if (!child.startsWith(prefix)) continue;
-      this.#entries.delete(child);
-      this.#unsyncedOperations.push({ kind: "remove", path: child });
+      this.entries.delete(child);
+      this.unsyncedOperations.push({ kind: "remove", path: child });
     }
-    for (const child of [...this.#directories]) if (child === path || child.startsWith(prefix)) this.#directories.delete(child);
+    for (const child of [...this.directories]) if (child === path || child.startsWith(prefix)) this.directories.delete(child);
   }
 
   syncDirectory(path: string): void {
-    this.#startOperation("syncDirectory", path);
+    this.startOperation("syncDirectory", path);
     const remaining: EntryOperation[] = [];
-    for (const operation of this.#unsyncedOperations) {
-      if (parentOf(operation.path) === path) apply(this.#durableEntries, operation);
+    for (const operation of this.unsyncedOperations) {
+      if (parentOf(operation.path) === path) apply(this.durableEntries, operation);
       else remaining.push(operation);
     }
-    this.#unsyncedOperations = remaining;
-  }
-
-  /** Several faults may be scheduled, and each keeps its own count. */
-  fail(fault: SimFault): void {
-    this.#faults.push({ fault, skip: fault.after ?? 0, remaining: fault.times ?? 1 });
+    this.unsyncedOperations = remaining;
   }
 
   /** Limits the disk to this many more bytes. Undefined removes the limit. */
@@ -203,7 +161,7 @@ export class SimFileSystem implements FileSystem {
 
   /** Cancels all scheduled faults and removes the capacity limit. Data lost to a failed sync stays lost. */
   clearFaults(): void {
-    this.#faults = [];
+    this.failsSyncs = false;
     this.#capacity = Infinity;
     this.#operationsUntilCrash = Infinity;
   }
@@ -217,19 +175,14 @@ export class SimFileSystem implements FileSystem {
   }
 
   /** Simulates a power cycle. Open handles become invalid, and scheduled faults are cleared. */
-  crash(choices: CrashChoices = {}): void {
-    let operationIndex = 0;
-    for (const operation of this.#unsyncedOperations) {
-      const survives = choices.entry?.(operation.kind, operation.path, operationIndex++) ?? (this.#random.uint32() & 1) === 1;
-      if (survives) apply(this.#durableEntries, operation);
-    }
-    this.#unsyncedOperations = [];
-    let unsynced = 0;
-    for (const [path, inode] of this.#durableEntries) unsynced = this.#losePower(path, inode, unsynced, choices);
-    this.#entries = new Map(this.#durableEntries);
-    for (const path of this.#entries.keys())
-      for (let directory = parentOf(path); directory !== ""; directory = parentOf(directory)) this.#directories.add(directory);
-    this.#faults = [];
+  crash(): void {
+    for (const operation of this.unsyncedOperations) if (this.survives(operation)) apply(this.durableEntries, operation);
+    this.unsyncedOperations = [];
+    for (const [path, inode] of this.durableEntries) this.#losePower(path, inode);
+    this.entries = new Map(this.durableEntries);
+    for (const path of this.entries.keys())
+      for (let directory = parentOf(path); directory !== ""; directory = parentOf(directory)) this.directories.add(directory);
+    this.failsSyncs = false;
     this.endProcess();
   }
 
@@ -238,116 +191,56 @@ export class SimFileSystem implements FileSystem {
    * stays readable.
    */
   endProcess(): void {
-    this.#isPoweredOff = false;
+    this.isPoweredOff = false;
     this.#operationsUntilCrash = Infinity;
     this.#boot++;
   }
 
   /** Replaces the disk with a new, empty one. */
   wipe(): void {
-    this.#directories.clear();
-    this.#entries.clear();
-    this.#durableEntries.clear();
-    this.#unsyncedOperations = [];
+    this.directories.clear();
+    this.entries.clear();
+    this.durableEntries.clear();
+    this.unsyncedOperations = [];
     this.#boot++;
   }
 
-  /** Replaces the contents with those of another disk, like restoring a volume. */
-  restore(other: SimFileSystem): void {
-    this.wipe();
-    const copy = other.clone();
-    this.#entries = copy.#entries;
-    this.#durableEntries = copy.#durableEntries;
-    this.#directories = copy.#directories;
-  }
-
-  paths(): readonly string[] {
-    return [...this.#entries.keys()].sort();
-  }
-
-  /** Returns what a reader would see now. */
-  contents(path: string): Uint8Array {
-    const inode = this.inode(path);
-    const bytes = new Uint8Array(inode.bytes);
-    readInode(inode, bytes, 0);
-    return bytes;
-  }
-
-  /** Returns an independent copy of the disk, including unsynced writes but not faults. */
-  clone(random: Random = this.#random): SimFileSystem {
-    const copy = new SimFileSystem({ random });
-    const copies = new Map<Inode, Inode>();
-    const inodeCopy = (inode: Inode): Inode => {
-      const { durable, pending, phantom } = inode;
-      if (!copies.has(inode))
-        copies.set(inode, { ...inode, durable: durable.slice(), pending: new Map(pending), phantom: new Map(phantom) });
-      return copies.get(inode)!;
-    };
-    copy.#directories = new Set(this.#directories);
-    for (const [path, inode] of this.#entries) copy.#entries.set(path, inodeCopy(inode));
-    for (const [path, inode] of this.#durableEntries) copy.#durableEntries.set(path, inodeCopy(inode));
-    copy.#unsyncedOperations = this.#unsyncedOperations.map((operation) =>
-      operation.kind === "remove" ? operation : { ...operation, inode: inodeCopy(operation.inode) },
-    );
-    return copy;
-  }
-
-  /** Returns a copy with only what is certain to survive a power loss now. */
-  durableCopy(): SimFileSystem {
-    const copy = this.clone();
-    copy.crash({ sector: () => "old", entry: () => false });
-    return copy;
-  }
-
-  /** Tests use this to damage a file. */
-  inode(path: string, operation = "look"): Inode {
-    const inode = this.#entries.get(path);
+  protected inode(path: string, operation: string): SimInode {
+    const inode = this.entries.get(path);
     if (inode === undefined) throw new FileError({ operation, path, errno: "ENOENT" });
     return inode;
   }
 
-  #startOperation(operation: SimOperation, path: string): void {
-    if (this.#isPoweredOff) throw new SimulatedCrash();
-    this.counts[operation]++;
+  protected startOperation(operation: SimOperation, path: string): void {
+    if (this.isPoweredOff) throw new SimulatedCrash();
     if (operation !== "read" && this.#operationsUntilCrash-- <= 0) {
-      this.#isPoweredOff = true;
+      this.isPoweredOff = true;
       throw new SimulatedCrash();
     }
-    if (this.#faults.length > 0) this.#injectFaults(operation, path);
-  }
-
-  #injectFaults(operation: SimOperation, path: string): void {
-    for (const planned of this.#faults) {
-      const { fault } = planned;
-      if (fault.operation !== operation || planned.remaining === 0) continue;
-      if (fault.pathPart !== undefined && !path.includes(fault.pathPart)) continue;
-      if (planned.skip-- > 0) continue;
-      planned.remaining--;
-      throw new FileError({ operation, path, errno: fault.errno });
-    }
+    if (this.failsSyncs && operation === "dataSync") throw new FileError({ operation, path, errno: "EIO" });
   }
 
   #usedSectors(): number {
     let sectors = 0;
-    for (const inode of new Set(this.#entries.values())) sectors += sectorCount(inode.bytes);
+    for (const inode of new Set(this.entries.values())) sectors += sectorCount(inode.bytes);
     return sectors;
   }
 
   /** Files have no holes, so everything within a file's length is already allocated. */
-  #fittingPrefix(inode: Inode, bytes: Uint8Array, position: number): Uint8Array {
+  #fittingPrefix(inode: SimInode, bytes: Uint8Array, position: number): Uint8Array {
     if (this.#capacity === Infinity) return bytes;
     const free = Math.max(0, this.#capacity - this.#usedSectors());
     const end = (sectorCount(inode.bytes) + free) * SIM_SECTOR_BYTES;
     return position + bytes.byteLength <= end ? bytes : bytes.subarray(0, Math.max(0, end - position));
   }
 
-  #createHandle(path: string, inode: Inode, mode: "create" | "write" | "read"): FileHandle {
+  #createHandle(path: string, inode: SimInode, mode: "create" | "write" | "read"): FileHandle {
     const boot = this.#boot;
     let open = true;
     const check = (operation: SimOperation): void => {
       if (boot !== this.#boot) throw new SimulatedCrash();
       if (!open) throw new FileError({ operation, path, errno: "EBADF" });
-      this.#startOperation(operation, path);
+      this.startOperation(operation, path);
     };
     return {
       path,
@@ -363,7 +256,7 @@ export class SimFileSystem implements FileSystem {
         // Power may be lost in the middle of a write. Apply it first, so that only some of its
         // sectors may be lost.
         if (mode === "read") throw new FileError({ operation: "write", path, errno: "EBADF" });
-        const losesPower = !this.#isPoweredOff && boot === this.#boot && open && this.#operationsUntilCrash <= 0;
+        const losesPower = !this.isPoweredOff && boot === this.#boot && open && this.#operationsUntilCrash <= 0;
         if (losesPower) writeInode(inode, bytes, position);
         check("write");
         const fitting = this.#fittingPrefix(inode, bytes, position);
@@ -402,40 +295,37 @@ export class SimFileSystem implements FileSystem {
     };
   }
 
-  #losePower(path: string, inode: Inode, firstUnsynced: number, choices: CrashChoices): number {
-    let unsynced = firstUnsynced;
+  #losePower(path: string, inode: SimInode): void {
     let length = inode.durableBytes;
     for (const sector of [...inode.pending.keys()].sort((a, b) => a - b)) {
-      const outcome =
-        choices.sector?.(path, sector, unsynced++) ?? SECTOR_OUTCOMES[this.#random.uint32() % SECTOR_OUTCOMES.length]!;
-      if (outcome === "old") continue;
-      inode.durable[sector] = outcome === "new" ? inode.pending.get(sector)! : this.garbage();
+      const content = this.survivingSector(path, sector, inode.pending.get(sector)!);
+      if (content === undefined) continue;
+      inode.durable[sector] = content;
       length = Math.max(length, Math.min(inode.bytes, (sector + 1) * SIM_SECTOR_BYTES));
     }
     inode.pending.clear();
     inode.phantom.clear();
     inode.bytes = inode.durableBytes = length;
     inode.durable.length = Math.min(inode.durable.length, sectorCount(length));
-    return unsynced;
   }
 
-  /** Returns a sector of random bytes. */
-  garbage(): Uint8Array {
-    const bytes = new Uint8Array(SIM_SECTOR_BYTES);
-    const words = new Uint32Array(bytes.buffer);
-    for (let i = 0; i < words.length; i++) words[i] = this.#random.uint32();
-    return bytes;
+  /** Decides whether an unsynced directory operation survives a power loss. */
+  protected survives(_operation: EntryOperation): boolean {
+    return (this.random.uint32() & 1) === 1;
+  }
+
+  /** Returns what a power loss leaves of an unsynced sector, or undefined for its old content. */
+  protected survivingSector(_path: string, _sector: number, written: Uint8Array): Uint8Array | undefined {
+    return (this.random.uint32() & 1) === 1 ? written : undefined;
   }
 }
-
-const SECTOR_OUTCOMES: readonly SectorOutcome[] = ["old", "new"];
 
 function parentOf(path: string): string {
   const slash = path.lastIndexOf("/");
   return slash < 0 ? "" : path.slice(0, slash);
 }
 
-function apply(entries: Map<string, Inode>, operation: EntryOperation): void {
+function apply(entries: Map<string, SimInode>, operation: EntryOperation): void {
   if (operation.kind === "remove") return void entries.delete(operation.path);
   if (operation.kind === "rename" && entries.get(operation.from) === operation.inode) entries.delete(operation.from);
   entries.set(operation.path, operation.inode);
@@ -445,11 +335,11 @@ function sectorCount(bytes: number): number {
   return Math.ceil(bytes / SIM_SECTOR_BYTES);
 }
 
-function readSector(inode: Inode, sector: number): Uint8Array {
+function readSector(inode: SimInode, sector: number): Uint8Array {
   return inode.pending.get(sector) ?? inode.phantom.get(sector) ?? inode.durable[sector] ?? ZEROS;
 }
 
-function readInode(inode: Inode, into: Uint8Array, position: number): number {
+export function readInode(inode: SimInode, into: Uint8Array, position: number): number {
   const count = Math.max(0, Math.min(into.byteLength, inode.bytes - position));
   for (let bytesRead = 0; bytesRead < count;) {
     const sectorOffset = (position + bytesRead) % SIM_SECTOR_BYTES;
@@ -461,7 +351,7 @@ function readInode(inode: Inode, into: Uint8Array, position: number): number {
   return count;
 }
 
-function writeInode(inode: Inode, bytes: Uint8Array, position: number): void {
+function writeInode(inode: SimInode, bytes: Uint8Array, position: number): void {
   for (let bytesWritten = 0; bytesWritten < bytes.byteLength;) {
     const sector = Math.floor((position + bytesWritten) / SIM_SECTOR_BYTES);
     const sectorOffset = (position + bytesWritten) % SIM_SECTOR_BYTES;
@@ -477,7 +367,7 @@ function writeInode(inode: Inode, bytes: Uint8Array, position: number): void {
 }
 
 /** Immediately durable. */
-function truncateInode(inode: Inode, bytes: number): void {
+function truncateInode(inode: SimInode, bytes: number): void {
   const sectors = sectorCount(bytes);
   for (const unsynced of [inode.pending, inode.phantom])
     for (const sector of [...unsynced.keys()]) if (sector >= sectors) unsynced.delete(sector);

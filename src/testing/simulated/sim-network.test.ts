@@ -1,10 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Hello, Transport } from "../../transport/transport.ts";
-import { HEALTHY_LINK, SimNetwork } from "./sim-network.ts";
+import { HEALTHY_LINK } from "./sim-network.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import { SimRandom } from "./sim-random.ts";
 import { SimScheduler } from "./sim-scheduler.ts";
+import { FaultyNetwork } from "../test/faulty-network.ts";
 
 interface TestEndpoint {
   readonly name: string;
@@ -29,9 +30,9 @@ const hello = (memberId: string, bootId: number): Hello => ({
 
 const createNetwork = (
   seed = 1,
-): { readonly scheduler: SimScheduler; readonly network: SimNetwork; open(name: string): TestEndpoint } => {
+): { readonly scheduler: SimScheduler; readonly network: FaultyNetwork; open(name: string): TestEndpoint } => {
   const scheduler = new SimScheduler();
-  const network = new SimNetwork({ scheduler, random: new SimRandom(seed) });
+  const network = new FaultyNetwork({ scheduler, random: new SimRandom(seed) });
   let boots = 0;
   const open = (name: string): TestEndpoint => {
     const process = new SimProcess(new SimMachine({ name, scheduler }));
@@ -72,28 +73,14 @@ test("frames arrive intact and in order per lane, and the receiver owns them", a
   assert.deepEqual(a.events, ["up b"]);
   const bytes = Buffer.from("0");
   for (let count = 0; count < 20; count++) a.transport.send("b", "bulk", [Buffer.from(`${count}`)]);
-  let written = 0;
-  a.transport.send("b", "urgent", [bytes, Buffer.from("1")], () => written++);
+  a.transport.send("b", "urgent", [bytes, Buffer.from("1")]);
   await scheduler.advance(10);
-  assert.equal(written, 1);
   assert.deepEqual(
     b.events.filter((line) => line.includes("bulk")),
     Array.from({ length: 20 }, (_, count) => `a bulk ${count}`),
   );
   assert.ok(b.events.includes("a urgent 01"));
   assert.equal(a.transport.pendingBytes("b", "bulk"), 0);
-});
-
-test("a buffer modified before it is sent is detected", async () => {
-  const { scheduler, open } = createNetwork();
-  const a = open("a");
-  open("b");
-  a.transport.setPeers([{ id: "b", address: "b:1" }]);
-  await scheduler.advance(100);
-  const bytes = Buffer.from("abc");
-  a.transport.send("b", "bulk", [bytes], () => {});
-  bytes[1] = 0;
-  await assert.rejects(scheduler.advance(10), /changed the bytes/);
 });
 
 test("a cut affects one direction, a partition affects both, and healing ends both", async () => {

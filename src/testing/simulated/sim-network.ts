@@ -4,9 +4,6 @@
  * off redials immediately when the other side dials it. A peer that is not at its own address is
  * sought at the one that it last dialed from, and at the hints. One without an address is connected while its own connection is up.
  *
- * Bytes are copied on send and later compared with the sender's buffer, to detect premature buffer
- * reuse.
- *
  * A lane's frames arrive in order unless reordering is enabled. Dropping, duplicating and
  * reordering individual frames is harsher than TCP. Raft tolerates it, and so must everything else
  * that is sent here. On a link with limited bandwidth, all frames share one queue, so a heartbeat
@@ -30,7 +27,7 @@ import type { SimScheduler } from "./sim-scheduler.ts";
 /** As in the real transport: the backoff between dials, and the delay after a rejected handshake. */
 const SIM_REDIAL_MS_MIN = 50;
 const SIM_REDIAL_MS_MAX = 2_000;
-const SIM_REDIAL_REJECTED_MS = 5_000;
+export const SIM_REDIAL_REJECTED_MS = 5_000;
 /** A sender learns this quickly of a reset, or that the peer's process is gone, because its machine still responds. */
 const SIM_RESET_DELAY_MS = 5;
 /** Timeout for a one-off request to a peer, whose process may be paused or may exit before it responds. */
@@ -55,9 +52,6 @@ export interface LinkFaults {
   readonly cut: boolean;
 }
 
-/** Returns the default faults in one direction, by machine name. */
-type Topology = (from: string, to: string) => LinkFaults;
-
 /** A healthy local network. */
 export const HEALTHY_LINK: LinkFaults = {
   delayMinMs: 0.1,
@@ -71,7 +65,7 @@ export const HEALTHY_LINK: LinkFaults = {
 
 export type NetworkCounts = Record<"sent" | "lost" | "duplicated" | "reordered" | "resets", number>;
 
-interface EndpointOptions {
+export interface SimEndpointOptions {
   readonly process: SimProcess;
   readonly address: string;
   readonly hello: () => Hello;
@@ -86,39 +80,36 @@ export class SimNetwork {
   readonly counts: NetworkCounts = { sent: 0, lost: 0, duplicated: 0, reordered: 0, resets: 0 };
   /** Called with every frame as it is sent, before any fault. The observer must not retain the frame. */
   observe: ((from: Hello, to: string, lane: Lane, frame: Uint8Array) => void) | undefined;
-  readonly #scheduler: SimScheduler;
-  readonly #random: SimRandom;
-  readonly #endpoints = new Map<string, SimEndpoint>();
-  #faults: LinkFaults | Topology = HEALTHY_LINK;
-  readonly #linkFaults = new Map<string, LinkFaults>();
-  readonly #impostors = new Map<string, Impostor>();
+  protected readonly scheduler: SimScheduler;
+  protected readonly random: SimRandom;
+  protected readonly endpoints: Map<string, SimEndpoint> = new Map();
+  protected readonly faultsByLink: Map<string, LinkFaults> = new Map();
 
   constructor(options: { readonly scheduler: SimScheduler; readonly random: SimRandom }) {
-    this.#scheduler = options.scheduler;
-    this.#random = options.random;
+    this.scheduler = options.scheduler;
+    this.random = options.random;
   }
 
   /** Opens a process's endpoint at `address`. Any earlier endpoint there must be dead or closed. */
-  open(options: EndpointOptions): Transport {
-    const endpoint = new SimEndpoint(this, this.#scheduler, this.#random, options);
-    this.#endpoints.set(options.address, endpoint);
+  open(options: SimEndpointOptions): Transport {
+    const endpoint = this.createEndpoint(options);
+    this.endpoints.set(options.address, endpoint);
     return endpoint;
   }
 
-  /** Sets the default faults, for connections that have none of their own. */
-  setFaults(faults: LinkFaults | Topology): void {
-    this.#faults = faults;
+  protected createEndpoint(options: SimEndpointOptions): SimEndpoint {
+    return new SimEndpoint(this, this.scheduler, this.random, options);
   }
 
   /** Sets the faults for one direction, by machine name. Undefined removes them. */
   setLinkFaults(from: string, to: string, faults: LinkFaults | undefined): void {
     const name = `${from}>${to}`;
-    if (faults === undefined) this.#linkFaults.delete(name);
-    else this.#linkFaults.set(name, faults);
+    if (faults === undefined) this.faultsByLink.delete(name);
+    else this.faultsByLink.set(name, faults);
   }
 
   linkFaults(from: string, to: string): LinkFaults {
-    return this.#linkFaults.get(`${from}>${to}`) ?? (typeof this.#faults === "function" ? this.#faults(from, to) : this.#faults);
+    return this.faultsByLink.get(`${from}>${to}`) ?? HEALTHY_LINK;
   }
 
   /**
@@ -135,42 +126,16 @@ export class SimNetwork {
   }
 
   heal(): void {
-    this.#faults = HEALTHY_LINK;
-    this.#linkFaults.clear();
-    this.#impostors.clear();
-  }
-
-  /** It responds only while the member's process is down. Undefined removes it. */
-  setImpostor(address: string, impostor: Impostor | undefined): void {
-    if (impostor === undefined) this.#impostors.delete(address);
-    else this.#impostors.set(address, impostor);
-  }
-
-  /** @internal */
-  impostorAt(address: string): Impostor | undefined {
-    return this.endpointAt(address)?.isOpen === true ? undefined : this.#impostors.get(address);
-  }
-
-  /** Everything in flight from one machine to the other is lost, and both sides redial. */
-  reset(from: string, to: string): void {
-    for (const endpoint of this.#endpoints.values()) if (endpoint.machineName === from) endpoint.resetTo(to);
+    this.faultsByLink.clear();
   }
 
   /** @internal */
   endpointAt(address: string): SimEndpoint | undefined {
-    return this.#endpoints.get(address);
+    return this.endpoints.get(address);
   }
 }
 
-/** An impostor that responds at the address of a member that is down. */
-export interface Impostor {
-  /** The rejection reason that it gives to every dialer. */
-  readonly rejection: string;
-  /** Its response to every request. */
-  readonly response: Uint8Array;
-}
-
-interface SimPeerConnection {
+export interface SimPeerConnection {
   readonly peer: PeerAddress;
   state: "down" | "waiting" | "dialing" | "up";
   /** The connection's generation. Frames sent in an earlier generation never arrive. */
@@ -192,37 +157,37 @@ interface SimPeerConnection {
   busyUntil: number;
 }
 
-/** @internal One process's transport. */
+/** One process's transport. */
 export class SimEndpoint implements Transport {
   readonly listening: string;
   readonly machineName: string;
   readonly #network: SimNetwork;
   readonly #scheduler: SimScheduler;
   readonly #random: SimRandom;
-  readonly #process: SimProcess;
+  protected readonly process: SimProcess;
   readonly #hello: () => Hello;
-  readonly #events: TransportEvents;
-  readonly #hints: EndpointOptions["hints"];
+  protected readonly events: TransportEvents;
+  readonly #hints: SimEndpointOptions["hints"];
   #connections = new Map<string, SimPeerConnection>();
   /** Callbacks of the members that are connected to this endpoint. */
   readonly #exitListeners: (() => void)[] = [];
   #closed = false;
 
-  constructor(network: SimNetwork, scheduler: SimScheduler, random: SimRandom, options: EndpointOptions) {
+  constructor(network: SimNetwork, scheduler: SimScheduler, random: SimRandom, options: SimEndpointOptions) {
     this.#hints = options.hints;
     this.#network = network;
     this.#scheduler = scheduler;
     this.#random = random;
-    this.#process = options.process;
+    this.process = options.process;
     this.#hello = options.hello;
-    this.#events = options.events;
+    this.events = options.events;
     this.listening = options.address;
     this.machineName = options.process.machine.name;
-    this.#process.onKill(() => this.#notifyExit());
+    this.process.onKill(() => this.#notifyExit());
   }
 
   get isOpen(): boolean {
-    return !this.#closed && this.#process.alive;
+    return !this.#closed && this.process.alive;
   }
 
   setPeers(peers: readonly PeerAddress[]): void {
@@ -248,7 +213,7 @@ export class SimEndpoint implements Transport {
         busyUntil: 0,
       };
       connections.set(peer.id, connection);
-      this.#dialAfter(connection, 0);
+      this.dialAfter(connection, 0);
     }
     const dropped = [...this.#connections.values()].filter((connection) => connections.get(connection.peer.id) !== connection);
     this.#connections = connections;
@@ -259,25 +224,13 @@ export class SimEndpoint implements Transport {
     }
   }
 
-  send(to: string, lane: Lane, frame: readonly Uint8Array[], written?: () => void): boolean {
+  send(to: string, lane: Lane, frame: readonly Uint8Array[]): boolean {
     const connection = this.#connections.get(to);
     const copy = new Uint8Array(Buffer.concat(frame));
-    if (
-      !this.isOpen ||
-      connection?.state !== "up" ||
-      connection.pendingBytes[lane] + copy.byteLength > SIM_LANE_BYTES_MAX[lane]
-    ) {
-      if (written !== undefined) this.#process.deliverAfter(0, written);
+    if (!this.isOpen || connection?.state !== "up" || connection.pendingBytes[lane] + copy.byteLength > SIM_LANE_BYTES_MAX[lane])
       return false;
-    }
     this.#network.counts.sent++;
     this.#network.observe?.(this.#hello(), to, lane, copy);
-    if (written !== undefined) {
-      this.#process.deliverAfter(this.#random.fraction() * 0.3, () => {
-        assertUnchanged(frame, copy);
-        written();
-      });
-    }
     const faults = this.#faultsTo(connection.remote!);
     connection.pendingBytes[lane] += copy.byteLength;
     this.#transmit(connection, lane, copy, faults, true);
@@ -294,8 +247,8 @@ export class SimEndpoint implements Transport {
   ping(to: string): void {
     const { state, remote } = this.#connections.get(to) ?? {};
     if (state !== "up" || remote === undefined || this.#faultsTo(remote).cut) return;
-    const onPong = (): void => void (this.#closed || this.#events.onPong?.(to));
-    remote.#process.deliver(() => void (remote.isOpen && this.#process.deliverAfter(this.roundTripMs(to), onPong)));
+    const onPong = (): void => void (this.#closed || this.events.onPong?.(to));
+    remote.process.deliver(() => void (remote.isOpen && this.process.deliverAfter(this.roundTripMs(to), onPong)));
   }
 
   /** The response arrives later, unless either side exits, the network is cut, or the connection breaks. */
@@ -303,18 +256,16 @@ export class SimEndpoint implements Transport {
     return new Promise((resolve, reject) => {
       const fail = (): void => reject(new EngineError("UNAVAILABLE", "no answer", { reason: "noEndpoint" }));
       const remote = this.#network.endpointAt(address);
-      const impostor = this.#network.impostorAt(address);
-      if (impostor !== undefined) return this.#process.deliverAfter(this.#delay(), () => resolve(impostor.response));
-      if (remote === undefined) return this.#process.deliverAfter(this.#delay(), fail);
+      if (remote === undefined) return this.process.deliverAfter(this.delay(), fail);
       // The other process may be paused, or may exit before it responds.
-      this.#process.deliverAfter(SIM_REQUEST_TIMEOUT_MS, fail);
+      this.process.deliverAfter(SIM_REQUEST_TIMEOUT_MS, fail);
       const isReachable = (): boolean => remote.isOpen && this.#canReach(remote) && !this.#isBroken(remote);
-      this.#process.deliverAfter(this.#requestDelay(remote), () => {
+      this.process.deliverAfter(this.#requestDelay(remote), () => {
         if (!isReachable()) return fail();
-        remote.#process.deliver(() => {
+        remote.process.deliver(() => {
           if (!remote.isOpen) return;
-          const response = remote.#events.onRequest?.(request, true);
-          this.#process.deliverAfter(this.#requestDelay(remote), () =>
+          const response = remote.events.onRequest?.(request, true);
+          this.process.deliverAfter(this.#requestDelay(remote), () =>
             response !== undefined && isReachable() ? resolve(response) : fail(),
           );
         });
@@ -385,18 +336,18 @@ export class SimEndpoint implements Transport {
       if (isLost || connection.generation !== generation || !remote.isOpen) return;
       // A cut that began while the frame was in flight drops it too.
       if (this.#faultsTo(remote).cut) this.#network.counts.lost++;
-      else remote.#deliver(() => remote.#events.onFrame(from, lane, bytes));
+      else remote.#deliver(() => remote.events.onFrame(from, lane, bytes));
     });
   }
 
-  #dialAfter(connection: SimPeerConnection, delayMs: number): void {
+  protected dialAfter(connection: SimPeerConnection, delayMs: number): void {
     this.#closeOtherDirection(connection);
     const generation = ++connection.generation;
     connection.state = "waiting";
     connection.remote = undefined;
     if (connection.peer.address === "") return;
     const waitMs = this.#hello().peerAddress === "" ? Math.min(delayMs, DIAL_ONLY_BACKOFF_MS_MAX) : delayMs;
-    this.#scheduler.after(waitMs + this.#delay(), () => {
+    this.#scheduler.after(waitMs + this.delay(), () => {
       if (connection.generation === generation && this.isOpen) this.#dial(connection);
     });
   }
@@ -405,7 +356,7 @@ export class SimEndpoint implements Transport {
   #closeOtherDirection({ state, peer, remote }: SimPeerConnection): void {
     if (state !== "up" || !this.isOpen || (peer.address !== "" && this.#hello().peerAddress !== "")) return;
     const other = remote!.#connections.get(this.#hello().memberId);
-    if (other?.remote === this) remote!.#dropAfter(other, this.#delay(), "connection closed");
+    if (other?.remote === this) remote!.#dropAfter(other, this.delay(), "connection closed");
   }
 
   /** A member that only dials has connected. */
@@ -414,7 +365,7 @@ export class SimEndpoint implements Transport {
     if (!this.isOpen || remote.#connections.get(this.#hello().memberId)?.remote !== this) return;
     // The real transport keeps the connection until the member is a peer.
     if (connection?.peer.address !== "") return remote.resetTo(this.machineName);
-    if (connection.state === "up") this.#events.onDown(hello.memberId, "replaced by a newer connection");
+    if (connection.state === "up") this.events.onDown(hello.memberId, "replaced by a newer connection");
     connection.generation++;
     this.#establish(connection, remote, hello);
   }
@@ -426,14 +377,12 @@ export class SimEndpoint implements Transport {
     connection.movedTo = peerAddress === "" || peerAddress === connection.peer.address ? undefined : peerAddress;
     connection.attempts = 0;
     const isStale = connection.state === "up" && connection.bootId !== bootId;
-    if (isStale || connection.state === "waiting") this.#dialAfter(connection, 0);
+    if (isStale || connection.state === "waiting") this.dialAfter(connection, 0);
     connection.wasDialedByPeer = true;
-    if (isStale) this.#events.onDown(memberId, "the peer restarted");
+    if (isStale) this.events.onDown(memberId, "the peer restarted");
   }
 
-  /** The peer's response takes another event, and requires its process to be running. */
   #dial(connection: SimPeerConnection): void {
-    const generation = connection.generation;
     connection.state = "dialing";
     connection.wasDialedByPeer = false;
     const addresses = [connection.movedTo ?? [], connection.peer.address, this.#hints?.() ?? []].flat();
@@ -442,28 +391,30 @@ export class SimEndpoint implements Transport {
     // Whatever else is at a guessed address says nothing about the peer.
     if (address !== connection.peer.address && (remote?.isOpen !== true || remote.#hello().memberId !== connection.peer.id))
       return this.#redial(connection);
-    const impostor = this.#network.impostorAt(address);
-    if (impostor !== undefined) {
-      this.#dialAfter(connection, SIM_REDIAL_REJECTED_MS);
-      return this.#process.deliverAfter(this.#delay(), () => this.#events.onRejected(connection.peer.id, impostor.rejection));
-    }
+    this.connect(connection, address);
+  }
+
+  /** The peer's response takes another event, and requires its process to be running. */
+  protected connect(connection: SimPeerConnection, address: string): void {
+    const generation = connection.generation;
+    const remote = this.#network.endpointAt(address);
     if (remote === undefined || !remote.isOpen || !this.#canReach(remote)) {
       this.#redial(connection);
       // A cut may also refuse connections, so followers sometimes suspect a leader that is running.
       if (remote !== undefined && connection.bootId !== 0)
-        this.#process.deliverAfter(this.#minRoundTripMs(remote), () => {
-          if (!this.#closed) this.#events.onRedialFailed?.(connection.peer.id, !remote.isOpen && this.#canReach(remote));
+        this.process.deliverAfter(this.#minRoundTripMs(remote), () => {
+          if (!this.#closed) this.events.onRedialFailed?.(connection.peer.id, !remote.isOpen && this.#canReach(remote));
         });
       return;
     }
     const hello = this.#hello();
-    remote.#process.deliver(() => {
+    remote.process.deliver(() => {
       if (!remote.isOpen) return;
-      const rejection = remote.#events.admit(hello);
+      const rejection = remote.events.admit(hello);
       const remoteHello = remote.#hello();
       if (rejection === undefined) remote.#onAccepted(hello);
       // One round trip for TCP's handshake, and one for ours.
-      this.#process.deliverAfter(this.#delay() + 2 * this.#minRoundTripMs(remote), () => {
+      this.process.deliverAfter(this.delay() + 2 * this.#minRoundTripMs(remote), () => {
         if (connection.generation !== generation || !this.isOpen) return;
         if (!remote.isOpen || !this.#canReach(remote)) this.#redial(connection);
         else this.#finishHandshake(connection, remote, remoteHello, rejection);
@@ -480,21 +431,21 @@ export class SimEndpoint implements Transport {
     if (rejection !== undefined) {
       const isProvisional = rejection.startsWith(PROVISIONAL_REJECTION);
       if (isProvisional) connection.attempts = Math.max(0, connection.attempts - 1);
-      this.#dialAfter(connection, connection.wasDialedByPeer || isProvisional ? SIM_REDIAL_MS_MIN : SIM_REDIAL_REJECTED_MS);
-      return this.#events.onRejected(connection.peer.id, rejection);
+      this.dialAfter(connection, connection.wasDialedByPeer || isProvisional ? SIM_REDIAL_MS_MIN : SIM_REDIAL_REJECTED_MS);
+      return this.events.onRejected(connection.peer.id, rejection);
     }
     const localRejection =
       remoteHello.memberId === connection.peer.id
-        ? this.#events.admit(remoteHello)
+        ? this.events.admit(remoteHello)
         : `this address belongs to member ${remoteHello.memberId}`;
     if (localRejection !== undefined) {
-      this.#dialAfter(connection, SIM_REDIAL_REJECTED_MS);
+      this.dialAfter(connection, SIM_REDIAL_REJECTED_MS);
       const from = this.#hello().memberId;
-      return remote.#process.deliver(() => remote.#events.onRejected(from, localRejection));
+      return remote.process.deliver(() => remote.events.onRejected(from, localRejection));
     }
     this.#establish(connection, remote, remoteHello);
     const hello = this.#hello();
-    if (hello.peerAddress === "") remote.#process.deliver(() => remote.#openReturnPath(this, hello));
+    if (hello.peerAddress === "") remote.process.deliver(() => remote.#openReturnPath(this, hello));
   }
 
   #establish(connection: SimPeerConnection, remote: SimEndpoint, remoteHello: Hello): void {
@@ -506,7 +457,7 @@ export class SimEndpoint implements Transport {
     for (const lane of ["urgent", "bulk", "snapshot"] as const) connection.arrival[lane] = this.#scheduler.now;
     connection.busyUntil = 0;
     this.#watchRemote(connection, remote);
-    this.#events.onUp(connection.peer.id, remoteHello);
+    this.events.onUp(connection.peer.id, remoteHello);
   }
 
   #watchRemote(connection: SimPeerConnection, remote: SimEndpoint): void {
@@ -526,15 +477,15 @@ export class SimEndpoint implements Transport {
     const generation = connection.generation;
     this.#scheduler.after(delayMs, () => {
       if (connection.generation !== generation || connection.state !== "up" || !this.isOpen) return;
-      this.#dialAfter(connection, connection.redialMs);
-      this.#deliver(() => this.#events.onDown(connection.peer.id, reason));
+      this.dialAfter(connection, connection.redialMs);
+      this.#deliver(() => this.events.onDown(connection.peer.id, reason));
     });
   }
 
   #redial(connection: SimPeerConnection): void {
     const delayMs = connection.redialMs * this.#random.between(0.5, 1);
     connection.redialMs = nextBackoff(connection.redialMs, SIM_REDIAL_MS_MIN, SIM_REDIAL_MS_MAX);
-    this.#dialAfter(connection, delayMs);
+    this.dialAfter(connection, delayMs);
   }
 
   #disconnect(connection: SimPeerConnection, reason: string): void {
@@ -542,7 +493,7 @@ export class SimEndpoint implements Transport {
     const wasUp = connection.state === "up";
     connection.generation++;
     connection.state = "down";
-    if (wasUp && this.isOpen) this.#process.deliverAfter(0, () => this.#events.onDown(connection.peer.id, reason));
+    if (wasUp && this.isOpen) this.process.deliverAfter(0, () => this.events.onDown(connection.peer.id, reason));
   }
 
   #faultsTo(remote: SimEndpoint): LinkFaults {
@@ -560,15 +511,10 @@ export class SimEndpoint implements Transport {
 
   /** Runs the callback in the process, unless the transport has closed by then. */
   #deliver(run: () => void): void {
-    this.#process.deliver(() => void (this.#closed || run()));
+    this.process.deliver(() => void (this.#closed || run()));
   }
 
-  #delay(): number {
+  protected delay(): number {
     return this.#random.between(HEALTHY_LINK.delayMinMs, HEALTHY_LINK.delayMaxMs);
   }
-}
-
-function assertUnchanged(parts: readonly Uint8Array[], copy: Uint8Array): void {
-  if (!Buffer.concat(parts).equals(copy))
-    throw new Error("broken invariant: a sender changed the bytes of a frame before it was written");
 }

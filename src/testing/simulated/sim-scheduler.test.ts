@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SimMachine, SimProcess, WALL_EPOCH_MS } from "./sim-process.ts";
+import { WALL_EPOCH_MS } from "./sim-process.ts";
 import { SimRandom } from "./sim-random.ts";
 import { SimScheduler } from "./sim-scheduler.ts";
+import { FaultyMachine, FaultyProcess } from "../test/faulty-process.ts";
 
 const never = (): boolean => false;
 
@@ -57,8 +58,8 @@ test("identical runs have identical traces, and a different event order has a di
 
 test("a timer follows its machine's clock, which can drift and stops while the machine is suspended", async () => {
   const scheduler = new SimScheduler();
-  const machine = new SimMachine({ name: "m", scheduler, rate: 2 });
-  const process = new SimProcess(machine);
+  const machine = new FaultyMachine({ name: "m", scheduler, rate: 2 });
+  const process = new FaultyProcess(machine);
   const fired: number[] = [];
   process.clock.setTimer(10, () => fired.push(scheduler.now));
   process.clock.setTimer(30, () => fired.push(scheduler.now));
@@ -76,7 +77,7 @@ test("a timer follows its machine's clock, which can drift and stops while the m
 
 test("a paused process gets its timers and inputs when it resumes, and a killed one gets nothing", async () => {
   const scheduler = new SimScheduler();
-  const process = new SimProcess(new SimMachine({ name: "m", scheduler }));
+  const process = new FaultyProcess(new FaultyMachine({ name: "m", scheduler }));
   const ran: string[] = [];
   process.clock.setTimer(1, () => ran.push("timer"));
   scheduler.at(2, () => process.deliver(() => ran.push("input")));
@@ -96,7 +97,7 @@ test("a paused process gets its timers and inputs when it resumes, and a killed 
 
 test("rounding never fires a timer early, so code that waits for a deadline does not spin", async () => {
   const scheduler = new SimScheduler();
-  const process = new SimProcess(new SimMachine({ name: "m", scheduler, rate: 1.0000003, originMs: 12345.678 }));
+  const process = new FaultyProcess(new FaultyMachine({ name: "m", scheduler, rate: 1.0000003, originMs: 12345.678 }));
   let rounds = 0;
   const waitForDeadline = (deadline: number): void => {
     rounds++;

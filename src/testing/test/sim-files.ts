@@ -1,8 +1,9 @@
 /** Damages and inspects the files of a simulated disk. */
-import { SIM_SECTOR_BYTES, type SimFileSystem } from "../simulated/sim-file-system.ts";
+import { SIM_SECTOR_BYTES } from "../simulated/sim-file-system.ts";
+import type { FaultyFileSystem } from "./faulty-file-system.ts";
 
 /** Flips one bit of a file, both on disk and in memory. */
-export function flipSimBit(fileSystem: SimFileSystem, path: string, offset: number, bit: number): void {
+export function flipSimBit(fileSystem: FaultyFileSystem, path: string, offset: number, bit: number): void {
   const inode = fileSystem.inode(path);
   const sector = Math.floor(offset / SIM_SECTOR_BYTES);
   const flip = (bytes: Uint8Array): Uint8Array => {
@@ -16,7 +17,7 @@ export function flipSimBit(fileSystem: SimFileSystem, path: string, offset: numb
 }
 
 /** Replaces the sector at `offset` with random bytes, as a misdirected write would. */
-export function garbleSimSector(fileSystem: SimFileSystem, path: string, offset: number): void {
+export function garbleSimSector(fileSystem: FaultyFileSystem, path: string, offset: number): void {
   const inode = fileSystem.inode(path);
   const sector = Math.floor(offset / SIM_SECTOR_BYTES);
   inode.pending.delete(sector);
@@ -25,7 +26,7 @@ export function garbleSimSector(fileSystem: SimFileSystem, path: string, offset:
 }
 
 /** Truncates a file to `bytes`. Immediately durable. */
-export function truncateSimFile(fileSystem: SimFileSystem, path: string, bytes: number): void {
+export function truncateSimFile(fileSystem: FaultyFileSystem, path: string, bytes: number): void {
   const content = fileSystem.contents(path).slice(0, bytes);
   const inode = fileSystem.inode(path);
   inode.pending.clear();
@@ -39,13 +40,13 @@ export function truncateSimFile(fileSystem: SimFileSystem, path: string, bytes: 
   inode.bytes = inode.durableBytes = content.byteLength;
 }
 
-export function countUnsyncedSectors(fileSystem: SimFileSystem): number {
+export function countUnsyncedSectors(fileSystem: FaultyFileSystem): number {
   const inodes = new Set(fileSystem.paths().map((path) => fileSystem.inode(path)));
   return [...inodes].reduce((sum, { pending }) => sum + pending.size, 0);
 }
 
 /** Returns the number of mutating calls so far. crashAfterOperations() counts from here. */
-export function countFileOperations({ counts }: SimFileSystem): number {
+export function countFileOperations({ counts }: FaultyFileSystem): number {
   const { read: _, ...mutating } = counts;
   return Object.values(mutating).reduce((sum, count) => sum + count, 0);
 }

@@ -14,10 +14,10 @@ import type { CallSender } from "../../../src/client/calls/call-sender.ts";
 import type { KvMachine } from "../../../src/core/kv/machine/machine.ts";
 import { internalsOf } from "../../../src/engine/engine-internals.ts";
 import type { Clock } from "../../../src/host/clock.ts";
-import type { SimNode } from "../../../src/testing/simulated/sim-cluster.ts";
 import type { ObservedCluster } from "../observed-cluster.ts";
 import { SimBucket } from "../sim-bucket.ts";
 import { CheckFailure } from "./history.ts";
+import type { FaultyNode } from "../../../src/testing/test/faulty-cluster.ts";
 
 const codec = new ObjectCodec("0123456789abcdef0123456789abcdef");
 /** Each sampled revision costs a restore. */
@@ -45,7 +45,7 @@ export class BackupChecker {
     this.bucket = new SimBucket(cluster.random.split("bucket"));
   }
 
-  attach({ name, boot, process, engine }: SimNode): void {
+  attach({ name, boot, process, engine }: FaultyNode): void {
     const { calls, clock } = internalsOf(engine!)!.context;
     const observed: Pick<CallSender, "request" | "send" | "members" | "snapshot" | "moveLeader"> = {
       request: calls.request.bind(calls),

@@ -35,15 +35,15 @@ import { SnapshotConfiguration } from "../invariants/snapshot-configuration.ts";
 import { StoreBehindLog } from "../invariants/store-behind-log.ts";
 import { StateMachineSafety } from "../invariants/state-machine-safety.ts";
 import type { StorageObserver } from "./observed-storage.ts";
-import type { SimMachine } from "../../../src/testing/simulated/sim-process.ts";
 import { FRAME_FORWARD } from "../../../src/node/frames/peer-frames.ts";
+import type { FaultyMachine } from "../../../src/testing/test/faulty-process.ts";
 
 /** The member on one machine, across restarts. */
 class ObservedMember implements MemberView {
   readonly name: string;
   /** Empty until a joining node has an identity. */
   id: MemberId;
-  readonly #machine: SimMachine;
+  readonly #machine: FaultyMachine;
   boot = 0;
   log = new MemberLog();
   readonly lostLogs: { readonly id: MemberId; readonly log: MemberLog }[] = [];
@@ -59,7 +59,7 @@ class ObservedMember implements MemberView {
   lastMachine: MachineView | undefined;
   #sleepsBefore = 0;
 
-  constructor(name: string, id: MemberId, machine: SimMachine) {
+  constructor(name: string, id: MemberId, machine: FaultyMachine) {
     this.name = name;
     this.id = id;
     this.#machine = machine;
@@ -141,7 +141,7 @@ export class ClusterObserver {
 
   /** Starts observing a new process on the machine: its internal state and all of its storage operations. */
   open(
-    machine: SimMachine,
+    machine: FaultyMachine,
     id: MemberId,
   ): StorageObserver & {
     readonly observe: (inspect: () => NodeInternals) => void;

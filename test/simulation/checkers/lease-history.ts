@@ -11,7 +11,7 @@
  */
 import type { Lease } from "../../../src/client/lease.ts";
 import { CheckFailure, type DataChange, type DataModel } from "./history.ts";
-import type { SimProcess } from "../../../src/testing/simulated/sim-process.ts";
+import type { FaultyProcess } from "../../../src/testing/test/faulty-process.ts";
 
 export const LEASE_PREFIX = "lease/";
 
@@ -19,7 +19,7 @@ export interface LeaseRecord {
   readonly label: string;
   readonly ttlMs: number;
   readonly isKeptAlive: boolean;
-  readonly process: SimProcess;
+  readonly process: FaultyProcess;
   /** When the grant was called and when it returned. */
   readonly calledAt: number;
   respondedAt: number | undefined;

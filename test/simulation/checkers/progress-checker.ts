@@ -2,8 +2,8 @@
  * Liveness during the fault phase, for profiles whose only faults are slow links, resets and the
  * death of a leader: how often the cluster elects, how soon, and how long calls take.
  */
-import type { SimCluster } from "../../../src/testing/simulated/sim-cluster.ts";
 import { CheckFailure, type Operation } from "./history.ts";
+import type { FaultyCluster } from "../../../src/testing/test/faulty-cluster.ts";
 
 /** With any of these, the only elections must be one for each leader that is killed. */
 export interface ProgressGuarantees {
@@ -17,14 +17,14 @@ export interface ProgressGuarantees {
 const LEASED_ROUND_TRIP_MS_MAX = 50;
 
 export class ProgressChecker {
-  readonly #cluster: SimCluster;
+  readonly #cluster: FaultyCluster;
   readonly #guarantees: ProgressGuarantees;
   readonly #startedAt: number;
   readonly #firstTerm: number;
   #kills = 0;
 
   /** Call it at the start of the fault phase. */
-  constructor(cluster: SimCluster, guarantees: ProgressGuarantees) {
+  constructor(cluster: FaultyCluster, guarantees: ProgressGuarantees) {
     this.#cluster = cluster;
     this.#guarantees = guarantees;
     this.#startedAt = cluster.scheduler.now;

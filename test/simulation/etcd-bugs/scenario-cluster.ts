@@ -1,14 +1,14 @@
 /** A simulated cluster for scripted scenarios. Its logs and files are tiny, so that a few writes cause snapshots and rewrites. */
 import assert from "node:assert/strict";
 import type { Engine } from "../../../src/engine/engine.ts";
-import { SimCluster, type SimNode } from "../../../src/testing/simulated/sim-cluster.ts";
 import { TimeDriver } from "../../../src/testing/simulated/time-driver.ts";
+import { FaultyCluster, type FaultyNode } from "../../../src/testing/test/faulty-cluster.ts";
 
 /** Limit on a scenario's virtual time. */
 const SCENARIO_MS_MAX = 120_000;
 export const VALUE: string = "x".repeat(200);
 
-export class ScenarioCluster extends SimCluster {
+export class ScenarioCluster extends FaultyCluster {
   readonly #driver = new TimeDriver(this.scheduler, "virtual");
 
   constructor(nodes = 3, seed = 1) {
@@ -32,11 +32,11 @@ export class ScenarioCluster extends SimCluster {
     }
   }
 
-  get leader(): SimNode {
+  get leader(): FaultyNode {
     return this.nodes.find(({ engine }) => engine?.isLeader() === true)!;
   }
 
-  get follower(): SimNode {
+  get follower(): FaultyNode {
     return this.nodes.find((node) => node !== this.leader)!;
   }
 
@@ -62,7 +62,7 @@ export class ScenarioCluster extends SimCluster {
     });
   }
 
-  isolate(node: SimNode): void {
+  isolate(node: FaultyNode): void {
     const names = this.nodes.map(({ name }) => name);
     this.network.partition(names, [names.filter((name) => name !== node.name)]);
   }
@@ -74,7 +74,7 @@ export class ScenarioCluster extends SimCluster {
   }
 
   /** Isolates a follower until the leader has discarded the entries that it needs, and lets it catch up. */
-  async forceSnapshot(follower: SimNode): Promise<void> {
+  async forceSnapshot(follower: FaultyNode): Promise<void> {
     this.isolate(follower);
     while (this.inspect(this.leader)!.raft!.firstIndex <= this.inspect(follower)!.raft!.lastIndex + 1) {
       await this.write(10);
@@ -101,7 +101,7 @@ export class ScenarioCluster extends SimCluster {
    * Runs `action`, during which the node loses power after this many file operations and restarts. Returns
    * false if the action and its background work needed fewer.
    */
-  async crashDuring(node: SimNode, operations: number, action: () => Promise<unknown>): Promise<boolean> {
+  async crashDuring(node: FaultyNode, operations: number, action: () => Promise<unknown>): Promise<boolean> {
     const crashed = new Promise<true>((resolve) => {
       node.disk.losePowerAfter(operations, () => {
         this.crash(node);

@@ -7,9 +7,9 @@ import type { Client } from "../../../src/client/client.ts";
 import { EngineError } from "../../../src/errors.ts";
 import type { Operation } from "../checkers/history.ts";
 import { LEASE_PREFIX, type LeaseHistory, type LeaseRecord } from "../checkers/lease-history.ts";
-import type { SimProcess } from "../../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import type { Workload } from "./workload.ts";
+import type { FaultyProcess } from "../../../src/testing/test/faulty-process.ts";
 
 export interface LeasePlan {
   /** Number of holders colocated with each node. */
@@ -26,7 +26,7 @@ export interface LeasePlan {
 interface HolderNode {
   readonly name: string;
   readonly boot: number;
-  readonly process: SimProcess;
+  readonly process: FaultyProcess;
   readonly client: Client;
 }
 

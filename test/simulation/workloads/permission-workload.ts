@@ -19,9 +19,9 @@ import {
 } from "../checkers/permission-checker.ts";
 import { SimClients } from "../../../src/testing/simulated/sim-clients.ts";
 import type { ObservedCluster } from "../observed-cluster.ts";
-import type { SimNode } from "../../../src/testing/simulated/sim-cluster.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import type { Workload } from "./workload.ts";
+import type { FaultyNode } from "../../../src/testing/test/faulty-cluster.ts";
 
 export interface PermissionPlan {
   /** Mean interval between grants. */
@@ -89,7 +89,7 @@ export class PermissionWorkload {
   }
 
   /** Starts user calls in a node's process. They continue as long as it lives. */
-  attach(node: SimNode, engine: Engine): void {
+  attach(node: FaultyNode, engine: Engine): void {
     const process = node.process!;
     const nodeBoot = `${node.name}#${node.boot}`;
     const random = this.#random;
@@ -209,7 +209,7 @@ export class PermissionWorkload {
    * runs in the same event-loop tick as each attempt. Resolves with Infinity if the workload stops
    * first.
    */
-  async #retryUntilApplied(change: AuthChange, onAttempt?: (node: SimNode, engine: Engine) => void): Promise<number> {
+  async #retryUntilApplied(change: AuthChange, onAttempt?: (node: FaultyNode, engine: Engine) => void): Promise<number> {
     while (!this.#workload.isStopped) {
       const revision = await this.#callOnAnyNode((node, engine) => {
         const { context } = internalsOf(engine)!;
@@ -275,7 +275,7 @@ export class PermissionWorkload {
   }
 
   /** Makes a call on any running node. Resolves with undefined if it fails or its process exits. */
-  #callOnAnyNode<T>(call: (node: SimNode, engine: Engine) => Promise<T>): Promise<T | undefined> {
+  #callOnAnyNode<T>(call: (node: FaultyNode, engine: Engine) => Promise<T>): Promise<T | undefined> {
     const nodes = this.#cluster.nodes.filter(({ process, engine }) => process?.isRunning === true && engine !== undefined);
     if (nodes.length === 0) return Promise.resolve(undefined);
     const node = this.#random.pick(nodes);

@@ -10,9 +10,9 @@ import { createTable } from "../../../src/core/kv/table/packed-table.ts";
 import { NO_LIST } from "../../../src/core/kv/unversioned/record-format.ts";
 import { recordsOf, type UnversionedStore } from "../../../src/core/kv/unversioned/unversioned-store.ts";
 import { EngineError } from "../../../src/errors.ts";
-import type { SimProcess } from "../../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import { CheckFailure } from "../checkers/history.ts";
+import type { FaultyProcess } from "../../../src/testing/test/faulty-process.ts";
 
 interface JobData {
   /** The highest token that any handler had seen when the job was added. */
@@ -55,7 +55,7 @@ export class QueueWorkload {
   }
 
   /** Runs a producer and a worker until the process ends or the client closes. */
-  attach(process: SimProcess, client: Client): void {
+  attach(process: FaultyProcess, client: Client): void {
     const sleep = (maxMs: number): Promise<void> =>
       new Promise((resolve) => process.applicationClock.setTimer(this.#random.between(1, maxMs), resolve));
     const run = async (): Promise<void> => {

@@ -6,13 +6,13 @@ import type { Engine } from "../../../src/engine/engine.ts";
 import { EngineError } from "../../../src/errors.ts";
 import type { WebSessionStore } from "../../../src/features/web-sessions/client/web-session-store.ts";
 import { SimClients } from "../../../src/testing/simulated/sim-clients.ts";
-import type { SimNode } from "../../../src/testing/simulated/sim-cluster.ts";
-import type { SimProcess } from "../../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import { CheckFailure } from "../checkers/history.ts";
 import type { ObservedCluster } from "../observed-cluster.ts";
 import { openSessions, saveSession } from "../scripted-cluster.ts";
 import type { Workload } from "./workload.ts";
+import type { FaultyNode } from "../../../src/testing/test/faulty-cluster.ts";
+import type { FaultyProcess } from "../../../src/testing/test/faulty-process.ts";
 
 const USERS = 4;
 const REMOTE_CLIENTS = 2;
@@ -34,7 +34,7 @@ interface Replica {
   readonly name: string;
   readonly store: WebSessionStore;
   /** Undefined for a remote client. */
-  readonly process: SimProcess | undefined;
+  readonly process: FaultyProcess | undefined;
 }
 
 export class WebSessionWorkload {
@@ -59,12 +59,12 @@ export class WebSessionWorkload {
     for (let i = 0; i < USERS; i++) this.#write(undefined);
   }
 
-  attach({ name, process }: SimNode, engine: Engine): void {
+  attach({ name, process }: FaultyNode, engine: Engine): void {
     for (const path of ["shared", "node"] as const)
       this.#add(`${name} (${path})`, openSessions(engine, path, TIMEOUT_MS), process);
   }
 
-  #add(name: string, store: WebSessionStore, process: SimProcess | undefined): void {
+  #add(name: string, store: WebSessionStore, process: FaultyProcess | undefined): void {
     const replica = { name, store, process };
     this.#replicas = [...this.#replicas.filter((other) => other.process?.alive !== false), replica];
     const readSoon = (): void => {

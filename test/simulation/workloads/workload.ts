@@ -8,10 +8,10 @@ import type { KeyValue } from "../../../src/client/kv.ts";
 import type { Watch, WatchBatch } from "../../../src/client/watch.ts";
 import { EngineError } from "../../../src/errors.ts";
 import type { Operation, OperationBody, ReadValue } from "../checkers/history.ts";
-import type { SimProcess } from "../../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import type { SimScheduler } from "../../../src/testing/simulated/sim-scheduler.ts";
 import type { WatchedBatch, WatchRecord } from "../checkers/watch-checker.ts";
+import type { FaultyProcess } from "../../../src/testing/test/faulty-process.ts";
 
 export interface WorkloadOptions {
   readonly clientsPerNode: number;
@@ -39,7 +39,7 @@ const WATCHED_PREFIXES: readonly string[] = [KEY_PREFIX, KEY_PREFIX, TTL_PREFIX,
 export interface WorkloadNode {
   readonly name: string;
   readonly boot: number;
-  readonly process: SimProcess;
+  readonly process: FaultyProcess;
   readonly client: Client;
 }
 
@@ -189,7 +189,7 @@ export class Workload {
     watch: Watch,
     fromRevision: number | undefined,
     slowMs: number,
-    process: SimProcess,
+    process: FaultyProcess,
   ): Promise<void> {
     const ready = await watch.ready();
     record.fromRevision = fromRevision ?? ready.revision + 1;
@@ -246,7 +246,7 @@ class WorkloadClient {
   readonly #workload: Workload;
   readonly #name: string;
   readonly #node: string;
-  readonly #process: SimProcess;
+  readonly #process: FaultyProcess;
   readonly #client: Client;
   readonly #lastSeen = new Map<string, string | undefined>();
 

@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Engine } from "../../../engine/engine.ts";
-import { SimCluster, type SimNode } from "../../../testing/simulated/sim-cluster.ts";
 import { HEALTHY_LINK } from "../../../testing/simulated/sim-network.ts";
 import { createTestCluster } from "../../../testing/test-cluster.ts";
+import { FaultyCluster, type FaultyNode } from "../../../testing/test/faulty-cluster.ts";
 
 const PAYLOAD = "x".repeat(5_000);
 const LARGE_PAYLOAD = PAYLOAD.repeat(10);
@@ -13,7 +13,12 @@ const LIMIT_BYTES = 200_000;
 /** Three members, whose leader adds and completes jobs until the test ends. */
 async function startBusyCluster(
   store: "segments" | "memory",
-): Promise<{ cluster: SimCluster; leader: SimNode; follower: SimNode; peak(node: SimNode, jobs: number): Promise<number> }> {
+): Promise<{
+  cluster: FaultyCluster;
+  leader: FaultyNode;
+  follower: FaultyNode;
+  peak(node: FaultyNode, jobs: number): Promise<number>;
+}> {
   const limits = {
     minPinnedHistoryBytes: LIMIT_BYTES,
     maxDataBytes: 10 * LIMIT_BYTES,
@@ -21,7 +26,7 @@ async function startBusyCluster(
     maxStoreLagBytes: LIMIT_BYTES,
     maxLogMemoryBytes: LIMIT_BYTES,
   };
-  const cluster = new SimCluster({ seed: 3, nodes: 3, segmentBytes: 64 << 10, node: { ...limits, store } });
+  const cluster = new FaultyCluster({ seed: 3, nodes: 3, segmentBytes: 64 << 10, node: { ...limits, store } });
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(5_000);
   const leader = cluster.nodes.find(({ engine }) => engine?.isLeader())!;
@@ -35,7 +40,7 @@ async function startBusyCluster(
     }
   };
   leader.process!.deliver(() => void produce(leader.engine!));
-  const peak = async (node: SimNode, jobs: number): Promise<number> => {
+  const peak = async (node: FaultyNode, jobs: number): Promise<number> => {
     let bytes = 0;
     for (
       const [end, deadline] = [completed + jobs, cluster.scheduler.now + 600_000];

@@ -2,11 +2,11 @@
 import type { ErrorContext } from "../../../client/background-work.ts";
 import { isOutage } from "../../../client/scope/recipe-errors.ts";
 import { EngineError } from "../../../errors.ts";
-import type { SimProcess } from "../../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import type { Client } from "../../../client/client.ts";
 import type { QueueJobContext } from "../api.ts";
 import type { SoakChecker } from "../../test/soak-checker.ts";
+import type { FaultyProcess } from "../../../testing/test/faulty-process.ts";
 
 const GLOBAL_CONCURRENCY = 4;
 const RATE_LIMIT = { max: 5, windowMs: 2_000 };
@@ -19,7 +19,7 @@ export const NEVER_GIVE_UP = { maxAttempts: 1_000, maxStalls: 1_000, backoff: { 
 
 export interface QueueReplica {
   readonly engine: Client;
-  readonly process: SimProcess;
+  readonly process: FaultyProcess;
   readonly random: SimRandom;
   readonly owner: string;
 }

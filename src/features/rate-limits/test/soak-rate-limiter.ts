@@ -1,9 +1,9 @@
 /** The rate limiter's part of a simulated day: all replicas together ask a window and a bucket for more than they allow. */
 import { EngineError } from "../../../errors.ts";
-import type { SimProcess } from "../../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import type { Client } from "../../../client/client.ts";
 import type { SoakChecker } from "../../test/soak-checker.ts";
+import type { FaultyProcess } from "../../../testing/test/faulty-process.ts";
 
 const LIMIT = { max: 5, windowMs: 12_000 };
 /** The leader's clock may run 2% fast, and is rounded. */
@@ -38,7 +38,7 @@ export class SoakRateLimiter {
     random,
   }: {
     readonly engine: Client;
-    readonly process: SimProcess;
+    readonly process: FaultyProcess;
     readonly random: SimRandom;
   }): void {
     const { scheduler } = process.machine;
