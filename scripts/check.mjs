@@ -53,7 +53,8 @@ const checks = {
   layers: () => run([process.execPath, path.join(root, "scripts/check-layers.mjs")]),
   mutants: () => run([process.execPath, path.join(root, "scripts/check-mutants.mjs")]),
   format: () => run([...tool("oxfmt/bin/oxfmt"), "--check"]),
-  "dead code": () => run([...tool("knip/bin/knip.js")]),
+  // Git ignores the generated sources, which are the only users of some exports.
+  "dead code": () => run([...tool("knip/bin/knip.js"), "--no-gitignore"]),
   api: async () =>
     (await build()) ? (await import("./api-report.mjs")).checkApiReport(root) : { passed: false, output: "The build failed." },
   package: checkPackage,

@@ -78,46 +78,17 @@ export type { MemberId } from "./core/raft/configuration.ts";
 export { type Client } from "./client/client.ts";
 export type * from "./client/diagnostics.ts";
 export type * from "./client/lease.ts";
-export type {
-  CampaignOptions,
-  Election,
-  LockContext,
-  Leadership,
-  Lock,
-  LockOptions,
-  PermitOptions,
-  Semaphore,
-  SemaphoreOptions,
-} from "./features/locks/api.ts";
-export type {
-  Presence,
-  RegisterOptions,
-  Schedule,
-  ScheduleContext,
-  ScheduleOptions,
-  Singleton,
-  SingletonOptions,
-  SkippedRun,
-} from "./features/tasks/api.ts";
+export type * from "./features/locks/api.ts";
+export type * from "./features/tasks/api.ts";
 export type { Recurrence, RecurrenceOptions } from "./client/recurrence.ts";
 export type * from "./features/queues/api.ts";
-export type {
-  ExportOptions,
-  ImportOptions,
-  ImportResult,
-  RevertChange,
-  RevertOptions,
-  RevertPlan,
-  RevertSource,
-} from "./features/undo/api.ts";
+export type * from "./features/undo/api.ts";
 export type * from "./features/rate-limits/api.ts";
 export type * from "./features/channels/api.ts";
 export type * from "./client/watch.ts";
 export type * from "./features/distributions/api.ts";
 export type { Admin, Inspection } from "./features/api.ts";
 export type * from "./client/inspection.ts";
-export type { ForceReleaseOptions, TaskRun, LockHolder, LockInfo, LockKind, LockWaiter } from "./features/locks/api.ts";
-export type { ScheduleInfo } from "./features/tasks/api.ts";
 export type * from "./client/view.ts";
 export type * from "./features/collections/api.ts";
 export type { DocumentSchema } from "./client/schema.ts";

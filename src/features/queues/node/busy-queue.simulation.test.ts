@@ -11,9 +11,7 @@ const LARGE_PAYLOAD = PAYLOAD.repeat(10);
 const LIMIT_BYTES = 200_000;
 
 /** Three members, whose leader adds and completes jobs until the test ends. */
-async function startBusyCluster(
-  store: "segments" | "memory",
-): Promise<{
+async function startBusyCluster(store: "segments" | "memory"): Promise<{
   cluster: FaultyCluster;
   leader: FaultyNode;
   follower: FaultyNode;
