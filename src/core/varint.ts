@@ -37,13 +37,20 @@ export function varint64Bytes(high: number, low: number): number {
 
 /** Writes a 64-bit value, given as two 32-bit words, as a varint. Returns the offset after it. */
 export function writeVarint64(buffer: Uint8Array, offset: number, high: number, low: number): number {
-  let restHigh = high;
-  let restLow = low;
+  if (high === 0) return writeVarint(buffer, offset, low);
   let cursor = offset;
-  while (restHigh !== 0) {
-    buffer[cursor++] = (restLow & 0x7f) | 0x80;
-    restLow = ((restLow >>> 7) | (restHigh << 25)) >>> 0;
-    restHigh >>>= 7;
+  for (let shift = 0; shift < 28; shift += 7) buffer[cursor++] = ((low >>> shift) & 0x7f) | 0x80;
+  const middle = (low >>> 28) | ((high & 7) << 4);
+  let rest = high >>> 3;
+  if (rest === 0) {
+    buffer[cursor++] = middle;
+    return cursor;
   }
-  return writeVarint(buffer, cursor, restLow);
+  buffer[cursor++] = middle | 0x80;
+  while (rest > 0x7f) {
+    buffer[cursor++] = (rest & 0x7f) | 0x80;
+    rest >>>= 7;
+  }
+  buffer[cursor++] = rest;
+  return cursor;
 }

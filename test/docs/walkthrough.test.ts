@@ -1,6 +1,6 @@
 /**
  * Runs the introductory examples on free ports without installing anything. The fresh-clone test in the
- * integration tier runs their commands exactly as written.
+ * interop tier runs their commands exactly as written.
  */
 import assert from "node:assert/strict";
 import { readdirSync, statSync } from "node:fs";

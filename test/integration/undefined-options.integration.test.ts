@@ -52,6 +52,7 @@ import {
   type TokenBucketOptions,
   type ChannelOptions,
   type SubscribeOptions,
+  type HoldOptions,
   type LeaseOptions,
   type LockOptions,
   type OpenOptions,
@@ -66,6 +67,7 @@ import {
   type ScheduleOptions,
   type SemaphoreOptions,
   type SingletonOptions,
+  type TaskOptions,
   type PeerTlsOptions,
   type WatchOptions,
 } from "d-engine";
@@ -341,13 +343,19 @@ test("an engine and its calls ignore undefined options", async () => {
 
 test("locks, jobs and presence ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  const lockDefaults = { ttlMs: undefined, owner: undefined, maxAppLagMs: undefined, maxHoldMs: undefined, signal: undefined };
+  const lockDefaults: Undefined<HoldOptions> = {
+    ttlMs: undefined,
+    owner: undefined,
+    maxAppLagMs: undefined,
+    maxHoldMs: undefined,
+    signal: undefined,
+  };
   const permit: Undefined<PermitOptions> = { ...call, ...lockDefaults };
   const lock: Undefined<LockOptions> = { ...permit, mode: undefined };
   const campaign: Undefined<CampaignOptions> = { ...permit, value: undefined };
   const register: Undefined<RegisterOptions> = { onError: undefined, ...call, ttlMs: undefined, maxAppLagMs: undefined };
   const background: Undefined<BackgroundOptions> = { onError: undefined, signal: undefined };
-  const job = { ...lockDefaults, ...background, rebalance: undefined };
+  const job: Undefined<TaskOptions> = { ...lockDefaults, ...background, rebalance: undefined };
   const singleton: Undefined<SingletonOptions> = { ...job, ifReturned: undefined, restartDelayMs: undefined };
   const schedule: Undefined<ScheduleOptions> = {
     ...job,
