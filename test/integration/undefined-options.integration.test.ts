@@ -348,7 +348,6 @@ test("locks, jobs and presence ignore undefined options", async () => {
     owner: undefined,
     maxAppLagMs: undefined,
     maxHoldMs: undefined,
-    signal: undefined,
   };
   const permit: Undefined<PermitOptions> = { ...call, ...lockDefaults };
   const lock: Undefined<LockOptions> = { ...permit, mode: undefined };
