@@ -37,6 +37,12 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
         find: "rank === worker.id && tiebreak === token ? ref : 0;",
         replace: "rank === worker.id && tiebreak === token ? ref : ref;",
       },
+      // The assertion would stop the node before the checker sees a second completion.
+      {
+        file: "features/queues/state/job-transitions.ts",
+        find: "records.listOf(job) < records.COMPLETED && list",
+        replace: "list",
+      },
     ],
   },
   {

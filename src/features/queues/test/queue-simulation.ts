@@ -32,7 +32,7 @@ import {
   restoreSnapshot,
 } from "./queue-commands.ts";
 import { QueueComparison, readSchedules } from "./queue-comparison.ts";
-import { isFinished, MODEL_STATES, QueueModel } from "./queue-model.ts";
+import { isFinished, MODEL_STATES, QueueModel, keyOf } from "./queue-model.ts";
 import { QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
@@ -52,6 +52,7 @@ export interface QueueSimulationOptions {
 /** One is a prefix of another, and one lies outside the limits. */
 const PREFIXES = ["a/", "a/b/", "z/"];
 const LEASES = ["1", "2", "3", "8000000000000001", "ffffffffffffffff"].map((id) => id.padStart(16, "0"));
+const UNIQUE_KEY = mapKeyToBytes("\0k");
 const SPACE_REJECTIONS: ReadonlySet<unknown> = new Set(["queueShare", "storeCrowded", "keysLimit", "bytesLimit"]);
 const LIMITED = [{ prefix: "a/" }, { user: "ann" }];
 const ANN = createCaller({ user: "ann" });
@@ -137,6 +138,7 @@ class QueueSimulation {
   #step(): void {
     const random = this.#random;
     const [choice, prefix, lease] = [random.below(100), random.pick([...PREFIXES, "a/", "a/"]), random.pick(LEASES)];
+    if (choice % 4 === 0 && this.#options.seed % 8 === 3) this.#replaceRun(prefix);
     if (choice < 12) return this.#passTime(random.pick([1, 20, 100, 400, 1_500]), 0);
     if (choice < 14) return this.#passTime(1, random.pick([-10_000, -50, 50, 10_000]));
     if (choice < 16) return this.#revoke(lease);
@@ -157,6 +159,17 @@ class QueueSimulation {
     this.#advanceModels([...this.#leases.keys()].sort(), true);
     this.#openSession();
     this.#passTime(0, 0);
+  }
+
+  /** Cancels a running job and adds another with its unique key, which random commands rarely do before the run ends. */
+  #replaceRun(prefix: string): void {
+    const job = this.#models
+      .get(prefix)!
+      .running()
+      .find(({ key }) => key === keyOf(UNIQUE_KEY));
+    if (job === undefined) return;
+    this.#runCommand(prefix, { kind: "cancel", id: mapKeyToBytes(job.id) });
+    this.#runCommand(prefix, commands.addCommand("successor", { key: UNIQUE_KEY }));
   }
 
   #hints(prefix: string): commands.CommandHints {
