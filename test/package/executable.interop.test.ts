@@ -251,6 +251,8 @@ test(
 async function discoverAndRestore(t: TestContext, name: string, url: string, variables: Variables = {}): Promise<void> {
   const replicas = [];
   const environment = { ...variables, D_ENGINE_JOIN_KEY: "k".repeat(32) };
+  const settings = { D_ENGINE_DISCOVERY: url, D_ENGINE_BACKUP_URL: url, D_ENGINE_LISTEN_PEER_URLS: (await peerUrls(1))[0]! };
+  assert.match(await createCli(t, { ...environment, ...settings })("check deployment"), /^ok: .* are atomic$/m);
   for (const [n, peerUrl] of (await peerUrls(2)).entries()) {
     const flags = `--listen-peer-urls ${peerUrl} --discovery ${url} --backup-url ${url} --leave-on-stop`;
     replicas.push(await serve(t, `${name}${n}`, flags, environment));
