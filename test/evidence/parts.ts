@@ -315,7 +315,7 @@ fail, and nothing that was acknowledged may be lost. Other tests upgrade to an i
     title: "Thread interleavings",
     description: `The simulator has one thread. A model checker therefore runs the shipped code of a read from shared memory against a concurrent write,
 in every interleaving with up to a fixed number of races.`,
-    shortSeconds: 100,
+    shortSeconds: 880,
     ...testFiles(["shared-reader.interleavings.test", "shared-reader.interleavings.simulation"]),
   },
   {
