@@ -139,7 +139,7 @@ the restored backup. Holds of a lock must not overlap, and a contended key must 
 notified of a gap. Only a soak of two hours checks that memory, disk use and latency level off. Other parts of the campaign share the two cores.`,
     units: `runs of ${SOAK_MINUTES[profile]} minutes`,
     size: 1,
-    shortSeconds: 770,
+    shortSeconds: 760,
     roots: ["test/chaos/soak/main.ts"],
     command: () => `npm run soak -- --minutes ${SOAK_MINUTES[profile]}`,
     run: (_, options) => runSoak(SOAK_MINUTES[profile], options),
@@ -153,7 +153,7 @@ and is inconclusive if it reaches its step limit.`,
     units: "seeds",
     size: { short: 40, full: 3_000 }[profile],
     batchSize: { short: 10, full: 50 }[profile],
-    shortSeconds: 560,
+    shortSeconds: 380,
     roots: [SIMULATOR],
     faultLabels: SIMULATOR_FAULTS,
     command: ({ seed, count }) => `npm run sim -- --from ${seed} --seeds ${count} --all`,
@@ -166,7 +166,7 @@ and is inconclusive if it reaches its step limit.`,
 Only a profile removes members. The seeds above change their roles, and replace those that have lost their disks.`,
     units: `fault profiles, with ${describeSeeds(SEEDS_PER_PROFILE[profile])} each`,
     size: PROFILE_NAMES.length,
-    shortSeconds: 600,
+    shortSeconds: 780,
     roots: [SIMULATOR],
     faultLabels: SIMULATOR_FAULTS,
     command: ({ from, count, seed }) =>
@@ -179,7 +179,7 @@ Only a profile removes members. The seeds above change their roles, and replace 
     title: "Simulator mutants",
     description:
       "The simulator must detect each mutant. These runs use seeds and fault profiles that were chosen for the mutant, not fresh ones.",
-    shortSeconds: 440,
+    shortSeconds: 330,
     ...testFiles(["simulation/permissions.simulation", "simulation/mutants.simulation"], {
       controls: /^(?!the simulator detects the mutant)/,
     }),
@@ -189,7 +189,7 @@ Only a profile removes members. The seeds above change their roles, and replace 
     title: "Queues, rate limits and channels",
     description: `Queues are compared with a reference model, and their decoders are fuzzed. They run through a simulated day, as do rate limiters, and on real processes that
 are killed, paused and partitioned. Scenarios cover backups, restores and channels. A limiter with a tolerance must keep within it under faults.`,
-    shortSeconds: 950,
+    shortSeconds: 860,
     peers: ["tools"],
     ...testFiles(
       [
@@ -209,7 +209,7 @@ are killed, paused and partitioned. Scenarios cover backups, restores and channe
     title: "Two replicas and discovery",
     description: `Simulated deployments fail over between two replicas, scale to zero, seal their backup and recover. They meet copied disks, flawed stores
 and private networks, and no two clusters may serve at once.`,
-    shortSeconds: 1_650,
+    shortSeconds: 1_320,
     ...testFiles(
       ["availability", "discovery", "sealing", "pair", "split-brain", "stores", "network"].map(
         (name) => `simulation/${name}.simulation`,
@@ -221,7 +221,7 @@ and private networks, and no two clusters may serve at once.`,
     name: "releases",
     title: "Releases and exits",
     description: `Simulated replicas of two releases overlap, and either release may be killed. A process that exits must release its locks, tasks and jobs.`,
-    shortSeconds: 360,
+    shortSeconds: 170,
     ...testFiles(["simulation/releases.simulation", "simulation/exit.simulation"], {
       passed: "tests passed",
       seeds: SEEDS_PER_SCENARIO[profile],
@@ -232,7 +232,7 @@ and private networks, and no two clusters may serve at once.`,
     title: "Web sessions, read leases and follower commits",
     description: `Under random faults, no replica's local read may miss an acknowledged save or logout. Scenarios and mutants test the read lease, reads that
 their own request confirms, and followers that commit by themselves.`,
-    shortSeconds: 280,
+    shortSeconds: 150,
     ...testFiles(["simulation/web-sessions.simulation", "simulation/reads.simulation", "raft.mutants.simulation"], {
       passed: "tests passed",
       // The test of sessions needs a few seeds to reach its minimum number of local reads.
@@ -244,7 +244,7 @@ their own request confirms, and followers that commit by themselves.`,
     title: "Models checked by Spin",
     description: `Spin searches our models exhaustively, within small bounds: the tiebreaker, a pair's failover, the lease in the bucket, copied disks, regional
 buckets, follower commits and read leases. These mutants are in the models, not in the shipped code.`,
-    shortSeconds: 350,
+    shortSeconds: 410,
     peers: ["spin"],
     ...testFiles(["models/models.interop"], { passed: "tests passed" }),
   },
@@ -256,7 +256,7 @@ serving clusters, lack an acknowledged write, or need an operator without cause.
     units: "seeds",
     size: { short: 25, full: 1_000 }[profile],
     batchSize: 100,
-    shortSeconds: 350,
+    shortSeconds: 530,
     ...testSeeds("orchestrator.simulation"),
   },
   {
@@ -268,7 +268,7 @@ the return to service. It may need an operator only if its recorded facts match 
     units: "rounds",
     size: { short: 20, full: 200 }[profile],
     batchSize: 10,
-    shortSeconds: 300,
+    shortSeconds: 280,
     ...testSeeds("pair/rounds.serial.simulation"),
   },
   {
@@ -279,7 +279,7 @@ the return to service. It may need an operator only if its recorded facts match 
     units: "rounds",
     size: { short: 4, full: 60 }[profile],
     batchSize: 10,
-    shortSeconds: 90,
+    shortSeconds: 100,
     peers: ["postgres"],
     ...testSeeds("postgres-rounds.serial.simulation", { passed: "rounds passed", controls: /^(?!seed )/ }),
   },
@@ -287,7 +287,7 @@ the return to service. It may need an operator only if its recorded facts match 
     name: "outbox",
     title: "The outbox",
     description: `Three replicas add jobs in PostgreSQL transactions, while they and the database are killed. Each committed job must be added exactly once, and no other may be.`,
-    shortSeconds: 180,
+    shortSeconds: 250,
     peers: ["postgres"],
     ...testFiles(["chaos/outbox.simulation"], { passed: "tests passed" }),
   },
@@ -296,7 +296,7 @@ the return to service. It may need an operator only if its recorded facts match 
     title: "Upgrades",
     description: `Real processes of 1.0.0-rc.1 are replaced one at a time under load, as a pair and as three members, and their backups are restored. No call may
 fail, and nothing that was acknowledged may be lost. Other tests upgrade to an imitation of the next version, roll back, and crash members meanwhile.`,
-    shortSeconds: 380,
+    shortSeconds: 430,
     peers: ["rc.1"],
     ...testFiles(["release-upgrade.interop", "interop/upgrade.interop", "simulation/upgrade.simulation"], {
       passed: "tests passed",
@@ -306,7 +306,7 @@ fail, and nothing that was acknowledged may be lost. Other tests upgrade to an i
     name: "executable",
     title: "The single executable",
     description: "The CLI is built as one file, and runs its commands and clusters without Node.js on the PATH.",
-    shortSeconds: 200,
+    shortSeconds: 110,
     peers: ["postgres"],
     ...testFiles(findTests("executable"), { passed: "tests passed", inputs: ["scripts/executable/"] }),
   },
@@ -315,7 +315,7 @@ fail, and nothing that was acknowledged may be lost. Other tests upgrade to an i
     title: "Thread interleavings",
     description: `The simulator has one thread. A model checker therefore runs the shipped code of a read from shared memory against a concurrent write,
 in every interleaving with up to a fixed number of races.`,
-    shortSeconds: 880,
+    shortSeconds: 890,
     ...testFiles(["shared-reader.interleavings.test", "shared-reader.interleavings.simulation"]),
   },
   {
@@ -328,7 +328,7 @@ through the embedded API. It passes only if it also detects a mutant.
 | --- | --- |
 ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("\n")}
 | ${OMITTED_ISSUES.map((issue) => `#${issue}`).join(", ")} | Omitted. These are panics in etcd, for which it lists no reproduction. |`,
-    shortSeconds: 160,
+    shortSeconds: 110,
     ...testFiles(["etcd-bugs.simulation"], { passed: "tests passed" }),
   },
   {
@@ -338,7 +338,7 @@ ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("
 [the compatibility page](compatibility.md#etcds-end-to-end-tests) gives the reason for each.`,
     units: "sixteenths of the suite",
     size: { short: 2, full: ETCD_SHARDS }[profile],
-    shortSeconds: 320,
+    shortSeconds: 210,
     roots: [...findTests("etcd-tests.interop"), "test/interop/peers/etcd/"],
     isSerial: true,
     peers: ["etcd-3.7", "etcdutl", "etcd-tests"],
@@ -366,7 +366,7 @@ first write within 100 ms, which a busy machine can miss. \`TestWatch/WatchFromZ
 [d-engine can serve](compatibility.md#history-and-watches).`,
     peers: ["kubernetes"],
     versions: () => [`k8s.io/apiserver ${pinned("scripts/install-peers.sh", "k8s.io/apiserver@")}`],
-    shortSeconds: 200,
+    shortSeconds: 180,
     ...testFiles(["server/kubernetes.interop"], { inputs: ["test/interop/peers/kubernetes/"] }),
   },
   {
@@ -376,7 +376,7 @@ first write within 100 ms, which a busy machine can miss. \`TestWatch/WatchFromZ
 [The compatibility page](compatibility.md#client-libraries-own-tests) gives the reason for each failure, and any other failure fails the run.`,
     peers: ["etcd-3.4", "py-suites"],
     versions: () => ["aetcd", "etcd3", "etcd3gw"].map((name) => `${name} ${pinned("scripts/install-peers.sh", `${name}==`)}`),
-    shortSeconds: 250,
+    shortSeconds: 210,
     ...testFiles(["client-suites.interop"]),
   },
   {
@@ -392,7 +392,7 @@ test suites. Their control runs against a real etcd are not counted.`,
       `d-engine-client ${pinned("test/interop/peers/rust/Cargo.toml", "d-engine-client")}`,
       ...pythonVersions(),
     ],
-    shortSeconds: 80,
+    shortSeconds: 60,
     ...testFiles(["server/etcd3.interop", "go-client.interop", "language-clients.interop"], {
       inputs: ["test/interop/peers/"],
       passed: "tests passed",
@@ -412,7 +412,7 @@ supplies the persisted requests. To shorten the search, failed writes are first 
     units: "rounds",
     // Eleven rounds include each fault.
     size: { short: 11, full: 200 }[profile],
-    shortSeconds: 260,
+    shortSeconds: 190,
     roots: [...findTests("robustness.interop"), "test/interop/robustness/"],
     peers: ["robustness"],
     versions: () => [`etcd ${pinned("test/interop/robustness/driver/go.mod", "etcd/tests/v3 ")}`],
@@ -437,7 +437,7 @@ we wrote, and must reject doctored copies. It is not given watches, eventual rea
 A seed reproduces the faults, but not the timing.`,
     units: "histories",
     size: { short: 3, full: 50 }[profile],
-    shortSeconds: 220,
+    shortSeconds: 170,
     roots: [...findTests("porcupine.interop"), "test/interop/porcupine/"],
     peers: ["tools", "porcupine"],
     versions: () => [`Porcupine ${pinned("test/interop/porcupine/checker/go.mod", "/porcupine ")}`],
@@ -451,7 +451,7 @@ A seed reproduces the faults, but not the timing.`,
 need an operator, or lose a write, a session or a job. No real platform takes part.`,
     units: `runs, with ${DEPLOYMENTS[profile]} deployments per platform`,
     size: 1,
-    shortSeconds: 330,
+    shortSeconds: 340,
     roots: [...findTests("hosting/deployments"), "examples/two-replicas/"],
     runsAlone: true,
     peers: ["tools"],
