@@ -18,7 +18,6 @@ import { isRecordPrefix } from "../unversioned/record-format.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
 import { TXN_FAMILY } from "../../../features/commands.ts";
-import { intervalToSpan, mergeSpans, spanToInterval } from "../auth/grants.ts";
 
 /**
  * Returns the reason for rejecting a transaction, or undefined if it is valid. `maxOps` limits the
@@ -149,6 +148,8 @@ interface BranchPut {
   readonly key: Uint8Array;
   /** The position of the operation in its branch. */
   readonly opIndex: number;
+  /** The next put in key order that belongs to another operation. */
+  nextOther?: BranchPut | undefined;
 }
 
 interface BranchDeletion {
@@ -165,8 +166,7 @@ interface Writes {
  * Returns the writes of a branch, including nested transactions, or undefined if some path through
  * it writes a key twice.
  *
- * Runs in O(n log n): the result for a nested transaction lists each key once and its deletions do
- * not overlap, so each put inside a deletion is visited only once.
+ * Runs in O(n log n) per level of nesting, because a deletion skips the puts of its own operation in one step.
  */
 function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
   const puts: BranchPut[] = [];
@@ -181,11 +181,11 @@ function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
       const failure = collectWrites(op.txn.failure);
       if (success === undefined || failure === undefined) return undefined;
       for (const key of uniqueKeys([...success.puts, ...failure.puts])) puts.push({ key, opIndex });
-      const spans = [...success.deletions, ...failure.deletions].map(({ interval }) => intervalToSpan(interval));
-      for (const span of mergeSpans(spans)) deletions.push({ interval: spanToInterval(span), opIndex });
+      for (const { interval } of [...success.deletions, ...failure.deletions]) deletions.push({ interval, opIndex });
     }
   }
   if (puts.length > 1 && uniqueKeys(puts).length < puts.length) return undefined;
+  for (let at = puts.length - 2; at >= 0; at--) puts[at]!.nextOther = skipOwn(puts[at + 1], puts[at]!.opIndex);
   for (const deletion of deletions) if (overlapsPut(deletion, puts)) return undefined;
   return { puts, deletions };
 }
@@ -205,10 +205,10 @@ function overlapsPut({ interval, opIndex }: BranchDeletion, puts: readonly Branc
     if (compareBytes(puts[middle]!.key, interval.start) < 0) low = middle + 1;
     else high = middle;
   }
-  for (let at = low; at < puts.length; at++) {
-    const put = puts[at]!;
-    if (interval.end !== undefined && compareBytes(put.key, interval.end) >= 0) return false;
-    if (put.opIndex !== opIndex) return true;
-  }
-  return false;
+  const put = skipOwn(puts[low], opIndex);
+  return put !== undefined && (interval.end === undefined || compareBytes(put.key, interval.end) < 0);
+}
+
+function skipOwn(put: BranchPut | undefined, opIndex: number): BranchPut | undefined {
+  return put?.opIndex === opIndex ? put.nextOther : put;
 }

@@ -318,6 +318,10 @@ describe("a key is written at most once on a path", () => {
     ["sibling puts", [nested({ success: [put("a")] }), nested({ failure: [put("a")] })]],
     ["a nested put and a sibling's deletion", [nested({ success: [put("a")] }), nested({ success: [del("a")] })]],
     ["a nested deletion and a put", [nested({ success: [deleteRange("a", "b")] }), put("aa")]],
+    [
+      "a nested deletion over its own other branch and a sibling's put",
+      [nested({ success: [put("a"), put("b")], failure: [deleteRange("a", "d")] }), put("c")],
+    ],
     ["within a nested transaction", [nested({ success: [put("a"), put("a")] })]],
     ["two levels apart", [put("a"), nested({ success: [nested({ failure: [del("a")] })] })]],
   ];
