@@ -32,12 +32,13 @@ type DriverSettings = Readonly<Record<string, unknown>>;
 interface PgPool {
   readonly options: DriverSettings;
   readonly Client: new (settings: DriverSettings) => DriverSettings;
+  readonly _clients: readonly PgClient[];
   query(statement: object): Promise<{ readonly rows?: readonly SqlRow[] }>;
   listeners(event: string): ((client: PgClient) => void)[];
   on(event: string, listener: (client: PgClient) => void): void;
   end(): Promise<void>;
 }
-type PgClient = Pick<PgPool, "end">;
+type PgClient = Pick<PgPool, "end"> & { readonly _connected: boolean; readonly connection?: { stream: { destroy(): void } } };
 type PgPoolClass = new (settings: DriverSettings) => PgPool;
 
 interface PostgresJs {
@@ -119,12 +120,11 @@ function createPgPool(Pool: PgPoolClass, settings: DriverSettings, onConnect: Re
     connectionTimeoutMillis: POSTGRES_CONNECT_SECONDS * 1_000,
     query_timeout: 0,
   });
-  const clients = new Set<PgClient>();
   for (const listener of onConnect) pool.on("connect", listener);
-  pool.on("connect", (client) => clients.add(client));
-  pool.on("remove", (client) => clients.delete(client));
   pool.on("error", () => {}); // An idle connection has closed, and the pool replaces it.
-  return { connection: pool, end: () => void Promise.allSettled([pool, ...clients].map((each) => each.end())) };
+  // No event announces a client that is still connecting. It would keep the process alive until its timeout, even after end().
+  const drop = (client: PgClient): unknown => (client._connected ? client.end() : client.connection?.stream.destroy());
+  return { connection: pool, end: () => void Promise.allSettled([pool.end(), ...pool._clients.map(drop)]) };
 }
 
 /** postgres.js takes parsed options as they are, which is how it opens its own connection for LISTEN. */

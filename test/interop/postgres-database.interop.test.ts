@@ -1,4 +1,6 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer, type AddressInfo, type Socket } from "node:net";
 import { after, before, describe, test } from "node:test";
 import { inspect } from "node:util";
 import pg from "pg";
@@ -102,6 +104,22 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
       const aborted = hang(60_000);
       database.close();
       await assert.rejects(aborted, { code: "CLOSED" });
+    });
+
+    test(`from ${name} drops a connection that the server has not answered when it closes`, async (context) => {
+      const silent = createServer().listen(0, "127.0.0.1");
+      context.after(() => silent.close());
+      await once(silent, "listening");
+      const database = open(postgresUrl((silent.address() as AddressInfo).port));
+      const aborted = assert.rejects(database.query("SELECT 1", [], 60_000), { code: "CLOSED" });
+      const [socket] = (await once(silent, "connection")) as [Socket];
+      context.after(() => socket.destroy());
+      socket.on("error", () => {});
+      await once(socket, "data");
+      database.close();
+      await aborted;
+      // The drivers give up by themselves only after a minute.
+      await until(() => socket.closed, 10_000);
     });
 
     test(`from ${name} leaves no backend behind that waits for a lock, and cancels nobody else's`, async (context) => {
