@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { existsSync, readdirSync } from "node:fs";
+import { existsSync, readdirSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import path from "node:path";
 import { test } from "node:test";
@@ -65,6 +65,26 @@ test("check deployment reports missing settings, a port in use, and an address t
     assert.match(result.stderr, message);
     assert.equal(result.code, code, result.stderr);
   }
+});
+
+test("check deployment exits if the service that issues its credentials never responds", { timeout: 60_000 }, async (context) => {
+  const [port] = await freePorts(1);
+  const sts = createServer((socket) => socket.on("error", () => {}).resume()).listen(port, "127.0.0.1");
+  context.after(() => sts.close());
+  await once(sts, "listening");
+  const home = temporaryDirectory();
+  writeFileSync(path.join(home, "token"), "token");
+  const environment = {
+    ...(await variablesOf("s3://bucket?endpoint=http://127.0.0.1:1")),
+    HOME: home,
+    AWS_WEB_IDENTITY_TOKEN_FILE: path.join(home, "token"),
+    AWS_ROLE_ARN: "arn:aws:iam::1:role/replica",
+    AWS_ENDPOINT_URL_STS: `http://127.0.0.1:${port}`,
+    AWS_MAX_ATTEMPTS: "1",
+  };
+  const check = new CliProcess(context, CHECK, { environment });
+  assert.equal(await check.exited, EXIT.rejected, check.stderr);
+  assert.match(check.stderr, /failed to get credentials for S3: .*timed out/);
 });
 
 test("checks that wait reach each other through their store, and one that is alone fails", async () => {

@@ -9,6 +9,8 @@ export type Variables = Readonly<Record<string, string | undefined>>;
 
 /** In a variable, so that a bundler does not require this optional package. */
 const PROVIDER_CHAIN_PACKAGE: string = ["@aws-sdk", "credential-provider-node"].join("/");
+/** By default, the SDK's request to a silent STS or SSO endpoint keeps the process alive for many minutes. */
+const PROVIDER_CLIENT_CONFIG = { requestHandler: { connectionTimeout: 5_000, socketTimeout: 5_000 } };
 
 export function processVariables(): Variables {
   // oxlint-disable-next-line node/no-process-env -- the AWS variables are the standard way to configure S3
@@ -58,10 +60,7 @@ function encryptionHeadersOf(parameters: URLSearchParams): Readonly<Record<strin
 /** The cause of an UNAUTHENTICATED that only other settings can fix, unlike the failure of a provider. */
 export class MissingCredentialsError extends Error {}
 
-/**
- * Returns a function that gets credentials from the callback, else from the environment, else from the AWS
- * provider chain. It rejects with UNAUTHENTICATED.
- */
+/** The loader uses the callback, else the environment, else the AWS provider chain. It rejects with UNAUTHENTICATED. */
 export function createCredentialsLoader(
   callback: BackupLocation["credentials"],
   env: Variables = processVariables(),
@@ -100,8 +99,8 @@ async function loadProviderChain(): Promise<() => Promise<S3Credentials>> {
     (await import(/* webpackIgnore: true */ /* @vite-ignore */ PROVIDER_CHAIN_PACKAGE).catch((cause: unknown) => {
       const advice = `set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or install ${PROVIDER_CHAIN_PACKAGE} to use profiles and IAM roles`;
       throw new MissingCredentialsError(advice, { cause });
-    }))) as { defaultProvider(options: { readonly ignoreCache: boolean }): () => Promise<S3Credentials> };
+    }))) as { defaultProvider(options: object): () => Promise<S3Credentials> };
   // A provider keeps credentials without an expiration for good, and the SDK caches files for the whole process.
   // Both would hide a rotation, and the bucket has a cache of its own.
-  return () => chain.defaultProvider({ ignoreCache: true })();
+  return () => chain.defaultProvider({ ignoreCache: true, clientConfig: PROVIDER_CLIENT_CONFIG })();
 }
