@@ -24,7 +24,9 @@ const nodeBuiltins = {
 
 /** Writes app.js, app.css and worker.js. */
 export async function bundlePlayground(dir) {
-  const common = { platform: "browser", tsconfig: false };
+  // An unresolved import is only a warning, but the worker then fails to load.
+  const onLog = (level, log, report) => report(log.code === "UNRESOLVED_IMPORT" ? "error" : level, log);
+  const common = { platform: "browser", tsconfig: false, onLog };
   const output = { dir, minify: true, comments: false, codeSplitting: false, postFooter: licenses };
   await build({ ...common, input: { app: local("ui/main.tsx") }, transform: { jsx: { importSource: "preact" } }, output });
   await build({
@@ -32,7 +34,7 @@ export async function bundlePlayground(dir) {
     input: { worker: local("worker/main.ts") },
     resolve: { alias: { "d-engine/testing": local("../../dist/testing.js") } },
     // A test cluster never loads these, or does without them.
-    external: [/^@(?:aws-sdk|opentelemetry)\//, /join-key-certificate/, "jose", "ws"],
+    external: [/^@(?:aws-sdk|opentelemetry)\//, /join-key-certificate/, "jose", "pg", "postgres", "ws"],
     plugins: [nodeBuiltins],
     transform: {
       // There is one thread, and shared memory would require headers that a static host does not send.
