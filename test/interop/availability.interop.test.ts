@@ -8,6 +8,7 @@ import { connect, type RemoteClient } from "d-engine/client";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
+import { until } from "../../src/host/test/until.ts";
 import { compiledPath } from "../support/paths.ts";
 import { S3_KEYS, seaweedArguments } from "../support/seaweedfs.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
@@ -155,8 +156,8 @@ describe("unattended operation", { skip, concurrency: true }, () => {
     assert.equal((await successor.get("last"))?.modRevision, revision);
     assert.ok((await successor.put("next", "")).revision > revision + 1e9);
     assert.match(await statusOf(next), /replaced the vanished cluster .* from a replica's copy/);
-    // The survivor has rejoined without a restart.
-    assert.equal((await client.get("next", { timeoutMs: 30_000 }))?.text(), "");
+    // The survivor rejoins without a restart. Until then calls fail fast, because the outage has been long.
+    await until(async () => (await client.get("next").catch(() => undefined))?.text() === "", 30_000);
     assert.ok(
       readdirSync(survivor.dataDir).some(
         (name) => name.startsWith("abandoned-") && existsSync(path.join(survivor.dataDir, name, "identity")),

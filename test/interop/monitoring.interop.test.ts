@@ -130,6 +130,17 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
     await expectHealthy(fixture);
   },
 
+  "a queue's schedule whose job hangs": async (fixture) => {
+    const queue = fixture.client.queue("digests");
+    const hang = new AbortController();
+    queue.work({ onError: ignore }, async () => void (hang.signal.aborted || (await once(hang.signal, "abort"))));
+    await queue.upsertSchedule("digest", { everyMs: 1_000 }, 1);
+    await expectAlerts(fixture, "QueueSkipsOccurrences");
+    await queue.removeSchedule("digest");
+    hang.abort();
+    await expectHealthy(fixture);
+  },
+
   // Only an application has an outbox, so it gets a Prometheus of its own.
   "an outbox whose queue is full": async (fixture, context) => {
     if (WITHOUT_POSTGRES) {
