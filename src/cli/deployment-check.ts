@@ -2,7 +2,7 @@
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { prepareBucket } from "../backup/buckets/bucket-source.ts";
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, messageOf } from "../errors.ts";
 import { parseMemberEndpoints } from "../host/address.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { listenAt } from "../host/node-listener.ts";
@@ -34,13 +34,17 @@ export async function* checkReplica(env: NodeJS.ProcessEnv, stop: AbortSignal | 
     }
     const greet = (socket: Socket): void => void socket.on("error", () => {}).end(advertise, () => socket.destroy());
     for (const endpoint of parseMemberEndpoints(listen ?? "") ?? [])
-      servers.push(...(await listenAt(() => createServer(greet), endpoint)).servers);
+      servers.push(...(await listenAt(() => createServer(greet), endpoint).catch(rejectPort)).servers);
     if (listen !== undefined && !(await canReach(advertise))) throw new Error(`${advertise} does not lead to ${listen}`);
     yield listen === undefined ? "this replica only dials" : `listening on ${listen}, and advertising ${advertise}`;
     if (stop !== undefined) yield* reachOthers(new Ledger(buckets[0]!), advertise, stop);
   } finally {
     for (const each of [...servers, ...buckets]) each.close();
   }
+}
+
+function rejectPort(cause: unknown): never {
+  throw new Error(`${messageOf(cause)}; if a replica runs here, set another port in D_ENGINE_LISTEN_PEER_URLS`);
 }
 
 /** Continues until `signal` aborts, because the others may still have to reach this check. */

@@ -164,7 +164,7 @@ test("version prints the package version and the etcd API version", async () => 
   assert.equal(VERSION, manifest.version);
   const text = `etcd Version: ${ETCD_VERSION}\nd-engine: ${manifest.version}\nNode: ${process.version}\n`;
   assert.equal((await run(["version"])).stdout, text);
-  assert.equal((await run(["--version"])).stdout, text);
+  for (const flag of ["--version", "-v"]) assert.equal((await run([flag])).stdout, text);
   assert.deepEqual(JSON.parse((await run(["version", "--output", "json"])).stdout), {
     version: manifest.version,
     etcd: ETCD_VERSION,

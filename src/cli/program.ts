@@ -44,7 +44,8 @@ export function runProgram(args: readonly string[], io: ProcessIo): Promise<Exit
 }
 
 function withImpliedCommand(args: readonly string[]): readonly string[] {
-  if (args[0] === "--version" || args[0] === "-version") return ["version", "--output=text"];
+  // etcd ignores -v, so on its own it would start a server.
+  if (args[0] === "--version" || args[0] === "-version" || args.join() === "-v") return ["version", "--output=text"];
   // commander's help command looks only one level down.
   if (args[0] === "help" && args.length > 2) return [...args.slice(1), "--help"];
   return isEtcdCommandLine(args) ? ["serve", ...args] : args;

@@ -16,3 +16,9 @@ test("a time limit expires even after a garbage collection", async () => {
   await until(() => signal.aborted);
   assert.equal((signal.reason as Error).name, "TimeoutError");
 });
+
+test("a time limit beyond the range of a timer does not expire at once", async () => {
+  const [long, short] = [2 ** 32, 20].map((timeoutMs) => withTimeoutSignal(new AbortController().signal, timeoutMs));
+  await until(() => short!.aborted);
+  assert.equal(long!.aborted, false);
+});

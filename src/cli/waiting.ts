@@ -1,5 +1,6 @@
 /** Waits that a signal ends early. */
 import { setTimeout as sleep } from "node:timers/promises";
+import { TIMER_MS_MAX } from "../host/clock.ts";
 
 /** Resolves after `ms`, or as soon as the signal aborts. Never rejects. */
 export function abortableSleep(ms: number, signal: AbortSignal): Promise<void> {
@@ -13,6 +14,6 @@ export function abortableSleep(ms: number, signal: AbortSignal): Promise<void> {
 export function withTimeoutSignal(signal: AbortSignal, timeoutMs: number): AbortSignal {
   const controller = new AbortController();
   const expire = (): void => controller.abort(new DOMException("The operation was aborted due to timeout", "TimeoutError"));
-  setTimeout(expire, Math.ceil(timeoutMs)).unref();
+  setTimeout(expire, Math.min(Math.ceil(timeoutMs), TIMER_MS_MAX)).unref();
   return AbortSignal.any([signal, controller.signal]);
 }

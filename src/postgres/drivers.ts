@@ -32,7 +32,7 @@ type DriverSettings = Readonly<Record<string, unknown>>;
 interface PgPool {
   readonly options: DriverSettings;
   readonly Client: new (settings: DriverSettings) => DriverSettings;
-  readonly _clients: readonly PgClient[];
+  readonly _clients?: readonly PgClient[];
   query(statement: object): Promise<{ readonly rows?: readonly SqlRow[] }>;
   listeners(event: string): ((client: PgClient) => void)[];
   on(event: string, listener: (client: PgClient) => void): void;
@@ -124,7 +124,7 @@ function createPgPool(Pool: PgPoolClass, settings: DriverSettings, onConnect: Re
   pool.on("error", () => {}); // An idle connection has closed, and the pool replaces it.
   // No event announces a client that is still connecting. It would keep the process alive until its timeout, even after end().
   const drop = (client: PgClient): unknown => (client._connected ? client.end() : client.connection?.stream.destroy());
-  return { connection: pool, end: () => void Promise.allSettled([pool.end(), ...pool._clients.map(drop)]) };
+  return { connection: pool, end: () => void Promise.allSettled([pool.end(), ...(pool._clients ?? []).map(drop)]) };
 }
 
 /** postgres.js takes parsed options as they are, which is how it opens its own connection for LISTEN. */
