@@ -66,8 +66,8 @@ async function checkFiles(context: TestContext): Promise<void> {
 
   await context.test("the reference has every engine method and every option of Engine.open", () => {
     for (const [source, declaration, page] of [
-      ["client/client", "Primitives", "client"],
-      ["client/client", "Recipes", "client"],
+      ["client/primitives", "Primitives", "client"],
+      ["features/api", "Recipes", "client"],
       ["engine/engine", "Engine", "engine"],
       ["engine/options/engine-options", "EngineOptions", "openoptions"],
       ["engine/options/engine-options", "LimitOptions", "limitoptions"],
