@@ -19,6 +19,13 @@ const OPTIONS = { skip: WITHOUT_POSTGRES, timeout: 900_000 };
 /** It widens the window in which a job exists beside its row. */
 const SLOW_DELETES = `CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.05); RETURN NULL; END $$;
   CREATE TRIGGER slow BEFORE DELETE ON d_engine_outbox EXECUTE FUNCTION slow()`;
+/** A kill may still miss that window, so the first deletions lose their connections, after their jobs have had time to run. */
+const FAILING_DELETES = `CREATE SEQUENCE deletions;
+  CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    IF nextval('deletions') <= 3 THEN PERFORM pg_sleep(0.5), pg_terminate_backend(pg_backend_pid()); END IF;
+    RETURN OLD;
+  END $$;
+  CREATE TRIGGER fail BEFORE DELETE ON d_engine_outbox FOR EACH ROW EXECUTE FUNCTION fail()`;
 
 async function poll<T>(attempt: () => Promise<T | false | undefined>): Promise<T> {
   for (const deadline = performance.now() + 120_000; ; await sleep(50)) {
@@ -43,7 +50,7 @@ async function run(
   const cluster = await ProcessCluster.create<OutboxCommand>({ nodes: 3, program, env, engine: { ttlMs: TTL_MS } });
   context.after(() => cluster.close());
   await Promise.all(cluster.nodes.map((node) => node.start()));
-  await server.query(`CREATE TABLE orders (id int PRIMARY KEY); ${SLOW_DELETES}`);
+  await server.query(`CREATE TABLE orders (id int PRIMARY KEY); ${SLOW_DELETES}; ${FAILING_DELETES}`);
 
   const findRelay = async (): Promise<Replica | undefined> => {
     for (const node of cluster.nodes) if (await node.request({ kind: "isRelay" })) return node;
@@ -112,5 +119,5 @@ test(
 
 test("a relay that ignores its predecessor's receipts is detected", OPTIONS, async (context) => {
   const edit: BundleEdit = ["this.#relayed.add(", "String("];
-  await assert.rejects(run(context, 800, 2, [edit]), { message: /no row becomes two jobs/ });
+  await assert.rejects(run(context, 800, 0, [edit]), { message: /no row becomes two jobs/ });
 });
