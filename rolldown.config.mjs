@@ -82,7 +82,7 @@ const CHUNKS = {
   ],
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them.
-  "engine-limits": ["engine/limits", "postgres/connection", "protocol/processes/process-messages"],
+  "engine-limits": ["engine/limits", "discovery/limits", "postgres/connection", "protocol/processes/process-messages"],
   settings: ["engine/settings/setting", "engine/settings/member-settings", "engine/settings/peer-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   "engine-open": ["sharing/open-shared-engine", "engine/factory"],

@@ -19,15 +19,22 @@ const LAYERS = {
   postgres: "errors.ts host",
   storage: "errors.ts version.ts thread-files.ts core core/raft host",
   transport: "errors.ts core core/raft host",
-  protocol: "errors.ts core core/raft core/kv host storage transport",
+  "discovery/ledger-messages.ts": "core/raft",
+  protocol: "errors.ts core core/raft core/kv host storage transport discovery/ledger-messages.ts",
+  "discovery/platform": "protocol",
   client:
-    "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol features/api.ts features/commands.ts",
+    "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol features/api.ts features/commands.ts discovery/platform",
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
-  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts",
+  // The part of discovery that runs on the node's thread. Membership calls it, and it uses membership's lower directories.
+  "discovery/node": "errors.ts core core/raft transport protocol node discovery/ledger-messages.ts",
+  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts discovery/ledger-messages.ts discovery/node",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol node client",
   doctor: "protocol client",
+  // The rest runs on the application's thread. Engine.open loads it, and it opens engines in turn.
+  discovery:
+    "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup engine discovery/ledger-messages.ts discovery/platform discovery/node",
   engine:
-    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup features/client.ts features/metrics.ts",
+    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup features/client.ts features/metrics.ts discovery discovery/platform discovery/ledger-messages.ts",
   wire: "errors.ts core core/kv host rpc protocol",
   remote:
     "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
@@ -36,13 +43,13 @@ const LAYERS = {
   server:
     "dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts",
   sharing:
-    "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup engine wire remote",
+    "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup engine wire remote discovery/platform",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "raft.ts": "storage node engine",
   "postgres.ts": "host postgres client backup",
   adapters: "errors.ts host client engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts",
-  testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts discovery",
+  testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server discovery",
 };
 
 /**
@@ -95,7 +102,10 @@ function layerOf(file) {
 
 /** Returns the subdirectory of its layer that contains the file, or the file itself if there is none. */
 function partOf(file) {
-  const depth = layerOf(file).split("/").length;
+  const layer = layerOf(file);
+  if (layer === "discovery/node") return layer;
+  // Membership is as large as a layer, so its subdirectories must be free of cycles too.
+  const depth = (file.startsWith("node/membership/") ? "node/membership" : layer).split("/").length;
   return file.split("/", depth + 1).join("/");
 }
 

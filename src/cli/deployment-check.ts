@@ -9,8 +9,8 @@ import { listenAt } from "../host/node-listener.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { resolveOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
-import { Ledger, withoutSocketPaths } from "../engine/discovery/ledger.ts";
-import { StoreProbe } from "../engine/discovery/store-probe.ts";
+import { Ledger, withoutSocketPaths } from "../discovery/ledger/ledger.ts";
+import { StoreProbe } from "../discovery/ledger/store-probe.ts";
 
 /** Checks that run at the same time publish their addresses under this cluster ID. */
 const CHECK_CLUSTER_ID = "0000000000000000";

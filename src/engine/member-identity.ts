@@ -1,11 +1,11 @@
 /** Finds out which member a data directory belongs to, before the engine is opened. */
 import { createNodeFileSystem } from "../host/node-file-system.ts";
-import { decodeIdentity } from "../node/membership/identity.ts";
+import { decodeIdentity } from "../node/membership/identity/identity.ts";
 import type { Identity } from "../node/context/node-context.ts";
 import { loadIdentity } from "../storage/identity-file.ts";
 import { bestEffort } from "../host/best-effort.ts";
 
-export { hasJoined } from "../node/membership/identity.ts";
+export { hasJoined } from "../node/membership/identity/identity.ts";
 
 /** Returns undefined if the directory is new or unreadable; opening it then reports any error. */
 export function readMemberIdentity(dataDir: string): Identity | undefined {

@@ -8,7 +8,7 @@ import { checkLineDestination } from "../host/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
 import { openNodeThread, preloadNodeThread } from "../node/threads/thread-port.ts";
-import type { MemberOpening } from "./discovery/rejoining-port.ts";
+import type { MemberOpening } from "../discovery/running/rejoining-port.ts";
 import type { Engine } from "./engine.ts";
 import type { EmbeddedEngine } from "./embedded-engine.ts";
 import type { EngineOptions } from "./options/engine-options.ts";
@@ -63,7 +63,7 @@ async function loadAndOpenEngine(resolved: ResolvedOptions): Promise<EmbeddedEng
   const engine = await withGitignore(resolved.node.directory, async () =>
     resolved.discovery === undefined
       ? open(resolved.node)
-      : (await import("./discovery/open-replica.ts")).openReplica(resolved, open),
+      : (await import("../discovery/startup/open-replica.ts")).openReplica(resolved, open),
   );
   warnOfErrors(internalsOf(engine)!.status);
   return engine;

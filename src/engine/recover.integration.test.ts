@@ -6,7 +6,7 @@ import { describe, test } from "node:test";
 import { Engine, EngineError, type EngineOptions } from "../index.ts";
 import { until } from "../host/test/until.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
-import { encodeIdentity } from "../node/membership/identity.ts";
+import { encodeIdentity } from "../node/membership/identity/identity.ts";
 import { saveIdentity } from "../storage/identity-file.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
 import { replaceMember } from "../storage/member-replacement.ts";

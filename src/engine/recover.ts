@@ -15,7 +15,7 @@ import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Identity } from "../node/context/node-context.ts";
 import { readSurvivingMember, type SurvivingMember } from "../node/disaster-recovery.ts";
-import { chooseRevisionBump } from "../node/membership/start-revision.ts";
+import { chooseRevisionBump } from "../node/membership/identity/start-revision.ts";
 import { replaceMember } from "../storage/member-replacement.ts";
 import { openStorage } from "../storage/thread/disk-client.ts";
 import { openInlineDisk } from "../storage/thread/disk-thread.ts";

@@ -9,7 +9,7 @@ import { dateOf } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { parsePastTime } from "../host/time-text.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
-import { revisionAtTime } from "../node/membership/start-revision.ts";
+import { revisionAtTime } from "../node/membership/identity/start-revision.ts";
 import type { BucketRestoreOptions, BucketRestoreResult, RestoreOptions } from "./restore-options.ts";
 import { checkRestore, createMemberDirectory } from "./restore.ts";
 

@@ -29,7 +29,7 @@ import { LeaderProposals } from "./leadership/leader-proposals.ts";
 import { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
 import { LeaderPriorities } from "./leadership/leader-priorities.ts";
 import { SlowDiskTransfer } from "./leadership/slow-disk-transfer.ts";
-import { SpaceAlarms } from "./membership/space-alarms.ts";
+import { SpaceAlarms } from "./membership/integrity/space-alarms.ts";
 import type { Membership } from "./membership/membership.ts";
 import { StatusReporter } from "./status-reporter.ts";
 import { FRAME_BACKUP_REPORT } from "./frames/backup-frames.ts";

@@ -12,9 +12,9 @@ import type { Random } from "../host/random.ts";
 import type { Storage } from "../storage/storage.ts";
 import { readCommands } from "./consensus/applier.ts";
 import type { Identity } from "./context/node-context.ts";
-import { decodeIdentity } from "./membership/identity.ts";
-import { lastConfiguration, readClockMark } from "./membership/member-recovery.ts";
-import type { InitialState } from "./membership/restored-member.ts";
+import { decodeIdentity } from "./membership/identity/identity.ts";
+import { lastConfiguration, readClockMark } from "./membership/identity/member-recovery.ts";
+import type { InitialState } from "./membership/identity/restored-member.ts";
 import { restoreMachine } from "./persistence/node-machine.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 

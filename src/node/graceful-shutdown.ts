@@ -7,7 +7,7 @@
  *   2. A leader transfers leadership, so that the others need not wait for an election timeout.
  */
 import type { Raft } from "../core/raft/raft.ts";
-import { isReplacing } from "./membership/member-changes.ts";
+import { isReplacing } from "./membership/changes/member-changes.ts";
 
 export class GracefulShutdown {
   /** When the current step gives up, on the node's clock. */

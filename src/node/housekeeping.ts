@@ -12,7 +12,7 @@ import { earliestDeadline, isPolled, type NodeComponent, type PolledComponent } 
 import type { NodeContext } from "./context/node-context.ts";
 import { FRAME_FORWARD, FRAME_FORWARD_ACK } from "./frames/peer-frames.ts";
 import { FRAME_READ_LEASE } from "./frames/read-lease-frames.ts";
-import { isConfigurationSettled } from "./membership/member-changes.ts";
+import { isConfigurationSettled } from "./membership/voters.ts";
 
 const ROUTINE_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
   "write",

@@ -12,7 +12,7 @@ import { loadIdentity, saveIdentity } from "../storage/identity-file.ts";
 import { encodeFrame } from "../transport/frame.ts";
 import { encodeRejection } from "../transport/control-frames.ts";
 import { OTHER_HOST_TLS, MEMBER_TLS } from "../transport/test/certificates.ts";
-import { decodeIdentity, encodeIdentity } from "./membership/identity.ts";
+import { decodeIdentity, encodeIdentity } from "./membership/identity/identity.ts";
 import { LocalCluster } from "./test/local-cluster.ts";
 
 /** The code that a call gets depends on how long its node has been without a quorum. */

@@ -18,7 +18,7 @@ import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/layo
 import type { WireError } from "../errors.ts";
 import type { BackupPosition, BackupReport } from "./backup-messages.ts";
 import type { EncodedBackupStatus, EncodedCertificateStatus, EncodedDiagnostics, ThreadDelay } from "./diagnostics-messages.ts";
-import type { LedgerReport, LedgerRequests, Redundancy } from "./ledger-messages.ts";
+import type { LedgerReport, LedgerRequests, Redundancy } from "../discovery/ledger-messages.ts";
 import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import type { PeerTraffic } from "../transport/transport.ts";
@@ -373,7 +373,7 @@ export interface NodeInspection {
   readonly laggingLearners: readonly string[];
   /** Not reported by etcd, nor by a node that has not joined its cluster. */
   readonly redundancy?: Redundancy | undefined;
-  /** Set while a peer may yet reject this run as a copy (node/membership/twins.ts). */
+  /** Set while a peer may yet reject this run as a copy (discovery/node/twins.ts). */
   readonly awaitsAdmission?: true;
   /** By member, a committed index that is on its disk. Reported only by a leader with discovery. */
   readonly durableIndexes?: Readonly<Record<string, number>> | undefined;

@@ -24,7 +24,7 @@ import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "
 import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost, HOST_POLL_MS } from "./hosting.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
 import { logOrWarn } from "../engine/urgent-log.ts";
-import { describeMissingNetwork, type HostingPlatform } from "../host/hosting-platform.ts";
+import { describeMissingNetwork, type HostingPlatform } from "../discovery/platform/hosting-platform.ts";
 import type { Successor } from "./process-port.ts";
 import type { Declarations } from "../client/scope/declarations.ts";
 import { assert } from "../core/assert.ts";

@@ -23,7 +23,7 @@ import type { FrameLane } from "./frame.ts";
 import { commonProtocol, decodeControl, encodeHello, encodeRejection, type ConnectionPurpose } from "./control-frames.ts";
 import { PEER_ADVERTISED_ENDPOINTS_MAX, type TransportLimits } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
-import { sendScouts } from "./scouts.ts";
+import { sendScouts } from "./happy-eyeballs.ts";
 import { explainClosed, isHandshakeRejection, wrongMemberRejection, OTHER_PROCESS_REJECTIONS } from "./socket-errors.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";

@@ -11,7 +11,7 @@ import { toDialTargets, type PeerContext } from "./outbound-connection.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import { explainClosed } from "./socket-errors.ts";
 import { SCOUTS_MAX } from "./limits.ts";
-import { sendScouts } from "./scouts.ts";
+import { sendScouts } from "./happy-eyeballs.ts";
 
 /**
  * Maximum size of a response to a bootstrap or join request. It may list 64 members, each with a

@@ -27,7 +27,7 @@ const PREFIX = "__d-engine/outboxes/default/";
 const NOT_OPEN = { code: "INVALID_ARGUMENT", message: /is not an open transaction/ };
 
 const START_AT_LEVEL_1 = {
-  file: "node/membership/bootstrap.ts",
+  file: "node/membership/formation/bootstrap.ts",
   find: "const commonLevel = Math.min(FEATURE_LEVEL,",
   replace: "const commonLevel = Math.min(1,",
 };

@@ -27,8 +27,8 @@ import {
   encodeBootstrapResponse,
   encodeBootstrapRequest,
 } from "../../src/node/frames/bootstrap-frames.ts";
-import { listDigest } from "../../src/node/membership/bootstrap-list.ts";
-import { decodeIdentity, encodeIdentity } from "../../src/node/membership/identity.ts";
+import { listDigest } from "../../src/node/membership/identity/bootstrap-list.ts";
+import { decodeIdentity, encodeIdentity } from "../../src/node/membership/identity/identity.ts";
 import { OpaqueResultReader } from "../../src/node/user-machine/opaque-commands.ts";
 import { UserSnapshotReader } from "../../src/node/user-machine/user-snapshot.ts";
 import {

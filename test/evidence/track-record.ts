@@ -98,7 +98,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Storage and replication",
     bug: "A member with a lowered election timeout could vote during the leader's lease.",
-    file: "src/node/membership/timeout-record.test.ts",
+    file: "src/node/membership/identity/election-timeout-record.test.ts",
     test: "members restarted with a lower election timeout keep their earlier promises",
   },
   {
@@ -152,7 +152,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Storage and replication",
     bug: "A member started although it had failed to record a higher election timeout.",
-    file: "src/node/membership/timeout-record.test.ts",
+    file: "src/node/membership/identity/election-timeout-record.test.ts",
     test: "cannot record a higher election timeout",
   },
   {

@@ -7,7 +7,7 @@ import { resolveBucketAddress } from "../../src/backup/buckets/bucket-environmen
 import type { Bucket } from "../../src/backup/buckets/bucket.ts";
 import { openBucket } from "../../src/backup/buckets/open-bucket.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { StoreProbe } from "../../src/engine/discovery/store-probe.ts";
+import { StoreProbe } from "../../src/discovery/ledger/store-probe.ts";
 import { createNodeClock } from "../../src/host/node-clock.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { createNodeRandom } from "../../src/host/node-random.ts";

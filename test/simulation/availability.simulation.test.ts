@@ -2,11 +2,11 @@
 import { SCENARIOS } from "./availability-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const AGENT = "engine/discovery/ledger-agent.ts";
-const WATCH = "engine/discovery/leader-watch.ts";
-const AUTOPILOT = "node/membership/autopilot.ts";
-const PROBATION = "node/membership/probation.ts";
-const REJOIN = "engine/discovery/rejoining-port.ts";
+const AGENT = "discovery/running/ledger-agent.ts";
+const WATCH = "discovery/ledger/leader-watch.ts";
+const AUTOPILOT = "node/membership/changes/autopilot.ts";
+const PROBATION = "discovery/node/probation.ts";
+const REJOIN = "discovery/running/rejoining-port.ts";
 const SPLIT_BRAIN = /issued twice|was lost/;
 
 testScenarios(SCENARIOS);
@@ -22,7 +22,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a slow disk votes again at once",
     "a replica whose disk stays slow",
     /writes stalled/,
-    ["node/membership/member-activity.ts", " || liveness.isBackingOff(id, now)", ""],
+    ["node/membership/liveness/member-activity.ts", " || liveness.isBackingOff(id, now)", ""],
   ],
   [
     "every loser of a tiebreak counts as a slow disk",
@@ -40,7 +40,11 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "zones are balanced with a full disk",
     "a learner in another zone",
     /was promoted/,
-    ["node/membership/failure-domains.ts", ".filter((id) => isPromotable(raft, id, this.#dependencies.liveness, now));", ";"],
+    [
+      "node/membership/changes/failure-domains.ts",
+      ".filter((id) => isPromotable(raft, id, this.#dependencies.liveness, now));",
+      ";",
+    ],
   ],
   ["newcomers vote at once", "newcomers of a bad version", /no progress/, [PROBATION, "newcomers === 0 ||", "true ||"]],
   ["a second replica waits for its probation", "either of two replicas", /no progress/, [PROBATION, " || isPair", ""]],
@@ -67,7 +71,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "peers are no evidence of a leader",
     "abandonCluster has no effect while a peer",
     /started although/,
-    ["engine/discovery/cluster-discovery.ts", "!leaderQuery.isYes(response)", "true"],
+    ["discovery/startup/cluster-discovery.ts", "!leaderQuery.isYes(response)", "true"],
   ],
   [
     "a learner vouches for a dead leader",
@@ -102,13 +106,13 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a tiebreaker is not bound to its ledger",
     "an emptied bucket",
     SPLIT_BRAIN,
-    ["engine/discovery/ledger.ts", "nonce.slice(0, 8)", '"00000000"'],
+    ["discovery/ledger/ledger.ts", "nonce.slice(0, 8)", '"00000000"'],
   ],
   [
     "a hung disk is not a lost peer",
     "a pair goes on without a replica whose disk hangs",
     /no progress/,
-    ["node/membership/tiebreak-detector.ts", "this.#isStalled(raft, now);", "false;"],
+    ["discovery/node/tiebreak-detector.ts", "this.#isStalled(raft, now);", "false;"],
   ],
   [
     "the cluster lease is not enforced",
@@ -126,14 +130,14 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a cluster without the lease is replaced",
     "only a cluster that has enforced",
     /two clusters|was lost/,
-    ["engine/discovery/cluster-discovery.ts", "isLeased && discovery.recoversAutomatically", "discovery.recoversAutomatically"],
+    ["discovery/startup/cluster-discovery.ts", "isLeased && discovery.recoversAutomatically", "discovery.recoversAutomatically"],
   ],
   [
     "the lease is dropped while the bucket still promises it",
     "only a cluster that has enforced",
     /two clusters|was lost/,
     [AGENT, "isLeased: isLeased ?? newest?.isLeased ?? false", "isLeased: isLeased || newest?.isLeased === true"],
-    ["node/membership/ledger-link.ts", " && (wantsLease || !isLeased)", ""],
+    ["discovery/node/ledger-link.ts", " && (wantsLease || !isLeased)", ""],
   ],
   [
     "a bucket outage counts as silence",
@@ -141,7 +145,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     /started although/,
     [WATCH, "this.#lookedAt - LEADER_WATCH_GAP_MS_MAX", "this.#lookedAt - Infinity"],
   ],
-  ["a survivor closes", "survivors rejoin", /has closed/, ["engine/discovery/replica.ts", "rejoin?.();", ""]],
+  ["a survivor closes", "survivors rejoin", /has closed/, ["discovery/running/replica.ts", "rejoin?.();", ""]],
   [
     "a survivor keeps its leases",
     "survivors rejoin",
@@ -153,6 +157,6 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "the successor ignores the survivors' copies",
     "a survivor's copy",
     /more recent copy was ignored/,
-    ["engine/discovery/surviving-copy.ts", "if (!isNewer)", "if (true)"],
+    ["discovery/startup/surviving-copy.ts", "if (!isNewer)", "if (true)"],
   ],
 ]);

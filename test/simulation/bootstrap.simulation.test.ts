@@ -202,7 +202,7 @@ const MUTANTS: readonly {
     name: "a member keeps a log that it started before a crash, despite a later bootstrap",
     edits: [
       {
-        file: "node/membership/member-recovery.ts",
+        file: "node/membership/identity/member-recovery.ts",
         find: "if (log !== undefined && isSameInitialBase(log.base, base)) return log;",
         replace: "if (log !== undefined && log.base.configuration.members.length > 0) return log;",
       },
@@ -214,7 +214,7 @@ const MUTANTS: readonly {
     name: "the coordinator does not wait for the last disk",
     edits: [
       {
-        file: "node/membership/bootstrap.ts",
+        file: "node/membership/formation/bootstrap.ts",
         find: "requests.every(({ holds }) => holds === clusterId)",
         replace: "requests.filter(({ holds }) => holds !== clusterId).length < 2",
       },
@@ -226,7 +226,7 @@ const MUTANTS: readonly {
     name: "a coordinator with a new disk reuses the ID that an earlier one generated",
     edits: [
       {
-        file: "node/membership/bootstrap.ts",
+        file: "node/membership/formation/bootstrap.ts",
         find: "clusterId: randomId(this.#options.random),",
         replace: "clusterId: requests.find(({ holds }) => holds !== undefined)?.holds ?? randomId(this.#options.random),",
       },

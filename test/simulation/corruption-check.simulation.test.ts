@@ -204,7 +204,7 @@ test("members that are repeatedly repaired while others fail lose nothing and up
   // Their data is actually correct, so the observer can keep comparing it.
   const { simulate, close } = await buildSimulator([
     {
-      file: "node/membership/corruption-check.ts",
+      file: "node/membership/integrity/corruption-check.ts",
       find: "this.#options.onChecked(localHash === majorityHash);",
       replace: `if (this.#round.round > 20) this.#options.onChecked(true);
       else if (this.#round.round % 4 === 0 && raft.configuration.members[(this.#round.round / 4) % 3]?.id === raft.id) {

@@ -1,7 +1,7 @@
 /** What can happen to a deployment of identical replicas. Each scenario rejects if a guarantee is violated. */
 import assert from "node:assert/strict";
 import type { Identity } from "../../src/node/context/node-context.ts";
-import { decodeIdentity } from "../../src/node/membership/identity.ts";
+import { decodeIdentity } from "../../src/node/membership/identity/identity.ts";
 import { loadIdentity } from "../../src/storage/identity-file.ts";
 import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import { explainClosed } from "../../src/transport/socket-errors.ts";

@@ -2,7 +2,7 @@
 import { SCENARIOS } from "./discovery-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const DISCOVERY = "engine/discovery/cluster-discovery.ts";
+const DISCOVERY = "discovery/startup/cluster-discovery.ts";
 
 testScenarios(SCENARIOS);
 
@@ -22,7 +22,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "the bucket is not probed",
     "a bucket that ignores conditions",
     /started although/,
-    ["engine/discovery/store-probe.ts", "#roundsLeft = DISCOVERY_PROBE_ROUNDS", "#roundsLeft = 0"],
+    ["discovery/ledger/store-probe.ts", "#roundsLeft = DISCOVERY_PROBE_ROUNDS", "#roundsLeft = 0"],
   ],
   [
     "a replica that finds nobody in DNS bootstraps",
@@ -53,7 +53,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a replica whose handshake is rejected",
     /harmful advice/,
     [
-      "engine/discovery/wait-reporter.ts",
+      "discovery/startup/wait-reporter.ts",
       "if (now < this.#rejection.at",
       "if (now < this.#startedAt + 2_000 && now < this.#rejection.at",
     ],
@@ -62,13 +62,13 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "the bucket is sealed without waiting for the upload",
     "a seal waits for the upload",
     /no progress/,
-    ["engine/discovery/replica.ts", "!(await EmbeddedEngine.flushBackup(this.engine, options))", "false"],
+    ["discovery/running/replica.ts", "!(await EmbeddedEngine.flushBackup(this.engine, options))", "false"],
   ],
   [
     "the claimant does not check that the backup reaches the seal",
     "a sealed backup that lacks its last object",
     /issued twice|was lost|started although/,
-    ["engine/discovery/predecessor-reader.ts", " && state.kv.appliedIndex >= sealedIndex", ""],
+    ["discovery/startup/predecessor-reader.ts", " && state.kv.appliedIndex >= sealedIndex", ""],
   ],
   [
     "a sealed node serves reads",
@@ -80,25 +80,25 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "the successor of an abandoned cluster continues its revisions",
     "abandoning a cluster issues no fencing token twice",
     /issued twice/,
-    ["engine/discovery/predecessor-reader.ts", "Math.max(reserved, generation.revision + margin) - state.kv.revision", "0"],
+    ["discovery/startup/predecessor-reader.ts", "Math.max(reserved, generation.revision + margin) - state.kv.revision", "0"],
   ],
   [
     "the successor of an abandoned cluster ignores the time",
     "a cluster that is abandoned twice",
     /issued twice/,
-    ["engine/discovery/predecessor-reader.ts", "revisionAtTime(clock.wallNow())", "0"],
+    ["discovery/startup/predecessor-reader.ts", "revisionAtTime(clock.wallNow())", "0"],
   ],
   [
     "abandoning looks only at the newest cluster's timeline",
     "abandoning a cluster that never uploaded",
     /was lost/,
-    ["engine/discovery/predecessor-reader.ts", "number > 0 &&", "number === newest &&"],
+    ["discovery/startup/predecessor-reader.ts", "number > 0 &&", "number === newest &&"],
   ],
   [
     "a replica joins any cluster",
     "a replica does not join a superseded cluster",
     /started although/,
-    ["node/membership/joining.ts", "clusterId !== undefined && clusterId !== identity.clusterId", "false"],
+    ["node/membership/formation/join-requests.ts", "clusterId !== undefined && clusterId !== identity.clusterId", "false"],
   ],
   [
     "a half-written directory claims the seal",
@@ -110,7 +110,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "leaders that leave together pass the leadership around",
     "the survivors of a crash scale to zero",
     /no progress|failed to leave/,
-    ["node/membership/departures.ts", "if (isVoter) this.#postponeTransfer();", ""],
+    ["discovery/node/departures.ts", "if (isVoter) this.#postponeTransfer();", ""],
   ],
   [
     "a member that restarts at a new address does not publish it",
@@ -122,25 +122,25 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a new member dates another's admission by its join base",
     "a replica whose join was confirmed",
     /too early an admission/,
-    ["node/membership/joining.ts", "identity.joinedIndex ?? 0", "0"],
+    ["node/membership/formation/join-requests.ts", "identity.joinedIndex ?? 0", "0"],
   ],
   [
     "a stray member asks about its first admission",
     "a replica that was admitted twice",
     /discarded its disk/,
-    ["node/membership/stray-member.ts", "raft.previousConfigurationIndex", "0"],
+    ["discovery/node/leader-search.ts", "raft.previousConfigurationIndex", "0"],
   ],
   [
     "the timeline that reaches into the retention period is deleted",
     "the timelines of sealed clusters age out",
     /wrong timelines/,
-    ["engine/discovery/sealed-timelines.ts", "isSuperseded = false", "isSuperseded = true"],
+    ["discovery/running/sealed-timelines.ts", "isSuperseded = false", "isSuperseded = true"],
   ],
   [
     "a cluster that uploaded nothing supersedes the timeline before it",
     "the timelines of abandoned clusters age out",
     /wrong timelines/,
-    ["engine/discovery/sealed-timelines.ts", "recovery.revision > revision && ", ""],
+    ["discovery/running/sealed-timelines.ts", "recovery.revision > revision && ", ""],
   ],
   [
     "a time is restored again after a later seal",
@@ -152,12 +152,12 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a restore that vanished is replaced by the newest state",
     "a restore whose cluster vanishes",
     /survived the restore/,
-    ["engine/discovery/predecessor-reader.ts", "toTimeMs = recovery?.restoredToMs;", ""],
+    ["discovery/startup/predecessor-reader.ts", "toTimeMs = recovery?.restoredToMs;", ""],
   ],
   [
     "zones are ignored",
     "voters spread over zones",
     /not spread/,
-    ["node/membership/failure-domains.ts", "votersWith(demoted) - votersWith(promoted) < 2", "true"],
+    ["node/membership/changes/failure-domains.ts", "votersWith(demoted) - votersWith(promoted) < 2", "true"],
   ],
 ]);

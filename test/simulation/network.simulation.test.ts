@@ -2,7 +2,7 @@
 import { SCENARIOS } from "./network-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const REPORTER = "engine/discovery/wait-reporter.ts";
+const REPORTER = "discovery/startup/wait-reporter.ts";
 
 testScenarios(SCENARIOS);
 
@@ -11,43 +11,43 @@ testMutants("test/simulation/network-scenarios.ts", [
     "nothing is relayed",
     "replicas that only dial follow",
     /messages were lost/,
-    ["node/membership/relay.ts", "!this.#peers.includes(to)", "true"],
+    ["node/membership/connections/relay.ts", "!this.#peers.includes(to)", "true"],
   ],
   [
     "a replica that only dials drops a leader that an old configuration lacks",
     "a replica that only dials catches up",
     /lost its leader|no progress/,
-    ["node/membership/admission.ts", " ?? this.#lastPeers.find(({ id }) => id === leaderId)", ""],
+    ["node/membership/connections/admission.ts", " ?? this.#lastPeers.find(({ id }) => id === leaderId)", ""],
   ],
   [
     "a replica that only dials does not read the addresses again",
     "a replica that only dials finds",
     /no progress/,
-    ["node/membership/stray-member.ts", "...this.published, ", ""],
+    ["discovery/node/leader-search.ts", "...this.published, ", ""],
   ],
   [
     "the last voter waits for a replica that only dials",
     "a replica that only dials neither",
     /no progress/,
-    ["node/membership/departures.ts", ' && peerAddress !== ""', ""],
+    ["discovery/node/departures.ts", ' && peerAddress !== ""', ""],
   ],
   [
     "a replica that only dials fences its cluster",
     "a replica that only dials does not end",
     /was replaced/,
-    ["engine/discovery/ledger-agent.ts", "!isDialOnly &&", ""],
+    ["discovery/running/ledger-agent.ts", "!isDialOnly &&", ""],
   ],
   [
     "a replica that only dials replaces a namesake that listens",
     "a replica that only dials does not inherit",
     /may vote/,
-    ["node/membership/joining.ts", '(applicant.peerAddress === "") === (member.peerAddress === "")', "true"],
+    ["node/membership/formation/join-requests.ts", '(applicant.peerAddress === "") === (member.peerAddress === "")', "true"],
   ],
   [
     "a cause becomes a warning only after the cluster has vanished",
     "a replica warns if the network",
     /waits in silence/,
-    ["engine/discovery/wait-reporter.ts", "DISCOVERY_PATIENCE_MS = 7_000", "DISCOVERY_PATIENCE_MS = 30_000"],
+    ["discovery/startup/wait-reporter.ts", "DISCOVERY_PATIENCE_MS = 7_000", "DISCOVERY_PATIENCE_MS = 30_000"],
   ],
   [
     "a cause becomes a warning although it has not lasted",

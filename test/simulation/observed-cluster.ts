@@ -6,7 +6,7 @@ import { ObservedStorage } from "./checkers/observed-storage.ts";
 import { addressOf } from "../../src/testing/simulated/sim-cluster.ts";
 import { EngineError } from "../../src/errors.ts";
 import { encodeBootstrapResponse } from "../../src/node/frames/bootstrap-frames.ts";
-import { writeRestoredMember, type InitialState } from "../../src/node/membership/restored-member.ts";
+import { writeRestoredMember, type InitialState } from "../../src/node/membership/identity/restored-member.ts";
 import { openStorage } from "../../src/storage/thread/disk-client.ts";
 import {
   FaultyCluster,

@@ -61,6 +61,6 @@ testMutants("test/simulation/orchestrator.ts", [
     "a winner does not read the tiebreaker again",
     "regional bucket",
     SPLIT_BRAIN,
-    ["engine/discovery/ledger-agent.ts", "recorded === undefined || recorded === winner", "true"],
+    ["discovery/running/ledger-agent.ts", "recorded === undefined || recorded === winner", "true"],
   ],
 ]);

@@ -2,8 +2,8 @@
 import { SCENARIOS } from "./pair-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const LINK = "node/membership/ledger-link.ts";
-const DETECTOR = "node/membership/tiebreak-detector.ts";
+const LINK = "discovery/node/ledger-link.ts";
+const DETECTOR = "discovery/node/tiebreak-detector.ts";
 const READINESS = "node/membership/readiness.ts";
 const STOPS = /no progress/;
 const MISLEADS = /was ready throughout/;
@@ -15,7 +15,7 @@ testMutants("test/simulation/pair-scenarios.ts", [
     "a takeover makes the survivor unready",
     "the survivor of a crash",
     /no replica is ready/,
-    ["node/membership/peer-liveness.ts", "tiebreaker !== undefined && incoming", "false && incoming"],
+    ["node/membership/liveness/peer-liveness.ts", "tiebreaker !== undefined && incoming", "false && incoming"],
   ],
   [
     "a claim without an outcome is forgotten",

@@ -2,8 +2,8 @@
 import { SCENARIOS } from "./release-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const DOMAINS = "node/membership/failure-domains.ts";
-const RELEASES = "node/membership/releases.ts";
+const DOMAINS = "node/membership/changes/failure-domains.ts";
+const RELEASES = "discovery/node/releases.ts";
 
 testScenarios(SCENARIOS);
 
@@ -25,12 +25,12 @@ testMutants("test/simulation/release-scenarios.ts", [
     "a learner leaves a successor",
     "a learner that leaves",
     /third voter/,
-    ["node/membership/departures.ts", "= isVoter && (", "= ("],
+    ["discovery/node/departures.ts", "= isVoter && (", "= ("],
   ],
   [
     "learners are promoted during an overlap",
     "overlapping releases keep",
     /keep changing/,
-    ["node/membership/member-changes.ts", "this.#dependencies.needsPair(raft, now)", "false"],
+    ["node/membership/changes/member-changes.ts", "this.#dependencies.needsPair(raft, now)", "false"],
   ],
 ]);

@@ -121,7 +121,7 @@ const START_MUTANTS = [
   ["a raised state keeps its sequence", "core/kv/snapshots/bootstrap-state.ts", ", sequence: revision }", " }", /states differ/],
   [
     "a raised state is not loaded",
-    "node/membership/start-revision.ts",
+    "node/membership/identity/start-revision.ts",
     'if (context.phase === "open")',
     "if (false)",
     /no progress/,

@@ -7,7 +7,7 @@ import type { Raft } from "../../src/core/raft/raft.ts";
 import { WebSessionStore } from "../../src/features/web-sessions/client/web-session-store.ts";
 import type { Environment } from "../../src/node/context/environment.ts";
 import { FRAME_READ_LEASE, readLeaseFrame } from "../../src/node/frames/read-lease-frames.ts";
-import type { InitialState } from "../../src/node/membership/restored-member.ts";
+import type { InitialState } from "../../src/node/membership/identity/restored-member.ts";
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import { FaultyCluster, type FaultyClusterOptions, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";

@@ -4,8 +4,8 @@ import { SCENARIOS } from "./sealing-scenarios.ts";
 
 const TERM = "backup/upload/upload-term.ts";
 const CHECKER = "backup/upload/chain-checker.ts";
-const DISCOVERY = "engine/discovery/cluster-discovery.ts";
-const REPLICA = "engine/discovery/replica.ts";
+const DISCOVERY = "discovery/startup/cluster-discovery.ts";
+const REPLICA = "discovery/running/replica.ts";
 const AGE = "backup/restore/backup-age.ts";
 const LATER_WRITES = "backup/restore/later-writes.ts";
 
@@ -96,7 +96,7 @@ const MUTANTS = [
     "a learner uses up the deadline",
     "five seconds",
     /seal failed/,
-    "node/membership/departures.ts",
+    "discovery/node/departures.ts",
     "electionTimeoutMs, (deadline - now) / 3",
     "electionTimeoutMs, Infinity",
   ],
@@ -136,7 +136,7 @@ const MUTANTS = [
     "a wake renews every lease",
     "a TTL runs out",
     /wrong expiry/,
-    "node/membership/restored-member.ts",
+    "node/membership/identity/restored-member.ts",
     "{ ...backup, featureLevel",
     "{ featureLevel",
   ],
@@ -170,7 +170,7 @@ const MUTANTS = [
     "a leaving leader ignores its backup",
     "a leader that leaves right after",
     /has a gap/,
-    "node/membership/departures.ts",
+    "discovery/node/departures.ts",
     "&& this.#isBackupLagging()",
     "&& false",
   ],

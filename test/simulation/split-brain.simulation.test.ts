@@ -2,9 +2,9 @@
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { SCENARIOS } from "./split-brain-scenarios.ts";
 
-const AGENT = "engine/discovery/ledger-agent.ts";
-const RUNS = "engine/discovery/run-claim.ts";
-const TWINS = "node/membership/twins.ts";
+const AGENT = "discovery/running/ledger-agent.ts";
+const RUNS = "discovery/ledger/run-claim.ts";
+const TWINS = "discovery/node/twins.ts";
 const SPLIT_BRAIN = /two clusters|two holders|issued twice|was lost|a twin is running/;
 
 testScenarios(SCENARIOS);
@@ -39,7 +39,11 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a copy is set aside although no leader is left",
     "a copy that is older",
     /did not match|only data that is left/,
-    ["engine/discovery/cluster-discovery.ts", "watch.evidenceAt === Number.NEGATIVE_INFINITY", "watch.evidenceAt === Number.NaN"],
+    [
+      "discovery/startup/cluster-discovery.ts",
+      "watch.evidenceAt === Number.NEGATIVE_INFINITY",
+      "watch.evidenceAt === Number.NaN",
+    ],
   ],
   [
     "a run does not look for its successor",
@@ -51,7 +55,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a possible twin claims the tiebreaker at once",
     "a fresh copy that cannot reach its original",
     SPLIT_BRAIN,
-    ["node/membership/tiebreak-detector.ts", " || now < this.twinUntil", ""],
+    ["discovery/node/tiebreak-detector.ts", " || now < this.twinUntil", ""],
   ],
   [
     "a member campaigns without the last configuration",
@@ -81,7 +85,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a replaced member watches its former runs",
     "a replica that has replaced",
     SPLIT_BRAIN,
-    ["engine/discovery/replica.ts", "this.#agent?.watchRun(run);", ""],
+    ["discovery/running/replica.ts", "this.#agent?.watchRun(run);", ""],
   ],
   ["a leader ignores its rival", "of two leaders", SPLIT_BRAIN, [AGENT, "rival.count < RIVAL_HEARTBEATS_MAX", "true"]],
   [
@@ -100,7 +104,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "peers admit any run",
     "without a bucket",
     SPLIT_BRAIN,
-    ["node/membership/admission.ts", "this.twins.checkHello(hello) ??", ""],
+    ["node/membership/connections/admission.ts", "this.twins.checkHello(hello) ??", ""],
   ],
   [
     "an unfinished claim of a run makes a copy",
@@ -146,6 +150,6 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a restarted replica serves before it has checked its wins",
     "a replica that has followed",
     SPLIT_BRAIN,
-    ["engine/discovery/cluster-discovery.ts", "remote(replica.checkWins())", "undefined"],
+    ["discovery/startup/cluster-discovery.ts", "remote(replica.checkWins())", "undefined"],
   ],
 ]);

@@ -5,8 +5,8 @@
  */
 import assert from "node:assert/strict";
 import type { Engine } from "../../src/engine/engine.ts";
-import { writeRestoredMember } from "../../src/node/membership/restored-member.ts";
-import { chooseRevisionBump } from "../../src/node/membership/start-revision.ts";
+import { writeRestoredMember } from "../../src/node/membership/identity/restored-member.ts";
+import { chooseRevisionBump } from "../../src/node/membership/identity/start-revision.ts";
 import { createMachine } from "../../src/node/persistence/node-machine.ts";
 import { openStorage } from "../../src/storage/thread/disk-client.ts";
 import { stateHash } from "../../src/core/kv/test/state-hash.ts";

@@ -2,9 +2,9 @@
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { SCENARIOS } from "./store-scenarios.ts";
 
-const DISCOVERY = "engine/discovery/cluster-discovery.ts";
-const PROBE = "engine/discovery/store-probe.ts";
-const VERIFIER = "engine/discovery/store-verifier.ts";
+const DISCOVERY = "discovery/startup/cluster-discovery.ts";
+const PROBE = "discovery/ledger/store-probe.ts";
+const VERIFIER = "discovery/ledger/store-verifier.ts";
 const [NOT_ATOMIC, MOVED, REPLACED] = ["a bucket whose conditional write", "old and new disks", "a pair that restarts"];
 
 testScenarios(SCENARIOS);

@@ -14,7 +14,7 @@ const SEEDS = 5;
 const NEXT: readonly Edit[] = [
   ...NEXT_EDITS,
   {
-    file: "node/membership/bootstrap.ts",
+    file: "node/membership/formation/bootstrap.ts",
     find: "const commonLevel = Math.min(FEATURE_LEVEL, ...requests.map(({ featureLevel }) => featureLevel));",
     replace: "const commonLevel = 1;",
   },

@@ -1,7 +1,7 @@
 /** `bootstrap` lets one waiting replica start the first cluster of a deployment that uses DNS discovery. */
 import { existsSync } from "node:fs";
 import path from "node:path";
-import { BOOTSTRAP_REQUEST_FILE } from "../../engine/discovery/bootstrap-request.ts";
+import { BOOTSTRAP_REQUEST_FILE } from "../../discovery/startup/bootstrap-request.ts";
 import { messageOf } from "../../errors.ts";
 import { defineCommand, OUTPUT_OPTION, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";

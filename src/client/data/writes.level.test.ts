@@ -11,7 +11,7 @@ import { NEXT_EDITS, NEXT_LEVEL } from "../../../test/simulation/mutants/next-ve
 const NEXT: readonly Edit[] = [
   ...NEXT_EDITS,
   {
-    file: "node/membership/bootstrap.ts",
+    file: "node/membership/formation/bootstrap.ts",
     find: "const commonLevel = Math.min(FEATURE_LEVEL,",
     replace: "const commonLevel = Math.min(1,",
   },

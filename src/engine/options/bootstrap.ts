@@ -1,7 +1,7 @@
 /**
  * Validates the bootstrap list against this member's other options. Mismatched lists on different
  * members cannot be detected here; the members detect and log that while waiting for each other
- * (node/membership/bootstrap-logger.ts).
+ * (node/membership/formation/bootstrap-logger.ts).
  */
 import { isIP } from "../../host/node-builtins.ts";
 import { isMemberName } from "../../core/raft/configuration-codec.ts";

@@ -6,8 +6,8 @@ import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
 import { formatMemberEndpoints, isWildcard, parseAddress } from "../../host/address.ts";
-import type { HostingPlatform } from "../../host/hosting-platform.ts";
-import { DISCOVERY_PEER_PORT } from "../limits.ts";
+import type { HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
+import { DISCOVERY_PEER_PORT } from "../../discovery/limits.ts";
 import type { DefinedOptions } from "../../client/option-rules.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { isPostgresUrl } from "../../postgres/connection.ts";
@@ -29,7 +29,7 @@ export interface ResolvedDiscovery {
   readonly restoreToMs: number | undefined;
   /** Whether `ifQuorumLost` is "recover". */
   readonly recoversAutomatically: boolean;
-  /** Whether the engine stays open when its cluster ends (discovery/rejoining-port.ts), and whether that has happened. */
+  /** Whether the engine stays open when its cluster ends (discovery/running/rejoining-port.ts), and whether that has happened. */
   readonly rejoins: boolean;
   readonly isRejoining?: boolean | undefined;
   readonly signal: AbortSignal | undefined;

@@ -15,7 +15,7 @@ import {
 } from "../../core/limits.ts";
 import { resolveBackup, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
-import { detectHostingPlatform, type HostingPlatform } from "../../host/hosting-platform.ts";
+import { detectHostingPlatform, type HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
 import { usableMemory, usableDataMemory } from "../../host/node-memory.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";

@@ -8,7 +8,7 @@ import { createTable } from "../../core/kv/table/packed-table.ts";
 import { entryPayload } from "../../core/raft/entry.ts";
 import { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import { createInitialBase } from "../membership/bootstrap.ts";
+import { createInitialBase } from "../membership/identity/initial-base.ts";
 import { NODE_SESSION_TTL_MS, NODE_SESSION_WINDOW, NodeSession } from "./node-session.ts";
 import { Proposals } from "./proposals.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";

@@ -4,7 +4,7 @@ import { BATCH_PREFIX_BYTES, readBatchHeader, writeBatchHeader } from "../../cor
 import { entryPayload } from "../../core/raft/entry.ts";
 import { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import { createInitialBase } from "../membership/bootstrap.ts";
+import { createInitialBase } from "../membership/identity/initial-base.ts";
 import { decodeForward, decodeForwardAck, encodeForward, encodeForwardAck } from "../frames/peer-frames.ts";
 import { Proposals } from "./proposals.ts";
 

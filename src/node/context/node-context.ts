@@ -8,7 +8,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { Lane, Transport } from "../../transport/transport.ts";
-import type { Recovery } from "../../protocol/ledger-messages.ts";
+import type { Recovery } from "../../discovery/ledger-messages.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import type { Environment } from "./environment.ts";
 
@@ -92,7 +92,7 @@ export interface Identity {
    * clients until it has caught up.
    */
   readonly hasAuth?: true | undefined;
-  /** The election timeout on which this member based its promises not to vote (timeout-record.ts). */
+  /** The election timeout on which this member based its promises not to vote (election-timeout-record.ts). */
   readonly electionTimeoutMs?: number | undefined;
   /** The backup that the cluster was restored from. Undefined if it started empty. */
   readonly restored?: RestoredBackup | undefined;

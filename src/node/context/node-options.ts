@@ -36,7 +36,7 @@ export interface NodeOptions extends RetentionPolicy {
   readonly bootstrapToken?: string | undefined;
   /** Addresses of members of the cluster to join. Empty for a node that bootstraps one. */
   readonly join: readonly string[];
-  /** Set if discovery (engine/discovery) has chosen `join`, and the cluster if it has a ledger. */
+  /** Set if discovery (src/discovery) has chosen `join`, and the cluster if it has a ledger. */
   readonly discovered?: DiscoveredCluster | undefined;
   /** The availability zone and the release, as the hosting platform names it (failure-domains.ts). */
   readonly zone?: string | undefined;

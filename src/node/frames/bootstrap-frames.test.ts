@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { createInitialBase } from "../membership/bootstrap.ts";
+import { createInitialBase } from "../membership/identity/initial-base.ts";
 import {
   decodeBootstrapResponse,
   decodeBootstrapRequest,

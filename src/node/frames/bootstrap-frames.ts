@@ -1,6 +1,6 @@
 /**
  * The JSON request and responses that members exchange until their cluster is bootstrapped
- * (membership/bootstrap.ts). Decoders never throw and return undefined for malformed input.
+ * (membership/formation/bootstrap.ts). Decoders never throw and return undefined for malformed input.
  */
 import { isStartRevision } from "../../core/kv/snapshots/bootstrap-state.ts";
 import { isFeatureLevel, isMemberId } from "../../core/raft/configuration-codec.ts";

@@ -34,7 +34,7 @@ export interface JoinRequest {
   readonly clusterId?: string | undefined;
 }
 
-/** Asked by a member that has no leader, of whoever is at a discovered address (stray-member.ts). */
+/** Asked by a member that has no leader, of whoever is at a discovered address (leader-search.ts). */
 export interface MembershipQuery {
   readonly clusterId: string;
   readonly memberId: MemberId;

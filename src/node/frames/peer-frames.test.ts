@@ -14,7 +14,7 @@ import {
   encodeSnapshotBegin,
   encodeSnapshotChunk,
 } from "./peer-frames.ts";
-import { createInitialBase } from "../membership/bootstrap.ts";
+import { createInitialBase } from "../membership/identity/initial-base.ts";
 
 const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(parts));
 const number = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });

@@ -17,7 +17,7 @@ import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { RaftOutput } from "../consensus/raft-output.ts";
-import type { SpaceAlarms } from "../membership/space-alarms.ts";
+import type { SpaceAlarms } from "../membership/integrity/space-alarms.ts";
 
 /**
  * A leader's disk is slow if a write takes an election timeout, and this many times as long as on another voter.

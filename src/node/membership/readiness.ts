@@ -2,9 +2,9 @@
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { RELEASE_READY_WAIT_TIMEOUTS } from "../limits.ts";
-import type { FailureDomains } from "./failure-domains.ts";
-import type { LedgerLink } from "./ledger-link.ts";
-import type { OneWayLinks } from "./one-way-links.ts";
+import type { FailureDomains } from "./changes/failure-domains.ts";
+import type { LedgerLink } from "../../discovery/node/ledger-link.ts";
+import type { OneWayLinks } from "./liveness/one-way-links.ts";
 
 /** A replica delays its readiness by at most this many election timeouts until its pair is complete. That takes a few round trips. */
 const PAIR_READY_WAIT_TIMEOUTS = 2;

@@ -18,7 +18,7 @@ import { writeBatchHeader } from "../../core/batch.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-import type { SpaceAlarms } from "../membership/space-alarms.ts";
+import type { SpaceAlarms } from "../membership/integrity/space-alarms.ts";
 import { isManualOnly } from "../context/retention-policy.ts";
 
 const QUOTA_RESUME_FRACTION = 0.95;

@@ -14,7 +14,7 @@ import { createMemoryStorage } from "../../storage/memory-storage.ts";
 import { encodeRaftMessage } from "../../transport/message-codec.ts";
 import type { Hello, TransportEvents } from "../../transport/transport.ts";
 import type { Environment, NodeInternals } from "../context/environment.ts";
-import { createInitialBase } from "../membership/bootstrap.ts";
+import { createInitialBase } from "../membership/identity/initial-base.ts";
 import { Node } from "../node.ts";
 import { decodeBootstrapRequest, encodeBootstrapResponse } from "../frames/bootstrap-frames.ts";
 import { decodeSnapshotAck, encodeSnapshotBegin, encodeSnapshotChunk, FRAME_SNAPSHOT_ACK } from "../frames/peer-frames.ts";

@@ -4,7 +4,7 @@ import { SnapshotStreamWriter } from "../../storage/snapshot-stream.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { createMemoryStorage } from "../../storage/memory-storage.ts";
 import { entry } from "../../storage/test/fixture.ts";
-import { createInitialBase } from "../membership/bootstrap.ts";
+import { createInitialBase } from "../membership/identity/initial-base.ts";
 import { decodeSnapshotAck, decodeSnapshotChunk, encodeSnapshotAck, encodeSnapshotChunk } from "../frames/peer-frames.ts";
 import { Snapshotter } from "./snapshotter.ts";
 import { SnapshotReceiver, SnapshotSender } from "./snapshot-transfer.ts";

@@ -9,7 +9,7 @@ import type { Environment } from "../../node/context/environment.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { StateMachine } from "../../node/context/state-machine.ts";
-import { decodeIdentity } from "../../node/membership/identity.ts";
+import { decodeIdentity } from "../../node/membership/identity/identity.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import { loadIdentity } from "../../storage/identity-file.ts";
 import { SimCluster, SIM_SEGMENT_BYTES, type SimClusterOptions, type SimNode } from "../simulated/sim-cluster.ts";

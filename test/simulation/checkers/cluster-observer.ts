@@ -6,7 +6,7 @@ import type { MemberId } from "../../../src/core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../../src/core/raft/message.ts";
 import type { Role } from "../../../src/core/raft/ready.ts";
 import type { NodeInternals } from "../../../src/node/context/environment.ts";
-import { decodeIdentity } from "../../../src/node/membership/identity.ts";
+import { decodeIdentity } from "../../../src/node/membership/identity/identity.ts";
 import type { LogWrite, Recovered } from "../../../src/storage/storage.ts";
 import { decodeRaftMessage } from "../../../src/transport/message-codec.ts";
 import { DataModel } from "./history.ts";

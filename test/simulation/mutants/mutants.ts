@@ -144,7 +144,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     name: "a node is told that it has joined before that is committed",
     edits: [
       {
-        file: "node/membership/joining.ts",
+        file: "node/membership/formation/join-requests.ts",
         find: 'if (raft.commitIndex < raft.configurationIndex) return { kind: "wait" };',
         replace: "",
       },
@@ -158,7 +158,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     name: "a member with an old log does not admit a new leader",
     edits: [
       {
-        file: "node/membership/admission.ts",
+        file: "node/membership/connections/admission.ts",
         find: "if (recorded === undefined) return this.#admitUnknownPeer(hello, raft);",
         replace: "if (recorded === undefined) return `unknown: ${hello.name} is not a member`;",
       },
@@ -197,7 +197,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     name: "a leader with space accepts growth even though a majority's disks are full",
     edits: [
       {
-        file: "node/membership/space-alarms.ts",
+        file: "node/membership/integrity/space-alarms.ts",
         find: 'tallyVotes(raft.configuration, hasSpace) === "won" ? undefined : first?.usedBytes;',
         replace: "hasSpace(raft.id) ? undefined : first?.usedBytes;",
       },
@@ -588,12 +588,12 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     name: "a member with a wiped disk participates under its old name",
     edits: [
       {
-        file: "node/membership/identity.ts",
+        file: "node/membership/identity/identity.ts",
         find: "memberId: randomId(random),\n    incarnation: randomId(random)",
         replace: "memberId: listDigest({ [name]: name }, undefined), incarnation: listDigest({ [name]: name }, undefined)",
       },
       {
-        file: "node/membership/bootstrap.ts",
+        file: "node/membership/formation/bootstrap.ts",
         find: 'if (holds === clusterId) return { kind: "active", clusterId };',
         replace:
           'if (holds === clusterId) return { kind: "active", clusterId };\n  if (identity.initialBase) return { kind: "propose", clusterId, initialBase: identity.initialBase };',
@@ -606,7 +606,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     name: "a member fails because a single peer rejects it",
     edits: [
       {
-        file: "node/membership/bootstrap.ts",
+        file: "node/membership/formation/bootstrap.ts",
         find: "if (hasLeader || 2 * rejections > this.#peers.length + 1) ",
         replace: "if (rejections > 0) ",
       },

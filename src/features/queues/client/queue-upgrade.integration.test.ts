@@ -6,7 +6,7 @@ import type { createTestCluster } from "../../../testing/test-cluster.ts";
 import { untilAborted, untilCount } from "../test/queue-fixture.ts";
 
 const START_AT_LEVEL_1 = {
-  file: "node/membership/bootstrap.ts",
+  file: "node/membership/formation/bootstrap.ts",
   find: "const commonLevel = Math.min(FEATURE_LEVEL,",
   replace: "const commonLevel = Math.min(1,",
 };

@@ -1,0 +1,81 @@
+/** What a node and its replica (src/discovery) exchange about the ledger, which only the replica can reach. */
+import type { Win } from "../core/raft/configuration.ts";
+import type { Tiebreak } from "../core/raft/tiebreak.ts";
+
+/** The part of a node's status that asks the replica to act. */
+export interface LedgerRequests {
+  /** The next claim that restores the quorum. */
+  readonly tiebreak: Tiebreak | undefined;
+  /** The tiebreaks that this member's log relies on. The bucket must go on naming their winners. */
+  readonly wins: readonly Win[];
+  /** The index of the latest configuration, once it is committed. The leader records it at once. */
+  readonly configurationIndex: number | undefined;
+  /** Whether this leader and all later ones need the cluster lease. "unsettled" until that is committed in this term. */
+  readonly clusterLease: "needed" | "unneeded" | "unsettled";
+  /** Whether this leader cannot serve until its next heartbeat is recorded. */
+  readonly lacksClusterLease: boolean;
+}
+
+/** How a cluster replaced one that had vanished. Times are in milliseconds since the Unix epoch. */
+export interface Recovery {
+  readonly lostCluster: string;
+  /** Where the most recent copy was. */
+  readonly source: "backup" | "replica" | "none";
+  /** That copy's revision, and the time of its last write if known. Later writes are lost. */
+  readonly revision: number;
+  readonly lastWriteAtMs?: number | undefined;
+  readonly recoveredAtMs: number;
+  /** Set if the `restoreTo` option chose the copy. */
+  readonly restoredToMs?: number | undefined;
+}
+
+export type LedgerReport =
+  /** `problem` is why the last check of the ledger failed. */
+  | {
+      readonly kind: "state";
+      readonly ledgerId: string;
+      readonly problem: string | undefined;
+      readonly recovery: Recovery | undefined;
+    }
+  /** The regions of the replicas, if there are several and the bucket may not be consistent across them. Otherwise empty. */
+  | { readonly kind: "regions"; readonly regions: readonly string[] }
+  | ({ readonly kind: "tiebreak" } & Tiebreak)
+  | { readonly kind: "closing" }
+  /** The published addresses, for a member that only dials and has no leader. */
+  | { readonly kind: "addresses"; readonly addresses: readonly string[] }
+  /** A claim that this member relies on names another. `revision` is the last that the two have in common, if it is known. */
+  | {
+      readonly kind: "lost";
+      readonly reason: string;
+      readonly revision: number | undefined;
+      /** Whether the member must keep its place, because the other claim may be the mistake. */
+      readonly needsOperator?: boolean;
+    }
+  | {
+      readonly kind: "heartbeat";
+      readonly term: number;
+      /** The cluster lease lasts for `leaseMs` from this time on the monotonic clock. */
+      readonly startedAt: number;
+      readonly leaseMs: number;
+      /** Whether the record allows automatic recovery, and whether this replica's options do. */
+      readonly isLeased: boolean;
+      readonly wantsLease: boolean;
+    };
+
+/** How well the cluster is protected against failures, as one member sees it. */
+export interface Redundancy {
+  /** The number of disks that a write is on when it is acknowledged. */
+  readonly copies: number;
+  /** How many voters can fail without stopping the cluster. */
+  readonly failuresTolerated: number;
+  readonly isDiscovered: boolean;
+  /** Learners that may not enlarge the quorum yet. */
+  readonly probation: readonly { readonly name: string; readonly remainingMs: number }[];
+  readonly ledgerProblem?: string | undefined;
+  /** As in the report of kind "regions". */
+  readonly unsafeRegions?: readonly string[] | undefined;
+  /** As in NodeOptions. */
+  readonly unsafeSettings?: readonly string[] | undefined;
+  readonly needsClusterLease: boolean;
+  readonly recovery?: (Recovery & { readonly ageMs: number }) | undefined;
+}

@@ -1,0 +1,50 @@
+/** Applies the backup's retention period to the timelines that scaling to zero, recoveries and restores leave behind. */
+import type { Bucket } from "../../backup/buckets/bucket.ts";
+import { isPartName } from "../../backup/timeline.ts";
+import type { Ledger } from "../ledger/ledger.ts";
+
+/** Maximum number of object names that it holds in memory while it deletes one. */
+const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
+
+/**
+ * Deletes the timelines of the generations that precede the last one to end by `horizonMs`. That one stays: its seal
+ * or its successor proves that it is restorable, and it has the state at the horizon. Timelines are deleted
+ * oldest first, so the search for them ends at a sealed one that is gone. Resolves with their number, and
+ * rejects as the buckets do.
+ */
+export async function pruneSealedTimelines(
+  ledger: Ledger,
+  bucket: Bucket,
+  { current, horizonMs }: { readonly current: number; readonly horizonMs: number },
+): Promise<number> {
+  const expired: string[] = [];
+  for (let number = current - 1, isSuperseded = false; number > 0; number--) {
+    const [isSealed, { clusterId, revision }] = await Promise.all([ledger.has(number, "seal"), ledger.readClaim(number)]);
+    if (isSuperseded) {
+      if ((await listSome(bucket, clusterId)).length > 0) expired.unshift(clusterId);
+      else if (isSealed) break;
+    } else if (isSealed) isSuperseded = (await ledger.readSeal(number)).timeMs <= horizonMs;
+    else {
+      // A cluster that vanished before it uploaded anything was recovered from its predecessor's timeline.
+      const { recovery } = await ledger.readClaim(number + 1);
+      isSuperseded = recovery !== undefined && recovery.revision > revision && recovery.recoveredAtMs <= horizonMs;
+    }
+  }
+  for (const clusterId of expired) {
+    for (let isDone = false; !isDone;) {
+      const names = await listSome(bucket, clusterId);
+      for (const name of names) await bucket.delete(name);
+      isDone = names.length < DISCOVERY_PRUNE_NAMES_MAX;
+    }
+  }
+  return expired.length;
+}
+
+async function listSome(bucket: Bucket, clusterId: string): Promise<readonly string[]> {
+  const names: string[] = [];
+  await bucket.list(`${clusterId}/`, ({ name }) => {
+    if (names.length < DISCOVERY_PRUNE_NAMES_MAX && isPartName(name)) names.push(name);
+  });
+  // Bases come first, so that an interrupted deletion leaves nothing that looks restorable.
+  return names.sort();
+}

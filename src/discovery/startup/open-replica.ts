@@ -1,0 +1,114 @@
+/** Implements Engine.open with `discovery`, on the real clock, disk and buckets. */
+import type { Storage } from "../../storage/storage.ts";
+import type { Bucket } from "../../backup/buckets/bucket.ts";
+import type { Clock } from "../../host/clock.ts";
+import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { createNodeRandom } from "../../host/node-random.ts";
+import { isOnVolume } from "../platform/volume.ts";
+import type { Random } from "../../host/random.ts";
+import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
+import type { PeerRequester } from "../../transport/peer-requester.ts";
+import { withJoinKeyCertificate } from "../../engine/certificates/runtime-certificate.ts";
+import type { EmbeddedEngine } from "../../engine/embedded-engine.ts";
+import type { ResolvedOptions } from "../../engine/options/resolve-options.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
+import { logOrWarn, warnOfErrors } from "../../engine/urgent-log.ts";
+import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
+import { Ledger } from "../ledger/ledger.ts";
+import { watchRegions } from "../ledger/region-watch.ts";
+import { type MemberOpening, openRejoiningEngine } from "../running/rejoining-port.ts";
+import type { Replica } from "../running/replica.ts";
+import { findUnsafeSettings } from "../platform/unsafe-settings.ts";
+import { prepareBucket } from "../../backup/buckets/bucket-source.ts";
+import { invalidArgument } from "../../errors.ts";
+import type { StoreSource } from "../../client/backup-access.ts";
+
+type OpenMember = (node: ResolvedOptions["node"], opening?: MemberOpening) => Promise<EmbeddedEngine>;
+
+export async function openReplica(resolved: ResolvedOptions, open: OpenMember): Promise<EmbeddedEngine> {
+  const options = { ...resolved, node: withHostingPlatform(resolved) };
+  const { settings, discovery } = options;
+  if (!discovery!.rejoins) return (await discover(options, open)).engine;
+  return await openRejoiningEngine({
+    settings,
+    signal: discovery!.signal,
+    clock: createNodeClock(),
+    random: createNodeRandom(),
+    discover: (opening) =>
+      discover({ ...options, discovery: { ...discovery!, signal: opening.signal, isRejoining: opening.isRejoining } }, (node) =>
+        open(node, opening),
+      ),
+  });
+}
+
+function withHostingPlatform({ node, backup, discovery, settings }: ResolvedOptions): ResolvedOptions["node"] {
+  const { platform } = discovery!;
+  // The cluster never depends on a learner.
+  if (platform === undefined || node.staysLearner) return node;
+  const hasVolume = isOnVolume(node.directory!);
+  const unsafeSettings = findUnsafeSettings(platform, { hasBackup: backup !== undefined, hasVolume });
+  for (const message of unsafeSettings) logOrWarn(settings.log, { level: "warn", message, fields: {} }, message);
+  return { ...node, release: platform.release || undefined, unsafeSettings };
+}
+
+async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<Replica> {
+  const { node, settings } = options;
+  const { unsafeNoFsync, waitForDirMs } = node;
+  const [discovery, directory, location] = [options.discovery!, node.directory!, options.backup?.location];
+  const [clock, random] = [createNodeClock(), createNodeRandom()];
+  const connect = async (source: StoreSource, argument: string): Promise<Bucket> =>
+    (await prepareBucket(source, argument, location?.credentials))(clock);
+  const backup = location && {
+    bucket: await connect(location.url, "backup.url"),
+    encryptionKey: location.encryptionKey,
+    retentionMs: options.backup!.policy.retentionMs,
+  };
+  const bucket = discovery.bucketUrl === undefined ? backup?.bucket : await connect(discovery.bucketUrl, "discovery");
+  // The leader could renew its lease on a new primary while a successor fences it on the old one.
+  if (discovery.recoversAutomatically && bucket!.readEpoch !== undefined)
+    throw invalidArgument("ifQuorumLost", `"recover" could run two clusters if ${bucket!.url} fails over; use "wait" or S3`);
+  const url = discovery.bucketUrl ?? location?.url;
+  const regions = typeof url === "string" ? watchRegions({ bucket: bucket!, url, clock, log: settings.log }) : undefined;
+  const closeBuckets = (): void => [regions, bucket, backup?.bucket].forEach((each) => each?.close());
+  const openStorage = async (): Promise<Storage> => {
+    const { openDiskStorage } = await import("../../storage/thread/disk-storage.ts");
+    return openDiskStorage({ directory, unsafeNoFsync, waitForDirMs, thread: "inline" });
+  };
+  // Only a replica that has to wait needs it.
+  let requester: Promise<PeerRequester> | undefined;
+  try {
+    const replica = await discoverCluster({
+      discovery,
+      node,
+      clock,
+      random,
+      backup,
+      ledger: bucket && new Ledger(bucket),
+      disk: {
+        path: directory,
+        fileSystem: createNodeFileSystem({ sync: !unsafeNoFsync }),
+        lock: () => lockDataDirectory(directory, random, waitForDirMs),
+        openStorage,
+      },
+      open,
+      sendRequest: async (address, request) => (await (requester ??= openRequester(node, clock, random))).send(address, request),
+      log: (record, warning) => logOrWarn(settings.log, record, warning),
+    });
+    replica.onStopped = closeBuckets;
+    warnOfErrors(internalsOf(replica.engine)!.status);
+    regions?.reportTo(replica.engine);
+    return replica;
+  } catch (error) {
+    closeBuckets();
+    throw error;
+  } finally {
+    requester?.then((opened) => opened.close()).catch(() => {}); // Its requests have reported the error.
+  }
+}
+
+async function openRequester(node: ResolvedOptions["node"], clock: Clock, random: Random): Promise<PeerRequester> {
+  const module = await import("../../transport/peer-requester.ts");
+  const { peer, searchDomains } = await withJoinKeyCertificate(node);
+  return new module.PeerRequester({ tls: peer!.tls, searchDomains, clock, random });
+}

@@ -1,0 +1,149 @@
+/** Reads from the backup what the next generation starts with. Only a replica that may claim one loads this file. */
+import type { Bucket, ListedObject } from "../../backup/buckets/bucket.ts";
+import { ObjectCodec } from "../../backup/object-codec.ts";
+import { measureAge } from "../../backup/restore/backup-age.ts";
+import { BackupReader, type BackupReaderOptions } from "../../backup/restore/backup-reader.ts";
+import { replayPlan, type ReplayedState } from "../../backup/restore/replay.ts";
+import { finishedUploads, planRestore, type RestorePlan } from "../../backup/restore/restore-plan.ts";
+import { claimRevision } from "../../backup/restore/revision-claim.ts";
+import { highestBy, readTimelines, type Timeline } from "../../backup/timeline.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { EngineError } from "../../errors.ts";
+import { dateOf } from "../../host/clock.ts";
+import { randomId } from "../../host/random.ts";
+import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
+import { revisionAtTime } from "../../node/membership/identity/start-revision.ts";
+import { createMachine } from "../../node/persistence/node-machine.ts";
+import type { Recovery } from "../ledger-messages.ts";
+import type { Generation, Ledger } from "../ledger/ledger.ts";
+import type { StartingState } from "./replica-directory.ts";
+import { findOfferedBase } from "./surviving-copy.ts";
+import { planCheckedRestore } from "../../backup/restore/later-writes.ts";
+import type { BackupTarget } from "../../client/backup-access.ts";
+
+export interface PredecessorReaderOptions extends Pick<BackupReaderOptions, "clock" | "random" | "signal"> {
+  readonly ledger: Ledger;
+  readonly backup: { readonly bucket: Bucket; readonly encryptionKey: string | undefined } | undefined;
+}
+
+interface Copy extends BackupTarget {
+  readonly plan: RestorePlan;
+  readonly source: "backup" | "replica";
+  /** The time of its last write, or 0. */
+  readonly timeMs: number;
+}
+
+/** Every method rejects as a restore does. */
+export class PredecessorReader {
+  readonly #options: PredecessorReaderOptions;
+  readonly #reader: BackupReader | undefined;
+
+  constructor(options: PredecessorReaderOptions) {
+    const { backup, clock, random, signal } = options;
+    this.#options = options;
+    this.#reader =
+      backup && new BackupReader({ bucket: backup.bucket, codec: new ObjectCodec(backup.encryptionKey), clock, random, signal });
+  }
+
+  /** Returns the cluster that wrote to the backup last, or undefined if there is no backup. */
+  async findBackedUpCluster(): Promise<string | undefined> {
+    const timeOf = ({ uploads }: Timeline): number => highestBy(uploads, "timeMs")!.timeMs;
+    return readTimelines((await this.#reader?.list()) ?? []).toSorted((a, b) => timeOf(b) - timeOf(a))[0]?.clusterId;
+  }
+
+  /** Returns the exact state of a sealed cluster, or undefined if the backup does not reach the seal. */
+  async readSealed(clusterId: string, sealedIndex: number): Promise<StartingState | undefined> {
+    const objects = (await this.#reader?.list(`${clusterId}/`)) ?? [];
+    const timeline = findLastWithBase(objects);
+    let state: ReplayedState | undefined;
+    try {
+      state = timeline && (await replayTimeline(this.#reader!, timeline));
+    } catch (error) {
+      if (!EngineError.is(error, "NOT_FOUND")) throw error;
+    }
+    if (!(state !== undefined && state.kv.appliedIndex >= sealedIndex)) return undefined;
+    const isTimed = state.kv.nextDue() !== undefined || state.kv.unversioned.bytes > 0;
+    const sealedMs = isTimed ? await measureAge(this.#reader!, objects, state.clockId) : 0;
+    return { ...toStartingState(state, 0), sealedMs };
+  }
+
+  /** Returns what is left of an unsealed cluster, or the state at a time, at a revision above any that it can have reached. */
+  async readAbandoned(generation: Generation, toTimeMs?: number): Promise<StartingState> {
+    const { random, clock } = this.#options;
+    const copy = await this.#findCopy(generation, toTimeMs);
+    const state =
+      copy === undefined
+        ? { kv: createMachine(random).kv, featureLevel: FEATURE_LEVEL }
+        : await replayPlan(this.#reader!, copy.plan, copy);
+    const margin = RECOVERY_REVISION_BUMP;
+    const minRevision = revisionAtTime(clock.wallNow());
+    const request = { cluster: `after ${generation.clusterId}`, member: randomId(random), margin, minRevision, isDryRun: false };
+    const reserved =
+      this.#reader === undefined ? minRevision : await claimRevision(this.#reader, await this.#reader.list(), request);
+    const recovery: Recovery = {
+      lostCluster: generation.clusterId,
+      source: copy?.source ?? "none",
+      revision: state.kv.revision,
+      lastWriteAtMs: copy?.timeMs || undefined,
+      recoveredAtMs: Math.floor(clock.wallNow()),
+      restoredToMs: toTimeMs,
+    };
+    const bumpRevision = Math.max(reserved, generation.revision + margin) - state.kv.revision;
+    return { ...toStartingState(state, bumpRevision), isReserved: true, recovery };
+  }
+
+  /** Returns whether a survivor has offered the most recent copy, and has not finished uploading it. */
+  async isCopyPending({ clusterId }: Generation): Promise<boolean> {
+    const [best] = await this.#options.ledger.readCopyOffers(clusterId);
+    if (best === undefined || this.#reader === undefined) return false;
+    return findOfferedBase(await this.#findTimeline(clusterId), this.#reader.options.codec.keyId, best) === undefined;
+  }
+
+  /** Says what abandoning the cluster would lose. */
+  async describeLoss(generation: Generation): Promise<string> {
+    const copy = await this.#findCopy(generation);
+    if (copy === undefined) return "all data, because there is no backup";
+    const { revision, timeMs } = copy.plan.chain.at(-1)!;
+    return `any write after revision ${revision} (${dateOf(timeMs).toISOString()}), where the backup ends`;
+  }
+
+  /** Returns the state at a time, or the most recent. A cluster that vanished before its first base still has the state that it started from. */
+  async #findCopy({ number: newest }: Generation, toTimeMs?: number): Promise<Copy | undefined> {
+    const { ledger } = this.#options;
+    for (let number = newest; number > 0 && this.#reader !== undefined; number--) {
+      if (toTimeMs !== undefined) {
+        const plan = await planCheckedRestore(this.#reader, await this.#reader.list(), { toTimeMs });
+        return { plan, source: "backup", timeMs: toTimeMs, toTimeMs };
+      }
+      const { clusterId, recovery } = await ledger.readClaim(number);
+      const timeline = await this.#findTimeline(clusterId);
+      toTimeMs = recovery?.restoredToMs;
+      if (timeline === undefined) continue;
+      const { bucket, codec } = this.#reader.options;
+      for (const offer of await ledger.readCopyOffers(clusterId)) {
+        const base = findOfferedBase(timeline, codec.keyId, offer);
+        if (base !== undefined) return { plan: { timeline, chain: [base] }, source: "replica", timeMs: offer.timeMs };
+      }
+      // Increments behind a gap cannot be used. If there is no chain at all, planRestore() says why.
+      const chain = timeline.chains(codec.keyId).at(-1) ?? planRestore(bucket.url, [timeline], codec.keyId, {}).chain;
+      return { plan: { timeline, chain }, source: "backup", timeMs: chain.at(-1)!.timeMs };
+    }
+    return undefined;
+  }
+
+  async #findTimeline(clusterId: string): Promise<Timeline | undefined> {
+    return findLastWithBase((await this.#reader?.list(`${clusterId}/`)) ?? []);
+  }
+}
+
+function replayTimeline(reader: BackupReader, timeline: Timeline): Promise<ReplayedState> {
+  return replayPlan(reader, planRestore(reader.options.bucket.url, [timeline], reader.options.codec.keyId, {}), {});
+}
+
+function findLastWithBase(objects: readonly ListedObject[]): Timeline | undefined {
+  return readTimelines(objects).findLast((timeline) => finishedUploads(timeline).some(({ kind }) => kind === "base"));
+}
+
+function toStartingState({ kv, featureLevel }: ReplayedState, bumpRevision: number): StartingState {
+  return { kv, bumpRevision, description: { revision: kv.revision, index: kv.appliedIndex, clockMs: kv.clockMs, featureLevel } };
+}

@@ -1,0 +1,240 @@
+/**
+ * Says why a starting replica waits: in the log, as a process warning if there is no logger, and in the error if it gives up
+ * (docs/decisions/154-say-why-a-replica-waits.md). A cause becomes a warning only if it lasts, so a routine start prints none.
+ */
+import type { LogRecord } from "../../client/settings.ts";
+import { EngineError } from "../../errors.ts";
+import { isSameListener } from "../../host/address.ts";
+import { onAbort } from "../../host/cancellation.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
+import { abortedError } from "../../client/calls/client-context.ts";
+import { describeMissingNetwork } from "../platform/hosting-platform.ts";
+import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
+import type { NodeStatus } from "../../protocol/messages.ts";
+import { JOIN_REJECTION } from "../../protocol/peer-problems.ts";
+import { isHandshakeRejection, isJoinKeyMismatch, CLOSED_BY_PEER } from "../../transport/socket-errors.ts";
+import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS } from "../limits.ts";
+import type { ResolvedDiscovery } from "../../engine/options/discovery-options.ts";
+import { Wait } from "./wait.ts";
+
+/** After this long, a starting replica warns of what keeps it waiting. The next look at the ledger comes within the promised ten seconds. */
+const DISCOVERY_PATIENCE_MS = 7_000;
+/** After this long, it logs its last step even if no cause has lasted. That is no warning, because a small container takes as long. */
+const DISCOVERY_SILENCE_MS_MAX = 10_000;
+/** How long a cause must have lasted by then. A slow start passes through the same states, but only briefly. */
+const DISCOVERY_CAUSE_MS_MIN = 1_500;
+/** How often a starting replica examines its node's status, which costs no I/O. */
+const DISCOVERY_DIAGNOSIS_INTERVAL_MS = 250;
+/** Maximum number of causes that it remembers, so as not to repeat them. */
+const DISCOVERY_CAUSES_MAX = 32;
+const MISSING_KEY_ADVICE = "This replica has no join key; if the others have one, set it (peer.joinKey, D_ENGINE_JOIN_KEY)";
+
+export interface WaitReporterHost {
+  readonly clock: Clock;
+  readonly discovery: ResolvedDiscovery;
+  readonly node: NodeOptions;
+  /** Must not throw. An application without a logger gets `warning` as a process warning. */
+  log(record: LogRecord, warning?: string): void;
+}
+
+/** What is known of the cluster that the ledger names. */
+export interface ClusterEvidence {
+  readonly clusterId: string;
+  /** When a heartbeat or a peer last showed a leader, and when a peer did. */
+  readonly leaderAt: number;
+  readonly reachedAt: number;
+  /** What an operator can do, once the cluster has vanished. */
+  readonly advice: string | undefined;
+  /** Whether this replica will replace it. */
+  readonly isAbandoned: boolean | undefined;
+}
+
+/** A node that is not ready yet. */
+export interface WaitingNode {
+  readonly status: NodeStatus;
+  readonly join: readonly string[];
+  /** Undefined without a ledger. */
+  readonly cluster: ClusterEvidence | undefined;
+}
+
+interface Cause {
+  readonly reason: string;
+  /** Causes with the same key are one cause, whose details may vary. Default: the reason. */
+  readonly key?: string;
+  /** How long after the start it becomes a warning, and how long it must have lasted by then. */
+  readonly patienceMs?: number;
+  readonly minMs?: number;
+  /** Whether every start passes through this state, so that it is not even logged before it becomes a warning. */
+  readonly isRoutine?: boolean;
+}
+
+export class WaitReporter {
+  readonly #host: WaitReporterHost;
+  readonly #startedAt: number;
+  readonly #bootstrapAdvice: string;
+  readonly #causes = new Map<string, { since: number; loggedAt: number; warnedAt: number }>();
+  readonly #silence: Timer;
+  #last: Cause | undefined;
+  #rejection = { problem: "", at: Number.NEGATIVE_INFINITY };
+
+  constructor(host: WaitReporterHost, bootstrapAdvice: string) {
+    this.#host = host;
+    this.#startedAt = host.clock.now();
+    this.#bootstrapAdvice = bootstrapAdvice;
+    this.#silence = host.clock.setTimer(DISCOVERY_SILENCE_MS_MAX, () => {
+      const message = `still starting after ${DISCOVERY_SILENCE_MS_MAX / 1_000} seconds, which a busy CPU, a slow store or much data can cause`;
+      const reason = this.#last?.reason ?? "reading the store and opening the node";
+      host.log({ level: "info", message, fields: { reason } });
+    });
+  }
+
+  close(): void {
+    this.#silence.cancel();
+  }
+
+  /** Call this repeatedly for as long as the cause lasts. */
+  report(cause: Cause): void {
+    const { reason, key = reason, patienceMs = DISCOVERY_PATIENCE_MS, minMs = DISCOVERY_CAUSE_MS_MIN, isRoutine } = cause;
+    const now = this.#host.clock.now();
+    this.#last = cause;
+    const times = this.#causes.get(key) ?? { since: now, loggedAt: Number.NEGATIVE_INFINITY, warnedAt: Number.NEGATIVE_INFINITY };
+    if (this.#causes.set(key, times).size > DISCOVERY_CAUSES_MAX) this.#causes.delete(this.#causes.keys().next().value!);
+    times.since = Math.min(times.since, now);
+    const isOverdue = now >= Math.max(this.#startedAt + patienceMs, times.since + minMs);
+    const lastAt = isOverdue ? "warnedAt" : "loggedAt";
+    if ((isRoutine === true && !isOverdue) || now < times[lastAt] + DISCOVERY_LOG_INTERVAL_MS) return;
+    times[lastAt] = now;
+    if (isOverdue) this.#silence.cancel();
+    const message = "waiting for a cluster";
+    this.#host.log({ level: "warn", message, fields: { reason } }, isOverdue ? `${message}: ${reason}` : undefined);
+  }
+
+  /** Adds the last cause to the error of an aborted open. */
+  explain(error: unknown): unknown {
+    if (!EngineError.is(error, "ABORTED") || this.#last === undefined) return error;
+    const message = `${error.message} while waiting for a cluster: ${this.#last.reason}`;
+    return new EngineError("ABORTED", message, error.details, { cause: error.cause });
+  }
+
+  /** Reports a short read of the bucket that hangs, long before it fails. Rejects with ABORTED as soon as the signal aborts. */
+  watchRead<T>(url: string, read: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+    const reason = `${url} does not respond. Check its endpoint, and that this replica's network can reach it`;
+    const stop = this.#repeat(() => ({ reason, minMs: 2 * DISCOVERY_CAUSE_MS_MIN, isRoutine: true }));
+    return new Promise<T>((resolve, reject) => {
+      const undo = onAbort(signal, () => reject(abortedError(signal!, false)));
+      read.then(resolve, reject).finally(undo);
+    }).finally(stop);
+  }
+
+  /** Reports why the node is not ready, until the returned function is called. */
+  watchNode(inspect: () => WaitingNode): () => void {
+    return this.#repeat(() => this.#diagnose(inspect()));
+  }
+
+  /** A cause that is interrupted starts over. */
+  #repeat(diagnose: () => Cause): () => void {
+    let key: string | undefined;
+    let timer: Timer;
+    const interrupt = (): void => {
+      const times = key === undefined ? undefined : this.#causes.get(key);
+      if (times !== undefined) times.since = Number.POSITIVE_INFINITY;
+    };
+    const schedule = (): void => {
+      timer = this.#host.clock.setTimer(DISCOVERY_DIAGNOSIS_INTERVAL_MS, () => {
+        const cause = diagnose();
+        if (key !== (cause.key ?? cause.reason)) interrupt();
+        key = cause.key ?? cause.reason;
+        schedule();
+        this.report(cause);
+      });
+    };
+    schedule();
+    return () => {
+      timer.cancel();
+      interrupt();
+    };
+  }
+
+  /** Throws UNAUTHENTICATED if the cluster has another join key. One stale address may lead to another deployment, and proves nothing. */
+  checkJoinKey({ status, join, cluster }: WaitingNode): void {
+    const { abandonCluster, recoversAutomatically, dnsAddress } = this.#host.discovery;
+    const { clusterId, peerProblems } = status;
+    const reason = peerProblems.find(isJoinKeyMismatch);
+    if (reason === undefined || cluster === undefined || clusterId !== "" || peerProblems.length < join.length) return;
+    const mayRecover = abandonCluster !== undefined || recoversAutomatically;
+    const isUnanimous = dnsAddress === undefined && peerProblems.every(isJoinKeyMismatch);
+    if (!isUnanimous || (mayRecover && !this.#hasLeader(cluster))) return;
+    const message = `the replicas of cluster ${cluster.clusterId} do not accept peer.joinKey: ${reason}`;
+    throw new EngineError("UNAUTHENTICATED", message, { reason });
+  }
+
+  #hasLeader({ leaderAt }: ClusterEvidence): boolean {
+    return this.#host.clock.now() < leaderAt + LEADER_SILENCE_MS / 2;
+  }
+
+  #diagnose({ status, join, cluster }: WaitingNode): Cause {
+    const { clock, node } = this.#host;
+    const now = clock.now();
+    const name = `cluster ${cluster?.clusterId ?? status.clusterId}`;
+    if (status.isSealed === true)
+      return { reason: "this member sealed its cluster, and must finish uploading the backup", patienceMs: LEADER_SILENCE_MS };
+    if (status.leader !== undefined)
+      return { reason: `catching up with the leader of ${name}`, patienceMs: DISCOVERY_LOG_INTERVAL_MS, isRoutine: true };
+    const problem = status.peerProblems.find(isHandshakeRejection);
+    if (problem !== undefined) this.#rejection = { problem, at: now };
+    // That peer is running, so advice to start another cluster would do harm. A DNS name may lead to a stale address next time.
+    if (now < this.#rejection.at + DISCOVERY_LOG_INTERVAL_MS)
+      return { key: "handshake", reason: `a peer is running, but the TLS handshake with it fails: ${this.#rejection.problem}` };
+    const rejection = status.peerProblems.find((each) => each.includes(JOIN_REJECTION));
+    if (rejection !== undefined) return { key: "rejection", reason: rejection, isRoutine: true };
+    const hasJoined = status.clusterId !== "";
+    const own = node.peer!.advertise;
+    const isOwn = !hasJoined && join.every((address) => isSameListener(own, address));
+    const problems = isOwn ? [`${join[0]}: that is this replica's own address`] : status.peerProblems;
+    const details = problems.length === 0 ? "" : ` (${problems.join("; ")})`;
+    // A listener that requires TLS closes a plaintext connection without a reason.
+    const mayLackKey = node.peer!.tls === undefined && problems.some((each) => each.includes(CLOSED_BY_PEER));
+    const advice = mayLackKey ? `${MISSING_KEY_ADVICE}. ${this.#networkAdvice}` : this.#networkAdvice;
+    if (cluster === undefined && !hasJoined)
+      return { key: "bootstrap", reason: (details && `${advice}${details}. So far, `) + this.#bootstrapAdvice };
+    if (cluster?.advice !== undefined) return { key: "vanished", reason: cluster.advice, minMs: 0 };
+    if (cluster === undefined)
+      return { key: "quorum", reason: `${name} has no quorum, or has not been found yet${details}. ${advice}`, isRoutine: true };
+    if (hasJoined && !isDialOnly(node) && now < cluster.reachedAt + 2 * DISCOVERY_POLL_MS_MAX) {
+      const reason = `${name} is running with a quorum, and this replica reaches it, but its leader does not reach this replica at ${own}. ${advice}. If nothing can connect to this replica, set peer.listen: false`;
+      return { key: "inbound", reason, isRoutine: true };
+    }
+    if (!hasJoined && problems.length === 0)
+      return { reason: `${name} has not admitted this replica yet`, patienceMs: LEADER_SILENCE_MS, isRoutine: true };
+    const hasLeader = this.#hasLeader(cluster);
+    const abandoning = `${name} is to be abandoned (D_ENGINE_ABANDON_CLUSTER), but must first show no leader for ${LEADER_SILENCE_MS / 1_000} seconds, so this start takes about 40`;
+    if (cluster.isAbandoned === true && !hasLeader) return { reason: abandoning };
+    const reason = hasLeader
+      ? `${name} is running with a quorum, so nothing may replace it, but this replica has no connection to its leader${details}. ${advice}`
+      : `${name} has no reachable leader${details}; watching it for ${LEADER_SILENCE_MS / 1_000} seconds. ${advice}`;
+    // While some peer responds, the rest may be stale addresses, and the cluster may be electing a leader or being sealed.
+    const isCutOff = problems.length >= (hasJoined ? 1 : join.length);
+    const patienceMs = isCutOff ? DISCOVERY_PATIENCE_MS : LEADER_SILENCE_MS;
+    return { key: `leader ${hasLeader}`, reason, patienceMs, isRoutine: true };
+  }
+
+  get #networkAdvice(): string {
+    const { platform } = this.#host.discovery;
+    return platform?.network === "none"
+      ? describeMissingNetwork(platform)
+      : "Check that the replicas can reach each other's peer addresses, and set peer.advertise if those are wrong";
+  }
+}
+
+/** It is routine, because a platform starts a worker together with its web service. */
+export function createLearnerWait(node: NodeOptions): Wait {
+  const reason = isDialOnly(node)
+    ? "no cluster is running, and a replica that only dials does not start one. Start a replica that accepts connections, such as a web service"
+    : "no cluster is running, and a learner does not start one";
+  return Object.assign(new Wait(reason), { isRoutine: true });
+}
+
+export function describeBootstrap({ dnsAddress }: ResolvedDiscovery, path: string): string {
+  const directory = /^[\w./-]+$/.test(path) ? path : JSON.stringify(path);
+  return `no cluster was found at ${dnsAddress}. If none exists yet, run this on exactly one replica: d-engine bootstrap --data-dir ${directory}`;
+}

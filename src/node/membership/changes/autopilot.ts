@@ -1,0 +1,196 @@
+/**
+ * The leader's automatic handling of unreachable members. Machines and their names come and go, so
+ * without these rules a cluster would accumulate dead members until it lost quorum.
+ *
+ *   - A voter is gone once it has been unreachable for `replaceAfterMs`, or has lost a pair's tiebreak. With
+ *     discovery, so is one whose address stops accepting connections. It swaps roles with a caught-up learner.
+ *   - If there is no such learner, gone voters are demoted when the rest then tolerate more failures:
+ *     five voters become three, and three become a pair if that has a tiebreaker. A pair's winner goes on alone.
+ *   - A pair's voter whose disk is full counts as gone, because no write could commit without it.
+ *   - A healthy pair whose tiebreaker is missing, or may be taken, gets a new one.
+ *   - A learner that is unreachable for `removeAfterMs` is removed, so a voter must be demoted
+ *     first. One that was leaving (departures.ts) is removed as soon as it is unreachable. With
+ *     discovery, dead learners also make way when the cluster is nearly full.
+ *
+ * A demoted voter that returns is promoted like any other learner (member-changes.ts).
+ *
+ * Time accrues only while this member is leader, and a new leader starts from zero. A leader steps
+ * down if it loses quorum. Each check adds only a short, capped interval, so a leader that was
+ * paused for a day does not conclude that the others were down for a day.
+ */
+import { assert } from "../../../core/assert.ts";
+import { MEMBERS_MAX } from "../../../core/limits.ts";
+import type { MemberId } from "../../../core/raft/configuration.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
+import type { NodeContext } from "../../context/node-context.ts";
+import type { PolledComponent } from "../../context/node-component.ts";
+import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
+import { isMemberActive, isPromotable } from "../liveness/member-activity.ts";
+import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
+import type { PeerLiveness } from "../liveness/peer-liveness.ts";
+
+/**
+ * Unreachable voters are demoted without a replacement only if this many voters remain, the fewest
+ * that tolerate a failure.
+ */
+const AUTOPILOT_VOTERS_MIN = 3;
+/** With discovery, unreachable learners are removed early to keep this many slots free, so that a crash loop cannot block joining. */
+const AUTOPILOT_FREE_SLOTS_MIN = 8;
+
+export class Autopilot implements PolledComponent {
+  readonly #context: NodeContext;
+  readonly #liveness: PeerLiveness;
+  readonly #ledger: LedgerLink;
+  #term = 0;
+  #checkedAt = 0;
+  #nextCheckAt = 0;
+  /** Unresponsive members, and how long each has been unreachable from this leader. */
+  #unreachableMs: ReadonlyMap<MemberId, number> = new Map();
+
+  constructor(context: NodeContext, liveness: PeerLiveness, ledger: LedgerLink) {
+    this.#context = context;
+    this.#liveness = liveness;
+    this.#ledger = ledger;
+  }
+
+  isIdle(raft: Raft): boolean {
+    return raft.role !== "leader" || raft.configuration.members.length === 1;
+  }
+
+  poll(raft: Raft, now: number): void {
+    const { options, phase } = this.#context;
+    if (raft.term !== this.#term || now >= this.#nextCheckAt) this.#measure(raft, now);
+    // The next crash may come at any moment, so a replica that is known to be gone does not wait for the next check.
+    else if (
+      options.discovered === undefined ||
+      !(isCrowded(raft) || this.#ledger.needsRenewal(raft) || raft.configuration.incoming.some((id) => this.#isGone(raft, id)))
+    )
+      return;
+    // Only one change at a time. The next check comes soon.
+    if (phase === "open" && raft.ready && isConfigurationSettled(raft)) this.#reconcile(raft);
+  }
+
+  #measure(raft: Raft, now: number): void {
+    if (raft.term !== this.#term) {
+      this.#term = raft.term;
+      this.#unreachableMs = new Map();
+      this.#checkedAt = now;
+    }
+    // A member is active if it was heard from within this time, so no response is missed between
+    // two checks.
+    const intervalMs = this.#context.options.electionTimeoutMs;
+    const elapsedMs = Math.min(now - this.#checkedAt, 2 * intervalMs);
+    const inactiveMembers = raft.progress().filter(({ active }) => !active);
+    this.#unreachableMs = new Map(inactiveMembers.map(({ id }) => [id, (this.#unreachableMs.get(id) ?? 0) + elapsedMs]));
+    this.#checkedAt = now;
+    this.#nextCheckAt = now + intervalMs;
+    for (const { id } of inactiveMembers) this.#liveness.onSilent(id, now);
+  }
+
+  #isGone(raft: Raft, id: MemberId): boolean {
+    const { replaceAfterMs, discovered } = this.#context.options;
+    if (id === raft.id) return false;
+    if (this.#blocksPair(raft, id)) return true;
+    if (!raft.voters.incoming.includes(id) || (this.#unreachableMs.get(id) ?? 0) >= replaceAfterMs) return true;
+    return discovered !== undefined && Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id);
+  }
+
+  #blocksPair({ configuration }: Raft, id: MemberId): boolean {
+    return configuration.tiebreaker !== undefined && this.#liveness.hasFullDisk(id) && !this.#context.storage.full;
+  }
+
+  /** A new leader presumes that every peer is active, so the peer must also have acknowledged an entry. */
+  #isReachable(raft: Raft, id: MemberId): boolean {
+    return isMemberActive(raft, id) && raft.progressOf(id)?.matchIndex !== 0 && !this.#liveness.isDown(id);
+  }
+
+  deadline(): number {
+    return this.#nextCheckAt;
+  }
+
+  #reconcile(raft: Raft): void {
+    assert(raft.role === "leader", "only a leader replaces unreachable members");
+    if (this.#renewTiebreaker(raft)) return;
+    const { replaceAfterMs, removeAfterMs, discovered } = this.#context.options;
+    const { incoming, learners, members } = raft.configuration;
+    const isUnreachableFor = (ms: number) => (id: MemberId) => (this.#unreachableMs.get(id) ?? 0) >= ms;
+    const voters = incoming.filter((id) => this.#isGone(raft, id));
+    if (voters.length > 0 && (this.#replaceVoter(raft, voters[0]!) || this.#demoteVoters(raft, voters))) return;
+    const left = members.find(({ id, isLeaving }) => isLeaving === true && learners.includes(id) && this.#unreachableMs.has(id));
+    if (left !== undefined) return this.#removeLearner(raft, left.id);
+    // A learner added by an operator may not have started yet, so it does not count as lost.
+    const hasStarted = (id: MemberId): boolean => members.some((member) => member.id === id && member.incarnation !== "");
+    const isEvicted = (id: MemberId): boolean =>
+      discovered !== undefined && isCrowded(raft) && isUnreachableFor(replaceAfterMs)(id);
+    const unreachable = learners.filter(hasStarted).find((id) => isUnreachableFor(removeAfterMs)(id) || isEvicted(id));
+    if (unreachable !== undefined) this.#removeLearner(raft, unreachable);
+  }
+
+  /** A taken tiebreaker would lock out its loser if the winner failed. */
+  #renewTiebreaker(raft: Raft): boolean {
+    const { incoming: voters, learners, members } = raft.configuration;
+    if (!this.#ledger.needsRenewal(raft)) return false;
+    const isHealthy = (id: MemberId): boolean =>
+      id === raft.id || (this.#isReachable(raft, id) && raft.progressOf(id)!.matchIndex >= raft.commitIndex);
+    return (
+      voters.every(isHealthy) && raft.proposeConfiguration({ voters, learners, members, renewsTiebreaker: true }) === undefined
+    );
+  }
+
+  /** Swaps the roles of a learner and a voter in a single change. */
+  #replaceVoter(raft: Raft, unreachable: MemberId): boolean {
+    const now = this.#context.environment.clock.now();
+    const [replacement] = promotableLearners(raft)
+      .filter((id) => isPromotable(raft, id, this.#liveness, now))
+      .sort((a, b) => this.#liveness.uptimeMs(b, now) - this.#liveness.uptimeMs(a, now));
+    if (replacement === undefined) return false;
+    const voters = raft.configuration.incoming.map((id) => (id === unreachable ? replacement : id));
+    const fields = { learner: memberName(raft, replacement) };
+    return this.#propose(raft, { voters }, [unreachable], "replacing an unreachable voter with a learner", fields);
+  }
+
+  /** Demotes as few unreachable voters as possible while leaving an odd number or a pair. */
+  #demoteVoters(raft: Raft, unreachable: readonly MemberId[]): boolean {
+    const { incoming } = raft.configuration;
+    const demoted = unreachable.slice(0, incoming.length % 2 === 0 ? 1 : 2);
+    const voters = incoming.filter((id) => !demoted.includes(id));
+    const goesAlone = raft.voters.incoming.length < incoming.length || this.#blocksPair(raft, demoted[0]!);
+    const isPair = voters.length === 2 && this.#ledger.canBreakTies;
+    if (!goesAlone && !isPair && (voters.length < AUTOPILOT_VOTERS_MIN || voters.length % 2 === 0)) return false;
+    const isStalled = goesAlone && this.#ledger.wasPeerStalled;
+    const stalled = demoted.filter((id) => isStalled && !this.#liveness.hasFullDisk(id));
+    if (!this.#propose(raft, { voters }, demoted, "demoting unreachable voters", { voters: voters.length })) return false;
+    for (const id of stalled) this.#liveness.onStalled(id, this.#context.environment.clock.now());
+    return true;
+  }
+
+  #removeLearner(raft: Raft, unreachable: MemberId): void {
+    const change = { voters: raft.configuration.incoming, removed: unreachable };
+    this.#propose(raft, change, [unreachable], "removing an unreachable learner", {});
+  }
+
+  #propose(
+    raft: Raft,
+    { voters, removed }: { readonly voters: readonly MemberId[]; readonly removed?: MemberId },
+    unreachable: readonly MemberId[],
+    message: string,
+    fields: Readonly<Record<string, string | number>>,
+  ): boolean {
+    const reachable = voters.filter((id) => this.#isReachable(raft, id)).length;
+    if (2 * reachable <= voters.length) return false;
+    const names = unreachable.map((id) => memberName(raft, id)).join(", ");
+    if (!proposeVoters(raft, voters, removed)) return false;
+    const { log, identity } = this.#context;
+    const unreachableMs = Math.round(Math.min(...unreachable.map((id) => this.#unreachableMs.get(id) ?? 0)));
+    log("warn", message, { name: identity.name, unreachable: names, unreachableMs, ...fields });
+    return true;
+  }
+}
+
+function isCrowded({ configuration }: Raft): boolean {
+  return configuration.members.length > MEMBERS_MAX - AUTOPILOT_FREE_SLOTS_MIN;
+}
+
+function memberName({ configuration }: Raft, id: MemberId): string {
+  return configuration.members.find((member) => member.id === id)!.name;
+}

@@ -1,0 +1,258 @@
+/**
+ * The protocol by which a new node joins an existing cluster.
+ *
+ *   1. The node creates an identity without a cluster and contacts the members in its options (joiner.ts).
+ *   2. The leader adds it to the configuration as a learner. Other members redirect to the leader.
+ *   3. Once that commits, any member confirms it with the cluster's ID and members. The node
+ *      creates a log, and the leader replicates everything to it.
+ *
+ * An operator can add the member before its process starts (MemberAdd), as a learner without a
+ * disk. The process that asks from its address takes over its slot and ID through the same steps.
+ * The configuration then records that process's disk, so no second process can claim the slot.
+ *
+ * The request states the desired outcome, so it is idempotent, even across restarts, and the node
+ * joins only once.
+ *
+ * A node that replaces a lost disk also identifies that disk. Otherwise a delayed request could
+ * remove another member:
+ *
+ *   1. C's disk is lost. C' asks to replace it, then loses its disk too.
+ *   2. C'' replaces C. The request from C' then arrives while C'' is briefly down.
+ *   3. The request names C, which is no longer a member, so it has no effect.
+ */
+import { PEER_PROTOCOL } from "../../frames/peer-frames.ts";
+import { MEMBERS_MAX } from "../../../core/limits.ts";
+import type { Configuration, MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
+import type { SnapshotMeta } from "../../../core/raft/message.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
+import { endpointsOverlap, isSameListener } from "../../../host/address.ts";
+import type { NodeContext } from "../../context/node-context.ts";
+import type { PolledComponent } from "../../context/node-component.ts";
+import { describeLevelMismatch } from "../changes/feature-levels.ts";
+import type { LostDisks } from "./lost-disks.ts";
+import { isMemberActive } from "../liveness/member-activity.ts";
+import type { PeerLiveness } from "../liveness/peer-liveness.ts";
+import { uniqueName } from "../identity/identity.ts";
+import {
+  decodeJoinRequest,
+  encodeJoinResponse,
+  type JoinResponse,
+  type JoinRequest,
+  decodeFields,
+} from "../../frames/join-frames.ts";
+import { isConfigurationSettled } from "../voters.ts";
+
+/**
+ * The leader drops a join request that is not repeated within this time, and reserves a new
+ * member's address for as long.
+ */
+const JOIN_REQUEST_TTL_MS = 10_000;
+const NO_LEADER = "no leader: a majority of voters must be up with their disks intact";
+const RECOVER_ADVICE = ". If the disks are lost, use `d-engine recover`";
+
+export class JoinRequests implements PolledComponent {
+  readonly #context: NodeContext;
+  /** Nodes that the leader is to add to the configuration, each with a deadline. */
+  readonly #requests = new Map<MemberId, JoinRequest & { readonly deadline: number }>();
+  /** Members that this leader added recently, and their deadlines for connecting. */
+  readonly #connectDeadlines = new Map<MemberId, number>();
+  readonly #lostDisks: LostDisks;
+  readonly #liveness: PeerLiveness;
+
+  constructor(context: NodeContext, lostDisks: LostDisks, liveness: PeerLiveness) {
+    this.#context = context;
+    this.#liveness = liveness;
+    this.#lostDisks = lostDisks;
+  }
+
+  /** Returns undefined if the request is malformed. */
+  handleRequest(bytes: Uint8Array, isTrusted: boolean): Uint8Array | undefined {
+    const request = decodeJoinRequest(bytes);
+    if (request === undefined) return undefined;
+    // Such a node would become a member that can never connect.
+    if (decodeFields(bytes)["protocol"] !== PEER_PROTOCOL)
+      return encodeJoinResponse(
+        reject(`the cluster uses peer protocol ${PEER_PROTOCOL}; run its version of d-engine on this node`),
+      );
+    return encodeJoinResponse(this.#decide(this.#withFreeName(request), isTrusted));
+  }
+
+  /** Identical replicas may share a host name or a variable. A namesake at the applicant's own address is its predecessor. */
+  #withFreeName(request: JoinRequest): JoinRequest {
+    const { raft } = this.#context;
+    const { record, isDiscovered } = request;
+    if (!isDiscovered || raft?.role !== "leader") return request;
+    const isTaken = raft.configuration.members.some(
+      (member) =>
+        member.name === record.name &&
+        (!canReplace(record, member) ||
+          (this.#isAlive(raft, member.id) && !isSameListener(member.peerAddress, record.peerAddress))),
+    );
+    return isTaken ? { ...request, record: { ...record, name: uniqueName(record.name, record.id) }, lost: [] } : request;
+  }
+
+  #decide(request: JoinRequest, isTrusted: boolean): JoinResponse {
+    const { record, state, clusterId } = request;
+    const { raft, identity, phase, environment, wake } = this.#context;
+    if (raft === undefined || phase !== "open") return { kind: "wait" };
+    const { members } = raft.configuration;
+    const existing = members.find(({ id, incarnation }) => id === record.id || incarnation === record.incarnation);
+    // An operator expects a node that claims this address. Without certificates, there is no way to
+    // verify that it is the right one.
+    if (!isTrusted && existing === undefined && findUnstartedMember(raft.configuration, record) === undefined)
+      return reject("without certificates or a join key, only nodes on the same machine and members added beforehand can join");
+    if (state !== identity.state) return reject("the cluster replicates a different kind of state");
+    // The address is stale, and the node should try its next one soon.
+    if (clusterId !== undefined && clusterId !== identity.clusterId)
+      return { kind: "wait", reason: `this address belongs to cluster ${identity.clusterId}, not ${clusterId}` };
+    if (raft.configuration.isSealed === true) return { kind: "wait", reason: "the cluster is being sealed" };
+    if (existing !== undefined) {
+      if (existing.incarnation !== record.incarnation)
+        return reject(`${existing.name} has already joined with a different data directory`);
+      if (raft.commitIndex < raft.configurationIndex) return { kind: "wait" };
+      return {
+        kind: "joined",
+        clusterId: identity.clusterId,
+        id: existing.id,
+        // A member that has just joined knows the others only from its join base, whose index precedes their admission.
+        index: Math.max(raft.configurationIndex, identity.joinedIndex ?? 0),
+        initialBase: createJoinBase(raft),
+      };
+    }
+    const rejection = this.#validate(raft, request);
+    if (rejection !== undefined) return reject(rejection);
+    if (raft.role !== "leader") {
+      for (const { id, name } of members) if (name === record.name) this.#lostDisks.record(id);
+      const leader = members.find(({ id }) => id === raft.leader);
+      if (leader !== undefined) return { kind: "redirect", address: leader.peerAddress };
+      // Discovery gives its own advice, once it has ruled out a leader elsewhere.
+      return { kind: "wait", reason: request.isDiscovered ? NO_LEADER : (this.#lostDisks.advice ?? NO_LEADER + RECOVER_ADVICE) };
+    }
+    if (this.#isNamesakeActive(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
+    if (!listsReplacedDisks(raft.configuration, request))
+      return { kind: "lost", lost: incarnationsByName(raft.configuration, record) };
+    if (this.#requests.size < MEMBERS_MAX)
+      this.#requests.set(record.id, { ...request, deadline: environment.clock.now() + JOIN_REQUEST_TTL_MS });
+    wake();
+    return { kind: "wait" };
+  }
+
+  /**
+   * Returns why the node cannot join the existing members, or undefined if it can. The address of a
+   * dead member may have been reused, and only the leader knows which members are alive.
+   */
+  #validate(raft: Raft, { record, replaces, featureLevel, isDiscovered }: JoinRequest): string | undefined {
+    const { configuration } = raft;
+    const { members, featureLevel: requiredLevel } = configuration;
+    if (featureLevel < requiredLevel) return describeLevelMismatch(requiredLevel, featureLevel);
+    const unstarted = findUnstartedMember(configuration, record);
+    const usesSameAddress = (member: MemberRecord): boolean =>
+      (isDiscovered ? isSameListener : endpointsOverlap)(member.peerAddress, record.peerAddress) &&
+      this.#isAlive(raft, member.id);
+    const conflicting = members.find(
+      (member) => member !== unstarted && (member.name === record.name ? !replaces : usesSameAddress(member)),
+    );
+    const namesake = members.find((member) => member.name === record.name && !isDiscovered && !canReplace(record, member));
+    if (namesake !== undefined)
+      return `member ${namesake.name} already exists, and only one of the two listens; choose another name`;
+    if (conflicting !== undefined) {
+      const advice = conflicting.name === record.name ? '; if its disk is lost, set ifWiped: "replace"' : "";
+      return `member ${conflicting.name} already exists at ${conflicting.peerAddress || "no address"}${advice}`;
+    }
+    return unstarted === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;
+  }
+
+  /** A member that has just joined counts as alive even though it is not responding yet, so that its address stays reserved. */
+  #isAlive(raft: Raft, member: MemberId): boolean {
+    const now = this.#context.environment.clock.now();
+    for (const [id, deadline] of this.#connectDeadlines) if (now > deadline) this.#connectDeadlines.delete(id);
+    return !this.#liveness.isDown(member) && (this.#connectDeadlines.has(member) || isMemberActive(raft, member));
+  }
+
+  /** Returns whether a member of this name is still responding. Replacing it would leave two processes running under one name. */
+  #isNamesakeActive(raft: Raft, record: MemberRecord): boolean {
+    return raft.configuration.members.some(
+      ({ id, name }) => name === record.name && isMemberActive(raft, id) && !this.#liveness.isDown(id),
+    );
+  }
+
+  isIdle(): boolean {
+    return this.#requests.size === 0;
+  }
+
+  poll(raft: Raft, now: number): void {
+    for (const [id, request] of this.#requests) {
+      const { record, deadline } = request;
+      const { incoming, learners, members } = raft.configuration;
+      const isMember = members.some((member) => member.id === id || member.incarnation === record.incarnation);
+      const isDone = raft.role !== "leader" || now > deadline || isMember;
+      // Another node may have taken the name or address since the request was validated.
+      const hasConflict =
+        this.#validate(raft, request) !== undefined ||
+        this.#isNamesakeActive(raft, record) ||
+        !listsReplacedDisks(raft.configuration, request);
+      if (isDone || hasConflict) this.#requests.delete(id);
+      else if (raft.ready && isConfigurationSettled(raft)) {
+        // A lost learner of the same name is replaced now. A voter stays until the new member can
+        // take over.
+        const lostLearner = members.find((member) => member.name === record.name && learners.includes(member.id));
+        const unstarted = findUnstartedMember(raft.configuration, record);
+        const joined =
+          unstarted === undefined
+            ? { ...record, promotable: (lostLearner?.isLeaving === true ? record : (lostLearner ?? record)).promotable }
+            : {
+                ...unstarted,
+                name: record.name,
+                incarnation: record.incarnation,
+                promotable: unstarted.promotable && record.promotable,
+              };
+        const isRetained = (other: MemberId): boolean => other !== lostLearner?.id && other !== joined.id;
+        this.#connectDeadlines.set(joined.id, now + JOIN_REQUEST_TTL_MS);
+        raft.proposeConfiguration({
+          voters: incoming,
+          learners: [...learners.filter(isRetained), joined.id],
+          members: [...members.filter((member) => isRetained(member.id)), joined],
+        });
+      }
+    }
+  }
+}
+
+/** A replacement inherits its namesake's role, which must not give a vote to a member that only dials, or deny one to another. */
+function canReplace(applicant: MemberRecord, member: MemberRecord): boolean {
+  return (applicant.peerAddress === "") === (member.peerAddress === "");
+}
+
+/** Returns the incarnations of the members that share a node's name. */
+function incarnationsByName({ members }: Configuration, { name }: MemberRecord): readonly string[] {
+  return members.flatMap((member) => (member.name === name ? [member.incarnation] : []));
+}
+
+/** Returns whether the node listed exactly the disks that it would replace. */
+function listsReplacedDisks(configuration: Configuration, { record, lost }: JoinRequest): boolean {
+  const disks = incarnationsByName(configuration, record);
+  return disks.length === lost.length && disks.every((disk) => lost.includes(disk));
+}
+
+/** Returns the member that was added for this address and has not been claimed by a process. */
+function findUnstartedMember({ members }: Configuration, { peerAddress }: MemberRecord): MemberRecord | undefined {
+  return members.find((member) => member.incarnation === "" && endpointsOverlap(member.peerAddress, peerAddress));
+}
+
+function reject(reason: string): JoinResponse {
+  return { kind: "rejected", reason };
+}
+
+/**
+ * Returns the base of the new log. It precedes the first entry, so the leader sends everything. Its
+ * configuration determines which peers the node accepts until its log has one. It has no voters,
+ * because only the log determines who votes.
+ */
+function createJoinBase({ configuration }: Raft): SnapshotMeta {
+  // Client addresses could make the response too large.
+  const members = configuration.members.map((member) => ({ ...member, clientAddresses: [] }));
+  const learners = members.map(({ id }) => id);
+  const { tiebreaker: _, outgoingTiebreaker: __, ...rest } = configuration;
+  const base = { ...rest, incoming: [], outgoing: [], learners, learnersNext: [], members };
+  return { lastIncludedIndex: 1, lastIncludedTerm: 1, clockMs: 0, configuration: base };
+}

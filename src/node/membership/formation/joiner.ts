@@ -1,0 +1,164 @@
+/**
+ * A new node's side of the join protocol (join-requests.ts). It contacts all addresses at once, each at its own pace,
+ * so that those of dead replicas do not delay the one that leads to the cluster.
+ */
+import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
+import { nextBackoff } from "../../../host/backoff.ts";
+import type { Timer } from "../../../host/clock.ts";
+import { JOIN_REJECTION } from "../../../protocol/peer-problems.ts";
+import type { NodeContext } from "../../context/node-context.ts";
+import { decodeJoinResponse, encodeJoinRequest, type JoinRequest, type JoinResponse } from "../../frames/join-frames.ts";
+import { JOIN_RETRY_MS } from "../../limits.ts";
+import type { PeerProblems } from "../liveness/peer-problems.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../../transport/limits.ts";
+import { initialRecord } from "../identity/identity.ts";
+
+/**
+ * Retry delay after a join request is rejected. A joining node also waits this long before logging
+ * that there is no leader.
+ */
+const JOIN_REJECTED_RETRY_MS = REJECTED_PEER_BACKOFF_MS;
+
+export type JoinedResponse = JoinResponse & { readonly kind: "joined" };
+
+interface Contact {
+  readonly origin: string;
+  /** Where the current request goes: the origin, or the leader that it has redirected to. */
+  address: string;
+  backoffMs: number;
+  timer: Timer | undefined;
+}
+
+/** Repeats the join request until the cluster admits this node. */
+export class Joiner {
+  readonly #context: NodeContext;
+  readonly #peerProblems: PeerProblems;
+  readonly #onJoined: (joined: JoinedResponse) => void;
+  #request: JoinRequest;
+  readonly #contacts: readonly Contact[];
+  readonly #startedAt: number;
+  #respondedAt = Number.NEGATIVE_INFINITY;
+  #logged = { reason: "", at: Number.NEGATIVE_INFINITY };
+  #isClosed = false;
+
+  constructor(context: NodeContext, peerProblems: PeerProblems, onJoined: (joined: JoinedResponse) => void) {
+    this.#context = context;
+    this.#peerProblems = peerProblems;
+    this.#onJoined = onJoined;
+    const { identity, options } = context;
+    const { name, state } = identity;
+    this.#request = {
+      record: initialRecord(identity, options.peer?.advertise ?? "", !options.staysLearner),
+      state,
+      replaces: options.replacesLostDisk,
+      lost: [],
+      featureLevel: FEATURE_LEVEL,
+      isDiscovered: options.discovered !== undefined,
+      clusterId: options.discovered?.clusterId,
+    };
+    const otherAddresses = Object.entries(options.bootstrap ?? identity.bootstrap ?? {}).flatMap(([otherName, address]) =>
+      otherName === name ? [] : [address],
+    );
+    const addresses = new Set([...(options.join.length > 0 ? options.join : otherAddresses), ...(identity.removedFrom ?? [])]);
+    this.#contacts = [...addresses].map((address) => ({ origin: address, address, backoffMs: 0, timer: undefined }));
+    this.#startedAt = context.environment.clock.now();
+    for (const contact of this.#contacts) this.#sendRequest(contact);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const { timer } of this.#contacts) timer?.cancel();
+  }
+
+  #sendRequest(contact: Contact): void {
+    const { transport, defer, environment, options } = this.#context;
+    const { address } = contact;
+    const onResponse = (response: JoinResponse | undefined, problem: string): void =>
+      defer(() => this.#onResponse(contact, response, problem));
+    transport?.sendRequest?.(address, encodeJoinRequest(this.#request)).then(
+      (bytes) => onResponse(decodeJoinResponse(bytes), "unrecognized response"),
+      (error: Error) => onResponse(undefined, error.message),
+    );
+    contact.timer = environment.clock.setTimer(options.heartbeatMs / 2, () => this.#followUp(contact, address));
+  }
+
+  /**
+   * Repeats the request without waiting for the first response. With a distant leader, the change
+   * has often committed by the time this request arrives, which saves the round trips of a later
+   * connection.
+   */
+  #followUp(contact: Contact, address: string): void {
+    const { transport, defer } = this.#context;
+    transport?.sendRequest?.(address, encodeJoinRequest(this.#request)).then(
+      (bytes) => {
+        const response = decodeJoinResponse(bytes);
+        if (response?.kind === "joined") defer(() => this.#onResponse(contact, response, ""));
+      },
+      () => {}, // The first request reports problems.
+    );
+  }
+
+  #onResponse(contact: Contact, response: JoinResponse | undefined, problem: string): void {
+    if (this.#isClosed) return;
+    const { environment, options } = this.#context;
+    const { heartbeatMs } = options;
+    const { address } = contact;
+    const now = environment.clock.now();
+    this.#peerProblems.onJoinAttempt(address, response === undefined ? problem : describeObstacle(response));
+    if (response !== undefined) this.#respondedAt = now;
+    switch (response?.kind) {
+      case "joined":
+        this.close();
+        this.#onJoined(response);
+        return;
+      case "lost":
+        this.#request = { ...this.#request, lost: response.lost };
+        return this.#retryIn(contact, heartbeatMs / 10, address);
+      case "redirect":
+        return this.#retryIn(contact, heartbeatMs / 10, response.address);
+      case "wait":
+        // Stay quiet at first, because an election takes a moment.
+        if (response.reason !== undefined && now > this.#startedAt + JOIN_REJECTED_RETRY_MS)
+          this.#logReason(address, response.reason);
+        return this.#retryIn(contact, heartbeatMs);
+      case "rejected":
+        this.#logReason(address, response.reason);
+        return this.#retryIn(contact, JOIN_REJECTED_RETRY_MS);
+      case undefined: {
+        // Replicas start together, so the discovered member is often just about to listen. A DNS name
+        // leads to another replica at each attempt.
+        const maxMs =
+          options.discovered === undefined ? JOIN_RETRY_MS : Math.min(JOIN_RETRY_MS, heartbeatMs * this.#contacts.length);
+        contact.backoffMs = options.discovered === undefined ? maxMs : nextBackoff(contact.backoffMs, heartbeatMs / 20, maxMs);
+        const quietUntil = Math.max(
+          this.#respondedAt + 2 * JOIN_REJECTED_RETRY_MS,
+          this.#startedAt + (options.discovered === undefined ? 0 : JOIN_RETRY_MS),
+        );
+        if (now >= quietUntil) this.#logReason(address, problem);
+        this.#retryIn(contact, contact.backoffMs);
+      }
+    }
+  }
+
+  #retryIn(contact: Contact, delayMs: number, address = contact.origin): void {
+    contact.address = address;
+    contact.timer?.cancel();
+    contact.timer = this.#context.environment.clock.setTimer(delayMs, () => this.#sendRequest(contact));
+  }
+
+  /** Logs why this node has not joined yet, if the reason has changed. Several contacts may alternate between reasons. */
+  #logReason(address: string, reason: string): void {
+    const { identity, log, wake, environment } = this.#context;
+    const now = environment.clock.now();
+    if (reason === this.#logged.reason || (this.#contacts.length > 1 && now < this.#logged.at + JOIN_RETRY_MS)) return;
+    this.#logged = { reason, at: now };
+    log("warn", "this node has not joined its cluster yet", { name: identity.name, contacted: address, reason });
+    wake();
+  }
+}
+
+/** A follower cannot admit the node, so reaching only followers is as bad as reaching nobody. */
+function describeObstacle(response: JoinResponse): string | undefined {
+  if (response.kind === "rejected") return JOIN_REJECTION + response.reason;
+  return response.kind === "redirect" ? `it redirects to the leader at ${response.address}` : undefined;
+}

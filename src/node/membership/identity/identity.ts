@@ -1,0 +1,125 @@
+/**
+ * The identity of a data directory, persisted on first open so that nothing needs to be configured
+ * twice and a directory is never used under another name.
+ */
+import { decodeJson, encodeJson } from "../../../host/text.ts";
+import { isDialOnly, type NodeOptions } from "../../context/node-options.ts";
+import type { Identity } from "../../context/node-context.ts";
+import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
+import { MEMBER_NAME_LENGTH_MAX } from "../../../core/limits.ts";
+import type { MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
+import { incompatibleError } from "../../../errors.ts";
+import { randomId, type Random } from "../../../host/random.ts";
+import { newerFeatureLevelError } from "../../../storage/storage-errors.ts";
+import { formatBootstrapList, isSingleNodeList, listDigest } from "./bootstrap-list.ts";
+
+export function encodeIdentity(identity: Identity): Uint8Array {
+  return encodeJson(identity);
+}
+
+/** The content is trusted, because storage has verified the file's checksum and version. */
+export function decodeIdentity(bytes: Uint8Array): Identity {
+  const identity = decodeJson(bytes) as Identity;
+  const { bootstrap, initialBase } = identity;
+  const level = initialBase?.configuration.featureLevel ?? 1;
+  if (level > FEATURE_LEVEL) throw newerFeatureLevelError("the data directory", { found: level });
+  // JSON omits undefined fields.
+  return { ...identity, bootstrap, initialBase };
+}
+
+/** Returns a member's initial identity. A multi-member cluster gets its ID later (bootstrap.ts). */
+export function createIdentity(
+  { name, bootstrap, state, restored }: Pick<Identity, "name" | "bootstrap" | "state" | "restored">,
+  random: Random,
+): Identity {
+  const ids = {
+    memberId: randomId(random),
+    incarnation: randomId(random),
+    clusterId: isSingleNodeList(bootstrap) ? randomId(random) : "",
+  };
+  const optional = { ...(state === undefined ? {} : { state }), ...(restored === undefined ? {} : { restored }) };
+  return { ...ids, name, bootstrap, phase: "bootstrapping", initialBase: undefined, ...optional };
+}
+
+/** Returns the identity of a node that has yet to join a cluster. IDs are never reused. */
+export function joiningIdentity(
+  { name, state, advertised }: Pick<Identity, "name" | "state" | "advertised">,
+  random: Random,
+): Identity {
+  const ids = { memberId: randomId(random), incarnation: randomId(random), clusterId: "" };
+  const optional = { ...(state === undefined ? {} : { state }), ...(advertised === undefined ? {} : { advertised }) };
+  return { ...ids, name, bootstrap: undefined, phase: "joining", initialBase: undefined, ...optional };
+}
+
+/**
+ * Returns whether the member joined, or is about to join, a cluster that others bootstrapped, or
+ * its cluster was recovered from a survivor. For such a member, a bootstrap list only supplies
+ * addresses to contact.
+ */
+export function hasJoined({ phase, joinedIndex, restored }: Identity): boolean {
+  return phase === "joining" || joinedIndex !== undefined || restored?.lostCluster !== undefined;
+}
+
+/**
+ * Checks the directory's identity against the caller's options. The name may be repeated or
+ * omitted, but not changed.
+ */
+export function checkIdentity(
+  identity: Identity,
+  options: {
+    readonly name: string | undefined;
+    readonly bootstrap: Readonly<Record<string, string>> | undefined;
+    readonly state?: "user" | undefined;
+    /** Member names according to the log, for an active member. */
+    readonly members?: readonly string[] | undefined;
+  },
+): void {
+  if (options.state !== identity.state) {
+    const kinds = { user: "a custom state machine (d-engine/raft)", data: "key-value data (Engine.open)" };
+    const found = kinds[identity.state ?? "data"];
+    const message = `the data directory contains the log of ${found}: open it with that API, or choose another directory`;
+    throw incompatibleError(message, "state machine", found, kinds[options.state ?? "data"]);
+  }
+  if (options.name !== undefined && ![options.name, uniqueName(options.name, identity.memberId)].includes(identity.name)) {
+    const message = `the data directory belongs to member ${identity.name}, not ${options.name}: open it under its own name, or give ${options.name} a separate directory`;
+    throw incompatibleError(message, "member name", identity.name, options.name);
+  }
+  const { bootstrap: configured } = options;
+  const { bootstrap: stored, state } = identity;
+  if (configured === undefined || hasJoined(identity)) return;
+  if (stored !== undefined && listDigest(configured, state) === listDigest(stored, state)) return;
+  // Tolerate a changed list, because members join, leave and move. However, a list of only unknown members describes a
+  // cluster that this directory will never be part of.
+  if (options.members?.some((name) => name !== identity.name && Object.hasOwn(configured, name)) === true) return;
+  const message =
+    stored === undefined
+      ? "the data directory contains a single-node cluster; a `bootstrap` list cannot change its membership"
+      : identity.phase === "bootstrapping"
+        ? "the data directory was created to bootstrap a multi-member cluster that has not formed yet: to start without the other members, empty the directory"
+        : "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; open it with its own list or none, or choose another directory";
+  const found = stored === undefined ? "none" : formatBootstrapList(stored);
+  throw incompatibleError(message, "bootstrap list", found, formatBootstrapList(configured));
+}
+
+/** Returns the name under which a replica joins if another member has its own. */
+export function uniqueName(name: string, id: MemberId): string {
+  const suffix = `-${id.slice(0, 6)}`;
+  return name.slice(0, MEMBER_NAME_LENGTH_MAX - suffix.length) + suffix;
+}
+
+/** Throws INCOMPATIBLE if a node that only dials is given the directory of a member that may have a vote. */
+export function checkDialOnly(identity: Identity | undefined, options: NodeOptions): void {
+  if (!isDialOnly(options) || identity === undefined || identity.phase === "joining" || identity.advertised?.address === "")
+    return;
+  const message = `the data directory belongs to member ${identity.name}, which listens for peers, but this node only dials: use an empty directory, or set peer.listen`;
+  throw incompatibleError(message, "member", "one that listens", "one that only dials");
+}
+
+/** Returns a member's record for a configuration, before it has announced any client addresses. */
+export function initialRecord(
+  { memberId: id, name, incarnation }: Identity,
+  peerAddress: string,
+  promotable = false,
+): MemberRecord {
+  return { id, name, peerAddress, clientAddresses: [], incarnation, promotable };
+}
