@@ -32,7 +32,6 @@ test("no deployment has two serving clusters, lacks an acknowledged write, or ne
   if (seeds.size >= 30) assert.ok(total("tiebreaks") > 0 && total("recoveries") > 0 && total("hasWaited") > 0);
 });
 
-const MEMBERSHIP = "node/membership";
 const SPLIT_BRAIN = /two clusters|two holders|issued twice|was lost/;
 
 testScenarios(SCENARIOS);
@@ -43,19 +42,19 @@ testMutants("test/simulation/orchestrator.ts", [
     "cloned volume",
     // The later checks may keep it safe, but only by stopping the original.
     new RegExp(`${SPLIT_BRAIN.source}|no progress`),
-    [`${MEMBERSHIP}/twins.ts`, "&& twinQuery.isYes(outcome)", "&& false"],
+    ["discovery/node/twins.ts", "&& twinQuery.isYes(outcome)", "&& false"],
   ],
   [
     "a late claim is forgotten",
     "late claims",
     /no progress/,
-    [`${MEMBERSHIP}/ledger-link.ts`, ": this.#suspect.includes(tiebreaker!)", ": false"],
+    ["discovery/node/ledger-link.ts", ": this.#suspect.includes(tiebreaker!)", ": false"],
   ],
   [
     "one-way links go unnoticed",
     "one-way partition",
     /no progress|was ready throughout/,
-    [`${MEMBERSHIP}/one-way-links.ts`, "transport?.ping(peer);", ""],
+    ["node/membership/liveness/one-way-links.ts", "transport?.ping(peer);", ""],
   ],
   [
     "a winner does not read the tiebreaker again",
