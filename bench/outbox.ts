@@ -41,7 +41,7 @@ function databaseCpuUs(pid: number): number {
 }
 
 export async function measureOutbox({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
-  const [libraries, node] = [findPeer("OUTBOX_LIBRARIES", "outbox"), findPeer("OUTBOX_NODE", "outbox")];
+  const libraries = findPeer("OUTBOX_LIBRARIES", "outbox");
   if (WITHOUT_POSTGRES || libraries === undefined)
     return print("\noutbox: skipped; run scripts/install-peers.sh postgres outbox");
   const server = await PostgresServer.start({ fsync: "on", max_connections: "300" });
@@ -54,8 +54,6 @@ export async function measureOutbox({ directoryPrefix, quick, print, goals }: Be
       directoryPrefix,
       program: new URL("outbox-member.js", import.meta.url),
       env: { DATABASE_URL: url, OUTBOX_LIBRARIES: libraries, OUTBOX_SIDE: side },
-      // Every side runs on the version of Node.js that the libraries require.
-      launcher: ["sh", "-c", 'shift; exec "$0" "$@"', node!],
     });
     clusters.push(cluster);
     await Promise.all(cluster.nodes.map((member) => member.start()));

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the third-party programs and the earlier release that the interop tests run against, into .peers/.
+# Installs the third-party programs and the earlier release that the tests run on or against, into .peers/.
 #
 #   scripts/install-peers.sh [PEER...]    default: every peer
 #
@@ -22,6 +22,8 @@ export GOPATH=$cache/.go GOCACHE=$cache/.go/build CARGO_HOME=$cache/.cargo
 
 # Each line has a peer, the program that it needs, and the directory of its sources, if any.
 peers="
+node-20     micromamba
+node-24     micromamba
 tools       apt-get
 etcd-3.4    apt-get
 etcd-3.7    go      $peer_sources/etcd
@@ -47,7 +49,7 @@ flawed-s3   micromamba
 redis       micromamba
 libraries   micromamba
 postgres    micromamba
-outbox      micromamba
+outbox      npm
 tinyproxy   apt-get
 dnsmasq     apt-get
 chromium    apt-get
@@ -75,6 +77,17 @@ apt_install() {
 copy_module() {
   cp -r "$(go mod download -json "$1" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p')" module
   chmod -R u+w module
+}
+
+# The oldest Node.js that the package supports.
+install_node-20() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge nodejs=20.19
+  provide "NODE_20=$PWD/conda/bin/node"
+}
+
+install_node-24() {
+  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge nodejs=24
+  provide "NODE_24=$PWD/conda/bin/node"
 }
 
 install_tools() { apt_install h2load=nghttp2-client ip=iproute2 zsh=zsh fish=fish; }
@@ -122,16 +135,15 @@ install_postgres() {
   provide "POSTGRES_BIN=$PWD/conda/bin" "PGBOUNCER=$PWD/usr/sbin/pgbouncer"
 }
 
-# The queues that the outbox is compared with, which need a newer Node.js, and the database libraries that are not development dependencies.
+# The queues that the outbox is compared with, and the database libraries that are not development dependencies.
 install_outbox() {
-  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge nodejs=24
   npm install --prefix . --ignore-scripts --no-audit --no-fund \
     pg-boss@12.40.0 graphile-worker@0.18.0 knex@3.3.0 prisma@7.10.1 @prisma/client@7.10.1 @prisma/adapter-pg@7.10.1
   # Generating a client does not use the schema engine, which Prisma would download.
   printf 'generator client {\n  provider = "prisma-client-js"\n}\ndatasource db {\n  provider = "postgresql"\n}\n' >schema.prisma
   printf 'model Order {\n  id Int @id\n  @@map("orders")\n}\n' >>schema.prisma
   CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=$(type -P true) node_modules/.bin/prisma generate --schema schema.prisma
-  provide "OUTBOX_LIBRARIES=$PWD" "OUTBOX_NODE=$PWD/conda/bin/node"
+  provide "OUTBOX_LIBRARIES=$PWD"
 }
 
 # d-engine 1.0.0-rc.1, from this repository's history. Its optional peer dependencies resolve to the repository's own.

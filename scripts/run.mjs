@@ -4,6 +4,7 @@
 // Plain JavaScript without dependencies, because it runs before they are installed.
 import path from "node:path";
 import { build, install, root, runNode } from "./prepare.mjs";
+import { NODE_MAJOR, runOnCurrentNode } from "./current-node.mjs";
 import { TIERS } from "./tiers.mjs";
 
 const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
@@ -19,7 +20,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
       fixtures            this version's data directory, snapshot file and backup, in test/fixtures
   site [OPTIONS]        builds the documentation site and serves it: --port N
   test [WORD...]        the quick tests, or those that the first option selects:
-      --tier TIER         quick, integration, simulation, interop, a comma-separated list, or all
+      --tier TIER         ${Object.keys(TIERS).join(", ")}, a comma-separated list, or all
       --coverage          all tiers, and a list of the code that they do not reach
       --nodes [VERSION]   the quick tests on other versions of Node.js (default 22 24 26)
       --platforms         emulated macOS, Windows, musl and ARM64: see --help
@@ -33,6 +34,8 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
       etcd                the server compared with a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
       page                records the benchmarks of docs/performance.md, and renders it: --reset, --render
       trials              power cuts and paused leaders: --writes N, --pauses N
+
+The longer tiers, sim, chaos, soak, evidence and bench run on Node.js ${NODE_MAJOR} or later, which they install if necessary.
 `;
 
 /** Commands that just run a compiled program. */
@@ -69,6 +72,12 @@ const actions = {
   check: async (args) => (await import("./check.mjs")).check(args),
 };
 
+/** Returns whether a command runs more than the quick tests. */
+function isLongRun(command, args) {
+  if (command === "test --tier") return args[0] !== "quick";
+  return ["test --coverage", "test --platforms"].includes(command) || /^(?:sim|chaos|soak|evidence|bench)\b/.test(command);
+}
+
 function printUsage() {
   process.stderr.write(usage);
   return 2;
@@ -86,6 +95,7 @@ async function main(words) {
   const command = [words.slice(0, 2).join(" "), words[0]].find(isKnown);
   if (command === undefined) return printUsage();
   const args = words.slice(command.split(" ").length);
+  if (isLongRun(command, args) && Number.parseInt(process.versions.node) < NODE_MAJOR) return runOnCurrentNode(words);
   await install();
   // The checks report a failed build themselves. Test results mean little after one, but a previously compiled program may
   // still be useful.

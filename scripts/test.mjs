@@ -1,28 +1,26 @@
 // Runs the compiled tests of one or more tiers, in separate processes. The last line on
 // standard output is "N passed, N failed". Decision 129 explains why `node --test` cannot do this.
-import { spawn, spawnSync } from "node:child_process";
-import { chmodSync, mkdtempSync, rmSync } from "node:fs";
-import { availableParallelism, tmpdir } from "node:os";
+import { spawn } from "node:child_process";
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { availableParallelism, constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { parseArgs } from "node:util";
 import { onNpmExit, root } from "./prepare.mjs";
-import { hangSecondsOf, recordDuration } from "./test-durations.mjs";
 import { MARKER } from "./test-reporter.mjs";
-import { TIERS, groupByDirectory, peerEnvironment, testFiles } from "./tiers.mjs";
+import { TIERS, commandOf, groupByDirectory, installPeers, nightlyOnlyFiles, peerEnvironment, testFiles } from "./tiers.mjs";
 
 const USAGE = `usage: npm test -- [--tier TIER] [WORD...] [OPTIONS]
 
-  --tier TIER      quick (the default), integration, simulation, interop, a comma-separated list, or all. It comes first.
+  --tier TIER      ${Object.keys(TIERS).join(", ")}, a comma-separated list, or all. It comes first.
   WORD             Runs only the files whose path contains one of the words, in the order of the words.
   --name TEXT      Runs only the top-level tests whose name contains the text.
+  --depth N        Runs N times as many seeds, rounds and steps. Default: 1.
+  --seeds A[-B]    Runs these seeds instead of a test's own, to repeat a failure or to try fresh ones.
+  --merge-check    Leaves out the files that .ci/nightly-only lists, and fails if a test is skipped.
   --verbose        Prints every test, with its duration and diagnostics.
   --serial         Runs one file at a time.
-  --seconds N      Stops after this time, including the build. A file fails as hung if it reports nothing for three times
-                   the recorded duration of its longest test, and starts only if that much time is left. Files that have
-                   not started, or are still making progress, are listed and do not fail.
-  --record         Records those durations for the simulation and interop files that pass, in .ci/durations.json.
-  --no-install     Runs the interop tests with the peers that are already installed.
+  --no-install     Uses only the peers that are already installed.
 `;
 
 const REPORTER = new URL("test-reporter.mjs", import.meta.url).href;
@@ -35,11 +33,14 @@ const SILENCE_AFTER_FAILURE_MS = 60_000;
  * 20,000.
  */
 const PORTS_PER_FILE = 1_200;
+/** At any depth. */
+const FILE_MINUTES_MAX = 24 * 60;
 const OUTPUT_CHARACTERS_MAX = 20_000;
 
 const secondsSince = (startedMs) => (performance.now() - startedMs) / 1000;
 const quote = (text) => (process.platform === "win32" ? `"${text.replaceAll('"', '""')}"` : `'${text.replaceAll("'", `'\\''`)}'`);
 const toStdout = (reporter) => [`--test-reporter=${reporter}`, "--test-reporter-destination=stdout"];
+const countTests = ({ passed, skipped, failures }) => passed + skipped.length + failures.length;
 const print = (text) => process.stdout.write(`${text}\n`);
 
 /** Removes a file's temporary directory. A process outside its group, such as a browser, may still be writing there. */
@@ -56,14 +57,25 @@ const cleanups = new Set();
 // The files run in their own process groups, which Ctrl-C does not reach.
 process.on("exit", () => cleanups.forEach((cleanup) => cleanup()));
 
+/** Lets a process run only when no other wants the CPU. */
+function runInBackground(pid) {
+  try {
+    setPriority(pid, constants.priority.PRIORITY_LOW);
+    // Linux shares the CPU between sessions before it considers their processes, and each file has its own session.
+    writeFileSync(`/proc/${pid}/autogroup`, String(constants.priority.PRIORITY_LOW));
+  } catch {
+    // The process has exited, or the system has no such groups.
+  }
+}
+
 /**
- * Runs one file or group. Resolves to its counts and failures. It fails as hung after a silence of `hangSeconds`,
- * unless `deadlineMs` stops it first, which sets `isOutOfTime`.
+ * Runs one file or group. Resolves to its counts and failures. If `deadlineMs` stops it, `isOutOfTime` is set.
  * Each file gets its own process group and temporary directory, so that its leftovers cannot affect
  * other files. Concurrent files need different slots, which determine their ports.
  */
-export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, environment, slot, observe, keepsFailures }) {
-  const result = { file, passed: 0, skipped: [], failures: [], isOutOfTime: false, seconds: 0, longestSilenceMs: 0 };
+export async function runFile(file, options) {
+  const { name, depth = 1, seeds, verbose, isMergeCheck, deadlineMs = Infinity, environment, slot, observe } = options;
+  const result = { file, passed: 0, skipped: [], failures: [], isOutOfTime: false, seconds: 0 };
   const startedMs = performance.now();
   const directory = mkdtempSync(path.join(tmpdir(), "test-"));
   // Some tests run a program as another user.
@@ -82,11 +94,14 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
       ...process.env,
       ...environment,
       D_ENGINE_TEST_PORTS: `${firstPort}-${firstPort + PORTS_PER_FILE}`,
+      D_ENGINE_TEST_DEPTH: String(depth),
+      D_ENGINE_TEST_SEEDS: seeds,
       TMPDIR: directory,
       TEMP: directory,
       NODE_TEST_CONTEXT: undefined,
     },
   });
+  if (!TIERS[file.tier].isRealTime && child.pid !== undefined) runInBackground(child.pid);
   const kill = () => {
     try {
       // Windows ends a process's children with it, and soon reuses its PID.
@@ -98,7 +113,7 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
   };
   const cleanup = () => {
     kill();
-    if (keepsFailures && result.failures.length > 0) print(`The files of ${file.source} are in ${directory}`);
+    if (options.keepsFailures && result.failures.length > 0) print(`The files of ${file.source} are in ${directory}`);
     else removeDirectory(directory);
   };
   cleanups.add(cleanup);
@@ -109,35 +124,25 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
   let isFinished = false;
   const capture = (text) => (output = (output + text).slice(-OUTPUT_CHARACTERS_MAX));
   const fail = (what, error, { topLevel, source = file.source } = {}) => {
-    const only = topLevel === undefined ? "" : ` --name ${quote(topLevel)}`;
-    result.failures.push({
-      what: `${source}: ${what}`,
-      error,
-      rerun: `${TIERS[file.tier].command}${file.tier === "quick" ? " --" : ""} ${source}${only}`,
-    });
+    const rerun = [commandOf(file.tier), source];
+    if (topLevel !== undefined) rerun.push("--name", quote(topLevel));
+    if (depth !== 1) rerun.push("--depth", depth);
+    if (seeds !== undefined) rerun.push("--seeds", seeds);
+    result.failures.push({ what: `${source}: ${what}`, error, rerun: rerun.join(" ") });
     print(`\nFAILED ${source}: ${what}\n${error.trimEnd()}\n`);
   };
-  const failAsHung = (what, advice = "") => {
-    fail(`hung: ${what}`, `The last test that started: ${running}${advice}`);
-    kill();
-  };
-  const onSilent = () =>
-    failAsHung(`no progress for ${hangSeconds} s`, "\nIf a test has only become longer, run it with --record.");
-  const watchdog = hangSeconds === undefined ? undefined : setTimeout(onSilent, hangSeconds * 1000);
-  let progressMs = startedMs;
-  const onProgress = () => {
-    result.longestSilenceMs = Math.max(result.longestSilenceMs, performance.now() - progressMs);
-    progressMs = performance.now();
-    watchdog?.refresh();
+  const onSkipped = (event) => {
+    if (event.reason.includes("does not match pattern")) return;
+    if (isMergeCheck) fail(event.name, `The merge check must run this test, but it was skipped: ${event.reason}`, event);
+    else result.skipped.push(event.reason);
   };
   const onEvent = (event) => {
-    onProgress();
     observe?.(event);
     if (event.kind === "started") running = event.name;
     else if (event.kind === "finished") isFinished = true;
     else if (event.kind === "passed") result.passed += 1;
     else if (event.kind === "failed") fail(event.name, event.error, event);
-    else if (event.kind === "skipped" && !event.reason.includes("does not match pattern")) result.skipped.push(event.reason);
+    else if (event.kind === "skipped") onSkipped(event);
     // node:test reports an uncaught exception after the end of a test only as a diagnostic.
     else if (event.kind === "note") capture(`${event.text}\n`);
     clearTimeout(silence);
@@ -152,12 +157,13 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
     else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
   });
 
-  const { maxFileMinutes } = TIERS[file.tier];
+  const maxFileMinutes = Math.min(TIERS[file.tier].maxFileMinutes * depth, FILE_MINUTES_MAX);
   const timeout = setTimeout(
     () => {
       result.isOutOfTime = deadlineMs < startedMs + maxFileMinutes * 60_000;
-      if (result.isOutOfTime) kill();
-      else failAsHung(`not finished after ${maxFileMinutes} minutes`);
+      if (!result.isOutOfTime)
+        fail(`hung: not finished after ${maxFileMinutes} minutes`, `The last test that started: ${running}`);
+      kill();
     },
     Math.min(maxFileMinutes * 60_000, deadlineMs - startedMs),
   );
@@ -168,8 +174,6 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
   });
   child.on("error", (error) => capture(String(error)));
   const status = await new Promise((resolve) => child.on("close", (code, signal) => resolve(code ?? signal)));
-  onProgress();
-  clearTimeout(watchdog);
   clearTimeout(timeout);
   if (result.failures.length > 0 && output !== "") print(`Output of ${file.source}:\n${output.trimEnd()}\n`);
   if (result.failures.length === 0 && !result.isOutOfTime && (status !== 0 || !isFinished)) {
@@ -177,6 +181,7 @@ export async function runFile(file, { name, verbose, deadlineMs, hangSeconds, en
     const how = status === 0 ? "without finishing its tests" : `with ${status}`;
     fail(`the process exited ${how}`, `The last test that started: ${running}\n${output}`);
   }
+  if (name === undefined && !result.isOutOfTime && countTests(result) === 0) fail("no test ran", "The file has no test.");
   clearTimeout(silence);
   cleanups.delete(cleanup);
   cleanup();
@@ -189,51 +194,53 @@ function countsOf(results) {
   return `${sum(({ passed }) => passed)} passed, ${sum(({ failures }) => failures.length)} failed`;
 }
 
-/**
- * Runs a tier's concurrent files, then its serial ones, and prints the result of each. With a deadline, a file starts only if there
- * is time to find out whether it hangs.
- */
-async function runTier(tier, files, options) {
-  const startedMs = performance.now();
+/** Runs the files of a queue, `inFlight` at a time, and prints the result of each. */
+async function drain(queue, { inFlight, firstSlot = 0 }, options) {
   const results = [];
-  print(`Running ${files.length} ${tier} test ${files.length === 1 ? "file" : "files"} on Node.js ${process.versions.node}`);
-  const drain = async (queue, slot = 0) => {
+  const work = async (slot) => {
     while (queue.length > 0) {
       const file = queue.shift();
-      const hangSeconds = Number.isFinite(options.deadlineMs) ? hangSecondsOf(file) : undefined;
-      if (performance.now() + (hangSeconds ?? Number.POSITIVE_INFINITY) * 1000 > options.deadlineMs) continue;
-      const result = await runFile(file, { ...options, hangSeconds, slot });
+      const environment = TIERS[file.tier].peers === undefined ? {} : peerEnvironment();
+      const result = await runFile(file, { ...options, environment, slot });
       results.push(result);
-      if (result.isOutOfTime) continue;
       print(`${result.seconds.toFixed(1).padStart(7)} s  ${file.source} (${countsOf([result])})`);
-      if (options.record === true) recordDuration(result);
-      if (!result.hasCrashed || result.file.members === undefined) continue;
+      if (!result.hasCrashed || file.members === undefined) continue;
       // The group has failed in any case. Its files run again alone, to show which one is at fault.
       Object.assign(result, { passed: 0, skipped: [] });
-      queue.push(...result.file.members);
+      queue.push(...file.members);
     }
   };
-  // A name selects top-level tests, which a group would nest.
-  const concurrent =
-    tier === "quick" && options.name === undefined ? groupByDirectory(files) : files.filter(({ isSerial }) => !isSerial);
-  const inFlight = options.serial
-    ? 1
-    : Math.min(FILES_IN_FLIGHT_MAX, Math.floor(availableParallelism() * TIERS[tier].filesPerCore));
-  await Promise.all(Array.from({ length: inFlight }, (_, slot) => drain(concurrent, slot)));
-  await drain(files.filter(({ isSerial }) => isSerial));
+  await Promise.all(Array.from({ length: inFlight }, (_, at) => work(firstSlot + at)));
+  return results;
+}
+
+/**
+ * Runs the tiers that use real time one after another, and then their serial files. Those mostly wait, so the tiers
+ * that only compute run beside them, at the lowest priority.
+ */
+async function runFiles(files, options) {
+  const startedMs = performance.now();
+  const describe = (count) => `${count} test ${count === 1 ? "file" : "files"}`;
+  const inFlightOf = (filesPerCore) =>
+    options.serial ? 1 : Math.min(FILES_IN_FLIGHT_MAX - 1, Math.floor(availableParallelism() * filesPerCore));
+  print(`Running ${describe(files.length)} on Node.js ${process.versions.node}`);
+
+  const results = [];
+  for (const [tier, { filesPerCore, isRealTime }] of Object.entries(TIERS)) {
+    const concurrent = files.filter((file) => isRealTime && file.tier === tier && !file.isSerial);
+    // A name selects top-level tests, which a group would nest.
+    const queue = tier === "quick" && options.name === undefined ? groupByDirectory(concurrent) : concurrent;
+    results.push(...(await drain(queue, { inFlight: inFlightOf(filesPerCore) }, options)));
+  }
+  const serial = files.filter(({ tier, isSerial }) => TIERS[tier].isRealTime && isSerial);
+  const computing = files.filter(({ tier }) => !TIERS[tier].isRealTime);
+  const serialRun = drain(serial, { inFlight: 1 }, options);
+  if (options.serial) await serialRun;
+  results.push(...(await drain(computing, { inFlight: inFlightOf(1), firstSlot: 1 }, options)), ...(await serialRun));
 
   for (const { file, skipped } of results)
     if (skipped.length > 0) print(`Skipped ${skipped.length} in ${file.source}: ${[...new Set(skipped)].join("; ")}`);
-  const finished = results.filter(({ isOutOfTime }) => !isOutOfTime).flatMap(({ file }) => file.members ?? file);
-  const unfinished = files.filter((file) => !finished.includes(file));
-  const count = files.length - unfinished.length;
-  if (unfinished.length > 0) print("Out of time for:");
-  for (const file of unfinished) {
-    const passed = results.find((result) => result.file === file)?.passed;
-    const unstarted = hangSecondsOf(file) === undefined ? "no recorded duration" : "not started";
-    print(`  ${file.source} (${passed === undefined ? unstarted : `still making progress, after ${passed} passed`})`);
-  }
-  print(`Finished ${count} ${tier} test ${count === 1 ? "file" : "files"} in ${secondsSince(startedMs).toFixed(0)} s`);
+  print(`Finished ${describe(files.length)} in ${secondsSince(startedMs).toFixed(0)} s`);
   return results;
 }
 
@@ -241,13 +248,22 @@ async function runTier(tier, files, options) {
 function parse(args) {
   try {
     const [text, flag] = [{ type: "string" }, { type: "boolean" }];
-    const options = { help: flag, name: text, verbose: flag, serial: flag, seconds: text, record: flag, "no-install": flag };
+    const options = {
+      help: flag,
+      name: text,
+      depth: text,
+      seeds: text,
+      "merge-check": flag,
+      verbose: flag,
+      serial: flag,
+      "no-install": flag,
+    };
     const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
-    const seconds = Number(values.seconds ?? Number.POSITIVE_INFINITY);
-    if (Number.isNaN(seconds)) throw new Error(`--seconds must be a number, got "${String(values.seconds)}"`);
-    if (values.record && values.name !== undefined) throw new Error("--record measures whole files, so omit --name");
-    // performance.now() counts from the start of the process, so the deadline includes the installation and the build.
-    return { ...values, words: positionals, deadlineMs: seconds * 1000 };
+    const { depth = "1", seeds } = values;
+    if (!/^[1-9]\d{0,3}$/.test(depth)) throw new Error(`--depth must be an integer from 1 to 9999, got "${depth}"`);
+    const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(seeds ?? "1") ?? [];
+    if (!(Number(first) <= Number(last))) throw new Error(`--seeds must be a number or a range such as 1-20, got "${seeds}"`);
+    return { ...values, words: positionals, depth: Number(depth), isMergeCheck: values["merge-check"] === true };
   } catch (error) {
     process.stderr.write(`${error.message.split(". ")[0]}\n\n${USAGE}`);
     return undefined;
@@ -268,23 +284,23 @@ export async function test(tiers, args) {
   };
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, interrupt);
   onNpmExit(interrupt);
-  const matching = testFiles(options.words);
+
+  const omitted = options.isMergeCheck ? nightlyOnlyFiles() : [];
+  const matching = testFiles(options.words).filter(({ source }) => !omitted.includes(source));
+  const files = matching.filter(({ tier }) => tiers.includes(tier));
   const results = [];
-  const failOutsideTests = (what, rerun) => results.push({ passed: 0, skipped: [], failures: [{ what, rerun }] });
-  for (const tier of tiers) {
-    const files = matching.filter((file) => file.tier === tier);
-    if (files.length === 0) continue;
-    if (tier === "interop" && options["no-install"] !== true) {
-      const installed = spawnSync("bash", ["scripts/install-peers.sh"], { cwd: root, stdio: "inherit" });
-      if (installed.status !== 0) failOutsideTests("a peer could not be installed", "scripts/install-peers.sh");
-    }
-    results.push(...(await runTier(tier, files, { ...options, environment: tier === "interop" ? peerEnvironment() : {} })));
+  // The merge check installs its own peers, which are far fewer.
+  const installsPeers = options["no-install"] !== true && !options.isMergeCheck;
+  for (const [tier, { peers }] of Object.entries(TIERS)) {
+    if (!installsPeers || peers === undefined || !files.some((file) => file.tier === tier) || installPeers(peers)) continue;
+    const failure = { what: "a peer could not be installed", rerun: ["scripts/install-peers.sh", ...peers].join(" ") };
+    results.push({ passed: 0, skipped: [], failures: [failure] });
   }
-  const isEmpty = results.every(({ passed, skipped, failures }) => passed + skipped.length + failures.length === 0);
-  const isOutOfTime = Number.isFinite(options.deadlineMs) && matching.some(({ tier }) => tiers.includes(tier));
-  if (isEmpty && !isOutOfTime) {
-    const others = new Set(matching.filter(({ tier }) => !tiers.includes(tier)).map(({ tier }) => TIERS[tier].command));
-    print(`No test matches.${others.size === 0 ? "" : ` Other tiers have matching files: ${[...others].join(", ")}`}`);
+  if (files.length > 0) results.push(...(await runFiles(files, options)));
+
+  if (results.every((result) => countTests(result) === 0)) {
+    const others = new Set(matching.filter(({ tier }) => !tiers.includes(tier)).map(({ tier }) => tier));
+    print(`No test matches.${others.size === 0 ? "" : ` These tiers have matching files: ${[...others].join(", ")}`}`);
     return 1;
   }
   const failures = results.flatMap((result) => result.failures);

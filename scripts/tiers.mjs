@@ -1,35 +1,49 @@
 // Assigns each test file to exactly one tier, based on the suffix before ".test.ts".
+import { spawnSync } from "node:child_process";
 import { existsSync, readFileSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { filesUnder, root } from "./prepare.mjs";
 
 /**
- * `filesPerCore` exceeds 1 where tests spend much of their time waiting for timers and sockets.
- * `maxFileMinutes` only guards against hangs, and allows for a machine that is several times
- * slower.
+ * Each tier is a kind of test; CONTRIBUTING.md defines them. `filesPerCore` exceeds 1 where tests spend much of their time
+ * waiting for timers and sockets. `isRealTime` is false for tests that only compute, and so give the same result however
+ * slowly they run. `maxFileMinutes` only guards against hangs at depth 1, and allows for a machine that is several times slower.
+ * `peers` are the arguments of scripts/install-peers.sh, which installs all peers if there are none.
  */
 export const TIERS = {
-  quick: { command: "npm test", filesPerCore: 1.5, maxFileMinutes: 10 },
-  integration: { command: "npm test -- --tier integration", filesPerCore: 2, maxFileMinutes: 15 },
-  simulation: { command: "npm test -- --tier simulation", filesPerCore: 1, maxFileMinutes: 60 },
-  interop: { command: "npm test -- --tier interop", filesPerCore: 1.5, maxFileMinutes: 20 },
+  quick: { filesPerCore: 1.5, isRealTime: true, maxFileMinutes: 10 },
+  integration: { filesPerCore: 2, isRealTime: true, maxFileMinutes: 15 },
+  chaos: { filesPerCore: 1, isRealTime: true, maxFileMinutes: 15, peers: ["tools", "postgres"] },
+  interop: { filesPerCore: 1.5, isRealTime: true, maxFileMinutes: 20, peers: [] },
+  simulation: { filesPerCore: 1, isRealTime: false, maxFileMinutes: 30 },
+  property: { filesPerCore: 1, isRealTime: false, maxFileMinutes: 45 },
 };
 
-/** Returns a test file's tier, and whether it must run with no other file in parallel. */
+/** Returns the start of the command that runs a tier. */
+export const commandOf = (tier) => (tier === "quick" ? "npm test --" : `npm test -- --tier ${tier}`);
+
+/** Returns a test file's tier, and whether it asserts on real time or memory, and so must not compete with other files. */
 export function classify(file) {
-  const [, serial, tier = "quick"] = /(?:(\.serial)?\.(integration|simulation|interop))?\.test\.[jt]s$/.exec(file);
+  const [, serial, tier = "quick"] = /(?:(\.serial)?\.(integration|chaos|interop|simulation|property))?\.test\.[jt]s$/.exec(file);
   return { tier, isSerial: serial !== undefined };
 }
 
 /** Returns the test files whose source path contains one of the words, or all of them. */
 export function testFiles(words) {
   const rankOf = (source) => words.findIndex((word) => source.includes(word));
-  return ["src", "test"]
-    .flatMap((directory) => [...filesUnder(path.join(root, directory))])
+  // Tests of the whole system take longest. They come first, so that the short ones in src keep all cores busy to the end.
+  return ["test", "src"]
+    .flatMap((directory) => [...filesUnder(path.join(root, directory))].toSorted())
     .map((file) => path.relative(root, file).replaceAll(path.sep, "/"))
     .filter((source) => source.endsWith(".test.ts") && (words.length === 0 || words.some((word) => source.includes(word))))
-    .toSorted((a, b) => rankOf(a) - rankOf(b) || (a < b ? -1 : 1))
+    .toSorted((a, b) => rankOf(a) - rankOf(b))
     .map((source) => ({ source, compiled: path.join(root, "build", source.replace(/ts$/, "js")), ...classify(source) }));
+}
+
+/** Returns the test files that the merge check leaves out. */
+export function nightlyOnlyFiles() {
+  const lines = readFileSync(path.join(root, ".ci/nightly-only"), "utf8").split(/\r?\n/);
+  return lines.filter((line) => line !== "" && !line.startsWith("#"));
 }
 
 /** The directories whose tests run whole engines, mostly in virtual time, and so load and optimize the same code. */
@@ -53,8 +67,13 @@ export function groupByDirectory(files) {
     .map(([source, members]) => (members.length === 1 ? members[0] : { source, tier: members[0].tier, members }));
 }
 
+/** Returns whether it succeeded. A peer whose toolchain is missing is skipped, which is not a failure. */
+export function installPeers(peers) {
+  return spawnSync("bash", ["scripts/install-peers.sh", ...peers], { cwd: root, stdio: ["ignore", 2, 2] }).status === 0;
+}
+
 /**
- * Returns the environment variables that point the interop tests at the peers installed by
+ * Returns the environment variables that point the tests at the peers installed by
  * scripts/install-peers.sh.
  */
 export function peerEnvironment() {

@@ -7,7 +7,7 @@ import { root } from "../../scripts/prepare.mjs";
 const ENTRY_POINTS = ["index", ...Object.keys(manifest.typesVersions["*"])];
 
 /** Client consists of these, and has all of their members on its page. */
-const CLIENT_PARTS = new Set(["Primitives", "Recipes"]);
+const CLIENT_PARTS = new Set(["Primitives", "Features"]);
 
 const SIGNATURE_WIDTH = 80;
 

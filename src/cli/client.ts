@@ -108,7 +108,7 @@ export function clientCommand(usage: string): CliCommand<ClientAction> {
 }
 
 /** Like clientCommand(), with --namespace. */
-export const recipeCommand = (usage: string): CliCommand<ClientAction> => clientCommand(usage).addOption(NAMESPACE_OPTION);
+export const namespacedCommand = (usage: string): CliCommand<ClientAction> => clientCommand(usage).addOption(NAMESPACE_OPTION);
 
 /** A rejection handler that reports an invalid argument as a usage error. */
 export function rethrowAsUsageError(error: unknown): never {
@@ -145,7 +145,7 @@ function toConnectOptions(line: CommandLine, io: ProcessIo): ConnectOptions {
     thread: "inline",
     // The commands that the CLI runs under a lock can outlive it.
     releaseOnExit: false,
-    // Without a logger, the recipes would emit process warnings for errors that the commands report themselves.
+    // Without a logger, the features would emit process warnings for errors that the commands report themselves.
     log: () => {},
   };
 }

@@ -78,7 +78,7 @@ export interface BackupTarget {
   readonly timeline?: string | undefined;
 }
 
-/** Replays a continuous backup in memory, by default to its end. Each client supplies this to its recipes. Not public. */
+/** Replays a continuous backup in memory, by default to its end. Each client supplies this to its features. Not public. */
 export type ReadBackupAt = (
   from: BackupLocation,
   options: BackupTarget & { readonly signal?: AbortSignal | undefined },

@@ -12,7 +12,7 @@ import { postOrFail } from "./calls/post-messages.ts";
 import { StatusTracker } from "./cluster/status-tracker.ts";
 import { LocalReads } from "./data/reads.ts";
 import { HeldLeases } from "./leases/held-leases.ts";
-import { RecipeLeases } from "./leases/recipe-leases.ts";
+import { FeatureLeases } from "./leases/feature-leases.ts";
 import { Lifecycle, type LifecycleOptions } from "./lifecycle.ts";
 import type { ClientSettings } from "./settings.ts";
 import { LocalWatches } from "./watches/watches.ts";
@@ -58,7 +58,7 @@ export class ClientCore {
     });
     this.reads.isWatchInFlight = () => this.watches.isRegistering;
     const isNeededByPeers = (): boolean => port.isHost !== false && status.node.members.members.length > 1;
-    this.heldLeases = new HeldLeases(context, new RecipeLeases(context, port, isNeededByPeers));
+    this.heldLeases = new HeldLeases(context, new FeatureLeases(context, port, isNeededByPeers));
     this.lifecycle = new Lifecycle({
       ...options,
       context,

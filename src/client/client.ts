@@ -1,2 +1,2 @@
 /** The kernel passes whole clients around. This is the only file through which it sees their features' methods. */
-export type { Client, Recipes } from "../features/api.ts";
+export type { Client, Features } from "../features/api.ts";

@@ -1,4 +1,4 @@
-/** The calls behind recipes that the public primitives cannot express. Not part of the public API. */
+/** The calls behind features that the public primitives cannot express. Not part of the public API. */
 import type { ListingQuery, ListingResult } from "../core/listings.ts";
 import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
 import { toKey, toValue } from "./calls/arguments.ts";
@@ -21,7 +21,7 @@ import type { LocalReads } from "./data/reads.ts";
 const LOOKUP_POLL_INTERVAL_MS = 1_000;
 
 /** An internal option of lease(): the lease ends with its process. The application's own leases may be meant to outlive it. */
-export const IS_RECIPE_LEASE: unique symbol = Symbol.for("d-engine.isRecipeLease");
+export const IS_FEATURE_LEASE: unique symbol = Symbol.for("d-engine.isFeatureLease");
 
 export interface ListingReadOptions extends CallOptions {
   /** "eventual" accepts any local state. Defaults to a linearizable read. */

@@ -38,8 +38,8 @@ export const WATCH_CHUNK_REVISIONS_MAX = 1_000;
 export const WATCH_WHOLE_REVISION_BYTES_MAX: number = 8 << 20;
 /** The valid range of bcrypt costs, and etcd's default. Each step doubles the time. */
 export const BCRYPT_COSTS = { min: 4, max: 31, default: 10 } as const;
-/** Default TTL of a recipe's lease, and thus the longest time for which a killed holder delays the next one. */
-export const RECIPE_TTL_MS_DEFAULT = 10_000;
+/** Default TTL of a feature's lease, and thus the longest time for which a killed holder delays the next one. */
+export const FEATURE_TTL_MS_DEFAULT = 10_000;
 /** Default delay between the runs of a singleton or an item, and the initial backoff after any failure. */
 export const RESTART_DELAY_MS = 1_000;
 /**

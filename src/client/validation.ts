@@ -105,7 +105,7 @@ export function describeObject(value: object): string {
   return `${/^[AEIOU]/.test(name) ? "an" : "a"} ${name}`;
 }
 
-/** Validates a lease's durations. Recipes that grant their leases in the background call this up front. */
+/** Validates a lease's durations. Features that grant their leases in the background call this up front. */
 export function checkLeaseTiming(
   { ttlMs, maxAppLagMs }: { readonly ttlMs: number; readonly maxAppLagMs: number | undefined },
   minTtlMs: number,

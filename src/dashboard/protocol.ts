@@ -59,7 +59,7 @@ export interface PrefixSummary {
   readonly revision: number;
   readonly count: number;
   readonly sample: readonly ByteString[];
-  /** How many of the first `examined` keys are leased or hold the state of a recipe. */
+  /** How many of the first `examined` keys are leased or hold the state of a feature. */
   readonly managed: number;
   readonly examined: number;
 }

@@ -18,9 +18,9 @@ import { exposeInternals, internalsOf, loggerOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { gauge } from "./metrics/prometheus-format.ts";
 import { NodeClient, openNodeClient } from "./node-client.ts";
-import type { Client, Recipes } from "../client/client.ts";
-import { addRecipes } from "../features/client.ts";
-import type { RecipeHost, Scope } from "../client/scope/scope.ts";
+import type { Client, Features } from "../client/client.ts";
+import { addFeatures } from "../features/client.ts";
+import type { FeatureHost, Scope } from "../client/scope/scope.ts";
 import { checkCloseOptions, CLOSE_OPTIONS } from "../client/shutdown.ts";
 import { createCaller } from "../core/kv/auth/caller.ts";
 import { checkUserOrRoleName } from "../client/auth/auth-calls.ts";
@@ -80,7 +80,7 @@ interface CloseHooks {
 }
 
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
-export interface EmbeddedEngine extends Operations, Recipes {}
+export interface EmbeddedEngine extends Operations, Features {}
 
 /** See the Engine interface for method documentation. */
 export class EmbeddedEngine extends NodeClient implements Engine {
@@ -150,7 +150,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     this.#certificates = new CertificateManager(settings, context, status);
     const tracing = findTracing();
     defineMethods(this, traceOperations(createOperations({ context, status, reads, watches, heldLeases, random }), tracing));
-    const host: RecipeHost = {
+    const host: FeatureHost = {
       loadBackupReader: () => import("../backup/read-backup.ts"),
       clock,
       random,
@@ -169,11 +169,11 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       metrics: new Map(),
       clusterId: () => this.clusterId,
       deadline: new CloseDeadline(clock, settings),
-      ...settings.sharing?.recipes,
+      ...settings.sharing?.features,
     };
     const internalCalls = new InternalCalls(context, tracing);
     internalCalls.reads = reads;
-    this.#scope = addRecipes(this, host, { internalCalls });
+    this.#scope = addFeatures(this, host, { internalCalls });
     exposeInternals(this, {
       settings,
       ...core,
@@ -255,14 +255,14 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     options = checkCloseOptions(options, ENGINE_CLOSE_OPTIONS);
     checkFlag(options.leave, "leave");
     if (--this.#scope.references > 0) return;
-    const recipesClosed = this.#scope.close(options);
-    await (this.#closing ??= this.#close(recipesClosed, options));
+    const featuresClosed = this.#scope.close(options);
+    await (this.#closing ??= this.#close(featuresClosed, options));
   }
 
-  async #close(recipesClosed: Promise<void>, options: EngineCloseOptions): Promise<void> {
+  async #close(featuresClosed: Promise<void>, options: EngineCloseOptions): Promise<void> {
     for (const hooks of this.#closeHooks) hooks.onClosing?.();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
-    if (!this.#scope.isEmpty) await recipesClosed;
+    if (!this.#scope.isEmpty) await featuresClosed;
     const errors: unknown[] = [];
     const onError = (error: unknown): void => void errors.push(error);
     const { clock } = this.#core.context;

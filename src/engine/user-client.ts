@@ -11,8 +11,8 @@ import type { CloseOptions } from "../client/background-work.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
 import { Cancellation } from "../host/cancellation.ts";
 import { LeasePool } from "../client/scope/lease-pool.ts";
-import { closedError } from "../client/scope/recipe-errors.ts";
-import { addRecipes } from "../features/client.ts";
+import { closedError } from "../client/scope/feature-errors.ts";
+import { addFeatures } from "../features/client.ts";
 import type { Engine } from "./engine.ts";
 import { internalsOf } from "./engine-internals.ts";
 import { createOperations } from "../client/operations.ts";
@@ -33,8 +33,8 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
   );
   const cancellation = new Cancellation();
   const close = async (options?: CloseOptions): Promise<void> => {
-    const recipesClosed = scope.close(checkCloseOptions(options));
-    if (!scope.isEmpty) await recipesClosed;
+    const featuresClosed = scope.close(checkCloseOptions(options));
+    if (!scope.isEmpty) await featuresClosed;
     calls.close();
     cancellation.cancel(() => closedError("user client"));
   };
@@ -45,7 +45,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
     [Symbol.asyncDispose]: close,
   };
   // This client may serve only a single request, so it keeps no idle leases, which would count against the user's limit.
-  const scope = addRecipes(client, parent.host, {
+  const scope = addFeatures(client, parent.host, {
     internalCalls: new InternalCalls(context, tracing),
     parent,
     user: caller.text,

@@ -47,13 +47,13 @@ import type {
 import type { RevertOptions, RevertPlan, ExportOptions, ImportOptions, ImportResult } from "./undo/api.ts";
 
 /** The API that an embedded `Engine` and a `RemoteClient` have in common. Safe to share and to use concurrently. */
-export interface Client extends Primitives, Recipes {}
+export interface Client extends Primitives, Features {}
 
 /**
  * Higher-level operations built entirely on the primitives. Closing a client closes everything they
  * created.
  */
-export interface Recipes {
+export interface Features {
   /** Lists and searches keys, and shows locks, leases, schedules and queues, for dashboards and operators. */
   readonly inspect: Inspection;
   /** Lets an operator take a lock from its holder, and run, pause or resume a schedule. */

@@ -6,7 +6,7 @@ import { openCluster } from "./queues/test/queue-fixture.ts";
 
 const nothing = (): void => {};
 
-test("a recipe that runs in the background throws at the call for the options that lease() rejects", async (context) => {
+test("a feature that runs in the background throws at the call for the options that lease() rejects", async (context) => {
   const cluster = await openCluster(context);
   const remote = await cluster.connect();
   for (const client of [cluster.engine("n1"), remote.namespace("app/")]) {

@@ -1,6 +1,6 @@
 /** Adds the features' methods to a client. Every kind of client gets them from here, so they behave identically. */
 import { optionsOrCallback, withOptions, type CallbackLast } from "../client/validation.ts";
-import type { Client, Recipes } from "../client/client.ts";
+import type { Client, Features } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "./distributions/api.ts";
 import type { ScheduleContext, ScheduleOptions, SingletonOptions } from "./tasks/api.ts";
 import type { LockContext, Lock, LockOptions } from "./locks/api.ts";
@@ -22,7 +22,7 @@ import { NamedSemaphore } from "./locks/client/semaphore.ts";
 import { JobQueue } from "./queues/client/job-queue.ts";
 import { BucketLimiter } from "./rate-limits/client/bucket-limiter.ts";
 import { WindowLimiter } from "./rate-limits/client/window-limiter.ts";
-import { Scope, type RecipeHost, type ScopeOptions } from "../client/scope/scope.ts";
+import { Scope, type FeatureHost, type ScopeOptions } from "../client/scope/scope.ts";
 import { WORK_CONTROL } from "../client/work-control.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import type { Primitives } from "../client/primitives.ts";
@@ -30,19 +30,19 @@ import type { Recurrence } from "../client/recurrence.ts";
 import type { Inspection, Admin } from "./api.ts";
 
 /**
- * Adds the methods of Recipes to `client`, which must close the returned scope before shutting down
+ * Adds the methods of Features to `client`, which must close the returned scope before shutting down
  * its own calls. The client's class declares the methods by merging with an interface of the same
  * name.
  */
-export function addRecipes(client: Primitives, host: RecipeHost, options: ScopeOptions): Scope {
+export function addFeatures(client: Primitives, host: FeatureHost, options: ScopeOptions): Scope {
   const scope = new Scope(client, host, options);
-  defineMethods(client, createRecipes(scope));
+  defineMethods(client, createFeatures(scope));
   Object.defineProperty(client, WORK_CONTROL, { value: scope, configurable: true });
   return scope;
 }
 
-function createRecipes(scope: Scope): Recipes {
-  // The recipes are installed before any of them can be called.
+function createFeatures(scope: Scope): Features {
+  // The features are installed before any of them can be called.
   const client = scope.client as Client;
   const updates = new Updates(scope);
   return {
@@ -52,7 +52,7 @@ function createRecipes(scope: Scope): Recipes {
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
     namespace: (prefix) =>
       new Namespace(client, prefix, (inner) =>
-        addRecipes(inner, scope.host, {
+        addFeatures(inner, scope.host, {
           internalCalls: scope.internalCalls,
           parent: scope,
           leasePool: scope.leasePool,

@@ -5,7 +5,7 @@ import { checkEngineOptions } from "../engine/open-engine.ts";
 import { resolveConnectOptions } from "../remote/options.ts";
 import { openCluster, until, untilAborted } from "./queues/test/queue-fixture.ts";
 
-test("the ttlMs of an engine or a client is the default of every recipe, and not of keys", async (context) => {
+test("the ttlMs of an engine or a client is the default of every feature, and not of keys", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { ttlMs: 4_000 } });
   const engine = cluster.engine("n1");
   for (const [client, ttlMs] of [

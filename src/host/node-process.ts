@@ -1,4 +1,4 @@
-/** What the recipes need from the application's process. */
+/** What the features need from the application's process. */
 import { hostname } from "node:os";
 
 let name: string | undefined;

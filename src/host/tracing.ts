@@ -1,4 +1,4 @@
-/** The tracer that clients, recipes and the server use. node-tracing.ts implements it with OpenTelemetry. */
+/** The tracer that clients, features and the server use. node-tracing.ts implements it with OpenTelemetry. */
 
 type Attributes = Readonly<Record<string, string | number | boolean | undefined>>;
 

@@ -38,7 +38,7 @@ export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lo
   };
   return openRemoteClient(settings, {
     clock: backgroundClock,
-    recipeClock: clock,
+    featureClock: clock,
     random: createNodeRandom(),
     tracing: findTracing(),
     declarations: findDeclarations(settings),

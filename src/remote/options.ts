@@ -5,7 +5,7 @@ import type { ShutdownHandler } from "../client/background-work.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
 import { warnIfTtlIsShort, callLogger, type LogRecord } from "../client/settings.ts";
-import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, RECIPE_TTL_MS_DEFAULT } from "../client/limits.ts";
+import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, FEATURE_TTL_MS_DEFAULT } from "../client/limits.ts";
 import { invalidArgument, blameArgument } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
@@ -164,7 +164,7 @@ const DEFAULTS = {
   waitForServerMs: 0,
   timeoutMs: CALL_TIMEOUT_MS_DEFAULT,
   pingTimeoutMs: 5_000,
-  ttlMs: RECIPE_TTL_MS_DEFAULT,
+  ttlMs: FEATURE_TTL_MS_DEFAULT,
   releaseOnExit: true,
   thread: "worker",
 } as const;

@@ -16,7 +16,7 @@ import {
 import type { CloseOptions } from "../client/background-work.ts";
 import { CloseDeadline } from "../client/close-deadline.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
-import { addRecipes } from "../features/client.ts";
+import { addFeatures } from "../features/client.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
@@ -31,7 +31,7 @@ import { ClientCore } from "../client/client-core.ts";
 import { createOperations } from "../client/operations.ts";
 import type { ClientSettings } from "../client/settings.ts";
 import { REMOTE_CLOSE_DRAIN_MS } from "./limits.ts";
-import type { RecipeHost } from "../client/scope/scope.ts";
+import type { FeatureHost } from "../client/scope/scope.ts";
 import type { Calls } from "../client/calls/calls.ts";
 import { traceOperations, type Propagate } from "../client/traced-operations.ts";
 import type { Tracing } from "../host/tracing.ts";
@@ -48,11 +48,11 @@ const REMOTE_WATCHES_MAX = 100_000;
 export interface RemoteHost {
   readonly clock: Clock;
   /** The clock of locks and tasks, whose timers keep the process alive as those of an engine do. Default: `clock`. */
-  readonly recipeClock?: Clock;
+  readonly featureClock?: Clock;
   readonly random: Random;
   readonly dial: Dial;
   readonly tracing?: Tracing | undefined;
-  readonly declarations?: RecipeHost["declarations"];
+  readonly declarations?: FeatureHost["declarations"];
   /** Resolves when the names of the endpoints have been looked up once. */
   readonly resolved?: Promise<unknown>;
   /** Sets whether the client keeps the process alive. */
@@ -188,7 +188,7 @@ class RemotePort implements RouterListener {
   }
 
   #createClient(core: ClientCore, protocol: MemberConnection["protocol"]): RemoteClient {
-    const { random, tracing, recipeClock: clock = this.#host.clock } = this.#host;
+    const { random, tracing, featureClock: clock = this.#host.clock } = this.#host;
     const { context, status, reads, watches, heldLeases, lifecycle } = core;
     // etcd hashes passwords on the server. A client never switches protocols.
     const hashPassword = protocol === "etcd" ? passPlaintextPassword : undefined;
@@ -204,9 +204,9 @@ class RemotePort implements RouterListener {
       options = checkCloseOptions(options);
       this.#isClosing = true;
       this.#updateKeepAlive();
-      const recipesClosed = scope.close(options);
+      const featuresClosed = scope.close(options);
       const closeCore = (): Promise<void> => lifecycle.close(deadline.remainingMs());
-      await (closing ??= scope.isEmpty ? closeCore() : recipesClosed.then(closeCore));
+      await (closing ??= scope.isEmpty ? closeCore() : featuresClosed.then(closeCore));
       scope.signals?.onClosed();
     };
     const client: Primitives & Pick<RemoteClient, "onShutdown" | "ref" | "unref"> = {
@@ -226,7 +226,7 @@ class RemotePort implements RouterListener {
       close,
       [Symbol.asyncDispose]: close,
     };
-    const host: RecipeHost = {
+    const host: FeatureHost = {
       loadBackupReader: () => import("../backup/read-backup.ts"),
       clock,
       random,
@@ -248,7 +248,7 @@ class RemotePort implements RouterListener {
       deadline,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),
     };
-    const scope = addRecipes(client, host, { internalCalls: new InternalCalls(context, tracing, propagate) });
+    const scope = addFeatures(client, host, { internalCalls: new InternalCalls(context, tracing, propagate) });
     return client as RemoteClient;
   }
 

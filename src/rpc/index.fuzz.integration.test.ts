@@ -1,7 +1,6 @@
 /**
  * Fuzzes the server and client with random bytes, random frames and corrupted real traffic. Nothing
- * may throw or leak, and other peers must still be served. RPC_FUZZ_RUNS sets the number of
- * connections, and RPC_FUZZ_SEED the first seed.
+ * may throw or leak, and other peers must still be served.
  */
 import assert from "node:assert/strict";
 import { createServer, type AddressInfo, type Socket } from "node:net";
@@ -10,9 +9,10 @@ import { CLIENT_PREFACE, FrameType } from "./http2/protocol.ts";
 import { frame, grpcMessage, RawPeer } from "./test/raw-peer.ts";
 import { Chat, Echo, Flood, startClient, startServer } from "./test/server.ts";
 import { until } from "../host/test/until.ts";
+import { firstSeed, scaled } from "../../test/support/depth.ts";
 
-const runs = Number(process.env["RPC_FUZZ_RUNS"] ?? 300);
-const firstSeed = Number(process.env["RPC_FUZZ_SEED"] ?? 1);
+const runs = scaled(300);
+const FIRST_SEED = firstSeed();
 
 /** Returns a seeded generator (mulberry32) of numbers in [0, `max`). */
 function createRandom(seed: number): (max: number) => number {
@@ -174,7 +174,7 @@ for (const [name, generate] of [
       },
     });
     const client = startClient(context, port);
-    for (let seed = firstSeed; seed < firstSeed + runs; seed += 10) {
+    for (let seed = FIRST_SEED; seed < FIRST_SEED + runs; seed += 10) {
       await Promise.all(
         Array.from({ length: 10 }, async (_, i) => {
           const random = createRandom(seed + i);
@@ -192,7 +192,7 @@ for (const [name, generate] of [
 
 test("a client survives random frames and corrupted traffic from a server", async (context) => {
   const sockets = new Set<Socket>();
-  let seed = firstSeed;
+  let seed = FIRST_SEED;
   const hostile = createServer((socket) => {
     sockets.add(socket);
     const random = createRandom(seed++);

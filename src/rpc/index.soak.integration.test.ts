@@ -1,14 +1,15 @@
 /**
  * A short soak test. The full one, bench/rpc/soak.ts, makes a million calls over 10,000 connections.
- * RPC_SOAK=1 runs it here.
+ * `--depth 25` runs it here.
  */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { compiledPath } from "../../test/support/paths.ts";
+import { scaled } from "../../test/support/depth.ts";
 
 test("memory is flat after many calls and connections", async () => {
-  const size = process.env["RPC_SOAK"] === "1" ? ["1000000", "10000"] : ["40000", "1000"];
+  const size = [scaled(40_000), Math.min(scaled(1_000), 10_000)].map(String);
   const program = compiledPath("bench/rpc/soak.ts");
   const { output, code } = await new Promise<{ output: string; code: unknown }>((resolve) => {
     execFile(process.execPath, ["--expose-gc", program, ...size], (error, stdout, stderr) =>

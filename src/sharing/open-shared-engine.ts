@@ -118,7 +118,7 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
   };
   try {
     if (local.engines.size >= ENGINES_PER_PROCESS_MAX) return reopenNewest(local, options.name, described, release);
-    const sharing = { recipes: { declarations: local.declarations, newLeaseId: () => leaseIds?.next() } };
+    const sharing = { features: { declarations: local.declarations, newLeaseId: () => leaseIds?.next() } };
     const settings = { ...resolved.settings, sharing };
     // A symbolic link may point elsewhere by the time of a takeover.
     const node = { ...resolved.node, directory: realPath };
@@ -155,7 +155,7 @@ async function openOrAttach(
       election.release();
       throw error;
     }
-    // The hidden engine serves no users and runs no recipes.
+    // The hidden engine serves no users and runs no features.
     const settings = { ...resolved.settings, audit: undefined, sharing: {} };
     // The caller's signal aborts only Engine.open.
     const discovery = resolved.discovery && { ...resolved.discovery, signal: closing };

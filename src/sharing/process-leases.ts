@@ -1,5 +1,5 @@
 /**
- * Releases the locks and tasks of processes that have exited. The lease IDs of an engine's recipes are a
+ * Releases the locks and tasks of processes that have exited. The lease IDs of an engine's features are a
  * counter, encrypted so that no user can predict and occupy them. One file records the secret and the
  * process. Taking a lock therefore costs no extra I/O, and the record outlives a crash of all processes.
  *

@@ -1,4 +1,4 @@
-/** Compares each rate-limit store with its library's memory and Redis stores. D_ENGINE_STORE_RUNS sets the number of sequences. */
+/** Compares each rate-limit store with its library's memory and Redis stores. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import path from "node:path";
@@ -10,9 +10,10 @@ import { createTestCluster } from "../../src/testing/test-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { EXPRESS, FASTIFY, FLEXIBLE, THROTTLER, type AnyLibrary } from "./rate-limit-libraries.ts";
 import { compareStores, type Stores } from "./store-comparison.ts";
+import { firstSeed, scaled } from "../support/depth.ts";
 
 const skip = process.env["REDIS_STORES"] === undefined && "Redis is not installed";
-const RUNS = Number(process.env["D_ENGINE_STORE_RUNS"] ?? 60);
+const RUNS = scaled(60);
 /** Long heartbeats make hours of virtual time cheap. */
 const ENGINE = { heartbeatMs: 5_000, electionTimeoutMs: 50_000 };
 
@@ -41,7 +42,10 @@ const LIBRARIES: Readonly<Record<string, AnyLibrary>> = {
 
 for (const [name, library] of Object.entries(LIBRARIES)) {
   test(`our store agrees with the memory and Redis stores of ${name}`, { skip }, async (context) => {
-    const { failure, compared, skipped } = await compareStores(library, await openStores(context), { seed: 1, numRuns: RUNS });
+    const { failure, compared, skipped } = await compareStores(library, await openStores(context), {
+      seed: firstSeed(),
+      numRuns: RUNS,
+    });
     assert.equal(failure, undefined);
     context.diagnostic(`${compared} fields compared, ${skipped} on which the library's stores disagree`);
     assert.ok(compared > skipped && compared > 20 * RUNS);

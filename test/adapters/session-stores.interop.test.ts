@@ -19,8 +19,9 @@ import { TEST_TIMEOUT } from "./replicas.ts";
 import { Browser, MAX_AGE_MS, startExpress, startFastify, type Action, type Application } from "./session-applications.ts";
 import type { ReplicaCommand } from "./session-replica-process.ts";
 import { SHORTEN_TTLS } from "./store-comparison.ts";
+import { firstSeed, scaled } from "../support/depth.ts";
 
-const RUNS = Number(process.env["D_ENGINE_STORE_RUNS"] ?? 30);
+const RUNS = scaled(30);
 const ACTIONS: readonly Action[] = ["view", "view", "view", "count", "count", "login", "logout"];
 /** Each exceeds a tenth of every TTL, so no touch is skipped after one. No sum of them is close to a TTL. */
 const PAUSES_MS = [0.37, 0.37, 1.07].map((share) => share * MAX_AGE_MS);
@@ -64,7 +65,11 @@ async function compare(
       }
     }
   });
-  const { failed, counterexample, errorInstance } = await fc.check(property, { seed: 1, numRuns: RUNS, endOnFailure: true });
+  const { failed, counterexample, errorInstance } = await fc.check(property, {
+    seed: firstSeed(),
+    numRuns: RUNS,
+    endOnFailure: true,
+  });
   return failed ? `${JSON.stringify(counterexample)}\n${String(errorInstance)}` : undefined;
 }
 

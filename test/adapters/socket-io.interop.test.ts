@@ -1,4 +1,4 @@
-/** Compares the Socket.IO adapter with the built-in one and Redis'. D_ENGINE_SOCKET_IO_RUNS sets the number of scenarios. */
+/** Compares the Socket.IO adapter with the built-in one and Redis'. */
 import assert from "node:assert/strict";
 import path from "node:path";
 import { test } from "node:test";
@@ -9,9 +9,10 @@ import { redisVersion, startRedis } from "../../bench/redis.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { openReplicas, TEST_TIMEOUT } from "./replicas.ts";
 import { generateScenarios, observe } from "./socket-io-scenarios.ts";
+import { firstSeed, scaled } from "../support/depth.ts";
 
 const skip = redisVersion() === undefined && "Redis is not installed";
-const RUNS = Number(process.env["D_ENGINE_SOCKET_IO_RUNS"] ?? 20);
+const RUNS = scaled(20);
 
 test("clients observe the same as with the built-in adapter and with Redis'", { ...TEST_TIMEOUT, skip }, async (context) => {
   const { clients } = await openReplicas(context);
@@ -21,7 +22,7 @@ test("clients observe the same as with the built-in adapter and with Redis'", { 
     await Promise.all(connections.map((connection) => connection.quit()));
     await server.close();
   });
-  for (const [run, scenario] of generateScenarios(1, RUNS).entries()) {
+  for (const [run, scenario] of generateScenarios(firstSeed(), RUNS).entries()) {
     const ours = await observe(
       scenario,
       [...clients, clients[0]].map((client) => createAdapter(client)),

@@ -67,7 +67,7 @@ async function checkFiles(context: TestContext): Promise<void> {
   await context.test("the reference has every engine method and every option of Engine.open", () => {
     for (const [source, declaration, page] of [
       ["client/primitives", "Primitives", "client"],
-      ["features/api", "Recipes", "client"],
+      ["features/api", "Features", "client"],
       ["engine/engine", "Engine", "engine"],
       ["engine/options/engine-options", "EngineOptions", "openoptions"],
       ["engine/options/engine-options", "LimitOptions", "limitoptions"],

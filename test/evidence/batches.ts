@@ -52,7 +52,10 @@ const summarize = (text: string): string =>
 export interface TestBatch {
   /** Part of the path of exactly one test file. */
   readonly file: string;
-  readonly environment?: Environment;
+  /** The next three are the options of `npm test` with these names. */
+  readonly name?: string;
+  readonly depth?: number;
+  readonly seeds?: string | undefined;
   /** The label under which passing tests are counted, except for those that catch a mutant. */
   readonly passed?: string;
   /** Matches tests of the harness itself, which count only if they fail. */
@@ -61,7 +64,7 @@ export interface TestBatch {
 
 /** A test reports its measurements as diagnostics in JSON, with `counts` and `faults`. */
 export async function runTests(
-  { file, environment, passed, controls }: TestBatch,
+  { file, passed, controls, ...selection }: TestBatch,
   options: BatchOptions,
 ): Promise<Outcome | undefined> {
   const files = TEST_FILES.filter(({ source }) => source.includes(file));
@@ -77,7 +80,8 @@ export async function runTests(
   };
   const result = await runFile(files[0]!, {
     ...options,
-    environment: { ...peerEnvironment(), ...environment },
+    ...selection,
+    environment: peerEnvironment(),
     observe,
     keepsFailures: true,
   });

@@ -53,7 +53,8 @@ const ETCD_SHARDS = 16;
 const SOAK_MINUTES = { short: 12, full: 120 };
 const SEEDS_PER_PROFILE = { short: 1, full: 20 };
 const SEEDS_PER_SCENARIO = { short: 1, full: 10 };
-const DEPLOYMENTS = { short: 2, full: 10 };
+/** Each platform gets two deployments per unit of depth. */
+const HOSTING_DEPTH = { short: 1, full: 5 };
 const SIMULATOR = "test/simulation/cli.ts";
 const PROFILE_NAMES = Object.keys(PROFILES);
 /** The label, and the arguments of `npm test`. The short profile has the first four. */
@@ -100,18 +101,18 @@ function testFiles(
   { seeds, inputs = [], ...counting }: Pick<TestBatch, "passed" | "controls"> & { seeds?: number; inputs?: string[] } = {},
 ): Batches {
   // All files get the same seeds, so that one command repeats several.
-  const seedsOf = ({ from, seed }: SeededSpan) => (seeds === undefined ? {} : { D_ENGINE_SEEDS: seedRange(seed - from, seeds) });
+  const seedsOf = ({ from, seed }: SeededSpan) => (seeds === undefined ? undefined : seedRange(seed - from, seeds));
   return {
     units: seeds === undefined ? "test files" : `test files, with ${describeSeeds(seeds)} per scenario`,
     size: files.length,
     roots: [...findTests(...files), ...inputs],
     command: (span) =>
       [
-        ...Object.entries(seedsOf(span)).map((variable) => variable.join("=")),
         "npm test -- --tier all",
         ...files.slice(span.from, span.from + span.count),
+        ...(seeds === undefined ? [] : ["--seeds", seedsOf(span)]),
       ].join(" "),
-    run: (span, options) => runTests({ file: files[span.from]!, environment: seedsOf(span), ...counting }, options),
+    run: (span, options) => runTests({ file: files[span.from]!, seeds: seedsOf(span), ...counting }, options),
   };
 }
 
@@ -119,9 +120,8 @@ function testFiles(
 function testSeeds(file: string, counting: Pick<TestBatch, "passed" | "controls"> = {}): Omit<Batches, "units" | "size"> {
   return {
     roots: findTests(file),
-    command: ({ seed, count }) => `D_ENGINE_SEEDS=${seedRange(seed, count)} npm test -- --tier simulation ${file}`,
-    run: ({ seed, count }, options) =>
-      runTests({ file, environment: { D_ENGINE_SEEDS: seedRange(seed, count) }, ...counting }, options),
+    command: ({ seed, count }) => `npm test -- --tier all ${file} --seeds ${seedRange(seed, count)}`,
+    run: ({ seed, count }, options) => runTests({ file, seeds: seedRange(seed, count), ...counting }, options),
   };
 }
 
@@ -193,12 +193,12 @@ are killed, paused and partitioned. Scenarios cover backups, restores and channe
     peers: ["tools"],
     ...testFiles(
       [
-        "queue-model.simulation",
+        "queue-model.property",
         "simulation/queues.simulation",
         "soak/queue.simulation",
         "soak/rate-limiter.simulation",
         "window-shares.simulation",
-        "chaos/queue.simulation",
+        "chaos/queue.chaos",
         "simulation/channels.simulation",
       ],
       { passed: "tests passed", seeds: SEEDS_PER_SCENARIO[profile] },
@@ -233,7 +233,7 @@ and private networks, and no two clusters may serve at once.`,
     description: `Under random faults, no replica's local read may miss an acknowledged save or logout. Scenarios and mutants test the read lease, reads that
 their own request confirms, and followers that commit by themselves.`,
     shortSeconds: 150,
-    ...testFiles(["simulation/web-sessions.simulation", "simulation/reads.simulation", "raft.mutants.simulation"], {
+    ...testFiles(["simulation/web-sessions.simulation", "simulation/reads.simulation", "raft.mutants.property"], {
       passed: "tests passed",
       // The test of sessions needs a few seeds to reach its minimum number of local reads.
       seeds: { short: 3, full: 10 }[profile],
@@ -269,7 +269,7 @@ the return to service. It may need an operator only if its recorded facts match 
     size: { short: 20, full: 200 }[profile],
     batchSize: 10,
     shortSeconds: 280,
-    ...testSeeds("pair/rounds.serial.simulation"),
+    ...testSeeds("pair/rounds.serial.chaos"),
   },
   {
     name: "postgres",
@@ -281,7 +281,7 @@ the return to service. It may need an operator only if its recorded facts match 
     batchSize: 10,
     shortSeconds: 100,
     peers: ["postgres"],
-    ...testSeeds("postgres-rounds.serial.simulation", { passed: "rounds passed", controls: /^(?!seed )/ }),
+    ...testSeeds("postgres-rounds.serial.chaos", { passed: "rounds passed", controls: /^(?!seed )/ }),
   },
   {
     name: "outbox",
@@ -289,7 +289,7 @@ the return to service. It may need an operator only if its recorded facts match 
     description: `Three replicas add jobs in PostgreSQL transactions, while they and the database are killed. Each committed job must be added exactly once, and no other may be.`,
     shortSeconds: 250,
     peers: ["postgres"],
-    ...testFiles(["chaos/outbox.simulation"], { passed: "tests passed" }),
+    ...testFiles(["chaos/outbox.chaos"], { passed: "tests passed" }),
   },
   {
     name: "upgrades",
@@ -316,7 +316,7 @@ fail, and nothing that was acknowledged may be lost. Other tests upgrade to an i
     description: `The simulator has one thread. A model checker therefore runs the shipped code of a read from shared memory against a concurrent write,
 in every interleaving with up to a fixed number of races.`,
     shortSeconds: 890,
-    ...testFiles(["shared-reader.interleavings.test", "shared-reader.interleavings.simulation"]),
+    ...testFiles(["shared-reader.interleavings.test", "shared-reader.interleavings.property"]),
   },
   {
     name: "etcd-bugs",
@@ -344,16 +344,13 @@ ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("
     peers: ["etcd-3.7", "etcdutl", "etcd-tests"],
     versions: () => [`etcd ${pinned("test/interop/peers/etcd/go.mod", "etcd/server/v3 ")}`],
     command: ({ from, count }) =>
-      forEach(
-        from + 1,
-        count,
-        `D_ENGINE_ETCD_TESTS=. D_ENGINE_ETCD_SHARD=$i/${ETCD_SHARDS} npm test -- --tier interop etcd-tests`,
-      ),
+      forEach(from + 1, count, `npm test -- --tier interop etcd-tests --depth 2 --name "shard $i of"`),
     run: ({ from }, options) =>
       runTests(
         {
           file: "etcd-tests.interop",
-          environment: { D_ENGINE_ETCD_TESTS: ".", D_ENGINE_ETCD_SHARD: `${from + 1}/${ETCD_SHARDS}` },
+          depth: 2,
+          name: `shard ${from + 1} of`,
         },
         options,
       ),
@@ -416,13 +413,12 @@ supplies the persisted requests. To shorten the search, failed writes are first 
     roots: [...findTests("robustness.interop"), "test/interop/robustness/"],
     peers: ["robustness"],
     versions: () => [`etcd ${pinned("test/interop/robustness/driver/go.mod", "etcd/tests/v3 ")}`],
-    command: ({ from, count }) =>
-      forEach(from + 1, count, "D_ENGINE_ROBUSTNESS_FROM=$i D_ENGINE_ROBUSTNESS_ROUNDS=1 npm test -- --tier interop robustness"),
+    command: ({ from, count }) => `npm test -- --tier interop robustness --seeds ${seedRange(from + 1, count)}`,
     run: ({ from }, options) =>
       runTests(
         {
           file: "robustness.interop",
-          environment: { D_ENGINE_ROBUSTNESS_FROM: from + 1, D_ENGINE_ROBUSTNESS_ROUNDS: 1 },
+          seeds: String(from + 1),
           passed: "rounds passed",
         },
         options,
@@ -441,26 +437,23 @@ A seed reproduces the faults, but not the timing.`,
     roots: [...findTests("porcupine.interop"), "test/interop/porcupine/"],
     peers: ["tools", "porcupine"],
     versions: () => [`Porcupine ${pinned("test/interop/porcupine/checker/go.mod", "/porcupine ")}`],
-    command: ({ seed, count }) => forEach(seed, count, "D_ENGINE_CHAOS_SEED=$i npm test -- --tier interop porcupine"),
-    run: ({ seed }, options) => runTests({ file: "porcupine.interop", environment: { D_ENGINE_CHAOS_SEED: seed } }, options),
+    command: ({ seed, count }) => forEach(seed, count, "npm test -- --tier interop porcupine --seeds $i"),
+    run: ({ seed }, options) => runTests({ file: "porcupine.interop", seeds: String(seed) }, options),
   },
   {
     name: "hosting",
     title: "Imitated hosting platforms",
     description: `The two-replica example is deployed repeatedly under HTTP load, on our imitations of the hosting platforms' documented behavior. No deployment may
 need an operator, or lose a write, a session or a job. No real platform takes part.`,
-    units: `runs, with ${DEPLOYMENTS[profile]} deployments per platform`,
+    units: `runs, with ${2 * HOSTING_DEPTH[profile]} deployments per platform`,
     size: 1,
     shortSeconds: 340,
     roots: [...findTests("hosting/deployments"), "examples/two-replicas/"],
     runsAlone: true,
     peers: ["tools"],
-    command: () => `D_ENGINE_DEPLOYMENTS=${DEPLOYMENTS[profile]} npm test -- --tier simulation hosting/deployments`,
+    command: () => `npm test -- --tier chaos hosting/deployments --depth ${HOSTING_DEPTH[profile]}`,
     run: (_, options) =>
-      runTests(
-        { file: "hosting/deployments", environment: { D_ENGINE_DEPLOYMENTS: DEPLOYMENTS[profile] }, passed: "platforms passed" },
-        options,
-      ),
+      runTests({ file: "hosting/deployments", depth: HOSTING_DEPTH[profile], passed: "platforms passed" }, options),
   },
   {
     name: "platforms",

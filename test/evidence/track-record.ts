@@ -29,7 +29,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Storage and replication",
     bug: "A flipped bit in the last log write could lose an acknowledged write.",
     foundBy: BLACK_BOX,
-    file: "src/storage/log/wal-recovery.integration.test.ts",
+    file: "src/storage/log/wal-recovery.property.test.ts",
     test: "no flipped bit in the last group is mistaken for a torn write",
   },
   {
@@ -200,7 +200,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Keys, watches and clients",
     bug: "Writes with large results were applied, but returned errors.",
     foundBy: BLACK_BOX,
-    file: "test/remote/large-results.simulation.test.ts",
+    file: "test/remote/large-results.integration.test.ts",
     test: "concurrent writes get their large results",
   },
   {
@@ -214,7 +214,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Keys, watches and clients",
     bug: "An update could report a write that had not happened.",
     foundBy: BLACK_BOX,
-    file: "test/remote/large-results.simulation.test.ts",
+    file: "test/remote/large-results.integration.test.ts",
     test: "a transaction whose values exceed the limit reports whether it has written",
   },
   {
@@ -260,7 +260,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Keys, watches and clients",
     bug: "One stalled client could keep other watches waiting for a large revision.",
-    file: "src/server/watches/stream-watch.integration.test.ts",
+    file: "src/server/watches/stream-watch.property.test.ts",
     test: "a watch gets its large revision even if the one ahead of it cannot use the free slot",
   },
   {
@@ -460,7 +460,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     bug: "After a hot reload, the old workers kept running jobs with stale code.",
     foundBy: BLACK_BOX,
     file: "src/client/supervision/supervisor.test.ts",
-    test: "declaring a recipe again aborts the old function at once",
+    test: "declaring a feature again aborts the old function at once",
   },
   {
     area: "Locks and tasks",
@@ -472,13 +472,13 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Locks and tasks",
     bug: "Each failed `tryLock` read the lock's whole queue, so the load grew quadratically with contention.",
-    file: "src/features/locks/client/queue-follower.integration.test.ts",
+    file: "src/features/locks/client/queue-follower.simulation.test.ts",
     test: "a try that fails does not read the whole queue",
   },
   {
     area: "Locks and tasks",
     bug: "One read that was rejected under load failed all of a client's waiters for a lock.",
-    file: "src/features/locks/client/queue-follower.integration.test.ts",
+    file: "src/features/locks/client/queue-follower.simulation.test.ts",
     test: "waiters keep their positions if a rate limit rejects the read of their queue",
   },
   {
@@ -505,14 +505,14 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Queues and rate limits",
     bug: "A job that crashed its process made the jobs that ran beside it fail for good.",
     foundBy: BLACK_BOX,
-    file: "src/features/queues/client/worker.integration.test.ts",
+    file: "src/features/queues/client/worker.simulation.test.ts",
     test: "does not take its neighbors with it",
   },
   {
     area: "Queues and rate limits",
     bug: "A worker with a batch of synchronous jobs was considered dead, and all of them failed.",
     foundBy: BLACK_BOX,
-    file: "test/chaos/queue.simulation.test.ts",
+    file: "test/chaos/queue.chaos.test.ts",
     test: "a batch of synchronous handlers does not add up to a dead worker",
   },
   {
@@ -551,7 +551,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Queues and rate limits",
     bug: "Stored schedules kept writing to a full disk until the node stopped.",
-    file: "src/features/queues/client/stored-schedules.integration.test.ts",
+    file: "src/features/queues/client/stored-schedules.simulation.test.ts",
     test: "schedules write nothing while the disk is full",
   },
   {
@@ -603,7 +603,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Channels and sessions",
     bug: "Some subscriptions of a remote client that had many restarted forever instead of receiving messages.",
-    file: "src/features/channels/node/channel-hub.integration.test.ts",
+    file: "src/features/channels/node/channel-hub.simulation.test.ts",
     test: "a remote client with as many subscriptions as it may have still receives their messages",
   },
   {
@@ -623,7 +623,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Security and resources",
     bug: "A client could crash the server.",
     foundBy: BLACK_BOX,
-    file: "test/server/hostile-clients.simulation.test.ts",
+    file: "test/server/hostile-clients.integration.test.ts",
     test: "no client crashes the serving application",
   },
   {
@@ -676,7 +676,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Security and resources",
     bug: "A snapshot transfer to a dead follower retained every overwritten value, until the leader ran out of memory.",
-    file: "test/integration/container-memory.serial.simulation.test.ts",
+    file: "test/integration/container-memory.serial.integration.test.ts",
     test: "a busy application survives snapshots of a store full of",
   },
   {

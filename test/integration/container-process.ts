@@ -1,4 +1,4 @@
-/** A busy application with an embedded member, which container-memory.serial.simulation.test.ts drives over IPC. */
+/** A busy application with an embedded member, which container-memory.serial.integration.test.ts drives over IPC. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { Engine, EngineError, type EngineOptions } from "d-engine";
 

@@ -20,7 +20,7 @@ function createProject(files: Readonly<Record<string, string>>): string {
     "package.json": JSON.stringify({ type: "module", scripts: { test: "node run.mjs" } }),
     "run.mjs": `import { test } from "./scripts/test.mjs"; 
       const args = process.argv.slice(2);
-      process.exitCode = await test([args[0] === "--tier" ? args.splice(0, 2)[1] : "quick"], args);`,
+      process.exitCode = await test(args[0] === "--tier" ? args.splice(0, 2)[1].split(",") : ["quick"], args);`,
   });
   for (const [name, code] of Object.entries(files))
     write(directory, { [`src/${name}.test.ts`]: "", [`build/src/${name}.test.js`]: `import { test } from "node:test"; ${code}` });
@@ -33,14 +33,23 @@ async function shell(context: TestContext, cwd: string, command: string): Promis
 }
 
 test("each file runs in exactly one tier", options, async (context) => {
-  const names = ["a", "simulation.b", "c.integration", "d.serial.integration", "e.simulation", "f.interop"];
+  const names = [
+    "a",
+    "simulation.b",
+    "c.integration",
+    "d.serial.integration",
+    "e.simulation",
+    "f.interop",
+    "g.chaos",
+    "h.property",
+  ];
   const cwd = createProject(Object.fromEntries(names.map((name) => [name, `test("in ${name}", () => {});`])));
   const ran: string[][] = [];
-  for (const tier of ["quick", "integration", "simulation", "interop"]) {
+  for (const tier of ["quick", "integration", "simulation", "interop", "chaos", "property"]) {
     const { output } = await shell(context, cwd, `node run.mjs --tier ${tier} --verbose --no-install`);
     ran.push([...output.matchAll(/✔ in (\S+)/g)].map(([, name]) => name!).toSorted());
   }
-  assert.deepEqual(ran, [names.slice(0, 2), names.slice(2, 4), [names[4]], [names[5]]]);
+  assert.deepEqual(ran, [names.slice(0, 2), names.slice(2, 4), ...names.slice(4).map((name) => [name])]);
 });
 
 test("a failure prints a command that reruns only that test", options, async (context) => {
@@ -111,79 +120,57 @@ test("Ctrl-C leaves no process behind", options, async (context) => {
   await until(async () => !/^[^Z]/.test((await shell(context, cwd, `ps -o stat= -p ${pid()}`)).output), 60_000);
 });
 
-/** Like createProject(), for interop files with these recorded durations in seconds. */
-function createTimedProject(files: Readonly<Record<string, readonly [seconds: number | undefined, code: string]>>): string {
-  const entries = Object.entries(files);
-  const cwd = createProject(Object.fromEntries(entries.map(([name, [, code]]) => [`${name}.interop`, code])));
-  const durations = Object.fromEntries(entries.map(([name, [seconds]]) => [`src/${name}.interop.test.ts`, seconds]));
-  write(cwd, { ".ci/durations.json": JSON.stringify(durations) });
-  return cwd;
-}
-
-const RUN_INTEROP = "node run.mjs --tier interop --no-install";
 const PASSES = 'test("t", () => {});';
-const sleeps = (ms: number): string => `await new Promise((resolve) => setTimeout(resolve, ${ms}));`;
 
-test("with --seconds, a file fails if it hangs on import, in a test or after its tests", options, async (context) => {
-  const cwd = createTimedProject({
-    after: [0.5, 'test("t", () => void setInterval(() => {}, 1_000));'],
-    import: [0.5, `${sleeps(1e6)} ${PASSES}`],
-    spins: [0.5, 'test("t", () => { for (;;); });'],
-    waits: [0.5, `test("t", async () => { ${sleeps(1e6)} });`],
+test("the merge check runs every file that is not listed, and fails for a test that does not run", options, async (context) => {
+  const cwd = createProject({
+    "empty.chaos": "",
+    "listed.property": 'test("t", () => { throw new Error("ran"); });',
+    "never-starts.integration": `await new Promise(() => {}); ${PASSES}`,
+    "passes.simulation": PASSES,
+    "skipped.interop": `test("needs a peer", { skip: "no printer" }); ${PASSES}`,
+    "skipped-suite.interop": `import { describe } from "node:test"; describe("all", { skip: "no printer" }, () => { ${PASSES} });`,
+    "todo.property": 'test("later", { todo: "not written" });',
   });
-  const { status, output } = await shell(context, cwd, `${RUN_INTEROP} --seconds 100`);
-  assert.equal(status, 1);
-  const hung = [...output.matchAll(/^Failed: src\/(\w+)\S+ hung: no progress for 1\.5 s$/gm)].map(([, name]) => name!);
-  assert.deepEqual(hung.toSorted(), ["after", "import", "spins", "waits"]);
-  assert.doesNotMatch(output, /Out of time/);
-  assert.match(output, / passed, 4 failed\n$/);
-});
-
-test("with --seconds, a slow file passes, and those that do not fit are listed and not counted", options, async (context) => {
-  const cwd = createTimedProject({
-    long: [40, PASSES],
-    new: [undefined, PASSES],
-    slow: [30, `test("t", async () => { ${sleeps(2_000)} });`],
-  });
-  const { status, output } = await shell(context, cwd, `${RUN_INTEROP} --seconds 119`);
-  assert.equal(status, 0);
-  assert.match(
-    output,
-    /Out of time for:\n {2}src\/long\S+ \(not started\)\n {2}src\/new\S+ \(no recorded duration\)\n.*\n1 passed, 0 failed\n$/,
+  write(cwd, { ".ci/nightly-only": "# A reason.\nsrc/listed.property.test.ts\n" });
+  const { status, output } = await shell(
+    context,
+    cwd,
+    "node run.mjs --tier integration,chaos,interop,simulation,property --merge-check",
   );
+  const failed = [...output.matchAll(/^Failed: src\/([\w-]+)/gm)].map(([, name]) => name!);
+  assert.deepEqual(failed.toSorted(), ["empty", "never-starts", "skipped", "skipped-suite", "todo"]);
+  assert.match(output, /it was skipped: no printer[^]*\n2 passed, 5 failed\n$/);
+  assert.equal(status, 1);
 });
 
-test(
-  "with --seconds, a file that still makes progress at the deadline is listed, and does not fail",
-  options,
-  async (context) => {
-    const cwd = createTimedProject({
-      steady: [2, `for (let at = 0; at < 1_000; at++) test(String(at), async () => { ${sleeps(100)} });`],
-    });
-    const { status, output } = await shell(context, cwd, `${RUN_INTEROP} --seconds 12`);
-    assert.match(output, /Out of time for:\n {2}src\/steady\S+ \(still making progress, after [1-9]\d* passed\)\n/);
-    assert.equal(status, 0);
-  },
-);
-
-test("--seconds includes the time that the build takes before the tests", options, async (context) => {
-  const cwd = createTimedProject({ a: [1, PASSES] });
-  write(cwd, { "slow-build.mjs": `${sleeps(1_000)} await import("./run.mjs");` });
-  const { status, output } = await shell(context, cwd, "node slow-build.mjs --tier interop --no-install --seconds 4");
-  assert.match(output, /Out of time for:\n {2}src\/a\.interop\.test\.ts .*\n.*\n0 passed, 0 failed\n$/);
-  assert.equal(status, 0);
-});
-
-test("--record measures the files that pass, however far they overrun their earlier duration", options, async (context) => {
-  const cwd = createTimedProject({
-    fails: [77, 'test("t", () => { throw new Error("no"); });'],
-    grown: [0.01, PASSES],
-    skipped: [77, 'test("t", { skip: "no peer" });'],
+test("--depth and --seeds choose what a test runs, and the command that reruns it repeats them", options, async (context) => {
+  const cwd = createProject({
+    "a.property": `import { scaled, seeds } from "${compiledUrl("test/support/depth.ts").href}";
+      test("t", () => { throw new Error(JSON.stringify([scaled(10), seeds(2), seeds([7, 2])])); });`,
   });
-  await shell(context, cwd, `${RUN_INTEROP} --record`);
-  const recorded = JSON.parse(readFileSync(path.join(cwd, ".ci/durations.json"), "utf8")) as Record<string, number>;
-  const [fails, grown, skipped] = Object.values(recorded);
-  assert.deepEqual([fails, grown! > 3, skipped], [77, true, 77]);
+  const run = async (flags: string): Promise<string> =>
+    (await shell(context, cwd, `node run.mjs --tier property ${flags}`)).output;
+  const chosen = (output: string): unknown => JSON.parse(/Error: (.*)/.exec(output)![1]!);
+  assert.deepEqual(chosen(await run("")), [10, [1, 2], [7, 2]]);
+  assert.deepEqual(chosen(await run("--depth 2")), [20, [1, 2, 3, 4], [7, 2, 1, 3]]);
+  const output = await run("--depth 3 --seeds 8-9");
+  assert.deepEqual(chosen(output), [30, [8, 9], [8, 9]]);
+  assert.match(output, /Run: npm test -- --tier property src\/a\.property\.test\.ts --name 't' --depth 3 --seeds 8-9\n/);
+  for (const flags of ["--depth 0", "--depth deep", "--seeds 9-8", "--seeds x"])
+    assert.equal((await shell(context, cwd, `node run.mjs --tier property ${flags}`)).status, 2, flags);
+});
+
+test("a serial file runs beside no file that uses real time", options, async (context) => {
+  const logs = (name: string): string => `import { appendFileSync } from "node:fs";
+    test("t", async () => {
+      appendFileSync("log", "${name} starts,");
+      await new Promise((resolve) => setTimeout(resolve, 300));
+      appendFileSync("log", "${name} ends,");
+    });`;
+  const cwd = createProject({ "a.serial.integration": logs("a"), "b.serial.chaos": logs("b"), "c.interop": logs("c") });
+  await shell(context, cwd, "node run.mjs --tier integration,chaos,interop --no-install");
+  assert.equal(readFileSync(path.join(cwd, "log"), "utf8"), "c starts,c ends,a starts,a ends,b starts,b ends,");
 });
 
 test("a process that is still writing to a temporary directory fails neither its file nor the run", options, async (context) => {

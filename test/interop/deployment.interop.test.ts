@@ -1,7 +1,7 @@
 /**
  * Tests the files in deploy/ without a container engine. A real API server, Compose and systemd
  * validate them. The Dockerfile's steps run in temporary directories, and each container is a process
- * of the image's user, with its own loopback address. test/docs/production.simulation.test.ts runs
+ * of the image's user, with its own loopback address. test/docs/production.integration.test.ts runs
  * the server's pods and the unit's command.
  */
 import assert from "node:assert/strict";

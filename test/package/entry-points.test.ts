@@ -74,7 +74,7 @@ test("every options type is tested with all options undefined", () => {
 test("every method of an engine and every option of Engine.open has a doc comment for the reference", () => {
   for (const [file, ...declarations] of [
     ["src/client/primitives.ts", "Primitives"],
-    ["src/features/api.ts", "Recipes"],
+    ["src/features/api.ts", "Features"],
     ["src/engine/engine.ts", "Engine"],
     ["src/engine/options/engine-options.ts", "EngineOptions", "LimitOptions", "PeerOptions", "HistoryOptions"],
   ] as const) {

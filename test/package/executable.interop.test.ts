@@ -45,7 +45,9 @@ before(() => {
     assert.equal(status, 0, output);
   };
   const built = process.env["D_ENGINE_EXECUTABLE"];
-  if (built === undefined && IS_LINUX && !canSharePort()) {
+  // A Node.js that is split into shared libraries, as distributions build it, cannot become one file.
+  const isShared = process.config.variables.node_shared_openssl;
+  if (built === undefined && IS_LINUX && (isShared || !canSharePort())) {
     const name = `node-linux-${process.arch}`;
     succeed("npm", "install", "--prefix", file("node"), "--ignore-scripts", "--no-audit", "--no-save", `${name}@24`);
     node = file(`node/node_modules/${name}/bin/node`);

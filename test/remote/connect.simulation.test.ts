@@ -5,8 +5,8 @@ import type { Client, ConnectOptions, WatchBatch } from "../../src/index.ts";
 import { buildSimulator } from "../simulation/mutants/mutant-bundle.ts";
 import { createTestCluster, type TestCluster } from "../../src/testing/test-cluster.ts";
 import { simulate } from "../../src/remote/test/counting-simulation.ts";
+import { seeds } from "../support/depth.ts";
 
-const SEEDS = Number(process.env["D_ENGINE_CONNECT_SEEDS"] ?? 2);
 const NODES = ["n1", "n2", "n3"];
 
 interface Fixture {
@@ -36,7 +36,7 @@ async function setUp(context: TestContext, options: Omit<ConnectOptions, "endpoi
 }
 
 test("each write through connect() is applied once, and watches miss nothing, while responses and leaders are lost", async () => {
-  for (let seed = 1; seed <= SEEDS; seed++) {
+  for (const seed of seeds(2)) {
     const connections = await simulate(seed).catch((cause: unknown) => Promise.reject(new Error(`seed ${seed}`, { cause })));
     assert.ok(connections > 4, `seed ${seed} broke too few connections`);
   }

@@ -1,4 +1,4 @@
-/** Tests the permissions that each recipe requires, through every kind of client. */
+/** Tests the permissions that each feature requires, through every kind of client. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { z } from "zod";
@@ -20,7 +20,7 @@ async function runJob(start: (run: () => void, onError: (error: unknown) => void
 }
 
 /** Each uses the prefix NAME/, or the key NAME. */
-const RECIPES: Readonly<Record<string, readonly ["prefix" | "key", (client: Client, name: string) => Promise<unknown>]>> = {
+const FEATURES: Readonly<Record<string, readonly ["prefix" | "key", (client: Client, name: string) => Promise<unknown>]>> = {
   lock: [
     "prefix",
     (client, name) =>
@@ -67,9 +67,9 @@ const RECIPES: Readonly<Record<string, readonly ["prefix" | "key", (client: Clie
   delete: ["key", (client, name) => client.delete(name)],
 };
 
-test("permissions on a recipe's name are enough to use it, and a denial names the key", async (context) => {
+test("permissions on a feature's name are enough to use it, and a denial names the key", async (context) => {
   const { engine, address } = await startServed(context, {}, { thread: "inline", timeoutMs: 60_000 });
-  const permissions = Object.entries(RECIPES).flatMap(([name, [kind]]) => {
+  const permissions = Object.entries(FEATURES).flatMap(([name, [kind]]) => {
     const toTarget = (key: string) => (kind === "key" ? key : { prefix: `${key}/` });
     return [
       { access: "readwrite", target: toTarget(name) } as const,
@@ -86,7 +86,7 @@ test("permissions on a recipe's name are enough to use it, and a denial names th
     await connectForTest(context, options),
     await connectForTest(context, { ...options, protocol: "etcd" }),
   ]) {
-    for (const [name, [, use]] of Object.entries(RECIPES)) {
+    for (const [name, [, use]] of Object.entries(FEATURES)) {
       await use(client, name);
       for (const denied of [`other-${name}`, ...(name === "view" ? [] : [`read-only-${name}`])]) {
         const error = await use(client, denied).catch((thrown: unknown) => thrown);

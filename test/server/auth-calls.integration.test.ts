@@ -86,7 +86,7 @@ void describe("users and roles work as in etcd", { concurrency: true }, () => {
     await s.enable();
     await checkKeyRanges(s);
     await checkSharedLease(s);
-    await checkRecipes(s);
+    await checkConcurrencyCalls(s);
     await checkStreams(s);
   });
 });
@@ -259,7 +259,7 @@ async function checkSharedLease(s: AuthScenario): Promise<void> {
   for (const request of [...uses, call("Lease.LeaseRevoke", { ID })]) await s.expect("holder", request, DENIED);
 }
 
-async function checkRecipes(s: AuthScenario): Promise<void> {
+async function checkConcurrencyCalls(s: AuthScenario): Promise<void> {
   const [name, lease, denied] = [bytes("lk"), idOf(2), asUnknownError(DENIED)];
   await s.addLeases(2);
   for (const [user, type, outcomes] of [

@@ -17,13 +17,15 @@ const TEST_TIMEOUT = { timeout: 120_000 };
 
 type Send = (rpcCall: Call, token: string | undefined) => Promise<Reply>;
 
-const toRecipeOutcome = (outcome: string): string => (outcome === BAD_TOKEN ? outcome : asUnknownError(outcome));
+const toConcurrencyOutcome = (outcome: string): string => (outcome === BAD_TOKEN ? outcome : asUnknownError(outcome));
 
 /** Returns the attempts for one RPC over one transport. */
 function rpcAttempts(rpc: Call, send: Send): readonly Attempt[] {
   if (rpc.name === "Remote.Calls") return [];
   const rejection =
-    rpc.name === "Watch.Watch" ? { rejection: inBand } : /^(Lock|Election)\./.test(rpc.name) && { rejection: toRecipeOutcome };
+    rpc.name === "Watch.Watch"
+      ? { rejection: inBand }
+      : /^(Lock|Election)\./.test(rpc.name) && { rejection: toConcurrencyOutcome };
   return RPC_CASES[rpc.name].map(([required, request, overrides], number) => ({
     name: `${rpc.name}, case ${number}`,
     required,

@@ -4,9 +4,6 @@
  * three-member clusters, whose leaders change and whose members are queried in turn. Every
  * acknowledged write must survive at the same revision, and watches must resume where they left
  * off.
- *
- * DIFFERENTIAL_SEED is the first seed, DIFFERENTIAL_PROCESS_SEEDS the number of sequences of each
- * kind, and DIFFERENTIAL_PROCESS_STEPS the length of each.
  */
 import assert from "node:assert/strict";
 import { rm } from "node:fs/promises";
@@ -20,12 +17,11 @@ import { generateStepsWithFaults, type Step } from "../../src/server/test/differ
 import { bytes, isInstalled, WireClient } from "../../src/server/test/wire.ts";
 import { listenTo } from "../../src/rpc/test/streams.ts";
 import { until } from "../../src/host/test/until.ts";
+import { seeds } from "../support/depth.ts";
 
 const SKIP = isInstalled("etcd") ? false : "etcd is not installed";
-const SEED = Number(process.env["DIFFERENTIAL_SEED"] ?? 1);
-const SEEDS = Number(process.env["DIFFERENTIAL_PROCESS_SEEDS"] ?? 1);
-const STEPS = Number(process.env["DIFFERENTIAL_PROCESS_STEPS"] ?? 120);
-const SHRINK_MS_MAX = Number(process.env["DIFFERENTIAL_SHRINK_MS"] ?? 60_000);
+const STEPS = 120;
+const SHRINK_MS_MAX = 60_000;
 
 const TOPOLOGIES: readonly (readonly [description: string, members: number])[] = [
   ["one server that is stopped, killed and restarted", 1],
@@ -33,7 +29,7 @@ const TOPOLOGIES: readonly (readonly [description: string, members: number])[] =
 ];
 
 for (const [description, members] of TOPOLOGIES) {
-  for (let seed = SEED; seed < SEED + SEEDS; seed++) {
+  for (const seed of seeds(1)) {
     void test(
       `all responses and events match etcd's with ${description}, sequence ${seed}`,
       { skip: SKIP },

@@ -13,10 +13,9 @@ import { bytes, comparable, skipWithout, text, type WireClient } from "../../src
 import { listenTo } from "../../src/rpc/test/streams.ts";
 import { until } from "../../src/host/test/until.ts";
 import { isOpenEnd } from "../../src/server/services/kv-requests.ts";
+import { seeds } from "../support/depth.ts";
 
 const SKIP = skipWithout();
-const SEED = Number(process.env["DIFFERENTIAL_SEED"] ?? 1);
-const SEEDS = Number(process.env["DIFFERENTIAL_SEEDS"] ?? 3);
 const REQUESTS = 120;
 const LAST_WATCH_ID = id(0x7777);
 const NO_WATCH = "ffffffffffffffff";
@@ -70,7 +69,7 @@ function expectedEvents(
   return prev_kv === true ? matching : matching.map((event) => ({ ...event, prev_kv: undefined }));
 }
 
-for (let seed = SEED; seed < SEED + SEEDS; seed++) {
+for (const seed of seeds(3)) {
   void test(
     `pipelined requests on a stream get responses in the same order as in etcd, sequence ${seed}`,
     { skip: SKIP },

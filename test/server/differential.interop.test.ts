@@ -2,9 +2,6 @@
  * Sends the same random request sequences to a real etcd and this server, each starting empty.
  * Every response, revision, error and event must match. differential-rules.ts lists the allowed
  * differences and their reasons.
- *
- * DIFFERENTIAL_SEED is the first seed, DIFFERENTIAL_SEEDS the number of sequences, and
- * DIFFERENTIAL_STEPS the length of each.
  */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
@@ -12,16 +9,15 @@ import { openPair } from "../../src/server/test/differential-pairs.ts";
 import { compare, formatDifference, shrink } from "../../src/server/test/differential-run.ts";
 import { generateSteps } from "../../src/server/test/differential-steps.ts";
 import { ETCDS, skipWithout } from "../../src/server/test/wire.ts";
+import { seeds } from "../support/depth.ts";
 
-const SEED = Number(process.env["DIFFERENTIAL_SEED"] ?? 1);
-const SEEDS = Number(process.env["DIFFERENTIAL_SEEDS"] ?? 5);
-const STEPS = Number(process.env["DIFFERENTIAL_STEPS"] ?? 300);
-const SHRINK_MS_MAX = Number(process.env["DIFFERENTIAL_SHRINK_MS"] ?? 60_000);
+const STEPS = 300;
+const SHRINK_MS_MAX = 60_000;
 
 for (const version of ["3.4", "3.7"] as const) {
   const etcd = ETCDS.find((candidate) => candidate.version === version);
   const open = (): ReturnType<typeof openPair> => openPair(etcd);
-  for (let seed = SEED; seed < SEED + SEEDS; seed++) {
+  for (const seed of seeds(5)) {
     void test(
       `all responses and events match those of etcd ${version}, sequence ${seed}`,
       { skip: skipWithout(version) },

@@ -1,9 +1,8 @@
 /**
- * Runs etcd's own end-to-end tests against this server: the user, role and snapshot tests by default, or
- * those matching D_ENGINE_ETCD_TESTS. The known failures listed in docs/compatibility.md are
- * skipped. The tests use the real etcdctl and etcdutl, and launch an `etcd` executable, which here is a wrapper
- * script for this server. ETCD_AUTH_TESTS is the path of a copy of their Go module, compiled by
- * scripts/install-peers.sh. D_ENGINE_ETCD_SHARD=I/N selects every Nth matching test, starting with the Ith.
+ * Runs etcd's own end-to-end tests against this server: the user, role and snapshot tests, or at a depth above 1 all of
+ * them, in shards. The known failures listed in docs/compatibility.md are skipped. The tests use the real etcdctl and
+ * etcdutl, and launch an `etcd` executable, which here is a wrapper script for this server. ETCD_AUTH_TESTS is the path
+ * of a copy of their Go module, compiled by scripts/install-peers.sh.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -13,9 +12,10 @@ import { test } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { CLI, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { DEPTH } from "../support/depth.ts";
 
-const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
-const [SHARD = 1, SHARDS = 1] = process.env["D_ENGINE_ETCD_SHARD"]?.split("/").map(Number) ?? [];
+const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL } = process.env;
+const SHARDS = 16;
 /** The tests ask for the version, to choose the names of flags. The variables select etcd's defaults. Cheap hashes save time. */
 const SCRIPT = `#!/bin/sh
 if [ "$1" = --version ]; then echo "etcd Version: 3.7.0"; exit; fi
@@ -23,12 +23,24 @@ export D_ENGINE_LOG_FORMAT=json D_ENGINE_AUTO_COMPACTION_RETENTION=0
 exec "${process.execPath}" "${CLI}" serve --bcrypt-cost 4 "$@"
 `;
 
-const TIMEOUT_MINUTES = PATTERN === undefined ? 9 : 19;
-/** The tests to run in each of the two packages. */
-const TEST_PATTERNS = {
-  common: PATTERN ?? "Auth|^TestUser|Role",
-  e2e: PATTERN ?? "Auth|^TestCtlV3Snapshot|^TestIssue6361$",
-};
+const TIMEOUT_MINUTES = DEPTH === 1 ? 9 : 19;
+/** The tests that run at depth 1, in each of the two packages. */
+const DEFAULT_TESTS = { common: /Auth|^TestUser|Role/, e2e: /Auth|^TestCtlV3Snapshot|^TestIssue6361$/ };
+
+interface Selection {
+  readonly title: string;
+  readonly packageName: string;
+  readonly includes: (test: string, position: number) => boolean;
+}
+
+const SELECTIONS = Object.entries(DEFAULT_TESTS).flatMap(([packageName, pattern]): Selection[] => {
+  if (DEPTH === 1) return [{ title: packageName, packageName, includes: (name) => pattern.test(name) }];
+  return Array.from({ length: SHARDS }, (_, shard) => ({
+    title: `${packageName}, shard ${shard + 1} of ${SHARDS}`,
+    packageName,
+    includes: (_name, position) => position % SHARDS === shard,
+  }));
+});
 
 /** Returns the tests in the documented table of failures, as patterns for -test.skip. */
 function knownFailures(): readonly string[] {
@@ -40,11 +52,11 @@ function knownFailures(): readonly string[] {
     .map((name) => name.replaceAll("*", ".*").replaceAll(/[^/]+/g, "^$&$$"));
 }
 
-for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
+for (const { title, packageName, includes } of SELECTIONS) {
   const skip =
     [MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL].includes(undefined) &&
     "ETCD_AUTH_TESTS, NEWEST_ETCDCTL or NEWEST_ETCDUTL is not set";
-  void test(`etcd's own tests pass: ${packageName}`, { skip, timeout: TIMEOUT_MINUTES * 60_000 }, async (context) => {
+  void test(`etcd's own tests pass: ${title}`, { skip, timeout: TIMEOUT_MINUTES * 60_000 }, async (context) => {
     const binDirectory = temporaryDirectory();
     writeFileSync(path.join(binDirectory, "etcd"), SCRIPT, { mode: 0o755 });
     symlinkSync(NEWEST_ETCDCTL!, path.join(binDirectory, "etcdctl"));
@@ -54,14 +66,13 @@ for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
     mkdirSync(cwd);
     symlinkSync(path.join(MODULE!, "fixtures"), path.join(binDirectory, "fixtures"));
     const program = path.join(MODULE!, packageName, "auth-tests");
-    const [topLevel, ...subtests] = pattern.split("/");
-    const listed = execFileSync(program, [`-test.list=${topLevel}`, `-bin-dir=${binDirectory}`], { cwd, encoding: "utf8" });
-    const selected = (listed.match(/^Test\w+$/gm) ?? []).filter((_, i) => i % SHARDS === SHARD - 1);
+    const listed = execFileSync(program, ["-test.list=.", `-bin-dir=${binDirectory}`], { cwd, encoding: "utf8" });
+    const selected = (listed.match(/^Test\w+$/gm) ?? []).filter(includes);
     const known = knownFailures();
     const flags = [
       "-test.v",
       `-test.timeout=${TIMEOUT_MINUTES - 1}m`,
-      `-test.run=${[`^(${selected.join("|")})$`, ...subtests].join("/")}`,
+      `-test.run=^(${selected.join("|")})$`,
       `-test.skip=${known.join("|")}`,
       `-bin-dir=${binDirectory}`,
     ];
@@ -92,7 +103,7 @@ for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
       selected.length,
       "a test has no result",
     );
-    // A pattern may match tests of only one package.
-    if (PATTERN === undefined) assert.notEqual(passed.length, 0);
+    // A shard may consist of known failures.
+    if (DEPTH === 1) assert.notEqual(passed.length, 0);
   });
 }

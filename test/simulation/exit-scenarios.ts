@@ -42,7 +42,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       for (const kind of KINDS) assert.ok(isHeld(kind), `the ${kind} waits for the TTL`);
       const { name } = holders.get(random.pick(KINDS))!;
       const { heldLeases, context } = internalsOf(scopeOf(cluster.engine(name)).client as Engine)!;
-      const isDone = heldLeases.ofRecipes.giveUp()!;
+      const isDone = heldLeases.ofFeatures.giveUp()!;
       // As if a later exit listener had thrown.
       if (random.chance(0.3)) continue;
       context.calls.rejectNewCalls(new EngineError("CLOSED", "the thread is blocked", {}));

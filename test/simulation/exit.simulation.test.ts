@@ -8,8 +8,8 @@ testMutants("test/simulation/exit-scenarios.ts", [
     "leases are revoked without aborting their signals",
     "an exiting holder",
     /two holders/,
-    ["client/leases/recipe-leases.ts", "for (const { slot } of leases) slot.markLost();", ""],
-    ["client/leases/recipe-leases.ts", "for (const { handle } of leases) handle?.onProcessExit();", ""],
+    ["client/leases/feature-leases.ts", "for (const { slot } of leases) slot.markLost();", ""],
+    ["client/leases/feature-leases.ts", "for (const { handle } of leases) handle?.onProcessExit();", ""],
   ],
   [
     "leases are only abandoned",

@@ -1,9 +1,9 @@
-/** Deployments under the orchestrator model. Set D_ENGINE_SEEDS to a range such as 1-1000 for more. */
+/** Deployments under the orchestrator model. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { requestedSeeds } from "../support/seeds.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { MODES, SCENARIOS, simulate, type Outcome } from "./orchestrator.ts";
+import { seeds } from "../support/depth.ts";
 
 /**
  * Seeds that have found bugs: a dead voter that was kept in a promotion, a learner that never forgot its leader,
@@ -13,8 +13,7 @@ const REGRESSIONS = [15, 50, 397, 1_850_821_311];
 
 test("no deployment has two serving clusters, lacks an acknowledged write, or needs an operator without cause", async (context) => {
   const outcomes: Outcome[] = [];
-  const seeds = new Set(requestedSeeds() ?? [...Array.from({ length: 30 }, (_, at) => at + 1), ...REGRESSIONS]);
-  for (const seed of seeds) outcomes.push(await simulate(seed));
+  for (const seed of seeds([...REGRESSIONS, 1, 2, 3, 4])) outcomes.push(await simulate(seed));
   const total = (field: "writes" | "tiebreaks" | "recoveries" | "hasWaited", of = outcomes): number =>
     of.reduce((sum, outcome) => sum + Number(outcome[field]), 0);
   for (const mode of MODES) {
@@ -23,13 +22,13 @@ test("no deployment has two serving clusters, lacks an acknowledged write, or ne
     context.diagnostic(`${mode}: ${of.length} seeds, ${summary}, ${total("hasWaited", of)} waited for old disks`);
   }
   const counts = {
-    deployments: seeds.size,
+    deployments: outcomes.length,
     writes: total("writes"),
     tiebreaks: total("tiebreaks"),
     recoveries: total("recoveries"),
   };
   context.diagnostic(JSON.stringify({ counts }));
-  if (seeds.size >= 30) assert.ok(total("tiebreaks") > 0 && total("recoveries") > 0 && total("hasWaited") > 0);
+  if (outcomes.length >= 30) assert.ok(total("tiebreaks") > 0 && total("recoveries") > 0 && total("hasWaited") > 0);
 });
 
 const SPLIT_BRAIN = /two clusters|two holders|issued twice|was lost/;

@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
-import { requestedSeeds } from "../support/seeds.ts";
 import { buildEdited } from "./mutants/mutant-bundle.ts";
+import { seeds } from "../support/depth.ts";
 
 export type Scenarios = Readonly<Record<string, (seed: number) => Promise<void>>>;
 
@@ -11,7 +11,7 @@ type Edit = readonly [file: string, find: string, replace: string];
 /** `scenario` is the start of a scenario's name. */
 type Mutant = readonly [name: string, scenario: string, violation: RegExp, ...edits: Edit[]];
 
-const SEEDS = requestedSeeds() ?? [1, 2];
+const SEEDS = seeds(1);
 
 export function testScenarios(scenarios: Scenarios): void {
   for (const [name, run] of Object.entries(scenarios)) {

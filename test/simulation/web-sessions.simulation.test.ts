@@ -1,10 +1,10 @@
 /** Tests that every replica sees an acknowledged save or logout, under random faults. mutants/read-mutants.ts has the mutants. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { requestedSeeds } from "../support/seeds.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
 import { WEB_SESSION_PAIRS, WEB_SESSIONS } from "./profiles.ts";
 import { simulate } from "./simulation.ts";
+import { seeds } from "../support/depth.ts";
 
 const CLUSTERS: Readonly<Record<string, SwarmProfile>> = {
   "a pair": WEB_SESSION_PAIRS,
@@ -22,7 +22,7 @@ const CLUSTERS: Readonly<Record<string, SwarmProfile>> = {
 for (const [name, profile] of Object.entries(CLUSTERS)) {
   test(`no read misses an acknowledged save or logout, with ${name}`, async (context) => {
     const totals = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0 };
-    for (const seed of requestedSeeds() ?? [1, 2, 3]) {
+    for (const seed of seeds(3)) {
       const { faults } = await simulate({ seed, profile }).catch((error: unknown) => {
         throw new Error(`seed ${seed}: ${String(error)}`, { cause: error });
       });

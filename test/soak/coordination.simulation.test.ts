@@ -1,4 +1,4 @@
-/** The mutants for the distribution, semaphore and lock modes in the simulated day of recipes.simulation.test.ts. */
+/** The mutants for the distribution, semaphore and lock modes in the simulated day of features.simulation.test.ts. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";

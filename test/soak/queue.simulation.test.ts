@@ -1,4 +1,4 @@
-/** The mutants for the queue's part of the simulated day, which recipes.simulation.test.ts runs. */
+/** The mutants for the queue's part of the simulated day, which features.simulation.test.ts runs. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";

@@ -3,9 +3,9 @@ import type { SearchOptions } from "../../client/inspection.ts";
 import { formatCell, jsonKey, formatRows } from "../output.ts";
 import { choiceOption, type CliCommand } from "../command.ts";
 import { PAGE_OPTIONS, pageOf, emptyPageResult, pageResult } from "../paging.ts";
-import { recipeCommand } from "../client.ts";
+import { namespacedCommand } from "../client.ts";
 
-export const search: CliCommand = recipeCommand("search <text> [prefix]")
+export const search: CliCommand = namespacedCommand("search <text> [prefix]")
   .description("Find the keys under PREFIX whose name or value contains TEXT. The server does the search.")
   .addOption(choiceOption("--in <part>", "Where to look. Default: both", ["keys", "values", "both"]))
   .option("-i, --ignore-case", "Ignore the case of letters")

@@ -7,7 +7,7 @@ import { AppHeartbeat } from "../../protocol/leases/application-heartbeat.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
 import { LocalLease, type LocalLeaseDependencies } from "./local-lease.ts";
-import type { RecipeLeases } from "./recipe-leases.ts";
+import type { FeatureLeases } from "./feature-leases.ts";
 import type { Call } from "../../protocol/call-table.ts";
 
 /**
@@ -19,7 +19,7 @@ const APP_PULSE_INTERVAL_MS_MAX = 1_000;
 type Renewal = Pick<Call<"keepAlive">, "sentAt" | "maxAppLagMs" | "caller">;
 
 export class HeldLeases {
-  readonly ofRecipes: RecipeLeases;
+  readonly ofFeatures: FeatureLeases;
   readonly #context: ClientContext;
   readonly #heartbeat = new AppHeartbeat();
   readonly #keptAlive = new Map<number, LocalLease>();
@@ -27,8 +27,8 @@ export class HeldLeases {
   #heartbeatTimer: Timer | undefined;
   #heartbeatIntervalMs = APP_PULSE_INTERVAL_MS_MAX;
 
-  constructor(context: ClientContext, ofRecipes: RecipeLeases) {
-    this.ofRecipes = ofRecipes;
+  constructor(context: ClientContext, ofFeatures: FeatureLeases) {
+    this.ofFeatures = ofFeatures;
     this.#context = context;
   }
 
@@ -86,7 +86,7 @@ export class HeldLeases {
 
   /** Called when the engine closes, after which its leases are no longer kept alive and calls fail. */
   close(): void {
-    this.ofRecipes.close();
+    this.ofFeatures.close();
     this.#stopHeartbeat();
     const leases = [...this.#keptAlive.values()];
     this.#keptAlive.clear();

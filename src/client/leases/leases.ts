@@ -12,8 +12,8 @@ import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
-import { IS_RECIPE_LEASE } from "../internal-calls.ts";
-import type { RecipeLease } from "./recipe-leases.ts";
+import { IS_FEATURE_LEASE } from "../internal-calls.ts";
+import type { FeatureLease } from "./feature-leases.ts";
 
 /** Maximum number of leases that one engine keeps alive. Each has a timer and a slot in shared memory. */
 const KEEP_ALIVE_LEASES_MAX = 100_000;
@@ -42,10 +42,10 @@ export class LocalLeases implements Leases {
     this.#random = random;
   }
 
-  async lease(options: Partial<LeaseOptions> & { readonly [IS_RECIPE_LEASE]?: true } = {}): Promise<Lease> {
+  async lease(options: Partial<LeaseOptions> & { readonly [IS_FEATURE_LEASE]?: true } = {}): Promise<Lease> {
     checkOptions(options, KNOWN_LEASE, "options");
     const { ttlMs, keepAlive = true, maxAppLagMs = APP_LAG_MS_DEFAULT, signal } = options;
-    const isRecipe = options[IS_RECIPE_LEASE] === true;
+    const isFeatureLease = options[IS_FEATURE_LEASE] === true;
     const requestedId = options.id === undefined ? undefined : toLeaseId(options.id);
     const { clock, settings } = this.#context;
     checkFlag(keepAlive, "keepAlive");
@@ -58,9 +58,9 @@ export class LocalLeases implements Leases {
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
     const deadline = clock.now() + timeoutMs;
     const slot = new LeaseDeadline();
-    // A recipe always chooses the ID.
-    const entry: RecipeLease | undefined = isRecipe ? { id: requestedId!, caller: this.#caller, slot } : undefined;
-    const onEnded = entry === undefined ? () => {} : this.#heldLeases.ofRecipes.add(entry);
+    // A feature always chooses the ID.
+    const entry: FeatureLease | undefined = isFeatureLease ? { id: requestedId!, caller: this.#caller, slot } : undefined;
+    const onEnded = entry === undefined ? () => {} : this.#heldLeases.ofFeatures.add(entry);
     try {
       // Pass the full timeout rather than the remaining time, because writes share a batch only if their timeouts are equal.
       const granted = await this.#grant(requestedId, ttlMs, timeoutMs, signal);

@@ -11,7 +11,7 @@ import { checkNumber, checkOptions, describeValue } from "../validation.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { decodeText } from "../../host/text.ts";
 import type { ListingQuery, ListingResult } from "../../core/listings.ts";
-import { closedError } from "../scope/recipe-errors.ts";
+import { closedError } from "../scope/feature-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import type { CallOptions } from "../common-types.ts";
 import type { Primitives } from "../primitives.ts";

@@ -1,12 +1,12 @@
 /**
  * A client confined to a prefix. It forwards the primitives to its parent with rewritten keys.
- * Recipes are built on the primitives, so locks, tasks and views stay under the prefix
+ * Features are built on the primitives, so locks, tasks and views stay under the prefix
  * automatically.
  */
 import { EngineError } from "../../errors.ts";
 import { withKeyName } from "../calls/arguments.ts";
 import { checkSubscribeOptions } from "../validation.ts";
-import type { Client, Recipes } from "../client.ts";
+import type { Client, Features } from "../client.ts";
 import type { Cluster, Maintenance, Members } from "../cluster.ts";
 import type {
   CallOptions,
@@ -35,7 +35,7 @@ import type { Watch, WatchOptions } from "../watch.ts";
 import type { CloseOptions } from "../background-work.ts";
 import { checkCloseOptions } from "../shutdown.ts";
 import { Cancellation } from "../../host/cancellation.ts";
-import { closedError } from "../scope/recipe-errors.ts";
+import { closedError } from "../scope/feature-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { closingIterator, derivedStream } from "../views/closing-iterator.ts";
 import { KeyPrefix } from "./key-prefix.ts";
@@ -45,8 +45,8 @@ import type { Primitives } from "../primitives.ts";
 import { AuthCalls } from "../auth/auth-calls.ts";
 import { ClusterCalls } from "../cluster/cluster-calls.ts";
 
-// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
-export interface Namespace extends Recipes {}
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addFeatures()
+export interface Namespace extends Features {}
 
 function deniedError(): EngineError {
   return new EngineError("PERMISSION_DENIED", "cluster-wide calls are not available in a namespace", { access: "admin" });
@@ -79,13 +79,13 @@ export class Namespace implements Client {
   readonly #parentClient: Client;
   readonly #prefix: KeyPrefix;
   readonly #scope: Scope;
-  /** Stops streams and keep-alives, but only after the recipes, which need both, have closed. */
+  /** Stops streams and keep-alives, but only after the features, which need both, have closed. */
   readonly #cancellation = new Cancellation();
 
-  constructor(parent: Client, prefix: string, addRecipes: (client: Primitives) => Scope) {
+  constructor(parent: Client, prefix: string, addFeatures: (client: Primitives) => Scope) {
     this.#parentClient = parent;
     this.#prefix = new KeyPrefix(prefix);
-    this.#scope = addRecipes(this);
+    this.#scope = addFeatures(this);
     this.leases = confinedLeases(() => this.#parent.leases, this.#prefix);
     // Updates to a key share one queue, whichever namespace they come through.
     this.update = async (key, change, ...rest) => {
@@ -187,8 +187,8 @@ export class Namespace implements Client {
   }
 
   async close(options?: CloseOptions): Promise<void> {
-    const recipesClosed = this.#scope.close(checkCloseOptions(options));
-    if (!this.#scope.isEmpty) await recipesClosed;
+    const featuresClosed = this.#scope.close(checkCloseOptions(options));
+    if (!this.#scope.isEmpty) await featuresClosed;
     this.#cancellation.cancel(() => closedError("namespace"));
   }
 

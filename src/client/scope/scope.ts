@@ -1,4 +1,4 @@
-/** A scope provides the recipes with their client and clock, and closes the resources that they create. */
+/** A scope provides the features with their client and clock, and closes the resources that they create. */
 import type { ReadBackupAt } from "../backup-access.ts";
 import { invalidArgument, overLimitError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
@@ -7,11 +7,11 @@ import { randomLeaseId, type Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { LeaseId } from "../kv.ts";
 import { LeasePool } from "./lease-pool.ts";
-import { IS_RECIPE_LEASE, type InternalCalls } from "../internal-calls.ts";
+import { IS_FEATURE_LEASE, type InternalCalls } from "../internal-calls.ts";
 import type { CloseOptions, ShutdownHandler } from "../background-work.ts";
 import type { CloseDeadline } from "../close-deadline.ts";
 import type { LogRecord, ClientSettings } from "../settings.ts";
-import { closedError } from "./recipe-errors.ts";
+import { closedError } from "./feature-errors.ts";
 import { declare, type Declarations, type Declared } from "./declarations.ts";
 import { Shutdown } from "../shutdown.ts";
 import { workControlOf, type SignalHandling, type WorkControl } from "../work-control.ts";
@@ -26,13 +26,13 @@ import type { LeaseOptions } from "../lease.ts";
  */
 const CLIENT_RESOURCES_MAX = 100_000;
 
-/** A recipe's dependencies other than its client. A namespace shares its parent's. */
-export interface RecipeHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequestBytes" | "minKeepAliveTtlMs"> {
+/** A feature's dependencies other than its client. A namespace shares its parent's. */
+export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequestBytes" | "minKeepAliveTtlMs"> {
   readonly clock: Clock;
   readonly random: Random;
   /** The client's default call timeout. */
   readonly timeoutMs: number;
-  /** The default TTL of a recipe's lease. */
+  /** The default TTL of a feature's lease. */
   readonly ttlMs: number;
   /** Undefined if the client has no `log` option. Never throws. */
   readonly log: ((record: LogRecord) => void) | undefined;
@@ -45,7 +45,7 @@ export interface RecipeHost extends Pick<ClientSettings, "maxTxnOps" | "maxReque
   readonly metrics?: Map<() => unknown, unknown>;
   /** Set if the application has registered an OpenTelemetry SDK. */
   readonly tracing?: Tracing | undefined;
-  /** Loads the backup reader. The client supplies it, so that the adapters, which use only recipes, do not depend on the engine. */
+  /** Loads the backup reader. The client supplies it, so that the adapters, which use only features, do not depend on the engine. */
   loadBackupReader(): Promise<{ readonly readBackupAt: ReadBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
@@ -57,7 +57,7 @@ export interface RecipeHost extends Pick<ClientSettings, "maxTxnOps" | "maxReque
   keepsAlive(lease: LeaseId): boolean;
   /** Shows that the application's thread is not hung, even though it has not returned to the event loop. */
   heartbeat(): void;
-  /** Returns the ID for a recipe's lease, if another process can then recognize it once this one has died. */
+  /** Returns the ID for a feature's lease, if another process can then recognize it once this one has died. */
   readonly newLeaseId?: () => LeaseId | undefined;
   /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
   readonly declarations?: Declarations | undefined;
@@ -82,12 +82,12 @@ export interface ScopeOptions {
 }
 
 /** Returns what `create` has created for this client, or undefined if the client has no metrics. */
-export function metricsOf<T>({ metrics }: RecipeHost, create: () => T): T | undefined {
+export function metricsOf<T>({ metrics }: FeatureHost, create: () => T): T | undefined {
   if (metrics?.has(create) === false) metrics.set(create, create());
   return metrics?.get(create) as T | undefined;
 }
 
-/** Returns a client's scope, for the recipes that only an adapter or the CLI exposes. */
+/** Returns a client's scope, for the features that only an adapter or the CLI exposes. */
 export function scopeOf(client: Primitives): Scope {
   return workControlOf(client) as Scope;
 }
@@ -95,7 +95,7 @@ export function scopeOf(client: Primitives): Scope {
 /** One per client. */
 export class Scope implements WorkControl {
   readonly client: Primitives;
-  readonly host: RecipeHost;
+  readonly host: FeatureHost;
   readonly leasePool: LeasePool;
   /** They address the whole store, even in a namespace. */
   readonly internalCalls: InternalCalls;
@@ -123,7 +123,7 @@ export class Scope implements WorkControl {
    * therefore be created per request and need not be closed. It also passes its parent's
    * `leasePool`, which a client with another identity must not share.
    */
-  constructor(client: Primitives, host: RecipeHost, { internalCalls, parent, leasePool, namespace = "", user }: ScopeOptions) {
+  constructor(client: Primitives, host: FeatureHost, { internalCalls, parent, leasePool, namespace = "", user }: ScopeOptions) {
     this.namespace = namespace;
     this.internalCalls = internalCalls;
     this.leasePool = leasePool ?? new LeasePool(client, host.clock, () => !host.usesAuth());
@@ -285,19 +285,19 @@ export interface UsageSample {
   readonly values: Readonly<Record<string, number>>;
 }
 
-const sourcesByHost = new WeakMap<RecipeHost, Set<() => UsageSample>>();
+const sourcesByHost = new WeakMap<FeatureHost, Set<() => UsageSample>>();
 
 /** Returns the functions that a scrape calls. A resource adds its own, and deletes it when it closes. */
-export function usageSourcesOf(host: RecipeHost): Set<() => UsageSample> {
+export function usageSourcesOf(host: FeatureHost): Set<() => UsageSample> {
   if (!sourcesByHost.has(host)) sourcesByHost.set(host, new Set());
   return sourcesByHost.get(host)!;
 }
 
-export function newRecipeLeaseId(host: RecipeHost): LeaseId {
+export function newFeatureLeaseId(host: FeatureHost): LeaseId {
   return host.newLeaseId?.() ?? randomLeaseId(host.random);
 }
 
-/** Returns the options with which a recipe calls lease(). Such a lease ends with its process. */
-export function toRecipeLease(host: RecipeHost, options: LeaseOptions): LeaseOptions & { readonly [IS_RECIPE_LEASE]: true } {
-  return { ...options, id: options.id ?? newRecipeLeaseId(host), [IS_RECIPE_LEASE]: true };
+/** Returns the options with which a feature calls lease(). Such a lease ends with its process. */
+export function toFeatureLease(host: FeatureHost, options: LeaseOptions): LeaseOptions & { readonly [IS_FEATURE_LEASE]: true } {
+  return { ...options, id: options.id ?? newFeatureLeaseId(host), [IS_FEATURE_LEASE]: true };
 }

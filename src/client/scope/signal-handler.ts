@@ -9,7 +9,7 @@ import { Cancellation, onAbort } from "../../host/cancellation.ts";
 import { raceTimer } from "../../host/clock.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { getStopSignals, printStopProblem, type Stoppable } from "../../host/node-stop-signals.ts";
-import { closedError } from "./recipe-errors.ts";
+import { closedError } from "./feature-errors.ts";
 import { scopeOf } from "./scope.ts";
 
 export class SignalHandler implements Stoppable, SignalHandling {

@@ -1,4 +1,4 @@
-/** Logs the errors of one recipe that has no onError. */
+/** Logs the errors of one feature that has no onError. */
 import type { ErrorContext } from "../background-work.ts";
 import type { LogRecord } from "../settings.ts";
 import { describeStoredError } from "../stored-error.ts";
@@ -8,7 +8,7 @@ import { emitProcessWarning } from "../../host/node-process.ts";
 import { stackOf, toStoredError } from "./error-serializer.ts";
 import { EngineError } from "../../errors.ts";
 
-/** Each recipe has its own rate limit, so that a noisy one cannot hide the failures of another. */
+/** Each feature has its own rate limit, so that a noisy one cannot hide the failures of another. */
 export class FailureLog {
   readonly #limiter = new LogRateLimiter();
   readonly #clock: Clock;

@@ -2,7 +2,7 @@
 import { invalidArgument } from "../../errors.ts";
 import { parseTimetable, type NextOccurrence, type StoredTimetable, type Timetable } from "../../host/timetable.ts";
 import { checkChoice, checkNumber } from "../validation.ts";
-import type { RecipeHost } from "../scope/scope.ts";
+import type { FeatureHost } from "../scope/scope.ts";
 import { FailureLog } from "./failure-log.ts";
 import type { Recurrence, RecurrenceOptions } from "../recurrence.ts";
 
@@ -63,10 +63,10 @@ export function describeAmbiguity(cron: string): string | undefined {
 }
 
 /** One per client, because an application may upsert the same expression for every customer. */
-const ambiguityLogs = new WeakMap<RecipeHost, FailureLog>();
+const ambiguityLogs = new WeakMap<FeatureHost, FailureLog>();
 
 /** Warns about an expression that would silently change its meaning when it is copied from another library. */
-export function warnIfAmbiguous(host: RecipeHost, name: string, { cron }: Timetable): void {
+export function warnIfAmbiguous(host: FeatureHost, name: string, { cron }: Timetable): void {
   const ambiguity = cron === undefined ? undefined : describeAmbiguity(cron);
   if (ambiguity === undefined) return;
   if (!ambiguityLogs.has(host)) ambiguityLogs.set(host, new FailureLog(host.clock, host.log));

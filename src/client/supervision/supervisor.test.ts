@@ -10,7 +10,7 @@ import { numberedJobs, openCluster, until, untilAborted, untilCount } from "../.
 
 type Start = (client: Client, options: BackgroundOptions, work: (signal: AbortSignal) => unknown) => Promise<BackgroundWork>;
 
-const RECIPES: Readonly<Record<string, Start>> = {
+const FEATURES: Readonly<Record<string, Start>> = {
   singleton: async (client, options, work) => client.singleton("w", options, ({ signal }) => work(signal)),
   schedule: async (client, options, work) => client.schedule("w", { everyMs: 500 }, options, ({ signal }) => work(signal)),
   distribution: async (client, options, work) => client.distribute("w", ["i"], options, (_, { signal }) => work(signal)),
@@ -32,9 +32,9 @@ function collectCodes(): BackgroundOptions & { readonly codes: string[] } {
   return Object.defineProperty({ onError, codes }, "codes", { enumerable: false });
 }
 
-test("every recipe and its client close alike: on time, early on a signal, and despite a hung function", async (context) => {
+test("every feature and its client close alike: on time, early on a signal, and despite a hung function", async (context) => {
   const cluster = await openCluster(context);
-  for (const [kind, start] of Object.entries(RECIPES)) {
+  for (const [kind, start] of Object.entries(FEATURES)) {
     for (const through of ["handle", "client"]) {
       const client = cluster.engine("n1").namespace(`${kind}/${through}/`);
       const options = collectCodes();
@@ -63,7 +63,7 @@ test("a function can take locks until the grace period of Engine.close ends, eve
   const engine = cluster.engine("n1");
   const options = collectCodes();
   const events: string[] = [];
-  for (const [kind, start] of Object.entries(RECIPES)) {
+  for (const [kind, start] of Object.entries(FEATURES)) {
     await start(engine.namespace(`${kind}/`), options, async () => {
       events.push("started");
       await cluster.clock.sleep(12_000);
@@ -79,11 +79,11 @@ test("a function can take locks until the grace period of Engine.close ends, eve
   assert.deepEqual([events.slice(4), options.codes], [Array(4).fill("finished"), []]);
 });
 
-test("every recipe passes its errors to onError, and without one logs each distinct error once", async (context) => {
+test("every feature passes its errors to onError, and without one logs each distinct error once", async (context) => {
   const cluster = await openCluster(context);
   const logged: LogRecord[] = [];
   const client = await cluster.connect({ log: (record) => record.level === "error" && logged.push(record) });
-  for (const [kind, start] of Object.entries(RECIPES)) {
+  for (const [kind, start] of Object.entries(FEATURES)) {
     const contexts: ErrorContext[] = [];
     let runs = 0;
     const fail = (): Promise<never> => Promise.reject(new Error("query failed", { cause: { code: 7, message: "no table" } }));
@@ -103,7 +103,7 @@ test("every recipe passes its errors to onError, and without one logs each disti
 
 test("a function that rejects without a reason is reported", async (context) => {
   const cluster = await openCluster(context);
-  for (const [kind, start] of Object.entries(RECIPES)) {
+  for (const [kind, start] of Object.entries(FEATURES)) {
     const errors: unknown[] = [];
     const client = cluster.engine("n1").namespace(`${kind}/`);
     const work = await start(client, { onError: (error) => errors.push(error) }, () => Promise.reject());
@@ -127,19 +127,19 @@ test("a short outage is not reported, and a long one is", async (context) => {
   const client = await cluster.connect();
   const kinds = new Set<string>();
   const options: BackgroundOptions = { onError: (_, { kind }) => kinds.add(kind) };
-  for (const [kind, start] of Object.entries(RECIPES)) await start(client.namespace(`${kind}/`), options, () => {});
+  for (const [kind, start] of Object.entries(FEATURES)) await start(client.namespace(`${kind}/`), options, () => {});
   await client.register("presence", "", options);
   await cluster.clock.advance(250);
   await cluster.crash("n1");
   await cluster.clock.advance(30_000);
   assert.deepEqual([...kinds], []);
   await cluster.clock.advance(60_000);
-  assert.deepEqual(kinds, new Set([...Object.keys(RECIPES), "presence"]));
+  assert.deepEqual(kinds, new Set([...Object.keys(FEATURES), "presence"]));
 });
 
-test("a recipe whose keys are deleted reports the loss and resumes", async (context) => {
+test("a feature whose keys are deleted reports the loss and resumes", async (context) => {
   const cluster = await openCluster(context);
-  for (const [kind, start] of Object.entries(RECIPES)) {
+  for (const [kind, start] of Object.entries(FEATURES)) {
     // A worker has no keys.
     if (kind === "queue") continue;
     const client = cluster.engine("n1").namespace(`${kind}/`);
@@ -173,9 +173,9 @@ test("a schedule whose keys are deleted repeats no occurrence, on its owner or o
   assert.deepEqual(occurrences, [...new Set(occurrences)]);
 });
 
-test("declaring a recipe again aborts the old function at once, and gives it no more work", async (context) => {
+test("declaring a feature again aborts the old function at once, and gives it no more work", async (context) => {
   const cluster = await openCluster(context);
-  for (const [kind, start] of Object.entries(RECIPES)) {
+  for (const [kind, start] of Object.entries(FEATURES)) {
     const runs: { readonly edit: number; readonly signal: AbortSignal }[] = [];
     const works: BackgroundWork[] = [];
     for (const edit of [0, 1, 2]) {
@@ -219,7 +219,7 @@ test("a user's declaration replaces only that user's", async (context) => {
 
 test("an error that a function throws after its signal has aborted is reported", async (context) => {
   const cluster = await openCluster(context);
-  for (const [kind, start] of Object.entries(RECIPES)) {
+  for (const [kind, start] of Object.entries(FEATURES)) {
     const options = collectCodes();
     let hasStarted = false;
     const work = await start(cluster.engine("n1").namespace(`${kind}/`), options, async (signal) => {

@@ -1,5 +1,5 @@
 /**
- * The lifecycle of all background work. A recipe supplies one *tenure*, which lasts as long as one lease or lock. The
+ * The lifecycle of all background work. A feature supplies one *tenure*, which lasts as long as one lease or lock. The
  * supervisor repeats it until close(), and owns the state, the backoff and the reporting of errors.
  */
 import type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext } from "../background-work.ts";
@@ -11,7 +11,7 @@ import { isInExitHandler } from "../../host/node-exit.ts";
 import { isDevelopment } from "../../host/node-process.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { ABORT_WAIT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../limits.ts";
-import { closedError, invokeCallback, isOutage } from "../scope/recipe-errors.ts";
+import { closedError, invokeCallback, isOutage } from "../scope/feature-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { describeSubject, FailureLog } from "./failure-log.ts";
 import { checkCloseOptions, Shutdown } from "../shutdown.ts";

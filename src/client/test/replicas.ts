@@ -1,4 +1,4 @@
-/** Three simulated members for recipe tests. Time advances only in advance() and wait(). */
+/** Three simulated members for feature tests. Time advances only in advance() and wait(). */
 import type { TestContext } from "node:test";
 import { WALL_EPOCH_MS } from "../../testing/simulated/sim-process.ts";
 import type { Engine } from "../../engine/engine.ts";

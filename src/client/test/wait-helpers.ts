@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { until } from "../../host/test/until.ts";
 import type { Client } from "../client.ts";
-import { STAMP_SUFFIX } from "../../core/recipe-keys.ts";
+import { STAMP_SUFFIX } from "../../core/feature-keys.ts";
 
 export async function whenAborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, "abort");

@@ -9,7 +9,7 @@ import type { Timer } from "../../host/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toLeaseId, toBytes, toKey } from "../calls/arguments.ts";
 import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue, timeoutError } from "../validation.ts";
-import type { Recipes } from "../client.ts";
+import type { Features } from "../client.ts";
 import { createKeyValueWithKey } from "../decoded-kv.ts";
 import type { CallOptions, Key, KeyValue, LeaseId, PutOptions, PutResult } from "../kv.ts";
 import { Cancellation } from "../../host/cancellation.ts";
@@ -23,7 +23,7 @@ import { assert } from "../../core/assert.ts";
 const PENDING_UPDATES_MAX = 100_000;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "lease", "ttlMs", "ignoreLease", "prevKv"]);
 
-type Change = Parameters<Recipes["update"]>[1];
+type Change = Parameters<Features["update"]>[1];
 
 interface KeyQueue {
   /** Wakeup callbacks of the queued updates. The first update is the active one. */

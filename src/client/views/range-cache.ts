@@ -15,7 +15,7 @@ import type { CallOptions, KeyValue, Revision, Target } from "../kv.ts";
 import type { ViewChange } from "../view.ts";
 import type { Watch, WatchEvent } from "../watch.ts";
 import { Cancellation } from "../../host/cancellation.ts";
-import { closedError } from "../scope/recipe-errors.ts";
+import { closedError } from "../scope/feature-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { SortedKeyValues } from "./sorted-key-values.ts";
 import { closingIterator } from "./closing-iterator.ts";

@@ -12,10 +12,10 @@ import {
   type HandlerContext,
   type DashboardFeature,
 } from "./handler.ts";
-import { RESERVED_SEGMENT } from "../../core/recipe-keys.ts";
+import { RESERVED_SEGMENT } from "../../core/feature-keys.ts";
 import type { KeyReads, KeyWrites } from "../protocol.ts";
 
-/** Keys that the preview of a deletion examines for leases and the state of recipes. */
+/** Keys that the preview of a deletion examines for leases and the state of features. */
 const DASHBOARD_SUMMARY_KEYS_MAX = 50_000;
 
 const toPageOptions = (params: CallParams<"revision" | "cursor">, signal: AbortSignal): SearchOptions => ({

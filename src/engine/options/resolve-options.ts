@@ -41,7 +41,7 @@ import { resolveDiscovery, type ResolvedDiscovery } from "./discovery-options.ts
 import type { NodePort } from "../../protocol/messages.ts";
 import type { StandbyThread } from "../../host/node-standby-thread.ts";
 import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
-import type { RecipeHost } from "../../client/scope/scope.ts";
+import type { FeatureHost } from "../../client/scope/scope.ts";
 import { computeMemoryLimits } from "./memory-budget.ts";
 import { WATCHERS_CEILING, HISTORY_REVISIONS_MIN_DEFAULT } from "../limits.ts";
 import type { Engine } from "../engine.ts";
@@ -51,7 +51,7 @@ import {
   CLOSE_TIMEOUT_MS_DEFAULT,
   CLOSE_TIMEOUT_MS_MAX,
   PENDING_CALLS_DEFAULT,
-  RECIPE_TTL_MS_DEFAULT,
+  FEATURE_TTL_MS_DEFAULT,
   SCAN_PAGE_BYTES,
   CALL_TIMEOUT_MS_DEFAULT,
 } from "../../client/limits.ts";
@@ -99,7 +99,7 @@ const TIMING_DEFAULTS = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 
 /** The settings for the caller's thread. */
 export interface EngineSettings extends ClientSettings, CertificateSettings {
-  /** The default TTL of a recipe's lease. */
+  /** The default TTL of a feature's lease. */
   readonly ttlMs: number;
   /** Whether peer connections use TLS. */
   readonly hasPeerTls: boolean;
@@ -108,7 +108,7 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   readonly meterMemory?: SharedArrayBuffer | undefined;
   /** How the engine cooperates with others on its data directory (src/sharing). */
   readonly sharing?: {
-    readonly recipes?: Pick<RecipeHost, "declarations" | "newLeaseId">;
+    readonly features?: Pick<FeatureHost, "declarations" | "newLeaseId">;
     runsNode?(): boolean;
     /** Returns the hidden engine that runs the member for this one. */
     member?(): Engine | undefined;
@@ -290,7 +290,7 @@ export function resolveOptions(
       maxTxnOps: limits.maxTxnOps ?? TXN_OPS_MAX,
       maxResponseBytes: memory.maxResponseBytes,
       minKeepAliveTtlMs,
-      ttlMs: options.ttlMs ?? RECIPE_TTL_MS_DEFAULT,
+      ttlMs: options.ttlMs ?? FEATURE_TTL_MS_DEFAULT,
       releaseOnExit: options.releaseOnExit ?? true,
       log: options.log,
       peerCertificate,

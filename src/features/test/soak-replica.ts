@@ -1,4 +1,4 @@
-/** The application that runs on each machine in a simulated day. It uses every recipe. */
+/** The application that runs on each machine in a simulated day. It uses every feature. */
 import { EngineError } from "../../errors.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 import type { Engine } from "../../engine/engine.ts";

@@ -58,7 +58,7 @@ export interface RevertPlan {
   readonly writtenAt: Date | undefined;
   /** In key order. */
   readonly changes: readonly RevertChange[];
-  /** Keys that differ but are left alone, because they are or were leased, or hold the state of a queue or another recipe. */
+  /** Keys that differ but are left alone, because they are or were leased, or hold the state of a queue or another feature. */
   readonly skipped: readonly { readonly key: Key; readonly reason: "leased" | "reserved" }[];
   /**
    * Writes the changes, atomically in groups of up to 64 keys. A key that has changed since the preview is
@@ -88,6 +88,6 @@ export interface ImportResult {
   readonly unchanged: number;
   /** Keys that were kept because they have another value and `ifExists` is "keep", or changed during the import. */
   readonly conflicts: number;
-  /** Leased keys and the state of recipes, which are never imported or overwritten. */
+  /** Leased keys and the state of features, which are never imported or overwritten. */
   readonly skipped: number;
 }

@@ -1,7 +1,7 @@
-/** The listings that find leases and the state of recipes, neither of which visits ordinary keys. */
+/** The listings that find leases and the state of features, neither of which visits ordinary keys. */
 import { prefixSpan } from "../../core/key-spans.ts";
 import type { LeaseTable } from "../../core/kv/state/lease-table.ts";
-import { RESERVED_SEGMENT } from "../../core/recipe-keys.ts";
+import { RESERVED_SEGMENT } from "../../core/feature-keys.ts";
 import type { RecordRef } from "../../core/kv/table/table.ts";
 import type { ListingQuery, ListedLease, ReservedQuery } from "../../core/listings.ts";
 import { SEEK_COST } from "./key-listings.ts";

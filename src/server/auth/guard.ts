@@ -151,11 +151,11 @@ export class Guard {
 
   /** Runs the handler of an admitted call. `required` is undefined while auth is disabled. */
   #run(request: unknown, call: CallContext, login: Login, required: Permissions | undefined, abortable?: AbortableCall): unknown {
-    const { mode, isRecipe } = this.#rule;
+    const { mode, isConcurrencyCall } = this.#rule;
     if (login.caller.user !== "") this.#backend.onUserCall(call.peer);
     const caller = this.#authCache.audit === undefined ? login.caller : { ...login.caller, address: call.peer.address };
     if (this.#authCache.rateLimiter.isActive) this.#enforceRateLimit(request, caller, required);
-    if (mode === "write" && isRecipe !== true) return this.#method.handler(request, call, caller);
+    if (mode === "write" && isConcurrencyCall !== true) return this.#method.handler(request, call, caller);
     abortable ??= this.#toAbortable(call);
     let result: unknown;
     if (abortable !== undefined)
@@ -166,7 +166,7 @@ export class Guard {
         required ?? this.#requiredPermissions(request),
       );
     else result = mode === "read" ? this.#runRead(request, call, caller, required) : this.#method.handler(request, call, caller);
-    if (isRecipe !== true || !(result instanceof Promise)) return result;
+    if (isConcurrencyCall !== true || !(result instanceof Promise)) return result;
     return result.catch((error: unknown) => Promise.reject(this.#toWireError(error) as Error));
   }
 
@@ -255,7 +255,7 @@ export class Guard {
   #toWireError(error: unknown): unknown {
     const wireError = toWireError(error);
     const isUnknown =
-      this.#rule.isRecipe === true && (isEtcdError(wireError, "noUser") || isEtcdError(wireError, "permissionDenied"));
+      this.#rule.isConcurrencyCall === true && (isEtcdError(wireError, "noUser") || isEtcdError(wireError, "permissionDenied"));
     return isUnknown ? new RpcError(GrpcStatus.UNKNOWN, messageOf(wireError)) : wireError;
   }
 }

@@ -30,7 +30,7 @@ export interface Rule<Request> {
   /** The guard counts this continuous call against watch limits, because its handler watches as the application. */
   readonly isWatch?: boolean;
   /** As in etcd, locks and elections report a denial with status UNKNOWN. */
-  readonly isRecipe?: boolean;
+  readonly isConcurrencyCall?: boolean;
   /** The call may wait for other clients indefinitely, so over HTTP it ends if its client half-closes the connection. */
   readonly mayBlock?: boolean;
   /**

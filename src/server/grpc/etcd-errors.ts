@@ -73,8 +73,8 @@ export const ETCD_ERRORS = {
   // etcd has no such error, because it does not limit response size.
   responseTooLarge: [8, "etcdserver: request was applied, but the requested values exceed the maximum response size"],
   // etcd sends these with status UNKNOWN, and clients rely on that.
-  recipeLeaseNotFound: [2, "etcdserver: requested lease not found"],
-  recipeEmptyKey: [2, "etcdserver: key is not provided"],
+  concurrencyLeaseNotFound: [2, "etcdserver: requested lease not found"],
+  concurrencyEmptyKey: [2, "etcdserver: key is not provided"],
   verifyOnly: [2, "auth: token signing attempted with verify-only key"],
   electionNoLeader: [2, "election: no leader"],
   electionNotLeader: [2, "election: not leader"],

@@ -20,10 +20,11 @@ import { REMOTE_STREAM_CALLS_MAX } from "../../wire/limits.ts";
 import { RemoteStream } from "./remote-stream.ts";
 import { WriteWindow } from "./write-window.ts";
 import { QUEUE_FAMILY } from "../../features/queues/commands/queue-codecs.generated.ts";
+import { scaled } from "../../../test/support/depth.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 
-const MUTATIONS = Number(process.env["D_ENGINE_CONNECT_SEEDS"] ?? 4) * 1_000;
+const MUTATIONS = scaled(4_000);
 const KEY = bytes("k");
 const WORKER = "000000000000000b";
 const ALL = { start: KEY, end: undefined };

@@ -86,7 +86,7 @@ export const RULES: readonly Rule[] = [
     reason:
       "etcd reports the revision of its first transaction, and this server the latest revision at which the caller is leader",
     allows: (step, theirs, ours) =>
-      step.kind === "recipe" && step.method === "Campaign" && isDeepStrictEqual(withoutHeader(theirs), withoutHeader(ours)),
+      step.kind === "concurrency" && step.method === "Campaign" && isDeepStrictEqual(withoutHeader(theirs), withoutHeader(ours)),
   },
   {
     description: "the order of kvs whose sorted fields are equal",

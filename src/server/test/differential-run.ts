@@ -88,7 +88,8 @@ class Comparison {
 
   async #runStep(template: Step): Promise<Omit<Difference, "steps"> | undefined> {
     const { theirs, ours } = this.#pair;
-    const unlocksOtherKey = template.kind === "recipe" && template.method === "Unlock" && (await theirs.isOtherKey(template));
+    const unlocksOtherKey =
+      template.kind === "concurrency" && template.method === "Unlock" && (await theirs.isOtherKey(template));
     const context = (): StepContext => ({
       unlocksOtherKey,
       hasFutureWatch: (stream) => ours.hasFutureWatch(stream, this.#revision),
@@ -103,7 +104,7 @@ class Comparison {
     // Before canceling a watch or requesting progress, wait until both servers have sent all
     // events. Otherwise the order could differ.
     const isCompaction = step.kind === "call" && step.method === "Compact";
-    if (isCompaction || (step.kind !== "call" && step.kind !== "recipe" && step.kind !== "keepAlive")) {
+    if (isCompaction || (step.kind !== "call" && step.kind !== "concurrency" && step.kind !== "keepAlive")) {
       const mismatch = await this.#settle(step);
       if (mismatch !== undefined) return mismatch;
       step = resolve(template, this.#revision) as Step;

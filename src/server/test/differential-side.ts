@@ -87,7 +87,7 @@ export class Side {
   }
 
   /** Returns whether an Unlock's key exists with a lease that does not match its name. */
-  async isOtherKey(unlock: Step & { readonly kind: "call" | "recipe" }): Promise<boolean> {
+  async isOtherKey(unlock: Step & { readonly kind: "call" | "concurrency" }): Promise<boolean> {
     const { key } = unlock.request as { readonly key: Uint8Array };
     const [kv] = (await this.#connection(unlock.member).client.call("etcdserverpb.KV", "Range", { key })).kvs;
     const leaseInName = Buffer.from(key).toString().split("/").at(-1);
@@ -98,7 +98,7 @@ export class Side {
   async runStep(step: Step): Promise<unknown> {
     switch (step.kind) {
       case "call":
-      case "recipe":
+      case "concurrency":
         if (isLocal(step)) await this.#syncMembers();
         return this.#connection(step.member).client.outcome(step.service, step.method, step.request);
       case "keepAlive": {
@@ -319,7 +319,7 @@ export class Side {
 }
 
 /** Returns whether a member may serve the call without consulting the others. */
-function isLocal(step: Step & { readonly kind: "call" | "recipe" }): boolean {
+function isLocal(step: Step & { readonly kind: "call" | "concurrency" }): boolean {
   return step.service === "etcdserverpb.Lease" || JSON.stringify(step.request).includes('"serializable":true');
 }
 

@@ -47,7 +47,7 @@ export type Step =
       readonly member?: number;
     }
   | {
-      readonly kind: "recipe";
+      readonly kind: "concurrency";
       readonly service: "v3lockpb.Lock" | "v3electionpb.Election";
       readonly method: string;
       readonly request: object;
@@ -258,7 +258,7 @@ class StepGenerator {
     };
   }
 
-  #recipe(): Step {
+  #concurrency(): Step {
     // Each lease has its own name, so no call waits for another holder.
     const index = this.#random.below(LEASES.length);
     const lease = this.#random.chance(5) ? UNKNOWN_LEASE : LEASES[index]!;
@@ -266,8 +266,8 @@ class StepGenerator {
     if (this.#random.chance(40)) {
       const service = "v3lockpb.Lock";
       const name = `L${index}`;
-      if (this.#random.chance(50)) return { kind: "recipe", service, method: "Lock", request: { name: bytes(name), lease } };
-      return { kind: "recipe", service, method: "Unlock", request: { key: bytes(`${name}/${suffix}`) } };
+      if (this.#random.chance(50)) return { kind: "concurrency", service, method: "Lock", request: { name: bytes(name), lease } };
+      return { kind: "concurrency", service, method: "Unlock", request: { key: bytes(`${name}/${suffix}`) } };
     }
     const service = "v3electionpb.Election";
     const name = bytes(`E${index}`);
@@ -275,15 +275,15 @@ class StepGenerator {
     switch (this.#random.below(5)) {
       case 0:
       case 1:
-        return { kind: "recipe", service, method: "Campaign", request: { name, lease, value: this.#random.pick(VALUES) } };
+        return { kind: "concurrency", service, method: "Campaign", request: { name, lease, value: this.#random.pick(VALUES) } };
       case 2:
-        return { kind: "recipe", service, method: "Leader", request: { name } };
+        return { kind: "concurrency", service, method: "Leader", request: { name } };
       case 3: {
         const request = { ...(this.#random.chance(90) ? { leader } : {}), value: this.#random.pick(VALUES) };
-        return { kind: "recipe", service, method: "Proclaim", request };
+        return { kind: "concurrency", service, method: "Proclaim", request };
       }
       default:
-        return { kind: "recipe", service, method: "Resign", request: this.#random.chance(90) ? { leader } : {} };
+        return { kind: "concurrency", service, method: "Resign", request: this.#random.chance(90) ? { leader } : {} };
     }
   }
 
@@ -315,7 +315,7 @@ class StepGenerator {
       return lease("LeaseTimeToLive", { ID: this.#random.chance(5) ? NO_LEASE : this.#lease(), keys: this.#random.chance(60) });
     if (roll < 840) return lease("LeaseLeases", {});
     if (roll < 865) return { kind: "keepAlive", ID: this.#lease() };
-    if (roll < 905) return this.#recipe();
+    if (roll < 905) return this.#concurrency();
     if (roll < 965) {
       const settled = this.#random.chance(60);
       const creates = Array.from({ length: this.#random.chance(70) ? 1 : 1 + this.#random.below(4) }, () =>
@@ -347,7 +347,7 @@ export function generateStepsWithFaults(seed: number, count: number, members: nu
   const random = new StepRandom(seed ^ 0x5eed);
   return generateSteps(seed, count).flatMap((step): Step[] => {
     const routed =
-      step.kind === "call" || step.kind === "recipe" || step.kind === "keepAlive"
+      step.kind === "call" || step.kind === "concurrency" || step.kind === "keepAlive"
         ? { ...step, member: random.below(members) }
         : step;
     return random.chance(FAULT_PERCENT) ? [generateFault(random, members), routed] : [routed];

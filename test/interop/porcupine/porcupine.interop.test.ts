@@ -1,6 +1,6 @@
 /**
  * Checks a history of the chaos test with Porcupine, which shares no code with our checkers. PORCUPINE
- * names the program built from checker/, and D_ENGINE_CHAOS_SEED selects the faults.
+ * names the program built from checker/.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -12,8 +12,10 @@ import { namespacesUnavailableReason } from "../../chaos/namespace-network.ts";
 import { runChaos } from "../../chaos/run.ts";
 import { DOCTORED_HISTORIES } from "./doctored-histories.ts";
 import { toTransactions, withoutIneffective, type Transaction } from "./transactions.ts";
+import { firstSeed } from "../../support/depth.ts";
 
-const { PORCUPINE, D_ENGINE_CHAOS_SEED: SEED = "4" } = process.env;
+const { PORCUPINE } = process.env;
+const SEED = firstSeed(4);
 const skip = PORCUPINE === undefined && "PORCUPINE is not set";
 
 const check = (history: readonly Transaction[]): string =>
@@ -25,7 +27,7 @@ test(
   async (context) => {
     const network = (await namespacesUnavailableReason()) === undefined ? "namespaces" : "proxy";
     const { history, changes, faults, isCrossChecked } = await runChaos({
-      seed: Number(SEED),
+      seed: SEED,
       network,
       seconds: 30,
       megabytes: 4,

@@ -1,11 +1,11 @@
 /**
- * The prefixes that end with the reserved segment `__d-engine/`, under which recipes keep their state. Namespaces
+ * The prefixes that end with the reserved segment `__d-engine/`, under which features keep their state. Namespaces
  * and task names put that segment anywhere in the key space, so without this index, listing schedules would
  * visit every key. It is derived from the keys, is not replicated, and may contain prefixes that no longer have any.
  */
 import { mapKey, mapKeyToBytes, prefixEnd } from "../../bytes.ts";
 import type { Table } from "../table/table.ts";
-import { RESERVED_SEGMENT } from "../../recipe-keys.ts";
+import { RESERVED_SEGMENT } from "../../feature-keys.ts";
 
 /** Maximum number of schedules, and of namespaces with queues, that a member can list. Their index is on the JavaScript heap. */
 const RESERVED_PREFIXES_MAX = 65_536;

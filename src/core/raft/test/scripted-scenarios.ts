@@ -1,7 +1,7 @@
 /**
  * Stories: scripted interactions that a random schedule would take too long to find. Each throws if
  * the given implementation violates a guarantee. raft/raft.paper.test.ts runs them against the
- * shipped implementation, and raft/raft.mutants.simulation.test.ts against mutants.
+ * shipped implementation, and raft/raft.mutants.property.test.ts against mutants.
  */
 import assert from "node:assert/strict";
 import type { MemberRecord } from "../configuration.ts";

@@ -80,7 +80,7 @@ export function ChangesScreen() {
               </Table>
               {hidden > 0 && (
                 <Footnote>
-                  Hidden: {plural(hidden, "change")} to the internal keys of locks, schedules and other recipes.
+                  Hidden: {plural(hidden, "change")} to the internal keys of locks, schedules and other features.
                 </Footnote>
               )}
             </>

@@ -9,7 +9,7 @@ import type { Channel, Subscription } from "../api.ts";
 import type { Client } from "../../../client/client.ts";
 import { scopeOf, type Scope, type ScopedResource } from "../../../client/scope/scope.ts";
 import { SOCKET_IO_HEADER_BYTES, SOCKET_IO_ID_BYTES, SocketIoOutbox } from "./socket-io-outbox.ts";
-import { invokeCallback } from "../../../client/scope/recipe-errors.ts";
+import { invokeCallback } from "../../../client/scope/feature-errors.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { decodeClusterMessage } from "./socket-io-codec.ts";
 import { SOCKET_IO_MESSAGE_BYTES_MAX, SOCKET_IO_PART_BYTES } from "../limits.ts";

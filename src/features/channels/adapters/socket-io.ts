@@ -17,7 +17,7 @@ import type { Client } from "../../../client/client.ts";
 import { checkOptions, timeoutError } from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { createNodeClock } from "../../../host/node-clock.ts";
-import { closedError } from "../../../client/scope/recipe-errors.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
 import { toSocketIoEmitter, type SocketIoEmitter } from "./socket-io-emitter.ts";
 import {

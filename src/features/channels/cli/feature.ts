@@ -1,6 +1,12 @@
 /** Commands that publish to a channel and subscribe to one. */
 import type { ChannelEvent } from "../api.ts";
-import { NAMESPACE_OPTION, recipeCommand, untilInterrupted, rethrowAsUsageError, type ClientUse } from "../../../cli/client.ts";
+import {
+  NAMESPACE_OPTION,
+  namespacedCommand,
+  untilInterrupted,
+  rethrowAsUsageError,
+  type ClientUse,
+} from "../../../cli/client.ts";
 import { parseInteger, isJson, type FeatureCli } from "../../../cli/command.ts";
 import { EXIT, usageError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatCell } from "../../../cli/output.ts";
@@ -9,7 +15,7 @@ import { formatJson, JsonText } from "../../../cli/json-text.ts";
 import { JSON_TEXT_CODEC } from "../client/channel-codec.ts";
 import { bestEffort } from "../../../host/best-effort.ts";
 
-const publish = recipeCommand("channel publish <channel> <message>")
+const publish = namespacedCommand("channel publish <channel> <message>")
   .description("Publish MESSAGE, which is JSON, to the current subscribers of a channel.")
   .runs(async (client, line, signal) => {
     const text = line.positional("message");

@@ -14,7 +14,7 @@ import { nextBackoff } from "../../../host/backoff.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { withUnrefTimers } from "../../../host/clock.ts";
 import { closingIterator } from "../../../client/views/closing-iterator.ts";
-import { closedError } from "../../../client/scope/recipe-errors.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import type { ChannelCodec } from "./channel-codec.ts";
 import { FLOW_WINDOW_BYTES_MIN, CHANNEL_POLL_MS } from "../limits.ts";

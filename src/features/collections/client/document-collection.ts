@@ -13,7 +13,7 @@ import { RangeCache } from "../../../client/views/range-cache.ts";
 import { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
 import { checkChange, versionAfterPut } from "../../../client/updates/updates.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
-import { isLockKey } from "../../../core/recipe-keys.ts";
+import { isLockKey } from "../../../core/feature-keys.ts";
 import { READ_OPTIONS } from "../../../client/calls/client-context.ts";
 import { RangeView } from "../../../client/views/key-view.ts";
 

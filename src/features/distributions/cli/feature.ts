@@ -3,7 +3,7 @@ import { DISTRIBUTIONS_PREFIX } from "../client/distribution-keys.ts";
 import type { CliCommand, FeatureCli } from "../../../cli/command.ts";
 import { escapeControlChars, formatRows } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, CLI_LISTING_MAX, pageResult } from "../../../cli/paging.ts";
-import { recipeCommand } from "../../../cli/client.ts";
+import { namespacedCommand } from "../../../cli/client.ts";
 import { decodeCursor, encodeCursor } from "../../../client/cursor.ts";
 import { checkNumber } from "../../../client/validation.ts";
 import type { Primitives } from "../../../client/primitives.ts";
@@ -22,7 +22,7 @@ async function readNames(client: Primitives, after: string | undefined, limit: n
   return names;
 }
 
-const list = recipeCommand("distribution list")
+const list = namespacedCommand("distribution list")
   .description("Show the number of items and replicas of each distribution.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
@@ -44,7 +44,7 @@ const list = recipeCommand("distribution list")
     );
   });
 
-const get = recipeCommand("distribution get <name>")
+const get = namespacedCommand("distribution get <name>")
   .description("Show which replica owns which items of a distribution.")
   .runs(async (client, line) => {
     const json = await client.distribution(line.positional("name")).status();
@@ -54,7 +54,7 @@ const get = recipeCommand("distribution get <name>")
   });
 
 function changeCommand(method: "add" | "remove", summary: string, outcome: string): CliCommand {
-  return recipeCommand(`distribution ${method} <name> <item>`)
+  return namespacedCommand(`distribution ${method} <name> <item>`)
     .description(summary)
     .runs(async (client, line) => {
       const [name, item] = [line.positional("name"), line.positional("item")];

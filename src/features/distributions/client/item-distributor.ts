@@ -13,7 +13,7 @@ import type { LeaseOptions } from "../../../client/lease.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { toLockRequest } from "../../locks/client/lock-request.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
-import { toRecipeLease, usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";
+import { toFeatureLease, usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";
 import { applyList, ItemSet, toItems } from "./item-set.ts";
 import { ReplicaTenure } from "./replica-tenure.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
@@ -110,7 +110,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
     const { stopping } = this.shutdown;
     usageSourcesOf(host).add(this.#sampleUsage);
     await this.#applyList();
-    const lease = await client.lease(toRecipeLease(host, { ...this.#leaseOptions, signal: stopping.signal }));
+    const lease = await client.lease(toFeatureLease(host, { ...this.#leaseOptions, signal: stopping.signal }));
     const tenure = (this.#tenure = new ReplicaTenure(this, lease, this.#settings));
     const undo = tenure.ended.cancelWith(stopping);
     try {

@@ -7,7 +7,7 @@ import type { Lease } from "../../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../../client/transaction.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { TaskTenure, type RunHolder } from "../../tasks/client/task-tenure.ts";
-import { isOutage } from "../../../client/scope/recipe-errors.ts";
+import { isOutage } from "../../../client/scope/feature-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";

@@ -12,7 +12,7 @@ import type { Txn } from "../../../client/transaction.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { RangeCache } from "../../../client/views/range-cache.ts";
 import { Wakeup } from "../../../host/wakeup.ts";
-import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
+import { closedError, isOutage } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { assign, RebalanceWindow } from "./assignment.ts";

@@ -7,12 +7,12 @@ import { negativeError } from "../../../cli/exit.ts";
 import { formatAgeOf, formatCell, formatRows } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, emptyPageResult, pageResult } from "../../../cli/paging.ts";
 import type { LockHolder, LockInfo } from "../api.ts";
-import { recipeCommand } from "../../../cli/client.ts";
+import { namespacedCommand } from "../../../cli/client.ts";
 import { lockCommand, electCommand } from "./holding.ts";
 
 const HOLDER_COLUMNS = ["holder lease", "token", "held for", "waiting", "longest wait", "owner"];
 
-const locks = recipeCommand("lock-holder list [prefix]")
+const locks = namespacedCommand("lock-holder list [prefix]")
   .description("List the locks, elections and tasks whose name starts with PREFIX, with their holders and waiters.")
   .notes("A shared lock has one row per holder. JSON output also lists each waiter.")
   .addOptions(PAGE_OPTIONS)
@@ -26,7 +26,7 @@ const locks = recipeCommand("lock-holder list [prefix]")
     return { ...result, text: result.text + formatRows(failures) };
   });
 
-const semaphores = recipeCommand("semaphore list [prefix]")
+const semaphores = namespacedCommand("semaphore list [prefix]")
   .description("List the semaphores whose name starts with PREFIX, with one row per held permit, and their waiters.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
@@ -60,7 +60,7 @@ function describeLocks(
 }
 
 function releaseCommand(noun: "lock" | "semaphore", summary: string): CliCommand {
-  return recipeCommand(`${noun === "lock" ? "lock-holder" : noun} release <name>`)
+  return namespacedCommand(`${noun === "lock" ? "lock-holder" : noun} release <name>`)
     .description(summary)
     .notes(
       "The holder's lease can no longer be renewed. The next waiter enters once the holder has stopped or its TTL has run out.",

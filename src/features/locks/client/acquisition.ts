@@ -7,8 +7,8 @@ import { EngineError } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import type { KeyValue, Revision } from "../../../client/kv.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
-import { newRecipeLeaseId, toRecipeLease, type Scope } from "../../../client/scope/scope.ts";
+import { isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
+import { newFeatureLeaseId, toFeatureLease, type Scope } from "../../../client/scope/scope.ts";
 import { Candidate } from "./candidate.ts";
 import { readHolder, formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
@@ -143,7 +143,7 @@ export class Acquisition {
     const { client, host, leasePool } = this.#scope;
     const grantor = this.#waitOptions.isPooled === true ? leasePool.client : client;
     this.#candidate = undefined;
-    this.#leaseId = newRecipeLeaseId(host);
+    this.#leaseId = newFeatureLeaseId(host);
     return (this.#enqueuing = enqueue(this.#scope, this.request, grantor, this.#leaseId, this.#callTimeoutMs));
   }
 
@@ -243,7 +243,7 @@ async function enqueue(
   const { ttlMs, maxAppLagMs } = request;
   const key = formatCandidateKey(request.names[0]!, id);
   const putKey = (): Promise<Placement> => putKeys(scope, request, key, id, timeoutMs);
-  const granting = grantor.lease(toRecipeLease(scope.host, { id, ttlMs, maxAppLagMs, timeoutMs }));
+  const granting = grantor.lease(toFeatureLease(scope.host, { id, ttlMs, maxAppLagMs, timeoutMs }));
   const [granted, put] = await Promise.allSettled([granting, putKey()]);
   if (granted.status === "rejected") {
     // If only the response was lost, an orphaned key would block the lock for ttlMs.

@@ -10,11 +10,11 @@ import type { WatchBatch } from "../../../client/watch.ts";
 import { withoutStack } from "../../../host/caller-stack.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import type { ObservedLease } from "../../../client/scope/lease-pool.ts";
-import { metricsOf, type Scope, type RecipeHost } from "../../../client/scope/scope.ts";
+import { metricsOf, type Scope, type FeatureHost } from "../../../client/scope/scope.ts";
 import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
-import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
-import { isOutage } from "../../../client/scope/recipe-errors.ts";
+import { STAMP_SUFFIX } from "../../../core/feature-keys.ts";
+import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { formatStamp } from "./lock-values.ts";
 import { LatencyHistogram } from "../../../core/latency-histogram.ts";
 import type { LockKind } from "../api.ts";
@@ -249,7 +249,7 @@ type Times = Readonly<Record<"wait" | "hold", LatencyHistogram>>;
 export const createLockTimes = (): Map<LockKind, Times> => new Map();
 
 /** Returns undefined if the client has no metrics. */
-function lockTimesOf(host: RecipeHost, kind: LockKind): Times | undefined {
+function lockTimesOf(host: FeatureHost, kind: LockKind): Times | undefined {
   const byKind = metricsOf(host, createLockTimes);
   if (byKind?.has(kind) === false) byKind.set(kind, { wait: new LatencyHistogram(), hold: new LatencyHistogram() });
   return byKind?.get(kind);

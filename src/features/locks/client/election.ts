@@ -6,7 +6,7 @@ import type { KeyValue, ReadOptions, Revision } from "../../../client/kv.ts";
 import type { CampaignOptions, Election, Leadership } from "../api.ts";
 import type { WatchEvent } from "../../../client/watch.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
+import { closedError, isOutage } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { isCandidate, readHolder } from "./lock-keys.ts";
 import { HeldLeadership } from "./held-lock.ts";

@@ -10,14 +10,14 @@ import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../
 import { INSPECT_CONCURRENT_READS, LOCK_OWNER_BYTES_MAX } from "../../../client/limits.ts";
 import type { ForceReleaseOptions, LockHolder, LockInfo, LockKind, LockWaiter } from "../api.ts";
 import { isLockPrefix, type ListedCandidate, type ListedLock, type LocksQuery } from "../commands/lock-listing.ts";
-import { rejectIfEtcd, closedError } from "../../../client/scope/recipe-errors.ts";
+import { rejectIfEtcd, closedError } from "../../../client/scope/feature-errors.ts";
 import type { CallOptions } from "../../../client/common-types.ts";
 import { spanToRange } from "../../../client/listings/scanned-listing.ts";
 import type { Primitives } from "../../../client/primitives.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { AFTER_ALL_KEYS } from "../../../core/key-spans.ts";
 import type { ListingQuery, ListingResult } from "../../../core/listings.ts";
-import { isNamedAfterLease } from "../../../core/recipe-keys.ts";
+import { isNamedAfterLease } from "../../../core/feature-keys.ts";
 import { EngineError } from "../../../errors.ts";
 import { isCandidate, candidateSuffix, departedSuffix } from "./lock-keys.ts";
 import { Cancellation } from "../../../host/cancellation.ts";

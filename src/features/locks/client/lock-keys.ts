@@ -5,7 +5,7 @@
  */
 import type { KeyMeta, KeyValue, LeaseId, ReadOptions, Revision } from "../../../client/kv.ts";
 import type { WatchEvent } from "../../../client/watch.ts";
-import { isNamedAfterLease } from "../../../core/recipe-keys.ts";
+import { isNamedAfterLease } from "../../../core/feature-keys.ts";
 import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
 import type { Primitives } from "../../../client/primitives.ts";
 

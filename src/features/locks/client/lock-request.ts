@@ -4,7 +4,7 @@ import { processName } from "../../../host/node-process.ts";
 import { checkChoice, checkNumber, checkNonEmptyString } from "../../../client/validation.ts";
 import type { Value } from "../../../client/kv.ts";
 import type { HoldOptions, LockOptions, LockKind } from "../api.ts";
-import type { RecipeHost } from "../../../client/scope/scope.ts";
+import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { formatSharedValue } from "./lock-values.ts";
 
 /** Maximum number of names in one lock. Each is a comparison in its holder's transactions, and a watch. */
@@ -31,7 +31,7 @@ export interface LockRequest {
 }
 
 /** Throws INVALID_ARGUMENT. Lease limits vary by kind of client, so the client checks those. */
-export function toLockRequest(name: string, options: HoldOptions, host: RecipeHost): LockRequest {
+export function toLockRequest(name: string, options: HoldOptions, host: FeatureHost): LockRequest {
   const { ttlMs = host.ttlMs, owner = processName(), maxAppLagMs, maxHoldMs = Number.POSITIVE_INFINITY } = options;
   checkNonEmptyString(name, "name");
   checkNonEmptyString(owner, "owner");
@@ -54,14 +54,14 @@ export function toLockRequest(name: string, options: HoldOptions, host: RecipeHo
 }
 
 /** Like toLockRequest(), but also accepts several names and a mode. */
-export function toGeneralLockRequest(name: string | readonly string[], options: LockOptions, host: RecipeHost): LockRequest {
+export function toGeneralLockRequest(name: string | readonly string[], options: LockOptions, host: FeatureHost): LockRequest {
   const request = Array.isArray(name) ? toMultiLockRequest(name, options, host) : toLockRequest(name as string, options, host);
   if (options.mode === undefined) return request;
   checkChoice(options.mode, "mode", ["exclusive", "shared"]);
   return options.mode === "shared" ? { ...request, isShared: true, value: formatSharedValue(request.value as string) } : request;
 }
 
-function toMultiLockRequest(list: readonly string[], options: HoldOptions, host: RecipeHost): LockRequest {
+function toMultiLockRequest(list: readonly string[], options: HoldOptions, host: FeatureHost): LockRequest {
   if (list.length === 0 || list.length > LOCK_NAMES_MAX)
     throw invalidArgument("name", `must list 1 to ${LOCK_NAMES_MAX} names, got ${list.length}`);
   for (const name of list) checkNonEmptyString(name, "name");

@@ -44,7 +44,7 @@ export function countHolders(values: readonly LockValue[]): number {
   return firstWaiter < 0 ? values.length : firstWaiter;
 }
 
-/** The value of a holder's stamp (core/recipe-keys.ts): the kind of lock, and when it was acquired. */
+/** The value of a holder's stamp (core/feature-keys.ts): the kind of lock, and when it was acquired. */
 export interface LockStamp {
   readonly kind: LockKind;
   /** Milliseconds since the Unix epoch, by the holder's clock. */

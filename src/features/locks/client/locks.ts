@@ -1,11 +1,11 @@
-/** Implements lock(), tryLock() and withLock(). See the Recipes interface. */
+/** Implements lock(), tryLock() and withLock(). See the Features interface. */
 import { checkOptions, checkSignal, checkTimeout, checkCallback } from "../../../client/validation.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Lock, LockOptions } from "../api.ts";
-import { closedError } from "../../../client/scope/recipe-errors.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
 import {
   usageSourcesOf,
-  type RecipeHost,
+  type FeatureHost,
   type Scope,
   type ScopedResource,
   type UsageSample,
@@ -25,7 +25,7 @@ export const ACQUIRE_OPTIONS: ReadonlySet<string> = new Set([...HOLD_OPTIONS, "s
 const LOCK_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, "mode"]);
 
 /** Validates a call's arguments. It runs inside the async functions, so that they reject instead of throwing. */
-type Parse = (options: LockOptions, host: RecipeHost) => LockRequest;
+type Parse = (options: LockOptions, host: FeatureHost) => LockRequest;
 
 export async function acquireLock(scope: Scope, parse: Parse, options: LockOptions = {}): Promise<Lock> {
   const request = parse(options, scope.host);

@@ -9,7 +9,7 @@ import {
   type CallbackLast,
 } from "../../../client/validation.ts";
 import type { Lock, PermitOptions, Semaphore, SemaphoreOptions } from "../api.ts";
-import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
 import { toLockRequest, type LockRequest } from "./lock-request.ts";
 import { formatPermitValue } from "./lock-values.ts";
 import { ACQUIRE_OPTIONS, acquireLock, tryLock, withLock } from "./locks.ts";
@@ -49,7 +49,7 @@ export class NamedSemaphore implements Semaphore {
     return withLock(this.#scope, this.#parse, ...withOptions(rest));
   }
 
-  readonly #parse = (options: PermitOptions, host: RecipeHost): LockRequest => {
+  readonly #parse = (options: PermitOptions, host: FeatureHost): LockRequest => {
     const [name, permits] = [this.name, this.#permits];
     checkOptions(options, ACQUIRE_OPTIONS, "options");
     const request = toLockRequest(name, options, host);

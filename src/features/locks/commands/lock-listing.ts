@@ -1,5 +1,5 @@
 /** The listing of locks, which a node serves, and which a client emulates against etcd. Locks have no commands of their own. */
-import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
+import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 
 /** With `isExact`, lists only the lock whose keys start with `start`. */
 export interface LocksQuery {
@@ -16,7 +16,7 @@ export interface ListedCandidate {
   readonly value: string;
   /** The timestamp of `token`. */
   readonly queuedAtMs?: number | undefined;
-  /** The value of its stamp (core/recipe-keys.ts). */
+  /** The value of its stamp (core/feature-keys.ts). */
   readonly stamp?: string | undefined;
   readonly isDraining: boolean;
 }

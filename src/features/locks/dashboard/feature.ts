@@ -1,6 +1,6 @@
 /** The dashboard's calls about locks. */
 import type { Client } from "../../../client/client.ts";
-import { STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
+import { STAMP_SUFFIX } from "../../../core/feature-keys.ts";
 import { staleViewError, type DashboardFeature } from "../../../dashboard/calls/handler.ts";
 import { DASHBOARD_PAGE_ROWS } from "../../../dashboard/limits.ts";
 

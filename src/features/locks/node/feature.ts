@@ -3,7 +3,7 @@ import { mapKey } from "../../../core/bytes.ts";
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { ListingQuery } from "../../../core/listings.ts";
-import { isNamedAfterLease, STAMP_SUFFIX } from "../../../core/recipe-keys.ts";
+import { isNamedAfterLease, STAMP_SUFFIX } from "../../../core/feature-keys.ts";
 import { isLockPrefix, type ListedCandidate, type LocksQuery, type ListedLock } from "../commands/lock-listing.ts";
 import type { NodeFeature } from "../../../node/feature-hooks.ts";
 import { firstRefs, LISTING_LEASE_KEYS_MAX } from "../../../node/listings/coordination-listings.ts";

@@ -108,28 +108,32 @@ const readsCandidates = ({ name }: { readonly name: Uint8Array }): readonly Requ
 const CANDIDATE: Rule<{ readonly name: Uint8Array }> = {
   mode: "continuous",
   isOperation,
-  isRecipe: true,
+  isConcurrencyCall: true,
   mayBlock: true,
   requiredPermissions: ({ name }) => writePermissions(candidateInterval(name), true),
 };
 
 const LEADER_KEY: Rule<Pick<ProtoMessage<"v3electionpb.ResignRequest">, "leader">> = {
   mode: "write",
-  isRecipe: true,
+  isConcurrencyCall: true,
   requiredPermissions: (request) => writePermissions(leaderKeyOf(request).key, true),
 };
 
 export const LOCK_RULES: ServiceRules<"v3lockpb.Lock"> = {
   Lock: CANDIDATE,
-  Unlock: { mode: "write", isRecipe: true, requiredPermissions: (request) => writePermissions(lockKeyOf(request), false) },
+  Unlock: {
+    mode: "write",
+    isConcurrencyCall: true,
+    requiredPermissions: (request) => writePermissions(lockKeyOf(request), false),
+  },
 };
 
 export const ELECTION_RULES: ServiceRules<"v3electionpb.Election"> = {
   Campaign: CANDIDATE,
   Proclaim: { ...LEADER_KEY, isOperation },
   Resign: LEADER_KEY,
-  Leader: { mode: "read", isOperation, isRecipe: true, requiredPermissions: readsCandidates },
-  Observe: { mode: "continuous", isWatch: true, isRecipe: true, mayBlock: true, requiredPermissions: readsCandidates },
+  Leader: { mode: "read", isOperation, isConcurrencyCall: true, requiredPermissions: readsCandidates },
+  Observe: { mode: "continuous", isWatch: true, isConcurrencyCall: true, mayBlock: true, requiredPermissions: readsCandidates },
 };
 
 export const LOCK_SERVER: ServerFeature = {
@@ -163,6 +167,6 @@ function lockService(context: ServiceContext): ServiceHandlers<"v3lockpb.Lock"> 
 }
 
 function lockKeyOf({ key }: ProtoMessage<"v3lockpb.UnlockRequest">): Uint8Array {
-  if (key.length === 0) throw etcdError("recipeEmptyKey");
+  if (key.length === 0) throw etcdError("concurrencyEmptyKey");
   return key;
 }

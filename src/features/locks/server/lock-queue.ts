@@ -110,7 +110,7 @@ export class LockQueue {
       return await this.#context.write(this.#caller, (batch) => batch.txn(packTxn(txn)), read);
     } catch (error) {
       // This error has a different status code in etcd's lock and election services.
-      throw isEtcdError(error, "leaseNotFound") ? etcdError("recipeLeaseNotFound") : error;
+      throw isEtcdError(error, "leaseNotFound") ? etcdError("concurrencyLeaseNotFound") : error;
     }
   }
 

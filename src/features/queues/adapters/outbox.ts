@@ -1,12 +1,12 @@
 /** Implements Outbox. Each replica relays after its own adds, and an elected one polls for the rows that are left. */
 import { checkClient } from "../../../adapters/client-argument.ts";
 import type { Client } from "../../../client/client.ts";
-import { closedError, isOutage, rejectIfEtcd } from "../../../client/scope/recipe-errors.ts";
+import { closedError, isOutage, rejectIfEtcd } from "../../../client/scope/feature-errors.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
 import { scopeOf, usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
 import { checkOptions, checkSegment, describeValue } from "../../../client/validation.ts";
-import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
+import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import { invalidArgument, messageOf, EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { createNodeClock } from "../../../host/node-clock.ts";

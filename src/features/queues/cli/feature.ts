@@ -8,12 +8,12 @@ import { escapeControlChars, formatRows, formatNameInNamespace, formatColumns, f
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
 import { parsePayload, parseSettings, queueOf, toPrintable, formatJobTime } from "./queue-arguments.ts";
 import { workCommand } from "./queue-work.ts";
-import { recipeCommand } from "../../../cli/client.ts";
+import { namespacedCommand } from "../../../cli/client.ts";
 import { JOB_STATES } from "../client/queue-pages.ts";
 import { formatJson } from "../../../cli/json-text.ts";
 
 function pauseScheduleCommand(action: "pause" | "resume", summary: string): CliCommand {
-  return recipeCommand(`queue ${action}-schedule <queue> <name>`)
+  return namespacedCommand(`queue ${action}-schedule <queue> <name>`)
     .description(summary)
     .runs(async (client, line) => {
       const name = line.positional("name");
@@ -23,7 +23,7 @@ function pauseScheduleCommand(action: "pause" | "resume", summary: string): CliC
 }
 
 const jobScheduleCommands: readonly CliCommand[] = [
-  recipeCommand("queue list-schedules <queue>")
+  namespacedCommand("queue list-schedules <queue>")
     .description("List the schedules that add jobs to QUEUE.")
     .addOptions(PAGE_OPTIONS)
     .runs(async (client, line, signal) => {
@@ -37,7 +37,7 @@ const jobScheduleCommands: readonly CliCommand[] = [
       });
       return pageResult({ ...page, schedules: page.schedules.map(toPrintable) }, text);
     }),
-  recipeCommand("queue upsert-schedule <queue> <name> <when> <json>")
+  namespacedCommand("queue upsert-schedule <queue> <name> <when> <json>")
     .description("Create or replace a schedule that adds jobs whose payload is JSON.")
     .notes("WHEN is a cron expression, or an interval such as 15m.")
     .option("--time-zone <zone>", "Time zone of a cron expression. Default: UTC")
@@ -49,7 +49,7 @@ const jobScheduleCommands: readonly CliCommand[] = [
       const changed = await queueOf(client, line).upsertSchedule(name, when, parsePayload(line), options);
       return { json: { name, changed }, text: `schedule ${escapeControlChars(name)} ${changed ? "stored" : "unchanged"}\n` };
     }),
-  recipeCommand("queue run-schedule <queue> <name>")
+  namespacedCommand("queue run-schedule <queue> <name>")
     .description("Add the job of a schedule now, even if it is paused, and print its ID.")
     .runs(async (client, line) => {
       const json = await queueOf(client, line).runSchedule(line.positional("name"));
@@ -57,7 +57,7 @@ const jobScheduleCommands: readonly CliCommand[] = [
     }),
   pauseScheduleCommand("pause", "Drop the occurrences of a schedule until it is resumed."),
   pauseScheduleCommand("resume", "Resume a paused schedule at its next occurrence."),
-  recipeCommand("queue remove-schedule <queue> <name>")
+  namespacedCommand("queue remove-schedule <queue> <name>")
     .description("Remove a schedule. Its jobs remain.")
     .runs(async (client, line) => {
       const name = line.positional("name");
@@ -71,7 +71,7 @@ function changed(name: string, how: string): CommandResult {
 }
 
 const groupCommands: readonly CliCommand[] = [
-  recipeCommand("queue list-groups <queue>")
+  namespacedCommand("queue list-groups <queue>")
     .description("List the groups of QUEUE with their jobs and limits.")
     .addOptions(PAGE_OPTIONS)
     .runs(async (client, line, signal) => {
@@ -87,21 +87,21 @@ const groupCommands: readonly CliCommand[] = [
       });
       return pageResult(page, text);
     }),
-  recipeCommand("queue configure-group <queue> <group> <json>")
+  namespacedCommand("queue configure-group <queue> <group> <json>")
     .description("Replace the limits of GROUP.")
     .notes(`'{}' restores the queue's defaults. For example: d-engine queue configure-group mail acme '{"concurrency":5}'`)
     .runs(async (client, line) => {
       await queueOf(client, line).configureGroup(line.positional("group"), parseSettings(line.positional("json")));
       return changed(line.positional("group"), "configured");
     }),
-  recipeCommand("queue pause-group <queue> <group>")
+  namespacedCommand("queue pause-group <queue> <group>")
     .description("Stop the jobs of GROUP from starting.")
     .option("--for <time>", "Duration of the pause, such as 5m. Default: until it is resumed")
     .runs(async (client, line) => {
       await queueOf(client, line).pauseGroup(line.positional("group"), { forMs: line.durationMs("for") });
       return changed(line.positional("group"), "paused");
     }),
-  recipeCommand("queue resume-group <queue> <group>")
+  namespacedCommand("queue resume-group <queue> <group>")
     .description("Allow the jobs of GROUP to start again.")
     .runs(async (client, line) => {
       await queueOf(client, line).resumeGroup(line.positional("group"));
@@ -113,7 +113,7 @@ function notFound(what: string, line: CommandLine): ExitError {
   return negativeError(`${what} ${JSON.stringify(line.positional("id"))} not found`);
 }
 
-const list = recipeCommand("queue list [queue]")
+const list = namespacedCommand("queue list [queue]")
   .description("Show the number of jobs in each state, for QUEUE or for all queues.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
@@ -132,7 +132,7 @@ const list = recipeCommand("queue list [queue]")
     return pageResult(json, formatRows([header, ...rows]));
   });
 
-const jobs = recipeCommand("queue list-jobs <queue> [state]")
+const jobs = namespacedCommand("queue list-jobs <queue> [state]")
   .description("List the jobs of QUEUE, or only those in STATE: waiting, delayed, active, completed, failed or canceled.")
   .option("--newest", "List the newest jobs first")
   .addOptions(PAGE_OPTIONS)
@@ -175,7 +175,7 @@ function describeJob(job: JobInfo): string {
   return formatRows(rows.filter(([, value]) => value !== ""));
 }
 
-const get = recipeCommand("queue get <queue> <id>")
+const get = namespacedCommand("queue get <queue> <id>")
   .description("Show a job with its payload, result and errors.")
   .runs(async (client, line) => {
     const job = await queueOf(client, line).get(line.positional("id"));
@@ -184,7 +184,7 @@ const get = recipeCommand("queue get <queue> <id>")
     return { json, text: describeJob(json) };
   });
 
-const add = recipeCommand("queue add <queue> <json>")
+const add = namespacedCommand("queue add <queue> <json>")
   .description("Add a job whose payload is JSON, and print its ID.")
   .notes("The payload is validated only when a worker runs it.")
   .option("--id <id>", "Job ID. Nothing is added if a job with this ID exists")
@@ -214,7 +214,7 @@ const add = recipeCommand("queue add <queue> <json>")
     return { json, text: `${escapeControlChars(json.id)}${json.added ? "" : " (already exists)"}\n` };
   });
 
-const retry = recipeCommand("queue retry <queue> [id]")
+const retry = namespacedCommand("queue retry <queue> [id]")
   .description("Requeue a failed or canceled job, or all failed jobs.")
   .option("--all", "Retry all failed jobs")
   .option("--data <json>", "Replace the job's payload, and discard its progress")
@@ -230,7 +230,7 @@ const retry = recipeCommand("queue retry <queue> [id]")
     return { json: { retried }, text: `retried ${formatCountOf(retried, "job")}\n` };
   });
 
-const remove = recipeCommand("queue remove <queue> [id]")
+const remove = namespacedCommand("queue remove <queue> [id]")
   .description("Remove a job that is not active, or all jobs in a state.")
   .option("--all <state>", "Remove all jobs in STATE")
   .runs(async (client, line) => {
@@ -243,7 +243,7 @@ const remove = recipeCommand("queue remove <queue> [id]")
   });
 
 function jobCommand(action: "cancel" | "promote", summary: string, wanted: string, done: string): CliCommand {
-  return recipeCommand(`queue ${action} <queue> <id>`)
+  return namespacedCommand(`queue ${action} <queue> <id>`)
     .description(summary)
     .runs(async (client, line) => {
       if (!(await queueOf(client, line)[action](line.positional("id")))) throw notFound(wanted, line);
@@ -251,7 +251,7 @@ function jobCommand(action: "cancel" | "promote", summary: string, wanted: strin
     });
 }
 
-const workers = recipeCommand("queue list-workers <queue>")
+const workers = namespacedCommand("queue list-workers <queue>")
   .description("List the workers of QUEUE.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
@@ -267,7 +267,7 @@ const workers = recipeCommand("queue list-workers <queue>")
     return pageResult(page, text);
   });
 
-const configure = recipeCommand("queue configure <queue> [json]")
+const configure = namespacedCommand("queue configure <queue> [json]")
   .description("Change the settings of QUEUE that are in JSON, and show all of them.")
   .notes(`null removes a limit. For example: d-engine queue configure mail '{"globalConcurrency":20,"maxBacklog":null}'`)
   .runs(async (client, line) => {
@@ -278,7 +278,7 @@ const configure = recipeCommand("queue configure <queue> [json]")
     return { json, text: formatRows(Object.entries(json).map(([name, value]) => [name, JSON.stringify(value)])) };
   });
 
-const deleteQueue = recipeCommand("queue delete <queue>")
+const deleteQueue = namespacedCommand("queue delete <queue>")
   .description("Remove all jobs, groups, schedules and settings of a queue that has no workers.")
   .runs(async (client, line) => {
     const queue = queueOf(client, line);
@@ -287,7 +287,7 @@ const deleteQueue = recipeCommand("queue delete <queue>")
   });
 
 function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
-  return recipeCommand(`queue ${action} <queue>`)
+  return namespacedCommand(`queue ${action} <queue>`)
     .description(summary)
     .runs(async (client, line) => {
       const queue = queueOf(client, line);

@@ -7,7 +7,7 @@ import type { Lease } from "../../../client/lease.ts";
 import type { QueueJobContext } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
-import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
+import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
 import { maxSettlementBytes, workerOwner, type WorkerContext } from "./dispatcher.ts";
 import * as records from "./job-records.ts";
 import { JOB_DELAY_RANGE, retryDelayMs } from "./queue-options.ts";

@@ -7,7 +7,7 @@ import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { processName } from "../../../host/node-process.ts";
 import type { WorkerStats, QueueHandler } from "../api.ts";
-import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/recipe-errors.ts";
+import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
 import { encodeValue } from "./job-records.ts";
 import type { QueueContext } from "./queue-options.ts";
 import { SuspectIsolation } from "./suspect-isolation.ts";

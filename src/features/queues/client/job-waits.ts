@@ -5,7 +5,7 @@ import type { CallOptions } from "../../../client/kv.ts";
 import type { JobInfo } from "../api.ts";
 import { describeStoredError } from "../../../client/stored-error.ts";
 import { checkCallOptions, timeoutError, checkSubscribeOptions } from "../../../client/validation.ts";
-import { closedError, isOutage } from "../../../client/scope/recipe-errors.ts";
+import { closedError, isOutage } from "../../../client/scope/feature-errors.ts";
 import { toJobInfo } from "./job-records.ts";
 import type { QueueContext } from "./queue-options.ts";
 import { QUEUE_WAIT_MS } from "../limits.ts";

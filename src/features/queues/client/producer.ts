@@ -6,7 +6,7 @@ import type { CallOptions } from "../../../client/kv.ts";
 import { CALL_OPTIONS, checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
 import type { AddOptions, JobPolicy } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
-import type { RecipeHost } from "../../../client/scope/scope.ts";
+import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { decodeValue, encodeOptions, NO_BYTES, type JobOptions } from "./job-records.ts";
 import { checkAddOptions, checkNotNamed, KNOWN_ADD, toKeyArguments, type QueueContext } from "./queue-options.ts";
 import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
@@ -30,7 +30,7 @@ interface IdSequence {
   count: number;
 }
 
-const sequences = new WeakMap<RecipeHost, IdSequence>();
+const sequences = new WeakMap<FeatureHost, IdSequence>();
 
 interface PreparedJob {
   readonly id: string;

@@ -20,7 +20,7 @@ import type {
   WorkOptions,
   Backoff,
 } from "../api.ts";
-import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
 import { JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
 import { checkSchema, type DocumentSchema } from "../../../client/schema.ts";
 import { toRecordPrefix } from "../../../client/scope/record-names.ts";
@@ -200,7 +200,7 @@ export function checkConcurrency(concurrency: number | undefined): void {
 const AMBIGUOUS_OPTIONS: ReadonlySet<string> = new Set(["id", "group", "priority"]);
 const JOB_NAME = /^[a-z][\w .:-]{0,63}$/i;
 const ADD_ADVICE = "add() takes (data, options); if a job needs a name, put it in the data";
-const warnedOfNames = new WeakSet<RecipeHost>();
+const warnedOfNames = new WeakSet<FeatureHost>();
 
 /** Catches add(name, data, options) as in BullMQ, which would store the name as the payload. A call that may be correct warns once. */
 export function checkNotNamed({ scope, name, schema }: QueueContext, data: unknown, options: AddOptions, third: unknown): void {
@@ -229,7 +229,7 @@ export function checkNotOptions(data: unknown): void {
   throw invalidArgument("data", `looks like options, because it has ${keys.join(", ")}. ${advice}`);
 }
 
-export function checkWorkOptions(options: WorkOptions, host: RecipeHost): void {
+export function checkWorkOptions(options: WorkOptions, host: FeatureHost): void {
   const misplaced = [...KNOWN_SETTINGS].find((name) => Object.hasOwn(Object(options) as object, name));
   if (misplaced !== undefined)
     throw invalidArgument(misplaced, "applies to all workers, so pass it to queue(name, options) instead of work()");

@@ -3,7 +3,7 @@
  * its names under a lease, and periodically repairs any difference, so no race between replicas has a lasting effect.
  */
 import type { BackgroundOptions } from "../../../client/background-work.ts";
-import { toRecipeLease } from "../../../client/scope/scope.ts";
+import { toFeatureLease } from "../../../client/scope/scope.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { EngineError } from "../../../errors.ts";
 import { decodeJson } from "../../../host/text.ts";
@@ -80,7 +80,7 @@ export class ScheduleSet extends Supervisor {
     const { stopping } = this.shutdown;
     let lease: Lease | undefined;
     try {
-      lease = await client.lease(toRecipeLease(host, { ttlMs: host.ttlMs, signal: stopping.signal }));
+      lease = await client.lease(toFeatureLease(host, { ttlMs: host.ttlMs, signal: stopping.signal }));
       await this.#declare(lease);
     } catch (error) {
       if (this.#starting !== undefined && !EngineError.is(error, "NO_SPACE") && !stopping.isCancelled()) {

@@ -8,7 +8,7 @@
  * after that are not suspects, so one more stall cannot fail them. For the same reason, the workers of one client take
  * turns, and a suspect that has no stall left keeps the turn until it ends.
  */
-import type { RecipeHost } from "../../../client/scope/scope.ts";
+import type { FeatureHost } from "../../../client/scope/scope.ts";
 import type { Claim } from "../commands/exchange-result.ts";
 
 /**
@@ -20,18 +20,18 @@ const QUEUE_ISOLATION_MS = 30_000;
 const QUEUE_ISOLATION_POLL_MS = 1_000;
 
 /** Which worker of each client has the turn. */
-const turns = new WeakMap<RecipeHost, SuspectIsolation>();
+const turns = new WeakMap<FeatureHost, SuspectIsolation>();
 
 /** One per worker tenure. */
 export class SuspectIsolation {
   /** Whether the queue had a suspect to claim at the last exchange. */
   hasSuspects = false;
-  readonly #host: RecipeHost;
+  readonly #host: FeatureHost;
   readonly #worker: { readonly concurrency: number };
   #suspect: Claim | undefined;
   #waitUntil = 0;
 
-  constructor(host: RecipeHost, worker: { readonly concurrency: number }) {
+  constructor(host: FeatureHost, worker: { readonly concurrency: number }) {
     this.#host = host;
     this.#worker = worker;
   }

@@ -5,7 +5,7 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import type { Clock } from "../../../host/clock.ts";
 import { Wakeup } from "../../../host/wakeup.ts";
 import type { Lease } from "../../../client/lease.ts";
-import { closedError } from "../../../client/scope/recipe-errors.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
 import { Attempt, type AttemptTenure } from "./attempt.ts";
 import { Dispatcher, type DispatcherHost, type WorkerContext } from "./dispatcher.ts";
 import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_WAIT_MS } from "../limits.ts";

@@ -5,7 +5,7 @@ import { ABORT_WAIT_MS } from "../../../client/limits.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { checkConcurrency, checkWorkOptions, type QueueContext } from "./queue-options.ts";
 import { WorkerTenure } from "./worker-tenure.ts";
-import { toRecipeLease, metricsOf } from "../../../client/scope/scope.ts";
+import { toFeatureLease, metricsOf } from "../../../client/scope/scope.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
 import { checkCallback } from "../../../client/validation.ts";
 import type { WorkerContext } from "./dispatcher.ts";
@@ -78,7 +78,7 @@ export class Worker extends Supervisor implements QueueWorker, WorkerContext {
     const { signal } = stopping;
     // Fails if the server cannot run queues or the user may not read this one.
     await queue.calls.counts({ signal });
-    const lease = await scope.client.lease(toRecipeLease(scope.host, { ttlMs, maxAppLagMs, signal }));
+    const lease = await scope.client.lease(toFeatureLease(scope.host, { ttlMs, maxAppLagMs, signal }));
     const tenure = (this.#tenure = new WorkerTenure(this, lease));
     const undoStop = tenure.stopping.cancelWith(stopping);
     const undoAbort = aborting.onCancel(() => tenure.abortAttempts(aborting.reason!));

@@ -15,7 +15,7 @@ import type { CallId } from "../../../protocol/messages.ts";
 import { ActivityLog } from "./activity-log.ts";
 import type { LookupWait, LookupWaits, LookupContext } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
-import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
+import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
 import { decodeText } from "../../../host/text.ts";
 import type { SkipReason } from "../state/stored-schedules.ts";

@@ -11,7 +11,7 @@ import { dateOf } from "../../../host/clock.ts";
 import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
 import { randomLeaseId } from "../../../host/random.ts";
 import { decodeText } from "../../../host/text.ts";
-import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
+import { isLeaseMissing } from "../../../client/scope/feature-errors.ts";
 import * as records from "../client/job-records.ts";
 import { retryDelayMs, type QueueContext } from "../client/queue-options.ts";
 import { JOB_ID_BYTES_MAX, JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";

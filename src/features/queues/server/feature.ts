@@ -9,7 +9,7 @@ import { JobQueue } from "../client/job-queue.ts";
 import { EncodedValue, NO_BYTES, toJobInfo } from "../client/job-records.ts";
 import { Producer } from "../client/producer.ts";
 import { QUEUES_PREFIX, type QueueContext } from "../client/queue-options.ts";
-import { closedError } from "../../../client/scope/recipe-errors.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { Rule } from "../../../server/auth/rule.ts";
 import type { ServiceContext } from "../../../server/grpc/service-context.ts";
 import { readRequest, type Fields } from "../../../server/operations/schema.ts";

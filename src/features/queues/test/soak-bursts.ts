@@ -4,7 +4,7 @@
  */
 import type { Client } from "../../../client/client.ts";
 import { EngineError } from "../../../errors.ts";
-import { isOutage } from "../../../client/scope/recipe-errors.ts";
+import { isOutage } from "../../../client/scope/feature-errors.ts";
 import type { SoakChecker } from "../../test/soak-checker.ts";
 import { NEVER_GIVE_UP, type QueueReplica } from "./soak-queue.ts";
 import { SOAK_SCHEDULE_INTERVAL_MS } from "../../test/soak-replica.ts";

@@ -1,6 +1,6 @@
 /** The queue's part of a simulated day: every replica adds bursts of jobs and runs a worker. */
 import type { ErrorContext } from "../../../client/background-work.ts";
-import { isOutage } from "../../../client/scope/recipe-errors.ts";
+import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { EngineError } from "../../../errors.ts";
 import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import type { Client } from "../../../client/client.ts";

@@ -2,7 +2,7 @@
 import type { Client } from "../../../client/client.ts";
 import type { Queue, QueueJob, QueueJobContext } from "../api.ts";
 import { EngineError } from "../../../errors.ts";
-import { isOutage } from "../../../client/scope/recipe-errors.ts";
+import { isOutage } from "../../../client/scope/feature-errors.ts";
 import type { SoakChecker, SoakGuarantee } from "../../test/soak-checker.ts";
 import { NEVER_GIVE_UP, type QueueReplica } from "./soak-queue.ts";
 

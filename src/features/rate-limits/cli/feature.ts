@@ -5,7 +5,7 @@ import type { WindowLimiter } from "../client/window-limiter.ts";
 import { parseInteger, type CommandLine, type FeatureCli } from "../../../cli/command.ts";
 import { ExitError, usageError, negativeError } from "../../../cli/exit.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
-import { recipeCommand } from "../../../cli/client.ts";
+import { namespacedCommand } from "../../../cli/client.ts";
 import { formatRows, formatColumns, formatNameInNamespace, formatCountOf } from "../../../cli/output.ts";
 
 /** Default number of keys that `rate-limit top` shows: about one screen. */
@@ -25,7 +25,7 @@ function formatWindows(windows: readonly (RateLimitWindow & { readonly key: stri
   return formatRows([["KEY", "USED", "RESETS IN"], ...rows]);
 }
 
-const list = recipeCommand("rate-limit list")
+const list = namespacedCommand("rate-limit list")
   .description("Show how many keys each rate limiter is counting.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
@@ -33,7 +33,7 @@ const list = recipeCommand("rate-limit list")
     return pageResult(json, formatColumns(json.limiters, { LIMITER: formatNameInNamespace, KEYS: ({ keys }) => keys }));
   });
 
-const top = recipeCommand("rate-limit top <limiter>")
+const top = namespacedCommand("rate-limit top <limiter>")
   .description("List the keys of LIMITER that have consumed the most in their current window.")
   .notes("A long key is shown as # and its hash, which the other commands accept.")
   .option("--limit <n>", `Maximum number of keys. Default: ${CLI_RATE_LIMIT_KEYS_DEFAULT}`, parseInteger)
@@ -42,7 +42,7 @@ const top = recipeCommand("rate-limit top <limiter>")
     return { json, text: formatWindows(json) };
   });
 
-const get = recipeCommand("rate-limit get <limiter> <key>")
+const get = namespacedCommand("rate-limit get <limiter> <key>")
   .description("Show the current window of a key.")
   .runs(async (client, line) => {
     const key = line.positional("key");
@@ -51,7 +51,7 @@ const get = recipeCommand("rate-limit get <limiter> <key>")
     return { json: { key, ...window }, text: formatWindows([{ key, ...window }]) };
   });
 
-const reset = recipeCommand("rate-limit reset <limiter> [key]")
+const reset = namespacedCommand("rate-limit reset <limiter> [key]")
   .description("Restore the full allowance of a key, or of all keys.")
   .option("--all", "Reset all keys of the limiter")
   .runs(async (client, line) => {

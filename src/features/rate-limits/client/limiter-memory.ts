@@ -4,7 +4,7 @@
  */
 import { RECORD_NAME_BYTES_MAX } from "../../../core/limits.ts";
 import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
-import type { RecipeHost } from "../../../client/scope/scope.ts";
+import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
 import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "../limits.ts";
 
@@ -45,9 +45,9 @@ export interface WindowShare {
   wallUntil: number;
 }
 
-const memories = new WeakMap<RecipeHost, LimiterMemory>();
+const memories = new WeakMap<FeatureHost, LimiterMemory>();
 
-export function limiterMemoryOf(host: RecipeHost): LimiterMemory {
+export function limiterMemoryOf(host: FeatureHost): LimiterMemory {
   if (!memories.has(host)) memories.set(host, new LimiterMemory());
   return memories.get(host)!;
 }

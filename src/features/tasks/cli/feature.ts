@@ -5,9 +5,9 @@ import { ExitError, negativeError } from "../../../cli/exit.ts";
 import { formatAgeOf, formatCell, formatRows, formatColumns } from "../../../cli/output.ts";
 import { EngineError } from "../../../errors.ts";
 import { CLI_LISTING_MAX, PAGE_OPTIONS, pageOf, emptyPageResult, pageResult } from "../../../cli/paging.ts";
-import { recipeCommand } from "../../../cli/client.ts";
+import { namespacedCommand } from "../../../cli/client.ts";
 
-const list = recipeCommand("schedule list [prefix]")
+const list = namespacedCommand("schedule list [prefix]")
   .description("List the schedules whose name starts with PREFIX, with their next run, last run and last failure.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
@@ -29,7 +29,7 @@ function notFound(name: string): ExitError {
   return negativeError(`schedule ${JSON.stringify(name)} not found (list those of a queue with queue list-schedules)`);
 }
 
-const runs = recipeCommand("schedule list-runs <name>")
+const runs = namespacedCommand("schedule list-runs <name>")
   .description("Show the last ten runs of a schedule, and its last failure.")
   .runs(async (client, line, signal) => {
     const name = line.positional("name");
@@ -47,7 +47,7 @@ const runs = recipeCommand("schedule list-runs <name>")
   });
 
 function actionCommand(action: "run" | "pause" | "resume", status: string, summary: string): CliCommand {
-  return recipeCommand(`schedule ${action} <name>`)
+  return namespacedCommand(`schedule ${action} <name>`)
     .description(summary)
     .runs(async (client, line, signal) => {
       const name = line.positional("name");

@@ -8,7 +8,7 @@ import { checkLeaseTiming, checkFlag } from "../../../client/validation.ts";
 import type { TaskOptions } from "../api.ts";
 import { Acquisition } from "../../locks/client/acquisition.ts";
 import { HOLD_OPTIONS, toLockRequest, type LockRequest } from "../../locks/client/lock-request.ts";
-import type { Scope, RecipeHost } from "../../../client/scope/scope.ts";
+import type { Scope, FeatureHost } from "../../../client/scope/scope.ts";
 import { BACKGROUND_OPTIONS, Supervisor, type StepResult } from "../../../client/supervision/supervisor.ts";
 import { TaskBalancer, type BalancedTask } from "./task-balancer.ts";
 import { TaskTenure } from "./task-tenure.ts";
@@ -118,7 +118,7 @@ function announceRequeue({ holder, cancellation }: Acquisition): Promise<boolean
 
 /** Returns a function that calls `work` in a new trace. The span that was active when the task was declared is unrelated to its runs. */
 export function traceRuns<Context extends LockContext>(
-  { tracing }: RecipeHost,
+  { tracing }: FeatureHost,
   kind: "singleton" | "schedule",
   name: string,
   work: (context: Context) => unknown,

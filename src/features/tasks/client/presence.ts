@@ -13,10 +13,10 @@ import type { CallOptions, Key, Revision, Value } from "../../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../../client/lease.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { isLeaseMissing } from "../../../client/scope/recipe-errors.ts";
+import { isLeaseMissing } from "../../../client/scope/feature-errors.ts";
 import { toWaitOptions } from "../../locks/client/locks.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
-import { toRecipeLease, type Scope } from "../../../client/scope/scope.ts";
+import { toFeatureLease, type Scope } from "../../../client/scope/scope.ts";
 
 const KNOWN_REGISTER: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "maxAppLagMs", "onError"]);
 
@@ -28,7 +28,7 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
   const deadline = host.clock.now() + timeoutMs;
-  const lease = await client.lease(toRecipeLease(host, { ttlMs, maxAppLagMs, timeoutMs, signal }));
+  const lease = await client.lease(toFeatureLease(host, { ttlMs, maxAppLagMs, timeoutMs, signal }));
   try {
     const remainingMs = Math.max(1, Math.ceil(deadline - host.clock.now()));
     const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
@@ -115,7 +115,7 @@ class PresenceKey extends Supervisor implements Presence {
     if (this.#lease.remainingMs() === 0) {
       this.#ownsKey = false;
       await this.#lease.close();
-      this.#lease = await this.scope.client.lease(toRecipeLease(this.scope.host, { ...this.#leaseOptions, signal }));
+      this.#lease = await this.scope.client.lease(toFeatureLease(this.scope.host, { ...this.#leaseOptions, signal }));
     }
     const { isOurs, revision } = await this.#put({ signal });
     this.#ownsKey = isOurs;

@@ -6,7 +6,7 @@ import { decodeJson } from "../../../host/text.ts";
 import type { Timetable } from "../../../host/timetable.ts";
 import type { TaskRun } from "../../locks/api.ts";
 import type { ScheduleInfo } from "../api.ts";
-import { RESERVED_SEGMENT } from "../../../core/recipe-keys.ts";
+import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 
 export const RUN_LOG_NAME = "runs";
 /** Runs in a task's log. The whole log is rewritten for each run, so it is kept to about a kilobyte. */

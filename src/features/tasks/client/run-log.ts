@@ -7,7 +7,7 @@ import type { SkippedRun } from "../api.ts";
 import type { PutOp } from "../../../client/transaction.ts";
 import type { Clock } from "../../../host/clock.ts";
 import type { Candidate } from "../../locks/client/candidate.ts";
-import { isOutage } from "../../../client/scope/recipe-errors.ts";
+import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { toStoredError } from "../../../client/supervision/error-serializer.ts";
 import type { RunResult } from "./task-tenure.ts";
 import {

@@ -20,7 +20,7 @@ import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
 import type { LockInfo, TaskRun } from "../../locks/api.ts";
 import type { ScheduleInfo } from "../api.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
-import { rejectIfEtcd } from "../../../client/scope/recipe-errors.ts";
+import { rejectIfEtcd } from "../../../client/scope/feature-errors.ts";
 import type { ListingResult } from "../../../core/listings.ts";
 
 /** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */

@@ -6,8 +6,8 @@ import { assert } from "../../../core/assert.ts";
 import { EngineError } from "../../../errors.ts";
 import { decodeJson } from "../../../host/text.ts";
 import type { KeyValue } from "../../../client/kv.ts";
-import { isOutage } from "../../../client/scope/recipe-errors.ts";
-import type { RecipeHost } from "../../../client/scope/scope.ts";
+import { isOutage } from "../../../client/scope/feature-errors.ts";
+import type { FeatureHost } from "../../../client/scope/scope.ts";
 import type { TaskTenure } from "./task-tenure.ts";
 import type { Timetable } from "../../../host/timetable.ts";
 import { RunLog } from "./run-log.ts";
@@ -50,13 +50,13 @@ export class ScheduleRecord {
   readonly runLog: RunLog;
   #isLogLoaded = false;
   readonly #tenure: TaskTenure;
-  readonly #host: RecipeHost;
+  readonly #host: FeatureHost;
   readonly #origin: ScheduleOrigin;
   readonly #key: string;
   /** 0 until the key is known to exist. */
   #modRevision = 0;
 
-  constructor(tenure: TaskTenure, host: RecipeHost, origin: ScheduleOrigin) {
+  constructor(tenure: TaskTenure, host: FeatureHost, origin: ScheduleOrigin) {
     this.#tenure = tenure;
     this.#host = host;
     this.#origin = origin;

@@ -7,7 +7,7 @@ import { EngineError } from "../../../errors.ts";
 import { dateOf, type Clock } from "../../../host/clock.ts";
 import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../api.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { closedError, invokeCallback } from "../../../client/scope/recipe-errors.ts";
+import { closedError, invokeCallback } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import type { TaskTenure } from "./task-tenure.ts";
 import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";

@@ -1,8 +1,8 @@
-/** A task whose function runs on a schedule. See the Recipes and Schedule interfaces. */
+/** A task whose function runs on a schedule. See the Features and Schedule interfaces. */
 import { dateOf } from "../../../host/clock.ts";
 import { checkOptions, checkCallback } from "../../../client/validation.ts";
 import type { Schedule, ScheduleOptions } from "../api.ts";
-import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
 import { ExclusiveTask, TASK_OPTIONS, traceRuns } from "./exclusive-task.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { toMisfirePolicy, type NextOccurrence } from "../../../host/timetable.ts";
@@ -45,7 +45,7 @@ function isImminent(nextOccurrence: NextOccurrence, now: number): boolean {
   return next - now < SCHEDULE_MOVE_LEAD_MS && next - now < (nextOccurrence(next) - next) / 2;
 }
 
-function createPlan(when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"], host: RecipeHost): SchedulePlan {
+function createPlan(when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"], host: FeatureHost): SchedulePlan {
   checkOptions(options, SCHEDULE_OPTIONS, "options");
   const { onSkipped } = options;
   if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");

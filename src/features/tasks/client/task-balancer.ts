@@ -11,8 +11,8 @@ import type { Timer } from "../../../host/clock.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { candidateSuffix, isCandidate } from "../../locks/client/lock-keys.ts";
-import { closedError } from "../../../client/scope/recipe-errors.ts";
-import type { RecipeHost, Scope } from "../../../client/scope/scope.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
+import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
 import { assert } from "../../../core/assert.ts";
 
 /**
@@ -52,10 +52,10 @@ interface Entry {
   pinnedAt: number | undefined;
 }
 
-const balancersByHost = new WeakMap<RecipeHost, Map<string, TaskBalancer>>();
+const balancersByHost = new WeakMap<FeatureHost, Map<string, TaskBalancer>>();
 
 export class TaskBalancer {
-  readonly #host: RecipeHost;
+  readonly #host: FeatureHost;
   readonly #entries = new Map<BalancedTask, Entry>();
   /** The tasks that this replica holds and is not yielding, oldest first. */
   readonly #held = new Set<Entry>();
@@ -65,14 +65,14 @@ export class TaskBalancer {
   #timer: Timer | undefined;
 
   /** Namespaces share their client's balancers. */
-  static of(host: RecipeHost, kind: "singleton" | "schedule"): TaskBalancer {
+  static of(host: FeatureHost, kind: "singleton" | "schedule"): TaskBalancer {
     const balancers = balancersByHost.get(host) ?? new Map<string, TaskBalancer>();
     const balancer = balancers.get(kind) ?? new TaskBalancer(host);
     balancersByHost.set(host, balancers.set(kind, balancer));
     return balancer;
   }
 
-  private constructor(host: RecipeHost) {
+  private constructor(host: FeatureHost) {
     this.#host = host;
   }
 

@@ -2,7 +2,7 @@
 import type { Clock } from "../../../host/clock.ts";
 import type { LockContext } from "../../locks/api.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { closedError, isCausedByAbort } from "../../../client/scope/recipe-errors.ts";
+import { closedError, isCausedByAbort } from "../../../client/scope/feature-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { Candidate } from "../../locks/client/candidate.ts";
 

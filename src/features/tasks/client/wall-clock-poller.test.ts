@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ManualClock } from "../../../transport/test/manual-clock.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { closedError } from "../../../client/scope/recipe-errors.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
 import { pollWallClock } from "./wall-clock-poller.ts";
 
 test("waiters share one timer, which stops when the last of them is done or canceled", async () => {

@@ -4,10 +4,10 @@ import { scopeOf } from "../../../client/scope/scope.ts";
 import { readWebSessionStores, WebSessionStore } from "../client/web-session-store.ts";
 import type { FeatureCli } from "../../../cli/command.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
-import { recipeCommand } from "../../../cli/client.ts";
+import { namespacedCommand } from "../../../cli/client.ts";
 import { formatRows, formatNameInNamespace, formatCountOf } from "../../../cli/output.ts";
 
-const list = recipeCommand("session-store list")
+const list = namespacedCommand("session-store list")
   .description("Show the size of each store of web sessions, and the size up to which it accepts new ones.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
@@ -18,7 +18,7 @@ const list = recipeCommand("session-store list")
     return pageResult(json, formatRows([["STORE", "SESSIONS", "BYTES", "MAX BYTES"], ...rows]));
   });
 
-const clear = recipeCommand("session-store clear <store>")
+const clear = namespacedCommand("session-store clear <store>")
   .description("End all sessions of STORE, which logs out every user. Run it after a restore, which undoes logouts.")
   .option("--of-user <id>", "End only the sessions for which the store's userOf returned this ID")
   .runs(async (client, line, signal) => {

@@ -43,7 +43,7 @@ const NO_MEMBER = "NOT_FOUND etcdserver: member not found";
 const INVALID_AUTH_MANAGEMENT = invalid("invalid auth management");
 
 const row = (rpc: Call, cells: Cells, extra: Pick<TableRow, "detail" | "ours"> = {}): TableRow => ({ rpc, cells, ...extra });
-const recipe = (rpc: Call, cells: Cells, extra?: Pick<TableRow, "detail">): TableRow =>
+const concurrency = (rpc: Call, cells: Cells, extra?: Pick<TableRow, "detail">): TableRow =>
   row(rpc, cells.map(asUnknownError) as unknown as Cells, extra);
 const watch = (request: RequestOf<"Watch.Watch">["create_request"], cells: Cells): TableRow =>
   row(call("Watch.Watch", { create_request: request }), cells.map(inBand) as unknown as Cells);
@@ -163,16 +163,16 @@ export const TABLE: readonly TableRow[] = [
   row(call("Auth.RoleDelete", { role: "root" }), root(INVALID_AUTH_MANAGEMENT)),
   row(call("Auth.UserRevokeRole", { name: "root", role: "root" }), root(INVALID_AUTH_MANAGEMENT)),
 
-  recipe(lock("b/l"), uAndRoot("OK b/l/9"), lockKey),
-  recipe(call("Lock.Unlock", { key: bytes("b/l/9") }), uAndRoot()),
-  recipe(lock("z"), root("OK z/9"), lockKey),
+  concurrency(lock("b/l"), uAndRoot("OK b/l/9"), lockKey),
+  concurrency(call("Lock.Unlock", { key: bytes("b/l/9") }), uAndRoot()),
+  concurrency(lock("z"), root("OK z/9"), lockKey),
   // Root may request this lock, but u holds it by then.
-  recipe(lock("b/m", 0), [NO_USER, DENIED, OK, DENIED, "DEADLINE_EXCEEDED"]),
-  recipe(call("Election.Leader", { name: bytes("b/e") }), uAndRoot("UNKNOWN election: no leader")),
-  recipe(call("Election.Leader", { name: bytes("z") }), root()),
+  concurrency(lock("b/m", 0), [NO_USER, DENIED, OK, DENIED, "DEADLINE_EXCEEDED"]),
+  concurrency(call("Election.Leader", { name: bytes("b/e") }), uAndRoot("UNKNOWN election: no leader")),
+  concurrency(call("Election.Leader", { name: bytes("z") }), root()),
   // The lease now holds z/9, so u may no longer use it.
-  recipe(campaign("b/e"), root()),
-  recipe(campaign("z"), root()),
+  concurrency(campaign("b/e"), root()),
+  concurrency(campaign("z"), root()),
 
   watch(keys("a"), uAndRoot()),
   watch(keys("a", "d"), root()),

@@ -212,7 +212,7 @@ def decode(data):
     return fields
 
 
-def recipes(client, address):
+def concurrency(client, address):
     """Tests the Lock and Election services through grpcio, because the package does not support them."""
     channel = grpc.insecure_channel(address)
 
@@ -394,7 +394,7 @@ def main():
         return
     for part in (keys, transactions, watches, leases, locks, operator):
         part(client)
-    recipes(client, sys.argv[-1])
+    concurrency(client, sys.argv[-1])
     client.close()
     print("ok")
 

@@ -1,15 +1,16 @@
 /**
- * Runs every recipe on five replicas under faults, for six minutes of virtual time by default.
- * D_ENGINE_SOAK_HOURS=24 simulates a full day, and D_ENGINE_SOAK_SEED selects different faults.
+ * Runs every feature on five replicas under faults, for six minutes of virtual time by default.
+ * `--depth 240` simulates a full day.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
 import type { SoakGuarantee } from "../../src/features/test/soak-checker.ts";
 import { SOAK_FAULTS, simulate } from "../../src/features/test/soak-simulation.ts";
+import { firstSeed, scaled } from "../support/depth.ts";
 
-const hours = Number(process.env["D_ENGINE_SOAK_HOURS"] ?? 0.1);
-const seed = Number(process.env["D_ENGINE_SOAK_SEED"] ?? 2);
+const hours = scaled(6) / 60;
+const seed = firstSeed(2);
 
 test("five replicas uphold the guarantees of locks, schedules, presence and views under faults", async (context) => {
   const { violations, counts } = await simulate({ seed, hours });
@@ -68,7 +69,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     name: "a presence keeps its lost lease",
     violates: "presence",
     file: "features/tasks/client/presence.ts",
-    find: "this.#lease = await this.scope.client.lease(toRecipeLease(this.scope.host, { ...this.#leaseOptions, signal }));",
+    find: "this.#lease = await this.scope.client.lease(toFeatureLease(this.scope.host, { ...this.#leaseOptions, signal }));",
     replace: "",
   },
 ];

@@ -15,7 +15,7 @@ import * as stories from "./test/scripted-scenarios.ts";
 import { compiledPath } from "../../../test/support/paths.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const SCHEDULES_MAX = Number(process.env["RAFT_MUTANT_SCHEDULES"] ?? 200);
+const SCHEDULES_MAX = 200;
 
 interface Mutant {
   readonly bug: string;

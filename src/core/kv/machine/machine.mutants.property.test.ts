@@ -1,4 +1,4 @@
-/** Mutants of the state machine, each of which the property in machine.model.simulation.test.ts must detect. */
+/** Mutants of the state machine, each of which the property in machine.model.property.test.ts must detect. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import fc from "fast-check";

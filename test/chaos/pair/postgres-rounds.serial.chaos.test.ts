@@ -1,10 +1,10 @@
-/** A few rounds of `npm run chaos -- --pair --postgres`. Set D_ENGINE_SEEDS to a range such as 1-20 for others. */
+/** A few rounds of `npm run chaos -- --pair --postgres`. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { WITHOUT_POSTGRES } from "../../support/postgres.ts";
-import { requestedSeeds } from "../../support/seeds.ts";
 import { runRound } from "./round.ts";
 import { formatRound } from "./rounds.ts";
+import { seeds } from "../../support/depth.ts";
 
 /** A promotion in each situation. */
 const SEEDS = [12, 1, 6, 7];
@@ -16,5 +16,5 @@ test("a pair loses nothing while its database fails over", { concurrency: 2, ski
       assert.ok(result.violations.length === 0, formatRound(result));
       assert.ok(result.operations > 0 && result.holds > 0);
     });
-  await Promise.all((requestedSeeds() ?? SEEDS).map(check));
+  await Promise.all(seeds(SEEDS).map(check));
 });

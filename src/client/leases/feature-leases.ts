@@ -1,5 +1,5 @@
 /**
- * Gives up the leases of a client's recipes when its process exits (decision 151).
+ * Gives up the leases of a client's features when its process exits (decision 151).
  *
  *   1. Every lease is marked as lost, including those whose grant is in flight. A later exit listener may throw, and the
  *      program then goes on.
@@ -23,7 +23,7 @@ const EXIT_WAIT_MS_MAX = 500;
  */
 const EXIT_LINGER_MS = 200;
 
-export interface RecipeLease {
+export interface FeatureLease {
   readonly id: LeaseId;
   readonly caller: Caller | undefined;
   readonly slot: LeaseDeadline;
@@ -32,11 +32,11 @@ export interface RecipeLease {
 }
 
 /** One per client core. */
-export class RecipeLeases {
+export class FeatureLeases {
   readonly #context: ClientContext;
   readonly #port: Pick<NodePort, "canRevokeAtExit">;
   readonly #isNeededByPeers: () => boolean;
-  readonly #leases = new Set<RecipeLease>();
+  readonly #leases = new Set<FeatureLease>();
   #removeExitHandler: Undo | undefined;
 
   constructor(context: ClientContext, port: Pick<NodePort, "canRevokeAtExit">, isNeededByPeers: () => boolean) {
@@ -46,7 +46,7 @@ export class RecipeLeases {
   }
 
   /** Call it before the grant is sent, and undo it once the lease has ended. */
-  add(lease: RecipeLease): Undo {
+  add(lease: FeatureLease): Undo {
     const { settings, isClosed } = this.#context;
     if (settings.releaseOnExit && this.#port.canRevokeAtExit === true && !isClosed)
       this.#removeExitHandler ??= addExitHandler(() => this.#onExit());

@@ -1,5 +1,5 @@
 /**
- * Tests the property from machine.model.simulation.test.ts with watch-heavy actions: many watches on few keys,
+ * Tests the property from machine.model.property.test.ts with watch-heavy actions: many watches on few keys,
  * which often fall behind.
  */
 import assert from "node:assert/strict";

@@ -1,4 +1,4 @@
-/** Classifies the errors that recipes retry, and contains those of callbacks. */
+/** Classifies the errors that features retry, and contains those of callbacks. */
 import { EngineError } from "../../errors.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 

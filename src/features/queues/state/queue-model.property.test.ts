@@ -1,12 +1,13 @@
-/** Long runs against the reference model, and the mutants that they must detect. D_ENGINE_QUEUE_SEEDS sets their number. */
+/** Long runs against the reference model, and the mutants that they must detect. */
 import assert from "node:assert/strict";
 import path from "node:path";
 import { test } from "node:test";
 import { buildSimulator } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { FUZZ_TARGETS, simulate as fuzz } from "../test/queue-fuzzer.ts";
 import { simulate } from "../test/queue-simulation.ts";
+import { scaled } from "../../../../test/support/depth.ts";
 
-const SEEDS = Number(process.env["D_ENGINE_QUEUE_SEEDS"] ?? 40);
+const SEEDS = scaled(40);
 const STEPS = 800;
 const MUTANT_SEEDS_MAX = 40;
 

@@ -1,10 +1,10 @@
-/** A few rounds of `npm run chaos -- --pair`. Set D_ENGINE_SEEDS to a range such as 1-20 for others. */
+/** A few rounds of `npm run chaos -- --pair`. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { requestedSeeds } from "../../support/seeds.ts";
 import { runRound } from "./round.ts";
 import { formatRound } from "./rounds.ts";
 import { faultsOf } from "./schedule.ts";
+import { seeds } from "../../support/depth.ts";
 
 /** A twin, a restart of both, a regional bucket, a one-way fault, a late claim, and the loss of both disks. */
 const SEEDS = [12, 41, 42, 86, 23, 66];
@@ -21,5 +21,5 @@ test("a pair loses nothing, and returns to service unless an exception applies",
       const counts = { operations, "lock holds": holds, "rounds that needed an operator": Number(exceptions.length > 0) };
       inner.diagnostic(JSON.stringify({ counts, faults }));
     });
-  await Promise.all((requestedSeeds() ?? SEEDS).map(check));
+  await Promise.all(seeds(SEEDS).map(check));
 });

@@ -1,4 +1,4 @@
-/** Fuzzes what decodes untrusted bytes. queue-model.simulation.test.ts has longer runs. */
+/** Fuzzes what decodes untrusted bytes. queue-model.property.test.ts has longer runs. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SimRandom } from "../../../testing/simulated/sim-random.ts";

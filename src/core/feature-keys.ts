@@ -1,7 +1,7 @@
-/** How recipes name their keys, as far as the node must know in order to find them (node/listings). */
+/** How features name their keys, as far as the node must know in order to find them (node/listings). */
 import { mapKey } from "./bytes.ts";
 
-/** Recipes keep their state under this segment, which may follow a namespace or the name of a task. */
+/** Features keep their state under this segment, which may follow a namespace or the name of a task. */
 export const RESERVED_SEGMENT = "__d-engine/";
 
 /**

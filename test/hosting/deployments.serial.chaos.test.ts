@@ -1,4 +1,4 @@
-/** Deploys examples/two-replicas ten times, or D_ENGINE_DEPLOYMENTS times, under an imitation of each hosting platform and HTTP load. */
+/** Deploys examples/two-replicas repeatedly, under an imitation of each hosting platform and HTTP load. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
@@ -9,12 +9,13 @@ import { LinuxNamespace } from "../chaos/namespaces.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { Outcome } from "./deployments-process.ts";
 import { PLATFORMS } from "./platforms.ts";
+import { scaled } from "../support/depth.ts";
 
-const DEPLOYMENTS = Number(process.env["D_ENGINE_DEPLOYMENTS"] ?? 10);
+const DEPLOYMENTS = scaled(2);
 const skip = (await namespacesUnavailableReason()) ?? false;
 
 for (const [name, { graceMs, order }] of Object.entries(PLATFORMS)) {
-  test(`${name}: ten deployments need no operator, and lose no write, session or job`, { skip }, async (context) => {
+  test(`${name}: repeated deployments need no operator, and lose no write, session or job`, { skip }, async (context) => {
     const router = await LinuxNamespace.open();
     context.after(() => router.close());
     const file = fileURLToPath(new URL("deployments-process.js", import.meta.url));

@@ -18,6 +18,7 @@ import { ServiceContext } from "../grpc/service-context.ts";
 import { WatchStream, type WatchCall } from "./watch-stream.ts";
 import { ANONYMOUS } from "../../core/kv/auth/caller.ts";
 import { LargeRevision } from "../grpc/large-revision.ts";
+import { firstSeed } from "../../../test/support/depth.ts";
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 
@@ -286,7 +287,7 @@ void test("each watch receives every event after its start revision once and in 
           1,
         ],
       ],
-      ...(process.env["SEED"] === undefined ? {} : { seed: Number(process.env["SEED"]) }),
+      seed: firstSeed(),
     },
   );
 });

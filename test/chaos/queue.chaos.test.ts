@@ -1,6 +1,5 @@
 /**
  * Queues with real processes and real time. In the first test, three members and two clients each produce and process jobs.
- * D_ENGINE_QUEUE_CHAOS_SECONDS and D_ENGINE_QUEUE_CHAOS_SEED select its duration and its faults.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -16,9 +15,10 @@ import { ChaosMembers } from "./members.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ProxyNetwork } from "./proxy-network.ts";
 import { CHAOS_QUEUE, COMPLETIONS, TOKENS, type QueueLoadCommand, type QueueNotification } from "./queue-load.ts";
+import { firstSeed, scaled } from "../support/depth.ts";
 
-const SECONDS = Number(process.env["D_ENGINE_QUEUE_CHAOS_SECONDS"] ?? 30);
-const SEED = Number(process.env["D_ENGINE_QUEUE_CHAOS_SEED"] ?? 1);
+const SECONDS = scaled(30);
+const SEED = firstSeed();
 const NAMES = ["n1", "n2", "n3"];
 const MEMBER_FAULTS = [
   "kill -9",

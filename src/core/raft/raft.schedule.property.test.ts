@@ -1,14 +1,15 @@
 /**
  * Tests the properties of Raft figure 3, linearizable read indexes and leader leases under random
- * schedules. RAFT_SCHEDULES sets the number of schedules and RAFT_SEED the first seed. A failing
+ * schedules. A failing
  * schedule is shrunk and printed.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { runSchedule } from "./test/schedule.ts";
+import { firstSeed, scaled } from "../../../test/support/depth.ts";
 
-const RUNS = Number(process.env["RAFT_SCHEDULES"] ?? 150);
+const RUNS = scaled(150);
 
 test("the properties of figure 3 hold under random faults, and the healed cluster makes progress", () => {
   const total = { committed: 0, changes: 0, reads: 0, leases: 0 };
@@ -25,8 +26,8 @@ test("the properties of figure 3 hold under random faults, and the healed cluste
     total.reads += reads;
     total.leases += leases;
   });
-  const seed = Number(process.env["RAFT_SEED"] ?? 1);
-  fc.assert(property, { numRuns: RUNS, seed, interruptAfterTimeLimit: 120_000, includeErrorInReport: true });
+  const seed = firstSeed();
+  fc.assert(property, { numRuns: RUNS, seed, includeErrorInReport: true });
   // Guard against vacuous schedules in which nothing happens.
   assert.ok(total.committed > RUNS * 5, `entries committed: ${total.committed}`);
   assert.ok(total.changes > RUNS / 10, `membership changes: ${total.changes}`);

@@ -1,19 +1,18 @@
 /**
- * Tests that hostile clients can crash neither the server nor its application. SERVER_FUZZ_ROUNDS
- * is the number of rounds, and SERVER_FUZZ_SEED the first seed.
+ * Tests that hostile clients can crash neither the server nor its application.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { test } from "node:test";
 import { buildEdited } from "../simulation/mutants/mutant-bundle.ts";
 import { compiledPath } from "../support/paths.ts";
+import { firstSeed, scaled } from "../support/depth.ts";
 
-const rounds = Number(process.env["SERVER_FUZZ_ROUNDS"] ?? 15);
-const firstSeed = Number(process.env["SERVER_FUZZ_SEED"] ?? 1);
+const rounds = scaled(15);
 
 /** Runs the application under attack. If it fails, its output ends with the seed and the error. */
 async function runUnderAttack(program: string): Promise<{ readonly code: number | null; readonly output: string }> {
-  const child = spawn(process.execPath, [program, String(firstSeed), String(rounds)], { stdio: ["ignore", "pipe", "pipe"] });
+  const child = spawn(process.execPath, [program, String(firstSeed()), String(rounds)], { stdio: ["ignore", "pipe", "pipe"] });
   let output = "";
   for (const stream of [child.stdout, child.stderr]) stream.on("data", (bytes: Buffer) => (output += String(bytes)));
   const code = await new Promise<number | null>((resolve) => child.once("close", resolve));

@@ -1,4 +1,4 @@
-/** Tests the conventions that all calls share, across recipes. See docs/reference.md. */
+/** Tests the conventions that all calls share, across features. See docs/reference.md. */
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { scanChildren } from "./listings/scanned-listing.ts";

@@ -20,6 +20,7 @@ import { createTable } from "../table/packed-table.ts";
 import { apply, packBatch, begin, newMachine, type Build } from "../test/apply-helpers.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { SnapshotSerializer } from "../snapshots/snapshot-serializer.ts";
+import { firstSeed, scaled } from "../../../../test/support/depth.ts";
 
 const USERS = ["u", "v"];
 const ROLES = ["p", "q"];
@@ -215,7 +216,7 @@ test("usage matches a full recount, and exactly the writes that would exceed a l
       }
     }
   });
-  fc.assert(property, { numRuns: Number(process.env["D_ENGINE_LIMIT_RUNS"] ?? 40), endOnFailure: true, seed: 15 });
+  fc.assert(property, { numRuns: scaled(40), endOnFailure: true, seed: firstSeed(15) });
   assert.equal(rejected.size, 4, "keys and bytes of users and of prefixes were all exceeded");
 });
 

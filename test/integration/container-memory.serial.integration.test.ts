@@ -1,6 +1,6 @@
 /**
  * Checks the default quota in real cgroups. The worst case is a follower with a full store that installs a snapshot, because it
- * holds both states. D_ENGINE_CONTAINER_MIB=1024,2048 selects other sizes.
+ * holds both states.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -13,8 +13,9 @@ import { MemoryCgroup } from "../support/memory-cgroup.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { Shape, Step } from "./container-process.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
+import { DEPTH } from "../support/depth.ts";
 
-const SIZES_MIB = (process.env["D_ENGINE_CONTAINER_MIB"] ?? "256,512").split(",").map(Number);
+const SIZES_MIB = [256, 512, 1_024, 2_048].slice(0, 1 + DEPTH);
 const SHAPES: Readonly<Record<string, Shape>> = {
   "small values": { valueBytes: 8 },
   "large values": { valueBytes: 100_000 },

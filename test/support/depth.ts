@@ -1,0 +1,28 @@
+/** How much work a randomized test does, as chosen by the `--depth` and `--seeds` options of `npm test`. */
+
+// oxlint-disable-next-line no-restricted-globals, node/no-process-env -- only tests import this file
+const { D_ENGINE_TEST_DEPTH = "1", D_ENGINE_TEST_SEEDS } = process.env;
+
+/** The merge check runs at depth 1, which is the default. */
+export const DEPTH: number = Number(D_ENGINE_TEST_DEPTH);
+
+const [FIRST_SEED, LAST_SEED = FIRST_SEED] = D_ENGINE_TEST_SEEDS?.split("-").map(Number) ?? [];
+
+const range = (first: number, count: number): number[] => Array.from({ length: count }, (_, at) => first + at);
+
+/** Scales a number of runs, steps or seconds by the depth. */
+export const scaled = (amount: number): number => amount * DEPTH;
+
+/** Returns the seed of a test that has only one, or that derives the others from it. */
+export const firstSeed = (fallback = 1): number => FIRST_SEED ?? fallback;
+
+/**
+ * Returns the seeds to run: those of `--seeds`, or else `DEPTH` times as many as at depth 1.
+ * `atDepthOne` is either their number, or seeds that were chosen for the faults that they produce.
+ */
+export function seeds(atDepthOne: number | readonly number[]): readonly number[] {
+  if (FIRST_SEED !== undefined) return range(FIRST_SEED, LAST_SEED! - FIRST_SEED + 1);
+  if (typeof atDepthOne === "number") return range(1, scaled(atDepthOne));
+  const count = scaled(atDepthOne.length);
+  return [...new Set([...atDepthOne, ...range(1, count)])].slice(0, count);
+}
