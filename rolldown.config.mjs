@@ -203,13 +203,6 @@ export default [
       ...shared,
       format: "cjs",
       codeSplitting: { groups: commonJsGroups() },
-      minifyInternalExports: true,
-      // This copy is a third of the package. It keeps its line breaks and its public names, for the sake of stack traces.
-      minify: {
-        compress: { target: "es2023", keepNames: { function: true, class: true } },
-        mangle: { toplevel: false, keepNames: { function: true, class: true } },
-        codegen: { removeWhitespace: false },
-      },
       strict: true,
       entryFileNames: "[name].cjs",
       chunkFileNames: "[name]-[hash].cjs",

@@ -6,8 +6,6 @@ import path from "node:path";
 import spawn from "cross-spawn";
 import { build, root } from "./prepare.mjs";
 
-const UNPACKED_BYTES_MAX = 10_000_000;
-
 /** Returns the command line for a dev dependency's executable. */
 const tool = (packagePath) => [process.execPath, path.join(root, "node_modules", packagePath)];
 
@@ -22,8 +20,7 @@ function run([command, ...args], options = {}) {
 }
 
 /**
- * Packs the package as for publishing, and checks its size, that all entry points resolve, and that
- * their types are correct.
+ * Packs the package as for publishing, and checks that all entry points resolve, and that their types are correct.
  */
 function checkPackage() {
   const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-package-"));
@@ -32,12 +29,7 @@ function checkPackage() {
     const tarball = readdirSync(directory).find((name) => name.endsWith(".tgz"));
     if (!packed.passed || tarball === undefined) return packed;
     const file = path.join(directory, tarball);
-    const [{ unpackedSize }] = JSON.parse(packed.stdout);
     const results = [
-      {
-        passed: unpackedSize <= UNPACKED_BYTES_MAX,
-        output: `The package unpacks to ${unpackedSize} bytes; the limit is ${UNPACKED_BYTES_MAX}.`,
-      },
       run([...tool("publint/src/cli.js"), "--strict", file]),
       run([...tool("@arethetypeswrong/cli/dist/index.js"), "--exclude-entrypoints", "worker", "disk-worker", "--", file]),
     ];

@@ -12,8 +12,8 @@ import { root } from "../prepare.mjs";
 import { startScript } from "./start-script.mjs";
 
 const { dependencies } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"));
-/** The file cannot load packages from disk, so it includes the optional ones that the CLI can use. Only a worker uses hash-wasm. */
-const PACKAGES = [...Object.keys(dependencies), "pg", "@aws-sdk/credential-provider-node"].filter((name) => name !== "hash-wasm");
+/** The file cannot load packages from disk, so it includes the optional ones that the CLI can use. */
+const PACKAGES = [...Object.keys(dependencies), "pg", "@aws-sdk/credential-provider-node"];
 /** The loader fails to find these, which their callers expect. */
 const OMITTED_PACKAGES = ["postgres", "pg-native", "@opentelemetry/api", "bufferutil", "utf-8-validate"];
 const FUSE = "NODE_SEA_FUSE_fce680ab2cc467b6e072b8b5df1996b2";

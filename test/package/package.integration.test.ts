@@ -163,7 +163,6 @@ test("the published package contains the library, types and documentation, but n
     "commander",
     "croner",
     "cross-spawn",
-    "hash-wasm",
     "jose",
     "pino",
     "smol-toml",
