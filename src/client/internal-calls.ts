@@ -84,7 +84,12 @@ export class InternalCalls {
     const enrichError = (error: EngineError): EngineError =>
       withDeniedKeys(withPrefixNames(error, [prefix]), () => recordPermissions(family, prefix, command));
     return context.command(
-      { signal, timeoutMs: context.timeout(options?.timeoutMs, signal), isLeased: family.declaration.isLeased, enrichError },
+      {
+        signal,
+        timeoutMs: context.timeout(options?.timeoutMs, signal),
+        writeClass: family.declaration.isLeased === true ? "leased" : "normal",
+        enrichError,
+      },
       (batch) => batch.record(family, prefix, command),
       (body) => {
         const result = family.declarationOf<Kind>(command.kind).result(body);

@@ -43,7 +43,7 @@ import { assert } from "../core/assert.ts";
 import type { LocalReads } from "../client/data/reads.ts";
 import type { ClientContext } from "../client/calls/client-context.ts";
 import { EventLoopProbe } from "../host/event-loop-probe.ts";
-import { featureMetrics } from "./feature-metrics.ts";
+import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
 
 /** A blocked destination of the audit log must not use up `closeTimeoutMs`. */
 const AUDIT_FLUSH_MS_MAX = 1_000;
@@ -182,6 +182,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       addresses: new ClientAddresses(context.calls),
       certificates: this.#certificates,
       attach: port.attach,
+      scrape: () => this.#scrape(),
     });
   }
 
@@ -218,15 +219,22 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   }
 
   async metrics(): Promise<string> {
+    const { publicText, privateText } = await this.#scrape();
+    return publicText + privateText;
+  }
+
+  async #scrape(): Promise<ScrapedMetrics> {
     const { context, status, reads } = this.#core;
     const runsNode = this.#sharing?.runsNode?.();
-    const parts = await Promise.all([
+    const [ofKernel, ofFeatures] = await Promise.all([
       engineMetrics(context.calls, status, reads, this.#authCache.audit),
       featureMetrics(this.#scope),
     ]);
-    if (runsNode !== undefined)
-      parts.push(gauge("d_engine_runs_node", "1 if this process runs the node, 0 if it is attached.", runsNode));
-    return parts.join("");
+    const ofSharing =
+      runsNode === undefined
+        ? ""
+        : gauge("d_engine_runs_node", "1 if this process runs the node, 0 if it is attached.", runsNode);
+    return { publicText: ofKernel + ofSharing + ofFeatures.publicText, privateText: ofFeatures.privateText };
   }
 
   override health(): ReturnType<Engine["health"]> {

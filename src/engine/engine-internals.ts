@@ -10,6 +10,7 @@ import type { Scope } from "../client/scope/scope.ts";
 import type { AuthCache } from "./auth/auth-cache.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
 import type { ClientCore } from "../client/client-core.ts";
+import type { ScrapedMetrics } from "./feature-metrics.ts";
 import type { LogRecord } from "../client/settings.ts";
 
 export interface EngineInternals extends Pick<ClientCore, "context" | "status" | "reads" | "watches" | "heldLeases"> {
@@ -24,6 +25,8 @@ export interface EngineInternals extends Pick<ClientCore, "context" | "status" |
   readonly certificates: CertificateManager;
   /** Creates a port for an additional thread (attached-engine.ts). Undefined if the node runs inline. */
   readonly attach: NodePort["attach"];
+  /** Returns the text of Engine.metrics() in two parts. Never rejects. */
+  readonly scrape: () => Promise<ScrapedMetrics>;
 }
 
 const internals = new WeakMap<Engine, EngineInternals>();

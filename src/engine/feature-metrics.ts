@@ -1,6 +1,15 @@
 /** Loads the features' metrics at the first scrape. */
 import type { Scope } from "../client/scope/scope.ts";
 import { loadInspector } from "../features/client.ts";
+import { metric } from "./metrics/prometheus-format.ts";
+import type { FeatureMetric } from "./metrics/scrape.ts";
+
+/** Two parts of one scrape, in the Prometheus text format. */
+export interface ScrapedMetrics {
+  readonly publicText: string;
+  /** The metrics whose labels contain the application's data, such as the name of a queue. */
+  readonly privateText: string;
+}
 
 let loading: Promise<typeof import("../features/metrics.ts")> | undefined;
 
@@ -9,9 +18,15 @@ function load(): NonNullable<typeof loading> {
 }
 
 /** Never rejects. Omits the series that cannot be read. */
-export async function featureMetrics(scope: Scope): Promise<string> {
+export async function featureMetrics(scope: Scope): Promise<ScrapedMetrics> {
   const parts = await Promise.allSettled((await load()).scrapeFeatures(scope).map(async (part) => await part));
-  return parts.map((part) => (part.status === "fulfilled" ? part.value : "")).join("");
+  const metrics = parts.flatMap((part) => (part.status === "fulfilled" ? part.value : []));
+  const render = (wanted: FeatureMetric["visibility"]): string =>
+    metrics
+      .filter(({ visibility, samples }) => visibility === wanted && samples.length > 0)
+      .map(({ type, name, help, samples }) => metric(type, `d_engine_${name}`, help, samples))
+      .join("");
+  return { publicText: render("public"), privateText: render("private") };
 }
 
 /** For test clusters, whose virtual time would pass while a module loads. */

@@ -1,6 +1,7 @@
-/** The features' metrics, in the Prometheus text format. A part that rejects is omitted from the scrape. */
+/** The features' metrics. A part that rejects is omitted from the scrape. */
 import { Lister } from "../client/listings/lister.ts";
 import type { Scope } from "../client/scope/scope.ts";
+import type { FeatureMetric } from "../engine/metrics/scrape.ts";
 import { distributionMetrics } from "./distributions/metrics.ts";
 import { lockMetrics, localLockMetrics } from "./locks/metrics.ts";
 import { queueMetrics, localQueueMetrics } from "./queues/metrics.ts";
@@ -9,7 +10,7 @@ import { scrapeRunLogs, taskMetrics } from "./tasks/metrics.ts";
 import { webSessionMetrics } from "./web-sessions/metrics.ts";
 import { summarizeTasks } from "./tasks/client/schedule-inspection.ts";
 
-export function scrapeFeatures(scope: Scope): readonly (string | Promise<string>)[] {
+export function scrapeFeatures(scope: Scope): readonly (FeatureMetric[] | Promise<FeatureMetric[]>)[] {
   const lister = new Lister(scope, "");
   const runLogs = scrapeRunLogs(lister);
   return [

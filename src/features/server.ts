@@ -6,6 +6,3 @@ import { RATE_LIMIT_SERVER } from "./rate-limits/server/feature.ts";
 import type { ServerFeature } from "../server/server-feature.ts";
 
 export const SERVER_FEATURES: readonly ServerFeature[] = [LOCK_SERVER, QUEUE_SERVER, RATE_LIMIT_SERVER, CHANNEL_SERVER];
-
-/** The metrics whose labels name a queue or the like. Those names are data, which a scrape without credentials must not reveal. */
-export const NAMED_SERIES: RegExp = /^d_engine_(?:queue|task|rate_limit|web_sessions?|distribution|semaphore)[_{][^\n]*\n/gm;

@@ -39,16 +39,16 @@ export class Metrics {
   /** Labels per method, in counter order. */
   readonly #labels: Readonly<Record<string, string>>[] = [];
   readonly #backend: Backend;
-  readonly #protectedSeries: RegExp | undefined;
+  readonly #isOpen: boolean;
   #currentRender: Promise<unknown> = Promise.resolve();
   #nextRender: Promise<Uint8Array> | undefined;
 
   /**
    * `counters` must have a slot for every method passed to instrument(). All server threads must
-   * register methods in the same order. `protectedSeries` are omitted while auth is enabled.
+   * register methods in the same order. With open access, private metrics are omitted while auth is enabled.
    */
-  constructor(backend: Backend, counters: CallCounters, protectedSeries: RegExp | undefined) {
-    this.#protectedSeries = protectedSeries;
+  constructor(backend: Backend, counters: CallCounters, access: "open" | "user" | "root") {
+    this.#isOpen = access === "open";
     this.#backend = backend;
     this.#counters = counters;
   }
@@ -74,11 +74,10 @@ export class Metrics {
   }
 
   async #render(): Promise<Uint8Array> {
-    const text = await this.#backend.client.metrics();
+    const { publicText, privateText } = await this.#backend.internals.scrape();
     const { authStore, isAuthStateUnknown } = this.#backend.authCache;
-    const omitted = authStore.isEnabled || isAuthStateUnknown ? this.#protectedSeries : undefined;
-    const engineText = omitted === undefined ? text : text.replaceAll(omitted, "");
-    return encodeText([engineText, ...processMetrics(), ...this.#callMetrics()].join(""));
+    const hidesPrivate = this.#isOpen && (authStore.isEnabled || isAuthStateUnknown);
+    return encodeText([publicText, hidesPrivate ? "" : privateText, ...processMetrics(), ...this.#callMetrics()].join(""));
   }
 
   #callMetrics(): string[] {

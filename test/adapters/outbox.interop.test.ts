@@ -376,6 +376,18 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual([runs, errors, warnings], [runs.map(() => numbers), [], []]);
   });
 
+  test("with auth enabled, open metrics do not name an outbox", async (context) => {
+    const { engine } = await setUp(context);
+    await using listener = await serve(engine, { listen: "127.0.0.1:0" });
+    const scrape = async (): Promise<string> => (await fetch(`http://${listener.addresses[0]}/metrics`)).text();
+    await until(async () => (await scrape()).includes('d_engine_outbox_rows{outbox="default"}'));
+    await engine.auth.addUser({ name: "root", roles: ["root"] });
+    await engine.auth.enable();
+    const metrics = await scrape();
+    assert.doesNotMatch(metrics, /outbox=/);
+    assert.match(metrics, /^d_engine_locks_held\{/m);
+  });
+
   test("holds back and reports only the rows of a full queue or group, and adds them in order once there is space", async (context) => {
     const { pool, engine, outbox, errors, commit, open } = await setUp(context);
     const [full, shared, other] = [engine.queue("full"), engine.queue("shared"), engine.queue("other")];

@@ -40,7 +40,7 @@ const KNOWN_LIMIT_TARGET: ReadonlySet<string> = new Set(["user", "prefix"]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set(LIMIT_NAMES);
 
 export function sendAuthChange(context: SenderContext, change: AuthChange, call: CommandCall): Promise<void> {
-  return context.command({ ...call, isAuthChange: true, enrichError: (error) => withUserOrRoleName(error, change) }, (batch) =>
+  return context.command({ ...call, writeClass: "admin", enrichError: (error) => withUserOrRoleName(error, change) }, (batch) =>
     batch.changeAuth(change),
   );
 }

@@ -35,6 +35,16 @@ export interface ReadWaiter {
 /** A read's freshness requirements and timeout. */
 export type Freshness = Omit<ReadCall, "call" | "issuedAt">;
 
+/**
+ * Decides how a write is batched, and which reserved capacity it may use.
+ *
+ *   normal    the default
+ *   renewal   renews a lease, and so must not queue behind other writes
+ *   admin     changes the auth store, for which administrators have reserved capacity
+ *   leased    its response waits for the holders of read leases, so it shares a batch only with its like
+ */
+export type WriteClass = "normal" | "renewal" | "admin" | "leased";
+
 export abstract class CallSender {
   /** The cluster's feature level. Commands that require a higher one are rejected locally. */
   abstract featureLevel: number;
@@ -45,7 +55,7 @@ export abstract class CallSender {
    * Returns the current tick's batch. The caller packs one command into it, then calls finishWrite().
    * Throws if the call must be rejected.
    */
-  abstract beginWrite(timeoutMs: number, isUrgent?: boolean, isAuthChange?: boolean, isLeased?: boolean): CommandBatch;
+  abstract beginWrite(timeoutMs: number, writeClass?: WriteClass): CommandBatch;
   /** Registers the waiter for the command just packed into the batch from beginWrite(). */
   abstract finishWrite(waiter: WriteWaiter): void;
   /** Declares how many jobs or locks the last write acquires or settles. It may send the batch before the tick ends. */

@@ -16,7 +16,14 @@ import { EngineError, fromWire, overLimitError } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { isWaitingCall, getUnreadBytes } from "../../protocol/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
-import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
+import {
+  CallSender,
+  type InFlightCall,
+  type Freshness,
+  type ReadWaiter,
+  type WriteWaiter,
+  type WriteClass,
+} from "./call-sender.ts";
 import { reserveForCall, reserveForWrite } from "./reserved-capacity.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
 import { CALL_BATCH_BYTES_MAX } from "../limits.ts";
@@ -151,8 +158,11 @@ export class Calls extends CallSender {
     this.#isolateAboveBytes = 2 * bytes;
   }
 
-  beginWrite(timeoutMs: number, isUrgent = false, isAuthChange = false, isLeased = false): CommandBatch {
-    this.#admit(reserveForWrite(isUrgent, isAuthChange));
+  beginWrite(timeoutMs: number, writeClass: WriteClass = "normal"): CommandBatch {
+    this.#admit(reserveForWrite(writeClass));
+    const isUrgent = writeClass === "renewal";
+    const isLeased = writeClass === "leased";
+    const isAuthChange = writeClass === "admin";
     let writes = isUrgent ? this.#urgentWrites : isLeased ? this.#leasedWrites : this.#writes;
     if (
       writes === undefined ||

@@ -14,7 +14,7 @@ import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkSignal, chec
 import { packingError, rejectionError } from "./rejection-errors.ts";
 import type { Calls } from "./calls.ts";
 import type { CallOptions, ReadOptions } from "../kv.ts";
-import type { CallSender, Freshness, InFlightCall } from "./call-sender.ts";
+import type { CallSender, Freshness, InFlightCall, WriteClass } from "./call-sender.ts";
 import type { ClientSettings } from "../settings.ts";
 import type { UnaryNodeCall } from "../../protocol/call-table.ts";
 
@@ -25,12 +25,7 @@ export const READ_OPTIONS: ReadonlySet<string> = new Set([...CALL_OPTIONS, ...FR
 export interface CommandCall {
   readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number;
-  /** The command must not queue behind others. */
-  readonly isUrgent?: boolean;
-  /** The command changes the auth store. Administrators get reserved capacity for it. */
-  readonly isAuthChange?: boolean;
-  /** Its response waits for the holders of read leases, so it must not share a batch with other commands. */
-  readonly isLeased?: boolean | undefined;
+  readonly writeClass?: WriteClass;
   /** Enriches the members' error with context that only the caller has. */
   readonly enrichError?: (error: EngineError) => EngineError;
 }
@@ -107,10 +102,10 @@ export class ClientContext<Sender extends CallSender = Calls> {
     add: (batch: CommandBatch) => void,
     read: (result: ResultReader) => T = () => undefined as T,
   ): Promise<T> {
-    const { signal, timeoutMs, isUrgent, isAuthChange, isLeased, enrichError } = call;
+    const { signal, timeoutMs, writeClass, enrichError } = call;
     return this.abortable<T>(signal, true, (resolve, reject) => {
       try {
-        add(this.calls.beginWrite(timeoutMs, isUrgent, isAuthChange, isLeased));
+        add(this.calls.beginWrite(timeoutMs, writeClass));
       } catch (error) {
         throw packingError(error);
       }

@@ -4,6 +4,7 @@
  * one: users spamming lease keep-alives cannot lock out the administrator trying to stop them.
  */
 import type { ToNode } from "../../protocol/messages.ts";
+import type { WriteClass } from "./call-sender.ts";
 
 const RESERVED_CALLS_PER_PRIORITY = 1_024;
 /** Number of calls allowed beyond `maxPendingCalls`, by class. */
@@ -17,13 +18,14 @@ export const RESERVED_CALLS: Readonly<Record<"none" | "status" | "renewal" | "ad
   authCache: Number.POSITIVE_INFINITY,
 };
 
-export function reserveForWrite(isUrgent: boolean | undefined, isAuthChange: boolean | undefined): number {
-  return isAuthChange === true ? RESERVED_CALLS.admin : isUrgent === true ? RESERVED_CALLS.renewal : RESERVED_CALLS.none;
+export function reserveForWrite(writeClass: WriteClass): number {
+  return writeClass === "admin" || writeClass === "renewal" ? RESERVED_CALLS[writeClass] : RESERVED_CALLS.none;
 }
 
 export function reserveForCall(call: ToNode): number {
   const { kind } = call;
-  if (kind === "write") return reserveForWrite(call.isUrgent, call.isAuthChange);
+  if (kind === "write" && call.isAuthChange === true) return RESERVED_CALLS.admin;
+  if (kind === "write" && call.isUrgent === true) return RESERVED_CALLS.renewal;
   if (kind === "inspect" || kind === "diagnostics" || kind === "members" || kind === "authInfo") return RESERVED_CALLS.status;
   return kind === "changeMember" || kind === "moveLeader" ? RESERVED_CALLS.admin : RESERVED_CALLS.none;
 }

@@ -133,7 +133,7 @@ export class LocalLeases implements Leases {
 
   async #renew(id: LeaseId, timeoutMs: number, signal: AbortSignal | undefined): Promise<number> {
     const ttlMs = await this.#context.command(
-      { signal, timeoutMs, isUrgent: true },
+      { signal, timeoutMs, writeClass: "renewal" },
       (batch) => batch.renewLeases([id]),
       (result) => result.renewedTtlMs(0),
     );

@@ -291,7 +291,8 @@ export class AuthCache {
   async #proposeChange(caller: Caller | undefined, change: AuthChange): Promise<number> {
     const { calls } = this.#context;
     return await new Promise((resolve, reject) => {
-      calls.beginWrite(AUTH_CACHE_CATCH_UP_TIMEOUT_MS, false, caller !== undefined && this.isAdmin(caller)).changeAuth(change);
+      const writeClass = caller !== undefined && this.isAdmin(caller) ? "admin" : "normal";
+      calls.beginWrite(AUTH_CACHE_CATCH_UP_TIMEOUT_MS, writeClass).changeAuth(change);
       calls.finishWrite({ onResult: ({ index }) => resolve(index), reject }, caller);
     });
   }

@@ -26,6 +26,7 @@ import {
   type Freshness,
   type ReadWaiter,
   type WriteWaiter,
+  type WriteClass,
 } from "../../client/calls/call-sender.ts";
 import type { Calls } from "../../client/calls/calls.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
@@ -80,12 +81,13 @@ export class UserCalls extends CallSender implements WatchPermissions {
     this.#calls.featureLevel = level;
   }
 
-  beginWrite(timeoutMs: number, isUrgent?: boolean, isAuthChange = false, isLeased?: boolean): CommandBatch {
+  beginWrite(timeoutMs: number, writeClass?: WriteClass): CommandBatch {
     this.#checkOpen();
     this.#authCache.openInBackground();
     if (this.caller.alwaysAuthorize === true) this.#authCache.initSecret();
-    const isAdminChange = isAuthChange && this.#authCache.isAdmin(this.caller);
-    return (this.#batch = this.#calls.beginWrite(timeoutMs, isUrgent, isAdminChange, isLeased));
+    const lacksReserve = writeClass === "admin" && !this.#authCache.isAdmin(this.caller);
+    this.#batch = this.#calls.beginWrite(timeoutMs, lacksReserve ? "normal" : writeClass);
+    return this.#batch;
   }
 
   finishWrite(waiter: WriteWaiter): void {

@@ -1,8 +1,8 @@
 /** Metrics of the distributions that this engine's application is using. */
 import type { Lister } from "../../client/listings/lister.ts";
-import { usageMetrics } from "../../engine/metrics/scrape.ts";
+import { usageMetrics, type FeatureMetric } from "../../engine/metrics/scrape.ts";
 
-export function distributionMetrics(lister: Lister): string {
+export function distributionMetrics(lister: Lister): FeatureMetric[] {
   return usageMetrics(lister, "distribution", [
     ["items", "items", "The number of items."],
     ["unowned", "unowned_items", "The number of items without an owner."],

@@ -1,7 +1,7 @@
 /** Metrics of the cluster's schedules and singletons, whichever process runs them. */
 import { escapeLabel } from "../../engine/metrics/prometheus-format.ts";
 import type { Lister } from "../../client/listings/lister.ts";
-import { scrapeRequest, metricIfAny } from "../../engine/metrics/scrape.ts";
+import { scrapeRequest, privateMetric, publicMetric, type FeatureMetric } from "../../engine/metrics/scrape.ts";
 import type { TaskRun } from "../locks/api.ts";
 import type { ScheduleInfo } from "./api.ts";
 import { readRunLogs, describeSchedules, type RunLogPage, type NamedRunLog } from "./client/schedule-inspection.ts";
@@ -14,21 +14,21 @@ export function scrapeRunLogs(lister: Lister): Promise<RunLogPage> {
   return readRunLogs(lister, scrapeRequest(lister, METRICS_TASKS_MAX));
 }
 
-export async function taskMetrics(lister: Lister, { logs: all }: RunLogPage): Promise<string> {
+export async function taskMetrics(lister: Lister, { logs: all }: RunLogPage): Promise<FeatureMetric[]> {
   const isFailing = ({ log }: NamedRunLog): boolean => log.consecutiveFailures > 0;
   // If there are too many tasks to name, the failing ones matter most.
   const named = [...all.filter(isFailing), ...all.filter((task) => !isFailing(task))].slice(0, METRICS_NAMED_TASKS_MAX);
   const schedules = await describeSchedules(lister, named, scrapeRequest(lister, 0).read);
   const singletons = named.filter(({ log }) => log.kind === "singleton").map(({ name, log }) => ({ ...log, name }));
   const tasks = [...schedules.map((schedule) => ({ ...schedule, kind: "schedule" })), ...singletons];
-  const gauge = (name: string, help: string, read: (task: (typeof tasks)[number]) => number | undefined): string => {
+  const gauge = (name: string, help: string, read: (task: (typeof tasks)[number]) => number | undefined): FeatureMetric => {
     const samples = tasks.flatMap((task) => {
       const value = read(task);
       return value === undefined ? [] : [{ labels: { name: escapeLabel(task.name), kind: task.kind }, value }];
     });
-    return metricIfAny("gauge", name, help, samples);
+    return privateMetric("gauge", name, help, samples);
   };
-  const perSchedule = (name: string, help: string, read: (schedule: ScheduleInfo) => number | undefined): string =>
+  const perSchedule = (name: string, help: string, read: (schedule: ScheduleInfo) => number | undefined): FeatureMetric =>
     gauge(name, help, (task) => ("replicas" in task ? read(task) : undefined));
   const hasDuration = ({ durationMs }: TaskRun): boolean => durationMs !== undefined;
   const runs = schedules.flatMap(({ name, totals }) =>
@@ -38,13 +38,13 @@ export async function taskMetrics(lister: Lister, { logs: all }: RunLogPage): Pr
     return { labels: { kind }, value: all.filter((task) => task.log.kind === kind && isFailing(task)).length };
   });
   return [
-    metricIfAny(
+    publicMetric(
       "gauge",
       "tasks_failing",
       "The number of schedules whose last run failed, and of singletons that failed recently.",
       failing,
     ),
-    metricIfAny("counter", "task_runs_total", "Total number of a schedule's runs in the cluster, by outcome.", runs),
+    privateMetric("counter", "task_runs_total", "Total number of a schedule's runs in the cluster, by outcome.", runs),
     gauge(
       "task_consecutive_failures",
       "The number of failed or lost runs since the last success.",
@@ -60,7 +60,7 @@ export async function taskMetrics(lister: Lister, { logs: all }: RunLogPage): Pr
     perSchedule("task_next_run_timestamp_seconds", "When the next run is due.", (task) => toSeconds(task.nextAt)),
     perSchedule("task_replicas", "The number of replicas that can run the schedule.", (task) => task.replicas),
     perSchedule("task_paused", "1 if the schedule is paused, otherwise 0.", (task) => Number(task.isPaused)),
-  ].join("");
+  ];
 }
 
 function toSeconds(ms: Date | number | undefined): number | undefined {

@@ -11,7 +11,7 @@ import type { Clock } from "../../host/clock.ts";
 import { usableMemory } from "../../host/node-memory.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import type { Random } from "../../host/random.ts";
-import type { ReadWaiter, WriteWaiter } from "../../client/calls/call-sender.ts";
+import type { ReadWaiter, WriteWaiter, WriteClass } from "../../client/calls/call-sender.ts";
 import type { Members } from "../../client/cluster.ts";
 import type { Engine } from "../../engine/engine.ts";
 import type { Consistency } from "../../client/kv.ts";
@@ -37,6 +37,7 @@ import { ResultReader } from "../../core/kv/results/result.ts";
 import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
 import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
+import type { FeatureHost } from "../../client/scope/scope.ts";
 
 /**
  * The events of one revision, packed as in core/kv/watches/event.ts. If the revision is too large
@@ -85,6 +86,8 @@ export class Backend {
   readonly random: Random = createNodeRandom();
   /** Maximum number of comparisons in a transaction, and of operations in each branch. */
   readonly maxTxnOps: number;
+  /** The engine's limit on the size of one response. */
+  readonly maxResponseBytes: number;
   /** Event memory budget, shared by all watches. */
   readonly maxWatchesBytes: number;
   /** Called for each call by a valid user while auth is enabled. Set by the server. */
@@ -107,9 +110,18 @@ export class Backend {
     this.authCache = internals.authCache;
     this.clock = clock;
     this.maxTxnOps = settings.maxTxnOps;
+    this.maxResponseBytes = settings.maxResponseBytes;
     this.maxWatchesBytes = internals.watches.maxBytes = memory.maxClientWatchesBytes;
     this.waitingRequests = new PendingRequestBudget(Math.max(memory.maxClientRequestsBytes, 4 * settings.maxRequestBytes));
     this.#responseBudget = new ResponseBudget(memory.maxClientResponsesBytes, memory.maxResponseBytes);
+  }
+
+  get isAuthEnabled(): boolean {
+    return this.authCache.authStore.isEnabled;
+  }
+
+  get tracing(): FeatureHost["tracing"] {
+    return this.internals.scope.host.tracing;
   }
 
   /** The node's last reported state. */
@@ -147,11 +159,10 @@ export class Backend {
 
   /**
    * Returns the batch for the current event-loop tick. Pack one command into it, then call
-   * submit(). Throws the errors that a call would reject with. An urgent command skips the batching
-   * delay.
+   * submit(). Throws the errors that a call would reject with.
    */
-  currentBatch(isUrgent = false): CommandBatch {
-    return this.internals.context.calls.beginWrite(SERVER_REQUEST_TIMEOUT_MS, isUrgent);
+  currentBatch(writeClass?: WriteClass): CommandBatch {
+    return this.internals.context.calls.beginWrite(SERVER_REQUEST_TIMEOUT_MS, writeClass);
   }
 
   /** Registers `waiter` for the command's result. `caller` is undefined only for the server's own cleanup. */

@@ -13,6 +13,7 @@ import { LargeRevisionLimiter } from "./large-revision.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { RpcError } from "../../rpc/grpc/status.ts";
 import { FairQueue } from "../../client/auth/fair-queue.ts";
+import type { WriteClass } from "../../client/calls/call-sender.ts";
 
 /**
  * Maximum number of concurrent passes that only compute the size of a range. Each holds a page in memory, so
@@ -103,7 +104,7 @@ export class ServiceContext {
     caller: Caller | undefined,
     pack: (batch: CommandBatch) => void,
     readResult: (reader: ResultReader) => T | Promise<T>,
-    isUrgent = false,
+    writeClass: WriteClass = "normal",
     outlet?: CallContext,
   ): Promise<T> {
     return new Promise((resolve, reject) => {
@@ -119,7 +120,7 @@ export class ServiceContext {
           },
           reject: (error: EngineError): void => reject(toWireError(error) as Error),
         };
-        pack(this.backend.currentBatch(isUrgent));
+        pack(this.backend.currentBatch(writeClass));
         this.backend.submit(waiter, caller);
       } catch (error) {
         reject(toPackingError(error) as Error);

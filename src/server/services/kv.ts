@@ -99,7 +99,7 @@ export function kvService(context: ServiceContext): ServiceHandlers<"etcdserverp
         const response = largeDeleteResponse(context, readInterval(request.key, request.range_end), revision, deleted);
         return response.catch(() => Promise.reject(etcdError("responseTooLarge")));
       };
-      return context.write<Uint8Array | LongMessage>(caller, pack, read, false, call);
+      return context.write<Uint8Array | LongMessage>(caller, pack, read, "normal", call);
     },
     Txn: (request, call, caller) => txn(context, request, call, caller),
     Compact: (request, call, caller) => {

@@ -107,7 +107,7 @@ function renew(context: ServiceContext, id: string, caller: Caller): Promise<Mes
     caller,
     (batch) => batch.renewLeases([id]),
     (reader) => ({ header: context.header(reader.revision), ID: id, TTL: toTtlSeconds(reader.renewedTtlMs(0)) }),
-    true,
+    "renewal",
   );
 }
 

@@ -141,9 +141,10 @@ async function waitUntilCaughtUp(backend: Backend): Promise<void> {
 /** Returns the hash at a revision. 0 means this member's latest applied revision. */
 async function hashKv(context: ServiceContext, at: number): Promise<MessageInit<"etcdserverpb.HashKVResponse">> {
   const options = { timeoutMs: HASH_RPC_TIMEOUT_MS, revision: at > 0 ? at : undefined };
-  const { hash, revision, compactRevision } = await context.backend.client.maintenance.hash(options);
+  const { backend } = context;
+  const { hash, revision, compactRevision } = await backend.client.maintenance.hash(options);
   // The hash's revision may be ahead of backend.revision(), and the header must not be behind it.
-  const header = context.header(Math.max(revision, context.backend.revision()));
+  const header = context.header(Math.max(revision, backend.revision()));
   return {
     header,
     // The hash of an empty store is 0, and JSON omits a field that is 0.

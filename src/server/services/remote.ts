@@ -7,8 +7,8 @@ import { WriteWindow } from "../remote/write-window.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 
 export function remoteService(context: ServiceContext, maxMessageBytes: number): ServiceHandlers<"d_engine.remote.Remote"> {
-  const budget = new ByteBudget(Math.max(context.backend.maxWatchesBytes, 4 * maxMessageBytes));
-  const { maxResponseBytes } = context.backend.internals.context.settings;
+  const { maxWatchesBytes, maxResponseBytes } = context.backend;
+  const budget = new ByteBudget(Math.max(maxWatchesBytes, 4 * maxMessageBytes));
   const writes = new WriteWindow(2 * maxResponseBytes, Math.max(2 * maxResponseBytes, 4 * maxMessageBytes));
   return {
     Calls: async (call, caller) => {

@@ -61,7 +61,7 @@ export function txn(context: ServiceContext, request: TxnMessage, call: CallCont
     return result.then((reader) => encodeTxnResult(context, request, reader));
   }
   const pack = (batch: CommandBatch): void => batch.txn(packTxn(command, maxTxnOps), isWideTxn(command));
-  return context.write(caller, pack, (reader) => encodeTxnResult(context, request, reader), false, call);
+  return context.write(caller, pack, (reader) => encodeTxnResult(context, request, reader), "normal", call);
 }
 
 /** Runs a read-only transaction, bypassing the log. */

@@ -28,7 +28,6 @@ import { createDashboardRoutes } from "../http/dashboard-routes.ts";
 import { createKvRoutes } from "../http/kv-routes.ts";
 import { createMonitoringRoutes } from "../http/probes.ts";
 import type { ServerThreadLog } from "../server-thread-log.ts";
-import { NAMED_SERIES } from "../../features/server.ts";
 
 /** Maximum memory per server thread for unauthenticated requests. It holds about 3,500 logins. */
 const UNAUTHENTICATED_MEMORY_BYTES_MAX = 16 << 20;
@@ -85,15 +84,16 @@ export class ServerStack {
     const backend = new Backend(engine, thread.serverThreads);
     // Each large response leaves several copies behind as garbage, especially as JSON.
     const collectGarbage = createBufferCollector();
-    backend.internals.context.calls.onAcknowledged = collectGarbage;
+    const { calls } = backend.internals.context;
+    calls.onAcknowledged = collectGarbage;
     const authenticator = (this.#authenticator = new Authenticator(backend, options.auth, thread.serverThreads, log));
     const context = (this.#context = new ServiceContext(backend, clientUrls, options.watchProgressNotifyMs));
     const guarded = createMethods(context, authenticator, options.maxRequestBytes);
     this.counters = thread.counters ?? createCallCounters(guarded.length, thread.serverThreads);
     const counters = new CallCounters(this.counters, thread);
     const metricsAccess = options.http?.metrics ?? "open";
-    const metrics = (this.metrics = new Metrics(backend, counters, metricsAccess === "open" ? NAMED_SERIES : undefined));
-    const methods = guarded.map((method) => traceMethod(metrics.instrument(method), backend.internals.scope.host.tracing));
+    const metrics = (this.metrics = new Metrics(backend, counters, metricsAccess));
+    const methods = guarded.map((method) => traceMethod(metrics.instrument(method), backend.tracing));
     const routes = (this.routes = new Routes(backend, authenticator, [
       ...createDashboardRoutes(backend, options.dashboard, counters),
       ...createKvRoutes(backend),
