@@ -324,16 +324,3 @@ export const LISTING_ITEMS_MAX = 10_000;
  * indexOf() cover only this many characters, beyond which its worst case is no longer linear.
  */
 export const SEARCH_TEXT_BYTES_MAX = 250;
-
-// Channels
-
-/** Maximum size of one message, which is also Socket.IO's default limit. */
-export const CHANNEL_MESSAGE_BYTES_MAX: number = 1 << 20;
-/** Maximum size of a channel's key, or of a bound of a subscription. Every member stores those of all subscriptions. */
-export const CHANNEL_KEY_BYTES_MAX = 320;
-/** Maximum size of a batch of messages: the largest message, the key and their lengths. */
-export const CHANNEL_BATCH_BYTES_MAX: number = CHANNEL_MESSAGE_BYTES_MAX + CHANNEL_KEY_BYTES_MAX + 8;
-/** Maximum number of messages in a batch, and in a response to a subscriber, which decodes them without yielding. */
-export const CHANNEL_BATCH_MESSAGES_MAX = 8_192;
-/** The most that a subscriber gets in one response. Any batch fits, so that local subscribers never each hold a part of one. */
-export const CHANNEL_RECEIVE_BYTES_MAX: number = CHANNEL_BATCH_BYTES_MAX;

@@ -39,8 +39,8 @@ export function createEngineHandle(engine: Engine): EngineHandle {
   // Functions cannot cross threads, so only the thread that opened the node logs its messages,
   // reloads its certificates and warns about its port.
   const { log: _, peerCertificate: _certificate, peerAdmission: _admission, sharing: _sharing, ...settings } = internals.settings;
-  const { audit } = internals.authCache;
-  const meterMemory = internals.authCache.rateLimiter.meters.memory;
+  const { audit, rateLimiter } = internals.authCache;
+  const meterMemory = rateLimiter.meters.memory;
   return { port: internals.attach(), settings: { ...settings, meterMemory, audit: audit && attachAuditLog(audit) } };
 }
 

@@ -1,14 +1,9 @@
 /** The features' work on a node, outside the log. */
-import { ChannelHub } from "./channels/node/channel-hub.ts";
+import { CHANNEL_NODE } from "./channels/node/feature.ts";
 import { LOCK_NODE } from "./locks/node/feature.ts";
 import { QUEUE_NODE } from "./queues/node/feature.ts";
 import { LIMITER_NODE } from "./rate-limits/node/feature.ts";
 import { WEB_SESSION_NODE } from "./web-sessions/node/feature.ts";
-import type { NodeContext } from "../node/context/node-context.ts";
-import type { NodeFeature, MessageRouter } from "../node/feature-hooks.ts";
+import type { NodeFeature } from "../node/feature-hooks.ts";
 
-export const NODE_FEATURES: readonly NodeFeature[] = [WEB_SESSION_NODE, LIMITER_NODE, QUEUE_NODE, LOCK_NODE];
-
-export function createMessageRouter(context: NodeContext): MessageRouter {
-  return new ChannelHub(context);
-}
+export const NODE_FEATURES: readonly NodeFeature[] = [WEB_SESSION_NODE, LIMITER_NODE, QUEUE_NODE, LOCK_NODE, CHANNEL_NODE];

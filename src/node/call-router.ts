@@ -69,7 +69,7 @@ export class CallRouter {
   constructor(context: NodeContext, options: CallRouterOptions) {
     this.#context = context;
     this.#options = options;
-    this.#handlers = { ...context.state.handlers, ...this.#createHandlers() };
+    this.#handlers = { ...context.state.handlers, ...options.services.handlers, ...this.#createHandlers() };
   }
 
   route(call: ToNode, now: number): void {
@@ -153,7 +153,7 @@ export class CallRouter {
 
   #createHandlers(): CallHandlers<NodeCall> {
     const { post, state } = this.#context;
-    const { membership, transfers, status, backup, monitor, diagnostics, channels, parts } = this.#options;
+    const { membership, transfers, status, backup, monitor, diagnostics, parts } = this.#options;
     return {
       write: (call, now) => {
         // A diverged member rejects writes too, because their results depend on its data.
@@ -184,9 +184,6 @@ export class CallRouter {
       ledgerReport: ({ report }) => membership.onLedgerReport(report),
       diagnostics: (call, now) => this.#expireBy(diagnostics.add(call, now)),
       threadReport: (call) => monitor.onThreadReport(call),
-      publish: (call) => channels.publish(call),
-      subscribe: (call) => channels.subscribe(call),
-      receive: (call, now) => channels.receive(call, now),
       inspect: (call) => this.#inspect(call),
       attach: ({ call }) => post({ kind: "opened", status: status.status, shared: state.shared?.(), firstCall: call }),
       close: ({ timeoutMs }) => this.#options.close(timeoutMs),

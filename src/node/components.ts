@@ -37,7 +37,7 @@ import { BackupFeed } from "./persistence/backup-feed.ts";
 import { FullDisk } from "./persistence/full-disk.ts";
 import { Quota } from "./persistence/quota.ts";
 import { RaftSnapshots } from "./persistence/raft-snapshots.ts";
-import { createMessageRouter } from "../features/node.ts";
+import { FeatureServices } from "./feature-services.ts";
 import { ReadLeases } from "./consensus/read-leases.ts";
 import { FRAME_READ_LEASE } from "./frames/read-lease-frames.ts";
 import { isObserved } from "../core/kv/commands/no-space.ts";
@@ -79,7 +79,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const isBetweenEntries = (): boolean => applier.isBetweenEntries;
 
   const monitor = new Monitor(context);
-  const channels = createMessageRouter(context);
+  const services = new FeatureServices(context);
   const spaceAlarms = new SpaceAlarms(context);
   const quota = new Quota(context, spaceAlarms);
   const backup = new BackupFeed(context, isBetweenEntries);
@@ -173,8 +173,8 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     diagnostics,
     state,
   ];
-  const parts = [...membership.parts, ...inOrder, channels];
-  const inspected = { membership, quota, status, proposals, backup, monitor, channels };
+  const parts = [...membership.parts, ...inOrder, services];
+  const inspected = { membership, quota, status, proposals, backup, monitor, services };
   const routed = { ...inspected, reads, readLeases, transfers, diagnostics, housekeeping, parts, now, close };
   const calls: CallRouter = new CallRouter(context, routed);
 
@@ -199,11 +199,11 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_DIAGNOSTICS_REQUEST]: (from, bytes) => diagnostics.onRequest(from, bytes),
     [FRAME_DIAGNOSTICS_RESPONSE]: (from, bytes, _raft, at) => diagnostics.onResponse(from, bytes, at),
     [FRAME_FULL_DISK]: (from, bytes, _raft, at) => spaceAlarms.onFullDisk(from, bytes, at),
-    [channels.frameType]: (from, bytes, _raft, at) => channels.onFrame(from, bytes, at),
     [FRAME_RELAY]: (from, bytes, raft, at) => {
       const { member, payload } = membership.relay.onFrame(from, bytes) ?? {};
       if (member === undefined || payload === undefined) return;
-      if (payload.length === 0) channels.onConnected(member);
+      if (payload.length === 0) services.onConnected(member);
+      else if (services.ownsFrame(payload)) services.onFrame(member, payload, at);
       else frameHandlers[payload[0]!]?.(member, payload, raft, at);
     },
   };

@@ -3,16 +3,19 @@ import type { KvMachine } from "../core/kv/machine/machine.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Clock } from "../host/clock.ts";
 import type { NodeComponent } from "./context/node-component.ts";
+import type { NodeContext } from "./context/node-context.ts";
 import type { StateBatch } from "./context/replicated-state.ts";
 import type { Listing } from "./listings/listing-page.ts";
-import type { Call } from "../protocol/call-table.ts";
-import type { CallId, ChannelStats, FromNode } from "../protocol/messages.ts";
+import type { Call, CallHandlers, CallKind } from "../protocol/call-table.ts";
+import type { CallId, FromNode, NodeInspection } from "../protocol/messages.ts";
 
 export interface NodeFeature {
   /** By kind. */
   readonly listings?: Readonly<Record<string, Listing>>;
   /** Called once per node. */
   readonly createLookups?: (context: LookupContext) => FeatureLookups;
+  /** Called once per node. */
+  readonly createService?: (context: NodeContext) => FeatureService;
   /** Work that the leader proposes, because it cannot be derived from the log. Times are lease clock readings. */
   readonly leaderTask?: {
     dueAt(machine: KvMachine): number;
@@ -59,21 +62,26 @@ export interface LookupWaits<Query = object> {
   clear(): readonly LookupWait<Query>[];
 }
 
-/** Carries messages between callers and peers without Raft, so the node calls it outside its iterations too. */
-export interface MessageRouter extends Pick<NodeComponent, "cancel" | "failAll"> {
+/**
+ * Exchanges messages between callers and peers without Raft. It needs nothing from an iteration, so the node also runs it
+ * between two of them.
+ */
+export interface FeatureService extends Required<Pick<NodeComponent, "cancel" | "failAll">> {
+  /** The calls that it serves. */
+  readonly handlers: Partial<CallHandlers<CallKind>>;
+  /** Those of them that are frequent enough to be served between two iterations. */
+  readonly directCalls: readonly CallKind[];
   /** The first byte of its frames. */
   readonly frameType: number;
-  readonly stats: ChannelStats;
   /** When flush() is next due. */
-  readonly tickAt: number;
-  /** Whether closing now would lose messages to a peer that is responding. */
+  readonly flushAt: number;
+  /** Whether closing now would lose frames to a peer that is responding. */
   readonly isSending: boolean;
-  publish(call: Call<"publish">): void;
-  subscribe(call: Call<"subscribe">): void;
-  receive(call: Call<"receive">, now: number): void;
   onConnected(member: MemberId): void;
   onDisconnected(member: MemberId): void;
   onFrame(from: MemberId, bytes: Uint8Array, now: number): void;
   /** Sends what is due. Called after each input, and at the end of every iteration, even before Raft has started. */
   flush(now: number): void;
+  /** Returns its part of the node's inspection. */
+  inspect(): Partial<NodeInspection>;
 }

@@ -3,7 +3,7 @@
  *
  *   1. It waits for any member that is replacing a lost one. Stopping before that member can vote
  *      might cost the quorum, and losing this disk too might then lose acknowledged writes.
- *      It also waits for the messages of channels to reach its peers.
+ *      It also waits for the frames of the features' services to reach its peers.
  *   2. A leader transfers leadership, so that the others need not wait for an election timeout.
  */
 import type { Raft } from "../core/raft/raft.ts";

@@ -10,7 +10,7 @@ import type { KvMachine } from "../core/kv/machine/machine.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { BackupFeed } from "./persistence/backup-feed.ts";
 import type { Monitor } from "./diagnostics/monitor.ts";
-import type { MessageRouter } from "./feature-hooks.ts";
+import type { FeatureServices } from "./feature-services.ts";
 import { principalOf, NO_PRINCIPAL } from "../core/kv/auth/caller.ts";
 
 export interface InspectionSources {
@@ -20,13 +20,13 @@ export interface InspectionSources {
   readonly proposals: Proposals;
   readonly backup: BackupFeed;
   readonly monitor: Monitor;
-  readonly channels: MessageRouter;
+  readonly services: FeatureServices;
 }
 
 /** Needs neither a leader nor a quorum. All numbers are 0 before the cluster is bootstrapped. */
 export function inspect(
   { raft, state, options, storage, transport }: NodeContext,
-  { membership, quota, status, proposals, backup, monitor, channels }: InspectionSources,
+  { membership, quota, status, proposals, backup, monitor, services }: InspectionSources,
   limitsFor: Call<"inspect">["limitsFor"],
 ): Omit<NodeInspection, "certificates" | "peerPortWarning"> {
   return {
@@ -57,7 +57,7 @@ export function inspect(
     ...backup.lag(),
     threads: monitor.threads(),
     slowRequestCount: monitor.slowRequests.total,
-    channels: channels.stats,
+    ...services.inspect(),
   };
 }
 

@@ -48,8 +48,8 @@ import { raceTimer } from "../host/clock.ts";
  */
 const REPLICATION_BATCH_DELAY_MS = 8;
 /**
- * Channels may take this long between two iterations. Node.js delivers up to 1,000 messages from a port before it reads any
- * socket, so a busy publisher could otherwise starve Raft.
+ * The features' services may run for this long between two iterations. Node.js delivers up to 1,000 messages from a port
+ * before it reads any socket, so a busy caller could otherwise starve Raft.
  */
 const BYPASS_MS_MAX = 5;
 
@@ -59,8 +59,6 @@ const BYPASS_MS_MAX = 5;
 const JOIN_REPLAY_ENTRIES_MAX = 500;
 /** Time allowed for a custom state machine to close, so that it cannot block shutdown. */
 const STATE_CLOSE_MS_MAX = 2_000;
-
-const isChannelCall = ({ kind }: ToNode): boolean => kind === "publish" || kind === "receive";
 
 /** A node, independent of any thread. The worker, the inline engine and the simulator all run it. */
 export class Node {
@@ -81,7 +79,7 @@ export class Node {
   #isIterationScheduled = false;
   /** Set while the node runs, because an inline caller may call back. */
   #isBusy = false;
-  /** The time spent on channels since the last iteration. */
+  /** The time that the features' services have run since the last iteration. */
   #bypassedMs = 0;
   /** The clock reading of the current or last iteration. */
   #iterationNow = 0;
@@ -265,8 +263,13 @@ export class Node {
       };
       this.#transport = await this.#membership.openTransport({
         onFrame: (from, _lane, bytes) => {
-          if (bytes[0] === this.#components.channels.frameType && this.#canBypassIteration())
-            return this.#serveChannels((now) => this.#components.channels.onFrame(from, bytes, now), false);
+          const { services } = this.#components;
+          if (services.ownsFrame(bytes) && this.#canBypassIteration()) {
+            return this.#bypassIteration((now) => {
+              services.onFrame(from, bytes, now);
+              services.flush(now);
+            });
+          }
           this.#inbox.addFrame({ from, bytes });
           this.#wake();
         },
@@ -319,8 +322,15 @@ export class Node {
   }
 
   receive(messages: readonly ToNode[]): void {
-    if (messages.every(isChannelCall) && this.#canBypassIteration())
-      return this.#serveChannels((now) => messages.forEach((call) => this.#components.calls.route(call, now)), true);
+    const { calls, services } = this.#components;
+    if (messages.every(services.isDirectCall) && this.#canBypassIteration()) {
+      return this.#bypassIteration((now) => {
+        for (const call of messages) calls.route(call, now);
+        services.flush(now);
+        // The peers wait for what a caller sends, so they go before its response.
+        this.#transport?.flush();
+      });
+    }
     this.#inbox.addCalls(messages);
     this.#wake();
   }
@@ -334,22 +344,18 @@ export class Node {
     if (!this.#isIterationScheduled) this.#runIteration();
   }
 
-  /** An iteration costs several times as much as a message of a channel, which needs nothing from Raft. */
+  /** An iteration costs several times as much as a message for a feature's service, which needs nothing from Raft. */
   #canBypassIteration(): boolean {
     return !this.#isIterationScheduled && !this.#isBusy && this.#phase === "open" && this.#bypassedMs < BYPASS_MS_MAX;
   }
 
-  /** Whoever waits for the message goes first: the peers for a call, and the subscribers for a frame. */
-  #serveChannels(serve: (now: number) => void, isCall: boolean): void {
-    const { channels } = this.#components;
+  #bypassIteration(serve: (now: number) => void): void {
     const now = this.#environment.clock.now();
     this.#isBusy = true;
     try {
       serve(now);
-      channels.flush(now);
-      if (isCall) this.#transport?.flush();
       this.#flush();
-      if (channels.tickAt < this.#dueAt) this.#wake();
+      if (this.#components.services.flushAt < this.#dueAt) this.#wake();
     } catch (error) {
       this.#fail(asEngineError(error));
     }
@@ -389,7 +395,7 @@ export class Node {
 
   #iterate(): void {
     if (this.#phase === "closed") return;
-    const { calls, status, channels } = this.#components;
+    const { calls, status, services } = this.#components;
     const inbox = this.#inbox;
     // 1. Gather the input, and only then read the clock.
     const frames = inbox.gather();
@@ -421,9 +427,9 @@ export class Node {
     }
     if (this.#raft !== undefined) this.#publish();
     if (this.#state.pump(now) || inbox.hasMore) this.#wake();
-    if (this.#phase === "open" || this.#phase === "closing") channels.flush(now);
+    if (this.#phase === "open" || this.#phase === "closing") services.flush(now);
     calls.expire(now);
-    if (this.#phase === "closing" && this.#shutdown!.poll(this.#raft, now, channels.isSending)) this.#finish();
+    if (this.#phase === "closing" && this.#shutdown!.poll(this.#raft, now, services.isSending)) this.#finish();
 
     // 4. Report to the callers, and schedule the next iteration.
     status.refresh();
@@ -443,13 +449,13 @@ export class Node {
       const roundTripMs = Math.max(0, ...followers.map((id) => this.#transport?.roundTripMs(id) ?? 0));
       for (const peer of disconnected.splice(0)) {
         raft.onConnectionLost(peer, roundTripMs);
-        this.#components.channels.onDisconnected(peer);
+        this.#components.services.onDisconnected(peer);
       }
       for (const peer of redialFailed.splice(0)) raft.onRedialFailed(peer, roundTripMs);
       for (const peer of connected.splice(0)) {
         raft.onConnected(peer); // Messages on the old connection may be lost, so Raft probes the peer.
         this.#components.proposals.onPeerConnected(peer, now);
-        this.#components.channels.onConnected(peer);
+        this.#components.services.onConnected(peer);
       }
     }
     this.#components.output.reportPersisted(raft);
@@ -462,6 +468,7 @@ export class Node {
     this.#membership.links.onHeard(from, now);
     if (type >= FRAME_FORWARD) {
       this.#components.housekeeping.onFrame(type);
+      if (this.#components.services.ownsFrame(bytes)) return this.#components.services.onFrame(from, bytes, now);
       return this.#components.frameHandlers[type]?.(from, bytes, raft, now);
     }
     const message = decodeRaftMessage(bytes, { from, to: raft.id });
@@ -502,8 +509,8 @@ export class Node {
 
   #armTimer(now: number): void {
     const raft = this.#raft;
-    const { calls, channels } = this.#components;
-    let deadline = Math.min(this.#state.deadline?.() ?? Number.POSITIVE_INFINITY, calls.expireAt, channels.tickAt);
+    const { calls, services } = this.#components;
+    let deadline = Math.min(this.#state.deadline?.() ?? Number.POSITIVE_INFINITY, calls.expireAt, services.flushAt);
     if (raft !== undefined)
       deadline = Math.min(deadline, raft.nextDeadline(), earliestDeadline(this.#timedComponents, raft, now));
     if (this.#phase === "closing") deadline = Math.min(deadline, this.#shutdown!.deadline);

@@ -93,7 +93,8 @@ export class StatusReporter {
     const spaceAlarms = this.#sources.spaceAlarms.fullPeers;
     const corruptMembers = membership.divergedMembers;
     const peerProblems = membership.peerProblems.messages;
-    const isAuthEnabled = this.#context.state.kv?.authStore.isEnabled === true;
+    const { kv } = this.#context.state;
+    const isAuthEnabled = kv?.authStore.isEnabled === true;
     const ledgerRequests = membership.ledger.requests;
     if (raft !== undefined && !this.#removed) this.#removed = membership.wasRemoved(raft);
     // This runs on every iteration and rarely finds a change, so it allocates nothing until it does.
@@ -142,7 +143,7 @@ export class StatusReporter {
     assert(raft === undefined || raft.term >= (this.#status?.term ?? 0), "the reported term never decreases");
     assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
     this.#status = {
-      state: this.#state(hasCommittedInTerm, hasCaughtUp, isHeldUpByDisk),
+      state: this.#state({ hasCommittedInTerm, hasCaughtUp, isHeldUpByDisk }),
       name: identity.name,
       memberId: identity.memberId,
       // Until this member is active, another bootstrap may supersede the one that it holds.
@@ -178,7 +179,8 @@ export class StatusReporter {
     return (full || this.#sources.snapshots.lacksSpace) && leader !== undefined && leader !== id;
   }
 
-  #state(hasCommittedInTerm: boolean, hasCaughtUp: boolean, isHeldUpByDisk: boolean): NodeState {
+  #state(facts: Readonly<Record<"hasCommittedInTerm" | "hasCaughtUp" | "isHeldUpByDisk", boolean>>): NodeState {
+    const { hasCommittedInTerm, hasCaughtUp, isHeldUpByDisk } = facts;
     const { phase, failure, raft, storage } = this.#context;
     if (phase === "closed") return { kind: "closed" };
     if (this.#removed) return { kind: "removed" };

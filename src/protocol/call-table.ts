@@ -9,8 +9,8 @@ import { REQUIRES_USER, REQUIRES_ADMIN, type RequiredPermission } from "../core/
 import { txnPermissions } from "../core/kv/commands/command-permissions.ts";
 import { readTxn } from "../core/kv/commands/txn-codec.ts";
 import { unpackLeaseKeys } from "../core/kv/reads/lease-reads.ts";
-import { channelKeyOf } from "../core/message-batch.ts";
 import { ByteStringReader } from "../core/byte-reader.ts";
+import { channelKeyOf } from "./channel-batch.ts";
 
 export type CallKind = ToNode["kind"];
 export type Call<K extends CallKind> = Extract<ToNode, { readonly kind: K }>;

@@ -146,7 +146,7 @@ export type ToNode =
   | { readonly kind: "watchCredit"; readonly watches: ArrayLike<number>; readonly bytes: ArrayLike<number> }
   | { readonly kind: "watchProgress"; readonly watch: CallId }
   /**
-   * Publishes a batch (core/message-batch.ts). A remote client adds its random ID and an increasing number, because its
+   * Publishes a batch (channel-batch.ts). A remote client adds its random ID and an increasing number, because its
    * batches can take different paths.
    */
   | (TimedCall & {

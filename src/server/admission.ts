@@ -57,7 +57,7 @@ export class RequestAdmission implements AdmissionControl {
   }
 
   get isActive(): boolean {
-    return this.#options.backend.authCache.authStore.isEnabled;
+    return this.#options.backend.isAuthEnabled;
   }
 
   admit(headers: RequestHeaders, evict: () => void): Ticket | undefined {

@@ -10,11 +10,11 @@ import { CommandReader } from "../../core/kv/commands/command.ts";
 import { withRejections } from "../../core/kv/commands/no-space.ts";
 import type { LimitExcess } from "../../core/kv/rejections.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
-import { countMessages } from "../../core/message-batch.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { ToNode } from "../../protocol/messages.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
 import type { UserRateLimiter } from "./user-rate-limiter.ts";
+import { countMessages } from "../../protocol/channel-batch.ts";
 
 function countsTowardRate(command: CommandReader): boolean {
   const counts = command.declaration.countsTowardRate;

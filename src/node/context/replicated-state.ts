@@ -39,9 +39,6 @@ export type NodeCall =
   | "backupEntries"
   | "backupReport"
   | "ledgerReport"
-  | "publish"
-  | "subscribe"
-  | "receive"
   | "attach"
   | "cancel"
   | "close";

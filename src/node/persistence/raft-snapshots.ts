@@ -114,7 +114,8 @@ export class RaftSnapshots implements PolledComponent {
         const { appliedIndex } = state;
         // The log stays large if its tail cannot be applied. Repeating the same snapshot would not
         // shrink it, and would block installing one from the leader.
-        const checkpointIndex = storage.store?.header?.meta.lastIncludedIndex ?? baseIndex;
+        const checkpoint = storage.store?.header?.meta;
+        const checkpointIndex = checkpoint?.lastIncludedIndex ?? baseIndex;
         if (appliedIndex <= checkpointIndex || raft.persistedIndex < appliedIndex || this.#receiver !== undefined)
           return undefined;
         const meta = this.#meta();

@@ -45,7 +45,7 @@ export function packEtcdTxn(response: ProtoMessage<"etcdserverpb.TxnResponse">):
   const revision = revisionOfResponse(response);
   writer.u32(response.responses.length);
   for (const op of response.responses) writeOpResult(writer, op, revision);
-  results.endTxn(revision, response.succeeded, false);
+  results.endTxn(revision, { succeeded: response.succeeded });
   return results.take();
 }
 

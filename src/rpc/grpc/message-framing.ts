@@ -187,7 +187,8 @@ export function writeMessage(stream: Stream, bytes: Uint8Array, end: boolean): v
   if (length + PREFIX_BYTES <= HTTP2_COPIED_PAYLOAD_BYTES_MAX) {
     const offset = stream.reserveData(length + PREFIX_BYTES, end);
     if (offset >= 0) {
-      const { buffer } = stream.connection.sender.output;
+      const { output } = stream.connection.sender;
+      const { buffer } = output;
       writePrefix(buffer, offset, length);
       if (length <= 32) for (let i = 0; i < length; i++) buffer[offset + PREFIX_BYTES + i] = bytes[i]!;
       else buffer.set(bytes, offset + PREFIX_BYTES);
@@ -222,12 +223,13 @@ export function writeMessageParts(stream: Stream, first: Uint8Array, second: Uin
     stream.write(third);
     return;
   }
-  const { buffer } = stream.connection.sender.output;
+  const { output } = stream.connection.sender;
+  const { buffer } = output;
   writePrefix(buffer, offset, length);
   let position = offset + PREFIX_BYTES;
   for (let i = 0; i < first.length; i++) buffer[position++] = first[i]!;
   for (let i = 0; i < second.length; i++) buffer[position++] = second[i]!;
-  if (isReferenced) stream.connection.sender.output.appendSegment(third);
+  if (isReferenced) output.appendSegment(third);
   else buffer.set(third, position);
 }
 

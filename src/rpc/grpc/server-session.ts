@@ -33,6 +33,13 @@ const GRPC_CALL_OVERHEAD_BYTES = 1024;
 const HEAD: readonly string[] = [":status", "200", "content-type", "application/grpc"];
 const OK_TRAILERS: readonly string[] = ["grpc-status", "0"];
 
+interface UnauthenticatedRequest {
+  /** Accounts for the request's memory. */
+  readonly ticket: Ticket;
+  /** False if its method needs no credentials. */
+  readonly isRejected: boolean;
+}
+
 export class ServerSession implements CallSession {
   readonly head: HeaderTemplate = createHeaderTemplate(HEAD);
   readonly okTrailers: HeaderTemplate = createHeaderTemplate(OK_TRAILERS);
@@ -82,7 +89,7 @@ export class ServerSession implements CallSession {
   onRequest(stream: Stream, block: HeaderBlock, end: boolean): StreamListener {
     const { admission } = this.server;
     const ticket = admission?.isActive === true ? admission.admit(this.#toRequestHeaders(block), () => evict(stream)) : undefined;
-    if (ticket === undefined) return this.#open(stream, block, end, undefined, false);
+    if (ticket === undefined) return this.#open(stream, block, end, undefined);
     const pending = new PendingRequest(stream, ticket);
     this.#tickets.set(stream, ticket);
     stream.listener = pending;
@@ -91,8 +98,8 @@ export class ServerSession implements CallSession {
     void ticket.started.then(() => --this.#queuedTickets === 0 && this.connection.resume());
     void ticket.verdict
       .then((verdict) => {
-        const limiting = verdict === "authenticated" ? undefined : ticket;
-        if (!stream.isClosed) pending.resume((hasEnded) => this.#open(stream, block, hasEnded, limiting, verdict === "rejected"));
+        const unauthenticated = verdict === "authenticated" ? undefined : { ticket, isRejected: verdict === "rejected" };
+        if (!stream.isClosed) pending.resume((hasEnded) => this.#open(stream, block, hasEnded, unauthenticated));
       })
       .catch((error: unknown) => this.connection.abort(error));
     return pending;
@@ -113,16 +120,16 @@ export class ServerSession implements CallSession {
     return { isGrpc: false, path, host, isSecure, peer, header: (name) => getHttpHeader(block, name) };
   }
 
-  /** `ticket` is given for an unauthenticated request, and then accounts for its memory. */
-  #open(stream: Stream, block: HeaderBlock, end: boolean, ticket: Ticket | undefined, isRejected: boolean): StreamListener {
+  #open(stream: Stream, block: HeaderBlock, end: boolean, unauthenticated: UnauthenticatedRequest | undefined): StreamListener {
+    const ticket = unauthenticated?.ticket;
     if (ticket === undefined) this.isTrusted = true;
     const memory = ticket === undefined ? this.#memory : new ByteBudget(Number.POSITIVE_INFINITY);
     const budget: RequestBudget = { memory, reservedBytes: GRPC_CALL_OVERHEAD_BYTES + block.listBytes, ticket };
     const { isGrpc, method, path, encoding, timeoutMs } = parseGrpcHead(block);
-    if (!isGrpc || method !== "POST") return this.#openHttp(stream, block, end, budget, isRejected);
+    if (!isGrpc || method !== "POST") return this.#openHttp(stream, block, end, budget, unauthenticated);
     const { server } = this;
-    if (isRejected) {
-      const { code, message } = ticket!.deny();
+    if (unauthenticated?.isRejected === true) {
+      const { code, message } = unauthenticated.ticket.deny();
       return this.#reject(stream, code, message);
     }
     // Streams that the client has reset no longer count as open, but their handlers may still be running.
@@ -159,7 +166,13 @@ export class ServerSession implements CallSession {
     return IGNORING_LISTENER;
   }
 
-  #openHttp(stream: Stream, block: HeaderBlock, end: boolean, budget: RequestBudget, isRejected: boolean): StreamListener {
+  #openHttp(
+    stream: Stream,
+    block: HeaderBlock,
+    end: boolean,
+    budget: RequestBudget,
+    unauthenticated: UnauthenticatedRequest | undefined,
+  ): StreamListener {
     const { onHttpRequest, onHandlerFailure, maxBodyBytes, mayDropBody } = this.server;
     // Never pass on truncated headers, which the listener would assume to be complete.
     if (block.oversized) return rejectHttp(stream, 431, "request headers are too large");
@@ -168,7 +181,7 @@ export class ServerSession implements CallSession {
     const options = { ...budget, maxBodyBytes: budget.ticket?.maxBytes ?? maxBodyBytes };
     const exchange = new HttpExchange(stream, block, { ...options, mayDropBody, onHttpRequest, onHandlerFailure });
     stream.listener = exchange;
-    if (isRejected) exchange.deny();
+    if (unauthenticated?.isRejected === true) exchange.deny();
     else if (end) exchange.deliver();
     return exchange;
   }

@@ -8,7 +8,6 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import { addCommand, exchangeCommand, registerCommand, settlementOf } from "../../features/queues/test/queue-commands.ts";
-import { CHANNEL_BATCH_MESSAGES_MAX } from "../../core/limits.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { until } from "../../host/test/until.ts";
 import { bytes, startServed } from "../test/wire.ts";
@@ -21,6 +20,7 @@ import { RemoteStream } from "./remote-stream.ts";
 import { WriteWindow } from "./write-window.ts";
 import { QUEUE_FAMILY } from "../../features/queues/commands/queue-codecs.generated.ts";
 import { scaled } from "../../../test/support/depth.ts";
+import { CHANNEL_BATCH_MESSAGES_MAX } from "../../protocol/channel-batch.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 

@@ -14,16 +14,9 @@ import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import { isRecordPrefix } from "../../core/kv/unversioned/record-format.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
-import {
-  CHANNEL_KEY_BYTES_MAX,
-  CHANNEL_RECEIVE_BYTES_MAX,
-  POINT_READS_MAX,
-  REVISION_LOOKUPS_MAX,
-  WALL_MS_MAX,
-} from "../../core/limits.ts";
+import { POINT_READS_MAX, REVISION_LOOKUPS_MAX, WALL_MS_MAX } from "../../core/limits.ts";
 import { equalBytes, prefixEnd } from "../../core/bytes.ts";
 import { isSingleKey } from "../../core/kv/table/interval-index.ts";
-import { countMessages } from "../../core/message-batch.ts";
 import { limitForCode, type RejectionCode } from "../../core/kv/rejections.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -46,6 +39,7 @@ import {
 } from "../../core/kv/commands/command-header.ts";
 import { familyOf } from "../../core/kv/commands/command-table.ts";
 import { ByteStringReader } from "../../core/byte-reader.ts";
+import { CHANNEL_KEY_BYTES_MAX, CHANNEL_RECEIVE_BYTES_MAX, countMessages } from "../../protocol/channel-batch.ts";
 
 /** Maximum size of an encoded listing query: two bounds, a position and a text, with every byte escaped. */
 const LISTING_QUERY_BYTES_MAX = 768 * 1024;

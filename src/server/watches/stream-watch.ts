@@ -89,7 +89,8 @@ export class StreamWatch implements WatchReader {
       initial: false,
       ifCompacted: "throw" as const,
     };
-    this.subscription = new FeedSubscription(stream.context.backend.internals.watches, spec, this, stream.permissions);
+    const { backend } = stream.context;
+    this.subscription = new FeedSubscription(backend.internals.watches, spec, this, stream.permissions);
   }
 
   close(): void {

@@ -243,7 +243,7 @@ export class EntryApplier {
       if (!sessions.begin(commands, context.command, isPlain, context.revision)) return true;
       if (!isPlain) context.wantsResult ||= sessions.isInProgress;
     }
-    if (this.#wantsResults && !sessions.isInProgress) results.beginResult(true, false);
+    if (this.#wantsResults && !sessions.isInProgress) results.beginResult();
     this.#authorizer.begin(commands, context.caller);
     if (!this.#authorizer.isInProgress) this.#execute();
     return true;
@@ -361,7 +361,7 @@ export class EntryApplier {
     context.revision = executor.revision;
     if (!context.wantsResult) return budget;
     if (executor.rejection === undefined) {
-      results.endTxn(context.revision, executor.succeeded, executor.truncated, executor.omitsValues);
+      results.endTxn(context.revision, executor);
     } else {
       const { code, lease, max, excess } = executor.rejection;
       results.discardTxn();

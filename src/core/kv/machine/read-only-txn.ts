@@ -50,7 +50,7 @@ export class ReadOnlyTxn {
         rejected: executor.rejection.code === "future" ? "future" : "compacted",
         revision: executor.rejection.max ?? executor.revision,
       };
-    } else this.#results.endTxn(executor.revision, executor.succeeded, false);
+    } else this.#results.endTxn(executor.revision, { succeeded: executor.succeeded });
     return true;
   }
 

@@ -71,7 +71,9 @@ export class SessionDeduplicator {
     if (verdict === SESSION_APPLY) {
       this.isInProgress = true;
       this.#isPlain = isPlain;
-      results.beginResult(this.#hasWaiter, isPlain, this.#maxCachedBytes());
+      if (isPlain) results.beginPlainResult();
+      else if (this.#hasWaiter) results.beginResult(this.#maxCachedBytes());
+      else results.beginCachedResult(this.#maxCachedBytes());
       return true;
     }
     if (verdict === SESSION_NONE) return true;

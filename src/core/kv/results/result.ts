@@ -66,6 +66,13 @@ export function withoutKvs(result: Uint8Array): Uint8Array {
   return truncated;
 }
 
+interface TxnOutcome {
+  readonly succeeded: boolean;
+  /** Whether the results of its operations exceeded the size limit and were omitted. */
+  readonly truncated?: boolean;
+  readonly omitsValues?: boolean;
+}
+
 /** Encodes results. Each state machine reuses one instance for all entries. */
 export class ResultWriter {
   readonly #writer: ByteWriter = new ByteWriter();
@@ -97,18 +104,26 @@ export class ResultWriter {
   }
 
   /**
-   * Starts a command's result. A small result always fits, however much earlier commands have read.
+   * Starts the result of a command whose caller is waiting. A small result always fits, however much earlier commands have read.
    *
    * Whether a session caches a result depends on its size. All members must make the same decision,
    * yet other members may not have encoded the preceding results, so there is always space for the
-   * `maxCachedBytes` bytes that it would cache. If `hasWaiter` is false, the result is only cached and
-   * gets no more space than that. `isPlain` means that the result has no part that could be large.
+   * `maxCachedBytes` bytes that it would cache.
    */
-  beginResult(hasWaiter: boolean, isPlain: boolean, maxCachedBytes = 0): void {
+  beginResult(maxCachedBytes = 0): void {
+    this.beginCachedResult(maxCachedBytes);
+    this.maxBytes = Math.max(this.#waiterEnd(this.#start), this.maxBytes);
+  }
+
+  /** Like beginResult(), for a result that is only cached, and so needs no more space than that. */
+  beginCachedResult(maxCachedBytes: number): void {
     this.#start = this.#writer.length;
-    if (isPlain) return;
-    const cachedEnd = this.#start + RESULT_HEADER_BYTES + maxCachedBytes;
-    this.maxBytes = hasWaiter ? Math.max(this.#waiterEnd(this.#start), cachedEnd) : cachedEnd;
+    this.maxBytes = this.#start + RESULT_HEADER_BYTES + maxCachedBytes;
+  }
+
+  /** Like beginResult(), for a result that has no part that could be large. */
+  beginPlainResult(): void {
+    this.#start = this.#writer.length;
   }
 
   /** Returns whether the caller's limit has space for a replayed result with a body of this size. */
@@ -255,11 +270,8 @@ export class ResultWriter {
     return this.#writer;
   }
 
-  /**
-   * Finishes the result of a transaction. `truncated` means that the results of its operations exceeded
-   * the size limit and were omitted.
-   */
-  endTxn(revision: number, succeeded: boolean, truncated: boolean, omitsValues = false): void {
+  /** Finishes the result of a transaction. */
+  endTxn(revision: number, { succeeded, truncated = false, omitsValues = false }: TxnOutcome): void {
     this.#truncated = truncated;
     this.#hasOmittedValues = omitsValues;
     this.#close(revision, succeeded ? FLAG_SUCCEEDED : 0);

@@ -7,8 +7,6 @@ import type { CallOptions } from "../../../client/kv.ts";
 import { alreadyIteratedError } from "../../../client/validation.ts";
 import type { KeyInterval } from "../../../core/bytes.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
-import { CHANNEL_RECEIVE_BYTES_MAX } from "../../../core/limits.ts";
-import { fieldEnd } from "../../../core/message-batch.ts";
 import { asEngineError, EngineError } from "../../../errors.ts";
 import { nextBackoff } from "../../../host/backoff.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
@@ -20,6 +18,7 @@ import type { ChannelCodec } from "./channel-codec.ts";
 import { FLOW_WINDOW_BYTES_MIN, CHANNEL_POLL_MS } from "../limits.ts";
 import type { CallSender } from "../../../client/calls/call-sender.ts";
 import type { CallId } from "../../../protocol/messages.ts";
+import { CHANNEL_RECEIVE_BYTES_MAX, fieldEnd } from "../../../protocol/channel-batch.ts";
 
 /** A subscriber retries after a timeout, so its calls need not follow the client's, which could be shorter than their waits. */
 const TIMEOUT_MS = 1.5 * CHANNEL_POLL_MS;

@@ -4,7 +4,6 @@ import { toBytes } from "../../../client/calls/arguments.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { checkFlag, checkOptions, checkSignal, describeValue, checkCallOptions } from "../../../client/validation.ts";
 import { prefixEnd, singleKeyInterval, type KeyInterval } from "../../../core/bytes.ts";
-import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../core/limits.ts";
 import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import { EngineError, invalidArgument, invalidValue, messageOf } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
@@ -14,6 +13,7 @@ import type { Scope } from "../../../client/scope/scope.ts";
 import { ChannelCodec } from "./channel-codec.ts";
 import { ChannelSubscription } from "./channel-subscription.ts";
 import { publisherOf, type Publisher } from "./publisher.ts";
+import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../protocol/channel-batch.ts";
 
 /** Maximum size of a channel's name together with its namespace. With the reserved segment, it fits CHANNEL_KEY_BYTES_MAX. */
 const CHANNEL_NAME_BYTES_MAX = 256;

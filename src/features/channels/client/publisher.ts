@@ -4,13 +4,13 @@
  */
 import type { InternalCalls } from "../../../client/internal-calls.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
-import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../core/limits.ts";
 import { overLimitError, withOverallTimeout } from "../../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
 import type { Scope, ScopedResource } from "../../../client/scope/scope.ts";
 import { FLOW_WINDOW_BYTES_MIN } from "../limits.ts";
 import { timeoutError } from "../../../client/validation.ts";
 import { assert } from "../../../core/assert.ts";
+import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../protocol/channel-batch.ts";
 
 /** Limit on a client's messages that its member has not accepted yet. It holds a burst of 40,000 typical messages. */
 const PUBLISHER_PENDING_BYTES_MAX = 8 << 20;
@@ -51,7 +51,7 @@ class PendingBatch {
     return this.bytes + 4 + messageBytes <= maxBytes && this.fields.length <= CHANNEL_BATCH_MESSAGES_MAX;
   }
 
-  /** See core/message-batch.ts. The result does not come from Node's pool, because it is transferred. */
+  /** See channel-batch.ts. The result does not come from Node's pool, because it is transferred. */
   pack(): Uint8Array {
     const batch = Buffer.allocUnsafeSlow(this.bytes);
     let at = 0;

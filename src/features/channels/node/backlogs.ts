@@ -1,7 +1,7 @@
 /** The batches that wait for this member's subscribers. A backlog that exceeds a limit is replaced by a gap. */
-import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../core/limits.ts";
 import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_BATCH_OVERHEAD_BYTES } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
+import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../protocol/channel-batch.ts";
 
 /** Limit on the backlogs of all subscribers, in which a shared batch counts once. The longest are dropped first. */
 export const CHANNEL_BACKLOGS_BYTES_MAX: number = 64 << 20;

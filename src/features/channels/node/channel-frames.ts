@@ -1,8 +1,8 @@
 /** The frame that carries the streams of channels between two members, and the records in a stream. See docs/formats.md. */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter, type KeyInterval } from "../../../core/bytes.ts";
-import { CHANNEL_KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { integerField } from "../../../core/kv/declarations/layout.ts";
+import { CHANNEL_KEY_BYTES_MAX } from "../../../protocol/channel-batch.ts";
 
 export const FRAME_CHANNELS = 53;
 const FRAME_HEADER_BYTES = 34;
@@ -45,7 +45,7 @@ export function decodeChannelFrame(bytes: Uint8Array): (ChannelFrameHeader & { r
   return reader.close() ? frame : undefined;
 }
 
-/** The body is a batch (core/message-batch.ts). `id` and `sequence` identify a remote publisher and its batch, or are 0. */
+/** The body is a batch (channel-batch.ts). `id` and `sequence` identify a remote publisher and its batch, or are 0. */
 export const RECORD_MESSAGES = 1;
 /** The body is the interval of the subscription `id`. */
 export const RECORD_SUBSCRIBE = 2;

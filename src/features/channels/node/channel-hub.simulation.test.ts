@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import type { Subscription } from "../api.ts";
-import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../core/limits.ts";
 import type { EngineError } from "../../../errors.ts";
 import { createTestCluster, type TestCluster, type TestClusterOptions } from "../../../testing/test-cluster.ts";
 import { CHANNEL_BACKLOGS_BYTES_MAX } from "./backlogs.ts";
@@ -10,6 +9,7 @@ import { CHANNEL_SUBSCRIPTIONS_MAX } from "./channel-hub.ts";
 import { RELAYED_WAITS_MAX } from "../../../server/remote/remote-stream.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import { publisherOf } from "../client/publisher.ts";
+import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../protocol/channel-batch.ts";
 
 async function open(context: TestContext, options: TestClusterOptions = {}): Promise<TestCluster> {
   const cluster = await createTestCluster({ seed: 1, ...options });

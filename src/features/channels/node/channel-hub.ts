@@ -11,7 +11,6 @@
  * Subscribers fetch their messages with long polls, so nothing is pushed to one that is not reading.
  */
 import { singleKeyInterval, EMPTY_BYTES, type KeyInterval } from "../../../core/bytes.ts";
-import { channelKeyOf, countMessages } from "../../../core/message-batch.ts";
 import type { Configuration, MemberId } from "../../../core/raft/configuration.ts";
 import { invalidArgument, overLimitError, toWire, type EngineError } from "../../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
@@ -33,9 +32,10 @@ import { Backlogs, type Backlog } from "./backlogs.ts";
 import { FanOutQueue } from "./fan-out-queue.ts";
 import { PeerStream } from "./peer-stream.ts";
 import { CHANNEL_POLL_MS, CHANNEL_BATCH_OVERHEAD_BYTES, CHANNEL_WAIT_TICKS } from "../limits.ts";
-import type { MessageRouter } from "../../../node/feature-hooks.ts";
+import type { FeatureService } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
 import { IntervalIndex } from "../../../core/kv/table/interval-index.ts";
+import { channelKeyOf, countMessages } from "../../../protocol/channel-batch.ts";
 
 /** Maximum number of subscriptions on one member. Their announcements together fit into CHANNEL_BACKLOG_BYTES_MAX. */
 export const CHANNEL_SUBSCRIPTIONS_MAX = 16_384;
@@ -62,8 +62,14 @@ interface Peer {
   confirmedId: number;
 }
 
-export class ChannelHub implements MessageRouter {
+export class ChannelHub implements FeatureService {
   readonly frameType: number = FRAME_CHANNELS;
+  readonly directCalls = ["publish", "receive"] as const;
+  readonly handlers: FeatureService["handlers"] = {
+    publish: (call) => this.publish(call),
+    subscribe: (call) => this.subscribe(call),
+    receive: (call, now) => this.receive(call, now),
+  };
   readonly #context: NodeContext;
   readonly #subscriptions = new SubscriptionIndex<LocalSubscription>();
   readonly #byCall = new Map<CallId, LocalSubscription>();
@@ -84,16 +90,16 @@ export class ChannelHub implements MessageRouter {
   #ticks = 0;
   #publishedMessages = 0;
   /** The time of the next tick, which is Infinity while channels are unused. */
-  tickAt: number = Number.POSITIVE_INFINITY;
+  flushAt: number = Number.POSITIVE_INFINITY;
 
   constructor(context: NodeContext) {
     this.#context = context;
   }
 
-  get stats(): ChannelStats {
+  inspect(): { readonly channels: ChannelStats } {
     const { bytes: backlogBytes, deliveredMessages, gaps } = this.#backlogs;
     const publishedMessages = this.#publishedMessages;
-    return { subscriptions: this.#byCall.size, publishedMessages, deliveredMessages, gaps, backlogBytes };
+    return { channels: { subscriptions: this.#byCall.size, publishedMessages, deliveredMessages, gaps, backlogBytes } };
   }
 
   get isSending(): boolean {
@@ -154,7 +160,7 @@ export class ChannelHub implements MessageRouter {
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
     for (const subscription of this.#byCall.values()) this.#remove(subscription, createError(false));
-    this.tickAt = Number.POSITIVE_INFINITY;
+    this.flushAt = Number.POSITIVE_INFINITY;
   }
 
   #remove(subscription: LocalSubscription, error: EngineError): void {
@@ -182,11 +188,14 @@ export class ChannelHub implements MessageRouter {
   }
 
   flush(now: number): void {
-    if (this.#byCall.size === 0 && this.#peers.size === 0) return void (this.tickAt = Number.POSITIVE_INFINITY);
+    if (this.#byCall.size === 0 && this.#peers.size === 0) {
+      this.flushAt = Number.POSITIVE_INFINITY;
+      return;
+    }
     this.#updatePeers();
     if (this.#disconnected.length > 0)
       for (const member of this.#disconnected.splice(0)) this.#peers.get(member)?.stream.onDisconnected();
-    if (now >= this.tickAt) this.#tick(now);
+    if (now >= this.flushAt) this.#tick(now);
     if (this.#fanOut.flush()) this.#context.wake();
     let isInUse = this.#byCall.size > 0;
     let confirmedId = this.#configuration === undefined ? 0 : this.#lastSubscriptionId;
@@ -195,7 +204,7 @@ export class ChannelHub implements MessageRouter {
       isInUse ||= this.#isInUse(peer);
       if (!peer.stream.isSilent) confirmedId = Math.min(confirmedId, peer.confirmedId);
     }
-    this.tickAt = isInUse ? Math.min(this.tickAt, now + CHANNEL_TICK_MS) : Number.POSITIVE_INFINITY;
+    this.flushAt = isInUse ? Math.min(this.flushAt, now + CHANNEL_TICK_MS) : Number.POSITIVE_INFINITY;
     for (const [subscription, lastTick] of this.#starting) {
       if (subscription.id > confirmedId && lastTick > this.#ticks) break;
       this.#starting.delete(subscription);
@@ -220,7 +229,7 @@ export class ChannelHub implements MessageRouter {
 
   #tick(now: number): void {
     this.#ticks++;
-    this.tickAt = now + CHANNEL_TICK_MS;
+    this.flushAt = now + CHANNEL_TICK_MS;
     for (const peer of this.#peers.values()) if (this.#isInUse(peer)) peer.stream.tick();
     for (const subscription of this.#byCall.values())
       if (subscription.batches.length === 0 && now >= (subscription.poll?.until ?? now + 1)) this.#respond(subscription);

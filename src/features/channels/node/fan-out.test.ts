@@ -2,12 +2,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { singleKeyInterval } from "../../../core/bytes.ts";
-import { CHANNEL_MESSAGE_BYTES_MAX, CHANNEL_RECEIVE_BYTES_MAX } from "../../../core/limits.ts";
 import type { FromNode } from "../../../protocol/messages.ts";
 import type { NodeContext } from "../../../node/context/node-context.ts";
 import { UnreadResponses } from "../../../node/data/unread-responses.ts";
 import { ChannelHub } from "./channel-hub.ts";
 import { CHANNEL_POLL_MS } from "../limits.ts";
+import { CHANNEL_MESSAGE_BYTES_MAX, CHANNEL_RECEIVE_BYTES_MAX } from "../../../protocol/channel-batch.ts";
 
 const MIB = 1 << 20;
 
@@ -43,9 +43,9 @@ test("a burst for many subscribers is spread over iterations, in order", () => {
   const { publish, poll, run, hub } = open(2_000, 64 * MIB);
   const sent = Array.from({ length: 200 }, (_, at) => at);
   for (const at of sent) publish(Uint8Array.of(at));
-  const bytesAtOnce = hub.stats.backlogBytes;
+  const bytesAtOnce = hub.inspect().channels.backlogBytes;
   run();
-  assert.ok(bytesAtOnce < hub.stats.backlogBytes / 4);
+  assert.ok(bytesAtOnce < hub.inspect().channels.backlogBytes / 4);
   poll(2_000);
   assert.deepEqual(
     run().flatMap((batches) => batches.map((batch) => batch.at(-1))),
@@ -87,5 +87,5 @@ test("the largest message reaches a local subscriber in one response, so that no
   publish(new Uint8Array(CHANNEL_MESSAGE_BYTES_MAX));
   hub.receive({ kind: "receive", call: 2, subscription: 1, maxBytes: CHANNEL_RECEIVE_BYTES_MAX, timeoutMs: 1 }, 0);
   run();
-  assert.equal(hub.stats.deliveredMessages, 1);
+  assert.equal(hub.inspect().channels.deliveredMessages, 1);
 });

@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { countMessages } from "../../../core/message-batch.ts";
 import { decodeInterval } from "./channel-frames.ts";
 import { PeerStream } from "./peer-stream.ts";
+import { countMessages } from "../../../protocol/channel-batch.ts";
 
 function createEnd(firstId: number): { stream: PeerStream; sent: Buffer[]; events: (number | "reset")[] } {
   const [sent, events]: [Buffer[], (number | "reset")[]] = [[], []];

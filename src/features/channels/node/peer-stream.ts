@@ -8,7 +8,6 @@
  * Records are cut into frames to fit the window, so that even a large one does not delay Raft's heartbeats.
  */
 import { FlowWindow } from "../../../core/flow-window.ts";
-import { CHANNEL_BATCH_BYTES_MAX } from "../../../core/limits.ts";
 import {
   decodeChannelFrame,
   decodeRecord,
@@ -19,6 +18,7 @@ import {
 } from "./channel-frames.ts";
 import { FLOW_WINDOW_BYTES_MIN, CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_WAIT_TICKS } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
+import { CHANNEL_BATCH_BYTES_MAX } from "../../../protocol/channel-batch.ts";
 
 /** The most that is in flight to a peer, and so the most that a heartbeat waits for if the link suddenly slows down. */
 const CHANNEL_WINDOW_BYTES_MAX = 256 << 10;

@@ -3,7 +3,6 @@
  * authorizes both, and counts them against its limits.
  */
 import type { Channel, ChannelEvent } from "../api.ts";
-import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../core/limits.ts";
 import { overLimitError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
@@ -19,6 +18,7 @@ import type { AdmittedRequest } from "../../../server/http/route.ts";
 import { operation, SCHEMAS, type Operation } from "../../../server/operations/operation.ts";
 import type { ServerFeature } from "../../../server/server-feature.ts";
 import { JSON_TEXT_CODEC } from "../client/channel-codec.ts";
+import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../protocol/channel-batch.ts";
 
 const PATH = "/v1/channels/{channel}/messages";
 const { object, json, choice, described, STRING } = SCHEMAS;
