@@ -10,14 +10,16 @@ import { onNpmExit, root } from "./prepare.mjs";
 import { MARKER } from "./test-reporter.mjs";
 import { TIERS, commandOf, groupByDirectory, installPeers, nightlyOnlyFiles, peerEnvironment, testFiles } from "./tiers.mjs";
 
+const DEFAULT_DEPTH = 2;
+
 const USAGE = `usage: npm test -- [--tier TIER] [WORD...] [OPTIONS]
 
   --tier TIER      ${Object.keys(TIERS).join(", ")}, a comma-separated list, or all. It comes first.
   WORD             Runs only the files whose path contains one of the words, in the order of the words.
   --name TEXT      Runs only the top-level tests whose name contains the text.
-  --depth N        Runs N times as many seeds, rounds and steps. Default: 1.
+  --depth N        Runs N times as many seeds, rounds and steps as the short form, which is 1. Default: ${DEFAULT_DEPTH}.
   --seeds A[-B]    Runs these seeds instead of a test's own, to repeat a failure or to try fresh ones.
-  --merge-check    Leaves out the files that .ci/nightly-only lists, and fails if a test is skipped.
+  --merge-check    Runs the short form of all files but those in .ci/nightly-only, and fails if a test is skipped.
   --verbose        Prints every test, with its duration and diagnostics.
   --serial         Runs one file at a time.
   --no-install     Uses only the peers that are already installed.
@@ -74,7 +76,17 @@ function runInBackground(pid) {
  * other files. Concurrent files need different slots, which determine their ports.
  */
 export async function runFile(file, options) {
-  const { name, depth = 1, seeds, verbose, isMergeCheck, deadlineMs = Infinity, environment, slot, observe } = options;
+  const {
+    name,
+    depth = DEFAULT_DEPTH,
+    seeds,
+    verbose,
+    isMergeCheck,
+    deadlineMs = Infinity,
+    environment,
+    slot,
+    observe,
+  } = options;
   const result = { file, passed: 0, skipped: [], failures: [], isOutOfTime: false, seconds: 0 };
   const startedMs = performance.now();
   const directory = mkdtempSync(path.join(tmpdir(), "test-"));
@@ -126,7 +138,7 @@ export async function runFile(file, options) {
   const fail = (what, error, { topLevel, source = file.source } = {}) => {
     const rerun = [commandOf(file.tier), source];
     if (topLevel !== undefined) rerun.push("--name", quote(topLevel));
-    if (depth !== 1) rerun.push("--depth", depth);
+    if (depth !== DEFAULT_DEPTH) rerun.push("--depth", depth);
     if (seeds !== undefined) rerun.push("--seeds", seeds);
     result.failures.push({ what: `${source}: ${what}`, error, rerun: rerun.join(" ") });
     print(`\nFAILED ${source}: ${what}\n${error.trimEnd()}\n`);
@@ -157,7 +169,7 @@ export async function runFile(file, options) {
     else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
   });
 
-  const maxFileMinutes = Math.min(TIERS[file.tier].maxFileMinutes * depth, FILE_MINUTES_MAX);
+  const maxFileMinutes = Math.min(TIERS[file.tier].maxFileMinutes * Math.ceil(depth / DEFAULT_DEPTH), FILE_MINUTES_MAX);
   const timeout = setTimeout(
     () => {
       result.isOutOfTime = deadlineMs < startedMs + maxFileMinutes * 60_000;
@@ -259,11 +271,12 @@ function parse(args) {
       "no-install": flag,
     };
     const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
-    const { depth = "1", seeds } = values;
+    const isMergeCheck = values["merge-check"] === true;
+    const { depth = isMergeCheck ? "1" : String(DEFAULT_DEPTH), seeds } = values;
     if (!/^[1-9]\d{0,3}$/.test(depth)) throw new Error(`--depth must be an integer from 1 to 9999, got "${depth}"`);
     const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(seeds ?? "1") ?? [];
     if (!(Number(first) <= Number(last))) throw new Error(`--seeds must be a number or a range such as 1-20, got "${seeds}"`);
-    return { ...values, words: positionals, depth: Number(depth), isMergeCheck: values["merge-check"] === true };
+    return { ...values, words: positionals, depth: Number(depth), isMergeCheck };
   } catch (error) {
     process.stderr.write(`${error.message.split(". ")[0]}\n\n${USAGE}`);
     return undefined;

@@ -11,7 +11,7 @@ import { Chat, Echo, Flood, startClient, startServer } from "./test/server.ts";
 import { until } from "../host/test/until.ts";
 import { firstSeed, scaled } from "../../test/support/depth.ts";
 
-const runs = scaled(300);
+const runs = scaled(150);
 const FIRST_SEED = firstSeed();
 
 /** Returns a seeded generator (mulberry32) of numbers in [0, `max`). */

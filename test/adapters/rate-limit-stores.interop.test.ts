@@ -13,7 +13,7 @@ import { compareStores, type Stores } from "./store-comparison.ts";
 import { firstSeed, scaled } from "../support/depth.ts";
 
 const skip = process.env["REDIS_STORES"] === undefined && "Redis is not installed";
-const RUNS = scaled(60);
+const RUNS = scaled(30);
 /** Long heartbeats make hours of virtual time cheap. */
 const ENGINE = { heartbeatMs: 5_000, electionTimeoutMs: 50_000 };
 

@@ -21,7 +21,7 @@ import type { ReplicaCommand } from "./session-replica-process.ts";
 import { SHORTEN_TTLS } from "./store-comparison.ts";
 import { firstSeed, scaled } from "../support/depth.ts";
 
-const RUNS = scaled(30);
+const RUNS = scaled(15);
 const ACTIONS: readonly Action[] = ["view", "view", "view", "count", "count", "login", "logout"];
 /** Each exceeds a tenth of every TTL, so no touch is skipped after one. No sum of them is close to a TTL. */
 const PAUSES_MS = [0.37, 0.37, 1.07].map((share) => share * MAX_AGE_MS);

@@ -12,7 +12,7 @@ import { generateScenarios, observe } from "./socket-io-scenarios.ts";
 import { firstSeed, scaled } from "../support/depth.ts";
 
 const skip = redisVersion() === undefined && "Redis is not installed";
-const RUNS = scaled(20);
+const RUNS = scaled(10);
 
 test("clients observe the same as with the built-in adapter and with Redis'", { ...TEST_TIMEOUT, skip }, async (context) => {
   const { clients } = await openReplicas(context);

@@ -17,7 +17,7 @@ import { ProxyNetwork } from "./proxy-network.ts";
 import { CHAOS_QUEUE, COMPLETIONS, TOKENS, type QueueLoadCommand, type QueueNotification } from "./queue-load.ts";
 import { firstSeed, scaled } from "../support/depth.ts";
 
-const SECONDS = scaled(30);
+const SECONDS = scaled(15);
 const SEED = firstSeed();
 const NAMES = ["n1", "n2", "n3"];
 const MEMBER_FAULTS = [

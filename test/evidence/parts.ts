@@ -344,12 +344,12 @@ ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("
     peers: ["etcd-3.7", "etcdutl", "etcd-tests"],
     versions: () => [`etcd ${pinned("test/interop/peers/etcd/go.mod", "etcd/server/v3 ")}`],
     command: ({ from, count }) =>
-      forEach(from + 1, count, `npm test -- --tier interop etcd-tests --depth 2 --name "shard $i of"`),
+      forEach(from + 1, count, `npm test -- --tier interop etcd-tests --depth 3 --name "shard $i of"`),
     run: ({ from }, options) =>
       runTests(
         {
           file: "etcd-tests.interop",
-          depth: 2,
+          depth: 3,
           name: `shard ${from + 1} of`,
         },
         options,

@@ -15,7 +15,7 @@ import type { Shape, Step } from "./container-process.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 import { DEPTH } from "../support/depth.ts";
 
-const SIZES_MIB = [256, 512, 1_024, 2_048].slice(0, 1 + DEPTH);
+const SIZES_MIB = [256, 512, 1_024, 2_048].slice(0, DEPTH);
 const SHAPES: Readonly<Record<string, Shape>> = {
   "small values": { valueBytes: 8 },
   "large values": { valueBytes: 100_000 },

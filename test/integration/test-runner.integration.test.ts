@@ -152,8 +152,8 @@ test("--depth and --seeds choose what a test runs, and the command that reruns i
   const run = async (flags: string): Promise<string> =>
     (await shell(context, cwd, `node run.mjs --tier property ${flags}`)).output;
   const chosen = (output: string): unknown => JSON.parse(/Error: (.*)/.exec(output)![1]!);
-  assert.deepEqual(chosen(await run("")), [10, [1, 2], [7, 2]]);
-  assert.deepEqual(chosen(await run("--depth 2")), [20, [1, 2, 3, 4], [7, 2, 1, 3]]);
+  assert.deepEqual(chosen(await run("--depth 1")), [10, [1, 2], [7, 2]]);
+  assert.deepEqual(chosen(await run("")), [20, [1, 2, 3, 4], [7, 2, 1, 3]]);
   const output = await run("--depth 3 --seeds 8-9");
   assert.deepEqual(chosen(output), [30, [8, 9], [8, 9]]);
   assert.match(output, /Run: npm test -- --tier property src\/a\.property\.test\.ts --name 't' --depth 3 --seeds 8-9\n/);

@@ -36,7 +36,7 @@ async function setUp(context: TestContext, options: Omit<ConnectOptions, "endpoi
 }
 
 test("each write through connect() is applied once, and watches miss nothing, while responses and leaders are lost", async () => {
-  for (const seed of seeds(2)) {
+  for (const seed of seeds(1)) {
     const connections = await simulate(seed).catch((cause: unknown) => Promise.reject(new Error(`seed ${seed}`, { cause })));
     assert.ok(connections > 4, `seed ${seed} broke too few connections`);
   }

@@ -69,7 +69,7 @@ function expectedEvents(
   return prev_kv === true ? matching : matching.map((event) => ({ ...event, prev_kv: undefined }));
 }
 
-for (const seed of seeds(3)) {
+for (const seed of seeds(2)) {
   void test(
     `pipelined requests on a stream get responses in the same order as in etcd, sequence ${seed}`,
     { skip: SKIP },

@@ -1,5 +1,5 @@
 /**
- * Runs etcd's own end-to-end tests against this server: the user, role and snapshot tests, or at a depth above 1 all of
+ * Runs etcd's own end-to-end tests against this server: the user, role and snapshot tests, or at a depth above 2 all of
  * them, in shards. The known failures listed in docs/compatibility.md are skipped. The tests use the real etcdctl and
  * etcdutl, and launch an `etcd` executable, which here is a wrapper script for this server. ETCD_AUTH_TESTS is the path
  * of a copy of their Go module, compiled by scripts/install-peers.sh.
@@ -15,6 +15,7 @@ import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { DEPTH } from "../support/depth.ts";
 
 const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL } = process.env;
+const IS_COMPLETE = DEPTH > 2;
 const SHARDS = 16;
 /** The tests ask for the version, to choose the names of flags. The variables select etcd's defaults. Cheap hashes save time. */
 const SCRIPT = `#!/bin/sh
@@ -23,8 +24,8 @@ export D_ENGINE_LOG_FORMAT=json D_ENGINE_AUTO_COMPACTION_RETENTION=0
 exec "${process.execPath}" "${CLI}" serve --bcrypt-cost 4 "$@"
 `;
 
-const TIMEOUT_MINUTES = DEPTH === 1 ? 9 : 19;
-/** The tests that run at depth 1, in each of the two packages. */
+const TIMEOUT_MINUTES = IS_COMPLETE ? 19 : 9;
+/** The tests that run by default, in each of the two packages. */
 const DEFAULT_TESTS = { common: /Auth|^TestUser|Role/, e2e: /Auth|^TestCtlV3Snapshot|^TestIssue6361$/ };
 
 interface Selection {
@@ -34,7 +35,7 @@ interface Selection {
 }
 
 const SELECTIONS = Object.entries(DEFAULT_TESTS).flatMap(([packageName, pattern]): Selection[] => {
-  if (DEPTH === 1) return [{ title: packageName, packageName, includes: (name) => pattern.test(name) }];
+  if (!IS_COMPLETE) return [{ title: packageName, packageName, includes: (name) => pattern.test(name) }];
   return Array.from({ length: SHARDS }, (_, shard) => ({
     title: `${packageName}, shard ${shard + 1} of ${SHARDS}`,
     packageName,
@@ -104,6 +105,6 @@ for (const { title, packageName, includes } of SELECTIONS) {
       "a test has no result",
     );
     // A shard may consist of known failures.
-    if (DEPTH === 1) assert.notEqual(passed.length, 0);
+    if (!IS_COMPLETE) assert.notEqual(passed.length, 0);
   });
 }

@@ -8,7 +8,7 @@ import { buildEdited } from "../simulation/mutants/mutant-bundle.ts";
 import { compiledPath } from "../support/paths.ts";
 import { firstSeed, scaled } from "../support/depth.ts";
 
-const rounds = scaled(15);
+const rounds = scaled(8);
 
 /** Runs the application under attack. If it fails, its output ends with the seed and the error. */
 async function runUnderAttack(program: string): Promise<{ readonly code: number | null; readonly output: string }> {

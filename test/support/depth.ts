@@ -1,10 +1,13 @@
 /** How much work a randomized test does, as chosen by the `--depth` and `--seeds` options of `npm test`. */
 
 // oxlint-disable-next-line no-restricted-globals, node/no-process-env -- only tests import this file
-const { D_ENGINE_TEST_DEPTH = "1", D_ENGINE_TEST_SEEDS } = process.env;
+const { D_ENGINE_TEST_DEPTH = "2", D_ENGINE_TEST_SEEDS } = process.env;
 
-/** The merge check runs at depth 1, which is the default. */
+/** The default is 2. */
 export const DEPTH: number = Number(D_ENGINE_TEST_DEPTH);
+
+/** Depth 1 is the short form, which the merge check runs. It leaves out the slow mutants, which test the tests. */
+export const IS_SHORT: boolean = DEPTH === 1;
 
 const [FIRST_SEED, LAST_SEED = FIRST_SEED] = D_ENGINE_TEST_SEEDS?.split("-").map(Number) ?? [];
 

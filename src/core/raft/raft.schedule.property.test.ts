@@ -9,7 +9,7 @@ import fc from "fast-check";
 import { runSchedule } from "./test/schedule.ts";
 import { firstSeed, scaled } from "../../../test/support/depth.ts";
 
-const RUNS = scaled(150);
+const RUNS = scaled(75);
 
 test("the properties of figure 3 hold under random faults, and the healed cluster makes progress", () => {
   const total = { committed: 0, changes: 0, reads: 0, leases: 0 };

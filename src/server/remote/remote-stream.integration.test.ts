@@ -24,7 +24,7 @@ import { CHANNEL_BATCH_MESSAGES_MAX } from "../../protocol/channel-batch.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 
-const MUTATIONS = scaled(4_000);
+const MUTATIONS = scaled(2_000);
 const KEY = bytes("k");
 const WORKER = "000000000000000b";
 const ALL = { start: KEY, end: undefined };

@@ -216,7 +216,7 @@ test("usage matches a full recount, and exactly the writes that would exceed a l
       }
     }
   });
-  fc.assert(property, { numRuns: scaled(40), endOnFailure: true, seed: firstSeed(15) });
+  fc.assert(property, { numRuns: scaled(20), endOnFailure: true, seed: firstSeed(15) });
   assert.equal(rejected.size, 4, "keys and bytes of users and of prefixes were all exceeded");
 });
 

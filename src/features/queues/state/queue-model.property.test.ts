@@ -7,7 +7,7 @@ import { FUZZ_TARGETS, simulate as fuzz } from "../test/queue-fuzzer.ts";
 import { simulate } from "../test/queue-simulation.ts";
 import { scaled } from "../../../../test/support/depth.ts";
 
-const SEEDS = scaled(40);
+const SEEDS = scaled(20);
 const STEPS = 800;
 const MUTANT_SEEDS_MAX = 40;
 
