@@ -9,6 +9,7 @@ import type { OrderRuns, OutboxCommand } from "../support/outbox-process.ts";
 import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { ProcessCluster, type NodeProcess } from "../support/process-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { scaled } from "../support/depth.ts";
 
 type Replica = NodeProcess<OutboxCommand>;
 
@@ -111,10 +112,8 @@ async function run(
   }
 }
 
-test(
-  "of 20,000 transactions, each committed one becomes one job while the relay and the database are killed",
-  OPTIONS,
-  (context) => run(context, 20_000, 10),
+test("each committed transaction becomes one job while the relay and the database are killed", OPTIONS, (context) =>
+  run(context, scaled(1_600), scaled(5)),
 );
 
 test("a relay that ignores its predecessor's receipts is detected", OPTIONS, async (context) => {

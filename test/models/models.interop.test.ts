@@ -10,6 +10,7 @@ import { test } from "node:test";
 import { promisify } from "node:util";
 import { repoPath } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { IS_SHORT, unlessShort } from "../support/depth.ts";
 
 const { SPIN } = process.env;
 const skip = SPIN === undefined && "SPIN is not set";
@@ -22,6 +23,8 @@ interface Configuration {
   readonly model: "pair.pml" | "heartbeat.pml" | "failover.pml" | "runs.pml" | "regions.pml" | "reads.pml" | "read-leases.pml";
   /** Macros, separated by spaces. */
   readonly flags: string;
+  /** Set for one configuration of each model, which the short form searches. */
+  readonly isInShortForm?: true;
   /** The macros that remove a safeguard or an assumption, and what each does. */
   readonly mutants?: Readonly<Record<string, string>>;
   /** The macros that assert that a state is unreachable, and that state. */
@@ -98,6 +101,7 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "late claims in a database that fails over",
+    isInShortForm: true,
     model: "pair.pml",
     flags: "MEMBERS=2 VOTERS=3 TERMS=2 ENTRIES=4 WRITES=0 CHANGES=1 PROMOTION",
     mutants: {
@@ -109,6 +113,7 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "the lease in the bucket",
+    isInShortForm: true,
     model: "heartbeat.pml",
     flags: "TERMS=3",
     mutants: {
@@ -126,6 +131,7 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "late claims, restarts and one-way partitions of a pair",
+    isInShortForm: true,
     model: "failover.pml",
     flags: "FAULTS=4",
     mutants: {
@@ -141,6 +147,7 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "twins",
+    isInShortForm: true,
     model: "runs.pml",
     flags: "DISKS=3 STARTS=4",
     mutants: {
@@ -154,6 +161,7 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "a bucket that converges late",
+    isInShortForm: true,
     model: "regions.pml",
     flags: "MEMBERS=3",
     mutants: {
@@ -182,7 +190,12 @@ const CONFIGURATIONS: readonly Configuration[] = [
       REACH_DEPOSED_READ: "a deposed leader serves a read",
     },
   },
-  { name: "reads and commits on one of a pair", model: "reads.pml", flags: "MEMBERS=2 VOTERS=3 TERMS=4 ENTRIES=3 TIEBREAK" },
+  {
+    name: "reads and commits on one of a pair",
+    isInShortForm: true,
+    model: "reads.pml",
+    flags: "MEMBERS=2 VOTERS=3 TERMS=4 ENTRIES=3 TIEBREAK",
+  },
   ...Object.entries({
     "one of five voters": "MEMBERS=5 VOTERS=31 TERMS=2 ENTRIES=1",
     "a learner of three voters": "MEMBERS=4 VOTERS=13 TERMS=2 ENTRIES=2",
@@ -201,6 +214,7 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "read leases across a change of leader",
+    isInShortForm: true,
     model: "read-leases.pml",
     flags: "TERMS=2 WRITES=1 REQUESTS=2",
     mutants: {
@@ -235,7 +249,9 @@ async function search(model: string, flags: string, optimization: "-O0" | "-O2")
   return stdout;
 }
 
-for (const { name, model, flags, mutants = {}, reachable = {} } of CONFIGURATIONS) {
+const selected = CONFIGURATIONS.filter(({ isInShortForm }) => !IS_SHORT || isInShortForm);
+
+for (const { name, model, flags, mutants = {}, reachable = {} } of selected) {
   test(`${name}: Spin finds no violation`, { skip }, async (context) => {
     const report = await search(model, flags, "-O2");
     assert.match(report, /Full statespace search/);
@@ -245,13 +261,13 @@ for (const { name, model, flags, mutants = {}, reachable = {} } of CONFIGURATION
     context.diagnostic(JSON.stringify({ counts: { "states checked by Spin": Number(/(\S+) states, stored/.exec(report)![1]) } }));
   });
 
-  for (const [flag, mutant] of Object.entries(mutants)) {
+  for (const [flag, mutant] of unlessShort(Object.entries(mutants))) {
     test(`${name}: Spin finds a violation if ${mutant}`, { skip }, async () => {
       assert.match(await search(model, `${flags} ${flag}`, "-O0"), VIOLATION);
     });
   }
 
-  for (const [flag, state] of Object.entries(reachable)) {
+  for (const [flag, state] of unlessShort(Object.entries(reachable))) {
     test(`${name}: Spin reaches a state where ${state}`, { skip }, async () => {
       assert.match(await search(model, `${flags} ${flag}`, "-O0"), VIOLATION);
     });

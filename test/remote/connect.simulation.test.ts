@@ -5,7 +5,7 @@ import type { Client, ConnectOptions, WatchBatch } from "../../src/index.ts";
 import { buildSimulator } from "../simulation/mutants/mutant-bundle.ts";
 import { createTestCluster, type TestCluster } from "../../src/testing/test-cluster.ts";
 import { simulate } from "../../src/remote/test/counting-simulation.ts";
-import { seeds } from "../support/depth.ts";
+import { seeds, unlessShort } from "../support/depth.ts";
 
 const NODES = ["n1", "n2", "n3"];
 
@@ -57,7 +57,7 @@ const MUTANTS = {
   },
 };
 
-for (const [name, mutant] of Object.entries(MUTANTS)) {
+for (const [name, mutant] of unlessShort(Object.entries(MUTANTS))) {
   test(`detects the mutant: ${name}`, async (context) => {
     const simulator = await buildSimulator<typeof simulate>([mutant], "src/remote/test/counting-simulation.ts");
     context.after(() => simulator.close());

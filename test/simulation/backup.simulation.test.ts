@@ -7,6 +7,7 @@ import type { SwarmProfile } from "./fault-plan.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
 import { BACKUPS, CROWDED, PRUNED_BACKUPS } from "./profiles.ts";
 import { simulate } from "./simulation.ts";
+import { unlessShort } from "../support/depth.ts";
 
 const SEEDS = [1, 2, 3, 4, 5, 6];
 /** Simulated clients' writes do not share log entries, but keys that expire together do. */
@@ -158,7 +159,7 @@ test("pruning also deletes the increments that the leader has forgotten", async 
   await backup.check();
 });
 
-for (const [name, profile, file, find, replace] of [
+for (const [name, profile, file, find, replace] of unlessShort([
   [
     "a failed upload counts as stored",
     BACKUPS,
@@ -187,7 +188,7 @@ for (const [name, profile, file, find, replace] of [
     "wallNow()) - policy.retentionMs",
     "wallNow()) + Infinity",
   ],
-] as const) {
+] as const)) {
   test(`the backup checker detects the mutant: ${name}`, async (context) => {
     const mutant = await buildSimulator([{ file, find, replace }]);
     context.after(() => mutant.close());

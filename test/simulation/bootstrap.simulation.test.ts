@@ -9,6 +9,7 @@ import { ObservedCluster } from "./observed-cluster.ts";
 import { buildSimulator, type Edit } from "./mutants/mutant-bundle.ts";
 import { simulate, type BootstrapSimulationOptions, type SimulateBootstrap } from "./bootstrap-simulation.ts";
 import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import { unlessShort } from "../support/depth.ts";
 
 const SEEDS = 30;
 
@@ -236,7 +237,7 @@ const MUTANTS: readonly {
   },
 ];
 
-for (const { name, edits, options, maxSeeds } of MUTANTS) {
+for (const { name, edits, options, maxSeeds } of unlessShort(MUTANTS)) {
   test(`the bootstrap simulation detects the mutant: ${name}`, async (context) => {
     const { simulate: simulateMutant, close } = await buildSimulator<SimulateBootstrap>(
       edits,

@@ -6,6 +6,7 @@ import { BACKED_UP_QUEUES, QUEUES } from "./profiles.ts";
 import { SCENARIOS } from "./queue-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { simulate } from "./simulation.ts";
+import { unlessShort } from "../support/depth.ts";
 
 const SEEDS = [1, 2, 3];
 const TERM = "backup/upload/upload-term.ts";
@@ -17,7 +18,7 @@ test("no acknowledged job is lost and no token repeats under faults, although th
     for (const seed of SEEDS) assert.equal((await simulate({ seed, profile })).revisions, 1);
 });
 
-for (const [name, profile, violation, file, find, replace] of [
+for (const [name, profile, violation, file, find, replace] of unlessShort([
   [
     "an unchanged revision means idle",
     // A log that is discarded often would force new bases.
@@ -51,7 +52,7 @@ for (const [name, profile, violation, file, find, replace] of [
     "totals[LISTS_PER_PREFIX + list - id]! += sign * (bytes + extraBytes);",
     "totals[LISTS_PER_PREFIX + list - id]! += sign > 0 ? 1 : 0;",
   ],
-] as const) {
+] as const)) {
   test(`the queue checks detect the mutant: ${name}`, async (context) => {
     const mutant = await buildSimulator([{ file, find, replace }]);
     context.after(() => mutant.close());

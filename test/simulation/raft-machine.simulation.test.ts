@@ -8,6 +8,7 @@ import { CROWDED, DISKS, ELECTIONS, LOSSY } from "./profiles.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
 import { buildSimulator, type Edit } from "./mutants/mutant-bundle.ts";
 import { simulate, type SimulateRaft } from "./raft-simulation.ts";
+import { unlessShort } from "../support/depth.ts";
 
 const SEEDS = 6;
 const PROFILE_SEEDS = 2;
@@ -102,7 +103,7 @@ const MUTANTS: readonly {
   },
 ];
 
-for (const { name, edits, profile, maxSeeds } of MUTANTS) {
+for (const { name, edits, profile, maxSeeds } of unlessShort(MUTANTS)) {
   test(`the user state machine simulation detects the mutant: ${name}`, async (context) => {
     const { simulate: simulateMutant, close } = await buildSimulator<SimulateRaft>(edits, "test/simulation/raft-simulation.ts");
     try {

@@ -15,6 +15,7 @@ import { simulate, type BackupWithModel } from "./bootstrap-simulation.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
 import { simulate as simulateStart } from "./start-revision-simulation.ts";
 import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import { unlessShort } from "../support/depth.ts";
 
 /** Takes a backup under faults, and returns it with its cluster's model. */
 async function takeBackup(seed: number, store: "segments" | "memory"): Promise<BackupWithModel> {
@@ -128,7 +129,7 @@ const START_MUTANTS = [
   ],
 ] as const;
 
-for (const [name, file, find, replace, failure] of START_MUTANTS) {
+for (const [name, file, find, replace, failure] of unlessShort(START_MUTANTS)) {
   test(`the simulation of start revisions detects the mutant: ${name}`, async (context) => {
     const edits = [{ file, find, replace }];
     const mutant = await buildSimulator<typeof simulateStart>(edits, "test/simulation/start-revision-simulation.ts");

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { buildEdited } from "./mutants/mutant-bundle.ts";
-import { IS_SHORT, seeds } from "../support/depth.ts";
+import { seeds, unlessShort } from "../support/depth.ts";
 
 export type Scenarios = Readonly<Record<string, (seed: number) => Promise<void>>>;
 
@@ -30,8 +30,7 @@ export function testScenarios(scenarios: Scenarios): void {
 
 /** `source` is the file of the scenarios, which exports them as `SCENARIOS`. The short form has no mutants. */
 export function testMutants(source: string, mutants: readonly Mutant[]): void {
-  if (IS_SHORT) return;
-  for (const [name, scenario, violation, ...edits] of mutants) {
+  for (const [name, scenario, violation, ...edits] of unlessShort(mutants)) {
     test(`the scenarios detect the mutant: ${name}`, async (context) => {
       const mutant = await buildEdited(
         edits.map(([file, find, replace]) => ({ file, find, replace })),

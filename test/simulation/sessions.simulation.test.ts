@@ -9,6 +9,7 @@ import { simulate as simulateNodes } from "./simulation.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
 import { buildSimulator, type Edit } from "./mutants/mutant-bundle.ts";
 import { simulate, type SimulateSessions } from "./session-simulation.ts";
+import { unlessShort } from "../support/depth.ts";
 
 /** Forces many snapshots: followers miss many entries, and logs are discarded early. */
 const SNAPSHOTS: SwarmProfile = {
@@ -108,7 +109,7 @@ test("the simulation detects the mutant: a write overtaken by a snapshot is retr
   }
 });
 
-for (const { name, edits, profile } of MUTANTS) {
+for (const { name, edits, profile } of unlessShort(MUTANTS)) {
   test(`the session simulation detects the mutant: ${name}`, async (context) => {
     const { simulate: simulateMutant, close } = await buildSimulator<SimulateSessions>(
       edits,

@@ -11,6 +11,7 @@ import { simulate, SLOW_SYNCS } from "./slow-disks.ts";
 import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import { unlessShort } from "../support/depth.ts";
 
 const TIMING = { electionTimeoutMs: 300, heartbeatMs: 30 };
 const STALL_MS = 5_000;
@@ -207,7 +208,7 @@ for (const voters of [2, 3, 5])
     await assertSettles(simulate, voters);
   });
 
-for (const [name, file, find, replace] of [
+for (const [name, file, find, replace] of unlessShort([
   [
     "a leader does not compare its disk with the others",
     "node/leadership/slow-disk-transfer.ts",
@@ -221,7 +222,7 @@ for (const [name, file, find, replace] of [
     "awaitsDisk = state.leader === undefined",
     'awaitsDisk = state.role === "candidate"',
   ],
-] as const)
+] as const))
   test(`slow disks expose the mutant: ${name}`, async (context) => {
     const mutant = await buildSimulator<typeof simulate>([{ file, find, replace }], "test/simulation/slow-disks.ts");
     context.after(mutant.close);

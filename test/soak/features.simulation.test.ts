@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
 import type { SoakGuarantee } from "../../src/features/test/soak-checker.ts";
 import { SOAK_FAULTS, simulate } from "../../src/features/test/soak-simulation.ts";
-import { firstSeed, scaled } from "../support/depth.ts";
+import { firstSeed, scaled, unlessShort } from "../support/depth.ts";
 
 const hours = scaled(6) / 60;
 const seed = firstSeed(2);
@@ -77,7 +77,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
 /** Some mutants show only if a fault hits a short window, which not every seed does. */
 const MUTANT_SEEDS_MAX = 4;
 
-for (const { name, violates, ...edit } of MUTANTS) {
+for (const { name, violates, ...edit } of unlessShort(MUTANTS)) {
   test(`the soak simulation detects that ${name}`, async (context) => {
     const built = await buildSimulator<typeof simulate>([edit], "src/features/test/soak-simulation.ts");
     context.after(() => built.close());

@@ -6,8 +6,11 @@ const { D_ENGINE_TEST_DEPTH = "2", D_ENGINE_TEST_SEEDS } = process.env;
 /** The default is 2. */
 export const DEPTH: number = Number(D_ENGINE_TEST_DEPTH);
 
-/** Depth 1 is the short form, which the merge check runs. It leaves out the slow mutants, which test the tests. */
+/** Depth 1 is the short form, which the merge check runs. */
 export const IS_SHORT: boolean = DEPTH === 1;
+
+/** Returns the cases that the short form leaves out, such as slow mutants, which check the tests and not the product. */
+export const unlessShort = <T>(cases: readonly T[]): readonly T[] => (IS_SHORT ? [] : cases);
 
 const [FIRST_SEED, LAST_SEED = FIRST_SEED] = D_ENGINE_TEST_SEEDS?.split("-").map(Number) ?? [];
 

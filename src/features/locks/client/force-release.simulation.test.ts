@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { simulate } from "../test/forced-release.ts";
+import { unlessShort } from "../../../../test/support/depth.ts";
 
 const MUTANTS: Readonly<Record<string, Edit>> = {
   "a forced release revokes the lease": {
@@ -19,7 +20,7 @@ const MUTANTS: Readonly<Record<string, Edit>> = {
 
 test("after a forced release, the next holder never enters before a partitioned one has stopped", (context) => simulate(context));
 
-for (const [name, edit] of Object.entries(MUTANTS))
+for (const [name, edit] of unlessShort(Object.entries(MUTANTS)))
   test(`detects the mutant: ${name}`, async (context) => {
     const built = await buildSimulator<typeof simulate>([edit], "src/features/locks/test/forced-release.ts");
     context.after(built.close);

@@ -4,6 +4,7 @@ import { pathToFileURL } from "node:url";
 import { buildEdited, type Edit } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { createTestCluster } from "../../../testing/test-cluster.ts";
 import { endsWithItsWindow, neverDeniesEarly, staysWithinTolerance } from "../test/tolerance-scenarios.ts";
+import { unlessShort } from "../../../../test/support/depth.ts";
 
 const SHARES = "features/rate-limits/client/window-shares.ts";
 const RULES = "features/rate-limits/state/counter-rules.ts";
@@ -44,7 +45,7 @@ test("a limiter keeps the promises of its tolerance with more seeds", async () =
     for (const scenario of [staysWithinTolerance, neverDeniesEarly, endsWithItsWindow]) await scenario(createTestCluster, seed);
 });
 
-for (const { name, scenario, ...edit } of MUTANTS) {
+for (const { name, scenario, ...edit } of unlessShort(MUTANTS)) {
   test(`the scenarios detect the mutant: ${name}`, async (context) => {
     const { file, close } = await buildEdited([edit], "src/testing/test-cluster.ts");
     context.after(close);
