@@ -76,7 +76,9 @@ export async function measureDashboard({ directoryPrefix, quick, print, goals }:
   await Promise.all(pages.map((page, at) => page.goto(`http://${servers[0]!.addresses[0]}/#/${SCREENS[at]}`)));
   // A page that believes it is hidden sends nothing. Switching that way keeps page loads out of the measurement.
   const measure = async (state: "closed" | "open" | "unpainted"): Promise<number> => {
-    const script = `Object.defineProperty(document, "hidden", { value: ${state === "closed"}, configurable: true }); document.body.hidden = ${state === "unpainted"}`;
+    const script =
+      `Object.defineProperty(document, "hidden", { value: ${state === "closed"}, configurable: true }); ` +
+      `document.body.hidden = ${state === "unpainted"}`;
     await Promise.all(pages.map((page) => page.evaluate(script)));
     await sleep(300);
     return await measurePuts(engine);
@@ -88,7 +90,8 @@ export async function measureDashboard({ directoryPrefix, quick, print, goals }:
     for (const state of round % 2 === 0 ? order : order.toReversed()) rates[state].push(await measure(state));
   for (const state of ["open", "unpainted"] as const) {
     print(
-      `  100 writers: ${median(rates[state]).toFixed(0)} puts/s with three ${state} pages, ${median(rates.closed).toFixed(0)} without`,
+      `  100 writers: ${median(rates[state]).toFixed(0)} puts/s with three ${state} pages, ` +
+        `${median(rates.closed).toFixed(0)} without`,
     );
     const ratios = rates[state].map((rate, round) => rate / rates.closed[round]!);
     goals.push(

@@ -1,4 +1,6 @@
-/** One measurement of fixed-costs.ts, in a fresh process: `node fixed-cost-process.js NAME DIRECTORY`. Prints its result as JSON. */
+/**
+ * One measurement of fixed-costs.ts, in a fresh process: `node fixed-cost-process.js NAME DIRECTORY`. Prints its result as JSON.
+ */
 import type { Engine, EngineOptions } from "d-engine";
 
 const [name = "", dataDir = ""] = process.argv.slice(2);

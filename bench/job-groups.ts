@@ -91,7 +91,8 @@ async function compareThroughput({ quick, print, goals, series, directoryPrefix 
   const ratios = (ours: number[], theirs: number[]): number[] => theirs.map((rate, turn) => ours[turn]! / rate).slice(1);
   const rate = (side: keyof typeof rates): string => String(round(median(rates[side].slice(1))));
   print(
-    `\nJobs per second without groups: ${rate("none")}; in 10,000 groups: ${rate("unlimited")}; at group concurrency 1: ${rate("serial")}`,
+    `\nJobs per second without groups: ${rate("none")}; ` +
+      `in 10,000 groups: ${rate("unlimited")}; at group concurrency 1: ${rate("serial")}`,
   );
   const goal = { unit: "x", comparison: "atLeast" } as const;
   goals.push(summarize("jobs in 10,000 groups vs. no groups", ratios(rates.unlimited, rates.none), { ...goal, required: 0.6 }));

@@ -124,7 +124,9 @@ const directory = mkdtempSync(path.join(flags.directory ?? os.tmpdir(), "d-engin
 const directoryPrefix = path.join(directory, "cluster-");
 
 const sync = measureSync(directory);
-const machine = `Node ${process.version}, ${os.cpus().length} cores (${os.cpus()[0]?.model.trim() ?? "?"}), 4 KiB sync latency ${sync.p50Ms.toFixed(2)} ms (p99 ${sync.p99Ms.toFixed(2)})`;
+const machine =
+  `Node ${process.version}, ${os.cpus().length} cores (${os.cpus()[0]?.model.trim() ?? "?"}), ` +
+  `4 KiB sync latency ${sync.p50Ms.toFixed(2)} ms (p99 ${sync.p99Ms.toFixed(2)})`;
 
 const goals: Goal[] = [];
 const series: Series = {};
@@ -459,7 +461,8 @@ async function measureSteadyWrites(): Promise<void> {
   printTable(`${name}, overwritten for ${load.seconds} s`, [result]);
   print(`  node thread: ${round(waitsMs)} ms total run-queue wait; longest iteration used ${round(longestCpuMs)} ms of CPU time`);
   print(
-    `  resident ${round(before.residentMb)} MB before, ${round(after.residentMb)} after; logical size of data and history ${round(before.dataMb)} before, ${round(after.dataMb)} after`,
+    `  resident ${round(before.residentMb)} MB before, ${round(after.residentMb)} after; ` +
+      `logical size of data and history ${round(before.dataMb)} before, ${round(after.dataMb)} after`,
   );
   goals.push(
     summarize(`${name}, 50,000 writes/s: longest node thread stall, excluding run-queue wait`, [longestMs], {

@@ -1,7 +1,7 @@
 /**
- * Measures the time from a commit to the start of its job's handler, beside graphile-worker and pg-boss, on one durable PostgreSQL
- * server. It needs the peers "postgres" and "outbox" of scripts/install-peers.sh, and Linux. With two replicas, the one that is
- * not elected adds and runs all jobs.
+ * Measures the time from a commit to the start of its job's handler, beside graphile-worker and pg-boss, on one durable
+ * PostgreSQL server. It needs the peers "postgres" and "outbox" of scripts/install-peers.sh, and Linux. With two replicas, the
+ * one that is not elected adds and runs all jobs.
  */
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -110,7 +110,8 @@ export async function measureOutbox({ directoryPrefix, quick, print, goals }: Be
       };
     });
     print(
-      `\nFrom COMMIT to the handler, ${title}; the CPU time is the database's, with the transaction's own insert\n${rowsTable(medians)}`,
+      `\nFrom COMMIT to the handler, ${title}; ` +
+        `the CPU time is the database's, with the transaction's own insert\n${rowsTable(medians)}`,
     );
   }
   for (const ours of OURS) {

@@ -1,4 +1,7 @@
-/** Compares queues with BullMQ, and rate limits with rate-limiter-flexible, on a real Redis. Payloads are 200 bytes and handlers are empty. */
+/**
+ * Compares queues with BullMQ, and rate limits with rate-limiter-flexible, on a real Redis.
+ * Payloads are 200 bytes and handlers are empty.
+ */
 import { mkdtempSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue as BullQueue, Worker as BullWorker } from "bullmq";
@@ -223,7 +226,10 @@ async function measureWastedClaims({ quick, print, goals }: BenchContext, client
   }
 }
 
-/** Alternates between two engines that have processed the same number of jobs. Only one has the backlog, which could slow down a whole store. */
+/**
+ * Alternates between two engines that have processed the same number of jobs.
+ * Only one has the backlog, which could slow down a whole store.
+ */
 export async function measureBacklog(context: BenchContext): Promise<void> {
   const open = (): Promise<Engine> => Engine.open({ dataDir: mkdtempSync(context.directoryPrefix) });
   const engines = [await open(), await open()] as const;

@@ -1,4 +1,7 @@
-/** Like test/support/contender-process.ts, with a lock of redlock and a job of BullMQ. Both have their defaults, and the lock our TTL. */
+/**
+ * Like test/support/contender-process.ts, with a lock of redlock and a job of BullMQ. Both have their defaults,
+ * and the lock our TTL.
+ */
 import { Queue, Worker } from "bullmq";
 import { Redis } from "ioredis";
 import { recordEvent, type ContenderCommand, type ContenderOptions } from "../test/support/contenders.ts";

@@ -34,7 +34,8 @@ export async function measureSessions({ directoryPrefix, quick, print, goals, se
       );
     for (const side of SIDES) await run(side, CONNECTIONS[0], quick ? 2 : 5);
     print(
-      `\nExpress requests with an unchanged session, three replicas, beside connect-redis on Redis ${version} without persistence`,
+      "\nExpress requests with an unchanged session, three replicas, " +
+        `beside connect-redis on Redis ${version} without persistence`,
     );
     for (const connections of CONNECTIONS) {
       const hasGoal = connections === CONNECTIONS[0];

@@ -1,4 +1,7 @@
-/** Checks that a million jobs and a million rate-limit hits leave nothing behind, and that a backlog of a million causes no election. */
+/**
+ * Checks that a million jobs and a million rate-limit hits leave nothing behind, and that a backlog of a
+ * million causes no election.
+ */
 import { mkdtempSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { Engine, type Queue } from "d-engine";

@@ -172,7 +172,8 @@ for (const source of listFiles("src")) {
         problems.push(`${source}: a comment names ${name}, which does not exist`);
     }
   }
-  // CLI commands are named as users type them, such as "get" and "put", and so may clash. The dashboard's page is a separate program.
+  // CLI commands are named as users type them, such as "get" and "put", and so may clash.
+  // The dashboard's page is a separate program.
   if (
     isTest(file) ||
     /^(?:cli\/commands|dashboard\/ui|features\/[^/]+\/(?:cli|ui))\//.test(file) ||

@@ -9,8 +9,9 @@ export { openOutbox } from "./features/queues/adapters/outbox.ts";
 export type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./features/queues/adapters/outbox-api.ts";
 
 /**
- * Creates a store for `discovery` and `backup` under a prefix, so that deployments can share a database. Without a prefix, pass them the
- * URL or the pool itself. The store opens up to four connections with the pool's settings. Close it after the engine. Throws INVALID_ARGUMENT.
+ * Creates a store for `discovery` and `backup` under a prefix, so that deployments can share a database. Without a prefix, pass
+ * them the URL or the pool itself. The store opens up to four connections with the pool's settings. Close it after the engine.
+ * Throws INVALID_ARGUMENT.
  *
  * @example
  * const store = createPostgresStore(pool, "staging");

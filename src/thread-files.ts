@@ -86,7 +86,10 @@ export function checkThreadFile(file: URL, option: "workerUrl" | "thread" | "pas
   if (hasThreadFile(file)) return;
   throw invalidArgument(
     option,
-    `worker file ${fileURLToPath(file)} not found; d-engine appears to be bundled without its worker files. Either exclude d-engine from the bundle (Next.js: serverExternalPackages: ["d-engine"]; others: external: ["d-engine"]), or copy node_modules/d-engine/dist/*worker.mjs next to the bundle. See docs/production.md for each bundler`,
+    `worker file ${fileURLToPath(file)} not found; d-engine appears to be bundled without its worker files. ` +
+      'Either exclude d-engine from the bundle (Next.js: serverExternalPackages: ["d-engine"]; others: external: ' +
+      '["d-engine"]), or copy node_modules/d-engine/dist/*worker.mjs next to the bundle. ' +
+      "See docs/production.md for each bundler",
   );
 }
 
@@ -98,6 +101,7 @@ export function checkThreadVersion(version: string): void {
   if (version === VERSION) return;
   throw invalidArgument(
     "workerUrl",
-    `worker file is from d-engine ${VERSION}, but the application uses d-engine ${version}; copy node_modules/d-engine/dist/*worker.mjs again on every build`,
+    `worker file is from d-engine ${VERSION}, but the application uses d-engine ${version}; ` +
+      "copy node_modules/d-engine/dist/*worker.mjs again on every build",
   );
 }

@@ -1,6 +1,6 @@
 /**
- * Entry point of `npm run bench -- page`. Runs the benchmarks that docs/performance.json lacks, and renders docs/performance.md and its charts.
- * `--reset` starts over, which a change to the shipped code requires. `--render` runs nothing.
+ * Entry point of `npm run bench -- page`. Runs the benchmarks that docs/performance.json lacks, and renders docs/performance.md
+ * and its charts. `--reset` starts over, which a change to the shipped code requires. `--render` runs nothing.
  */
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
@@ -28,7 +28,9 @@ function startRecording(): Recording {
     ...identifyShippedCode(),
     commit: git("rev-parse", "--short=10", "HEAD"),
     date: new Date().toISOString().slice(0, 10),
-    machine: `Node.js ${process.versions.node} and ${availableParallelism()} cores (${cpus()[0]!.model.trim()}), with a disk that syncs in ${syncMs} ms`,
+    machine:
+      `Node.js ${process.versions.node} and ${availableParallelism()} cores (${cpus()[0]!.model.trim()}), ` +
+      `with a disk that syncs in ${syncMs} ms`,
     peers: {
       Redis: redisVersion()!,
       etcd: getSideVersion({ name: "etcd", program: process.env["NEWEST_ETCD"]! }),

@@ -201,7 +201,8 @@ for (const { name, ours, others } of [throughput, latency, streaming, endToEnd])
     const range = `${Math.min(...ratios).toFixed(1)} to ${Math.max(...ratios).toFixed(1)}`;
     const verdict = median(ratios) >= required ? "ok" : "MISSED";
     print(
-      `  ${median(ratios).toFixed(1)} times ${other} (${Math.round(median(rates))}), range ${range}, required ${required}: ${verdict}`,
+      `  ${median(ratios).toFixed(1)} times ${other} (${Math.round(median(rates))}), ` +
+        `range ${range}, required ${required}: ${verdict}`,
     );
   }
 }

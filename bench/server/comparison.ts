@@ -66,8 +66,9 @@ export function createStealTimeMeter(): () => number {
   };
 }
 
-export const TABLE_HEADER =
-  "| | etcd | before | this | score: before | score: this (range) | goal | CPU steal |\n| --- | --- | --- | --- | --- | --- | --- | --- |";
+export const TABLE_HEADER: string =
+  "| | etcd | before | this | score: before | score: this (range) | goal | CPU steal |\n" +
+  "| --- | --- | --- | --- | --- | --- | --- | --- |";
 
 /** Formats a Markdown table row. A ratio is the median of the per-round ratios. */
 export function formatResultRow({ name, against, max, min }: RowHeading, rounds: Rounds, stealShare: number): string {

@@ -131,7 +131,8 @@ async function pauseLeaders(product: TrialProduct): Promise<void> {
       if (reads.old > staleBefore) staleTrials += 1;
     }
     print(
-      `  paused and replaced leader: stale reads in ${staleTrials} of ${PAUSES} trials (${formatCount(reads.old)} of ${formatCount(reads.all)} linearizable reads)`,
+      `  paused and replaced leader: stale reads in ${staleTrials} of ${PAUSES} trials ` +
+        `(${formatCount(reads.old)} of ${formatCount(reads.all)} linearizable reads)`,
     );
   });
 }

@@ -103,7 +103,8 @@ export async function tour(cluster: DemoCluster, print: Print): Promise<boolean>
   await first.request({ kind: "delete", key: "config/mode" });
   await new Promise((resolve) => setTimeout(resolve, 100));
   print(
-    `Two compare-and-swaps of config/limit from 100: the first ${won ? "succeeded" : "failed"}, the second ${lost ? "also succeeded" : "was rejected"}.`,
+    "Two compare-and-swaps of config/limit from 100: " +
+      `the first ${won ? "succeeded" : "failed"}, the second ${lost ? "also succeeded" : "was rejected"}.`,
   );
   print("");
 

@@ -1,4 +1,5 @@
-// Evaluates to the require() of one thread of the executable. It finds built-in modules and embedded chunks, and never reads a file.
+// Evaluates to the require() of one thread of the executable.
+// It finds built-in modules and embedded chunks, and never reads a file.
 "use strict";
 (() => {
   const { getAsset, getRawAsset } = process.getBuiltinModule("node:sea");

@@ -7,7 +7,10 @@ import { checkCloseOptions } from "../client/shutdown.ts";
 export interface WorkSettings {
   /** If false, this replica can add jobs, but runs no worker, singleton, schedule or distributed item. Defaults to true. */
   readonly backgroundWork?: boolean | undefined;
-  /** How long running functions have to finish when the application closes. See `CloseOptions`. After a signal, it can only shorten that time. */
+  /**
+   * How long running functions have to finish when the application closes. See `CloseOptions`.
+   * After a signal, it can only shorten that time.
+   */
   readonly graceMs?: number | undefined;
 }
 

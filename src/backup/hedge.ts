@@ -3,7 +3,10 @@ import type { Clock, Timer } from "../host/clock.ts";
 import { BACKUP_HEDGE_MS } from "./limits.ts";
 import type { Bucket } from "./buckets/bucket.ts";
 
-/** An upload also gets the time that it takes at this rate, 1 MB/s, and more after each duplicate, so that they do not crowd a slow link. */
+/**
+ * An upload also gets the time that it takes at this rate, 1 MB/s, and more after each duplicate, so that they
+ * do not crowd a slow link.
+ */
 const BACKUP_HEDGE_BYTES_PER_MS = 1_000;
 /** Maximum number of duplicates of one request. They cover a grace period of 30 seconds. */
 const BACKUP_HEDGES_MAX = 30;

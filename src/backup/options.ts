@@ -75,7 +75,9 @@ export function checkBackupLocation(
   if (problem !== undefined) throw invalidArgument(`${argument}.url`, problem);
   const key = typeof encryptionKey === "string" ? encryptionKey.trim() : undefined;
   if (encryptionKey !== undefined && (key === undefined || key.length < BACKUP_KEY_LENGTH_MIN || /\s/.test(key))) {
-    const reason = `must be a random string of at least ${BACKUP_KEY_LENGTH_MIN} characters without whitespace; generate one with \`openssl rand -hex 32\``;
+    const reason =
+      `must be a random string of at least ${BACKUP_KEY_LENGTH_MIN} characters without whitespace; ` +
+      "generate one with `openssl rand -hex 32`";
     throw invalidArgument(`${argument}.encryptionKey`, reason);
   }
   if (credentials !== undefined && typeof credentials !== "function")

@@ -40,8 +40,17 @@ type DataVersion = Pick<UploadHeader, "revision" | "sequence">;
 /** A base, followed by its increments. */
 export type Chain = [Upload, ...Upload[]];
 
-const NAME =
-  /^([0-9a-f]{16})\/([1-9]\d{0,8})\/(base|log)_(\d{16})-(\d{16})_([0-9a-f]{8})_r([1-9]\d{0,15})(?:_s([1-9]\d{0,15}))?_t(0|[1-9]\d{0,14})_(plain|[0-9a-f]{8})_([0-9a-f]{12})_(0|[1-9]\d{0,5})(_end)?$/;
+const NAME = new RegExp(
+  [
+    /^([0-9a-f]{16})\/([1-9]\d{0,8})\//, // cluster ID and branch
+    /(base|log)_(\d{16})-(\d{16})_([0-9a-f]{8})/, // kind, range of indexes and fingerprint
+    /_r([1-9]\d{0,15})(?:_s([1-9]\d{0,15}))?_t(0|[1-9]\d{0,14})/, // revision, sequence number and time
+    /_(plain|[0-9a-f]{8})_([0-9a-f]{12})/, // key ID and upload ID
+    /_(0|[1-9]\d{0,5})(_end)?$/, // part number, and whether it is the last part
+  ]
+    .map(({ source }) => source)
+    .join(""),
+);
 
 /** Returns whether a backup wrote this object. Nothing else may be deleted, because a foreign name can lead out of the bucket. */
 export function isPartName(name: string): boolean {

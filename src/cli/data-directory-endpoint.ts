@@ -25,7 +25,8 @@ export async function withDataDirectoryEndpoint<T>(
   if (engine === undefined)
     throw new ExitError(
       EXIT.unavailable,
-      `no application responds on ${path.resolve(dataDir)}: check the path and that it is running, and run this command as the same user. For d-engine serve, use --endpoints`,
+      `no application responds on ${path.resolve(dataDir)}: check the path and that it is running, ` +
+        "and run this command as the same user. For d-engine serve, use --endpoints",
     );
   let directory: string | undefined;
   try {

@@ -1,4 +1,6 @@
-/** Tries a replica's stores and peer port without starting it. It writes only temporary objects, so its cluster may be running. */
+/**
+ * Tries a replica's stores and peer port without starting it. It writes only temporary objects, so its cluster may be running.
+ */
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { prepareBucket } from "../backup/buckets/bucket-source.ts";
@@ -17,7 +19,9 @@ const CHECK_CLUSTER_ID = "0000000000000000";
 /** Timeout for reaching a check, and the interval at which others are looked for. */
 const CHECK_DIAL_MS = 1_000;
 
-/** Yields a line for each step that passes, and rejects at the first that fails. It also tries other checks until `stop` aborts. */
+/**
+ * Yields a line for each step that passes, and rejects at the first that fails. It also tries other checks until `stop` aborts.
+ */
 export async function* checkReplica(env: NodeJS.ProcessEnv, stop: AbortSignal | undefined): AsyncGenerator<string> {
   const { node, discovery, backup } = await withEnvironment({ env }, async (options, host) => resolveOptions(options, host));
   if (discovery?.bucketUrl === undefined) throw invalidArgument("D_ENGINE_DISCOVERY", "must be the URL of a bucket or database");

@@ -31,7 +31,10 @@ const CLI_MESSAGE_BYTES_MAX = 256 << 20;
  * time to try another endpoint.
  */
 const CLI_CONNECT_TIMEOUT_MS = 2_000;
-/** Maximum number of tokens tried per call. etcd invalidates signed tokens on every role change, so even a fresh one may be rejected. */
+/**
+ * Maximum number of tokens tried per call. etcd invalidates signed tokens on every role change, so even a fresh
+ * one may be rejected.
+ */
 const CLI_TOKEN_ATTEMPTS_MAX = 3;
 
 type Services = typeof SERVICES;

@@ -1,4 +1,6 @@
-/** What singletons, schedules, distributors, queue workers and presence keys have in common. See docs/guides/background-work.md. */
+/**
+ * What singletons, schedules, distributors, queue workers and presence keys have in common. See docs/guides/background-work.md.
+ */
 
 /** The options of close(), for a client and for everything that runs your functions. */
 export interface CloseOptions {

@@ -11,18 +11,22 @@ export interface ListedObject {
 
 /**
  * What `discovery` and `backup` need from a bucket. Implement it for another provider, and check it with `objectStoreSuite` of
- * `d-engine/testing`. Every read must see all completed writes. Names are ASCII paths, and objects rarely exceed 8 MiB. Each request
- * needs a timeout, and must not be retried if it may have taken effect. A write that rejects may still take effect.
+ * `d-engine/testing`. Every read must see all completed writes. Names are ASCII paths, and objects rarely exceed 8 MiB. Each
+ * request needs a timeout, and must not be retried if it may have taken effect. A write that rejects may still take effect.
  */
 export interface ObjectStore {
   /** Identifies the store in messages and among replicas, so it must be the same on all, and contain no secret. */
   readonly url: string;
   /**
-   * Stores an object atomically and durably, unless one has this name. Returns whether it was stored. Some servers ignore the condition,
-   * so discovery probes them. For that, a store that can should call `hold` when only the last byte is left to send, and wait for it.
+   * Stores an object atomically and durably, unless one has this name. Returns whether it was stored. Some
+   * servers ignore the condition, so discovery probes them. For that, a store that can should call `hold` when
+   * only the last byte is left to send, and wait for it.
    */
   create(name: string, bytes: Uint8Array, hold?: () => Promise<void>): Promise<boolean>;
-  /** Returns undefined if there is no such object. With an `epoch`, it rejects unless the very server that responds is in that epoch. */
+  /**
+   * Returns undefined if there is no such object. With an `epoch`, it rejects unless the very server that
+   * responds is in that epoch.
+   */
   get(name: string, epoch?: string): Promise<Uint8Array | undefined>;
   has(name: string): Promise<boolean>;
   /** Visits all objects under a prefix, in no particular order. The prefix is empty or ends with a slash. */

@@ -14,7 +14,10 @@ export const SCAN_PAGE_BYTES: number = 256 << 10;
 export const LEASE_CLOSE_TIMEOUT_MS = 1_000;
 /** Default deadline of a call, long enough for a leader election and a retry. */
 export const CALL_TIMEOUT_MS_DEFAULT = 5_000;
-/** Default of `graceMs` if no deadline is known. It leaves time to close the node within the ten seconds that `docker stop` allows. */
+/**
+ * Default of `graceMs` if no deadline is known. It leaves time to close the node within the ten seconds that
+ * `docker stop` allows.
+ */
 export const GRACE_MS_DEFAULT = 5_000;
 /** How long close() waits after the grace period, for functions to react to their signals and for their work to be released. */
 export const ABORT_WAIT_MS = 1_000;

@@ -25,7 +25,8 @@ export interface RecurrenceOptions {
   readonly misfireGraceMs?: number | undefined;
   /**
    * Policy for an occurrence that falls due during a run. Defaults to "skip"; "allow" permits up to
-   * 100 concurrent runs. For a queue's schedule, a run lasts from when its job is added until it finishes, and "allow" has no limit.
+   * 100 concurrent runs. For a queue's schedule, a run lasts from when its job is added until it finishes, and
+   * "allow" has no limit.
    */
   readonly ifOverlapping?: "skip" | "allow" | undefined;
 }

@@ -169,7 +169,10 @@ export const UNVERSIONED_RECORD_OVERHEAD_BYTES = 160;
  */
 export const SEQUENCE_BUMP_PER_REVISION = 1_000;
 
-/** Clients store a longer name of a record, such as a limiter's key, as its hash, so that whoever chooses the keys cannot choose their size. Replicated. */
+/**
+ * Clients store a longer name of a record, such as a limiter's key, as its hash, so that whoever chooses the
+ * keys cannot choose their size. Replicated.
+ */
 export const RECORD_NAME_BYTES_MAX = 128;
 
 // Usage limits

@@ -77,12 +77,14 @@ function* checkMembers({ leader, members }: Diagnostics): Findings {
       severity: "critical",
       message: "the cluster has no leader, so writes and linearizable reads fail",
       advice:
-        "Restart or reconnect a majority of the voters, or the one that won a pair's tiebreak. If they are lost for good, see `d-engine recover --help`, or with discovery the log of a new replica.",
+        "Restart or reconnect a majority of the voters, or the one that won a pair's tiebreak. " +
+        "If they are lost for good, see `d-engine recover --help`, or with discovery the log of a new replica.",
     };
   for (const { id, name, role, peerAddress, error, errorKind } of members) {
     if (errorKind === undefined) continue;
     const removal = hasQuorum
-      ? ` With discovery, the leader removes it by itself. Otherwise, if it is gone for good, run \`d-engine member remove ${name || id}\`.`
+      ? " With discovery, the leader removes it by itself. " +
+        `Otherwise, if it is gone for good, run \`d-engine member remove ${name || id}\`.`
       : "";
     const route = peerAddress === "" ? "it can reach" : `${peerAddress} is reachable from`;
     const advice = `Check that it is running and that ${route} the other members.${removal}`;
@@ -165,7 +167,9 @@ function* checkOpenFiles({ openFiles = 0, maxOpenFiles }: MemberReport): Finding
     check: "file-descriptors",
     severity: severityOf(isExhausted),
     message: `the file descriptor limit is ${isExhausted ? "nearly reached" : "low"}: ${openFiles} of ${maxOpenFiles} are in use`,
-    advice: `Raise the hard limit to ${Math.max(65_536, 2 * maxOpenFiles)} (LimitNOFILE in systemd, --ulimit nofile in Docker), and restart the member.`,
+    advice:
+      `Raise the hard limit to ${Math.max(65_536, 2 * maxOpenFiles)} (LimitNOFILE in systemd, ` +
+      "--ulimit nofile in Docker), and restart the member.",
   };
 }
 
@@ -211,11 +215,12 @@ function* checkEventLoops({ threads }: MemberReport, isSoleMember: boolean): Fin
     // A sole member may sync on the node's thread, and checkDisk() reports that stall.
     const diskMs = isSoleMember && thread === "node" ? longestWriteMs(threads) : 0;
     if (thread === "disk" || delayMs - diskMs < DOCTOR_EVENT_LOOP_WARNING_MS) continue;
+    const alsoAdvised = thread === "node" ? "" : ", and move long synchronous work to a worker thread";
     yield {
       check: "event-loop",
       severity: "warning",
       message: `the ${thread} thread was blocked for ${formatMs(delayMs)} in the last minute`,
-      advice: `Check for CPU throttling and swapping${thread === "node" ? "" : ", and move long synchronous work to a worker thread"}.`,
+      advice: `Check for CPU throttling and swapping${alsoAdvised}.`,
     };
   }
 }

@@ -67,7 +67,10 @@ export function openEmbeddedEngine(
 export interface Departure {
   /** Rejects with UNAVAILABLE if this is the last replica and it has failed to seal the backup. */
   leave(timeoutMs: number): Promise<void>;
-  /** Like leave(), but the member stays a learner, and can still revoke its leases. Returns undefined if it has no vote to give up. */
+  /**
+   * Like leave(), but the member stays a learner, and can still revoke its leases.
+   * Returns undefined if it has no vote to give up.
+   */
   resign(): Promise<void> | undefined;
   /** Called when the engine has ended, whether or not it has left. */
   stop(): void;
@@ -276,7 +279,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const { clock } = this.#core.context;
     const deadline = this.#scope.deadline!;
     const endsAt = clock.now() + deadline.remainingMs();
-    // Processes that were signaled together get here together. Closing last spares a takeover, for which the time may be too short.
+    // Processes that were signaled together get here together.
+    // Closing last spares a takeover, for which the time may be too short.
     const waitUntil = clock.now() + (this.#departure !== undefined && deadline.isTight ? deadline.abortWaitMs : 0);
     while (clock.now() < waitUntil && this.#sharing?.hasSuccessor?.() === true)
       await new Promise<void>((resolve) => clock.setTimer(SUCCESSOR_POLL_MS, resolve));
@@ -335,7 +339,9 @@ const THREAD_REPORT_DELAY_MS_MIN = 10;
 /** An idle thread still reports this often, so that the node knows that it exists. Must be less than a minute. */
 const THREAD_REPORT_IDLE_MS = 30_000;
 
-/** Reports to the node what only a caller's thread knows: its event-loop delay, and the reads that it served from shared memory. */
+/**
+ * Reports to the node what only a caller's thread knows: its event-loop delay, and the reads that it served from shared memory.
+ */
 function startThreadReporter({ calls, clock }: ClientContext, reads: LocalReads): EventLoopProbe {
   let delayMs = 0;
   let reportedAt = Number.NEGATIVE_INFINITY;

@@ -48,7 +48,8 @@ export interface Engine extends Client {
    * Returns liveness and readiness, for the application's /livez and /readyz endpoints. `live` is false if the node
    * has failed or is closed. `ready` means that a call would succeed: the node and its leader hear each other, and it applies
    * writes without a stall. It stays true for up to a second of a leadership transfer, or of a takeover from a pair's replica
-   * that has exited. It is false from the start of a shutdown, while calls still work. `reasons` explains why it is not ready, and lists unreachable members.
+   * that has exited. It is false from the start of a shutdown, while calls still work.
+   * `reasons` explains why it is not ready, and lists unreachable members.
    *
    * A full store is listed too, but leaves the node ready, because reads and deletes still work. Only a follower whose
    * disk is full while the cluster accepts writes is not ready.
@@ -86,7 +87,8 @@ export interface Engine extends Client {
    * `ifWiped: "replace"`. Of several processes that share the directory, only the last to close leaves.
    *
    * With `discovery`, `leave` defaults to true, the directory can be reused, and the last replica seals the backup.
-   * If it fails to, the engine still closes, and close() rejects with UNAVAILABLE (`unsealed`). The next start then needs this directory.
+   * If it fails to, the engine still closes, and close() rejects with UNAVAILABLE (`unsealed`).
+   * The next start then needs this directory.
    */
   close(options?: EngineCloseOptions): Promise<void>;
   /** Undoes unref(). */

@@ -118,7 +118,8 @@ export function compareRecoveryCandidates(candidates: readonly RecoveryCandidate
   if (foreign !== undefined)
     throw invalidArgument(
       "from",
-      `directories belong to different clusters: ${foreign.directory} to ${foreign.identity.clusterId}, and ${best!.directory} to ${identity.clusterId}`,
+      "directories belong to different clusters: " +
+        `${foreign.directory} to ${foreign.identity.clusterId}, and ${best!.directory} to ${identity.clusterId}`,
     );
   const isPresent = (id: string): boolean => candidates.some((candidate) => candidate.identity.memberId === id);
   const isVoter = (id: string): boolean => configuration.incoming.includes(id) || configuration.outgoing.includes(id);

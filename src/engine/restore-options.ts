@@ -38,7 +38,10 @@ export interface RestoreResult {
   /** The new cluster's initial revision. If its members report different ones, it starts at the highest. */
   readonly revision: Revision;
   readonly keys: number;
-  /** Describes what could not be restored from an etcd snapshot, or a clock that is behind the data. Absent if there is nothing to report. */
+  /**
+   * Describes what could not be restored from an etcd snapshot, or a clock that is behind the data.
+   * Absent if there is nothing to report.
+   */
   readonly warnings?: readonly string[];
 }
 
@@ -54,7 +57,10 @@ export interface BucketRestoreOptions extends Pick<RestoreOptions, "dataDir" | "
   readonly from: BackupLocation;
   /** The revision to restore, with the jobs as they were when it was written. Defaults to the newest state. */
   readonly toRevision?: Revision | undefined;
-  /** Restores the keys and jobs as they were at this time: a Date, ISO 8601, or text such as "10 minutes ago". It must not be in the future. */
+  /**
+   * Restores the keys and jobs as they were at this time: a Date, ISO 8601, or text such as "10 minutes ago".
+   * It must not be in the future.
+   */
   readonly toTime?: Date | string | undefined;
   /** The timeline to restore, if the bucket has several that could be meant. */
   readonly timeline?: string | undefined;
@@ -65,7 +71,10 @@ export interface BucketRestoreOptions extends Pick<RestoreOptions, "dataDir" | "
 }
 
 export interface BucketRestoreResult extends Pick<RestoreResult, "revision" | "keys"> {
-  /** What was restored: the revision in the old cluster, the time of the last write to a key or job, and the base and increments that it took. */
+  /**
+   * What was restored: the revision in the old cluster, the time of the last write to a key or job, and the
+   * base and increments that it took.
+   */
   readonly source: {
     readonly timeline: string;
     readonly revision: Revision;

@@ -16,7 +16,9 @@ const PIPE_PUBLISH_ATTEMPTS_MAX = 100;
 const PIPE_PUBLISH_RETRY_MS = 100;
 const IS_WINDOWS = process.platform === "win32";
 
-/** Neither read nor write before `onConnected`. Failures are thrown or emitted, with EACCES or EPERM for another user's listener. */
+/**
+ * Neither read nor write before `onConnected`. Failures are thrown or emitted, with EACCES or EPERM for another user's listener.
+ */
 export function connectPrivately(file: string, onConnected: () => void): Socket {
   if (IS_WINDOWS) {
     const path = pipeOf(file, readFileSync(file, "latin1"));

@@ -69,7 +69,8 @@ class ProcessStopSignals implements StopSignals {
     for (const signal of ["SIGINT", "SIGTERM", ...(process.platform === "win32" ? ["SIGBREAK", "SIGHUP"] : [])])
       emitter[method](signal, this.#onSignal);
     emitter[method]("uncaughtExceptionMonitor", this.#onUncaught);
-    // oxlint-disable-next-line node/no-process-env -- pm2 exports its settings. A listener would keep any other child process alive.
+    // Listen only under pm2, because a listener would keep any other child process alive.
+    // oxlint-disable-next-line node/no-process-env -- pm2 exports its settings
     if (process.env["shutdown_with_message"] === "true") emitter[method]("message", this.#onMessage);
   }
 

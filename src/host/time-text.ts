@@ -33,7 +33,10 @@ const ISO_8601 = /^(\d{4}-\d\d-\d\d)(?:[t ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(z|[
 /** Longer than any valid time, and short enough for the patterns to fail quickly. */
 const TIME_LENGTH_MAX = 100;
 
-/** Parses a Go-style duration, such as "300ms" or "1h30m", or "7d" with days of 24 hours. Returns milliseconds, or undefined if it is invalid. */
+/**
+ * Parses a Go-style duration, such as "300ms" or "1h30m", or "7d" with days of 24 hours.
+ * Returns milliseconds, or undefined if it is invalid.
+ */
 export function parseDuration(text: string): number | undefined {
   return sumParts(text, /(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h|d)/g, UNIT_MS);
 }

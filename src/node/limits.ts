@@ -20,7 +20,9 @@ export const RECOVERY_REVISION_BUMP = 1_000_000_000;
  * replicated configuration.
  */
 export const CLIENT_ADDRESS_BYTES_MAX = 256;
-/** A replica delays its readiness by at most this many election timeouts until its release has a vote. Several join at once then. */
+/**
+ * A replica delays its readiness by at most this many election timeouts until its release has a vote. Several join at once then.
+ */
 export const RELEASE_READY_WAIT_TIMEOUTS = 5;
 /** Highest leadership priority. Priorities start at 0 and are sent as one byte. */
 export const LEADER_PRIORITY_MAX = 100;

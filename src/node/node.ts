@@ -54,7 +54,8 @@ const REPLICATION_BATCH_DELAY_MS = 8;
 const BYPASS_MS_MAX = 5;
 
 /**
- * A new member applies an entry in about 0.3 ms, because none of its code is optimized yet. A snapshot costs as much as this many.
+ * A new member applies an entry in about 0.3 ms, because none of its code is optimized yet.
+ * A snapshot costs as much as this many.
  */
 const JOIN_REPLAY_ENTRIES_MAX = 500;
 /** Time allowed for a custom state machine to close, so that it cannot block shutdown. */
@@ -248,7 +249,8 @@ export class Node {
     }
     if (storage.hasFallbackLock === true) {
       const message =
-        "exclusive open does not work in the data directory, so it has a weaker lock, which a suspended process can lose; use Node.js and a local disk";
+        "exclusive open does not work in the data directory, so it has a weaker lock, " +
+        "which a suspended process can lose; use Node.js and a local disk";
       this.#deliver([{ kind: "log", level: "warn", message, fields: {}, isUrgent: true }]);
     }
     // Raft must exist before the first frame can arrive.

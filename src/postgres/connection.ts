@@ -12,7 +12,10 @@ export interface PostgresJsConnection {
 
 export type PostgresConnection = PgConnection | PostgresJsConnection;
 
-/** An "@" after the host means that the password has an unescaped "/", "?" or "#", and that a part of it would be shown as the host. */
+/**
+ * An "@" after the host means that the password has an unescaped "/", "?" or "#", and that a part of it would
+ * be shown as the host.
+ */
 const POSTGRES_URL =
   /^postgres(?:ql)?:\/\/(?:[^/?#]*@)?((?:(?:[\w.%-]+|\[[\da-f:.]+\])(?::\d+)?(?:,|(?=[/?]|$)))*(?:\/[^@?#]*)?)(?:\?[^@#]*)?$/i;
 

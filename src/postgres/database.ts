@@ -1,6 +1,6 @@
 /**
- * A PostgreSQL database, on a few connections of its own. Each statement is a transaction by itself and leaves no session state, so
- * that poolers work. Errors contain no password.
+ * A PostgreSQL database, on a few connections of its own. Each statement is a transaction by itself and leaves no session state,
+ * so that poolers work. Errors contain no password.
  */
 import { EngineError, messageOf } from "../errors.ts";
 import { raceTimer, type Clock } from "../host/clock.ts";
@@ -23,7 +23,10 @@ const DUPLICATE_STATES: ReadonlySet<string | undefined> = new Set(["23505", "42P
 /** A standby rejects writes with the first, and the WAL functions with the second. */
 const READ_ONLY_STATES: ReadonlySet<string | undefined> = new Set(["25006", "55000"]);
 
-/** A backend that waits for a lock does not notice that its client has gone, so each timeout would use up more of the server's connections. */
+/**
+ * A backend that waits for a lock does not notice that its client has gone, so each timeout would use up more
+ * of the server's connections.
+ */
 const CANCEL = `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event_type = 'Lock'
   AND usename = current_user AND datname = current_database() AND $1::text::jsonb ? query`;
 
@@ -73,7 +76,10 @@ export class Database {
     }
   }
 
-  /** Runs `use`, and again after creating the table if that is missing. If the role lacks a privilege, the error has the SQL to run. */
+  /**
+   * Runs `use`, and again after creating the table if that is missing.
+   * If the role lacks a privilege, the error has the SQL to run.
+   */
   async withTable<T>({ name, sql, privileges }: TableDefinition, use: () => Promise<T>): Promise<T> {
     try {
       return await use().catch(async (missing: unknown) => {
@@ -86,7 +92,9 @@ export class Database {
     } catch (error) {
       if (sqlStateOf(error) !== SQL_STATES.insufficientPrivilege) throw error;
       const role = (await this.query("SELECT quote_ident(current_user)"))[0]![0]!;
-      const message = `${messageOf(error)}. The package's deploy/postgres/tables.sql creates all tables at once. For this one, run this as the owner of the database: ${sql}; GRANT ${privileges} ON ${name} TO ${role};`;
+      const message =
+        `${messageOf(error)}. The package's deploy/postgres/tables.sql creates all tables at once. ` +
+        `For this one, run this as the owner of the database: ${sql}; GRANT ${privileges} ON ${name} TO ${role};`;
       throw new EngineError("PERMISSION_DENIED", message, { access: "write", target: name });
     }
   }

@@ -125,7 +125,9 @@ export function isLongLivedCall(call: ToNode): boolean {
   return getRule(call).isLongLived?.(call) === true;
 }
 
-/** Returns whether the call is a long poll. It is idle most of the time, so it must not count against limits on calls in flight. */
+/**
+ * Returns whether the call is a long poll. It is idle most of the time, so it must not count against limits on calls in flight.
+ */
 export function isWaitingCall(call: ToNode): boolean {
   return call.kind === "receive" || (call.kind === "lookup" && call.waitMs > 0);
 }

@@ -7,7 +7,10 @@ export interface BackupStatus {
   readonly isEncrypted: boolean;
   /** The history in the bucket that this cluster extends, as `d-engine backup list` shows it. */
   readonly timeline: string;
-  /** The newest revision that can be restored. Undefined until the first base is stored, and from the loss of an object until the next. */
+  /**
+   * The newest revision that can be restored. Undefined until the first base is stored, and from the loss of an
+   * object until the next.
+   */
   readonly restorableRevision: number | undefined;
   /** Every key and job that was written before this time can be restored. Jobs change no revision, so only this covers them. */
   readonly restorableAt: Date | undefined;

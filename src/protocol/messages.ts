@@ -231,7 +231,10 @@ export type ToNode =
   | (TimedCall & { readonly kind: "inspect"; readonly limitsFor?: "all" | { readonly user: string } | undefined })
   /** Collects every member's report, with the history after this wall-clock time. */
   | (TimedCall & { readonly kind: "diagnostics"; readonly sinceMs: number })
-  /** The shared-memory reads and the longest event-loop delay of the thread with the ID `sender`, since its last report. No response. */
+  /**
+   * The shared-memory reads and the longest event-loop delay of the thread with the ID `sender`, since its last report.
+   * No response.
+   */
   | { readonly kind: "threadReport"; readonly sender: CallId; readonly reads: number; readonly delayMs: number }
   /** Hashes the key-value data at `revision`, or at the latest locally applied revision if 0. */
   | (TimedCall & { readonly kind: "hash"; readonly revision: number })
@@ -436,7 +439,9 @@ export type FromNode =
       readonly kind: "log";
       /** Without a logger, it becomes a process warning. */
       readonly isUrgent?: true;
-      /** Left out of the member's recent events, because it repeats what they or the samples show, and would displace the rest. */
+      /**
+       * Left out of the member's recent events, because it repeats what they or the samples show, and would displace the rest.
+       */
       readonly isRoutine?: true;
       readonly level: "info" | "warn" | "error";
       readonly message: string;

@@ -29,8 +29,9 @@ export function collectWarnings(
   return warnings;
 }
 
-export const NEEDS_DISCOVERY =
-  'this member cannot serve as the leader, because its cluster uses ifQuorumLost: "recover". Restart it with the cluster\'s `discovery` option';
+export const NEEDS_DISCOVERY: string =
+  'this member cannot serve as the leader, because its cluster uses ifQuorumLost: "recover". ' +
+  "Restart it with the cluster's `discovery` option";
 
 function* describeRedundancy(redundancy: Redundancy, members: MembersState["members"]): Iterable<string> {
   const { copies, failuresTolerated, isDiscovered, probation, ledgerProblem, needsClusterLease, recovery } = redundancy;
@@ -46,7 +47,10 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
     yield `${WARNING_PHRASES.noRedundancy}: a quorum needs both voters${remedy}`;
   }
   for (const { name, remainingMs } of probation)
-    yield `learner ${name} ${WARNING_PHRASES.probation}, and must stay up for another ${Math.ceil(remainingMs / 1_000)} s before it enlarges the quorum`;
+    yield (
+      `learner ${name} ${WARNING_PHRASES.probation}, ` +
+        `and must stay up for another ${Math.ceil(remainingMs / 1_000)} s before it enlarges the quorum`
+    );
   if (ledgerProblem !== undefined)
     yield `${WARNING_PHRASES.bucketFailing}${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;
   if (redundancy.unsafeRegions?.length) yield describeUnsafeRegions(redundancy.unsafeRegions);
@@ -56,7 +60,11 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
 }
 
 export function describeUnsafeRegions(regions: readonly string[]): string {
-  return `${WARNING_PHRASES.unsafeRegions}: the replicas span the regions ${regions.join(", ")}, and Tigris's global (default) and dual-region buckets check conditional writes only within a region. Run all replicas in one region, or use a single-region or multi-region bucket and add consistent=true to its URL`;
+  return (
+    `${WARNING_PHRASES.unsafeRegions}: the replicas span the regions ${regions.join(", ")}, ` +
+    "and Tigris's global (default) and dual-region buckets check conditional writes only within a region. " +
+    "Run all replicas in one region, or use a single-region or multi-region bucket and add consistent=true to its URL"
+  );
 }
 
 /** Says what a recovery may have lost. */

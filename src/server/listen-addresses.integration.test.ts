@@ -49,7 +49,9 @@ void test("gRPC and HTTP are served on a Unix socket, which is removed when the 
 void test("a stale socket from a killed server is replaced, and any other file is left alone", { skip }, async (context) => {
   const directory = temporaryDirectory();
   const socket = path.join(directory, "stale.sock");
-  const source = `import { createServer } from "node:net"; createServer().listen(${JSON.stringify(socket)}, () => process.kill(process.pid, "SIGKILL"));`;
+  const source =
+    'import { createServer } from "node:net"; ' +
+    `createServer().listen(${JSON.stringify(socket)}, () => process.kill(process.pid, "SIGKILL"));`;
   spawnSync(process.execPath, ["--input-type=module", "-e", source]);
   assert.ok(existsSync(socket));
   const { engine, server } = await startServed(context, { listen: `unix:${socket}` });

@@ -93,7 +93,9 @@ export class AttachedData {
   }
 
   #error(found: string, expected: string): EngineError {
-    const message = `${this.#dataDir} was deleted, replaced or restored while this engine was attached to it (found ${found} instead of ${expected}); open the engine again to use what is there now`;
+    const message =
+      `${this.#dataDir} was deleted, replaced or restored while this engine was attached to it ` +
+      `(found ${found} instead of ${expected}); open the engine again to use what is there now`;
     return new EngineError("INCOMPATIBLE", message, { resource: "attached data", found, supported: expected });
   }
 }

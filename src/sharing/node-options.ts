@@ -9,11 +9,40 @@ import { isPostgresConnection } from "../postgres/connection.ts";
 export type NodeOptionValues = Readonly<Record<string, string>>;
 
 /** These affect only the caller's own engine. `name` is compared with the member's, which is stored with the data. */
-const PER_PROCESS =
-  /^(?:dataDir|name|waitForDirMs|exclusive|buildStep|thread|workerUrl|log|signal|consistency|allowConsistencyOverride|ttlMs|releaseOnExit|timeoutMs|closeTimeoutMs|limits\.maxPendingCalls)$/;
+const PER_PROCESS: ReadonlySet<string> = new Set([
+  "dataDir",
+  "name",
+  "waitForDirMs",
+  "exclusive",
+  "buildStep",
+  "thread",
+  "workerUrl",
+  "log",
+  "signal",
+  "consistency",
+  "allowConsistencyOverride",
+  "ttlMs",
+  "releaseOnExit",
+  "timeoutMs",
+  "closeTimeoutMs",
+  "limits.maxPendingCalls",
+]);
 /** A takeover must not change who the member is, whom it trusts, or where its data and records go. */
-const IDENTITY_OR_SECURITY =
-  /^(?:peer\.(?:listen|advertise|tls|joinKey|insecure)|bootstrapToken|discovery|role|store|unsafeNoFsync|audit|backup\.(?:url|encryptionKey))$/;
+const IDENTITY_OR_SECURITY: ReadonlySet<string> = new Set([
+  "peer.listen",
+  "peer.advertise",
+  "peer.tls",
+  "peer.joinKey",
+  "peer.insecure",
+  "bootstrapToken",
+  "discovery",
+  "role",
+  "store",
+  "unsafeNoFsync",
+  "audit",
+  "backup.url",
+  "backup.encryptionKey",
+]);
 const GROUPS: ReadonlySet<string> = new Set(["peer", "limits", "backup"]);
 /** Values that mean the same as an omitted option. */
 const DEFAULTS: ReadonlySet<unknown> = new Set([undefined, false, "voter", "segments", "fail", "wait"]);
@@ -27,7 +56,7 @@ export function describeNodeOptions(options: EngineOptions): NodeOptionValues {
     entries
       // A pool or a store has circular references, and state that differs between processes.
       .map(([name, each]) => [name, isObjectStore(each) ? each.url : isPostgresConnection(each) ? "postgres:" : each] as const)
-      .filter(([name, value]) => !PER_PROCESS.test(name) && !DEFAULTS.has(value) && typeof value !== "function")
+      .filter(([name, value]) => !PER_PROCESS.has(name) && !DEFAULTS.has(value) && typeof value !== "function")
       .map(([name, value]) => [name, describeValue(name, value)]),
   );
 }
@@ -55,14 +84,15 @@ export interface OptionsOfProcess {
 export function compareNodeOptions(own: OptionsOfProcess, host: OptionsOfProcess, pid: number): LogRecord | undefined {
   const names = [...new Set([...Object.keys(own.options), ...Object.keys(host.options)])].sort();
   const differing = names.filter((name) => own.options[name] !== host.options[name]);
-  const conflicts = differing.filter((name) => IDENTITY_OR_SECURITY.test(name));
+  const conflicts = differing.filter((name) => IDENTITY_OR_SECURITY.has(name));
   // Discovery adds a suffix to a name that another replica has.
   if (own.name !== undefined && own.name !== host.name && own.name !== host.name?.replace(/-[0-9a-f]{6}$/, ""))
     conflicts.unshift("name");
   if (conflicts.length > 0)
     throw invalidArgument(
       conflicts[0]!,
-      `process ${pid} already runs the node of this data directory with a different ${conflicts.join(", ")}; pass the same options, use another dataDir, or stop every process before you change them`,
+      `process ${pid} already runs the node of this data directory with a different ${conflicts.join(", ")}; ` +
+        "pass the same options, use another dataDir, or stop every process before you change them",
     );
   if (differing.length === 0) return undefined;
   const message = "options differ from those of the process that runs the node, and apply only after a takeover";

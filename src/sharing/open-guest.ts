@@ -22,6 +22,8 @@ export async function openGuestEngine(dataDir: string, timeoutMs: number): Promi
   const election = await tryBecomeHost(directory);
   election?.release();
   if (election !== undefined) return undefined;
-  const message = `an application has opened ${node.directory}, but is not ready. It may be recovering its data, waiting for a cluster (discovery) or paused: check its log`;
+  const message =
+    `an application has opened ${node.directory}, but is not ready. ` +
+    "It may be recovering its data, waiting for a cluster (discovery) or paused: check its log";
   throw new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" });
 }

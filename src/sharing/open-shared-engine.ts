@@ -236,6 +236,8 @@ function warnIfAlone(engine: Engine, options: EngineOptions, platform: HostingPl
       ? describeMissingNetwork(platform)
       : "Set `discovery`, and check that its URL is not undefined or empty";
   const optOut = peer === undefined ? "pass env: false" : "remove the peer options, or list only this member in `bootstrap`";
-  const message = `this engine is a cluster of its own, and shares no locks or data with other replicas: ${cause}, but has no \`discovery\`, \`join\` or \`bootstrap\`. ${remedy}. If a single instance is intended, ${optOut}`;
+  const message =
+    "this engine is a cluster of its own, and shares no locks or data with other replicas: " +
+    `${cause}, but has no \`discovery\`, \`join\` or \`bootstrap\`. ${remedy}. If a single instance is intended, ${optOut}`;
   logOrWarn(log, { level: "warn", message, fields: {} }, message);
 }

@@ -56,7 +56,9 @@ export interface ProcessPortOptions {
   log(record: LogRecord): void;
 }
 
-/** Another version has taken over, the data has changed, or an assertion has failed. Retrying would only turn that into timeouts. */
+/**
+ * Another version has taken over, the data has changed, or an assertion has failed. Retrying would only turn that into timeouts.
+ */
 function isPermanent(error: unknown): boolean {
   if (error instanceof InvariantError) return true;
   return EngineError.is(error, "INCOMPATIBLE") && ["process protocol", "attached data"].includes(error.details.resource);
@@ -304,7 +306,8 @@ export class ProcessPort implements NodePort {
     if (this.member === undefined) {
       if (!this.#isLeftInCharge || !this.#options.seals || this.closing?.options?.leave === false) return;
       const message =
-        "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; keep this data directory and start a replica with it";
+        "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; " +
+        "keep this data directory and start a replica with it";
       throw new EngineError("UNAVAILABLE", message, { reason: "unsealed" }, { mayHaveApplied: true });
     }
     internalsOf(this.member)!.scope.deadline!.start(this.closing?.startedAt);

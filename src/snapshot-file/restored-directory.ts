@@ -25,7 +25,10 @@ const FIRST_WAL = "0000000000000000-0000000000000000.wal";
 const RECORD = { metadata: 1, entry: 2, state: 3, snapshot: 5 };
 const ENTRY_CONF_CHANGE = 1;
 
-/** Returns the members that the directory was restored for. Returns undefined if etcd has run in it, or if that cannot be ruled out. */
+/**
+ * Returns the members that the directory was restored for.
+ * Returns undefined if etcd has run in it, or if that cannot be ruled out.
+ */
 export function readRestoredMembers(directory: string): readonly EtcdMember[] | undefined {
   const walDirectory = join(directory, "member", "wal");
   try {

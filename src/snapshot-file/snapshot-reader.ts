@@ -112,11 +112,12 @@ class SnapshotLoader {
     const meta = readBboltMeta(file.read(0, Math.min(file.size, 2 * BBOLT_PAGE_BYTES_MAX)));
     const end = meta.pageBytes * meta.pageCount;
     if (file.size < end) throw corruptSnapshotError(file.size, `${meta.pageCount} pages`, "end of file");
-    if (!options.skipHashCheck && file.size !== end + format.FILE_DIGEST_BYTES)
+    const digestEnd = end + format.FILE_DIGEST_BYTES;
+    if (!options.skipHashCheck && file.size !== digestEnd)
       throw corruptSnapshotError(
-        Math.min(file.size, end + format.FILE_DIGEST_BYTES),
+        Math.min(file.size, digestEnd),
         "a SHA-256 digest at the end",
-        `${file.size < end + format.FILE_DIGEST_BYTES ? "end of file" : "trailing bytes"}; for a copy of member/snap/db, skip the hash check`,
+        `${file.size < digestEnd ? "end of file" : "trailing bytes"}; for a copy of member/snap/db, skip the hash check`,
       );
     this.#databaseBytes = end;
     this.#database = new BboltReader(file, meta);
@@ -142,7 +143,9 @@ class SnapshotLoader {
   }
 
   #unsupported(found: string, supported: string): EngineError {
-    const message = `the snapshot has ${found} at byte ${this.#offset}, but d-engine supports ${supported}; remove it in etcd, compact, and save a new snapshot`;
+    const message =
+      `the snapshot has ${found} at byte ${this.#offset}, but d-engine supports ${supported}; ` +
+      "remove it in etcd, compact, and save a new snapshot";
     return incompatibleError(message, "snapshot", found, supported);
   }
 
@@ -216,7 +219,10 @@ class SnapshotLoader {
     }
   }
 
-  /** Adds the unversioned bucket to the main digest, and returns its scalars. A file is rejected rather than restored without its jobs. */
+  /**
+   * Adds the unversioned bucket to the main digest, and returns its scalars.
+   * A file is rejected rather than restored without its jobs.
+   */
   #verifyUnversioned(): object | undefined {
     if (!this.#database.has(format.UNVERSIONED_BUCKET)) {
       if ((this.#storedDescription?.sequence ?? 0) > 0)

@@ -138,7 +138,9 @@ test("the error names the process that holds the directory, and killing that pro
 
 test("a thread that is terminated releases the directory", async (t) => {
   const directory = newDirectory();
-  const script = `(async () => { ${lockScript(directory)} require("node:worker_threads").parentPort.on("message", () => {}).postMessage(0); })()`;
+  const script =
+    `(async () => { ${lockScript(directory)} require("node:worker_threads").parentPort.on("message", ` +
+    "() => {}).postMessage(0); })()";
   const thread = new Worker(script, { eval: true });
   t.after(() => thread.terminate());
   await once(thread, "message");

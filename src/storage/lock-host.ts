@@ -37,6 +37,8 @@ export function checkLockHost(directory: string, file: string): void {
     if (syscall === undefined || code === "ENOENT") return;
     host = `unknown (${code})`;
   }
-  const message = `${directory} is in use by host ${host}, and only processes of one host can share it; if that host is down for good, delete ${file}`;
+  const message =
+    `${directory} is in use by host ${host}, and only processes of one host can share it; ` +
+    `if that host is down for good, delete ${file}`;
   throw new EngineError("IN_USE", message, { resource: "dataDir", location: directory });
 }

@@ -78,7 +78,9 @@ export function newerFeatureLevelError(
   data: string,
   { found, writtenBy = "a later version" }: { readonly found: number; readonly writtenBy?: string | undefined },
 ): EngineError<"INCOMPATIBLE"> {
-  const message = `${data} requires feature level ${found}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. It was written by ${writtenBy}; use that version or later`;
+  const message =
+    `${data} requires feature level ${found}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. ` +
+    `It was written by ${writtenBy}; use that version or later`;
   return incompatibleError(message, "feature level", String(found), String(FEATURE_LEVEL));
 }
 
@@ -90,7 +92,9 @@ export function formatVersionError(
   const advice =
     format.found > format.supported
       ? "A later version wrote it; use that version or later"
-      : "An earlier development build wrote it, and there is no migration. Start with an empty data directory and backup location; to keep the keys, run `d-engine export` with that build and `d-engine import` with this one";
-  const message = `${path} has format version ${format.found}, but d-engine ${VERSION} reads only version ${format.supported}. ${advice}`;
+      : "An earlier development build wrote it, and there is no migration. Start with an empty data directory and " +
+        "backup location; to keep the keys, run `d-engine export` with that build and `d-engine import` with this one";
+  const message =
+    `${path} has format version ${format.found}, ` + `but d-engine ${VERSION} reads only version ${format.supported}. ${advice}`;
   return incompatibleError(message, `format of ${path}`, String(format.found), String(format.supported));
 }

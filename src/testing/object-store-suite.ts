@@ -10,8 +10,8 @@ import { createNodeRandom } from "../host/node-random.ts";
 import type { SuiteCase } from "../storage/log-store-suite.ts";
 
 /**
- * Creates test cases for any test runner. Each call of `open` must return another client of the same store. The cases leave about 1,300
- * objects and 10 MB under `conformance/`.
+ * Creates test cases for any test runner. Each call of `open` must return another client of the same store.
+ * The cases leave about 1,300 objects and 10 MB under `conformance/`.
  *
  * @example
  * for (const { name, run } of objectStoreSuite(() => new AzureStore(container))) test(name, run);

@@ -16,7 +16,10 @@ const SETTINGS = {
   cookie: { maxAge: MAX_AGE_MS, secure: false },
 };
 
-/** "remember" changes only the cookie. "slow" changes the session after the application's `pause` has resolved, and "wait" does not. */
+/**
+ * "remember" changes only the cookie. "slow" changes the session after the application's `pause` has resolved,
+ * and "wait" does not.
+ */
 export type Action = "view" | "count" | "login" | "logout" | "remember" | "rememberAndCount" | "slow" | "wait";
 
 export interface Application {

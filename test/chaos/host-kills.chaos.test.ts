@@ -1,4 +1,6 @@
-/** Kills the process that runs the node of a shared data directory, again and again, and the mutants that the checks must detect. */
+/**
+ * Kills the process that runs the node of a shared data directory, again and again, and the mutants that the checks must detect.
+ */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";

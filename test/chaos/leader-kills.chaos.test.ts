@@ -27,7 +27,8 @@ test(
       await clients.stop();
       const { operations, unknown, revision } = await clients.check(cluster.nodes);
       t.diagnostic(
-        `${operations} operations, ${unknown} of unknown outcome, ${clients.acknowledgedWrites} acknowledged writes, revision ${revision}`,
+        `${operations} operations, ${unknown} of unknown outcome, ` +
+          `${clients.acknowledgedWrites} acknowledged writes, revision ${revision}`,
       );
       checkFailoverTimes("failover after kill -9 of the leader", times, (line) => t.diagnostic(line));
       for (const node of cluster.nodes) await node.close();

@@ -175,7 +175,10 @@ export class ChaosMember {
     await this.start();
   }
 
-  /** Returns the member's state after the last fault. An injected disk error can surface after healDisk(), and then needs a restart. */
+  /**
+   * Returns the member's state after the last fault. An injected disk error can surface after healDisk(), and
+   * then needs a restart.
+   */
   async pollRecovery(): Promise<string | undefined> {
     const status = await this.pollStatus();
     if (status?.failure !== undefined) await this.healDisk();

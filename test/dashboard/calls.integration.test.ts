@@ -136,7 +136,8 @@ test("no call reveals or changes what its user may not access", async (context) 
   };
   assert.equal(
     await findLeaks(root),
-    "children search get history changes summarize export previewRevert locks leases schedules queues jobs job previewJobs groups jobSchedules rateLimiters sessionStores",
+    "children search get history changes summarize export previewRevert locks leases " +
+      "schedules queues jobs job previewJobs groups jobSchedules rateLimiters sessionStores",
   );
   assert.equal(await findLeaks(ann), "");
   for (const [name, params] of Object.entries(READS))

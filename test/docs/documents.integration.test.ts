@@ -1,4 +1,7 @@
-/** Compiles and runs the code of the guides and reference pages. The README's code runs in the quick tier, and the outbox's needs PostgreSQL. */
+/**
+ * Compiles and runs the code of the guides and reference pages.
+ * The README's code runs in the quick tier, and the outbox's needs PostgreSQL.
+ */
 import { test } from "node:test";
 import { DOCUMENTS, assertCompiles, extractBlocks, runBlocks } from "./documents.ts";
 

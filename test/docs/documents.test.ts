@@ -48,7 +48,9 @@ test("at most five pages and 2,200 words lead from the README to a deployed pair
 /** What the site's column shows without scrolling, in a window that is 1,280 pixels wide. */
 const EXAMPLE_COLUMNS_MAX = 80;
 
-/** Returns the lines of code and commands that users see and that match. Configuration files are left as their tools want them. */
+/**
+ * Returns the lines of code and commands that users see and that match. Configuration files are left as their tools want them.
+ */
 function findExampleLines(matches: (line: string, page: string) => boolean): readonly string[] {
   return USER_PAGES.flatMap((page) =>
     (visibleText(page).match(/^```(?:ts|js|sh|console)\b[^]*?^```$|^ {4}d-engine .*/gm) ?? [])

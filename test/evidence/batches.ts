@@ -1,4 +1,7 @@
-/** Runs one batch with the test runner or one of the other test programs. An interrupted batch has an outcome only if it has failed. */
+/**
+ * Runs one batch with the test runner or one of the other test programs.
+ * An interrupted batch has an outcome only if it has failed.
+ */
 import { execFile } from "node:child_process";
 import { constants, setPriority, tmpdir } from "node:os";
 import { pathToFileURL } from "node:url";

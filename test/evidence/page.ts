@@ -49,7 +49,8 @@ function renderCharts(runs: readonly Run[]): readonly string[] {
   if (run === undefined) return [];
   const growth = measureGrowth(samples).map(({ name, ratio, max }) => [name, ratio.toFixed(2), String(max)]);
   return [
-    `The charts show the ${run.isOlder ? "**older** " : ""}run of ${samples.length} minutes on ${run.version}, at commit ${commitsOf(run)}.`,
+    `The charts show the ${run.isOlder ? "**older** " : ""}run of ${samples.length} minutes on ${run.version}, ` +
+      `at commit ${commitsOf(run)}.`,
     ...Object.entries(SOAK_CHARTS).map(([name, description]) => `![${description}](charts/soak-${name}.svg)`),
     ...(run.profile === "full" ? [table(["Last half hour, relative to the one before", "Measured", "Allowed"], growth)] : []),
   ];

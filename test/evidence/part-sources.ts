@@ -30,8 +30,8 @@ export function readSourceTree(): SourceTree {
 }
 
 /**
- * Returns the roots, and every file that their code names in a string, transitively: in an import, as a program to start, or as data.
- * A path that ends with a slash stands for a directory without its tests.
+ * Returns the roots, and every file that their code names in a string, transitively: in an import, as a program to start, or as
+ * data. A path that ends with a slash stands for a directory without its tests.
  */
 export function findSources(roots: readonly string[], tree: SourceTree): readonly string[] {
   const sources = new Set<string>();

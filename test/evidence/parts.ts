@@ -170,7 +170,8 @@ Only a profile removes members. The seeds above change their roles, and replace 
     roots: [SIMULATOR],
     faultLabels: SIMULATOR_FAULTS,
     command: ({ from, count, seed }) =>
-      `for p in ${PROFILE_NAMES.slice(from, from + count).join(" ")}; do npm run sim -- --from ${seed - from} --seeds ${SEEDS_PER_PROFILE[profile]} --profile $p --all; done`,
+      `for p in ${PROFILE_NAMES.slice(from, from + count).join(" ")}; ` +
+      `do npm run sim -- --from ${seed - from} --seeds ${SEEDS_PER_PROFILE[profile]} --profile $p --all; done`,
     run: ({ from, seed }, options) =>
       runSeeds({ seed: seed - from, count: SEEDS_PER_PROFILE[profile], profile: PROFILE_NAMES[from]! }, options),
   },
@@ -178,7 +179,8 @@ Only a profile removes members. The seeds above change their roles, and replace 
     name: "mutants",
     title: "Simulator mutants",
     description:
-      "The simulator must detect each mutant. These runs use seeds and fault profiles that were chosen for the mutant, not fresh ones.",
+      "The simulator must detect each mutant. " +
+      "These runs use seeds and fault profiles that were chosen for the mutant, not fresh ones.",
     shortSeconds: 330,
     ...testFiles(["simulation/permissions.simulation", "simulation/mutants.simulation"], {
       controls: /^(?!the simulator detects the mutant)/,
@@ -220,7 +222,9 @@ and private networks, and no two clusters may serve at once.`,
   {
     name: "releases",
     title: "Releases and exits",
-    description: `Simulated replicas of two releases overlap, and either release may be killed. A process that exits must release its locks, tasks and jobs.`,
+    description:
+      "Simulated replicas of two releases overlap, and either release may be killed. " +
+      "A process that exits must release its locks, tasks and jobs.",
     shortSeconds: 170,
     ...testFiles(["simulation/releases.simulation", "simulation/exit.simulation"], {
       passed: "tests passed",
@@ -286,7 +290,9 @@ the return to service. It may need an operator only if its recorded facts match 
   {
     name: "outbox",
     title: "The outbox",
-    description: `Three replicas add jobs in PostgreSQL transactions, while they and the database are killed. Each committed job must be added exactly once, and no other may be.`,
+    description:
+      "Three replicas add jobs in PostgreSQL transactions, while they and the database are killed. " +
+      "Each committed job must be added exactly once, and no other may be.",
     shortSeconds: 250,
     peers: ["postgres"],
     ...testFiles(["chaos/outbox.chaos"], { passed: "tests passed" }),

@@ -17,7 +17,8 @@ const pinToOneCore = ({ pid }: TestNode): boolean =>
   spawnSync("taskset", ["-a", "-p", "-c", "0", String(pid)], { stdio: "ignore" }).status === 0;
 
 const formatResult = (name: string, { writes, failed, p50Ms, p99Ms, maxMs, errors }: LoadResult): string =>
-  `${name}: ${writes} writes, p50 ${p50Ms.toFixed(1)} ms, p99 ${p99Ms.toFixed(1)} ms, longest ${maxMs.toFixed(0)} ms, ${failed} failed ${errors.join("; ")}`;
+  `${name}: ${writes} writes, p50 ${p50Ms.toFixed(1)} ms, p99 ${p99Ms.toFixed(1)} ms, ` +
+  `longest ${maxMs.toFixed(0)} ms, ${failed} failed ${errors.join("; ")}`;
 
 test(
   "no election or failed call while the leader's application blocks its main thread for 10 s, then hashes passwords for 30 s",
@@ -97,7 +98,8 @@ test(
       const rssAfter = await watcher.request<number>({ kind: "memory" });
       const growthMiB = (rssAfter - rssBefore) / (1 << 20);
       t.diagnostic(
-        `${((unread.writes * watches) / 9.5).toFixed(0)} events/s for 9.5 s; the watcher's process grew by ${growthMiB.toFixed(0)} MiB, from ${(rssBefore / (1 << 20)).toFixed(0)}`,
+        `${((unread.writes * watches) / 9.5).toFixed(0)} events/s for 9.5 s; ` +
+          `the watcher's process grew by ${growthMiB.toFixed(0)} MiB, from ${(rssBefore / (1 << 20)).toFixed(0)}`,
       );
       assert.equal(warmup.failed + unread.failed, 0);
 

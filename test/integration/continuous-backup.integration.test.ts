@@ -250,7 +250,9 @@ test("a listing retains neither its pages nor its continuation tokens", async (c
   const [pages, padding] = [20, " ".repeat(2 << 20)];
   let served = 0;
   const bucket = await serveBucket(context, (_, response) => {
-    const next = `<IsTruncated>${++served < pages}</IsTruncated><NextContinuationToken>the token of page ${served}</NextContinuationToken>`;
+    const next =
+      `<IsTruncated>${++served < pages}</IsTruncated><NextContinuationToken>the ` +
+      `token of page ${served}</NextContinuationToken>`;
     response.end(
       `<ListBucketResult>${next}<Contents><Key>a b/the name of object ${served}</Key></Contents>${padding}</ListBucketResult>`,
     );

@@ -1,4 +1,6 @@
-/** A recovery with real threads, sockets and disks. The simulator covers the faults (test/simulation/availability-scenarios.ts). */
+/**
+ * A recovery with real threads, sockets and disks. The simulator covers the faults (test/simulation/availability-scenarios.ts).
+ */
 import assert from "node:assert/strict";
 import path from "node:path";
 import { test } from "node:test";

@@ -30,7 +30,8 @@ test(
           load: { clients: 8, ms: STALL_MS + 2_000, valueBytes: 256, prefix: `${name}/` },
         });
         t.diagnostic(
-          `${name}'s disk stalled: ${result.writes} writes, longest ${result.maxMs.toFixed(0)} ms, ${result.failed} failed ${result.errors.join("; ")}`,
+          `${name}'s disk stalled: ${result.writes} writes, longest ${result.maxMs.toFixed(0)} ms, ` +
+            `${result.failed} failed ${result.errors.join("; ")}`,
         );
         assert.ok(!existsSync(faultFile), "the disk has stalled");
         assert.equal(result.failed, 0);

@@ -1,4 +1,7 @@
-/** What an application without a logger is told about its cluster. The simulator covers the waits (test/simulation/network-scenarios.ts). */
+/**
+ * What an application without a logger is told about its cluster.
+ * The simulator covers the waits (test/simulation/network-scenarios.ts).
+ */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";

@@ -1,4 +1,6 @@
-/** `handleSignals` and onShutdown(). stop-signals.platforms.integration.test.ts has the tests that seal, or wait for a deadline. */
+/**
+ * `handleSignals` and onShutdown(). stop-signals.platforms.integration.test.ts has the tests that seal, or wait for a deadline.
+ */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Engine } from "d-engine";

@@ -1,4 +1,7 @@
-/** The work of a process that exits or is killed. takeover.exits.serial.integration.test.ts has the other clusters, clients and endings. */
+/**
+ * The work of a process that exits or is killed. takeover.exits.serial.integration.test.ts has the other
+ * clusters, clients and endings.
+ */
 import assert from "node:assert/strict";
 import { openSync } from "node:fs";
 import { test } from "node:test";

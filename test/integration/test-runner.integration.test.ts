@@ -54,7 +54,9 @@ test("each file runs in exactly one tier", options, async (context) => {
 
 test("a failure prints a command that reruns only that test", options, async (context) => {
   const cwd = createProject({
-    "a.simulation": `test("passes", () => {}); test("it's (nested)", (t) => t.test("inner", () => { throw new Error("the reason", { cause: "its cause" }); }));`,
+    "a.simulation":
+      `test("passes", () => {}); test("it's (nested)", (t) => t.test("inner", ` +
+      '() => { throw new Error("the reason", { cause: "its cause" }); }));',
   });
   const first = await shell(context, cwd, "npm test -- --tier simulation");
   assert.equal(first.status, 1);
@@ -69,7 +71,8 @@ test("a file fails if it crashes, exits early or has no test, and so does a filt
     crashes: 'test("t", () => process.kill(process.pid, "SIGKILL"));',
     empty: "",
     exits:
-      'test("a", () => new Promise((resolve) => setTimeout(resolve, 200))); test("b", () => new Promise(() => setTimeout(process.exit, 200, 0)));',
+      'test("a", () => new Promise((resolve) => setTimeout(resolve, 200))); ' +
+      'test("b", () => new Promise(() => setTimeout(process.exit, 200, 0)));',
     "throws-late": 'test("t", () => void setTimeout(() => { throw new Error("too late"); }, 100));',
   });
   const { status, output } = await shell(context, cwd, "npm test");
@@ -81,7 +84,9 @@ test("a file fails if it crashes, exits early or has no test, and so does a filt
 
 test("a skipped test fails unless it states its reason", options, async (context) => {
   const cwd = createProject({
-    a: 'test("a", { skip: "no printer" }); test("b", { skip: true }); test("c", (t) => t.skip()); test("d", { skip: false }, () => {});',
+    a:
+      'test("a", { skip: "no printer" }); test("b", { skip: true }); ' +
+      'test("c", (t) => t.skip()); test("d", { skip: false }, () => {});',
   });
   const { output } = await shell(context, cwd, "node run.mjs --tier quick");
   assert.match(output, /without a reason[^]*Skipped 1 in src\/a\.test\.ts: no printer\n[^]*\n1 passed, 2 failed\n$/);
@@ -129,7 +134,8 @@ test("the merge check runs every file that is not listed, and fails for a test t
     "never-starts.integration": `await new Promise(() => {}); ${PASSES}`,
     "passes.simulation": PASSES,
     "skipped.interop": `test("needs a peer", { skip: "no printer" }); ${PASSES}`,
-    "skipped-suite.interop": `import { describe } from "node:test"; describe("all", { skip: "no printer" }, () => { ${PASSES} });`,
+    "skipped-suite.interop":
+      'import { describe } from "node:test"; ' + `describe("all", { skip: "no printer" }, () => { ${PASSES} });`,
     "todo.property": 'test("later", { todo: "not written" });',
   });
   write(cwd, { ".ci/nightly-only": "# A reason.\nsrc/listed.property.test.ts\n" });

@@ -60,7 +60,11 @@ async function startApiServer(context: TestContext) {
   writeFileSync(path.join(cwd, "tokens"), "token,admin,1,system:masters\n");
   const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2_048 });
   writeFileSync(path.join(cwd, "key"), privateKey.export({ type: "pkcs8", format: "pem" }));
-  const flags = `--etcd-servers=http://${address} --secure-port=${port} --cert-dir=certs --token-auth-file=tokens --bind-address=127.0.0.1 --advertise-address=10.0.0.1 --service-account-issuer=https://test --service-account-key-file=key --service-account-signing-key-file=key --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24`;
+  const flags =
+    `--etcd-servers=http://${address} --secure-port=${port} --cert-dir=certs --token-auth-file=tokens ` +
+    "--bind-address=127.0.0.1 --advertise-address=10.0.0.1 --service-account-issuer=https://test " +
+    "--service-account-key-file=key --service-account-signing-key-file=key " +
+    "--endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24";
   const server = new CliProcess(context, flags.split(" "), { command: [KUBE_APISERVER!], cwd });
   /** Returns the response with its headers. */
   const request = async (url: string, body?: object): Promise<string> => {

@@ -31,7 +31,8 @@ async function createDeployment(context: TestContext, kind: "bucket" | "dns") {
   const runService = (...command: readonly string[]): CliProcess =>
     new CliProcess(context, [], { command: [...services.namespace.launcher, "env", "--chdir", root, ...command] });
   mkdirSync(path.join(root, "store"));
-  // SeaweedFS names sockets in /tmp after its ports, so fixed ones would collide with another run's, even in another network namespace.
+  // SeaweedFS names sockets in /tmp after its ports, so fixed ones would collide with another run's, even in
+  // another network namespace.
   const ports = await freePorts(8);
   runService(S3_SEAWEEDFS!, ...seaweedArguments(root, ports, services.ip));
   const endpoint = `http://${services.ip}:${ports[0]}`;

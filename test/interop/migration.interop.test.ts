@@ -37,7 +37,9 @@ for (const { name, etcd, ctl, utl } of CASES) {
   test(`the data of ${name} survives the move to d-engine and back`, { skip, timeout: 300_000 }, async (context) => {
     const cwd = temporaryDirectory();
     const env: Record<string, string> = { PATH: process.env["PATH"] ?? "" };
-    const aliases = `set -e; etcdctl() { command ${ctl} "$@"; }; etcdutl() { command ${utl} "$@"; }; d-engine() { "${process.execPath}" "${CLI}" "$@"; }`;
+    const aliases =
+      `set -e; etcdctl() { command ${ctl} "$@"; }; etcdutl() { command ${utl} "$@"; ` +
+      `}; d-engine() { "${process.execPath}" "${CLI}" "$@"; }`;
     const sh = async (script: string): Promise<string> =>
       (await promisify(execFile)("bash", ["-c", `${aliases}\n${script}`], { cwd, env })).stdout;
     const waitFor = async (script: string): Promise<void> => {
@@ -59,9 +61,14 @@ for (const { name, etcd, ctl, utl } of CASES) {
         path.join(cwd, "key"),
         generateKeyPairSync("rsa", { modulusLength: 2_048 }).privateKey.export({ type: "pkcs8", format: "pem" }),
       );
-      const flags = `--etcd-servers=${endpoint} --secure-port=${port} --cert-dir=certs --token-auth-file=tokens --bind-address=127.0.0.1 --advertise-address=10.0.0.1 --service-account-issuer=https://test --service-account-key-file=key --service-account-signing-key-file=key --endpoint-reconciler-type=none`;
+      const flags =
+        `--etcd-servers=${endpoint} --secure-port=${port} --cert-dir=certs --token-auth-file=tokens ` +
+        "--bind-address=127.0.0.1 --advertise-address=10.0.0.1 --service-account-issuer=https://test " +
+        "--service-account-key-file=key --service-account-signing-key-file=key --endpoint-reconciler-type=none";
       const server = new CliProcess(context, flags.split(" "), { command: [KUBE_APISERVER!], cwd });
-      const curl = `curl -fsk --noproxy '*' -H 'Authorization: Bearer token' https://127.0.0.1:${port}/api/v1/namespaces/default/configmaps`;
+      const curl =
+        "curl -fsk --noproxy '*' -H 'Authorization: " +
+        `Bearer token' https://127.0.0.1:${port}/api/v1/namespaces/default/configmaps`;
       await waitFor(`${curl} -H 'Content-Type: application/json' -d '{"metadata":{"name":"${map}"}}'`);
       const { items } = JSON.parse(await sh(curl)) as { items: { metadata: { uid: string; resourceVersion: string } }[] };
       server.child.kill("SIGKILL");

@@ -1,4 +1,6 @@
-/** Continuous backup against MinIO, which has Object Lock, regions, encryption and a check of the clock, and through Tinyproxy. */
+/**
+ * Continuous backup against MinIO, which has Object Lock, regions, encryption and a check of the clock, and through Tinyproxy.
+ */
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { createHash } from "node:crypto";

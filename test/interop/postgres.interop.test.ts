@@ -1,4 +1,7 @@
-/** Discovery and backup on real PostgreSQL servers that fail over. `npm run chaos -- --pair --postgres` adds load and other faults. */
+/**
+ * Discovery and backup on real PostgreSQL servers that fail over.
+ * `npm run chaos -- --pair --postgres` adds load and other faults.
+ */
 import assert from "node:assert/strict";
 import path from "node:path";
 import { describe, test, type TestContext } from "node:test";

@@ -153,7 +153,8 @@ void test("the server conforms to its OpenAPI document", unless(SCHEMATHESIS, "s
   for (const name of ["RunSchedule", "PauseSchedule", "ResumeSchedule"])
     settings.push(`[[operations]]\ninclude-operation-id = "${name}"\nparameters = { queue = "scheduled", schedule = "s" }`);
   write(directory, { "schemathesis.toml": settings.join("\n") });
-  // JSON Schema cannot express some rules, such as that maxWaitMs is at least delayMs, so a request that matches may still get a 400.
+  // JSON Schema cannot express some rules, such as that maxWaitMs is at least delayMs, so a request that
+  // matches may still get a 400.
   const checks = ["--checks", "all", "--exclude-checks", "positive_data_acceptance"];
   // An event stream never ends.
   checks.push("--exclude-operation-id", "Subscribe");

@@ -44,7 +44,8 @@ test("applications built by webpack and by Vite start the engine's threads", { t
         console.error(error ?? stats.toString({ all: false, errors: true }));
         process.exitCode = 1;
       });`,
-    "vite.config.mjs": `export default { build: { ssr: "application.js", outDir: process.env.OUT }, ssr: JSON.parse(process.env.SSR) };`,
+    "vite.config.mjs":
+      'export default { build: { ssr: "application.js", outDir: ' + "process.env.OUT }, ssr: JSON.parse(process.env.SSR) };",
   });
   runNode(directory, "webpack.mjs");
   assert.deepEqual(readdirSync(path.join(directory, "without")), ["application.cjs"]);

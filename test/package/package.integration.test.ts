@@ -58,7 +58,8 @@ function run(
   assert.equal(
     status,
     0,
-    `${command} ${args.join(" ")} exited with status ${status}\n${stdout}\n${stderr}\n${error === undefined ? "" : String(error)}`,
+    `${command} ${args.join(" ")} exited with status ${status}\n` +
+      `${stdout}\n${stderr}\n${error === undefined ? "" : String(error)}`,
   );
   return stdout;
 }
@@ -177,7 +178,9 @@ test("the published package contains the library, types and documentation, but n
 
 test("the engine loads no dependencies", () => {
   const loadLog = path.join(directory, "seen.txt");
-  const hooks = `import { appendFileSync } from "node:fs"; export async function load(url, context, next) { if (url.includes("/node_modules/")) appendFileSync(${JSON.stringify(loadLog)}, url + "\\n"); return next(url, context); }`;
+  const hooks =
+    'import { appendFileSync } from "node:fs"; export async function load(url, context, next) { if ' +
+    `(url.includes("/node_modules/")) appendFileSync(${JSON.stringify(loadLog)}, url + "\\n"); return next(url, context); }`;
   writeFileSync(path.join(directory, "hooks.mjs"), hooks);
   writeFileSync(
     path.join(directory, "register.mjs"),
@@ -328,7 +331,8 @@ test("the engine's threads load none of the application's agents and loaders", (
   const loaded = path.join(directory, "loaded.txt");
   writeFileSync(
     path.join(directory, "agent.mjs"),
-    `import { appendFileSync } from "node:fs"; import { threadId } from "node:worker_threads"; appendFileSync(${JSON.stringify(loaded)}, threadId + "\\n");`,
+    'import { appendFileSync } from "node:fs"; import { threadId } from "node:worker_threads"; ' +
+      `appendFileSync(${JSON.stringify(loaded)}, threadId + "\\n");`,
   );
   const agent = `--import=${path.join(directory, "agent.mjs")}`;
   assert.equal(runNode("application.js", { NODE_OPTIONS: agent }), "works\n");

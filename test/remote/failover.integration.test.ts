@@ -31,7 +31,9 @@ test("a lease is renewed while its application is blocked, but not inline, and n
 
 test("d-engine/client loads no node or server, starts a thread only for a lease, and lets the process exit", async (context) => {
   const { addresses } = await Servers.start(context, "ours", 1);
-  const hook = `import { writeSync } from "node:fs"; export const load = (url, context, next) => (writeSync(1, url + "\\n"), next(url, context));`;
+  const hook =
+    'import { writeSync } from "node:fs"; ' +
+    'export const load = (url, context, next) => (writeSync(1, url + "\\n"), next(url, context));';
   const run = (program: string): string => {
     const prelude = `(await import("node:module")).register(${JSON.stringify(`data:text/javascript,${encodeURIComponent(hook)}`)});`;
     const args = ["--input-type=module", "-e", prelude + program];

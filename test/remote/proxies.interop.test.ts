@@ -33,7 +33,10 @@ const NGINX: Proxy = {
   argumentsFor: (file) => ["-e", "stderr", "-c", file],
   wrapConfig: (configuration, directory) => {
     const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${directory}/${name};`);
-    return `daemon off; master_process off; pid ${directory}/pid; events {} http { access_log off; ${paths.join(" ")} ${configuration} }`;
+    return (
+      `daemon off; master_process off; pid ${directory}/pid; ` +
+      `events {} http { access_log off; ${paths.join(" ")} ${configuration} }`
+    );
   },
 };
 const PROXIES: Readonly<Record<string, Proxy>> = {
@@ -175,7 +178,9 @@ test("behind nginx's defaults, event streams deliver at once and outlive its rea
   await once(application, "listening");
   const exports = engine.queue("exports");
   await exports.pause();
-  const locations = `location / { proxy_pass http://${address}; } location /api/ { proxy_pass http://127.0.0.1:${(application.address() as AddressInfo).port}; }`;
+  const locations =
+    `location / { proxy_pass http://${address}; ` +
+    `} location /api/ { proxy_pass http://127.0.0.1:${(application.address() as AddressInfo).port}; }`;
   startProxy(context, NGINX, `server { listen 127.0.0.1:${port}; ${locations} }`);
   const url = `http://127.0.0.1:${port}`;
   await waitUntil(() =>

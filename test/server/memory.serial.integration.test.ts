@@ -386,7 +386,8 @@ test(
         }
         observed.responses += (await countResponses?.()) ?? 0;
         context.diagnostic(
-          `peak RSS ${previousPeak.toFixed(0)} MB; ${observed.responses} responses pending, ${observed.rejections} rejected or closed`,
+          `peak RSS ${previousPeak.toFixed(0)} MB; ` +
+            `${observed.responses} responses pending, ${observed.rejections} rejected or closed`,
         );
         assert.ok(previousPeak < LIMIT_MB, `${previousPeak.toFixed(0)} MB`);
         assert.ok(observed.responses >= RESPONSES_MIN, "the attack had no effect");

@@ -378,7 +378,10 @@ class BootstrapSimulation {
         const states = nodes.map((node) => {
           const { phase, clusterId, initialBase, incarnation } = this.cluster.identity(node) ?? {};
           const disks = initialBase?.configuration.members.map((member) => `${member.name}:${member.incarnation}`).join(" ");
-          return `${node.name}: ${JSON.stringify(node.engine?.state)}, ${phase} as ${incarnation}, cluster ${clusterId} of ${disks}`;
+          return (
+            `${node.name}: ${JSON.stringify(node.engine?.state)}, ` +
+            `${phase} as ${incarnation}, cluster ${clusterId} of ${disks}`
+          );
         });
         throw new LivenessFailure(`timed out after ${HEAL_MS} ms waiting until ${description}\n  ${states.join("\n  ")}`);
       }

@@ -122,8 +122,10 @@ class Totals {
     const seconds = (performance.now() - this.startedAt) / 1000;
     const faults = Object.entries(this.faults).filter(([, count]) => count > 0);
     return [
-      `${this.seeds} seeds in ${seconds.toFixed(1)} s (${(this.seeds / seconds).toFixed(2)} per s): ${(this.simulatedMs / 3_600_000).toFixed(2)} simulated hours`,
-      `(${(this.simulatedMs / 1000 / seconds).toFixed(0)} s per s), ${this.operations} operations, ${this.revisions} revisions, ${this.watched} watch batches, ${this.events} events.`,
+      `${this.seeds} seeds in ${seconds.toFixed(1)} s (${(this.seeds / seconds).toFixed(2)} per s): ` +
+        `${(this.simulatedMs / 3_600_000).toFixed(2)} simulated hours`,
+      `(${(this.simulatedMs / 1000 / seconds).toFixed(0)} s per s), ${this.operations} operations, ` +
+        `${this.revisions} revisions, ${this.watched} watch batches, ${this.events} events.`,
       `Faults: ${faults.map(([kind, count]) => `${kind} ${count}`).join(", ") || "none"}.`,
       ...(this.inconclusive > 0
         ? [`The per-key linearizability check reached its step limit in ${this.inconclusive} seeds.`]
@@ -181,7 +183,8 @@ async function run({
       totals.failures.push(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
       console.error(error);
       console.error(
-        `\nseed ${seed} failed. To trace its events, run: npm run sim -- --seed ${seed} --trace${profile === undefined ? "" : ` --profile ${profile}`}`,
+        `\nseed ${seed} failed. To trace its events, run: ` +
+          `npm run sim -- --seed ${seed} --trace${profile === undefined ? "" : ` --profile ${profile}`}`,
       );
       exitCode = error instanceof CheckFailure ? 129 : error instanceof LivenessFailure ? 128 : 127;
       if (!continuesOnFailure) break;

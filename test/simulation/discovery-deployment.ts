@@ -249,7 +249,10 @@ export class SimDeployment {
     this.#split = new Map();
   }
 
-  /** Resumes them once the losers must have stopped. Only the writes that one of them has reported may be lost. Returns the losers. */
+  /**
+   * Resumes them once the losers must have stopped. Only the writes that one of them has reported may be lost.
+   * Returns the losers.
+   */
   async endSplit(): Promise<readonly SimReplica[]> {
     await this.scheduler.advance(SPLIT_MS_MAX);
     const losers = this.running.filter(({ engine }) => engine?.state.kind === "failed");
@@ -533,7 +536,9 @@ export class SimDeployment {
     );
   }
 
-  /** Returns whether the write may be lost: an operator abandoned its cluster, or a recovery that was asked for has reported it. */
+  /**
+   * Returns whether the write may be lost: an operator abandoned its cluster, or a recovery that was asked for has reported it.
+   */
   #mayBeLost(key: string, claims: readonly GenerationClaim[]): boolean {
     const written = this.acknowledged.get(key)!;
     const isReported = ({ recovery, revision }: GenerationClaim): boolean =>

@@ -417,7 +417,9 @@ export const QUEUES: SwarmProfile = {
   maxDataBytes: 1 << 30,
 };
 
-/** The same, with a continuous backup to a faulty bucket. Its bases are rare, so that they cannot make up for missing increments. */
+/**
+ * The same, with a continuous backup to a faulty bucket. Its bases are rare, so that they cannot make up for missing increments.
+ */
 export const BACKED_UP_QUEUES: SwarmProfile = {
   ...QUEUES,
   faults: BACKUPS.faults!,

@@ -1,4 +1,6 @@
-/** Jobs in a deployment whose revision never changes, through backups, seals and recoveries. Each scenario rejects on a violation. */
+/**
+ * Jobs in a deployment whose revision never changes, through backups, seals and recoveries. Each scenario rejects on a violation.
+ */
 import assert from "node:assert/strict";
 import { NO_KEY_ID, ObjectCodec } from "../../src/backup/object-codec.ts";
 import { BackupReader } from "../../src/backup/restore/backup-reader.ts";

@@ -1,4 +1,6 @@
-/** Tests follower commits and read leases in scripted races. mutants/read-mutants.ts has the mutants that random faults detect. */
+/**
+ * Tests follower commits and read leases in scripted races. mutants/read-mutants.ts has the mutants that random faults detect.
+ */
 import { SCENARIOS } from "./read-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 

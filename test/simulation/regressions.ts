@@ -17,13 +17,17 @@ export const REGRESSIONS: readonly Regression[] = [
   { seed: 28, bug: "a node whose last watch had ended woke itself a thousand times a second" },
   {
     seed: 30,
-    bug: "the result of a batch that was forwarded twice was treated as proof that the leader had received the batches in between",
+    bug:
+      "the result of a batch that was forwarded twice was treated " +
+      "as proof that the leader had received the batches in between",
   },
   { seed: 86, bug: "the leader forgot its in-flight appends when its log was discarded" },
   {
     seed: 1,
     profile: { ...MEMBERSHIP, membershipEveryMs: 50 },
-    bug: "a member took no snapshots while it waited for one whose sender was gone, and a new peer connection sent a probe to the start of the log",
+    bug:
+      "a member took no snapshots while it waited for one whose sender was gone, " +
+      "and a new peer connection sent a probe to the start of the log",
   },
   {
     seed: 73_910_714,
@@ -33,7 +37,9 @@ export const REGRESSIONS: readonly Regression[] = [
   {
     seed: 833_807_653,
     profile: FULL_MAJORITIES,
-    bug: "a member with space for its log, but not for the snapshot that it needed, was not counted as full, and writes waited for it until they timed out",
+    bug:
+      "a member with space for its log, but not for the snapshot that it needed, " +
+      "was not counted as full, and writes waited for it until they timed out",
   },
   {
     seed: 267_275_114,

@@ -34,7 +34,10 @@ export class SimBucket {
   clockOffsetMs = 0;
   readonly #random: SimRandom;
   readonly #storedAt = new WeakMap<Uint8Array, Date>();
-  /** A second region, with its own copy of the objects, and the objects that either has stored since they last agreed, oldest first. */
+  /**
+   * A second region, with its own copy of the objects, and the objects that either has stored since they last
+   * agreed, oldest first.
+   */
   #region:
     | {
         includes(process: FaultyProcess): boolean;
@@ -47,7 +50,9 @@ export class SimBucket {
     this.#random = random;
   }
 
-  /** From now on, the selected processes are in a region that checks conditions by itself, and exchanges nothing with the other. */
+  /**
+   * From now on, the selected processes are in a region that checks conditions by itself, and exchanges nothing with the other.
+   */
   diverge(includes: (process: FaultyProcess) => boolean): void {
     this.#region = { includes, objects: new Map(this.objects), stored: [] };
   }
@@ -60,7 +65,9 @@ export class SimBucket {
     this.#region = undefined;
   }
 
-  /** Returns a process's client, whose requests take effect even if it dies meanwhile. Without one, there are no faults or delays. */
+  /**
+   * Returns a process's client, whose requests take effect even if it dies meanwhile. Without one, there are no faults or delays.
+   */
   open(process?: FaultyProcess): Bucket {
     const objects = (): Map<string, Uint8Array> =>
       process !== undefined && this.#region?.includes(process) === true ? this.#region.objects : this.objects;

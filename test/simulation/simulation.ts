@@ -473,7 +473,8 @@ class Simulation {
     const voters = this.#cluster.nodes.filter(({ memberId }) => incoming.includes(memberId)).map(({ name }) => name);
     const progress = raft.role === "leader" ? ` ${JSON.stringify(raft.progress())}` : "";
     return (
-      `${node.name}: ${engine.state.kind}, ${raft.role} in term ${raft.term}, log ${raft.firstIndex} to ${raft.lastIndex}, committed ${raft.commitIndex}, ` +
+      `${node.name}: ${engine.state.kind}, ${raft.role} in term ${raft.term}, ` +
+      `log ${raft.firstIndex} to ${raft.lastIndex}, committed ${raft.commitIndex}, ` +
       `applied ${machine?.appliedIndex}, voters ${voters.join(" ")}${outgoing.length > 0 ? " (joint)" : ""}${progress}`
     );
   }

@@ -1,4 +1,6 @@
-/** Buckets whose conditional writes are flawed, from the start or after a move. Each scenario rejects if a guarantee is violated. */
+/**
+ * Buckets whose conditional writes are flawed, from the start or after a move. Each scenario rejects if a guarantee is violated.
+ */
 import assert from "node:assert/strict";
 import { EngineError } from "../../src/errors.ts";
 import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";

@@ -1,4 +1,7 @@
-/** Processes that compete for the same work, and record in one file when it starts and aborts. The tests and the benchmark share them. */
+/**
+ * Processes that compete for the same work, and record in one file when it starts and aborts.
+ * The tests and the benchmark share them.
+ */
 import { spawnSync } from "node:child_process";
 import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";

@@ -26,7 +26,8 @@ export function checkFailoverTimes(label: string, times: readonly number[], repo
   const sorted = times.toSorted((a, b) => a - b);
   const median = sorted[sorted.length >> 1] ?? 0;
   report(
-    `${label}: median ${median.toFixed(0)} ms, worst ${sorted.at(-1)?.toFixed(0)} ms of ${sorted.length} (${times.map((time) => time.toFixed(0)).join(" ")})`,
+    `${label}: median ${median.toFixed(0)} ms, ` +
+      `worst ${sorted.at(-1)?.toFixed(0)} ms of ${sorted.length} (${times.map((time) => time.toFixed(0)).join(" ")})`,
   );
   const slow = times.filter((time) => time > 3 * ELECTION_TIMEOUT_MS);
   assert.ok(

@@ -1,4 +1,7 @@
-/** One client's way to a PostgreSQL server. It can fail, delay statements, and lead to another server, as an address does after a failover. */
+/**
+ * One client's way to a PostgreSQL server. It can fail, delay statements, and lead to another server, as an
+ * address does after a failover.
+ */
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { postgresUrl } from "./postgres.ts";

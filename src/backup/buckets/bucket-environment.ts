@@ -97,7 +97,9 @@ async function loadProviderChain(): Promise<() => Promise<S3Credentials>> {
   // The import serves ES module bundles, which lack require(), and otherwise reports why the package cannot be loaded.
   const chain = ((loadAwsCredentials as () => unknown)() ??
     (await import(/* webpackIgnore: true */ /* @vite-ignore */ PROVIDER_CHAIN_PACKAGE).catch((cause: unknown) => {
-      const advice = `set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or install ${PROVIDER_CHAIN_PACKAGE} to use profiles and IAM roles`;
+      const advice =
+        "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " +
+        `or install ${PROVIDER_CHAIN_PACKAGE} to use profiles and IAM roles`;
       throw new MissingCredentialsError(advice, { cause });
     }))) as { defaultProvider(options: object): () => Promise<S3Credentials> };
   // A provider keeps credentials without an expiration for good, and the SDK caches files for the whole process.

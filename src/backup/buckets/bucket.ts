@@ -1,15 +1,21 @@
-/** An object store: S3, a directory, PostgreSQL, the application's or the simulator's. Names are relative to the prefix of its URL. */
+/**
+ * An object store: S3, a directory, PostgreSQL, the application's or the simulator's.
+ * Names are relative to the prefix of its URL.
+ */
 import type { ListedObject, ObjectStore } from "../../client/backup-access.ts";
 import { overLimitError } from "../../errors.ts";
 
-/** Maximum number of objects that a restore lists, each of which takes a few hundred bytes of memory. It covers 90 days of increments. */
+/**
+ * Maximum number of objects that a restore lists, each of which takes a few hundred bytes of memory.
+ * It covers 90 days of increments.
+ */
 const BACKUP_OBJECTS_MAX = 4_000_000;
 
 export type { ListedObject };
 
 /**
- * Its methods reject with UNAVAILABLE if the failure may be temporary, and otherwise with PERMISSION_DENIED, NOT_FOUND (the bucket),
- * NO_SPACE, DISK_FAILED or REJECTED.
+ * Its methods reject with UNAVAILABLE if the failure may be temporary, and otherwise with PERMISSION_DENIED, NOT_FOUND (the
+ * bucket), NO_SPACE, DISK_FAILED or REJECTED.
  */
 export interface Bucket extends ObjectStore {
   /** The server's HTTP URL for the bucket, which `url` does not show. Absent if there is none. */

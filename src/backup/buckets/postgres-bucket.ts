@@ -16,7 +16,9 @@ const POSTGRES_LIST_ROWS = 1_000;
 
 const TABLE: TableDefinition = {
   name: "d_engine_objects",
-  sql: 'CREATE TABLE IF NOT EXISTS d_engine_objects (prefix text, name text COLLATE "C", body bytea NOT NULL, stored_at timestamptz NOT NULL DEFAULT clock_timestamp(), PRIMARY KEY (prefix, name))',
+  sql:
+    'CREATE TABLE IF NOT EXISTS d_engine_objects (prefix text, name text COLLATE "C", body bytea NOT NULL, ' +
+    "stored_at timestamptz NOT NULL DEFAULT clock_timestamp(), PRIMARY KEY (prefix, name))",
   privileges: "SELECT, INSERT, DELETE",
 };
 
@@ -26,7 +28,10 @@ const TABLE: TableDefinition = {
  */
 const LINEAGE = `(SELECT concat_ws('/', system_identifier, left(pg_walfile_name(pg_current_wal_lsn()), 8),
   current_database(), 'd_engine_objects'::regclass::oid) FROM pg_control_system())`;
-/** Two standbys of one primary may be promoted to the same timeline, so each lineage gets a random value. No bucket has the prefix "*". */
+/**
+ * Two standbys of one primary may be promoted to the same timeline, so each lineage gets a random value.
+ * No bucket has the prefix "*".
+ */
 const EPOCH = `(SELECT encode(body, 'hex') FROM d_engine_objects WHERE prefix = '*' AND name = ${LINEAGE})`;
 /** Otherwise a crash could undo a write that others have already read. */
 const DURABLY = "set_config('synchronous_commit', 'on', true) IS NOT NULL";

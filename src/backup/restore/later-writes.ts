@@ -9,7 +9,10 @@ import { backupNotFoundError, type BackupReader } from "./backup-reader.ts";
 import { replayPlan } from "./replay.ts";
 import { finishedUploads, planRestore, type RestorePlan } from "./restore-plan.ts";
 
-/** Plans from a listing. Rejects with NOT_FOUND if a later timeline may have had writes by the target time, and otherwise as a replay does. */
+/**
+ * Plans from a listing. Rejects with NOT_FOUND if a later timeline may have had writes by the target time, and
+ * otherwise as a replay does.
+ */
 export async function planCheckedRestore(
   reader: BackupReader,
   objects: readonly ListedObject[],
@@ -35,7 +38,8 @@ export async function planCheckedRestore(
   const later = base === undefined ? "" : `restore to ${dateOf(base.timeMs).toISOString()} or later, or `;
   throw backupNotFoundError(
     next.id,
-    `cannot restore ${dateOf(toTimeMs).toISOString()} because timeline ${next.id} may have had writes by then, and has no base that is old enough; ${later}choose timeline ${plan.timeline.id} for the state before those writes`,
+    `cannot restore ${dateOf(toTimeMs).toISOString()} because timeline ${next.id} may have had writes by then, ` +
+      `and has no base that is old enough; ${later}choose timeline ${plan.timeline.id} for the state before those writes`,
   );
 }
 

@@ -12,7 +12,9 @@ import type { BackupReport } from "../../protocol/backup-messages.ts";
 import type { UploadContext } from "./upload-term.ts";
 import { DAY_MS } from "../../host/time-units.ts";
 
-/** Time between a follower's probes of a bucket that the leader fails to write. It exceeds S3_STALL_MS plus BACKUP_RETRY_MS_MAX. */
+/**
+ * Time between a follower's probes of a bucket that the leader fails to write. It exceeds S3_STALL_MS plus BACKUP_RETRY_MS_MAX.
+ */
 const BACKUP_PROBE_MS_MIN = 30_000;
 /** That time doubles with each takeover up to this limit, so that takeovers that do not help become rare. */
 const BACKUP_PROBE_MS_MAX = 3_600_000;

@@ -46,7 +46,9 @@ const BACKUP_RETRY_MS_MAX = 10_000;
  * size. It is far below CHECKPOINT_LOG_BYTES_MAX, so that the log still has them.
  */
 const BACKUP_DEFERRED_BYTES_MAX = 4 << 20;
-/** A base is taken early once its increments exceed both this size and this multiple of its own, which limits the time to restore. */
+/**
+ * A base is taken early once its increments exceed both this size and this multiple of its own, which limits the time to restore.
+ */
 const BACKUP_CHAIN_BYTES_MIN = 64 << 20;
 const BACKUP_CHAIN_FACTOR = 4;
 /**
@@ -56,7 +58,10 @@ const BACKUP_CHAIN_FACTOR = 4;
 const BACKUP_INCREMENTS_KEPT = 60_000;
 /** Objects whose existence is checked after each increment. With two, the check gains on a chain that grows by one. */
 const BACKUP_CHECKS_PER_INCREMENT = 2;
-/** Time between checks that do not depend on writes. An idle cluster whose base has been renewed sends 43,000 HEAD requests a month. */
+/**
+ * Time between checks that do not depend on writes. An idle cluster whose base has been renewed sends 43,000
+ * HEAD requests a month.
+ */
 const BACKUP_CHECK_INTERVAL_MS = 60_000;
 /** A flush that has not verified the chain after this long, or some 20,000 listed objects, also starts a base. */
 const BACKUP_FLUSH_LISTING_MS = 2_000;
@@ -272,7 +277,9 @@ export class UploadTerm {
     return Math.max(0, dueAt - clock.now());
   }
 
-  /** Returns whether the entries after the cursor change nothing that a restore keeps, as in an idle cluster that renews leases. */
+  /**
+   * Returns whether the entries after the cursor change nothing that a restore keeps, as in an idle cluster that renews leases.
+   */
   async #canDefer(cursor: BackupCursor, position: BackupPosition): Promise<boolean> {
     if (!hasSameData(position, cursor) || this.#flushIndex > cursor.index) return false;
     let { bytes } = this.#deferred;
@@ -436,7 +443,8 @@ export class UploadTerm {
     if (isForked)
       this.#log(
         "warn",
-        "the backup has entries that this cluster's log lacks, as after a disk rollback or a split brain; starting a new timeline",
+        "the backup has entries that this cluster's log lacks, " +
+          "as after a disk rollback or a split brain; starting a new timeline",
       );
     this.#rebuildChain();
     const tip = this.#chain?.at(-1);
@@ -519,7 +527,9 @@ export class UploadTerm {
     this.#timeline.remove(upload);
   }
 
-  /** Stores the chunks as parts, holding one in memory. It retries each part until the term ends, and fails only if `chunks` does. */
+  /**
+   * Stores the chunks as parts, holding one in memory. It retries each part until the term ends, and fails only if `chunks` does.
+   */
   async #upload(
     loop: Loop,
     fields: Omit<UploadHeader, "keyId" | "id">,

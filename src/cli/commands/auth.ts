@@ -102,6 +102,7 @@ async function waitForResponse(directory: string, id: string, signal: AbortSigna
     throw new ExitError(EXIT.mayHaveApplied, "the member accepted the request but did not respond: check its log");
   throw new ExitError(
     EXIT.unavailable,
-    "the member did not pick up the request: its cluster has no quorum, or it is embedded in an application, which must use engine.auth",
+    "the member did not pick up the request: its cluster has no quorum, " +
+      "or it is embedded in an application, which must use engine.auth",
   );
 }

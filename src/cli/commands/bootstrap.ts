@@ -9,7 +9,10 @@ import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
 import { rmSync, writeFileSync } from "../../host/node-files.ts";
 import { parseTimeoutMs } from "../connection.ts";
 
-/** How long `bootstrap` waits for the replica, which looks for the request at least every DISCOVERY_POLL_MS_MAX, and how often it checks. */
+/**
+ * How long `bootstrap` waits for the replica, which looks for the request at least every DISCOVERY_POLL_MS_MAX,
+ * and how often it checks.
+ */
 const BOOTSTRAP_TIMEOUT_MS = 20_000;
 const BOOTSTRAP_POLL_MS = 50;
 

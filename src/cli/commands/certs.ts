@@ -41,7 +41,8 @@ function describeCertificates(issued: readonly IssuedCertificate[]): CommandResu
 const create = defineCommand("cert create [who...]", [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION])
   .description("Issue a certificate for each named member and client. A certificate authority (CA) is created if none exists.")
   .notes(
-    "For a member or other server, pass NAME=HOST,... with every host name and address it is reached at. For a client, pass NAME.",
+    "For a member or other server, pass NAME=HOST,... " +
+      "with every host name and address it is reached at. For a client, pass NAME.",
     "Copy DIR/NAME to NAME's machine. It contains ca.pem, cert.pem and key.pem, for both peer and client connections.",
     "DIR/root-ca.pem signs certificates. Anyone who has it can create a member, so do not copy it to other machines.",
   )
@@ -81,7 +82,9 @@ const list = defineCommand("cert list", [DIRECTORY_OPTION, OUTPUT_OPTION])
 /** Instructions printed after each step. */
 const NEXT_STEP_HINTS: Readonly<Record<string, string>> = {
   add: "ca.pem now trusts both the old and the new CA. Copy it to every member and client, then run: d-engine cert rotate-ca use",
-  use: "all certificates were reissued by the new CA. Copy cert.pem to every member and client, then run: d-engine cert rotate-ca drop",
+  use:
+    "all certificates were reissued by the new CA. " +
+    "Copy cert.pem to every member and client, then run: d-engine cert rotate-ca drop",
   drop: "ca.pem now trusts only the new CA. Copy it to every member and client",
 };
 

@@ -98,9 +98,12 @@ export const checkPerf: CliCommand = remoteCommand("check perf")
       failures,
     };
     const isSlow = writes === 0 || failures > 0 || stats.p99Ms > CHECK_PERF_P99_MS_MAX;
+    const throughput = `${stats.writesPerSecond} writes per second with ${clients} clients`;
+    const latency = `p50 ${stats.p50Ms} ms, p99 ${stats.p99Ms} ms, max ${stats.maxMs} ms`;
+    const cause = firstFailure === "" ? "" : ` (${firstFailure})`;
     return {
       json: { ...stats, pass: !isSlow },
-      text: `${isSlow ? "SLOW" : "ok"}: ${stats.writesPerSecond} writes per second with ${clients} clients; p50 ${stats.p50Ms} ms, p99 ${stats.p99Ms} ms, max ${stats.maxMs} ms; ${failures} failed${firstFailure === "" ? "" : ` (${firstFailure})`}\n`,
+      text: `${isSlow ? "SLOW" : "ok"}: ${throughput}; ${latency}; ${failures} failed${cause}\n`,
       isNegative: isSlow,
     };
   });

@@ -50,7 +50,8 @@ async function compareClusters(first: Remote, second: Remote): Promise<CommandRe
   for (const name of new Set([...left.keys(), ...right.keys()]))
     if (!isSame(left.get(name), right.get(name)))
       report(`${name}: ${toText(left.get(name))} in the first cluster, ${toText(right.get(name))} in the second`);
-  const summary = `${count === 0 ? "the clusters hold the same data" : `the clusters differ in ${count} items`}: ${keys} keys, at revisions ${revisions.join(" and ")}`;
+  const verdict = count === 0 ? "the clusters hold the same data" : `the clusters differ in ${count} items`;
+  const summary = `${verdict}: ${keys} keys, at revisions ${revisions.join(" and ")}`;
   const json = { equal: count === 0, keys, revisions, differenceCount: count, differences: shown };
   return { json, text: joinLines([...shown, summary]), isNegative: count > 0 };
 }

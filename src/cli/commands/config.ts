@@ -23,7 +23,8 @@ async function loadSettings(line: CommandLine, io: ProcessIo): Promise<Config> {
 
 export const configPrint: CliCommand = defineCommand("config print", options)
   .description(
-    "Print the effective settings for serve, except secrets, and the source of each. The output can be saved as a configuration file.",
+    "Print the effective settings for serve, except secrets, and the source of each. " +
+      "The output can be saved as a configuration file.",
   )
   .runs(async (line, io) => {
     const config = await loadSettings(line, io);

@@ -99,7 +99,8 @@ async function choosePorts(first: number | undefined, count: number, io: Process
   if (first !== undefined)
     throw new ExitError(
       EXIT.rejected,
-      `cannot listen on 127.0.0.1:${busy}: the cluster needs ${count} consecutive free ports; choose another --port, or --port 0 for random ones`,
+      `cannot listen on 127.0.0.1:${busy}: the cluster needs ${count} consecutive free ports; ` +
+        "choose another --port, or --port 0 for random ones",
     );
   io.printStderr(`port ${busy} is in use; listening on random ports instead`);
   return freePorts(count);
@@ -197,7 +198,8 @@ async function runLine(
     environment: { ...io.environment, D_ENGINE_ENDPOINTS: endpoints.join(",") },
     get stdin(): never {
       throw usageError(
-        "standard input is in use by the prompt: pass values and passwords as arguments, or use another terminal with --endpoints",
+        "standard input is in use by the prompt: " +
+          "pass values and passwords as arguments, or use another terminal with --endpoints",
       );
     },
   });

@@ -13,7 +13,8 @@ const ACCESS_NOTE =
 const doctor = clientCommand("doctor")
   .description("Check every member for problems, and say what to do about each.")
   .notes(
-    "Checks the quorum, disks, clocks, event loops, file descriptors, certificates, DNS, voter placement, the backup and the quota.",
+    "Checks the quorum, disks, clocks, event loops, file descriptors, " +
+      "certificates, DNS, voter placement, the backup and the quota.",
     ACCESS_NOTE,
   )
   .addOption(

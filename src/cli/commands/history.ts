@@ -12,7 +12,8 @@ const HISTORY_LIMIT_DEFAULT = 100;
 export const history: CliCommand = serverCommand("history <key>")
   .description("Show the retained versions of KEY, with the time and author of each. Exits with status 1 if there are none.")
   .notes(
-    "The kind is put, delete, expiry (TTL elapsed) or revocation (lease revoked). The author is - if no user made the change: auth",
+    "The kind is put, delete, expiry (TTL elapsed) or revocation (lease revoked). " +
+      "The author is - if no user made the change: auth",
     "was disabled, or the embedding application made it. Times and authors of old revisions are discarded. etcd has neither.",
   )
   .option("-p, --prefix", "Match all keys with the prefix KEY")

@@ -22,7 +22,8 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
   .notes(
     "First inspect the disk of every surviving member, including learners: d-engine survivor inspect DIRECTORY...",
     "Then create the new cluster from the best one, start it, and add members with --join.",
-    "The new cluster has a different ID, so the lost members can never rejoin it. Its revision is the current time in microseconds.",
+    "The new cluster has a different ID, so the lost members can never rejoin it. " +
+      "Its revision is the current time in microseconds.",
   )
   .requiredOption("--from-survivor <directory>", "Create the new cluster from this data directory, after confirmation")
   .option("--data-dir <directory>", "Data directory for the new member. Default: in place, with the old files kept in before-ID")
@@ -71,7 +72,10 @@ function formatReport(survivors: readonly RecoveryCandidate[], { best, missing, 
   if (hasQuorum)
     return `${tableText}${verdict}These members form a quorum: start them and the cluster resumes. No recovery is needed.\n`;
   const names = missing.map(({ name }) => name).join(", ");
-  return `${tableText}${verdict}Missing voters: ${names}. Entries after ${best.last.index} that only they had are lost.\nAll entries up to that index are preserved. The last ones may include writes that were never acknowledged.\n`;
+  return (
+    `${tableText}${verdict}Missing voters: ${names}. Entries after ${best.last.index} that only they had are lost.\n` +
+    "All entries up to that index are preserved. The last ones may include writes that were never acknowledged.\n"
+  );
 }
 
 function reportToJson(survivors: readonly RecoveryCandidate[], { best, missing, hasQuorum }: RecoveryComparison): unknown {

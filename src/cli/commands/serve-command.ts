@@ -9,12 +9,15 @@ import type { Setting } from "../../engine/settings/setting.ts";
 export function createServeCommand({ run, fail }: Required<Pick<CliCommand, "run" | "fail">>): CliCommand {
   const command = defineCommand("serve")
     .description(
-      "Run a cluster member or a single-member cluster until interrupted. Settings come from a file, the environment (D_ENGINE_..., ETCD_...) and flags.",
+      "Run a cluster member or a single-member cluster until interrupted. " +
+        "Settings come from a file, the environment (D_ENGINE_..., ETCD_...) and flags.",
     )
     .notes(
-      "Precedence, highest first: flags, D_ENGINE_ variables, ETCD_ variables, file. docs/cli.md lists the other etcd 3.4 to 3.7 flags.",
+      "Precedence, highest first: flags, D_ENGINE_ variables, ETCD_ variables, file. " +
+        "docs/cli.md lists the other etcd 3.4 to 3.7 flags.",
       "D_ENGINE_JOIN_KEY and D_ENGINE_BACKUP_ENCRYPTION_KEY can hold the contents of the two key files. They have no flags.",
-      "SIGINT or SIGTERM drains requests, transfers leadership and exits; a second one exits immediately. SIGHUP reloads certificates.",
+      "SIGINT or SIGTERM drains requests, transfers leadership and exits; " +
+        "a second one exits immediately. SIGHUP reloads certificates.",
       "With --discovery, a repeated SIGTERM is ignored.",
     )
     .option("--config-file <file>", "Configuration file: TOML if the name ends in .toml, otherwise YAML")

@@ -108,7 +108,8 @@ const restore = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION
   .notes(
     "FILE is a backup of d-engine or a snapshot of etcd 3.4 to 3.7. All flags of etcdutl snapshot restore are accepted.",
     "FILE can also be the URL of a continuous backup. The new cluster then starts above every revision in the bucket.",
-    "To restore a cluster, restore the same file on every member with the same --initial-cluster, then start all members with it.",
+    "To restore a cluster, restore the same file on every member with the same --initial-cluster, " +
+      "then start all members with it.",
     "All leases restart with their full TTL. --bump-revision 0 preserves the history, but fencing tokens may then repeat.",
   )
   .requiredOption("--data-dir <directory>", "Data directory to create. Must be empty or not exist")
@@ -116,7 +117,8 @@ const restore = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION
   .option("--initial-cluster <name=url,...>", "All members of the new cluster, including this one. Default: this member only")
   .option(
     "--bump-revision <count>",
-    "Increase the revision by this amount and discard the history. Default: up to the time in microseconds, or 0 if etcd wrote FILE",
+    "Increase the revision by this amount and discard the history. " +
+      "Default: up to the time in microseconds, or 0 if etcd wrote FILE",
     parseInteger,
   )
   .addOptions(RESTORE_URL_OPTIONS)
@@ -159,7 +161,9 @@ async function restoreUrl(
     ["objects", `the base at revision ${source.baseRevision} and ${source.increments} increments, ${formatSize(source.bytes)}`],
   ]);
   const outcome = `${dryRun ? "would restore" : "restored"} ${keys} keys at revision ${revision} to ${target.dataDir}\n`;
-  const next = `with discovery, no directory is needed: deploy with D_ENGINE_RESTORE_TO=${toTime?.toISOString() ?? "TIME"}, and stop the old replicas\n`;
+  const restoreTo = toTime?.toISOString() ?? "TIME";
+  const next =
+    "with discovery, no directory is needed: " + `deploy with D_ENGINE_RESTORE_TO=${restoreTo}, and stop the old replicas\n`;
   return { json: { dataDir: target.dataDir, dryRun, ...restored }, text: plan + outcome + next };
 }
 

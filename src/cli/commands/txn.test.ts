@@ -14,7 +14,8 @@ const plain = (value: unknown): unknown => {
 
 test("the three sections are the comparisons, the success operations and the failure operations", () => {
   const request = parseTxn(
-    `value("a") = "1"\nver(b) > 2\ncreate("c d") < 3\nmod(e) != 4\nlease(f) = 12ab\n\nput a 2\nget a z\ndel --prefix b\n\nget --prefix b\n`,
+    'value("a") = "1"\nver(b) > 2\ncreate("c d") < 3\nmod(e) != 4\n' +
+      "lease(f) = 12ab\n\nput a 2\nget a z\ndel --prefix b\n\nget --prefix b\n",
   );
   assert.deepEqual(plain(request), {
     compare: [

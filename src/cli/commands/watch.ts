@@ -20,7 +20,8 @@ const WATCH_ENV_VALUE_BYTES_MAX = 65_536;
 export const watch: CliCommand = serverCommand("watch [key] [end] [command...]")
   .description("Watch keys and print each event until interrupted. A command given after -- is run for each event.")
   .notes(
-    "The command receives the event as JSON on standard input. Its environment contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE",
+    "The command receives the event as JSON on standard input. " +
+      "Its environment contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE",
     "(PUT or DELETE), ETCD_WATCH_KEY and, for values up to 64 KiB, ETCD_WATCH_VALUE. Later events wait until the command exits.",
     "If the server becomes unavailable, the watch resumes where it left off on another of --endpoints. If there is no other",
     "endpoint, it waits up to 30 seconds for the same server.",

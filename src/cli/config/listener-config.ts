@@ -132,11 +132,13 @@ export function parsePeerOptions(
     throw usageError("https in listen-peer-urls requires peer-cert-file, peer-key-file and peer-trusted-ca-file");
   if (isSelfSigned && settings.text("peer-trusted-ca-file") !== undefined)
     throw usageError(
-      "peer-auto-tls generates a self-signed certificate, which no CA can verify: remove peer-trusted-ca-file, or set peer-cert-file and peer-key-file",
+      "peer-auto-tls generates a self-signed certificate, which no CA can verify: " +
+        "remove peer-trusted-ca-file, or set peer-cert-file and peer-key-file",
     );
   if (isSelfSigned && isSecure && !settings.flag("insecure"))
     settings.warn(
-      "peer-auto-tls encrypts peer connections but does not authenticate peers: any machine that can reach listen-peer-urls can overwrite all data. Use `d-engine cert create` to issue certificates for mutual TLS",
+      "peer-auto-tls encrypts peer connections but does not authenticate peers: any machine that can reach " +
+        "listen-peer-urls can overwrite all data. Use `d-engine cert create` to issue certificates for mutual TLS",
     );
   if (peer.joinKey === undefined) warnIfExposed(settings, "listen-peer-urls", listenUrls);
   const migrating = isTlsOptional ? { optional: true } : {};

@@ -110,7 +110,8 @@ test("a missing or invalid file is rejected with its name in the error", () => {
 test("TOML and YAML files are equivalent", () => {
   const toml = writeConfigFile(
     "toml",
-    'name = "n1"\nheartbeat-interval = "200ms"\nelection-timeout = 2000\nlisten-client-urls = ["http://127.0.0.1:1", "http://127.0.0.1:2"]\n',
+    'name = "n1"\nheartbeat-interval = "200ms"\nelection-timeout = 2000\n' +
+      'listen-client-urls = ["http://127.0.0.1:1", "http://127.0.0.1:2"]\n',
   );
   const yaml = writeConfigFile(
     "yaml",

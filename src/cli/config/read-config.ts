@@ -49,7 +49,8 @@ export async function readConfig(line: CommandLine, { environment }: ProcessIo, 
   if (directory !== undefined && isExistingCluster && (engine.join ?? engine.discovery) === undefined && !hasData(directory))
     throw new ExitError(
       EXIT.rejected,
-      `initial-cluster-state is existing, but ${directory} is empty and neither join nor initial-cluster lists another member to join`,
+      "initial-cluster-state is existing, " +
+        `but ${directory} is empty and neither join nor initial-cluster lists another member to join`,
     );
   const settings = await withOwnCertificates(requested, isServing);
   try {
@@ -78,7 +79,9 @@ async function withRestoredMembers(config: Config, dataDir: string): Promise<Con
   if (members === undefined)
     throw new ExitError(
       EXIT.rejected,
-      `${dataDir} contains the data of an etcd that has run, which d-engine cannot import: use a separate data directory. While etcd is running, run \`etcdctl snapshot save snapshot.db\`, then \`d-engine snapshot restore snapshot.db --data-dir NEW_DIRECTORY\`, and start with --data-dir NEW_DIRECTORY`,
+      `${dataDir} contains the data of an etcd that has run, which d-engine cannot import: use a separate data directory. ` +
+        "While etcd is running, run `etcdctl snapshot save snapshot.db`, " +
+        "then `d-engine snapshot restore snapshot.db --data-dir NEW_DIRECTORY`, and start with --data-dir NEW_DIRECTORY",
     );
   const restored = new Map(config);
   for (const setting of ["initial-cluster", "initial-cluster-state", "join", "discovery-srv"]) restored.delete(setting);
@@ -120,7 +123,9 @@ function checkInitialCluster(stored: MemberAddressList | undefined, { engine, me
     names.every((name) => (stored === undefined ? name in storedMembers : members[name] === storedMembers[name]));
   if (isSame) return [];
   const bootstrappedWith = stored === undefined ? "this member alone" : formatMembers(stored);
-  const text = `initial-cluster ${formatMembers(members)} is ignored: it applies only to new data directories, and this member was bootstrapped with ${bootstrappedWith}`;
+  const text =
+    `initial-cluster ${formatMembers(members)} is ignored: ` +
+    `it applies only to new data directories, and this member was bootstrapped with ${bootstrappedWith}`;
   return [{ level: "warn", text }];
 }
 

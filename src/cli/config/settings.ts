@@ -296,7 +296,8 @@ const IGNORED: readonly Setting[] = [
 
 const REJECTED: readonly Setting[] = [
   ...rejected(
-    "d-engine does not use a discovery service. Use discovery, or list the members in initial-cluster or in DNS with discovery-srv",
+    "d-engine does not use a discovery service. " +
+      "Use discovery, or list the members in initial-cluster or in DNS with discovery-srv",
     "text",
     ["discovery-endpoints", "discovery-proxy", "discovery-token"],
   ),
@@ -304,7 +305,8 @@ const REJECTED: readonly Setting[] = [
   ...rejected("only the etcd v3 API is supported", "text", ["experimental-enable-v2v3"]),
   ...rejected("d-engine has no proxy mode", "text", ["proxy=off"]),
   ...rejected(
-    "the WAL and the data are stored and verified together, and take a few GiB at most. Remove wal-dir and put data-dir on the fast disk",
+    "the WAL and the data are stored and verified together, and take a few GiB at most. " +
+      "Remove wal-dir and put data-dir on the fast disk",
     "text",
     ["wal-dir"],
   ),
@@ -347,9 +349,8 @@ export const environmentNames = ({ name, aliases = [], ignoredReason }: Setting)
 
 /** Returns whether etcd 3.7 no longer reads this variable, so that a working deployment may set it to anything. */
 export const isObsoleteVariable = (variable: string): boolean =>
-  /^ETCD_(?:EXPERIMENTAL_\w+|DEBUG|DISCOVERY_PROXY|ENABLE_V2|NEXT_CLUSTER_VERSION_COMPATIBLE|PROXY|SKIP_CLIENT_SAN_VERIFICATION)$/.test(
-    variable,
-  );
+  /^ETCD_EXPERIMENTAL_\w+$/.test(variable) ||
+  /^ETCD_(?:DEBUG|DISCOVERY_PROXY|ENABLE_V2|NEXT_CLUSTER_VERSION_COMPATIBLE|PROXY|SKIP_CLIENT_SAN_VERIFICATION)$/.test(variable);
 
 /**
  * An etcd command line, such as `etcd --name n1`, has no subcommand. If the first option is a

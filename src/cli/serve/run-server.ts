@@ -119,7 +119,8 @@ async function forceNewCluster({ engine }: NodeConfig, log: ServerLog, signal: A
   if (isRecovered(directory)) {
     log.write(
       "warn",
-      "force-new-cluster is ignored: a new cluster was already created from this member. Remove the setting; use `d-engine recover` to create another",
+      "force-new-cluster is ignored: a new cluster was already created from this member. " +
+        "Remove the setting; use `d-engine recover` to create another",
     );
     return;
   }

@@ -55,8 +55,9 @@ export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo
     return;
   }
   const sync = syncMs === undefined ? "" : ` (fsync latency ${syncMs.toFixed(syncMs < 10 ? 2 : 0)} ms)`;
+  const cluster = engine.clusterId === "" ? "waiting for its cluster" : `of cluster ${engine.clusterId}`;
   const lines = [
-    `d-engine ${VERSION} (etcd API ${ETCD_VERSION}): member ${engine.name} (${engine.memberId}) ${engine.clusterId === "" ? "waiting for its cluster" : `of cluster ${engine.clusterId}`}`,
+    `d-engine ${VERSION} (etcd API ${ETCD_VERSION}): member ${engine.name} (${engine.memberId}) ${cluster}`,
     `  data     ${dataDir}${sync}`,
     `  clients  ${clients.join(", ")}`,
     hasFewerThreads && `  threads  ${SINGLE_THREAD_NOTICE}`,

@@ -15,7 +15,10 @@ import { isPasswordHash } from "../../core/kv/auth/auth-change.ts";
 import { BCRYPT_COSTS } from "../limits.ts";
 import { assert } from "../../core/assert.ts";
 
-/** Maximum number of password hashing threads, further limited by the number of cores. A hash takes about 60 ms at the default cost. */
+/**
+ * Maximum number of password hashing threads, further limited by the number of cores.
+ * A hash takes about 60 ms at the default cost.
+ */
 const PASSWORD_THREADS_MAX = 8;
 /**
  * Maximum number of passwords waiting to be hashed or verified. Beyond it, the newest request of

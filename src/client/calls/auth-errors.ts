@@ -28,7 +28,9 @@ export const AUTH_REASONS = {
   rootRequired: 'cannot remove the "root" user or its "root" role while authentication is enabled',
 } as const;
 
-const AUTH_STORE_FULL = `auth store is full: the limits are ${USERS_MAX} users with ${USER_ROLES_MAX} roles each, ${ROLES_MAX} roles with ${ROLE_GRANTS_MAX} permissions each, and ${AUTH_STORE_BYTES_MAX} bytes in total`;
+const AUTH_STORE_FULL =
+  `auth store is full: the limits are ${USERS_MAX} users with ${USER_ROLES_MAX} roles each, ` +
+  `${ROLES_MAX} roles with ${ROLE_GRANTS_MAX} permissions each, and ${AUTH_STORE_BYTES_MAX} bytes in total`;
 
 export type AuthRejectionCode =
   | keyof typeof AUTH_REASONS

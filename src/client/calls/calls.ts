@@ -355,7 +355,9 @@ export class Calls extends CallSender {
     this.flushSoon();
   }
 
-  /** Sends a batch from within collectBatches(). `count` admitted callers await its single response, and each needs its own error. */
+  /**
+   * Sends a batch from within collectBatches(). `count` admitted callers await its single response, and each needs its own error.
+   */
   sendBatch(batch: CallHandlers & { timeoutMs: number; count: number; message(call: CallId): ToNode }): void {
     const call = this.#nextCallId++;
     this.#addBatch(call, batch.timeoutMs, batch.count, batch);

@@ -187,9 +187,9 @@ export class LocalReads {
   /**
    * Returns whether this thread may serve a read from shared memory.
    *
-   * Memory ordering: all slots are atomic, so only the order of the loads matters. The clock is read first: if the lease was valid
-   * at that time, every previously acknowledged write is committed on this node. The two indexes,
-   * read afterward, show that those writes are also applied.
+   * Memory ordering: all slots are atomic, so only the order of the loads matters. The clock is read first: if the lease was
+   * valid at that time, every previously acknowledged write is committed on this node. The two indexes, read afterward, show that
+   * those writes are also applied.
    *
    * The clock offset is read before the lease because the node writes it after the lease. A thread
    * that sees the offset from after a suspend therefore also sees the lease from after it.

@@ -45,7 +45,9 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   readonly metrics?: Map<() => unknown, unknown>;
   /** Set if the application has registered an OpenTelemetry SDK. */
   readonly tracing?: Tracing | undefined;
-  /** Loads the backup reader. The client supplies it, so that the adapters, which use only features, do not depend on the engine. */
+  /**
+   * Loads the backup reader. The client supplies it, so that the adapters, which use only features, do not depend on the engine.
+   */
   loadBackupReader(): Promise<{ readonly readBackupAt: ReadBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
@@ -236,7 +238,8 @@ export class Scope implements WorkControl {
     const { deadline } = this;
     if (deadline === undefined) return options;
     if (deadline.startedAt === undefined && this.#work.size > 0 && deadline.isExceededBy(options.graceMs)) {
-      const message = `graceMs is limited to ${deadline.graceMs} to close in time; raise closeTimeoutMs if the platform allows more`;
+      const message =
+        `graceMs is limited to ${deadline.graceMs} to close in time; ` + "raise closeTimeoutMs if the platform allows more";
       if (this.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
       else this.host.log({ level: "warn", message, fields: {} });
     }

@@ -66,7 +66,8 @@ function textField(name: string, text: string | undefined): string {
 
 function formatKey({ key, end }: AuditKey): string {
   const isTruncated = key.length > AUDIT_KEY_BYTES_MAX || (end?.length ?? 0) > AUDIT_KEY_BYTES_MAX;
-  return `{${formatKeyField("key", key)}${end === undefined ? "" : `,${formatKeyField("end", end)}`}${isTruncated ? ',"cut":true' : ""}}`;
+  const endField = end === undefined ? "" : `,${formatKeyField("end", end)}`;
+  return `{${formatKeyField("key", key)}${endField}${isTruncated ? ',"cut":true' : ""}}`;
 }
 
 function formatKeyField(name: string, bytes: string): string {

@@ -26,9 +26,15 @@ const BYPASS_WARNING = "access to it bypasses all permissions";
 /** Returns the warning to show while auth is enabled, or undefined if the port is safe. */
 export function getPeerPortWarning(admission: PeerAdmission, cas: TrustedCas): string | undefined {
   if (admission === "anyone")
-    return `authentication is enabled, but the peer port does not verify certificates, and ${BYPASS_WARNING}. Configure peer certificates or a join key`;
+    return (
+      `authentication is enabled, but the peer port does not verify certificates, and ${BYPASS_WARNING}. ` +
+      "Configure peer certificates or a join key"
+    );
   if (admission === "ca" && areCasRelated(cas))
-    return `authentication is enabled, but the peer port also trusts the client CA, and ${BYPASS_WARNING}. Use a separate peer CA, a join key, or allowed names (certNames, --peer-cert-allowed-cn)`;
+    return (
+      `authentication is enabled, but the peer port also trusts the client CA, and ${BYPASS_WARNING}. ` +
+      "Use a separate peer CA, a join key, or allowed names (certNames, --peer-cert-allowed-cn)"
+    );
   return undefined;
 }
 

@@ -123,8 +123,8 @@ function withMachineAddresses(listen: string, platform: HostingPlatform | undefi
 }
 
 /**
- * Returns the addresses at which other machines may reach this one, IPv4 first. Only the peers can tell which of them work. It skips
- * link-local addresses, such as that of a metadata service, and bridges to local containers unless there is nothing else.
+ * Returns the addresses at which other machines may reach this one, IPv4 first. Only the peers can tell which of them work. It
+ * skips link-local addresses, such as that of a metadata service, and bridges to local containers unless there is nothing else.
  */
 export function chooseMachineAddresses(
   interfaces: Readonly<Record<string, readonly Pick<NetworkInterfaceInfo, "address" | "internal">[] | undefined>>,

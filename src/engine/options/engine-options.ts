@@ -168,16 +168,16 @@ export interface EngineOptions {
    */
   readonly abandonCluster?: string | undefined;
   /**
-   * With `discovery` and `backup`, a time with its zone, such as "2026-03-01T14:02:00Z". The replica waits until the current cluster
-   * has stopped, and then starts one from the backup as it was at that time. Each time is restored only once.
+   * With `discovery` and `backup`, a time with its zone, such as "2026-03-01T14:02:00Z". The replica waits until the current
+   * cluster has stopped, and then starts one from the backup as it was at that time. Each time is restored only once.
    */
   readonly restoreTo?: string | undefined;
   /**
    * With `discovery` and `backup`, what happens when the cluster has had no leader for 30 seconds, as after the loss of
    * its only replica. "wait", the default, never loses an acknowledged write, and may need an operator. "recover" starts a
    * new cluster from the most recent copy on a replica or in the backup, and loses later writes. Survivors rejoin it, and
-   * lose their leases. With this setting, the cluster stops serving when it cannot reach the bucket for 17 to 27 seconds. The leader's setting applies.
-   * "recover" is rejected if discovery uses PostgreSQL.
+   * lose their leases. With this setting, the cluster stops serving when it cannot reach the bucket for 17 to 27 seconds.
+   * The leader's setting applies. "recover" is rejected if discovery uses PostgreSQL.
    */
   readonly ifQuorumLost?: "wait" | "recover" | undefined;
   /** With `discovery`, aborts the wait for a cluster, so that Engine.open rejects with ABORTED. It has no effect afterward. */
@@ -237,7 +237,8 @@ export interface EngineOptions {
   readonly releaseOnExit?: boolean | undefined;
   /**
    * The deadline of close(), from 0 to 3,600,000. Running functions and `onShutdown` get the first half at most, so that the
-   * rest is left for handing over the vote or sealing. Set it to a little less than the time between the stop signal and the kill.
+   * rest is left for handing over the vote or sealing. Set it to a little less than the time between the stop
+   * signal and the kill.
    *
    * Defaults to that time on a platform that Engine.open recognizes, such as 4,500 on Fly.io and 28,000 on Kubernetes.
    * Elsewhere it is 10,000, or 28,000 with `discovery` and `backup`, and a `graceMs` above 5,000 extends it.
@@ -261,7 +262,10 @@ export interface EngineOptions {
   readonly history?: HistoryOptions | "forever" | undefined;
   /** The storage quota and other resource limits. See docs/operations/capacity.md. */
   readonly limits?: LimitOptions | undefined;
-  /** Receives log records. Without it, errors and long waits for a cluster are process warnings. Errors that it throws are ignored. */
+  /**
+   * Receives log records. Without it, errors and long waits for a cluster are process warnings.
+   * Errors that it throws are ignored.
+   */
   readonly log?: ((record: LogRecord) => void) | undefined;
   /**
    * Enables the audit log: one JSON line for every change that a client or user makes through this
@@ -290,8 +294,9 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   /**
    * On SIGINT or SIGTERM, runs the functions of `Engine.onShutdown`, closes the engine within `closeTimeoutMs`, and exits the
    * process, with status 1 if closing failed. If Engine.open is still pending, it never settles. Further signals are ignored,
-   * except that a second Ctrl+C aborts running functions. With a discovery bucket, the process also stops in this way if the engine
-   * fails, and hands over its vote or seals before an uncaught exception ends it. Set it for every data directory and client of the process. Defaults to false.
+   * except that a second Ctrl+C aborts running functions. With a discovery bucket, the process also stops in this way if the
+   * engine fails, and hands over its vote or seals before an uncaught exception ends it. Set it for every data directory and
+   * client of the process. Defaults to false.
    */
   readonly handleSignals?: boolean | undefined;
   /**

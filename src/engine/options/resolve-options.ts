@@ -87,7 +87,9 @@ const REPLACE_AFTER_MS_DEFAULT = 600_000;
 const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
 /** Default for peer.replaceAfterMs, in election timeouts. Replicas that crash rarely return, and moving a vote is cheap. */
 const DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT = 5;
-/** Default of `closeTimeoutMs` on an unknown platform, for a replica that may have to seal. Giving up sooner would save nothing. */
+/**
+ * Default of `closeTimeoutMs` on an unknown platform, for a replica that may have to seal. Giving up sooner would save nothing.
+ */
 const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
 /**
  * Log size that triggers the next snapshot. Only `store: "memory"` and custom state machines take
@@ -400,7 +402,8 @@ function resolvePeer(options: PeerOptions): ResolvedPeer {
   if (peer.listen === undefined)
     throw invalidArgument(
       "peer.listen",
-      'must be "host:port", because `discovery` is not set. If it should be, set D_ENGINE_DISCOVERY, or check the variable that holds its URL',
+      'must be "host:port", because `discovery` is not set. ' +
+        "If it should be, set D_ENGINE_DISCOVERY, or check the variable that holds its URL",
     );
   const listen = parsePeerAddress(peer.listen, "peer.listen");
   const advertise = peer.advertise ?? peer.listen;
@@ -462,7 +465,9 @@ function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {
     throw invalidArgument("peer.joinKey", "is a file path; pass the contents of the file instead");
   if (joinKeys.length > 0 && joinKeys.every((key) => key.length >= JOIN_KEY_LENGTH_MIN && !/^#|\s/.test(key)))
     return { joinKeys };
-  const reason = `must be a random string of at least ${JOIN_KEY_LENGTH_MIN} characters without whitespace or comments; generate one with \`openssl rand -hex 32\``;
+  const reason =
+    `must be a random string of at least ${JOIN_KEY_LENGTH_MIN} characters without whitespace or comments; ` +
+    "generate one with `openssl rand -hex 32`";
   throw invalidArgument("peer.joinKey", reason);
 }
 

@@ -120,7 +120,8 @@ function checkSameDirectory(fromCode: string | URL | undefined, fromVariable: st
     return;
   throw invalidArgument(
     "dataDir",
-    `is ${String(fromCode)}, but D_ENGINE_DATA_DIR is ${fromVariable}; omit dataDir to use the variable, or pass env: false to ignore all D_ENGINE_* variables`,
+    `is ${String(fromCode)}, but D_ENGINE_DATA_DIR is ${fromVariable}; ` +
+      "omit dataDir to use the variable, or pass env: false to ignore all D_ENGINE_* variables",
   );
 }
 

@@ -46,6 +46,7 @@ export function warnIfExposed(settings: SettingsReader, setting: string, urls: r
   const exposed = urls.filter(isExposedPlaintext).map(({ url }) => url);
   if (exposed.length > 0)
     settings.warn(
-      `${setting} exposes ${exposed.join(", ")} without TLS: any machine that can reach it can read and modify all data. Use https, or set insecure if this is intended`,
+      `${setting} exposes ${exposed.join(", ")} without TLS: any machine that can reach it can read and modify all data. ` +
+        "Use https, or set insecure if this is intended",
     );
 }

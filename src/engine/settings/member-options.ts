@@ -97,7 +97,8 @@ function parseAuditRule(text: string): AuditRule {
     const field = RULE_FIELDS.get(key);
     if (field === undefined || value === "")
       throw new SettingError(
-        `audit-omit: invalid rule ${JSON.stringify(text)}: expected only user=, operation=, prefix= and outcome=, each with a value`,
+        `audit-omit: invalid rule ${JSON.stringify(text)}: ` +
+          "expected only user=, operation=, prefix= and outcome=, each with a value",
       );
     (rule[field] ??= []).push(value);
   }

@@ -32,7 +32,8 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
   text(
     "discovery",
     "URL",
-    "Form a cluster with identical replicas through s3://BUCKET/PREFIX, postgres://HOST/DATABASE, file:///DIRECTORY or dns:NAME[:PORT]",
+    "Form a cluster with identical replicas through s3://BUCKET/PREFIX, " +
+      "postgres://HOST/DATABASE, file:///DIRECTORY or dns:NAME[:PORT]",
   ),
   choice(
     "if-quorum-lost",
@@ -147,7 +148,8 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
   number(
     "audit-max-buffer-bytes",
     "BYTES",
-    `Size of the audit log's write buffer. Lines that do not fit are dropped and counted. Default: ${AUDIT_BUFFER_BYTES_DEFAULT >> 20} MiB`,
+    "Size of the audit log's write buffer. Lines that do not fit are dropped and counted. " +
+      `Default: ${AUDIT_BUFFER_BYTES_DEFAULT >> 20} MiB`,
   ),
   number(
     "audit-max-rejections-per-second",

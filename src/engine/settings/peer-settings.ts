@@ -87,7 +87,8 @@ function parsePeerClientCert(settings: SettingsReader, peerCertFile: string | un
   );
   if (ca !== undefined && ca === settings.text("trusted-ca-file") && !isRestricted)
     settings.warn(
-      "with peer-client-cert-file, any client certificate from this CA is accepted as a peer, so your clients could overwrite all data. Set peer-cert-allowed-cn, or use a separate CA for members",
+      "with peer-client-cert-file, any client certificate from this CA is accepted as a peer, " +
+        "so your clients could overwrite all data. Set peer-cert-allowed-cn, or use a separate CA for members",
     );
   return { cert, key };
 }

@@ -252,14 +252,13 @@ export class Reads implements PolledComponent, PendingCalls {
     waitedFor: "leader" | "quorum" | "queue",
   ): EngineError {
     const { index, revision } = this.#options.applied();
-    const message =
-      waitedFor === "leader"
-        ? `no response from a leader within ${timeoutMs} ms`
-        : waitedFor === "quorum"
-          ? `no response from a quorum within ${timeoutMs} ms`
-          : revision < minRevision
-            ? `this node did not reach revision ${minRevision} (minRevision) within ${timeoutMs} ms: it is at revision ${revision}`
-            : `this node did not apply the read index within ${timeoutMs} ms: its applied index is ${index}`;
+    let message: string;
+    if (waitedFor !== "queue") message = `no response from a ${waitedFor} within ${timeoutMs} ms`;
+    else if (revision < minRevision)
+      message =
+        `this node did not reach revision ${minRevision} (minRevision) within ${timeoutMs} ms: ` +
+        `it is at revision ${revision}`;
+    else message = `this node did not apply the read index within ${timeoutMs} ms: its applied index is ${index}`;
     const isCatchingUp = consistency === "eventual" && maxStalenessMs === undefined && !this.hasCaughtUp;
     return new EngineError("TIMEOUT", isCatchingUp ? `${message}. ${NOT_CAUGHT_UP}` : message, { timeoutMs, waitedFor });
   }

@@ -45,7 +45,9 @@ export class BackupFeed implements PolledComponent {
     return Math.max(0, index - 1);
   }
 
-  /** Whether a working backup lacks entries that the receiver of a snapshot never got, and could not upload as the next leader. */
+  /**
+   * Whether a working backup lacks entries that the receiver of a snapshot never got, and could not upload as the next leader.
+   */
   get lagsSnapshot(): boolean {
     const { cursor, status } = this.#report ?? {};
     return cursor !== undefined && cursor.index < this.#snapshotIndex && status?.error === undefined && !this.#isStale;

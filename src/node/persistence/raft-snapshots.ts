@@ -262,7 +262,9 @@ export class RaftSnapshots implements PolledComponent {
     this.#discard(this.#context.state.appliedIndex).catch(() => {}); // Storage reports its own failures.
   }
 
-  /** A transfer pins what is overwritten meanwhile, also while its follower is down. Starting over beats running out of memory. */
+  /**
+   * A transfer pins what is overwritten meanwhile, also while its follower is down. Starting over beats running out of memory.
+   */
   #limitPinnedHistory(): void {
     const { state, options, log } = this.#context;
     const maxBytes = Math.max(options.minPinnedHistoryBytes ?? PINNED_HISTORY_BYTES_MIN, options.maxDataBytes);

@@ -52,7 +52,9 @@ const STORE_BATCHES_PER_CHECKPOINT = 16;
  * many times the preamble's size.
  */
 const STORE_PREAMBLE_COST_FACTOR = 4;
-/** A batch is also due once superseded unversioned records take this multiple of its log bytes. A typical job has about as much. */
+/**
+ * A batch is also due once superseded unversioned records take this multiple of its log bytes. A typical job has about as much.
+ */
 const STORE_SUPERSEDED_FACTOR = 4;
 /** Bytes of the preamble read before yielding to the node's other work. */
 const STORE_PREAMBLE_SLICE_BYTES = 256 << 10;

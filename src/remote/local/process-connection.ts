@@ -228,7 +228,9 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
 }
 
 function incompatibleError({ pid, version, protocol }: ProcessWelcome): EngineError {
-  const message = `process ${pid} runs the node with d-engine ${version}, which cannot share a data directory with ${VERSION}; stop it first`;
+  const message =
+    `process ${pid} runs the node with d-engine ${version}, ` +
+    `which cannot share a data directory with ${VERSION}; stop it first`;
   const details = { resource: "process protocol", found: String(protocol), supported: String(PROCESS_PROTOCOL) };
   return new EngineError("INCOMPATIBLE", message, details);
 }

@@ -70,6 +70,8 @@ function requestBytesOf({ call }: RoutedCall): number {
 }
 
 function createTooLargeError(bytes: number): EngineError {
-  const reason = `a request of ${bytes} bytes caused a stream reset twice; if a proxy limits request bodies, remove the limit (nginx: client_max_body_size 0)`;
+  const reason =
+    `a request of ${bytes} bytes caused a stream reset twice; ` +
+    "if a proxy limits request bodies, remove the limit (nginx: client_max_body_size 0)";
   return new EngineError("REJECTED", reason, { reason });
 }

@@ -156,7 +156,8 @@ export class ClientConnection {
     clearTimeout(this.#timer);
     if (this.#connection !== undefined && !this.#isReady && error !== undefined) {
       const reason =
-        "server closed the connection before sending SETTINGS; check that it supports HTTP/2 and that both sides agree on whether to use TLS";
+        "server closed the connection before sending SETTINGS; " +
+        "check that it supports HTTP/2 and that both sides agree on whether to use TLS";
       error = new Error(`${reason} (${error.message})`, { cause: error });
     }
     if (this.#connection === undefined) {

@@ -74,7 +74,8 @@ test("identical authentications share one bcrypt, later ones skip it, and an unk
   const defaultCostClient = new WireClient(t, server.addresses[0]!);
   const logInConcurrently = (target: WireClient, name: string) =>
     Promise.all(Array.from({ length: 30 }, () => logIn(target, name)));
-  await Promise.all([logInConcurrently(client, "ann"), logInConcurrently(defaultCostClient, "ann")]); // Start and warm up the threads.
+  // Start and warm up the threads.
+  await Promise.all([logInConcurrently(client, "ann"), logInConcurrently(defaultCostClient, "ann")]);
   const costOf = (name: string) =>
     measureCpuMs(async () => assert.equal(await outcomeOf(logIn(defaultCostClient, name, "wrong")), AUTH_FAILED));
   const wrongMs = await costOf("bob");

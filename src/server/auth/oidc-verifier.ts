@@ -177,7 +177,10 @@ export class OidcVerifier {
     const claimedRoles = getClaim(claims, rolesClaim);
     // Entra sends a link instead of more than 200 groups.
     if (claimedRoles === undefined && getClaim(claims["_claim_names"], rolesClaim) !== undefined)
-      return `issuer omitted claim ${formatClaim(rolesClaim)} because it is too large: limit the groups in the token, or use application roles`;
+      return (
+        `issuer omitted claim ${formatClaim(rolesClaim)} because it is too large: ` +
+        "limit the groups in the token, or use application roles"
+      );
     const roles = parseRoles(claimedRoles);
     if (roles.length <= USER_ROLES_MAX) return { caller: createCaller({ user, roles, withoutRoot }) };
     const authStore = this.#deps.authStore();

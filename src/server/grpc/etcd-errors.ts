@@ -100,7 +100,9 @@ export function etcdError(name: EtcdErrorName): RpcError {
   return new RpcError(code, text);
 }
 
-/** Returns whether an error is this one of the table. Like etcd's clients, it compares the text, which is part of the protocol. */
+/**
+ * Returns whether an error is this one of the table. Like etcd's clients, it compares the text, which is part of the protocol.
+ */
 export function isEtcdError(error: unknown, name: EtcdErrorName): boolean {
   return RpcError.is(error) && error.message === ETCD_ERRORS[name][1];
 }

@@ -76,7 +76,10 @@ export function respondJson(call: HttpCall, status: number, body: object, header
   call.respond(status, { ...JSON_TYPE, ...headers }, `${JSON.stringify(body)}\n`);
 }
 
-/** Returns the headers and the body of a rejection that precedes a route. It is JSON for the JSON API, and otherwise text, as in etcd. */
+/**
+ * Returns the headers and the body of a rejection that precedes a route.
+ * It is JSON for the JSON API, and otherwise text, as in etcd.
+ */
 export function toRejection(target: string, status: number, reason: string): [Readonly<Record<string, string>>, string] {
   return JSON_API_PATH.test(target) ? [JSON_TYPE, formatHttpRejection(status, reason)] : [TEXT_HEADERS, `${reason}\n`];
 }

@@ -18,7 +18,8 @@ const PRIVATE_NAME = /^[^.]+$|\.(?:localhost|local|internal|test|svc|home\.arpa)
 const BAD_HOST =
   "Host header must be an IP address, a private name, an advertised name, or listed in allowedHosts (--allowed-hosts)";
 const BAD_ORIGIN =
-  "Origin header must match this server or be listed in allowedOrigins (--allowed-origins); a reverse proxy must forward the Host header with its port";
+  "Origin header must match this server or be listed in allowedOrigins (--allowed-origins); " +
+  "a reverse proxy must forward the Host header with its port";
 
 /** Names allowed in addition to IP addresses and private names. */
 export interface OriginGuardOptions {

@@ -46,7 +46,8 @@ export const RULES: readonly Rule[] = [
   {
     description: "a put and an open-ended delete that covers its key, in the same branch",
     reason:
-      "etcd misses the overlap, although it rejects the same delete with any other range_end. The result would depend on the order.",
+      "etcd misses the overlap, although it rejects the same delete with any other range_end. " +
+      "The result would depend on the order.",
     skips: (step) => step.kind === "call" && step.method === "Txn" && hasOpenDeletion(step.request) && hasPut(step.request),
   },
   {

@@ -130,7 +130,8 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "etcd_mvcc_db_open_read_transactions",
     ],
     instead:
-      "absent: they measure parts of etcd's storage. `etcd_disk_backend_commit_duration_seconds` and `etcd_disk_wal_fsync_duration_seconds` report the total durations",
+      "absent: they measure parts of etcd's storage. " +
+      "`etcd_disk_backend_commit_duration_seconds` and `etcd_disk_wal_fsync_duration_seconds` report the total durations",
   },
   {
     names: [

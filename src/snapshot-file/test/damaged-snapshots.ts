@@ -1,4 +1,7 @@
-/** Damages a generated snapshot and checks the outcome. The integration tier samples the offsets, and the simulation tier tries all. */
+/**
+ * Damages a generated snapshot and checks the outcome. The integration tier samples the offsets, and the
+ * simulation tier tries all.
+ */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";

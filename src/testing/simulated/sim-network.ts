@@ -2,7 +2,8 @@
  * Simulated peer connections. As in the real transport, a member sends to a peer over a connection
  * that it dialed itself, so each direction starts and fails independently. A member that is backing
  * off redials immediately when the other side dials it. A peer that is not at its own address is
- * sought at the one that it last dialed from, and at the hints. One without an address is connected while its own connection is up.
+ * sought at the one that it last dialed from, and at the hints.
+ * One without an address is connected while its own connection is up.
  *
  * A lane's frames arrive in order unless reordering is enabled. Dropping, duplicating and
  * reordering individual frames is harsher than TCP. Raft tolerates it, and so must everything else

@@ -18,8 +18,9 @@ export type MessageName = keyof MessageTable;
 
 type FieldRow = readonly [number: number, type: FieldTypeText, oneof?: string];
 
-type FieldTypeText =
-  `${"" | "repeated " | "optional "}${Exclude<ScalarKind, "enum" | "message"> | "int64 id" | "uint64 id" | `${"enum" | "message"} ${string}`}`;
+type ValueTypeText = Exclude<ScalarKind, "enum" | "message"> | "int64 id" | "uint64 id" | `${"enum" | "message"} ${string}`;
+
+type FieldTypeText = `${"" | "repeated " | "optional "}${ValueTypeText}`;
 
 type ScalarOf<Type> = Type extends "bytes"
   ? Uint8Array

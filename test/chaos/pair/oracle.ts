@@ -86,7 +86,10 @@ export function findException(facts: Facts, { tiebreakers, sealedAt }: Ledger): 
   return undefined;
 }
 
-/** A call must not time out on a replica that was ready throughout. A fault that began during the call may not have been noticed yet. */
+/**
+ * A call must not time out on a replica that was ready throughout.
+ * A fault that began during the call may not have been noticed yet.
+ */
 export function checkReadiness({ timeouts, samples, faults }: Facts): void {
   for (const { node, call, end } of timeouts) {
     if (faults.some(({ from }) => call <= from && from <= end)) continue;

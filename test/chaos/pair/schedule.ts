@@ -48,8 +48,8 @@ export type Fault =
       readonly kind: "promotion";
       readonly target: Target;
       /**
-       * What else happens: nothing; the target is killed and returns with its disk; the pair is partitioned while the target stays on the
-       * old primary; or the target has just won a tiebreak, which the standby never gets.
+       * What else happens: nothing; the target is killed and returns with its disk; the pair is partitioned while the target
+       * stays on the old primary; or the target has just won a tiebreak, which the standby never gets.
        */
       readonly situation: "healthy" | "kill" | "split" | "afterWin";
       /** For how long the standby has missed writes. */
@@ -153,7 +153,9 @@ export function faultKindsOf(store: StoreKind): readonly FaultKind[] {
   return store === "s3" ? FAULT_KINDS : [...FAULT_KINDS.filter((kind) => !isRegional(kind)), "promotion"];
 }
 
-/** Returns one to three faults. With PostgreSQL it adds a promotion, and a kill that shows whether the pair can fail over again. */
+/**
+ * Returns one to three faults. With PostgreSQL it adds a promotion, and a kill that shows whether the pair can fail over again.
+ */
 export function drawSchedule(seed: number, store: StoreKind = "s3"): readonly Step[] {
   if (store === "s3") return drawCommonSteps(seed);
   const random = new SimRandom(seed).split("promotion");

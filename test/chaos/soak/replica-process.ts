@@ -1,5 +1,6 @@
 /**
- * A replica of the soak: an application with default settings, which adds and runs jobs, takes locks, limits requests and broadcasts.
+ * A replica of the soak: an application with default settings, which adds and runs jobs, takes locks, limits
+ * requests and broadcasts.
  *
  *   node replica-process.js ENGINE-OPTIONS
  */

@@ -19,7 +19,10 @@ const GROWTH_MAX = { memory: 1.05, disk: 1.15, latency: 1.5 } as const;
 export const quantile = (values: readonly number[], fraction: number): number =>
   values.toSorted((a, b) => a - b)[Math.floor(fraction * (values.length - 1))] ?? 0;
 
-/** Returns the ratio of the last quarter to the one before, for each series. Replica 1 is never killed, so only it can show a slow leak. */
+/**
+ * Returns the ratio of the last quarter to the one before, for each series.
+ * Replica 1 is never killed, so only it can show a slow leak.
+ */
 export function measureGrowth(samples: readonly Sample[]): readonly { name: string; ratio: number; max: number }[] {
   const quarter = samples.length >> 2;
   const growth = (name: string, max: number, fraction: number, read: (sample: Sample) => number) => {

@@ -9,7 +9,10 @@ import type { FaultyCluster } from "../../../src/testing/test/faulty-cluster.ts"
 export interface ProgressGuarantees {
   /** A new leader has committed an entry this long after the old one was killed. */
   readonly maxFailoverMs?: number;
-  /** A call takes at most this much longer than the round trips that it needs. For three voters, or five of which four are equally distant. */
+  /**
+   * A call takes at most this much longer than the round trips that it needs.
+   * For three voters, or five of which four are equally distant.
+   */
   readonly latencySlackMs?: number;
 }
 

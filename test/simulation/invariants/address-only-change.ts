@@ -20,7 +20,8 @@ export class AddressOnlyChange implements Invariant {
       if (before !== undefined && hasAddressChange(before, next) && withoutAddresses(before) !== withoutAddresses(next)) {
         throw new CheckFailure(
           "address-only change",
-          `entry ${entry.index} on ${member.name} changes more than addresses:\n  ${withoutAddresses(before)}\n  ${withoutAddresses(next)}`,
+          `entry ${entry.index} on ${member.name} changes more than ` +
+            `addresses:\n  ${withoutAddresses(before)}\n  ${withoutAddresses(next)}`,
         );
       }
       before = next;

@@ -17,7 +17,8 @@ export class DurableFirst implements Invariant {
       if (!isDurable) {
         throw new CheckFailure(
           "durable first",
-          `${member.name} acknowledged index ${message.index} of term ${term}, but its last durable index is ${durable.lastIndex}`,
+          `${member.name} acknowledged index ${message.index} of term ${term}, ` +
+            `but its last durable index is ${durable.lastIndex}`,
         );
       }
       if (durableVote.term < message.term)
@@ -30,7 +31,8 @@ export class DurableFirst implements Invariant {
       if (durableVote.term < message.term || (durableVote.term === message.term && durableVote.votedFor !== message.to)) {
         throw new CheckFailure(
           "durable first",
-          `${member.name} granted ${message.to} its vote in term ${message.term}, but its durable vote is ${JSON.stringify(durableVote)}`,
+          `${member.name} granted ${message.to} its vote in term ${message.term}, ` +
+            `but its durable vote is ${JSON.stringify(durableVote)}`,
         );
       }
     }
@@ -43,7 +45,8 @@ export class DurableFirst implements Invariant {
     if (term === undefined || durable.has(raft.persistedIndex, term)) return;
     throw new CheckFailure(
       "durable first",
-      `${member.name} considers index ${raft.persistedIndex} of term ${term} persisted, but its last durable entry is ${durable.lastIndex} of term ${durable.termAt(durable.lastIndex)}`,
+      `${member.name} considers index ${raft.persistedIndex} of term ${term} persisted, ` +
+        `but its last durable entry is ${durable.lastIndex} of term ${durable.termAt(durable.lastIndex)}`,
     );
   }
 
@@ -71,7 +74,8 @@ export class DurableFirst implements Invariant {
       if (recoveredTerms.termAt(index) !== durable.termAt(index)) {
         throw new CheckFailure(
           "durable first",
-          `${member.name} had index ${index} of term ${durable.termAt(index)} on disk but recovered ${recoveredTerms.termAt(index) ?? "nothing"}`,
+          `${member.name} had index ${index} of term ${durable.termAt(index)} ` +
+            `on disk but recovered ${recoveredTerms.termAt(index) ?? "nothing"}`,
         );
       }
     }

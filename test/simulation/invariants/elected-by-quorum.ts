@@ -28,7 +28,8 @@ export class ElectedByQuorum implements Invariant {
     const { incoming, outgoing } = configuration;
     throw new CheckFailure(
       "elected by quorum",
-      `${member.name} leads term ${raft.term} with votes only from ${[...votes].join(", ")} of ${JSON.stringify({ incoming, outgoing })}`,
+      `${member.name} leads term ${raft.term} with votes only from ` +
+        `${[...votes].join(", ")} of ${JSON.stringify({ incoming, outgoing })}`,
     );
   }
 

@@ -22,7 +22,8 @@ export class LeaseSafety implements Invariant {
       if (remainingMs > 0) {
         throw new CheckFailure(
           "lease safety",
-          `${member.name} is elected in term ${raft.term} while ${other.name} holds the lease of term ${otherRaft.term} for another ${remainingMs} ms`,
+          `${member.name} is elected in term ${raft.term} while ${other.name} ` +
+            `holds the lease of term ${otherRaft.term} for another ${remainingMs} ms`,
         );
       }
     }

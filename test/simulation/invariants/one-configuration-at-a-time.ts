@@ -22,7 +22,8 @@ export class OneConfigurationAtATime implements Invariant {
         if (raft?.role === "leader" && raft.term === entry.term && before.index > raft.commitIndex) {
           throw new CheckFailure(
             "one configuration at a time",
-            `${member.name} appended a configuration at ${entry.index} while the one at ${before.index} is uncommitted (commit index ${raft.commitIndex})`,
+            `${member.name} appended a configuration at ${entry.index} while the ` +
+              `one at ${before.index} is uncommitted (commit index ${raft.commitIndex})`,
           );
         }
         if (!mayFollow(before.configuration, configuration)) {

@@ -13,7 +13,8 @@ export class StoreBehindLog implements Invariant {
     if (index <= durable.baseIndex || durable.has(index, term)) return;
     throw new CheckFailure(
       "store behind log",
-      `${member.name} stored the state after index ${index} of term ${term}, but its last durable entry is ${durable.lastIndex} of term ${durable.termAt(durable.lastIndex)}`,
+      `${member.name} stored the state after index ${index} of term ${term}, ` +
+        `but its last durable entry is ${durable.lastIndex} of term ${durable.termAt(durable.lastIndex)}`,
     );
   }
 }

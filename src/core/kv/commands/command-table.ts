@@ -275,7 +275,9 @@ export function familyOf(op: number): CommandFamily | undefined {
   return FAMILY_COMMANDS[op]?.family;
 }
 
-/** Validates a command at the given feature level, as far as is possible without the data. Returns why it is rejected, if it is. */
+/**
+ * Validates a command at the given feature level, as far as is possible without the data. Returns why it is rejected, if it is.
+ */
 export function checkCommand(shape: Readonly<header.CommandShape>, featureLevel: number): RejectionCode | undefined {
   const declaration = DECLARATIONS[shape.op];
   return declaration === undefined || declaration.featureLevel > featureLevel ? "unsupported" : declaration.layout(shape);

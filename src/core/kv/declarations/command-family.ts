@@ -82,7 +82,9 @@ export interface FamilyDeclaration<
   readonly noun: string;
   /** About what a command adds to the store beyond its own length. The budgets are enforced when it is applied. */
   readonly overheadBytes: number;
-  /** Set if its records may be read under a read lease. Its responses then wait for the holders (node/consensus/read-leases.ts). */
+  /**
+   * Set if its records may be read under a read lease. Its responses then wait for the holders (node/consensus/read-leases.ts).
+   */
   readonly isLeased?: true;
   /** Set if nothing waits for its records to change, so that other members need not apply its commands promptly. */
   readonly isUnobserved?: true;

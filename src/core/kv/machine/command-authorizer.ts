@@ -2,8 +2,8 @@
  * Authorizes commands at apply time. If only the server checked, a write could wait in a queue
  * while its permission was revoked and still be applied.
  *
- * Using a lease requires write permission on all of its keys, and on the records that depend on it. A lease can have a million keys, so
- * they are checked in slices.
+ * Using a lease requires write permission on all of its keys, and on the records that depend on it.
+ * A lease can have a million keys, so they are checked in slices.
  */
 import type { Caller } from "../auth/caller.ts";
 import { requiresAuthorization, authorize, REQUIRES_ADMIN, type Denial, type RequiredPermission } from "../auth/authorizer.ts";

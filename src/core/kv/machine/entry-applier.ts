@@ -1,7 +1,7 @@
 /**
  * Applies one log entry at a time, in slices. It first expires the leases that are due at the entry's
- * clock reading, each at its own revision, and does the due upkeep of unversioned records. Each command is then deduplicated (session-deduplicator.ts),
- * authorized (command-authorizer.ts) and executed (key-commands.ts, control-commands.ts, txn.ts).
+ * clock reading, each at its own revision, and does the due upkeep of unversioned records. Each command is then deduplicated
+ * (session-deduplicator.ts), authorized (command-authorizer.ts) and executed (key-commands.ts, control-commands.ts, txn.ts).
  *
  * A command that touches many keys stays in progress across slices. The revision advances only when
  * it completes, so readers never see a part of it.

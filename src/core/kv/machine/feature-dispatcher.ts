@@ -62,7 +62,9 @@ export class FeatureDispatcher {
     );
   }
 
-  /** Does one bounded step of the work that is due at the current entry. Returns false if there is none. The order is replicated. */
+  /**
+   * Does one bounded step of the work that is due at the current entry. Returns false if there is none. The order is replicated.
+   */
   runUpkeepStep(): boolean {
     const context = this.#context;
     const { unversioned } = context.data;

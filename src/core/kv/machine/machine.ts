@@ -206,7 +206,9 @@ export class KvMachine {
     return revision !== undefined && revision >= this.readableFrom ? revision : undefined;
   }
 
-  /** Returns the timestamp of the last write at or before this time, even if compacted, or undefined if timestamps begin later. */
+  /**
+   * Returns the timestamp of the last write at or before this time, even if compacted, or undefined if timestamps begin later.
+   */
   lastWriteTimeAt(timeMs: number): number | undefined {
     const { times } = this.data;
     const revision = times.revisionAt(timeMs, this.revision);

@@ -1,6 +1,6 @@
 /**
- * Users, roles, authors, timestamps, session principals and unversioned scalars in the portable snapshot stream (snapshots/format.ts),
- * each stored as one JSON record.
+ * Users, roles, authors, timestamps, session principals and unversioned scalars in the portable snapshot stream
+ * (snapshots/format.ts), each stored as one JSON record.
  */
 import { mapKeyToBytes, type ByteWriter } from "../../bytes.ts";
 import { isCount } from "../../count.ts";

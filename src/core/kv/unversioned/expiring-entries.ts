@@ -1,6 +1,6 @@
 /**
- * Records that end at a deadline. Each prefix has one record, its head, in a shared list of timers, at (when it has work, its ID), for
- * as long as it has entries. These are in the prefix's own lists, at (deadline, a sequence number).
+ * Records that end at a deadline. Each prefix has one record, its head, in a shared list of timers, at (when it has work, its
+ * ID), for as long as it has entries. These are in the prefix's own lists, at (deadline, a sequence number).
  *
  * An entry past its deadline counts as absent, so the timer may be late. It removes many entries at a time.
  */
