@@ -14,7 +14,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 root=$PWD
 cache=$root/.peers
 peer_sources=$root/test/interop/peers
-rc1_commit=6c2f6a70b1a383afcc1d7c00e65daa08853bbac0
+rc2_commit=869aded6494c0e47c02be3c4443384a2885b3100
 
 # The peers are never debugged or profiled, and they compile faster without DWARF and inlining.
 export GOFLAGS="${GOFLAGS-} -modcacherw -trimpath '-gcflags=all=-dwarf=false -l' -ldflags=-w" GOGC=400
@@ -56,7 +56,7 @@ chromium    apt-get
 proxies     apt-get
 monitoring  apt-get
 spin        apt-get
-rc.1        git
+rc.2        git
 "
 
 # A recipe runs in its peer's empty directory and calls this with NAME=VALUE pairs.
@@ -146,10 +146,10 @@ install_outbox() {
   provide "OUTBOX_LIBRARIES=$PWD"
 }
 
-# d-engine 1.0.0-rc.1, from this repository's history. Its optional peer dependencies resolve to the repository's own.
-install_rc.1() {
+# d-engine 1.0.0-rc.2, from this repository's history. Its optional peer dependencies resolve to the repository's own.
+install_rc.2() {
   mkdir checkout
-  git -C "$root" archive "$rc1_commit" | tar --extract --directory checkout
+  git -C "$root" archive "$rc2_commit" | tar --extract --directory checkout
   node checkout/scripts/run.mjs build
   npm prune --prefix checkout --omit=dev --ignore-scripts --no-audit --no-fund
   mv checkout/{package.json,dist,node_modules} .
@@ -336,7 +336,7 @@ install() {
     echo "peer $peer: skipped, because $needs is not installed"
     return 0
   fi
-  if [[ $peer == rc.1 ]] && ! git cat-file -e "$rc1_commit" 2>/dev/null; then
+  if [[ $peer == rc.2 ]] && ! git cat-file -e "$rc2_commit" 2>/dev/null; then
     echo "peer $peer: skipped, because this clone lacks its commit; if it is shallow, run git fetch --unshallow"
     return 0
   fi

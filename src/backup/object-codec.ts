@@ -11,11 +11,10 @@
  */
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes } from "node:crypto";
 import { brotliCompressSync, brotliDecompressSync, constants } from "node:zlib";
-import { FEATURE_LEVEL } from "../core/feature-levels.ts";
 import { isFeatureLevel } from "../core/raft/configuration-codec.ts";
 import { EngineError } from "../errors.ts";
 import { decodeJson, encodeJson } from "../host/text.ts";
-import { newerFeatureLevelError, formatVersionError, corruptDataError } from "../storage/storage-errors.ts";
+import { checkFeatureLevel, formatVersionError, corruptDataError } from "../storage/storage-errors.ts";
 import { BACKUP_OBJECT_BYTES_MAX } from "./limits.ts";
 
 export interface ObjectMetadata {
@@ -90,7 +89,7 @@ export class ObjectCodec {
     const contents = parseBody(body);
     if (contents === undefined) throw corruptObjectError(name, "a compressed body", "malformed data");
     const { featureLevel, writtenBy } = contents.metadata;
-    if (featureLevel > FEATURE_LEVEL) throw newerFeatureLevelError("the backup", { found: featureLevel, writtenBy });
+    checkFeatureLevel("the backup", featureLevel, writtenBy);
     return contents;
   }
 

@@ -16,6 +16,7 @@ import { FeatureLeases } from "./leases/feature-leases.ts";
 import { Lifecycle, type LifecycleOptions } from "./lifecycle.ts";
 import type { ClientSettings } from "./settings.ts";
 import { LocalWatches } from "./watches/watches.ts";
+import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
 
 export interface ClientCoreOptions extends Pick<LifecycleOptions, "finishClosing">, Partial<Pick<LifecycleOptions, "onClosing">> {
   readonly port: Omit<NodePort, "onMessages" | "onExit">;
@@ -47,7 +48,7 @@ export class ClientCore {
         postOrFail(port, messages, (failure) => this.receive(failure));
       },
     });
-    calls.featureLevel = opened.status.members.featureLevel;
+    calls.featureLevel = featureLevelIn(opened.status.members);
     const context = (this.context = new ClientContext({ calls, clock, settings }));
     const status = (this.status = new StatusTracker(context, opened.status));
     this.reads = new LocalReads(context);
@@ -78,7 +79,7 @@ export class ClientCore {
     const { calls } = this.context;
     switch (message.kind) {
       case "status": {
-        calls.featureLevel = message.status.members.featureLevel;
+        calls.featureLevel = featureLevelIn(message.status.members);
         calls.isNodeHung = false;
         const failure = this.status.onStatus(message.status, this.lifecycle.isClosing);
         // A failed node sends nothing more to watches.
@@ -105,4 +106,9 @@ export class ClientCore {
         calls.receive(message);
     }
   }
+}
+
+/** A member of 1.0.0-rc.2 reports level 1 until it has a cluster. */
+function featureLevelIn({ featureLevel }: { readonly featureLevel: number }): number {
+  return Math.max(FEATURE_LEVEL_MIN, featureLevel);
 }

@@ -20,18 +20,23 @@ export interface FeatureLevel {
   readonly since: string;
 }
 
-/** The first item is level 1. Released levels never change. */
+/** The lowest level that this build reads, and at which it takes part in a cluster. Level 1 was never published. */
+export const FEATURE_LEVEL_MIN = 2;
+
+/** The first item is FEATURE_LEVEL_MIN. Released levels never change. */
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
-  // Level 1 is the baseline: everything that the first release writes and sends.
-  { since: "1.0.0-rc.1" },
-  // docs/formats.md marks what level 2 adds.
+  // The baseline: everything that docs/formats.md does not mark with a level.
   { since: "1.0.0-rc.2" },
 ];
 
 /** The highest level that this build supports. */
-export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;
+export const FEATURE_LEVEL: number = FEATURE_LEVEL_MIN + FEATURE_LEVELS.length - 1;
+
+export function isSupportedLevel(level: number): boolean {
+  return level >= FEATURE_LEVEL_MIN && level <= FEATURE_LEVEL;
+}
 
 /** Returns the definition of a level that this build supports. */
 export function featureLevelOf(level: number): FeatureLevel {
-  return FEATURE_LEVELS[level - 1]!;
+  return FEATURE_LEVELS[level - FEATURE_LEVEL_MIN]!;
 }

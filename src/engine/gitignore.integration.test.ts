@@ -36,7 +36,7 @@ test("a directory with other files gets no .gitignore, and keeps its own", async
   }
 });
 
-test("a failed start leaves no .gitignore, which 1.0.0-rc.1 would take for data", async () => {
+test("a failed start leaves no .gitignore", async () => {
   const dataDir = temporaryDirectory();
   await assert.rejects(Engine.open({ ...OPTIONS, dataDir, workerUrl: new URL("missing.js", import.meta.url) }));
   assert.equal(existsSync(join(dataDir, ".gitignore")), false);

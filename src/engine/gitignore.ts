@@ -12,7 +12,7 @@ const NOT_CONTENT = /^(?:lock(?:$|[-.])|(?:processes|fixtures|lost\+found)$)/;
 
 /**
  * Adds the file if `create` creates the first member in an empty directory. Among other files, it would hide the user's own.
- * It never precedes the identity, because 1.0.0-rc.1 would take it for data.
+ * It follows the identity, so that a failed start leaves the directory empty.
  */
 export async function withGitignore<T>(directory: string | undefined, create: () => Promise<T>): Promise<T> {
   const isEmpty =

@@ -27,44 +27,37 @@ const KINDS: Readonly<Record<string, (batch: CommandBatch, prefix: Uint8Array, n
 
 for (const [kind, add] of Object.entries(KINDS)) {
   /** Returns how many of `count` new entries the prefix has accepted. */
-  const fill = (machine: KvMachine, prefix: string, count: number, featureLevel: number, user?: string): number => {
+  const fill = (machine: KvMachine, prefix: string, count: number, user?: string): number => {
     const entry = nextEntry(machine, (batch) => {
       for (let at = 0; at < count; at++) {
         add(batch, bytesOf(prefix), bytesOf(String(at)));
         if (user !== undefined) batch.setCaller(createCaller({ user }));
       }
     });
-    machine.begin({ ...entry, featureLevel }, true);
+    machine.begin(entry, true);
     while (!machine.step(1_000));
     let accepted = 0;
     for (const results = new ResultReader(machine.results()); results.next();) if (results.body()[0] === 0) accepted++;
     return accepted;
   };
-  const flood = (prefixes: number, featureLevel: number, user?: string, quotaMiB = 4): KvMachine => {
+  const flood = (prefixes: number, user?: string, quotaMiB = 4): KvMachine => {
     const machine = newMachine();
     machine.unversioned.quotaBytes = quotaMiB << 20;
-    for (let at = 0, count = 400 * quotaMiB; at < prefixes; at++)
-      count = fill(machine, `flood${at}/`, count, featureLevel, user) + 1;
+    for (let at = 0, count = 400 * quotaMiB; at < prefixes; at++) count = fill(machine, `flood${at}/`, count, user) + 1;
     return machine;
   };
 
   test(`a user leaves space for another's ${kind}, however many they fill, also after a snapshot`, () => {
-    const original = flood(60, 2, "eve");
+    const original = flood(60, "eve");
     const machine = restore(serialize(original), original.appliedIndex)!;
-    assert.deepEqual([fill(original, "more/", 50, 2, "eve") < 5, fill(machine, "more/", 50, 2, "eve") < 5], [true, true]);
-    assert.deepEqual([fill(machine, "ann/", 100, 2, "ann"), fill(machine, "application/", 100, 2)], [100, 100]);
+    assert.deepEqual([fill(original, "more/", 50, "eve") < 5, fill(machine, "more/", 50, "eve") < 5], [true, true]);
+    assert.deepEqual([fill(machine, "ann/", 100, "ann"), fill(machine, "application/", 100)], [100, 100]);
     apply(machine, () => {}, 10_000);
     while (machine.unversioned.bytes > 0) apply(machine, () => {});
-    assert.ok(fill(machine, "more/", 500, 2, "eve") === 500, "expired entries no longer count");
+    assert.ok(fill(machine, "more/", 500, "eve") === 500, "expired entries no longer count");
   });
 
   test(`a ${kind} has space beside twelve full ones of the same user, or of the application`, () => {
-    for (const user of ["eve", undefined]) assert.equal(fill(flood(12, 2, user, 16), "logins/", 1, 2, user), 1);
-  });
-
-  test(`at feature level 1, a full ${kind} still takes a fixed part of what is left, whoever fills it`, () => {
-    const machine = flood(12, 1, "eve");
-    assert.deepEqual(serialize(machine), serialize(flood(12, 1)));
-    assert.ok(fill(machine, "logins/", 3, 1) < 3);
+    for (const user of ["eve", undefined]) assert.equal(fill(flood(12, user, 16), "logins/", 1, user), 1);
   });
 }

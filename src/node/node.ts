@@ -41,6 +41,7 @@ import { checkForTwin } from "../discovery/node/twins.ts";
 import { openState } from "./open-state.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { raceTimer } from "../host/clock.ts";
+import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
 
 /**
  * Under sustained writes, a member that the quorum does not need lags by this much, so that it
@@ -130,7 +131,7 @@ export class Node {
       read: (call, now, serve) => this.#components.calls.read(call, now, serve),
       write: (write) => this.#components.calls.writeInternal(write),
       leaseClock: () => this.#raft?.leaseClock() ?? this.#state.clockMs,
-      featureLevel: () => this.#raft?.configuration.featureLevel ?? 1,
+      featureLevel: () => this.#raft?.configuration.featureLevel ?? FEATURE_LEVEL_MIN,
       clusterId: () => this.#membership.identity.clusterId,
       authStaleness: () => (identity.hasAuth === true ? "all" : storage.recovered.log === undefined ? "data" : "none"),
       saveAuthEnabled: (isEnabled) => this.#membership.saveAuthEnabled(isEnabled),

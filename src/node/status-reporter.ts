@@ -7,6 +7,7 @@ import type { MembersState, NodeState, NodeStatus } from "../protocol/messages.t
 import type { NodeContext } from "./context/node-context.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { Quota } from "./persistence/quota.ts";
+import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
 
 /** Compares a sequence of values with those of the previous pass, without allocating. */
 class ChangeDetector {
@@ -42,7 +43,7 @@ interface StatusSources {
 export class StatusReporter {
   /** Number of new leaders seen. */
   leaderChanges = 0;
-  members: MembersState = { members: [], leader: undefined, index: 0, featureLevel: 1 };
+  members: MembersState = { members: [], leader: undefined, index: 0, featureLevel: FEATURE_LEVEL_MIN };
   readonly #context: NodeContext;
   readonly #sources: StatusSources;
   #caughtUpRevision: number | undefined;

@@ -525,8 +525,8 @@ export type FromNode =
   /** The lease that this call keeps alive is gone or can no longer be relied on. */
   | { readonly kind: "lost"; readonly call: CallId }
   | { readonly kind: "failed"; readonly call: CallId; readonly error: WireError }
-  /** `subscribers` counts those of the channel on all members, except to prefixes. A member of 1.0.0-rc.1 omits it. */
-  | { readonly kind: "publish"; readonly call: CallId; readonly subscribers?: number }
+  /** `subscribers` counts those of the channel on all members, except to prefixes. */
+  | { readonly kind: "publish"; readonly call: CallId; readonly subscribers: number }
   | { readonly kind: "subscribe"; readonly call: CallId }
   /**
    * Subscriptions share these bytes, so they are not transferred. With `isPartial`, there is only a part of one batch. The

@@ -23,7 +23,7 @@ import { EngineError, incompatibleError } from "../errors.ts";
 import { createHash } from "../host/node-builtins.ts";
 import type { Random } from "../host/random.ts";
 import { decodeJson } from "../host/text.ts";
-import { newerFeatureLevelError, formatVersionError } from "../storage/storage-errors.ts";
+import { checkFeatureLevel, formatVersionError } from "../storage/storage-errors.ts";
 import { MalformedMessage, ProtoReader } from "../wire/codec/proto-reader.ts";
 import { NO_ID } from "../wire/schema/messages.ts";
 import { forEachField, roleRecordText, userRecordText } from "./auth-messages.ts";
@@ -292,8 +292,7 @@ class SnapshotLoader {
     const isTrusted = stored !== undefined && contentDigest === this.#storedDigest && this.#hasRevisionsOf(stored, revision);
     if (isTrusted && stored.version !== format.SNAPSHOT_FILE_VERSION)
       throw formatVersionError("the snapshot", { found: stored.version, supported: format.SNAPSHOT_FILE_VERSION });
-    if (isTrusted && stored.featureLevel > FEATURE_LEVEL)
-      throw newerFeatureLevelError("the snapshot", { found: stored.featureLevel, writtenBy: stored.writtenBy });
+    if (isTrusted) checkFeatureLevel("the snapshot", stored.featureLevel, stored.writtenBy);
     const hasExtra = this.#database.has(format.EXTRA_BUCKET);
     if (hasExtra && !isTrusted)
       this.#warn(

@@ -5,14 +5,13 @@
 import { parsedFields } from "../core/ascii-json.ts";
 import { ByteWriter } from "../core/bytes.ts";
 import { isCount } from "../core/count.ts";
-import { FEATURE_LEVEL } from "../core/feature-levels.ts";
 import { KV_HEADER_BYTES, packKv } from "../core/kv/table/packed-kv.ts";
 import { recordsOf, scalarsOf, type UnversionedView } from "../core/kv/unversioned/unversioned-store.ts";
 import { isFeatureLevel } from "../core/raft/configuration-codec.ts";
 import { createHash } from "../host/node-builtins.ts";
 import { decodeJson, encodeJson } from "../host/text.ts";
 import type { SnapshotDescription } from "../protocol/messages.ts";
-import { formatVersionError, newerFeatureLevelError } from "../storage/storage-errors.ts";
+import { formatVersionError, checkFeatureLevel } from "../storage/storage-errors.ts";
 import type { BucketSource, SlicedWork } from "./bbolt-writer.ts";
 import { FILE_DIGEST_BYTES, SNAPSHOT_FILE_VERSION, UNVERSIONED_BUCKET, UNVERSIONED_KEYS } from "./format.ts";
 import { SNAPSHOT_PLAN_STEP_ENTRIES } from "./limits.ts";
@@ -72,6 +71,6 @@ export function readUnversionedHeader(header: Uint8Array): object | undefined {
   if (!isCount(version) || !isFeatureLevel(featureLevel) || typeof writtenBy !== "string") return undefined;
   if (version !== SNAPSHOT_FILE_VERSION)
     throw formatVersionError("the snapshot", { found: version, supported: SNAPSHOT_FILE_VERSION });
-  if (featureLevel > FEATURE_LEVEL) throw newerFeatureLevelError("the snapshot", { found: featureLevel, writtenBy });
+  checkFeatureLevel("the snapshot", featureLevel, writtenBy);
   return isCount(parsedFields(scalars)["sequence"]) ? (scalars as object) : undefined;
 }

@@ -11,6 +11,7 @@ import { equalBytes } from "../core/bytes.ts";
 import { EngineError } from "../errors.ts";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry } from "../core/raft/entry.ts";
 import type { LogStore } from "./storage.ts";
+import { FEATURE_LEVEL } from "../core/feature-levels.ts";
 
 /** A test case, which rejects if the store misbehaves. */
 export interface SuiteCase {
@@ -166,7 +167,7 @@ function createEntry(index: number, term: number, payloadBytes: number): Entry {
     term,
     clockMs: index * 10,
     kind: index % 5 === 0 ? "configuration" : "command",
-    featureLevel: 1,
+    featureLevel: FEATURE_LEVEL,
   });
 }
 

@@ -1,6 +1,6 @@
 /** Maps file errors and corruption to the errors that callers see. */
 import { EngineError, incompatibleError } from "../errors.ts";
-import { FEATURE_LEVEL } from "../core/feature-levels.ts";
+import { FEATURE_LEVEL, FEATURE_LEVEL_MIN, isSupportedLevel } from "../core/feature-levels.ts";
 import { FileError } from "../host/file-system.ts";
 import { VERSION } from "../version.ts";
 
@@ -70,18 +70,24 @@ export function corruptDataError(message: string, path: string, expected: string
   return new EngineError("CORRUPT", message, { path, offset: 0, expected, found });
 }
 
-/**
- * Returns the error for data at an unsupported feature level. `writtenBy` is the version that wrote
- * it, if known.
- */
-export function newerFeatureLevelError(
-  data: string,
-  { found, writtenBy = "a later version" }: { readonly found: number; readonly writtenBy?: string | undefined },
-): EngineError<"INCOMPATIBLE"> {
+const OLDER_DATA_ADVICE =
+  "An earlier development build wrote it, and there is no migration. Start with an empty data directory and backup location; " +
+  "to keep the keys, run `d-engine export` with that build and `d-engine import` with this one";
+
+/** Throws INCOMPATIBLE unless this build supports the level. The caller must not have modified the data. */
+export function checkFeatureLevel(data: string, level: number, writtenBy?: string): void {
+  if (!isSupportedLevel(level)) throw featureLevelError(data, level, writtenBy);
+}
+
+/** Returns the error for data whose feature level is too old or too new. `writtenBy` is the version that wrote it, if known. */
+export function featureLevelError(data: string, level: number, writtenBy = "a later version"): EngineError<"INCOMPATIBLE"> {
   const message =
-    `${data} requires feature level ${found}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. ` +
-    `It was written by ${writtenBy}; use that version or later`;
-  return incompatibleError(message, "feature level", String(found), String(FEATURE_LEVEL));
+    level < FEATURE_LEVEL_MIN
+      ? `${data} has feature level ${level}, but d-engine ${VERSION} requires at least ${FEATURE_LEVEL_MIN}. ${OLDER_DATA_ADVICE}`
+      : `${data} requires feature level ${level}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. ` +
+        `It was written by ${writtenBy}; use that version or later`;
+  const supported = level < FEATURE_LEVEL_MIN ? FEATURE_LEVEL_MIN : FEATURE_LEVEL;
+  return incompatibleError(message, "feature level", String(level), String(supported));
 }
 
 /** Returns the error for data in another format than this version's. The caller must not have modified the data. */
@@ -89,11 +95,7 @@ export function formatVersionError(
   path: string,
   format: { readonly found: number; readonly supported: number },
 ): EngineError<"INCOMPATIBLE"> {
-  const advice =
-    format.found > format.supported
-      ? "A later version wrote it; use that version or later"
-      : "An earlier development build wrote it, and there is no migration. Start with an empty data directory and " +
-        "backup location; to keep the keys, run `d-engine export` with that build and `d-engine import` with this one";
+  const advice = format.found > format.supported ? "A later version wrote it; use that version or later" : OLDER_DATA_ADVICE;
   const message =
     `${path} has format version ${format.found}, ` + `but d-engine ${VERSION} reads only version ${format.supported}. ${advice}`;
   return incompatibleError(message, `format of ${path}`, String(format.found), String(format.supported));

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { connect, Engine, EngineError, type Client, type ConnectOptions, type EngineOptions, type Queue } from "d-engine";
 import { openOutbox, type Outbox, type OutboxOptions, type OutboxTransaction } from "d-engine/postgres";
 import { serve } from "d-engine/server";
-import type { createTestCluster } from "d-engine/testing";
+import { createTestCluster } from "d-engine/testing";
 import { drizzle } from "drizzle-orm/node-postgres";
 import { drizzle as drizzleOnPostgresJs } from "drizzle-orm/postgres-js";
 import { CamelCasePlugin, Kysely, PostgresDialect } from "kysely";
@@ -17,7 +17,6 @@ import { z } from "zod";
 import { extractBlocks, runBlocks } from "../docs/documents.ts";
 import { copyPackage } from "../support/edited-package.ts";
 import { findPeer, PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
-import { buildEdited } from "../simulation/mutants/mutant-bundle.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { until as untilTrue } from "../../src/host/test/until.ts";
 
@@ -25,12 +24,6 @@ const LIBRARIES = findPeer("OUTBOX_LIBRARIES", "outbox");
 const WITHOUT_LIBRARIES = LIBRARIES === undefined && "run scripts/install-peers.sh outbox";
 const PREFIX = "__d-engine/outboxes/default/";
 const NOT_OPEN = { code: "INVALID_ARGUMENT", message: /is not an open transaction/ };
-
-const START_AT_LEVEL_1 = {
-  file: "node/membership/formation/bootstrap.ts",
-  find: "const commonLevel = Math.min(FEATURE_LEVEL,",
-  replace: "const commonLevel = Math.min(1,",
-};
 
 type Work = (transaction: OutboxTransaction) => Promise<unknown>;
 
@@ -593,12 +586,10 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     );
   });
 
-  test("works in a test cluster at feature level 1, also while that has no quorum, and lets its time stand still", async (context) => {
+  test("works in a test cluster, also while that has no quorum, and lets its time stand still", async (context) => {
     const { pool, closers, open } = await setUp(context);
-    const { file, close } = await buildEdited([START_AT_LEVEL_1], "src/testing/test-cluster.ts");
-    const built = (await import(pathToFileURL(file).href)) as { readonly createTestCluster: typeof createTestCluster };
-    const cluster = await built.createTestCluster({ seed: 1 });
-    closers.push(close, () => cluster.close());
+    const cluster = await createTestCluster({ seed: 1 });
+    closers.push(() => cluster.close());
     const queue = cluster.engine("n1").queue("q");
     const outbox = await open(cluster.engine("n1"), { name: "virtual" });
     const drain = (): Promise<void> =>

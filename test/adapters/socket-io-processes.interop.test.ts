@@ -127,7 +127,7 @@ test("a paused member makes requests fail rather than omit its sockets", TEST_TI
 
 test(
   "a server of the previous release takes part",
-  { ...TEST_TIMEOUT, skip: PREVIOUS === undefined && "1.0.0-rc.1 is not built: run scripts/install-peers.sh rc.1" },
+  { ...TEST_TIMEOUT, skip: PREVIOUS === undefined && "1.0.0-rc.2 is not built: run scripts/install-peers.sh rc.2" },
   async (context) => {
     const {
       replicas: [first, second, old],

@@ -376,7 +376,7 @@ test("a build step gets an engine that touches no directory, joins no cluster an
   assert.ok(!existsSync(dataDir));
 });
 
-/** Speaks the protocol as version 1.0.0-rc.1 does. A change that breaks these messages needs a new PROCESS_PROTOCOL. */
+/** Speaks the protocol as version 1.0.0-rc.2 does. A change that breaks these messages needs a new PROCESS_PROTOCOL. */
 class RawClient {
   readonly socket: Socket;
   readonly #received: Record<string, unknown>[] = [];
@@ -407,7 +407,7 @@ class RawClient {
   }
 }
 
-test("the node serves the messages of version 1.0.0-rc.1, and survives those that it does not know", TIMEOUT, async (t) => {
+test("the node serves the messages of version 1.0.0-rc.2, and survives those that it does not know", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const host = await open(t, dataDir);
   await host.put("k", "v");

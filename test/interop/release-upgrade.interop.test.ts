@@ -1,6 +1,6 @@
 /**
- * Upgrades real processes of 1.0.0-rc.1 to this build, while they write, lock, run jobs, log users in and out, and count hits.
- * D_ENGINE_PREVIOUS_DIST names that release's `dist` directory, which `scripts/install-peers.sh rc.1` builds.
+ * Upgrades real processes of 1.0.0-rc.2 to this build, while they write, lock, run jobs, log users in and out, and count hits.
+ * D_ENGINE_PREVIOUS_DIST names that release's `dist` directory, which `scripts/install-peers.sh rc.2` builds.
  */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
@@ -19,10 +19,11 @@ import type { LoadEvent, ReplicaCommand, StoredState } from "./release-upgrade-p
 type Replica = NodeProcess<ReplicaCommand>;
 
 const PREVIOUS = process.env["D_ENGINE_PREVIOUS_DIST"]!;
+const PREVIOUS_LEVEL = 2;
 const CURRENT = repoPath("dist");
 const OPTIONS = {
   timeout: 600_000,
-  skip: !PREVIOUS && "1.0.0-rc.1 is not built: run scripts/install-peers.sh rc.1, after git fetch --unshallow in a shallow clone",
+  skip: !PREVIOUS && "1.0.0-rc.2 is not built: run scripts/install-peers.sh rc.2, after git fetch --unshallow in a shallow clone",
 };
 const SECRET = "a-key-of-a-test-which-protects-nothing";
 const CALL_KINDS = ["write", "job", "parkedJob", "hit", "login", "logout", "hold"] as const;
@@ -150,7 +151,7 @@ class Deployment {
     const first = this.#anyReplica();
     const levels = (): Promise<FeatureLevelState> => first.request({ kind: "featureLevels" });
     await waitUntil(async () => (await levels()).heldBackBy.length === 0);
-    assert.equal((await levels()).cluster, 1);
+    assert.equal((await levels()).cluster, PREVIOUS_LEVEL);
     assert.equal(await first.request({ kind: "finishUpgrade" }), FEATURE_LEVEL);
     await this.expectProgress();
 
@@ -161,7 +162,7 @@ class Deployment {
       assertContains(await replica.request({ kind: "read" }), this.#events, { isExact: true });
     await this.checkBackup({ isExact: true });
     this.#context.diagnostic(
-      JSON.stringify({ counts: { "calls acknowledged in upgrades from 1.0.0-rc.1": this.#events.length } }),
+      JSON.stringify({ counts: { "calls acknowledged in upgrades from 1.0.0-rc.2": this.#events.length } }),
     );
   }
 
@@ -202,17 +203,17 @@ async function replaceInPlace(deployment: Deployment, options: readonly EngineOp
   await deployment.finish();
 }
 
-test("three members of 1.0.0-rc.1 upgrade one at a time under load, and their backup is restored", OPTIONS, async (context) => {
+test("three members of 1.0.0-rc.2 upgrade one at a time under load, and their backup is restored", OPTIONS, async (context) => {
   const deployment = new Deployment(context, await startMemoryS3());
   await replaceInPlace(deployment, await deployment.fixedOptions());
 });
 
-test("a pair of 1.0.0-rc.1 upgrades one replica at a time under load, and its backup is restored", OPTIONS, async (context) => {
+test("a pair of 1.0.0-rc.2 upgrades one replica at a time under load, and its backup is restored", OPTIONS, async (context) => {
   const deployment = new Deployment(context, await startMemoryS3());
   await replaceInPlace(deployment, await deployment.discoveryOptions(2));
 });
 
-test("a pair of 1.0.0-rc.1 is replaced by empty replicas, each starting before an old one stops", OPTIONS, async (context) => {
+test("a pair of 1.0.0-rc.2 is replaced by empty replicas, each starting before an old one stops", OPTIONS, async (context) => {
   const deployment = new Deployment(context, await startMemoryS3());
   await deployment.start(PREVIOUS, ...(await deployment.discoveryOptions(2)));
   for (const replica of new Set(deployment.replicas.keys())) {
@@ -222,7 +223,7 @@ test("a pair of 1.0.0-rc.1 is replaced by empty replicas, each starting before a
   await deployment.finish();
 });
 
-test("empty replicas continue from the backup that a pair of 1.0.0-rc.1 has sealed", OPTIONS, async (context) => {
+test("empty replicas continue from the backup that a pair of 1.0.0-rc.2 has sealed", OPTIONS, async (context) => {
   const deployment = new Deployment(context, await startMemoryS3());
   await deployment.start(PREVIOUS, ...(await deployment.discoveryOptions(2)));
   for (const replica of new Set(deployment.replicas.keys())) await deployment.stop(replica);

@@ -210,22 +210,6 @@ export const SCENARIOS: Scenarios = {
     await assertEnded(cluster, holder);
   },
 
-  "no lease is granted at feature level 1, nor before level 2 is committed": async (seed) => {
-    const cluster = await openWithSession({ seed, nodes: 3, featureLevel: 1 });
-    const [leader, , holder] = cluster.members;
-    await startReading(cluster, holder);
-    cluster.withholds = ({ kind }) => kind === "AppendEntriesReply";
-    // An entry of level 1, whose response waits for no holder.
-    const destroyed = logOut(leader);
-    await cluster.scheduler.advance(5);
-    assert.equal(cluster.raft(leader).proposeFeatureLevel(2), undefined);
-    await cluster.until(() => cluster.raft(holder).configuration.featureLevel === 2);
-    await cluster.scheduler.advance(10);
-    cluster.isolate(holder);
-    await cluster.wait(destroyed);
-    await assertEnded(cluster, holder);
-  },
-
   "no replica serves a session that expired while the cluster was down": async (seed) => {
     const cluster = await openWithSession({ seed, nodes: 3 }, SHORT_TTL_MS);
     for (const node of cluster.nodes) cluster.crash(node);

@@ -130,19 +130,6 @@ testMutants("test/simulation/read-scenarios.ts", [
   ],
   ["the IDs of lease requests restart at 0", "a grant from before", /stale session/, [LEASES, "context.bootId * 2 ** 20", "0"]],
   [
-    "a lease is granted at feature level 1",
-    "no lease is granted",
-    /stale session/,
-    [LEASES, " || raft.configurationAt(index).featureLevel < 2", ""],
-    [LEASES, " || raft.configuration.featureLevel < 2", ""],
-  ],
-  [
-    "a lease is granted before feature level 2 is committed",
-    "no lease is granted",
-    /stale session/,
-    [LEASES, "raft.configurationAt(index).featureLevel", "raft.configuration.featureLevel"],
-  ],
-  [
     "reads do not wait for the time mark after downtime",
     "no replica serves",
     /stale session/,

@@ -48,9 +48,6 @@ test("with two or three voters, a follower's read takes one round trip, and its 
   for (const nodes of [2, 3]) await assertRoundTrips(1, { nodes });
 });
 
-test("at feature level 1, a follower's read and write take two round trips", () =>
-  assertRoundTrips(2, { nodes: 3, featureLevel: 1 }));
-
 test("a session is read without a message or any delay on a leader, a follower and a learner, unless it is linearizable", async () => {
   const cluster = await openWithLeases();
   await cluster.demote(cluster.members[2]);

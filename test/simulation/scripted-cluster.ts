@@ -7,10 +7,9 @@ import type { Raft } from "../../src/core/raft/raft.ts";
 import { WebSessionStore } from "../../src/features/web-sessions/client/web-session-store.ts";
 import type { Environment } from "../../src/node/context/environment.ts";
 import { FRAME_READ_LEASE, readLeaseFrame } from "../../src/node/frames/read-lease-frames.ts";
-import type { InitialState } from "../../src/node/membership/identity/restored-member.ts";
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import { FaultyCluster, type FaultyClusterOptions, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import { type FaultyClusterOptions, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 import type { FaultyProcess } from "../../src/testing/test/faulty-process.ts";
 
 const WAIT_MS_MAX = 20_000;
@@ -31,9 +30,8 @@ export class ScriptedCluster extends ObservedCluster {
   readonly #receivers = new Map<FaultyNode, (from: string, bytes: Uint8Array) => void>();
 
   /** Resolves once the first leader no longer waits for earlier read leases. */
-  static async open(options: FaultyClusterOptions & { readonly featureLevel?: 1 }): Promise<ScriptedCluster> {
-    const restored = options.featureLevel === undefined ? {} : { restored: await createLevelOneState() };
-    const cluster = new ScriptedCluster({ ...options, ...restored });
+  static async open(options: FaultyClusterOptions): Promise<ScriptedCluster> {
+    const cluster = new ScriptedCluster(options);
     cluster.network.resetOnExitRate = 1;
     for (const node of cluster.nodes) cluster.start(node);
     await cluster.until(() => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
@@ -116,17 +114,6 @@ export class ScriptedCluster extends ObservedCluster {
     };
     return { ...environment, createTransport };
   }
-}
-
-/** A cluster that is restored from this state starts at feature level 1. */
-async function createLevelOneState(): Promise<InitialState> {
-  const cluster = new FaultyCluster({ seed: 1, nodes: 1 });
-  const node = cluster.nodes[0]!;
-  cluster.start(node);
-  await cluster.scheduler.advance(100);
-  const kv = cluster.inspect(node)!.machine!;
-  const description = { revision: kv.revision, index: kv.appliedIndex, clockMs: kv.clockMs, featureLevel: 1 };
-  return { kv, digest: "0".repeat(64), description };
 }
 
 /** Returns a session store with the default consistency. With "node", it cannot read shared memory, like that of a user. */

@@ -137,8 +137,8 @@ const MUTANTS = [
     "a TTL runs out",
     /wrong expiry/,
     "node/membership/identity/restored-member.ts",
-    "{ ...backup, featureLevel",
-    "{ featureLevel",
+    "bumpRevision, backup);",
+    "bumpRevision, {});",
   ],
   ["time spent sealed is ignored", "time spent sealed", /wrong expiry/, AGE, "nowMs === undefined ||", "true ||"],
   [

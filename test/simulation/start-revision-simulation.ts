@@ -12,6 +12,7 @@ import { openStorage } from "../../src/storage/thread/disk-client.ts";
 import { stateHash } from "../../src/core/kv/test/state-hash.ts";
 import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 import type { FaultyProcess } from "../../src/testing/test/faulty-process.ts";
+import { FEATURE_LEVEL } from "../../src/core/feature-levels.ts";
 
 class RestoredCluster extends FaultyCluster {
   /** The revision to which each member's current disk was restored. */
@@ -21,7 +22,7 @@ class RestoredCluster extends FaultyCluster {
     if (!this.restoredTo.has(node.name)) {
       const random = this.random.split(`restore ${node.name} ${node.boot}`);
       const { kv } = createMachine(random);
-      const description = { revision: kv.revision, index: kv.appliedIndex, clockMs: 0, featureLevel: 1 };
+      const description = { revision: kv.revision, index: kv.appliedIndex, clockMs: 0, featureLevel: FEATURE_LEVEL };
       const storage = await openStorage({ port: node.disk.open(process) });
       const revision = await writeRestoredMember({
         storage,

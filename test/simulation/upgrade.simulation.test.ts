@@ -1,6 +1,6 @@
 /**
  * Tests finishing an upgrade while members crash, join and lose their connections. The simulator
- * runs the next version, which has a new command. Its clusters start at the first feature level and
+ * runs the next version, which has a new command. Its clusters start at this version's level and
  * raise it automatically after one second with all members present.
  */
 import assert from "node:assert/strict";
@@ -16,7 +16,7 @@ const NEXT: readonly Edit[] = [
   {
     file: "node/membership/formation/bootstrap.ts",
     find: "const commonLevel = Math.min(FEATURE_LEVEL, ...requests.map(({ featureLevel }) => featureLevel));",
-    replace: "const commonLevel = 1;",
+    replace: "const commonLevel = FEATURE_LEVEL - 1;",
   },
   {
     file: "engine/options/resolve-options.ts",

@@ -3,7 +3,7 @@
  * clock is the one in the entries, so leases expire exactly where they did in the cluster.
  */
 import { assert } from "../../core/assert.ts";
-import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { FEATURE_LEVEL_MIN, isSupportedLevel } from "../../core/feature-levels.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
@@ -52,7 +52,7 @@ export async function hashState(reader: BackupReader, kv: KvMachine): Promise<nu
 export class Replay {
   /** Undefined until the base is complete. */
   kv: KvMachine | undefined;
-  featureLevel = 1;
+  featureLevel: number = FEATURE_LEVEL_MIN;
   /** Called after each entry. */
   onEntry: ((kv: KvMachine) => Promise<void> | undefined) | undefined;
   readonly #reader: BackupReader;
@@ -118,7 +118,7 @@ export class Replay {
     let pausedAt = 0;
     for (let offset = 0; offset < payload.byteLength && !this.#isAtTarget;) {
       const entry = decodeEntry(payload, offset);
-      if (entry?.index !== this.#nextIndex++ || entry.featureLevel > FEATURE_LEVEL)
+      if (entry?.index !== this.#nextIndex++ || !isSupportedLevel(entry.featureLevel))
         throw corruptObjectError(name, `entry ${this.#nextIndex - 1}`, "other data");
       offset += entry.record.byteLength;
       const { index, term, clockMs } = entry;

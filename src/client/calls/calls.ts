@@ -3,7 +3,7 @@
  * one batch and all single-key reads another; other calls are sent individually. Each batch gets
  * one response. Every promise settles exactly once, whatever the node does.
  */
-import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { FEATURE_LEVEL, FEATURE_LEVEL_MIN } from "../../core/feature-levels.ts";
 import { RETRY_AFTER_CALLS_MS } from "../../host/limits.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
 import { rejectionError } from "./rejection-errors.ts";
@@ -131,7 +131,7 @@ export class Calls extends CallSender {
    * otherwise the timer, which fires before queued responses are read, would abandon their calls.
    */
   #responsiveMs = 0;
-  featureLevel = 1;
+  featureLevel: number = FEATURE_LEVEL_MIN;
   #isClosed = false;
   #rejection: EngineError | undefined;
 

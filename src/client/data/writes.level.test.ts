@@ -7,13 +7,13 @@ import type { createTestCluster } from "../../testing/test-cluster.ts";
 import { buildEdited, type Edit } from "../../../test/simulation/mutants/mutant-bundle.ts";
 import { NEXT_EDITS, NEXT_LEVEL } from "../../../test/simulation/mutants/next-version.ts";
 
-/** A next version whose clusters start at level 1, and in which an increment requires the new level. */
+/** A next version whose clusters start at this version's level, and in which an increment requires the new level. */
 const NEXT: readonly Edit[] = [
   ...NEXT_EDITS,
   {
     file: "node/membership/formation/bootstrap.ts",
     find: "const commonLevel = Math.min(FEATURE_LEVEL,",
-    replace: "const commonLevel = Math.min(1,",
+    replace: "const commonLevel = Math.min(FEATURE_LEVEL - 1,",
   },
   {
     file: "client/data/writes.ts",

@@ -95,8 +95,7 @@ export class SignalHandler implements Stoppable, SignalHandling {
   async close(drained: Promise<unknown>, hurry: AbortSignal): Promise<void> {
     if (this.#client !== undefined) {
       const clients = new Set([this.#client, ...[...this.siblings].map(({ engine }) => engine)]);
-      // An engine of an older version lacks the method.
-      for (const client of clients) scopeOf(client).prepareExit?.(drained);
+      for (const client of clients) scopeOf(client).prepareExit(drained);
       const results = await Promise.allSettled([...clients].map((client) => client.close({ signal: hurry })));
       for (const result of results) if (result.status === "rejected") throw result.reason;
       return;

@@ -16,7 +16,7 @@ export function needsDurableIndex(state: RaftState, progress: Progress): boolean
   const { configuration } = state;
   if (progress.commitAwaited <= Math.max(state.commitIndex, progress.durableIndexSent)) return false;
   // A follower cannot tell whether the cluster lease has ended by the time that it commits.
-  if (configuration.featureLevel < 2 || configuration.needsClusterLease === true) return false;
+  if (configuration.needsClusterLease === true) return false;
   return progress.state === "replicate" && isQuorumWith(state.voters, state.id, progress.id);
 }
 

@@ -113,7 +113,7 @@ export interface ReadIndexReply extends Envelope {
   readonly index: number;
 }
 
-/** Announces that the leader's own log is durable through `index` (follower-commit.ts). Needs feature level 2. */
+/** Announces that the leader's own log is durable through `index` (follower-commit.ts). */
 export interface DurableIndex extends Envelope {
   readonly kind: "DurableIndex";
   readonly index: number;

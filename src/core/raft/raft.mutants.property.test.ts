@@ -243,13 +243,6 @@ const MUTANTS: readonly Mutant[] = [
     scenario: followerScenario("cluster lease has ended"),
   },
   {
-    bug: "a request confirms a read at feature level 1",
-    file: "read-index.js",
-    find: "state.configuration.featureLevel >= 2",
-    replacement: "true",
-    scenario: followerScenario("needs a round"),
-  },
-  {
     bug: "request IDs restart at 0",
     file: "read-queue.js",
     find: "random() * 2 ** 20",
@@ -327,13 +320,6 @@ const MUTANTS: readonly Mutant[] = [
     find: "configuration.needsClusterLease === true",
     replacement: "false",
     scenario: followerScenario("needs its lease"),
-  },
-  {
-    bug: "a leader announces at feature level 1",
-    file: "follower-commit.js",
-    find: "configuration.featureLevel < 2",
-    replacement: "false",
-    scenario: followerScenario("level 1, a follower does not commit"),
   },
   {
     bug: "a round does not cover the announced index",

@@ -50,7 +50,7 @@ export function onReadIndex(state: RaftState, message: ReadIndex): void {
   const { from, requestId } = message;
   const isConfirmed =
     (message.allowsLease === true && leaseUntil(state) > state.now) ||
-    (state.ready && state.configuration.featureLevel >= 2 && isQuorumWith(state.voters, state.id, from));
+    (state.ready && isQuorumWith(state.voters, state.id, from));
   reads.count++;
   if (isConfirmed) {
     state.awaitCommit(from, state.readIndex);

@@ -121,7 +121,7 @@ export type JobState = "waiting" | "delayed" | "active" | "completed" | "failed"
 export interface JobError extends StoredError {
   /** Kept only for the latest error. */
   readonly stack?: string | undefined;
-  /** The `owner` of the worker that ran the attempt, which is a replica's host name and process ID. Version 1.0.0-rc.1 stores none. */
+  /** The `owner` of the worker that ran the attempt, which is a replica's host name and process ID. */
   readonly worker?: string | undefined;
   /** When the run started, and when it failed. */
   readonly startedAt: Date;
@@ -420,7 +420,7 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   /**
    * Requeues a failed or canceled job at the back, with all of its attempts, or resolves with false. Rejects with REJECTED if a
    * newer job has taken its `unique` or `debounce` key. `data` replaces its payload and discards its progress. It is
-   * validated as by add(), and rejects with UNSUPPORTED until the cluster has finished its upgrade from 1.0.0-rc.1.
+   * validated as by add().
    *
    * @example
    * await receipts.retry(order, { data: { order } });

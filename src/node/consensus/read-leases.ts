@@ -120,8 +120,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   }
 
   #renewAt(raft: Raft, intervalMs: number): number {
-    if (this.#usedAt === Number.NEGATIVE_INFINITY || raft.leader === undefined || raft.configuration.featureLevel < 2)
-      return Number.POSITIVE_INFINITY;
+    if (this.#usedAt === Number.NEGATIVE_INFINITY || raft.leader === undefined) return Number.POSITIVE_INFINITY;
     return this.#requestedAt + (this.#request === undefined ? intervalMs : READ_LEASE_USABLE_MS);
   }
 
@@ -191,8 +190,8 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     const { term } = raft;
     this.#read({ call: GRANT_CALL, consistency: "lease", minRevision: 0, timeoutMs: READ_LEASE_USABLE_MS }, now, () => {
       const index = this.#context.state.appliedIndex;
-      // Only this term's leader has recorded the holder. Writes at level 1 are not published, so the lease must cover them all.
-      if (raft.role !== "leader" || raft.term !== term || raft.configurationAt(index).featureLevel < 2) return;
+      // Only this term's leader has recorded the holder.
+      if (raft.role !== "leader" || raft.term !== term) return;
       raft.awaitCommit(holder, index);
       this.#send(holder, { step: "grant", id, index }, raft, now);
     });

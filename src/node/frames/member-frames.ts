@@ -97,7 +97,7 @@ export const wallClockFrame: JsonFrame<{ readonly term: number; readonly wallMs:
   wallMs: isWallMs,
 });
 
-/** The sender's failure domains. Version 1.0.0-rc.1 reports only a zone. */
+/** The sender's failure domains. */
 export interface PlacementFrame {
   readonly zone: string | undefined;
   readonly release: string | undefined;

@@ -1,4 +1,4 @@
-/** The frame with which members grant read leases and publish writes to their holders. Needs feature level 2. */
+/** The frame with which members grant read leases and publish writes to their holders. */
 import { isCount } from "../../core/count.ts";
 import { isOneOf, jsonFrame, type JsonFrame } from "./json-frame.ts";
 

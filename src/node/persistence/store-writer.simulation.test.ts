@@ -123,7 +123,7 @@ async function apply(node: SimulatedNode, draw: Draw): Promise<void> {
   const generated = randomEntry(draw, node.clockMs);
   const index = node.machine.kv.appliedIndex + 1;
   await node.storage.append({ vote: undefined, entries: [entry(index, 1, 200)] });
-  node.machine.kv.begin({ index, term: 1, featureLevel: 1, ...generated }, false);
+  node.machine.kv.begin({ index, term: 1, featureLevel: 2, ...generated }, false);
   while (!node.machine.kv.step(3));
   node.hashes.set(index, describeState(node.machine.kv));
   if (draw(3) > 0) node.machine.kv.maintain(draw(2) === 0 ? 5 : 1_000);
@@ -188,7 +188,7 @@ async function reopen(node: SimulatedNode, seed: number, context: string): Promi
   // A real node would replay the rest of its log. Here, a different entry replaces it.
   if (storage.lastIndex > index) await storage.append({ vote: undefined, entries: [entry(index + 1, 1, 30)] });
   if (storage.lastIndex > index) {
-    machine.kv.begin({ index: index + 1, term: 1, clockMs: node.clockMs, featureLevel: 1, commands: undefined, count: 0 }, false);
+    machine.kv.begin({ index: index + 1, term: 1, clockMs: node.clockMs, featureLevel: 2, commands: undefined, count: 0 }, false);
     while (!machine.kv.step(100));
     node.hashes.set(index + 1, describeState(machine.kv));
   }

@@ -33,7 +33,7 @@ export interface WorkerStart {
 /** The startup data of a standby thread, whose first message is a WorkerStart. */
 export interface StandbyStart {
   readonly version: string;
-  /** Present, because the worker file of 1.0.0-rc.1 then reports a version mismatch properly. */
+  /** Distinguishes it from a WorkerStart. */
   readonly options: undefined;
   /** Undefined if the node will have no disk. */
   readonly diskWorkerUrl: string | undefined;

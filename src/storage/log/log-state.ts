@@ -51,7 +51,7 @@ export class LogState {
   firstIndex: number;
   lastIndex: number;
   terms: TermRuns;
-  #entryFeatureLevel = 1;
+  #entryFeatureLevel = 0;
 
   constructor(head: SegmentHead) {
     this.base = head.base;

@@ -24,7 +24,6 @@
  * the last one was written only after their syncs. On a full disk, the last group is rewritten in
  * place, so that opening needs no space and uses up none of the reserve.
  */
-import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
 import { withOpenFile, type FileHandle, type FileSystem } from "../../host/file-system.ts";
 import { GroupIndex } from "./group-index.ts";
@@ -51,7 +50,7 @@ import {
   type Segment,
 } from "./segment.ts";
 import { loadShutdownRecord, saveShutdownRecord } from "./shutdown-record.ts";
-import { corruptFileError, newerFeatureLevelError, unlessNoSpace } from "../storage-errors.ts";
+import { corruptFileError, checkFeatureLevel, unlessNoSpace } from "../storage-errors.ts";
 
 /** A last segment up to this size is copied whole, so that frequent restarts do not leave many small files. */
 const WAL_RECOVERY_COPY_BYTES_MAX = 1 << 20;
@@ -77,8 +76,8 @@ interface ChainSegment {
 }
 
 /**
- * Reads the log, and opens it for writing. Throws CORRUPT with file and offset, INCOMPATIBLE for a
- * newer format, or a FileError.
+ * Reads the log, and opens it for writing. Throws CORRUPT with file and offset, INCOMPATIBLE for an
+ * unsupported format, or a FileError.
  */
 export function recoverLog(options: SegmentLogOptions, maxTailBytes: number): LogRecovery {
   const { fileSystem, directory } = options;
@@ -99,9 +98,9 @@ export function recoverLog(options: SegmentLogOptions, maxTailBytes: number): Lo
   const window = new ReadWindow();
   // An entry from a newer version may look corrupt, so check this before throwing CORRUPT.
   const checkLevel = (): void => {
-    const level = state.featureLevel;
-    if (level > FEATURE_LEVEL)
-      throw newerFeatureLevelError(`the log in ${directory}`, { found: level, writtenBy: last.segment.head.writtenBy });
+    // The level never decreases, so the base has the lowest one of the entries that would be replayed.
+    for (const level of [state.featureLevel, state.base.meta.configuration.featureLevel])
+      checkFeatureLevel(`the log in ${directory}`, level, last.segment.head.writtenBy);
   };
   const totalBytes = chain.reduce((sum, link) => sum + link.segment.fileBytes, 0);
   let scannedBytes = 0;

@@ -17,6 +17,7 @@ import * as header from "./command-header.ts";
 import { checkCommand, declarationOf, type CommandDeclaration, type KernelOpcode } from "./command-table.ts";
 import type { TxnReader } from "./txn-codec.ts";
 import type { RecordCommand, CommandFamily } from "../declarations/command-family.ts";
+import { FEATURE_LEVEL_MIN } from "../../feature-levels.ts";
 
 /** Options for a put. `ttlMs` and `lease` are mutually exclusive. */
 export interface PutCommandOptions {
@@ -69,9 +70,9 @@ export class CommandBatch {
 
   /**
    * `featureLevel` is the cluster's level, and newer commands are rejected. Every cluster supports
-   * the default, 1.
+   * the default.
    */
-  constructor(capacityBytes = 4_096, maxRequestBytes: number = REQUEST_BYTES_MAX, featureLevel = 1) {
+  constructor(capacityBytes = 4_096, maxRequestBytes: number = REQUEST_BYTES_MAX, featureLevel: number = FEATURE_LEVEL_MIN) {
     this.#maxRequestBytes = Math.min(maxRequestBytes, COMMAND_BYTES_MAX);
     this.#featureLevel = featureLevel;
     this.#capacityBytes = Math.max(capacityBytes, BATCH_PREFIX_BYTES + header.COMMAND_HEADER_BYTES);
@@ -393,7 +394,7 @@ export class CommandReader implements header.CommandView {
   #buffer: ArrayBufferLike = EMPTY_BYTES.buffer;
   #byteOffset = 0;
   /** The level whose rules apply to the commands. */
-  featureLevel = 1;
+  featureLevel: number = FEATURE_LEVEL_MIN;
 
   /** `featureLevel` is the entry's level. Newer commands are rejected. */
   open(commands: Uint8Array, featureLevel: number): void {

@@ -37,7 +37,7 @@ import {
   type TxnIncrement,
   type TxnPut,
 } from "./txn-command.ts";
-import { FEATURE_LEVEL } from "../../feature-levels.ts";
+import { FEATURE_LEVEL, FEATURE_LEVEL_MIN } from "../../feature-levels.ts";
 import {
   AMOUNT_BYTES,
   FLAG_IGNORE_LEASE,
@@ -222,7 +222,7 @@ export class TxnReader {
   #view: DataView = EMPTY_VIEW;
   #at = 0;
   #itemCount = 0;
-  #featureLevel = 1;
+  #featureLevel = FEATURE_LEVEL_MIN;
 
   /**
    * Decodes the transaction that spans `at` to `end`. `view` must cover all of `bytes`. Returns the

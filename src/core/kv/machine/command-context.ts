@@ -12,6 +12,7 @@ import { SessionDeduplicator } from "./session-deduplicator.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import { FeatureDispatcher } from "./feature-dispatcher.ts";
 import type { RecordContext } from "../state/feature-machine.ts";
+import { FEATURE_LEVEL_MIN } from "../../feature-levels.ts";
 
 export class CommandContext implements WritePosition, RecordContext {
   readonly data: MvccStore;
@@ -27,7 +28,7 @@ export class CommandContext implements WritePosition, RecordContext {
   clockMs = 0;
   /** The current entry's index. */
   index = 0;
-  featureLevel = 1;
+  featureLevel: number = FEATURE_LEVEL_MIN;
   /** The current command's position in its entry, and its caller, which is undefined for the application. */
   command = 0;
   caller: Caller | undefined = undefined;

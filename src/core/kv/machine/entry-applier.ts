@@ -234,7 +234,7 @@ export class EntryApplier {
       context.reject(rejection);
       return true;
     }
-    if (this.#wantsResults && familyOf(commands.op)?.declaration.isLeased === true) this.hasLeasedWrite = entry.featureLevel >= 2;
+    if (this.#wantsResults && familyOf(commands.op)?.declaration.isLeased === true) this.hasLeasedWrite = true;
     if (entry.session !== undefined) {
       // Every member encodes the result for the session to cache, even if no local caller is
       // waiting. For a plain put, the revision is enough.

@@ -42,8 +42,6 @@ export interface StateOrigin {
   readonly sealedMs?: number | undefined;
   /** Whether the new revision is above the revisions and sequences of all earlier clusters, by a claim or by the clock. */
   readonly isReserved?: boolean | undefined;
-  /** That of the backup, at which the new cluster starts. */
-  readonly featureLevel?: number | undefined;
 }
 
 /**
@@ -76,7 +74,7 @@ function bumpSequence(sequence: number, revision: number, bumpRevision: number, 
 export function createBootstrapState(
   source: Omit<SnapshotView, "sessions">,
   bumpRevision: number,
-  { sealedMs, isReserved = false, featureLevel = 1 }: StateOrigin = {},
+  { sealedMs, isReserved = false }: StateOrigin = {},
 ): SnapshotView {
   const { leases, clockMs, unversioned } = source;
   const keepsSequence = bumpRevision === 0 && (sealedMs !== undefined || unversioned.sequence === 0);
@@ -97,7 +95,7 @@ export function createBootstrapState(
       firstWriteAtMs: 0,
       windowOffsetMs: unversioned.windowOffsetMs + (unversioned.table === undefined ? 0 : Math.floor(sealedMs ?? 0)),
       hasStaleWorkers: unversioned.hasStaleWorkers || (sealedMs === undefined && unversioned.table !== undefined),
-      hasStaleClocks: (featureLevel >= 2 && sealedMs === undefined && unversioned.table !== undefined) || undefined,
+      hasStaleClocks: (sealedMs === undefined && unversioned.table !== undefined) || undefined,
     },
   };
   if (bumpRevision === 0) return state;

@@ -13,8 +13,8 @@ const PAYER_SHARE = 3 / 4;
 const SCARCE_FRACTION = 1 / 3;
 
 /** Returns the number under which a caller's records are counted. Two users have the same one with a probability of 2^-16. */
-export function payerOf(caller: Caller | undefined, featureLevel: number): number {
-  const principal = featureLevel >= 2 ? principalOf(caller) : "";
+export function payerOf(caller: Caller | undefined): number {
+  const principal = principalOf(caller);
   // FNV-1a.
   let hash = 0x811c_9dc5;
   for (let at = 0; at < principal.length; at++) hash = Math.imul(hash ^ principal.charCodeAt(at), 0x0100_0193);
@@ -58,8 +58,7 @@ export class SpaceBudget {
   }
 
   /** Returns the part of freeBytes() that one prefix may count on, if this payer fills it (decision 157). */
-  offeredBytes(fraction: number, types: readonly number[], payer: number, featureLevel: number): number {
-    if (featureLevel < 2) return this.freeBytes(fraction, types);
+  offeredBytes(fraction: number, types: readonly number[], payer: number): number {
     const freeBytes = Math.min(ration(this.unusedBytes(fraction, types), this.share(fraction)), this.headroomBytes);
     if (payer === 0) return freeBytes;
     const paidBytes = types.reduce((sum, type) => sum + this.#store.bytesOfPayer(payer, type), 0);

@@ -28,8 +28,8 @@ const ofKind =
     kinds.includes(kind);
 
 /** Returns a cluster of A to E, in which A leads. Each start of a member draws other random numbers. */
-function createCluster(raft: Implementation, voters: string, learners = "", featureLevel = 2): TestCluster {
-  const configuration = createConfiguration({ voters, learners, featureLevel });
+function createCluster(raft: Implementation, voters: string, learners = ""): TestCluster {
+  const configuration = createConfiguration({ voters, learners });
   let starts = 0;
   const cluster = new TestCluster({
     letters: "ABCDE",
@@ -156,9 +156,6 @@ export const FOLLOWER_SCENARIOS: Readonly<Record<string, ScriptedScenario>> = {
     }
   },
 
-  "at feature level 1, a follower's read needs a round": (raft) =>
-    assert.ok(!readsWithoutRound(createCluster(raft, "ABC", "", 1))),
-
   "a request confirms nothing with five voters": (raft) => assertUnconfirmed(createCluster(raft, "ABCDE"), "B", "CDE"),
 
   "a learner's request confirms nothing with three voters": (raft) =>
@@ -228,7 +225,7 @@ export const FOLLOWER_SCENARIOS: Readonly<Record<string, ScriptedScenario>> = {
   "a follower does not commit an entry of an earlier term by itself": (raft) => {
     // Figure 8: C may have 2/3, with which it can still be elected.
     const cluster = new TestCluster({ letters: "", raft });
-    const b = cluster.add("B", createConfiguration({ voters: "ABC", featureLevel: 2 }), diskWithTerms([1, 2], { term: 4 }));
+    const b = cluster.add("B", createConfiguration({ voters: "ABC" }), diskWithTerms([1, 2], { term: 4 }));
     b.step({ kind: "DurableIndex", from: memberIdOf("A"), to: b.id, term: 4, index: 2 });
     assert.deepEqual([b.raft.persistedIndex, b.raft.commitIndex], [2, 0]);
   },
@@ -255,9 +252,6 @@ export const FOLLOWER_SCENARIOS: Readonly<Record<string, ScriptedScenario>> = {
 
   "a follower does not commit by itself while the cluster needs its lease": (raft) =>
     assert.ok(!commitsAlone(createFencedCluster(raft))),
-
-  "at feature level 1, a follower does not commit by itself": (raft) =>
-    assert.ok(!commitsAlone(createCluster(raft, "ABC", "", 1))),
 
   "a round covers what a follower has committed by itself": (raft) => assertCovered(raft, "A", false),
 

@@ -86,7 +86,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
   const timeoutRandom = new SeededRandom(seed + 1);
   const cluster = new TestCluster({
     letters: LETTERS,
-    configuration: createConfiguration({ voters, featureLevel: seed % 7 === 0 ? 1 : 2 }),
+    configuration: createConfiguration({ voters }),
     timing: { ...TIMING, batchDelayMs: seed % 2 === 0 ? 0 : 20 },
     limits: {
       maxEntriesInMemoryBytes: 400,

@@ -2,7 +2,7 @@
  * Connects a Socket.IO server or emitter to its channel, and finds out which servers there are (decision 165).
  *
  * Silence cannot tell a busy server from a dead one, but each has one subscription, which the members count. A roll call is
- * complete once that many servers have responded. It is a fetchSockets() that matches nothing, so 1.0.0-rc.1 responds too.
+ * complete once that many servers have responded. It is a fetchSockets() that matches nothing.
  */
 import { MessageType, type ClusterMessage, type ClusterResponse } from "socket.io-adapter";
 import type { Channel, Subscription } from "../api.ts";
@@ -156,8 +156,7 @@ export class SocketIoLink implements ScopedResource {
       };
       this.#rollCalls.set(id, call);
       timer = this.#clock.setTimer(SOCKET_IO_TIMEOUT_MS, () => reject(new Error("a server missed the roll call")));
-      // A member of 1.0.0-rc.1 does not count, which leaves the servers that have been heard.
-      this.#outbox.sendNow(messages, id).then((subscribers = 0) => this.#check(Object.assign(call, { subscribers })), reject);
+      this.#outbox.sendNow(messages, id).then((subscribers) => this.#check(Object.assign(call, { subscribers })), reject);
     }).finally(() => {
       timer?.cancel();
       this.#rollCalls.delete(id);

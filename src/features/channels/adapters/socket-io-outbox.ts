@@ -85,8 +85,8 @@ export class SocketIoOutbox implements ScopedResource {
     return this.#nextFlush;
   }
 
-  /** Publishes small messages ahead of the queue. Resolves with the number of subscribers, if the member reports it. */
-  async sendNow(messages: readonly object[], from: string, to: string = EVERYONE): Promise<number | undefined> {
+  /** Publishes small messages ahead of the queue. Resolves with the number of subscribers. */
+  async sendNow(messages: readonly object[], from: string, to: string = EVERYONE): Promise<number> {
     const parts = messages.flatMap((message) => this.#split(message, from, to));
     return await publisherOf(this.#scope).addBatch(this.#key, parts, this.#scope.host.timeoutMs);
   }

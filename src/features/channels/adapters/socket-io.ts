@@ -106,7 +106,7 @@ function checkArguments(client: Client, options: SocketIoAdapterOptions, known: 
 }
 
 /**
- * The base class responds to requests, and sends the heartbeats that 1.0.0-rc.1 relies on. This class replaces the rest:
+ * The base class responds to requests, and sends heartbeats. This class replaces the rest:
  *
  * - It acts on local sockets at once, like the built-in adapter. Otherwise a direct emit would overtake a broadcast, and a
  *   socket that leaves a room right after one would miss it.
@@ -211,7 +211,6 @@ class ChannelAdapter extends ClusterAdapterWithHeartbeat {
     return [...(await local), ...remote];
   }
 
-  /** A server of 1.0.0-rc.1 ignores the flag, and responds with its sockets, which also have their rooms. */
   async allRooms(): Promise<Set<Room>> {
     const remote = await this.#fetch({ opts: { rooms: [], except: [] }, isForRooms: true });
     return new Set([...this.rooms.keys(), ...remote.flatMap((socket) => (socket as { rooms: Room[] }).rooms)]);

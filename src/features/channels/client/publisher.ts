@@ -33,7 +33,7 @@ class PendingBatch {
   /** Text is encoded when the batch is sent, and its size is known. */
   readonly fields: (string | Uint8Array)[];
   bytes: number;
-  subscribers: number | undefined;
+  subscribers = 0;
 
   constructor(key: string, timeoutMs: number, now: number) {
     this.key = key;
@@ -110,8 +110,8 @@ export class Publisher implements ScopedResource {
     return batch.accepted;
   }
 
-  /** Publishes a few small messages, which arrive together or not at all. Resolves with the number of subscribers, if known. */
-  async addBatch(key: string, messages: readonly Uint8Array[], timeoutMs: number): Promise<number | undefined> {
+  /** Publishes a few small messages, which arrive together or not at all. Resolves with the number of subscribers. */
+  async addBatch(key: string, messages: readonly Uint8Array[], timeoutMs: number): Promise<number> {
     const accepted = messages.map(async (message, at) => this.add(key, message, message.length, timeoutMs, at === 0));
     const batch = this.#queue.at(-1);
     await Promise.all(accepted);

@@ -164,11 +164,9 @@ export class JobQueue implements Queue {
     checkOptions(options, KNOWN_RETRY, "options");
     const { data, ...call } = options;
     if (data === undefined) return await this.#run({ kind: "retry", id: toJobId(id) }, call);
-    const [idBytes, { context }] = [toJobId(id), this.#queue.scope.internalCalls];
+    const idBytes = toJobId(id);
     const { payload } = await this.#producer.toTemplate(id, data, {});
-    const send = (timeoutMs: number): Promise<boolean> =>
-      this.#run({ kind: "retryEdited", id: idBytes, payload }, { ...call, timeoutMs });
-    return await context.withFeatureLevel(2, context.checkCall(call), send);
+    return await this.#run({ kind: "retryEdited", id: idBytes, payload }, call);
   }
 
   async remove(id: string, options: CallOptions & { readonly state?: JobState | undefined } = {}): Promise<boolean> {
@@ -331,7 +329,7 @@ export class JobQueue implements Queue {
   }
 
   async #runOnSchedule(name: string, command: QueueCommand, options: CallOptions | undefined): Promise<void> {
-    if (await this.#queue.calls.runIfSupported(command, checkCall(options))) return;
+    if (await this.#run(command, options)) return;
     throw new EngineError("NOT_FOUND", `schedule ${name} of queue ${this.name} not found`, { resource: "schedule", id: name });
   }
 

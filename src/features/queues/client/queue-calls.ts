@@ -63,15 +63,6 @@ export class QueueCalls {
     return this.#send(command, options, (result) => result === true);
   }
 
-  /** Like run(), for a command that the cluster's feature level may not allow yet. */
-  async runIfSupported(command: QueueCommand, { signal, timeoutMs }: CallOptions = {}): Promise<boolean> {
-    const { context } = this.#calls;
-    const { featureLevel } = QUEUE_FAMILY.declarationOf(command.kind);
-    const send = (remainingMs: number | undefined): Promise<boolean> => this.run(command, { signal, timeoutMs: remainingMs });
-    if (featureLevel <= context.calls.featureLevel) return await send(timeoutMs);
-    return await context.withFeatureLevel(featureLevel, { signal, timeoutMs: context.timeout(timeoutMs, signal) }, send);
-  }
-
   add(id: string, command: AddCommand, options?: CallOptions): Promise<AddResult> {
     const added = this.#send(command, options, (other) =>
       other === true ? { id, added: true } : { id: decodeText(other) || id, added: false },
@@ -104,7 +95,6 @@ export class QueueCalls {
     });
   }
 
-  /** Rejects with UNSUPPORTED at feature level 1. */
   report(lease: string, settlement: Settlement): Promise<SettlementResult> {
     return this.#send({ kind: "report", lease, ...settlement }, undefined, (result) => result);
   }
@@ -141,8 +131,7 @@ export class QueueCalls {
   }
 
   async activity(options?: CallOptions): Promise<QueueActivity> {
-    // A member of version 1.0.0-rc.1 has no samples.
-    const { intervalMs, intervals, backlog = [] } = await this.#lookUpJson<LoggedActivity>({ kind: "activity" }, options);
+    const { intervalMs, intervals, backlog } = await this.#lookUpJson<LoggedActivity>({ kind: "activity" }, options);
     return {
       intervalMs,
       intervals: intervals.map((each) => ({ ...each, startedAt: dateOf(each.startedAt) })),

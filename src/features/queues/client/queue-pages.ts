@@ -73,7 +73,7 @@ export function toGroupInfo(group: QueueListingItems["groups"]): GroupInfo {
 
 export function toJobScheduleInfo(schedule: ListedSchedule, keepsJson = false): JobScheduleInfo {
   const timetable: StoredTimetable = decodeJson(mapKeyToBytes(schedule.timetable)) ?? {};
-  const isPaused = schedule.isPaused === true;
+  const { isPaused } = schedule;
   const nextAt = isPaused ? Number.POSITIVE_INFINITY : parseTimetableOrEmpty(timetable)(schedule.handledUntil);
   return {
     name: toText(schedule.name)!,

@@ -122,7 +122,7 @@ export class ClaimPolls {
     const info = records.encodeValue({ owner: worker, concurrency: 1 });
     const registration = { kind: "register", lease, lastToken: 0, info } as const;
     const request = { lease, serial: 2, settlements: [], maxJobs: 1, maxBytes: QUEUE_CLAIM_BYTES_MAX };
-    // These share a log entry. At feature level 1, every claim counts as confirmed.
+    // These share a log entry.
     const granted = scope.rootClient.lease({ id: lease, ttlMs, keepAlive: false }).then((held) => held.abandon());
     const registered = calls.run({ ...registration, serial: 1, isClosing: false });
     calls.run({ kind: "confirm", lease, isConfirmed: false }).catch(ignore);
@@ -250,7 +250,7 @@ async function findTimeout(queue: QueueContext, run: ClaimHandle): Promise<Endin
   return await toFailure(queue, run, { name: "TimeoutError", code: "TIMEOUT", message }, true);
 }
 
-/** Only a worker's own report leaves a receipt, and none does at feature level 1. */
+/** Only a worker's own report leaves a receipt. */
 async function endRun(queue: QueueContext, run: ClaimHandle, ending: Ending, isReport = false): Promise<SettlementResult> {
   const { lease, id, token } = run;
   const settlement = { id, token, delayMs: 0, value: records.NO_BYTES, stack: records.NO_BYTES, ...ending };
@@ -261,7 +261,6 @@ async function endRun(queue: QueueContext, run: ClaimHandle, ending: Ending, isR
     if (result !== "lost") revoke(queue, lease);
     return result;
   } catch (error) {
-    if (isReport && EngineError.is(error, "UNSUPPORTED")) return await endRun(queue, run, ending);
     if (isLeaseMissing(error)) return "lost";
     throw error;
   }

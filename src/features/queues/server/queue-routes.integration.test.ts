@@ -5,8 +5,6 @@ import { text as readAll } from "node:stream/consumers";
 import { connect } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { readArchive, writeTree } from "../../../../test/fixtures/archive.ts";
-import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
 import { until } from "../../../host/test/until.ts";
 import { EncodedValue } from "../client/job-records.ts";
 import { serve } from "../../../server/serve.ts";
@@ -349,24 +347,4 @@ void test("every error of the JSON API is JSON", async (context) => {
     const stream = session.request({ ":method": "POST", ":path": path, ...headers }).end(body);
     for (const text of await Promise.all([response.text(), readAll(stream)])) assert.equal(JSON.parse(text).code, code, text);
   }
-});
-
-void test("at feature level 1, workers claim and report as before, and only an edited retry is rejected", async (context) => {
-  const dataDir = temporaryDirectory();
-  writeTree(dataDir, readArchive("1.0.0-rc.1", "data-directory"));
-  const { engine, address } = await startServed(context, {}, { dataDir });
-  await engine.auth.disable();
-  const [post, queue] = [poster(address), engine.queue("q")];
-  await queue.add(1, { id: "j" });
-  await engine.leases.revoke((await post("claims"))["job"].claim.slice(0, 16));
-  const { claim } = (await post("claims", { worker: "me" }))["job"];
-  assert.equal((await post(`claims/${claim}/heartbeat`)).status, 200);
-  assert.equal((await post(`claims/${claim}/fail`, { retry: false }))["outcome"], "failed");
-  const { stalls, errors } = (await queue.get("j"))!;
-  assert.deepEqual([stalls, ...errors.map(({ worker }) => worker)], [1, undefined, "me"]);
-  assert.equal((await post("jobs/j/retry", { data: 2 }))["code"], "UNSUPPORTED");
-  assert.equal((await post("jobs/j/retry"))["retried"], true);
-  await engine.cluster.finishUpgrade();
-  await queue.cancel("j");
-  assert.equal((await post("jobs/j/retry", { data: 2 }))["retried"], true);
 });

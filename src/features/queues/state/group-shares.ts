@@ -39,7 +39,7 @@ export class GroupShares {
 
   /** Returns whether the group's jobs would now grow into the second half of the queue's space. */
   isShortOfSpace(queue: StoredQueue, group: Uint8Array): boolean {
-    return group.length > 0 && this.#store.context.featureLevel >= 2 && this.#store.usedBytes(queue) > this.#freeBytes(queue);
+    return group.length > 0 && this.#store.usedBytes(queue) > this.#freeBytes(queue);
   }
 
   /** Call it before a new job is written. */
@@ -55,7 +55,7 @@ export class GroupShares {
   }
 
   #isCrowded(queue: StoredQueue, group: Uint8Array, maxBacklog: number): boolean {
-    if (group.length === 0 || this.#store.context.featureLevel < 2) return false;
+    if (group.length === 0) return false;
     return this.#backlog(queue) + 1 > maxBacklog / 2 || this.isShortOfSpace(queue, group);
   }
 

@@ -1,7 +1,7 @@
 /**
  * The groups of a queue. A group's jobs wait in the order in which they became due. The group itself waits in READY_GROUPS
  * whenever its limits allow its first job to start, and goes to the back after each claim. Groups therefore take turns,
- * and a claim never looks at a group that cannot run. From level 2, those with fewer running jobs go first (rankOf).
+ * and a claim never looks at a group that cannot run. Those with fewer running jobs go first (rankOf).
  *
  *   g NAME   f64 ID | u32 running | f64 pausedUntil | its own limits | f64 the window of its log | the log of its claims
  *
@@ -115,7 +115,7 @@ export class JobGroups {
 
   /** Returns the rank of a group whose first job has this priority. */
   rankOf(priority: number, running: number): number {
-    return this.#store.context.featureLevel < 2 ? priority : priority + running * RANK_PER_RUN;
+    return priority + running * RANK_PER_RUN;
   }
 
   /**

@@ -54,13 +54,12 @@ export class JobTransitions {
     return key.length === 0 || modeOf(key) === "debounce" ? undefined : this.#holderOf(queue, key);
   }
 
-  /** Returns the job that a debounced add replaces, or 0. It is never active, and at level 1 it has never started. */
+  /** Returns the job that a debounced add replaces, or 0. It is never active. */
   findReplaced({ prefix }: StoredQueue, { key: name }: NewJob): RecordRef {
     const key = modeOf(name) === "debounce" ? this.keys.find(prefix, name) : undefined;
     const ref = key === undefined ? 0 : this.#store.findJob(prefix, key.successor.length > 0 ? key.successor : key.job);
     const job = ref === 0 ? undefined : this.#store.job(ref);
-    if (job === undefined || records.listOf(job) >= records.ACTIVE) return 0;
-    return job.startedAt === 0 || this.#store.context.featureLevel >= 2 ? ref : 0;
+    return job === undefined || records.listOf(job) >= records.ACTIVE ? 0 : ref;
   }
 
   /** Returns undefined if it added the job, or the ID of the one that made it a duplicate or took its payload. */
@@ -169,7 +168,6 @@ export class JobTransitions {
   /** Returns whether a new job may take this one's ID. */
   #yieldsId(queue: StoredQueue, job: JobRecord): boolean {
     if (this.isExpired(queue, job)) return true;
-    if (this.#store.context.featureLevel < 2) return false;
     const list = records.listOf(job);
     if (list !== records.CANCELING) return list === records.CANCELED;
     return this.#store.findJob(queue.prefix, records.canceledRunId(job.tiebreak)) === 0;
@@ -188,7 +186,7 @@ export class JobTransitions {
   }
 
   #hasLostId(queue: StoredQueue, ref: RecordRef, { list, tiebreak }: JobRecord): boolean {
-    if (list !== queue.id + records.CANCELING || this.#store.context.featureLevel < 2) return false;
+    if (list !== queue.id + records.CANCELING) return false;
     return equalBytes(this.#store.nameOf(queue, ref), records.canceledRunId(tiebreak));
   }
 
@@ -201,7 +199,7 @@ export class JobTransitions {
 
   /** Returns whether a newer payload waits behind a debounced job. */
   #hasSuccessor({ prefix }: StoredQueue, { key }: JobRecord): boolean {
-    if (modeOf(key) !== "debounce" || this.#store.context.featureLevel < 2) return false;
+    if (modeOf(key) !== "debounce") return false;
     return (this.keys.find(prefix, key)?.successor.length ?? 0) > 0;
   }
 

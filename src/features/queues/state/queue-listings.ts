@@ -32,8 +32,7 @@ export interface QueueListingItems {
     /** The CRC-32 of its definition. */
     readonly checksum: number;
     readonly handledUntil: number;
-    /** A member of the first release omits it. */
-    readonly isPaused?: boolean;
+    readonly isPaused: boolean;
     readonly lastJob: string;
     readonly skipped: number;
     readonly lastSkipReason?: SkipReason;

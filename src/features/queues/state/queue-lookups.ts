@@ -57,7 +57,7 @@ export interface SampledBacklog extends JobCounts {
 export interface LoggedActivity {
   readonly intervalMs: number;
   readonly intervals: readonly (RunCounts & { readonly startedAt: number })[];
-  readonly backlog?: readonly SampledBacklog[];
+  readonly backlog: readonly SampledBacklog[];
 }
 
 export interface FoundJob {

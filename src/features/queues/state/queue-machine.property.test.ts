@@ -73,10 +73,6 @@ for (const isTight of [false, true]) {
   });
 }
 
-test("entries of feature level 1 keep their results", () => {
-  simulate({ seed: 3, steps: 250, isTight: false, featureLevel: 1 });
-});
-
 test("one group's bytes leave space for the others, whether its jobs wait, are delayed or back off", () => {
   for (const delayMs of [0, 1e9]) {
     const machine = openQueue(MIB);

@@ -39,10 +39,6 @@ test("queues agree with the reference model in long runs, which reach every outc
     assert.ok(outcomes.has(outcome), outcome);
 });
 
-test("queues agree with the reference model of feature level 1", () => {
-  for (let seed = 1; seed <= SEEDS / 4; seed++) simulate({ seed, steps: STEPS, isTight: seed % 2 === 0, featureLevel: 1 });
-});
-
 for (const target of FUZZ_TARGETS) {
   test(`queues survive many corrupt ${target}`, () => {
     for (let seed = 1; seed <= 3 * SEEDS; seed++) assert.doesNotThrow(() => fuzz({ seed, steps: 300, target }), `seed ${seed}`);
@@ -84,7 +80,7 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a removed job keeps its group's slot", "job-transitions.ts", "(queue, job, job.holdsSlot)", "(queue, job, false)"],
   ["a debounced job overlaps its predecessor", "job-transitions.ts", "if (isBlocked) this.block", "if (false) this.block"],
   ["a debounced job waits beyond its maximum", "job-transitions.ts", "job.addedAt + added.keyMs - store.wallMs", "added.keyMs"],
-  ["a debounced add waits for a job that backs off", "job-transitions.ts", "job.startedAt === 0 || this.#store.context.featureLevel >= 2", "job.startedAt === 0"],
+  ["a debounced add waits for a job that backs off", "job-transitions.ts", ">= records.ACTIVE ? 0", ">= records.ACTIVE || job.startedAt > 0 ? 0"],
   ["a debounced job is retried although it has a successor", "job-transitions.ts", " || this.#hasSuccessor(queue, job)", ""],
   ["a canceled job keeps its ID", "job-transitions.ts", "return list === records.CANCELED;", "return false;"],
   ["a canceled run keeps its key", "job-transitions.ts", "canceling !== undefined && equalBytes", "false && equalBytes"],
@@ -126,8 +122,7 @@ for (const [checker, entry, mutants] of [
       const options = { steps: STEPS, target: "commands" };
       assert.throws(
         () => {
-          for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++)
-            built.simulate({ ...options, seed, isTight: seed % 2 === 0, ...(seed % 5 === 0 && { featureLevel: 1 }) });
+          for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++) built.simulate({ ...options, seed, isTight: seed % 2 === 0 });
         },
         checker === "fuzzer" ? Error : assert.AssertionError,
       );

@@ -2,20 +2,20 @@
  * The records of a queue (unversioned/record-format.ts), by the tag in their key. `bytes` is a u32 length followed by
  * that many bytes.
  *
- *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom | f64 skips, unless that is 0 (level 2).
+ *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom | f64 skips, unless that is 0.
  *            It is in WALL_TIMERS, at (when it has work, its ID).
  *   j ID     a job: f64 order | f64 addedAt | f64 readyAt | f64 startedAt | f64 finishedAt | f64 priority | u32 attemptsMade
  *            | u32 maxAttempts | u32 stalls | u32 maxStalls | u32 deferrals | bytes group | bytes key | bytes options
  *            | bytes payload | bytes progress | bytes errors | bytes stack | bytes result.
- *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes error, where a stall has no bytes,
- *            or from level 2 on, the info of its worker.
+ *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes error, where a stall has the info of its
+ *            worker, or no bytes if the store was full.
  *   p ID     a payload that is too large to be rewritten with its job
  *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim | f64 startedAt | bytes info
  *   r        the recent claims, for the rate limit: a sequence of f64 expiresAt | f64 claims
  *   c, f     no body. Their rank is the binary logarithm of the size of the completed jobs, or of the failed and canceled ones.
  *   t        no body. Its rank is that of the queue's first schedule.
  *   h        no body. It is in WINDOW_TIMERS, at (when a group has work, the ID minus 1). The ID itself is taken by `r`.
- *   b NAME   a group's part of a crowded backlog (group-shares.ts, level 2)
+ *   b NAME   a group's part of a crowded backlog (group-shares.ts)
  *   g, k, s  groups, deduplication keys and schedules (job-groups.ts, deduplication-keys.ts, stored-schedules.ts)
  *
  * A job's list is its state:

@@ -163,9 +163,9 @@ export class QueueStore {
     return ref !== 0 && records.listOf(this.records.header(ref)) < records.COMPLETED;
   }
 
-  /** Returns the job if it has been canceled and its run has not ended. From level 2, it no longer stands in the way of new jobs. */
+  /** Returns the job if it has been canceled and its run has not ended. It no longer stands in the way of new jobs. */
   findCanceling({ prefix }: StoredQueue, id: Uint8Array): JobRecord | undefined {
-    const ref = this.context.featureLevel < 2 ? 0 : this.findJob(prefix, id);
+    const ref = this.findJob(prefix, id);
     return ref !== 0 && records.listOf(this.records.header(ref)) === records.CANCELING ? this.job(ref) : undefined;
   }
 
@@ -240,7 +240,7 @@ export class QueueStore {
   /** Returns the job if this claim of the worker is still valid, or 0. */
   findClaimed(queue: StoredQueue, worker: WorkerRecord, { id, token }: RunId): RecordRef {
     const ref = this.#findRun(queue, worker, id, token);
-    return ref !== 0 || this.context.featureLevel < 2 ? ref : this.#findRun(queue, worker, records.canceledRunId(token), token);
+    return ref !== 0 ? ref : this.#findRun(queue, worker, records.canceledRunId(token), token);
   }
 
   #findRun(queue: StoredQueue, worker: WorkerRecord, id: Uint8Array, token: number): RecordRef {

@@ -193,7 +193,7 @@ export class QueueUpkeep {
       if (worker.isUnconfirmed && job.maxStalls > 0 && job.deferrals < UNCONFIRMED_CLAIMS_MAX) job.deferrals++;
       else if (!worker.isClosing) {
         // A job that has now exceeded its stalls is requeued too. The worker that claims it fails it, and reports that.
-        const namesWorker = store.context.featureLevel >= 2 && store.data.budget.headroomBytes >= worker.info.length;
+        const namesWorker = store.data.budget.headroomBytes >= worker.info.length;
         const error = namesWorker ? worker.info : EMPTY_BYTES;
         job.stalls = records.incremented(job.stalls);
         job.wasStalled = true;

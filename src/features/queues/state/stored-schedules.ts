@@ -6,7 +6,7 @@
  *            | the user who stored it, as a JSON string or null
  *
  * It is in SCHEDULES, at (its next occurrence on the wall clock, its version). A new timetable is due at once, to be planned.
- * Flag 1 means that it is paused, and never due (level 2).
+ * Flag 1 means that it is paused, and never due.
  */
 import { asciiJson, parseAsciiJson } from "../../../core/ascii-json.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
@@ -134,7 +134,6 @@ export class StoredSchedules {
     });
     if (reason === undefined) return;
     this.#store.listener?.onScheduleSkipped(queue.prefixText, name, reason);
-    if (this.#store.context.featureLevel < 2) return;
     queue.skips = incremented(queue.skips);
     this.#store.saveQueue(queue);
   }

@@ -116,7 +116,6 @@ export class GroupModel {
 
   /** Of two groups with the same priority, the one with the lower load goes first. "" stands for the jobs without a group. */
   #loadOf(name: string): number {
-    if (this.#queue.featureLevel < 2) return 0;
     return name === "" ? this.#queue.running().filter(({ group }) => group === "").length : this.#running(name);
   }
 

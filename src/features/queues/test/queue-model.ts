@@ -115,11 +115,6 @@ export class QueueModel {
   /** The coarsest rounding of those readings. */
   #roundingMs = 0;
   #counter = 0;
-  readonly featureLevel: number;
-
-  constructor(featureLevel: number) {
-    this.featureLevel = featureLevel;
-  }
 
   /** Returns the jobs in the order in which they leave this state. Running jobs are in the order of their tokens. */
   list(state: ModelState): ModelJob[] {
@@ -183,8 +178,6 @@ export class QueueModel {
   /** Returns the code of the rejection, apart from those of a registration's lease. */
   check(command: QueueCommand, isInTxn: boolean): string | undefined {
     const job = "id" in command ? this.jobs.get(mapKey(command.id)) : undefined;
-    if (this.featureLevel < 2 && ["pauseSchedule", "runSchedule", "retryEdited", "report", "confirm"].includes(command.kind))
-      return "malformed";
     switch (command.kind) {
       case "add": {
         const settings = { ...this.settings, ...command.settings };
@@ -489,21 +482,21 @@ export class QueueModel {
         Object.assign(job, {
           stalls: job.stalls + 1,
           wasStalled: true,
-          errors: [...job.errors, this.featureLevel < 2 ? "" : worker.info],
+          errors: [...job.errors, worker.info],
         });
       this.#interrupt(job);
     }
   }
 
   #interrupt(job: ModelJob, delayMs = 0): void {
-    const isStale = this.featureLevel >= 2 && this.#unfinishedWith(job.key).some(({ state }) => state === "blocked");
+    const isStale = this.#unfinishedWith(job.key).some(({ state }) => state === "blocked");
     if (job.state === "canceling" || isStale) this.#finish(job, "canceled");
     else this.#enqueue(job, delayMs);
   }
 
   /** Returns whether the job has been canceled, and gives way to new ones. */
   #yields({ state }: ModelJob): boolean {
-    return this.featureLevel >= 2 && (state === "canceling" || state === "canceled");
+    return state === "canceling" || state === "canceled";
   }
 
   #takeUniqueKey(key: string): void {
@@ -515,7 +508,7 @@ export class QueueModel {
   }
 
   #isCrowded({ maxBacklog }: StoredSettings): boolean {
-    return this.featureLevel >= 2 && 2 * (this.#backlog() + 1) > maxBacklog;
+    return 2 * (this.#backlog() + 1) > maxBacklog;
   }
 
   /** A new window applies to the claims that are within the old one. */
@@ -552,7 +545,7 @@ export class QueueModel {
   }
 
   #findReplaceable(key: string): ModelJob | undefined {
-    const isReplaceable = (job: ModelJob): boolean => (this.featureLevel >= 2 ? !isRunning(job) : !job.hasStarted);
+    const isReplaceable = (job: ModelJob): boolean => !isRunning(job);
     return key.startsWith("debounce") ? this.#unfinishedWith(key).find(isReplaceable) : undefined;
   }
 

@@ -36,7 +36,6 @@ import { isFinished, MODEL_STATES, QueueModel, keyOf } from "./queue-model.ts";
 import { QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
-import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
 import { retainedBytesOf } from "../../../core/kv/test/simple-table.ts";
 import type { MachineEntry } from "../../../core/kv/machine/entry-applier.ts";
 
@@ -45,8 +44,6 @@ export interface QueueSimulationOptions {
   readonly steps: number;
   /** Sets a small quota, and limits on a prefix and a user. */
   readonly isTight: boolean;
-  /** Of all entries. Defaults to the highest. */
-  readonly featureLevel?: number;
 }
 
 /** One is a prefix of another, and one lies outside the limits. */
@@ -75,7 +72,6 @@ class QueueSimulation {
   readonly #generator: QueueCommandGenerator;
   #machine = newMachine();
   #replica = newMachine();
-  readonly #featureLevel: number;
   readonly #models: ReadonlyMap<string, QueueModel>;
   readonly #comparisons = new Map<string, QueueComparison>();
   readonly #leases = new Map<string, { readonly ttlMs: number; dueMs: number }>();
@@ -97,8 +93,7 @@ class QueueSimulation {
 
   constructor(options: QueueSimulationOptions) {
     this.#options = options;
-    this.#featureLevel = options.featureLevel ?? FEATURE_LEVEL;
-    this.#models = new Map(PREFIXES.map((prefix) => [prefix, new QueueModel(this.#featureLevel)]));
+    this.#models = new Map(PREFIXES.map((prefix) => [prefix, new QueueModel()]));
     this.#random = new SimRandom(options.seed);
     this.#generator = new QueueCommandGenerator(this.#random, this.#random.pick([6, 15, 40]));
     for (const [prefix, model] of this.#models)
@@ -363,7 +358,7 @@ class QueueSimulation {
 
   #apply(build: Build, fields: Partial<MachineEntry> = {}): ResultReader {
     const machine = this.#machine;
-    const entry = { ...nextEntry(machine, build, this.#clockMs), featureLevel: this.#featureLevel, ...fields };
+    const entry = { ...nextEntry(machine, build, this.#clockMs), ...fields };
     const idle = PREFIXES.filter((prefix) => !isClaimable(machine, prefix));
     this.#notified.clear();
     machine.begin(entry, true);

@@ -61,7 +61,6 @@ export class WindowShares {
     const { clock } = this.#scope.host;
     // The stores pass the highest `max` if they do not know their library's limit.
     if (cost > this.#sizeOf(1, max) || max === Number.MAX_SAFE_INTEGER || this.#find(key) !== undefined) return;
-    if (this.#scope.internalCalls.context.calls.featureLevel < 2) return;
     const [sentAt, sentWallAt] = [clock.now(), clock.wallNow()];
     const share: WindowShare = {
       windowId: 0,

@@ -2,7 +2,7 @@
  * The records of a rate limiter (unversioned/expiring-entries.ts), by the tag in their key. Times are on the window clock.
  *
  *   l       the limiter, without a body
- *   n KEY   a window: f64 used | f64 endsAt | f64 blockedUntil. Its flags are twice the number of its shares (level 2)
+ *   n KEY   a window: f64 used | f64 endsAt | f64 blockedUntil. Its flags are twice the number of its shares
  *           or, with FLAG_BUCKET, a token bucket: f64 debt | f64 updatedAt | f64 max | f64 windowMs
  *
  * A counter's tiebreak is the ID of its window.

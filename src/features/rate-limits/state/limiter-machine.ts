@@ -102,7 +102,7 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const list = header?.list ?? scheduled;
     assert(list !== NO_LIST, "every counter is in its limiter's list, or it would never expire");
     const id = counter.id || records.sequence + 1;
-    const payer = header?.payer ?? payerOf(this.#context.caller, this.#context.featureLevel);
+    const payer = header?.payer ?? payerOf(this.#context.caller);
     const value = encodeCounterRecord(counter, list, id, payer);
     if (ref === 0) records.put(recordKey(prefix, COUNTERS.entryTag, key), value);
     else records.replace(ref, value);
@@ -117,10 +117,8 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const keys = list === NO_LIST ? 2 : 1;
     const bytes = keys * (prefix.length + 2) + command.key.length + COUNTER_VALUE_BYTES + (keys - 1) * HEADER_BYTES;
     const growthBytes = keys * recordBytes(0, 0) + bytes;
-    const { featureLevel } = this.#context;
     // A limiter may take as much as would still be offered afterward, so a flooded one takes at most half of what is left.
-    const maxBytes =
-      data.budget.offeredBytes(COUNTERS_SHARE, this.recordTypes, payerOf(caller, featureLevel), featureLevel) - growthBytes;
+    const maxBytes = data.budget.offeredBytes(COUNTERS_SHARE, this.recordTypes, payerOf(caller)) - growthBytes;
     if (this.#records.bytesOf(list) + growthBytes > maxBytes) return false;
     if (!data.usageCounters.isActive) return true;
     return data.checkUsageGrowth(recordKey(prefix, COUNTERS.headTag), { keys, bytes }, localUserOf(caller)) === undefined;

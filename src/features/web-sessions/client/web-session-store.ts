@@ -123,8 +123,8 @@ export class WebSessionStore {
   async save(id: string, session: EncodedWebSession, ttlMs: number, conditions: SaveConditions = {}): Promise<boolean> {
     const { generation = "", expected, wasEmpty = false } = conditions;
     const names = { id: encodeKey(id), generation: encodeKey(generation), expected: encodeKey(expected ?? "") };
-    const [kind, plainKind] = expected === undefined ? (["add", "create"] as const) : (["replace", "update"] as const);
-    return (await this.#write({ ...session, ...names, kind, ttlMs, expectedCookie: EMPTY, wasEmpty }, plainKind)) === "done";
+    const kind = expected === undefined ? "add" : "replace";
+    return (await this.#run({ ...session, ...names, kind, ttlMs, expectedCookie: EMPTY, wasEmpty })) === "done";
   }
 
   isTouchDue(deadline: number, ttlMs: number): boolean {
@@ -143,8 +143,7 @@ export class WebSessionStore {
     const { generation, data, cookie: expectedCookie } = stored.body;
     const fields = { id: encodeKey(id), ttlMs, expected: generation, generation, cookie, data };
     const command = { ...fields, ...this.#labelOf(stored.session), kind: "extend", expectedCookie, wasEmpty: false } as const;
-    // A plain touch drops a new cookie unless the deadline moves too.
-    let outcome = await this.#write(command, this.isTouchDue(stored.deadline, ttlMs) ? "touch" : "update");
+    let outcome = await this.#run(command);
     if (outcome === "changed" && overwrites) outcome = await this.#run({ ...fields, kind: "touch" });
     return outcome !== "missed";
   }
@@ -161,20 +160,17 @@ export class WebSessionStore {
   /** Without `userOf`, as in the CLI, it ends the user's indexed sessions, and then rejects with REJECTED if there may be others. */
   async destroyByUser(user: string | number, except = ""): Promise<number> {
     const command = { kind: "destroyByUser", user: encodeUser(user), except: encodeKey(except) } as const;
-    const canScan = this.#settings.userOf !== undefined;
     let destroyed = 0;
-    let result: DestroyByUserResult | undefined;
-    try {
-      do {
-        result = await this.#scope.internalCalls.run(WEB_SESSION_FAMILY, this.#prefix, command, this.#call, (step) => step);
-        destroyed += result.destroyed;
-      } while (result.hasMore);
-      if (result.unindexed === 0) return destroyed;
-    } catch (error) {
-      if (!canScan || !EngineError.is(error, "UNSUPPORTED")) throw error;
-    }
-    if (!canScan) {
-      const message = `ended ${destroyed} of the user's sessions, but ${result?.unindexed} of the store's were saved without userOf and may be theirs too; call destroyByUser() in the application, or clear the store`;
+    let result: DestroyByUserResult;
+    do {
+      result = await this.#scope.internalCalls.run(WEB_SESSION_FAMILY, this.#prefix, command, this.#call, (step) => step);
+      destroyed += result.destroyed;
+    } while (result.hasMore);
+    if (result.unindexed === 0) return destroyed;
+    if (this.#settings.userOf === undefined) {
+      const message =
+        `ended ${destroyed} of the user's sessions, but ${result.unindexed} of the store's were saved without userOf and ` +
+        "may be theirs too; call destroyByUser() in the application, or clear the store";
       throw new EngineError("REJECTED", message, { reason: "unindexedSessions" });
     }
     for await (const { id, __fastifySessionMetadata: metadata } of this.list(user)) {
@@ -211,17 +207,6 @@ export class WebSessionStore {
     if (userOf === undefined) return { contents: "unindexed", user: EMPTY };
     const user = userOf(session) ?? "";
     return { contents: "indexed", user: user === "" ? EMPTY : encodeUser(user, "the result of userOf") };
-  }
-
-  /** Below feature level 2, it sends the command as one of `plainKind`, without its label. */
-  async #write(command: LabeledSessionCommand, plainKind: PlainSessionCommand["kind"]): Promise<WebSessionResult["outcome"]> {
-    try {
-      if (this.#scope.internalCalls.context.calls.featureLevel >= 2) return await this.#run(command);
-    } catch (error) {
-      // The current batch may be older than the level.
-      if (!EngineError.is(error, "UNSUPPORTED")) throw error;
-    }
-    return await this.#run({ ...command, kind: plainKind });
   }
 
   #run(unbounded: PlainSessionCommand | LabeledSessionCommand): Promise<WebSessionResult["outcome"]> {

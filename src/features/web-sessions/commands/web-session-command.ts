@@ -29,8 +29,11 @@ export interface WebSessionLabel {
 
 export interface PlainSessionCommand extends WebSessionBody {
   /**
-   * "update" and "touch" apply only to a live session of the `expected` generation, so they cannot undo a logout. "touch"
-   * keeps its generation, data and label. "clear" removes a bounded number of sessions.
+   * "touch" sets the cookie and the deadline of a live session of the `expected` generation, so it cannot undo a logout.
+   * "clear" removes a bounded number of sessions.
+   *
+   * This version never sends "create" and "update", which are "add" and "replace" without a label. 1.0.0-rc.2 sends them while
+   * its member has no cluster yet, so its logs and backups can contain them.
    */
   readonly kind: "create" | "update" | "touch" | "destroy" | "clear";
   readonly id: Uint8Array;
@@ -38,7 +41,7 @@ export interface PlainSessionCommand extends WebSessionBody {
   readonly expected: Uint8Array;
 }
 
-/** "add", "replace" and "extend" are "create", "update" and "touch" with a label. */
+/** "add" always stores its session. "replace" and "extend" apply only to a live one of the `expected` generation. */
 export interface LabeledSessionCommand extends Omit<PlainSessionCommand, "kind">, WebSessionLabel {
   readonly kind: "add" | "replace" | "extend";
   /** "extend" applies only to a session that still has this cookie and `data`, but however little it moves the deadline. */

@@ -170,7 +170,7 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     const recent = exists && payer === undefined ? records.last(list + INDEXED_SESSIONS) || records.last(list) : 0;
     payer ??= recent === 0 ? 0 : records.header(recent).payer;
     const bytes = exists ? records.bytesOf(list, list + SESSION_MARKERS) : 0;
-    const offeredBytes = this.#data.budget.offeredBytes(WEB_SESSIONS_SHARE, this.recordTypes, payer, this.#context.featureLevel);
+    const offeredBytes = this.#data.budget.offeredBytes(WEB_SESSIONS_SHARE, this.recordTypes, payer);
     return {
       sessions: exists ? records.countOf(list, list + INDEXED_SESSIONS) : 0,
       emptySessions: exists ? records.countOf(list + EMPTY_SESSIONS) : 0,
@@ -297,7 +297,7 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
   }
 
   get #payer(): number {
-    return payerOf(this.#context.caller, this.#context.featureLevel);
+    return payerOf(this.#context.caller);
   }
 }
 

@@ -18,7 +18,7 @@ export function createReadContext(
     maxResponseBytes,
     now: () => 0,
     clockMs: () => machine.clockMs,
-    featureLevel: () => 1,
+    featureLevel: () => 2,
     post: (message) => posted.push(message),
     fail: (call, error) => posted.push({ kind: "failed", call, error: toWire(error) }),
     ...overrides,

@@ -12,13 +12,13 @@
  *   2. C admits A before learning of the new level, then becomes leader and sends A an entry that
  *      is too new. A drops it. Once the level commits, B and C disconnect A and reject it.
  */
-import { FEATURE_LEVEL, featureLevelOf } from "../../../core/feature-levels.ts";
+import { FEATURE_LEVEL, FEATURE_LEVEL_MIN, featureLevelOf } from "../../../core/feature-levels.ts";
 import type { MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
 import type { Message } from "../../../core/raft/message.ts";
 import { tallyVotes } from "../../../core/raft/quorum.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
 import { incompatibleError } from "../../../errors.ts";
-import { newerFeatureLevelError } from "../../../storage/storage-errors.ts";
+import { featureLevelError } from "../../../storage/storage-errors.ts";
 import type { Hello } from "../../../transport/transport.ts";
 import type { FeatureLevelState } from "../../../protocol/messages.ts";
 import type { NodeContext } from "../../context/node-context.ts";
@@ -39,7 +39,7 @@ export function describeLevelMismatch(required: number, supported: number): stri
 
 /** Returns the highest feature level among a message's entries. */
 export function levelOfEntries(message: Message): number {
-  return message.kind === "AppendEntries" ? (message.entries.at(-1)?.featureLevel ?? 1) : 1;
+  return message.kind === "AppendEntries" ? (message.entries.at(-1)?.featureLevel ?? FEATURE_LEVEL_MIN) : FEATURE_LEVEL_MIN;
 }
 
 export class FeatureLevels implements PolledComponent {
@@ -57,7 +57,7 @@ export class FeatureLevels implements PolledComponent {
 
   /** Returns the reason for rejecting a peer, or undefined if it supports the level. */
   checkHello({ featureLevel }: Hello): string | undefined {
-    const required = this.#context.raft?.configuration.featureLevel ?? 1;
+    const required = this.#context.raft?.configuration.featureLevel ?? FEATURE_LEVEL_MIN;
     if (featureLevel >= required) return undefined;
     return `${REJECTION_PREFIX}${describeLevelMismatch(required, featureLevel)}`;
   }
@@ -91,21 +91,21 @@ export class FeatureLevels implements PolledComponent {
    */
   isTooNew(peer: MemberId, level: number): boolean {
     if (level <= FEATURE_LEVEL) return false;
-    const { message: reason } = newerFeatureLevelError(`data from member ${peer}`, { found: level });
+    const { message: reason } = featureLevelError(`data from member ${peer}`, level);
     const message = "dropping data with an unsupported feature level";
     if (!this.#rejectedAt.has(peer)) this.#context.log("error", message, { reason });
     this.#rejectedAt.set(peer, this.#context.environment.clock.now());
     return true;
   }
 
-  /** Returns the highest level that all of these members support, assuming 1 for any not heard from. */
+  /** Returns the highest level that all of these members support, assuming the lowest for any not heard from. */
   commonLevel(members: readonly { readonly id: MemberId }[]): number {
     return Math.min(...members.map(({ id }) => this.#getLevel(id)));
   }
 
   state(): FeatureLevelState {
     const { raft } = this.#context;
-    const cluster = raft?.configuration.featureLevel ?? 1;
+    const cluster = raft?.configuration.featureLevel ?? FEATURE_LEVEL_MIN;
     const members = raft === undefined ? [] : startedMembers(raft);
     const newest = Math.max(cluster, ...members.map(({ id }) => this.#getLevel(id)));
     return {
@@ -130,7 +130,7 @@ export class FeatureLevels implements PolledComponent {
   }
 
   #getLevel(id: MemberId): number {
-    return id === this.#context.identity.memberId ? FEATURE_LEVEL : (this.#reportedLevels.get(id)?.level ?? 1);
+    return id === this.#context.identity.memberId ? FEATURE_LEVEL : (this.#reportedLevels.get(id)?.level ?? FEATURE_LEVEL_MIN);
   }
 
   isIdle(raft: Raft): boolean {

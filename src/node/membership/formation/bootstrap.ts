@@ -36,7 +36,7 @@
  * highest, and each member raises its state to that before it becomes active (start-revision.ts).
  */
 import { assert } from "../../../core/assert.ts";
-import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
+import { FEATURE_LEVEL, FEATURE_LEVEL_MIN, isSupportedLevel } from "../../../core/feature-levels.ts";
 import { asEngineError, type EngineError } from "../../../errors.ts";
 import type { Clock, Timer } from "../../../host/clock.ts";
 import { randomId, type Random } from "../../../host/random.ts";
@@ -54,6 +54,7 @@ import { createInitialBase, isSameInitialBase } from "../identity/initial-base.t
 import type { LostDisks } from "./lost-disks.ts";
 import { withStartRevision } from "../identity/start-revision.ts";
 import type { BootstrapLogger } from "./bootstrap-logger.ts";
+import { describeLevelMismatch } from "../changes/feature-levels.ts";
 
 /** The backoff between polls of another initial member. Any change resets it. */
 const BOOTSTRAP_POLL_MS_MIN = 20;
@@ -183,6 +184,10 @@ export class ClusterBootstrap {
       const isSelf = member.name === ownRequest.member.name;
       return { kind: "other", reason: isSelf ? `this is ${member.name} itself` : `it is waiting for ${ownRequest.waitsFor}` };
     }
+    if (request.featureLevel < FEATURE_LEVEL_MIN) {
+      this.#options.logger.onClusterMismatch(member.name, "it runs an earlier development build; run the same version on it");
+      return { kind: "other", reason: describeLevelMismatch(FEATURE_LEVEL_MIN, request.featureLevel) };
+    }
     // A member without a token matches any token.
     if (request.token !== undefined && ownRequest.token !== undefined && request.token !== ownRequest.token)
       return { kind: "other", reason: `it is waiting for a cluster with ${OTHER_TOKEN}` };
@@ -306,7 +311,7 @@ export class ClusterBootstrap {
     if (this.#identity.clusterId === clusterId) return;
     // Ignore a level that this build does not support. The coordinator may have heard from this member before it restarted with
     // an older version.
-    if (initialBase.configuration.featureLevel > FEATURE_LEVEL) return;
+    if (!isSupportedLevel(initialBase.configuration.featureLevel)) return;
     const ownRecord = initialBase.configuration.members.find(({ id }) => id === memberId);
     if (ownRecord?.incarnation !== incarnation) return;
     // Cannot happen as long as members with different backups reject each other. If it did, their

@@ -2,7 +2,7 @@
  * A new node's side of the join protocol (join-requests.ts). It contacts all addresses at once, each at its own pace,
  * so that those of dead replicas do not delay the one that leads to the cluster.
  */
-import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
+import { FEATURE_LEVEL, isSupportedLevel } from "../../../core/feature-levels.ts";
 import { nextBackoff } from "../../../host/backoff.ts";
 import type { Timer } from "../../../host/clock.ts";
 import { JOIN_REJECTION } from "../../../protocol/peer-problems.ts";
@@ -12,6 +12,7 @@ import { JOIN_RETRY_MS } from "../../limits.ts";
 import type { PeerProblems } from "../liveness/peer-problems.ts";
 import { REJECTED_PEER_BACKOFF_MS } from "../../../transport/limits.ts";
 import { initialRecord } from "../identity/identity.ts";
+import { featureLevelError } from "../../../storage/storage-errors.ts";
 
 /**
  * Retry delay after a join request is rejected. A joining node also waits this long before logging
@@ -107,10 +108,12 @@ export class Joiner {
     this.#peerProblems.onJoinAttempt(address, response === undefined ? problem : describeObstacle(response));
     if (response !== undefined) this.#respondedAt = now;
     switch (response?.kind) {
-      case "joined":
+      case "joined": {
         this.close();
-        this.#onJoined(response);
-        return;
+        const { featureLevel } = response.initialBase.configuration;
+        if (isSupportedLevel(featureLevel)) return this.#onJoined(response);
+        return this.#context.fail(featureLevelError(`the cluster at ${address}`, featureLevel));
+      }
       case "lost":
         this.#request = { ...this.#request, lost: response.lost };
         return this.#retryIn(contact, heartbeatMs / 10, address);

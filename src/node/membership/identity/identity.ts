@@ -5,24 +5,23 @@
 import { decodeJson, encodeJson } from "../../../host/text.ts";
 import { isDialOnly, type NodeOptions } from "../../context/node-options.ts";
 import type { Identity } from "../../context/node-context.ts";
-import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../../core/limits.ts";
 import type { MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
 import { incompatibleError } from "../../../errors.ts";
 import { randomId, type Random } from "../../../host/random.ts";
-import { newerFeatureLevelError } from "../../../storage/storage-errors.ts";
+import { checkFeatureLevel } from "../../../storage/storage-errors.ts";
 import { formatBootstrapList, isSingleNodeList, listDigest } from "./bootstrap-list.ts";
 
 export function encodeIdentity(identity: Identity): Uint8Array {
   return encodeJson(identity);
 }
 
-/** The content is trusted, because storage has verified the file's checksum and version. */
+/** The content is trusted, because storage has verified the file's checksum and version. Throws INCOMPATIBLE. */
 export function decodeIdentity(bytes: Uint8Array): Identity {
   const identity = decodeJson(bytes) as Identity;
   const { bootstrap, initialBase } = identity;
-  const level = initialBase?.configuration.featureLevel ?? 1;
-  if (level > FEATURE_LEVEL) throw newerFeatureLevelError("the data directory", { found: level });
+  const level = initialBase?.configuration.featureLevel ?? identity.restored?.featureLevel;
+  if (level !== undefined) checkFeatureLevel("the data directory", level);
   // JSON omits undefined fields.
   return { ...identity, bootstrap, initialBase };
 }

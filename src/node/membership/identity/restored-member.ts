@@ -87,7 +87,7 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
 const NO_MEMBERS = { incoming: [], outgoing: [], learners: [], learnersNext: [], members: [] };
 
 async function writeSnapshot({ storage, backup, bumpRevision, pause }: RestoredMemberOptions, meta: SnapshotMeta): Promise<void> {
-  const reader = readBootstrapSnapshot(backup.kv, bumpRevision, { ...backup, featureLevel: backup.description.featureLevel });
+  const reader = readBootstrapSnapshot(backup.kv, bumpRevision, backup);
   const writer = new SnapshotStreamWriter(storage, meta);
   try {
     await writer.writeAll(reader, pause);
