@@ -5,8 +5,8 @@ import { createNodeClock } from "./host/node-clock.ts";
 import type { PostgresConnection } from "./postgres/connection.ts";
 
 export type { PgConnection, PostgresConnection, PostgresJsConnection } from "./postgres/connection.ts";
-export { openOutbox } from "./features/queues/adapters/outbox.ts";
-export type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./features/queues/adapters/outbox-api.ts";
+export { openOutbox } from "./features/queues/adapters/outbox/outbox.ts";
+export type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./features/queues/adapters/outbox/outbox-api.ts";
 
 /**
  * Creates a store for `discovery` and `backup` under a prefix, so that deployments can share a database. Without a prefix, pass

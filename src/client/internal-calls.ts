@@ -7,7 +7,7 @@ import type { SenderContext } from "./calls/client-context.ts";
 import { withPrefixNames, unsupportedByMember } from "./calls/rejection-errors.ts";
 import { traceCall, type Propagate } from "./traced-operations.ts";
 import { recordPermissions, countingPutPermissions } from "../core/kv/commands/command-permissions.ts";
-import type { RecordCommand, ResultsOf, CommandFamily } from "../core/kv/declarations/command-family.ts";
+import type { RecordCommand, ResultsOf, CommandSet } from "../core/kv/declarations/command-set.ts";
 import type { ResultReader } from "../core/kv/results/result.ts";
 import { EngineError } from "../errors.ts";
 import { Cancellation } from "../host/cancellation.ts";
@@ -45,7 +45,7 @@ export interface Placement {
 /** A long poll times out `waitMs` later than other calls. */
 export interface LookupOptions extends CallOptions {
   readonly waitMs?: number;
-  /** "lease" is only for the records of a family that declares `isLeased`. Defaults to a linearizable read. */
+  /** "lease" is only for the records of a command set that declares `isLeased`. Defaults to a linearizable read. */
   readonly consistency?: "linearizable" | "lease" | undefined;
 }
 
@@ -73,7 +73,7 @@ export class InternalCalls {
    * instead of rejecting.
    */
   run<Command extends RecordCommand, Results extends ResultsOf<Command>, Kind extends Command["kind"], T>(
-    family: CommandFamily<Command, Results>,
+    commandSet: CommandSet<Command, Results>,
     prefix: Uint8Array,
     command: NoInfer<Command> & { readonly kind: Kind },
     options: CallOptions | undefined,
@@ -82,20 +82,20 @@ export class InternalCalls {
     const { context } = this;
     const signal = options?.signal;
     const enrichError = (error: EngineError): EngineError =>
-      withDeniedKeys(withPrefixNames(error, [prefix]), () => recordPermissions(family, prefix, command));
+      withDeniedKeys(withPrefixNames(error, [prefix]), () => recordPermissions(commandSet, prefix, command));
     return context.command(
       {
         signal,
         timeoutMs: context.timeout(options?.timeoutMs, signal),
-        writeClass: family.declaration.isLeased === true ? "leased" : "normal",
+        writeClass: commandSet.declaration.isLeased === true ? "leased" : "normal",
         enrichError,
       },
-      (batch) => batch.record(family, prefix, command),
+      (batch) => batch.record(commandSet, prefix, command),
       (body) => {
-        const result = family.declarationOf<Kind>(command.kind).result(body);
+        const result = commandSet.declarationOf<Kind>(command.kind).result(body);
         if (result !== undefined) return read(result);
         const details = { limit: "responseBytes", max: 0, retryAfterMs: 0 };
-        const message = `the ${family.declaration.noun}'s result could not be returned`;
+        const message = `the ${commandSet.declaration.noun}'s result could not be returned`;
         throw new EngineError("OVERLOADED", message, details, { mayHaveApplied: true });
       },
     );

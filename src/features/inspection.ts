@@ -6,7 +6,7 @@ import { readSchedules, runSchedule, setPaused, readTaskSummaries } from "./task
 import { parseListOptions, Lister } from "../client/listings/lister.ts";
 import type { Admin, Inspection } from "./api.ts";
 import { readQueues } from "./queues/client/queue-pages.ts";
-import { readRateLimiters } from "./rate-limits/client/base-limiter.ts";
+import { readRateLimiters } from "./rate-limits/client/limiter-inspection.ts";
 
 export function createInspector(scope: Scope): Inspection & Admin {
   const lister = new Lister(scope, scope.namespace);

@@ -7,14 +7,14 @@ import type { KvMachine } from "../core/kv/machine/machine.ts";
 import { ResultReader } from "../core/kv/results/result.ts";
 import { nextEntry, newMachine, restore, serialize, apply } from "../core/kv/test/apply-helpers.ts";
 import { bytesOf } from "../core/kv/test/model.ts";
-import { LIMITER_FAMILY } from "./rate-limits/commands/limiter-codecs.generated.ts";
-import { WEB_SESSION_FAMILY } from "./web-sessions/commands/web-session-codecs.generated.ts";
+import { LIMITER_COMMAND_SET } from "./rate-limits/commands/limiter-codecs.generated.ts";
+import { WEB_SESSION_COMMAND_SET } from "./web-sessions/commands/web-session-codecs.generated.ts";
 
 const KINDS: Readonly<Record<string, (batch: CommandBatch, prefix: Uint8Array, name: Uint8Array) => void>> = {
   limiter: (batch, prefix, key) =>
-    batch.record(LIMITER_FAMILY, prefix, { kind: "consume", key, maxKeys: 1e9, cost: 1, max: 5, windowMs: 1_000 }),
+    batch.record(LIMITER_COMMAND_SET, prefix, { kind: "consume", key, maxKeys: 1e9, cost: 1, max: 5, windowMs: 1_000 }),
   "session store": (batch, prefix, id) =>
-    batch.record(WEB_SESSION_FAMILY, prefix, {
+    batch.record(WEB_SESSION_COMMAND_SET, prefix, {
       kind: "create",
       id,
       ttlMs: 1_000,

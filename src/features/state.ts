@@ -1,6 +1,6 @@
 /** The features' parts of the state machine. Like src/core, they are pure. */
 import type { FeatureMachine, RecordContext, TxnMachine, RecordValidator } from "../core/kv/state/feature-machine.ts";
-import type { Families } from "./commands.ts";
+import type { CommandSets } from "./commands.ts";
 import { QueueMachine } from "./queues/state/queue-machine.ts";
 import { QueueRecordValidator } from "./queues/state/record-validation.ts";
 import { isLimiterRecord } from "./rate-limits/state/counter-records.ts";
@@ -9,8 +9,8 @@ import { WebSessionMachine } from "./web-sessions/state/web-session-machine.ts";
 import { isWebSessionRecord } from "./web-sessions/state/web-session-records.ts";
 import { TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB } from "./queues/state/queue-records.ts";
 
-/** Requires a machine for each family of commands. */
-type Appliers = { readonly [Name in keyof Families]: FeatureMachine<NonNullable<ReturnType<Families[Name]["read"]>>> };
+/** Requires a machine for each command set. */
+type Appliers = { readonly [Name in keyof CommandSets]: FeatureMachine<NonNullable<ReturnType<CommandSets[Name]["read"]>>> };
 
 export interface FeatureMachines extends Appliers {
   readonly queues: QueueMachine;
@@ -18,7 +18,7 @@ export interface FeatureMachines extends Appliers {
   readonly webSessions: WebSessionMachine;
 }
 
-/** Their order is that of their upkeep, and is therefore replicated. */
+/** Their order is that of their maintenance, and is therefore replicated. */
 export function createFeatureMachines(context: RecordContext): FeatureMachines {
   return {
     queues: new QueueMachine(context),
@@ -27,7 +27,7 @@ export function createFeatureMachines(context: RecordContext): FeatureMachines {
   };
 }
 
-/** Returns the machine of TXN_FAMILY. */
+/** Returns the machine of TXN_COMMAND_SET. */
 export function txnMachineOf({ queues }: FeatureMachines): TxnMachine {
   return queues;
 }

@@ -13,7 +13,7 @@ import { DASHBOARD_PAGE_ROWS } from "../../src/dashboard/limits.ts";
 import { CALL_CONTENT_TYPE } from "../../src/dashboard/protocol.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
-import { EncodedValue } from "../../src/features/queues/client/job-records.ts";
+import { EncodedValue } from "../../src/features/queues/client/job-codec.ts";
 import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users.ts";
 import { startServed } from "../../src/server/test/wire.ts";
 import { APPLICATIONS, listen, openMemoryEngine } from "./applications.ts";

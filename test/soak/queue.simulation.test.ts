@@ -11,7 +11,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job lost",
     edits: [
       {
-        file: "features/queues/state/queue-upkeep.ts",
+        file: "features/queues/state/queue-maintenance.ts",
         find: "this.#jobs.requeue(queue, ref, job, 0);",
         replace: "store.deleteJob(queue, ref);",
       },
@@ -29,7 +29,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
-    name: "a settlement is accepted without its claim",
+    name: "an ack is accepted without its claim",
     violates: "burst once",
     edits: [
       {
@@ -46,7 +46,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
-    name: "a worker does not fence an exchange in doubt",
+    name: "a worker does not fence an ackAndClaim in doubt",
     violates: "burst finished",
     edits: [
       {
@@ -94,7 +94,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job rate",
     edits: [
       {
-        file: "features/queues/state/claim-log.ts",
+        file: "features/queues/state/claim-rate-limit.ts",
         find: "leaseDeadline(nowMs, rateWindowMs)",
         replace: "leaseDeadline(nowMs, rateWindowMs / 2)",
       },

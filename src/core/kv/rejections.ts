@@ -1,7 +1,7 @@
 /** The reasons for rejecting a command, from which both logged results and callers' errors are derived. */
 import * as limits from "../limits.ts";
-import type { RejectionDeclaration } from "./declarations/command-family.ts";
-import { FAMILIES, type FeatureRejectionCode } from "../../features/commands.ts";
+import type { RejectionDeclaration } from "./declarations/command-set.ts";
+import { COMMAND_SETS, type FeatureRejectionCode } from "../../features/commands.ts";
 
 /** Each is encoded as its 1-based position among the numbers that no feature has taken, so the list is append-only. */
 const KERNEL_CODES = [
@@ -63,7 +63,7 @@ export type RejectionCode = (typeof KERNEL_CODES)[number] | FeatureRejectionCode
 
 /** The features' rejections, by code. */
 export const FEATURE_REJECTIONS: ReadonlyMap<string, RejectionDeclaration & { readonly noun: string }> = new Map(
-  Object.values(FAMILIES).flatMap(({ declaration: { rejections, noun } }) =>
+  Object.values(COMMAND_SETS).flatMap(({ declaration: { rejections, noun } }) =>
     Object.entries<RejectionDeclaration>(rejections).map(([code, rejection]) => [code, { ...rejection, noun }] as const),
   ),
 );

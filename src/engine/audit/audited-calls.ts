@@ -23,7 +23,7 @@ import type { AuditLog } from "./audit-log.ts";
 import type { WriteWaiter } from "../../client/calls/call-sender.ts";
 import { rejectionError } from "../../client/calls/rejection-errors.ts";
 import { OP_AUTH, OP_COMPACT, OP_TXN, FLAG_COMMAND_LEASE, OP_COMPARE_AND_SWAP } from "../../core/kv/commands/command-header.ts";
-import { familyOf } from "../../core/kv/commands/command-table.ts";
+import { commandSetOf } from "../../core/kv/commands/command-table.ts";
 
 /** Description of a call, captured before it completes. */
 interface CallDescription extends Pick<AuditEvent, "operation" | "keys" | "about"> {
@@ -199,9 +199,9 @@ function describeCommand(reader: command.CommandReader): CallDescription {
   if (change !== undefined) return describeChange(change);
   const { operation, isRoutine, fields = {} } = reader.declaration.audit;
   if (isRoutine) return { operation, isRoutine };
-  const family = familyOf(op);
-  if (family !== undefined) {
-    const about = describeFields(reader.record(family), fields);
+  const commandSet = commandSetOf(op);
+  if (commandSet !== undefined) {
+    const about = describeFields(reader.record(commandSet), fields);
     return { operation, keys: toAuditKeys(reader.declaration.permissions(reader)), about };
   }
   if (op === OP_COMPACT) return { operation, about: { before: String(reader.number(0)) } };

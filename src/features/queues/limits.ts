@@ -31,24 +31,26 @@ export const WORKER_INFO_BYTES_MAX = 512;
 export const JOB_PRIORITY_MAX = 8_000_000;
 /** Maximum delay, backoff and rate limit window: about ten years. Replicated. */
 export const JOB_DELAY_MS_MAX: number = 3_660 * 86_400_000;
+/** The delays that a caller may pass. They are rounded up. */
+export const JOB_DELAY_RANGE: { min: number; max: number; integer: boolean } = { min: 0, max: JOB_DELAY_MS_MAX, integer: false };
 /** Limits on a page of jobs, which is read in one step. It ends with the first job beyond the size. Not replicated. */
 export const JOB_PAGE_JOBS_MAX = 1_000;
 export const JOB_PAGE_BYTES_MAX: number = 2 << 20;
-/** Maximum number of jobs that one command settles, claims or deletes, which takes a few milliseconds. Replicated. */
-export const QUEUE_EXCHANGE_JOBS_MAX = 256;
+/** Maximum number of jobs that one command acknowledges, claims or deletes, which takes a few milliseconds. Replicated. */
+export const QUEUE_BATCH_JOBS_MAX = 256;
 /**
- * A worker's exchanges in flight, and thus those whose claims it can miss. With two, it runs one batch while the next commits.
+ * A worker's ackAndClaim commands in flight, and thus those whose claims it can miss. With two, it runs one batch while the next commits.
  * Replicated.
  */
-export const QUEUE_EXCHANGES_IN_FLIGHT_MAX = 2;
+export const QUEUE_BATCHES_IN_FLIGHT_MAX = 2;
 /**
  * The size of the claims in one result. The minimum holds any job without its payload and progress. Sessions cache these
  * results. Replicated.
  */
 export const QUEUE_CLAIM_BYTES_MIN = 2_400;
 export const QUEUE_CLAIM_BYTES_MAX = 131_072;
-/** The number of jobs that one step of upkeep promotes, removes or requeues, before other queues get their turn. Replicated. */
-export const QUEUE_UPKEEP_STEP_JOBS = 128;
+/** The number of jobs that one step of maintenance promotes, removes or requeues, before other queues get their turn. Replicated. */
+export const QUEUE_MAINTENANCE_STEP_JOBS = 128;
 /** An idle queue removes expired jobs this much later, so that one log entry removes many. Replicated. */
 export const RETENTION_SLACK_MS = 1_000;
 /** Maximum number of queues in the metrics, which bounds the cost and the cardinality of a scrape. */

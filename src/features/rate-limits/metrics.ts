@@ -3,7 +3,7 @@ import { Lister } from "../../client/listings/lister.ts";
 import { limiterMemoryOf } from "./client/limiter-memory.ts";
 import { scrapeRequest, labelsOf, privateMetric, type FeatureMetric } from "../../engine/metrics/scrape.ts";
 import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "./limits.ts";
-import { readRateLimiters } from "./client/base-limiter.ts";
+import { readRateLimiters } from "./client/limiter-inspection.ts";
 
 /** Never rejects. Omits the gauge if it cannot be read. */
 export async function rateLimitMetrics(lister: Lister): Promise<FeatureMetric[]> {

@@ -127,7 +127,7 @@ class SoakSimulation {
     return this.#checker;
   }
 
-  /** Cuts the links to a busy worker in one direction, so that its exchanges are applied, but time out. */
+  /** Cuts the links to a busy worker in one direction, so that its ackAndClaim commands are applied, but time out. */
   async #dropResponses(): Promise<void> {
     const { nodes, network, scheduler } = this.#cluster;
     const bursts = this.#bursts;

@@ -60,7 +60,7 @@ export class LeaderProposals implements PolledComponent {
 
   #nextDueAt(): number {
     const { kv } = this.#context.state;
-    return Math.min(kv?.nextDue() ?? Number.POSITIVE_INFINITY, kv?.nextUpkeepAt() ?? Number.POSITIVE_INFINITY);
+    return Math.min(kv?.nextDue() ?? Number.POSITIVE_INFINITY, kv?.nextMaintenanceAt() ?? Number.POSITIVE_INFINITY);
   }
 
   deadline(raft: Raft, now: number): number {

@@ -18,7 +18,7 @@ import {
 } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, toUnpackedKv, type WithResponseHeader } from "./etcd-results.ts";
 import * as header from "../../core/kv/commands/command-header.ts";
-import { familyOf } from "../../core/kv/commands/command-table.ts";
+import { commandSetOf } from "../../core/kv/commands/command-table.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/table/lease-id.ts";
 
 /** Returns the batch's only command. With etcd, each command gets its own batch. */
@@ -51,7 +51,7 @@ export async function writeToEtcd(etcd: EtcdCalls, reader: CommandReader): Promi
     case header.OP_AUTH:
       return changeEtcdAuth(etcd, reader.value());
     default:
-      throw familyOf(reader.op) === undefined ? incrementUnsupported() : unversionedUnsupported();
+      throw commandSetOf(reader.op) === undefined ? incrementUnsupported() : unversionedUnsupported();
   }
 }
 

@@ -7,7 +7,7 @@ import { ANONYMOUS } from "../../core/kv/auth/caller.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
-import { addCommand, exchangeCommand, registerCommand, settlementOf } from "../../features/queues/test/queue-commands.ts";
+import { addCommand, ackAndClaimCommand, registerCommand, ackOf } from "../../features/queues/test/queue-commands.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { until } from "../../host/test/until.ts";
 import { bytes, startServed } from "../test/wire.ts";
@@ -18,7 +18,7 @@ import { CLIENT_SESSION, unpackRemoteResponse, type RemoteResponse } from "../..
 import { REMOTE_STREAM_CALLS_MAX } from "../../wire/limits.ts";
 import { RemoteStream } from "./remote-stream.ts";
 import { WriteWindow } from "./write-window.ts";
-import { QUEUE_FAMILY } from "../../features/queues/commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../../features/queues/commands/queue-codecs.generated.ts";
 import { scaled } from "../../../test/support/depth.ts";
 import { CHANNEL_BATCH_MESSAGES_MAX } from "../../protocol/channel-batch.ts";
 
@@ -177,13 +177,13 @@ test("corrupted requests never crash the member", async (context) => {
     write((batch) => batch.txn(txnOf(RANGE, DELETE)), { low: (5 << 16) + 1, sequence: 2, acked: 1 }),
     write((batch) => {
       batch.grantLease(WORKER, 50);
-      const settlements = [settlementOf({ id: KEY, token: 20 })];
+      const acks = [ackOf({ id: KEY, token: 20 })];
       for (const command of [
         addCommand("k"),
         registerCommand(WORKER),
-        exchangeCommand(WORKER, { serial: 1, maxJobs: 2, settlements }),
+        ackAndClaimCommand(WORKER, { serial: 1, maxJobs: 2, acks }),
       ])
-        batch.record(QUEUE_FAMILY, KEY, command);
+        batch.record(QUEUE_COMMAND_SET, KEY, command);
     }),
     write((batch) => batch.txn(txnOf({ kind: "record", key: KEY, command: { ...addCommand("t"), settings: { rateMax: 3 } } }))),
     ...[

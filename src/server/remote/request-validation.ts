@@ -37,7 +37,7 @@ import {
   OP_TXN,
   isWideWrite,
 } from "../../core/kv/commands/command-header.ts";
-import { familyOf } from "../../core/kv/commands/command-table.ts";
+import { commandSetOf } from "../../core/kv/commands/command-table.ts";
 import { ByteStringReader } from "../../core/byte-reader.ts";
 import { CHANNEL_KEY_BYTES_MAX, CHANNEL_RECEIVE_BYTES_MAX, countMessages } from "../../protocol/channel-batch.ts";
 
@@ -207,11 +207,11 @@ function checkNextCommand(reader: command.CommandReader, position: number, limit
   const change = reader.op === OP_AUTH ? readAuthChange(reader.value()) : undefined;
   ensure(change === undefined || !isTokenChange(change), "only members may send this auth change");
   if (reader.op === OP_TXN) return isWideTxn(parseTxn(reader.value(), limits));
-  const family = familyOf(reader.op);
-  if (family !== undefined && family.declarationAt(reader.code)?.isRelayedUnchecked !== true) {
-    const decoded = reader.record(family);
+  const commandSet = commandSetOf(reader.op);
+  if (commandSet !== undefined && commandSet.declarationAt(reader.code)?.isRelayedUnchecked !== true) {
+    const decoded = reader.record(commandSet);
     if (decoded === undefined) throw commandRejection("malformed");
-    return family.isWide(decoded);
+    return commandSet.isWide(decoded);
   }
   if (reader.op === OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === OP_SESSION_OPEN) {

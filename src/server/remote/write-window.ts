@@ -9,7 +9,7 @@ import { RESULT_BYTES_GUARANTEED } from "../../core/limits.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { FLAG_PREV_KV, OP_TXN } from "../../core/kv/commands/command-header.ts";
-import { familyOf } from "../../core/kv/commands/command-table.ts";
+import { commandSetOf } from "../../core/kv/commands/command-table.ts";
 
 /** All streams of a server thread share one window, which is granted in FIFO order. */
 export class WriteWindow {
@@ -73,5 +73,5 @@ export function estimateResultBytes(record: Uint8Array): number {
 }
 
 function hasLongResult(): boolean {
-  return familyOf(reader.op)?.declarationAt(reader.code)?.resultBytes !== undefined;
+  return commandSetOf(reader.op)?.declarationAt(reader.code)?.resultBytes !== undefined;
 }

@@ -77,7 +77,7 @@ export const DRAIN_LAYOUT: CommandLayout = ({ flags, keyBytes, valueBytes, expec
   return lease === undefined ? "leaseId" : undefined;
 };
 
-/** A feature's command, whose key is a prefix. Its family validates the value. */
+/** A feature's command, whose key is a prefix. Its command set validates the value. */
 export const RECORD_LAYOUT: CommandLayout = ({ flags, length, keyBytes, expectedBytes }) => {
   if (flags !== 0) return "unsupported";
   if (length > COMMAND_BYTES_MAX) return "requestBytes";

@@ -3,8 +3,8 @@ import { prefixEnd, type KeyInterval } from "../../bytes.ts";
 import { REQUIRES_ADMIN, REQUIRES_USER, type RequiredPermission } from "../auth/authorizer.ts";
 import { hasOp, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 import { siblingsOf } from "./command-header.ts";
-import type { CommandFamily, RecordCommand } from "../declarations/command-family.ts";
-import { TXN_FAMILY } from "../../../features/commands.ts";
+import type { CommandSet, RecordCommand } from "../declarations/command-set.ts";
+import { TXN_COMMAND_SET } from "../../../features/commands.ts";
 
 /** Returns the permissions that a write requires. `isRead` means that it reveals the previous data. */
 export function writePermissions(
@@ -43,7 +43,7 @@ function addOpPermissions(op: TxnCommandOp, required: RequiredPermission[]): unk
     case "range":
       return required.push({ kind: "read", where: op.request.interval });
     case "record":
-      return required.push(...recordPermissions(TXN_FAMILY, op.key, op.command));
+      return required.push(...recordPermissions(TXN_COMMAND_SET, op.key, op.command));
     case "txn":
       // Even an empty nested transaction goes through the log, so it requires authentication.
       required.push(...REQUIRES_USER);
@@ -53,11 +53,11 @@ function addOpPermissions(op: TxnCommandOp, required: RequiredPermission[]): unk
 
 /** Returns the permissions that a feature's command requires. */
 export function recordPermissions(
-  family: CommandFamily,
+  commandSet: CommandSet,
   prefix: Uint8Array,
   command: RecordCommand,
 ): readonly RequiredPermission[] {
-  const { permissions } = family.declarationOf(command.kind);
+  const { permissions } = commandSet.declarationOf(command.kind);
   if (permissions === "admin") return REQUIRES_ADMIN;
   const { lease } = command as { readonly lease?: string };
   return writePermissions({ start: prefix, end: prefixEnd(prefix) }, permissions === "readWrite", lease);

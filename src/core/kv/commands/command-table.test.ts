@@ -3,14 +3,14 @@ import { test } from "node:test";
 import * as header from "./command-header.ts";
 import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import { checkCommand, declarationOf } from "./command-table.ts";
-import type { CommandFamily } from "../declarations/command-family.ts";
+import type { CommandSet } from "../declarations/command-set.ts";
 import { FEATURE_REJECTIONS, REJECTION_CODES } from "../rejections.ts";
-import { FAMILIES } from "../../../features/commands.ts";
+import { COMMAND_SETS } from "../../../features/commands.ts";
 
-const families = Object.values(FAMILIES) as CommandFamily[];
+const commandSets = Object.values(COMMAND_SETS) as CommandSet[];
 const OPCODES = [
   ...Object.entries(header).flatMap(([name, value]) => (name.startsWith("OP_") ? [value as number] : [])),
-  ...families.map(({ opcode }) => opcode),
+  ...commandSets.map(({ opcode }) => opcode),
 ];
 
 test("exactly the declared opcodes pass validation, and each has a name of its own", () => {
@@ -21,7 +21,7 @@ test("exactly the declared opcodes pass validation, and each has a name of its o
 });
 
 test("every command has a level that this build supports, and one that grows the store is audited and rate limited", () => {
-  const records = families.flatMap(({ opcode, declarations }) => declarations.map(({ code }) => declarationOf(opcode, code)!));
+  const records = commandSets.flatMap(({ opcode, declarations }) => declarations.map(({ code }) => declarationOf(opcode, code)!));
   for (const { featureLevel, growth, audit, countsTowardRate } of [...OPCODES.map((op) => declarationOf(op)!), ...records]) {
     assert.ok(featureLevel >= 1 && featureLevel <= FEATURE_LEVEL, audit.operation);
     if (growth !== "none") assert.ok(audit.isRoutine !== true && countsTowardRate !== false, audit.operation);
@@ -29,7 +29,7 @@ test("every command has a level that this build supports, and one that grows the
 });
 
 test("a command audits only fields that it has", () => {
-  for (const { audit, layout } of families.flatMap(({ declarations }) => declarations))
+  for (const { audit, layout } of commandSets.flatMap(({ declarations }) => declarations))
     for (const field of Object.keys(audit.fields ?? {})) assert.ok(field in layout, `${audit.operation}.${field}`);
 });
 

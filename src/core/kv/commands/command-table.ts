@@ -23,10 +23,10 @@ import {
   recordPermissions,
 } from "./command-permissions.ts";
 import { readTxn } from "./txn-codec.ts";
-import type { CommandTraits, CommandFamily } from "../declarations/command-family.ts";
+import type { CommandTraits, CommandSet } from "../declarations/command-set.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { RENEWED_LEASES_MAX } from "../../limits.ts";
-import { FAMILIES } from "../../../features/commands.ts";
+import { COMMAND_SETS } from "../../../features/commands.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../table/lease-id.ts";
 
 /** The `OP_` constants of command-header.ts. The other opcodes belong to features (features/commands.ts), starting at 19. */
@@ -239,26 +239,26 @@ const KERNEL_COMMANDS: Readonly<Record<KernelOpcode, CommandDeclaration>> = {
   },
 };
 
-/** By opcode. A family's item stands for the codes that it does not know. */
+/** By opcode. A command set's item stands for the codes that it does not know. */
 const DECLARATIONS: (CommandDeclaration | undefined)[] = Object.assign(Array.from({ length: 256 }), KERNEL_COMMANDS) as never;
-/** By opcode, the family and its declarations by code. */
-const FAMILY_COMMANDS = DECLARATIONS.map(() => undefined as { family: CommandFamily; byCode: CommandDeclaration[] } | undefined);
+/** By opcode, the command set and its declarations by code. */
+const COMMAND_SETS_BY_OPCODE = DECLARATIONS.map(() => undefined as { commandSet: CommandSet; byCode: CommandDeclaration[] } | undefined);
 
-for (const family of Object.values(FAMILIES) as CommandFamily[]) {
-  assert(DECLARATIONS[family.opcode] === undefined, "no two commands have the same opcode");
-  const { name } = family.declaration;
+for (const commandSet of Object.values(COMMAND_SETS) as CommandSet[]) {
+  assert(DECLARATIONS[commandSet.opcode] === undefined, "no two commands have the same opcode");
+  const { name } = commandSet.declaration;
   const permissions = (command: header.CommandView): readonly RequiredPermission[] => {
-    const decoded = family.read(command.value(), command.featureLevel);
-    return decoded === undefined ? REQUIRES_ADMIN : recordPermissions(family, command.key(), decoded);
+    const decoded = commandSet.read(command.value(), command.featureLevel);
+    return decoded === undefined ? REQUIRES_ADMIN : recordPermissions(commandSet, command.key(), decoded);
   };
   const shared = { name, layout: RECORD_LAYOUT, result: "record", permissions, fromClients: true } as const;
   const byCode: CommandDeclaration[] = [];
-  for (const { code, featureLevel, audit, growth, countsTowardRate } of family.declarations)
+  for (const { code, featureLevel, audit, growth, countsTowardRate } of commandSet.declarations)
     byCode[code] = { ...shared, featureLevel, audit, growth, countsTowardRate };
-  const featureLevel = Math.min(...family.declarations.map((each) => each.featureLevel));
+  const featureLevel = Math.min(...commandSet.declarations.map((each) => each.featureLevel));
   const audit = { operation: name.replace(/^./, (first) => first.toUpperCase()) };
-  DECLARATIONS[family.opcode] = { ...shared, featureLevel, audit, growth: "none", countsTowardRate: true };
-  FAMILY_COMMANDS[family.opcode] = { family, byCode };
+  DECLARATIONS[commandSet.opcode] = { ...shared, featureLevel, audit, growth: "none", countsTowardRate: true };
+  COMMAND_SETS_BY_OPCODE[commandSet.opcode] = { commandSet, byCode };
 }
 
 function leaseOf({ flags, lease }: header.CommandView): string | undefined {
@@ -267,12 +267,12 @@ function leaseOf({ flags, lease }: header.CommandView): string | undefined {
 
 /** Returns undefined for an unknown opcode. `code` is the first byte of the value, which matters only for a feature's opcode. */
 export function declarationOf(op: number, code?: number): CommandDeclaration | undefined {
-  return (code === undefined ? undefined : FAMILY_COMMANDS[op]?.byCode[code]) ?? DECLARATIONS[op];
+  return (code === undefined ? undefined : COMMAND_SETS_BY_OPCODE[op]?.byCode[code]) ?? DECLARATIONS[op];
 }
 
 /** Returns undefined unless the opcode is a feature's. */
-export function familyOf(op: number): CommandFamily | undefined {
-  return FAMILY_COMMANDS[op]?.family;
+export function commandSetOf(op: number): CommandSet | undefined {
+  return COMMAND_SETS_BY_OPCODE[op]?.commandSet;
 }
 
 /**

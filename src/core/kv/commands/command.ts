@@ -16,7 +16,7 @@ import type { TxnCommand } from "./txn-command.ts";
 import * as header from "./command-header.ts";
 import { checkCommand, declarationOf, type CommandDeclaration, type KernelOpcode } from "./command-table.ts";
 import type { TxnReader } from "./txn-codec.ts";
-import type { RecordCommand, CommandFamily } from "../declarations/command-family.ts";
+import type { RecordCommand, CommandSet } from "../declarations/command-set.ts";
 import { FEATURE_LEVEL_MIN } from "../../feature-levels.ts";
 
 /** Options for a put. `ttlMs` and `lease` are mutually exclusive. */
@@ -179,15 +179,15 @@ export class CommandBatch {
   }
 
   /** Adds a feature's command for the records under `prefix`. */
-  record<Command extends RecordCommand>(family: CommandFamily<Command>, prefix: Uint8Array, command: Command): void {
-    if (family.declarationOf(command.kind).featureLevel > this.#featureLevel) throw new CommandError("unsupported");
-    this.packedRecord(family, prefix, family.pack(command));
-    this.isWide ||= family.isWide(command);
+  record<Command extends RecordCommand>(commandSet: CommandSet<Command>, prefix: Uint8Array, command: Command): void {
+    if (commandSet.declarationOf(command.kind).featureLevel > this.#featureLevel) throw new CommandError("unsupported");
+    this.packedRecord(commandSet, prefix, commandSet.pack(command));
+    this.isWide ||= commandSet.isWide(command);
   }
 
   /** Like record(), for bytes that need not be a valid command. */
-  packedRecord(family: Pick<CommandFamily, "opcode">, prefix: Uint8Array, packed: Uint8Array): void {
-    this.#append(family.opcode, 0, prefix, packed, EMPTY_BYTES);
+  packedRecord(commandSet: Pick<CommandSet, "opcode">, prefix: Uint8Array, packed: Uint8Array): void {
+    this.#append(commandSet.opcode, 0, prefix, packed, EMPTY_BYTES);
   }
 
   setStorageQuota(bytes: number): void {
@@ -472,12 +472,12 @@ export class CommandReader implements header.CommandView {
     return reader.read(this.#bytes, this.#view, at, at + this.valueBytes, this.featureLevel);
   }
 
-  /** Decodes the value as a command of this family, in place. Returns undefined if it is invalid. */
-  record<Command extends RecordCommand>(family: CommandFamily<Command>): Command | undefined {
-    return family.readAt(this.#view, this.#keyOffset + this.keyBytes, this.valueBytes, this.featureLevel);
+  /** Decodes the value as a command of this command set, in place. Returns undefined if it is invalid. */
+  record<Command extends RecordCommand>(commandSet: CommandSet<Command>): Command | undefined {
+    return commandSet.readAt(this.#view, this.#keyOffset + this.keyBytes, this.valueBytes, this.featureLevel);
   }
 
-  /** The first byte of the value, which tells the commands of a family apart. */
+  /** The first byte of the value, which tells the commands of a set apart. */
   get code(): number | undefined {
     return this.valueBytes === 0 ? undefined : this.#bytes[this.#keyOffset + this.keyBytes];
   }

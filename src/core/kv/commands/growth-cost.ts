@@ -19,8 +19,8 @@ import {
   KIND_RECORD,
 } from "./txn-codec.ts";
 import { COMMAND_HEADER_BYTES, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_TTL } from "./command-header.ts";
-import { declarationOf, familyOf } from "./command-table.ts";
-import { TXN_FAMILY } from "../../../features/commands.ts";
+import { declarationOf, commandSetOf } from "./command-table.ts";
+import { TXN_COMMAND_SET } from "../../../features/commands.ts";
 
 /** The growth in logical bytes and in keys. */
 export interface GrowthCost {
@@ -53,7 +53,7 @@ export function growthCost(record: Uint8Array, count: number, data: ValueSizeSou
       cost.keys++;
       cost.bytes += keptValueBytes(context, at, COMMAND_HEADER_BYTES, at + length);
     } else if (growth === "operations") addTxn(context, at + COMMAND_HEADER_BYTES, at + length, 1, cost);
-    else cost.bytes += familyOf(op)?.declaration.overheadBytes ?? 0;
+    else cost.bytes += commandSetOf(op)?.declaration.overheadBytes ?? 0;
     at += length;
   }
   return cost;
@@ -107,7 +107,7 @@ function addOps(context: ScanContext, from: number, end: number, count: number, 
       cost.keys++;
       cost.bytes += GROWTH_OVERHEAD_BYTES + keptValueBytes(context, at, OP_HEADER_BYTES + 8, at + length);
     } else if (kind === KIND_RECORD) {
-      cost.bytes += TXN_FAMILY.declaration.overheadBytes;
+      cost.bytes += TXN_COMMAND_SET.declaration.overheadBytes;
     } else if (kind === KIND_TXN) addTxn(context, at + OP_HEADER_BYTES, at + length, depth + 1, cost);
     at += length;
   }

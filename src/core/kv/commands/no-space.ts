@@ -19,8 +19,8 @@ import { ByteWriter, mapKeyToBytes, EMPTY_BYTES } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
 import { COMMAND_HEADER_BYTES, NO_SPACE_BYTES, OP_NO_SPACE } from "./command-header.ts";
-import { familyOf, declarationOf } from "./command-table.ts";
-import { TXN_FAMILY } from "../../../features/commands.ts";
+import { commandSetOf, declarationOf } from "./command-table.ts";
+import { TXN_COMMAND_SET } from "../../../features/commands.ts";
 
 /** The exhausted resource: the quota on logical bytes, the key count, or disk space. */
 export type Shortage = "quota" | "keys" | "disk";
@@ -70,7 +70,7 @@ export function classifyGrowth(record: Uint8Array, count: number): "none" | "som
 export function isObserved(record: Uint8Array, count: number): boolean {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   for (let at = BATCH_PREFIX_BYTES, length; count > 0 && (length = commandLengthAt(view, at)) > 0; count--, at += length)
-    if (familyOf(view.getUint8(at + 4))?.declaration.isUnobserved !== true) return true;
+    if (commandSetOf(view.getUint8(at + 4))?.declaration.isUnobserved !== true) return true;
   return false;
 }
 
@@ -152,7 +152,7 @@ function canGrow(view: DataView, at: number): boolean {
   const length = view.getUint32(at, true);
   const valueAt = COMMAND_HEADER_BYTES + view.getUint32(at + 8, true);
   const op = view.getUint8(at + 4);
-  const code = familyOf(op) === undefined || valueAt >= length ? undefined : view.getUint8(at + valueAt);
+  const code = commandSetOf(op) === undefined || valueAt >= length ? undefined : view.getUint8(at + valueAt);
   const growth = declarationOf(op, code)?.growth ?? "none";
   if (growth !== "operations") return growth !== "none";
   const txn = readTxn(new Uint8Array(view.buffer, view.byteOffset + at, length).subarray(COMMAND_HEADER_BYTES));
@@ -160,6 +160,6 @@ function canGrow(view: DataView, at: number): boolean {
 }
 
 function isGrowingOp(op: TxnCommandOp): boolean {
-  if (op.kind === "record") return TXN_FAMILY.declarationOf(op.command.kind).growth !== "none";
+  if (op.kind === "record") return TXN_COMMAND_SET.declarationOf(op.command.kind).growth !== "none";
   return op.kind === "put" || op.kind === "increment";
 }

@@ -16,7 +16,7 @@
  *            | f64 minMod | f64 maxMod | f64 minCreate | f64 maxCreate | start | end
  *   txn      txn
  *   increment  like put, with the amount as an f64 value
- *   record   u32 keyBytes | prefix | command (declarations/command-family.ts)
+ *   record   u32 keyBytes | prefix | command (declarations/command-set.ts)
  *
  * This file checks only that the bytes are well formed. checkTxn() decides whether the transaction
  * may be applied.
@@ -47,7 +47,7 @@ import {
   FLAG_PREV_KV,
   FLAG_TTL,
 } from "./command-header.ts";
-import { TXN_FAMILY } from "../../../features/commands.ts";
+import { TXN_COMMAND_SET } from "../../../features/commands.ts";
 
 /** A value's position in its list is its encoding, so these lists are append-only. */
 const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease"];
@@ -161,7 +161,7 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
     case "record":
       writer.u32(KIND_RECORD);
       writer.bytes(op.key);
-      writer.raw(TXN_FAMILY.pack(op.command));
+      writer.raw(TXN_COMMAND_SET.pack(op.command));
       break;
     case "txn":
       writer.u32(KIND_TXN);
@@ -402,7 +402,7 @@ export class TxnReader {
   #record(bodyAt: number, end: number): TxnCommandOp | undefined {
     const keyAt = bodyAt + 4;
     const commandAt = keyAt > end ? keyAt : keyAt + this.#view.getUint32(bodyAt, true);
-    const command = commandAt > end ? undefined : TXN_FAMILY.readAt(this.#view, commandAt, end - commandAt, this.#featureLevel);
+    const command = commandAt > end ? undefined : TXN_COMMAND_SET.readAt(this.#view, commandAt, end - commandAt, this.#featureLevel);
     return command && { kind: "record", key: this.#bytes.subarray(keyAt, commandAt), command };
   }
 

@@ -17,7 +17,7 @@ import { canonicalLease } from "../table/lease-id.ts";
 import { isRecordPrefix } from "../unversioned/record-format.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
-import { TXN_FAMILY } from "../../../features/commands.ts";
+import { TXN_COMMAND_SET } from "../../../features/commands.ts";
 
 /**
  * Returns the reason for rejecting a transaction, or undefined if it is valid. `maxOps` limits the
@@ -116,7 +116,7 @@ function checkOp(op: TxnCommandOp, maxOps: number, depth: number, counts: TxnCou
     case "range":
       return isValidRange(op.request) ? checkWhere(op.request.interval) : "malformed";
     case "record":
-      return isRecordPrefix(op.key) && TXN_FAMILY.declarationOf(op.command.kind).inTxn?.accepts(op.command)
+      return isRecordPrefix(op.key) && TXN_COMMAND_SET.declarationOf(op.command.kind).inTxn?.accepts(op.command)
         ? undefined
         : "malformed";
     case "txn":

@@ -1,6 +1,6 @@
 /**
  * Applies one log entry at a time, in slices. It first expires the leases that are due at the entry's
- * clock reading, each at its own revision, and does the due upkeep of unversioned records. Each command is then deduplicated
+ * clock reading, each at its own revision, and does the due maintenance of unversioned records. Each command is then deduplicated
  * (session-deduplicator.ts), authorized (command-authorizer.ts) and executed (key-commands.ts, control-commands.ts, txn.ts).
  *
  * A command that touches many keys stays in progress across slices. The revision advances only when
@@ -22,8 +22,8 @@ import { LeaseChanges } from "./lease-changes.ts";
 import { TxnGrowth } from "./txn-growth.ts";
 import { TxnExecutor } from "./txn.ts";
 import * as header from "../commands/command-header.ts";
-import { familyOf, type KernelOpcode } from "../commands/command-table.ts";
-import type { CommandFamily } from "../declarations/command-family.ts";
+import { commandSetOf, type KernelOpcode } from "../commands/command-table.ts";
+import type { CommandSet } from "../declarations/command-set.ts";
 import { txnMachineOf } from "../../../features/state.ts";
 import { LEASE_ID_BYTES } from "../table/lease-id.ts";
 
@@ -33,8 +33,8 @@ import { LEASE_ID_BYTES } from "../table/lease-id.ts";
  * Replicated.
  */
 export const EXPIRED_KEYS_MAX = 1_000;
-/** An entry starts no further step of upkeep after this many writes, which take a few milliseconds. Replicated. */
-export const UPKEEP_WRITES_MAX = 1_000;
+/** An entry starts no further step of maintenance after this many writes, which take a few milliseconds. Replicated. */
+export const MAINTENANCE_WRITES_MAX = 1_000;
 
 /**
  * A committed entry. `commands` is undefined if it has none, in which case it still advances the
@@ -80,8 +80,8 @@ export class EntryApplier {
   #commandsDone = 0;
   #expiryDone = false;
   #expiredKeys = 0;
-  /** The sequence number at which this entry's upkeep ends. */
-  #upkeepEnd = 0;
+  /** The sequence number at which this entry's maintenance ends. */
+  #maintenanceEnd = 0;
   /** The cost of the unversioned writes that the slice budget has not been charged for yet, in records. */
   #unchargedCost = 0;
 
@@ -111,7 +111,7 @@ export class EntryApplier {
     this.#commandsDone = 0;
     this.#expiryDone = false;
     this.#expiredKeys = 0;
-    this.#upkeepEnd = context.data.unversioned.sequence + UPKEEP_WRITES_MAX;
+    this.#maintenanceEnd = context.data.unversioned.sequence + MAINTENANCE_WRITES_MAX;
     this.#callers.open(entry.callers);
     context.index = entry.index;
     context.featureLevel = entry.featureLevel;
@@ -183,7 +183,7 @@ export class EntryApplier {
     const id = this.#expiredKeys < EXPIRED_KEYS_MAX ? data.leases.due(clockMs) : undefined;
     if (id !== undefined) return this.#beginRemoval(id, "expiry");
     const { cost } = features;
-    this.#expiryDone = data.unversioned.sequence >= this.#upkeepEnd || !features.runUpkeepStep();
+    this.#expiryDone = data.unversioned.sequence >= this.#maintenanceEnd || !features.runMaintenanceStep();
     this.#unchargedCost = features.cost - cost;
   }
 
@@ -234,7 +234,7 @@ export class EntryApplier {
       context.reject(rejection);
       return true;
     }
-    if (this.#wantsResults && familyOf(commands.op)?.declaration.isLeased === true) this.hasLeasedWrite = true;
+    if (this.#wantsResults && commandSetOf(commands.op)?.declaration.isLeased === true) this.hasLeasedWrite = true;
     if (entry.session !== undefined) {
       // Every member encodes the result for the session to cache, even if no local caller is
       // waiting. For a plain put, the revision is enough.
@@ -261,8 +261,8 @@ export class EntryApplier {
     const context = this.#context;
     const { denial } = this.#authorizer;
     if (denial !== undefined) return context.reject(denialToRejectionCode(denial));
-    const family = familyOf(context.commands.op);
-    if (family !== undefined) return this.#applyRecordCommand(family);
+    const commandSet = commandSetOf(context.commands.op);
+    if (commandSet !== undefined) return this.#applyRecordCommand(commandSet);
     // Validation has rejected every other opcode.
     const op = context.commands.op as KernelOpcode;
     switch (op) {
@@ -306,10 +306,10 @@ export class EntryApplier {
     }
   }
 
-  #applyRecordCommand(family: CommandFamily): void {
+  #applyRecordCommand(commandSet: CommandSet): void {
     const { features, commands } = this.#context;
     const { cost } = features;
-    features.apply(family, commands);
+    features.apply(commandSet, commands);
     this.#unchargedCost = features.cost - cost;
   }
 

@@ -1,11 +1,11 @@
 /** Hands the features their commands, and the work on their records that time makes due. */
 import { assert } from "../../assert.ts";
 import type { CommandReader } from "../commands/command.ts";
-import type { CommandFamily } from "../declarations/command-family.ts";
+import type { CommandSet } from "../declarations/command-set.ts";
 import type { RecordContext, FeatureMachine } from "../state/feature-machine.ts";
 import { isRecordPrefix, WALL_TIMERS, WINDOW_TIMERS } from "../unversioned/record-format.ts";
 import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
-import { FAMILIES } from "../../../features/commands.ts";
+import { COMMAND_SETS } from "../../../features/commands.ts";
 import { createFeatureMachines, type FeatureMachines } from "../../../features/state.ts";
 
 export class FeatureDispatcher {
@@ -19,9 +19,9 @@ export class FeatureDispatcher {
     this.#context = context;
     this.machines = createFeatureMachines(context);
     this.#all = Object.values(this.machines);
-    for (const [name, family] of Object.entries(FAMILIES)) {
+    for (const [name, commandSet] of Object.entries(COMMAND_SETS)) {
       const machine: FeatureMachine = this.machines[name as keyof FeatureMachines];
-      this.#byOpcode.set(family.opcode, machine);
+      this.#byOpcode.set(commandSet.opcode, machine);
       for (const type of machine.recordTypes) {
         assert(!this.#byRecordType.has(type), "no two features have the same record type");
         this.#byRecordType.set(type, machine);
@@ -35,11 +35,11 @@ export class FeatureDispatcher {
     return sequence + Math.floor(writtenBytes / (1 << TXN_COPY_BYTES_PER_RECORD_LOG2));
   }
 
-  apply(family: CommandFamily, commands: CommandReader): void {
+  apply(commandSet: CommandSet, commands: CommandReader): void {
     const prefix = commands.key();
-    const command = commands.record(family);
+    const command = commands.record(commandSet);
     if (command === undefined || !isRecordPrefix(prefix)) this.#context.reject("malformed");
-    else this.#byOpcode.get(family.opcode)!.apply(prefix, command);
+    else this.#byOpcode.get(commandSet.opcode)!.apply(prefix, command);
   }
 
   onLeaseRemoved(lease: string): void {
@@ -51,11 +51,11 @@ export class FeatureDispatcher {
     return this.#all.flatMap((machine) => machine.prefixOfLease?.(lease) ?? []);
   }
 
-  /** Returns the lease clock reading at which runUpkeepStep() has work, or Infinity. */
-  nextUpkeepAt(): number {
+  /** Returns the lease clock reading at which runMaintenanceStep() has work, or Infinity. */
+  nextMaintenanceAt(): number {
     const { unversioned, times } = this.#context.data;
     if (unversioned.bytes === 0 && !unversioned.hasStaleWorkers) return Number.POSITIVE_INFINITY;
-    for (const { upkeep } of this.#all) if (upkeep?.isPending === true) return 0;
+    for (const { maintenance } of this.#all) if (maintenance?.isPending === true) return 0;
     return Math.min(
       unversioned.firstRank(WALL_TIMERS) - (times.offsetMs ?? 0),
       unversioned.firstRank(WINDOW_TIMERS) - unversioned.windowOffsetMs,
@@ -65,11 +65,11 @@ export class FeatureDispatcher {
   /**
    * Does one bounded step of the work that is due at the current entry. Returns false if there is none. The order is replicated.
    */
-  runUpkeepStep(): boolean {
+  runMaintenanceStep(): boolean {
     const context = this.#context;
     const { unversioned } = context.data;
     if (unversioned.bytes === 0 && !unversioned.hasStaleWorkers) return false;
-    for (const { upkeep } of this.#all) if (upkeep?.step() === true) return true;
+    for (const { maintenance } of this.#all) if (maintenance?.step() === true) return true;
     const isWindowDue = unversioned.firstRank(WINDOW_TIMERS) <= context.windowMs;
     if (!isWindowDue && unversioned.firstRank(WALL_TIMERS) > context.wallMs) return false;
     const due = unversioned.seek(isWindowDue ? WINDOW_TIMERS : WALL_TIMERS);

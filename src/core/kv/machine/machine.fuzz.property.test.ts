@@ -21,12 +21,12 @@ import { createTable } from "../table/packed-table.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../commands/txn-command.ts";
 import type { QueueCommand } from "../../../features/queues/commands/queue-command.ts";
-import { exchangeCommand, QueueCommandGenerator, registerCommand } from "../../../features/queues/test/queue-commands.ts";
+import { ackAndClaimCommand, QueueCommandGenerator, registerCommand } from "../../../features/queues/test/queue-commands.ts";
 import { ACTIVE } from "../../../features/queues/state/queue-records.ts";
 import { decodeFoundJobs, listJobs } from "../../../features/queues/state/queue-lookups.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { COMMAND_HEADER_BYTES } from "../commands/command-header.ts";
-import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../../../features/queues/commands/queue-codecs.generated.ts";
 import { stateHash } from "../test/state-hash.ts";
 import type { MachineEntry } from "./entry-applier.ts";
 
@@ -89,7 +89,7 @@ class CommandGenerator {
     if (!isInTxn || this.#draw(8) === 0)
       return this.#queueCommands.command({ lease: WORKER_LEASE, serial: this.#machine.appliedIndex + this.#draw(3), claims });
     if (claims.length === 0 || this.#draw(2) === 0) return this.#queueCommands.add();
-    return exchangeCommand(WORKER_LEASE, { settlements: [this.#queueCommands.settlement(this.pick(claims))] });
+    return ackAndClaimCommand(WORKER_LEASE, { acks: [this.#queueCommands.ack(this.pick(claims))] });
   }
 
   op(depth: number): TxnCommandOp {
@@ -142,13 +142,13 @@ class CommandGenerator {
   }
 
   command(batch: CommandBatch): void {
-    if (this.#draw(3) === 0) return batch.record(QUEUE_FAMILY, QUEUE, this.queueCommand(false));
+    if (this.#draw(3) === 0) return batch.record(QUEUE_COMMAND_SET, QUEUE, this.queueCommand(false));
     switch (this.#draw(18)) {
       case 16:
       case 17:
         if (this.#draw(8) === 0) return batch.setStorageQuota(this.pick([20_000, 100_000, 1e9]));
         batch.grantLease(WORKER_LEASE, 1 + this.#draw(200));
-        return batch.record(QUEUE_FAMILY, QUEUE, registerCommand(WORKER_LEASE));
+        return batch.record(QUEUE_COMMAND_SET, QUEUE, registerCommand(WORKER_LEASE));
       case 0:
       case 1:
         return batch.put(this.key(), this.value(), { prevKv: this.#draw(2) === 0 });
@@ -215,7 +215,7 @@ function corrupt(record: Uint8Array, draw: Draw): Uint8Array {
       return record;
     case 2:
       // Corrupt the first command's header: its kind, flags or lengths.
-      record[BATCH_PREFIX_BYTES + draw(Math.min(length, COMMAND_HEADER_BYTES))] = draw(QUEUE_FAMILY.opcode + 3);
+      record[BATCH_PREFIX_BYTES + draw(Math.min(length, COMMAND_HEADER_BYTES))] = draw(QUEUE_COMMAND_SET.opcode + 3);
       return record;
     case 3:
       if (length < 16) return record;
@@ -264,7 +264,7 @@ function replicatedState(machine: KvMachine): unknown {
     historyBytes: machine.historyBytes,
     freeing: [1, 500, 1e9].map((bytes) => machine.data.history.revisionToFree(bytes)),
     nextExpiry: machine.nextDue(),
-    nextUpkeep: machine.nextUpkeepAt(),
+    nextMaintenance: machine.nextMaintenanceAt(),
     leases: machine.data.leases.count,
     keys: machine.table.keys,
     clockMs: machine.clockMs,

@@ -254,9 +254,9 @@ export class KvMachine {
     return this.data.leases.nextDue;
   }
 
-  /** Like nextDue(), for the upkeep of unversioned records, such as promoting a delayed job. Infinity if there is none. */
-  nextUpkeepAt(): number {
-    return this.#context.features.nextUpkeepAt();
+  /** Like nextDue(), for the maintenance of unversioned records, such as promoting a delayed job. Infinity if there is none. */
+  nextMaintenanceAt(): number {
+    return this.#context.features.nextMaintenanceAt();
   }
 
   /** Starts applying an entry. It must follow the previous entry, which must be finished. */

@@ -13,7 +13,7 @@
  * the same numbers.
  *
  * Unless the cluster was sealed, the sequence is advanced, so that the fencing tokens of jobs do not repeat. Its workers are
- * removed and their jobs requeued, because the backup may lack settlements that those workers will not repeat. The time
+ * removed and their jobs requeued, because the backup may lack acks that those workers will not repeat. The time
  * since the backup is not known here, so the new cluster's first time mark adds it (MvccStore.markTime()).
  */
 import { AuthStore, RESTORE_REVISION_STEP } from "../auth/auth-store.ts";

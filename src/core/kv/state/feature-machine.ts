@@ -1,7 +1,7 @@
 /** What the state machine offers the features that store unversioned records, and what it asks of them. */
 import type { MvccStore } from "./mvcc-store.ts";
 import type { ByteWriter } from "../../bytes.ts";
-import type { RecordCommand } from "../declarations/command-family.ts";
+import type { RecordCommand } from "../declarations/command-set.ts";
 import type { RejectionCode, LimitExcess, CommandRejection } from "../rejections.ts";
 import type { StorageUsage } from "./usage-counters.ts";
 import type { UnpackedKv } from "../table/packed-kv.ts";
@@ -49,7 +49,7 @@ export interface FeatureMachine<Command extends RecordCommand = RecordCommand> {
   /** One of its records in WALL_TIMERS or WINDOW_TIMERS is due. It must do a bounded amount of work, and move or delete that. */
   onTimer(ref: RecordRef): void;
   /** Work that is due regardless of time. step() does a bounded part of it, and returns false if there is none. */
-  readonly upkeep?: { readonly isPending: boolean; step(): boolean };
+  readonly maintenance?: { readonly isPending: boolean; step(): boolean };
   /** A lease has expired or has been revoked. */
   onLeaseRemoved?(lease: string): void;
   /** Returns the prefix of the records that depend on a lease. Using the lease requires write permission on it. */

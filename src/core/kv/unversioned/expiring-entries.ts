@@ -11,7 +11,7 @@ import type { UnversionedStore } from "./unversioned-store.ts";
 
 /** An idle prefix removes its expired entries this much later, so that one log entry removes many. Replicated. */
 export const EXPIRY_SLACK_MS = 1_000;
-/** The number of entries that one step of upkeep removes, before other prefixes get their turn. Replicated. */
+/** The number of entries that one step of maintenance removes, before other prefixes get their turn. Replicated. */
 export const EXPIRY_STEP_ENTRIES = 128;
 
 /** The tags and types of one kind of head and entry, and the list of timers whose clock their deadlines refer to. */

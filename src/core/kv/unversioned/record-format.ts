@@ -2,7 +2,7 @@
  * What all unversioned records share. Numbers are little-endian.
  *
  *   key     prefix | u8 0xff | u8 tag | name
- *   value   u8 type | u8 flags | u16 payer | u32 extraBytes | f64 list | f64 rank | f64 tiebreak | body
+ *   value   u8 type | u8 flags | u16 userHash | u32 extraBytes | f64 list | f64 rank | f64 tiebreak | body
  *
  * The prefix is that of a queue, for example. It is a part of the key space, so permissions and
  * quotas on a namespace cover its records. It never contains 0xff, so no name can reach another prefix's records.
@@ -35,7 +35,7 @@ export interface RecordHeader extends ListPosition {
   readonly flags: number;
   readonly extraBytes: number;
   /** The user whose share of the space the record counts toward (space-budget.ts), or 0. */
-  readonly payer?: number;
+  readonly userHash?: number;
 }
 
 const keyWriter = new ByteWriter(1_024, true);
@@ -65,9 +65,9 @@ export function splitRecordKey(key: Uint8Array): { prefix: Uint8Array; tag: numb
 }
 
 /** Starts a record's value in a shared buffer, which the next call reuses. */
-export function beginRecord({ type, flags, payer = 0, extraBytes, list, rank, tiebreak }: RecordHeader): ByteWriter {
+export function beginRecord({ type, flags, userHash = 0, extraBytes, list, rank, tiebreak }: RecordHeader): ByteWriter {
   valueWriter.length = 0;
-  valueWriter.u32((type | (flags << 8) | (payer << 16)) >>> 0);
+  valueWriter.u32((type | (flags << 8) | (userHash << 16)) >>> 0);
   valueWriter.u32(extraBytes);
   valueWriter.f64(list);
   valueWriter.f64(rank);
@@ -79,7 +79,7 @@ export function readHeader(view: DataView, at: number): Required<RecordHeader> {
   return {
     type: view.getUint8(at),
     flags: view.getUint8(at + 1),
-    payer: view.getUint16(at + 2, true),
+    userHash: view.getUint16(at + 2, true),
     extraBytes: view.getUint32(at + 4, true),
     list: view.getFloat64(at + 8, true),
     rank: view.getFloat64(at + 16, true),

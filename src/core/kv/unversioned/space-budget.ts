@@ -8,12 +8,12 @@ import { principalOf, type Caller } from "../auth/caller.ts";
 /** Records grow the live data only up to this fraction of the quota, so the rest is always left to keys and locks. Replicated. */
 export const RECORDS_QUOTA_SHARE: number = 7 / 8;
 /** The part of the space available to a user that all of that user's prefixes may take together. Replicated. */
-const PAYER_SHARE = 3 / 4;
+const USER_SHARE = 3 / 4;
 /** Below this fraction of some space, what is left of it is rationed. Replicated. */
 const SCARCE_FRACTION = 1 / 3;
 
 /** Returns the number under which a caller's records are counted. Two users have the same one with a probability of 2^-16. */
-export function payerOf(caller: Caller | undefined): number {
+export function userHashOf(caller: Caller | undefined): number {
   const principal = principalOf(caller);
   // FNV-1a.
   let hash = 0x811c_9dc5;
@@ -57,12 +57,12 @@ export class SpaceBudget {
     return Math.min(this.unusedBytes(fraction, types), this.headroomBytes);
   }
 
-  /** Returns the part of freeBytes() that one prefix may count on, if this payer fills it (decision 157). */
-  offeredBytes(fraction: number, types: readonly number[], payer: number): number {
+  /** Returns the part of freeBytes() that one prefix may count on, if this user fills it (decision 157). */
+  offeredBytes(fraction: number, types: readonly number[], userHash: number): number {
     const freeBytes = Math.min(ration(this.unusedBytes(fraction, types), this.share(fraction)), this.headroomBytes);
-    if (payer === 0) return freeBytes;
-    const paidBytes = types.reduce((sum, type) => sum + this.#store.bytesOfPayer(payer, type), 0);
-    const maxBytes = Math.floor((paidBytes + freeBytes) * PAYER_SHARE);
-    return ration(maxBytes - paidBytes, maxBytes);
+    if (userHash === 0) return freeBytes;
+    const usedBytes = types.reduce((sum, type) => sum + this.#store.bytesOfUser(userHash, type), 0);
+    const maxBytes = Math.floor((usedBytes + freeBytes) * USER_SHARE);
+    return ration(maxBytes - usedBytes, maxBytes);
   }
 }

@@ -90,8 +90,8 @@ export class UnversionedStore implements UnversionedScalars {
   /** All zero. Replacing a prefix's only record would otherwise allocate. */
   #spareTotals: ListTotals | undefined = undefined;
   readonly #bytesByType = new Float64Array(256);
-  /** By `payer << 8 | type`, and only while it is not 0. */
-  readonly #bytesByPayer = new Map<number, number>();
+  /** By `userHash << 8 | type`, and only while it is not 0. */
+  readonly #bytesByUser = new Map<number, number>();
 
   constructor(options: TableOptions, usage: UsageRecorder) {
     this.#options = options;
@@ -166,8 +166,8 @@ export class UnversionedStore implements UnversionedScalars {
     return this.#bytesByType[type]!;
   }
 
-  bytesOfPayer(payer: number, type: number): number {
-    return this.#bytesByPayer.get((payer << 8) | type) ?? 0;
+  bytesOfUser(userHash: number, type: number): number {
+    return this.#bytesByUser.get((userHash << 8) | type) ?? 0;
   }
 
   /** Returns an ID for a new prefix of lists. */
@@ -267,17 +267,17 @@ export class UnversionedStore implements UnversionedScalars {
     assert(isLinked, "no two records have the same position");
   }
 
-  #account(ref: RecordRef, { type, payer = 0, list, extraBytes }: RecordHeader, sign: 1 | -1): void {
+  #account(ref: RecordRef, { type, userHash = 0, list, extraBytes }: RecordHeader, sign: 1 | -1): void {
     const keyBytes = this.table!.keyBytes(ref);
     const valueBytes = this.table!.valueBytes(ref);
     const bytes = recordBytes(keyBytes, valueBytes);
     this.bytes += sign * bytes;
     if (sign < 0) this.supersededBytes += bytes;
     this.#bytesByType[type]! += sign * (bytes + extraBytes);
-    if (payer !== 0) {
-      const paid = this.bytesOfPayer(payer, type) + sign * bytes;
-      if (paid === 0) this.#bytesByPayer.delete((payer << 8) | type);
-      else this.#bytesByPayer.set((payer << 8) | type, paid);
+    if (userHash !== 0) {
+      const userBytes = this.bytesOfUser(userHash, type) + sign * bytes;
+      if (userBytes === 0) this.#bytesByUser.delete((userHash << 8) | type);
+      else this.#bytesByUser.set((userHash << 8) | type, userBytes);
     }
     if (this.#usage.isActive) this.#usage.record(this.key(ref), sign, sign * (keyBytes + valueBytes));
     if (list === NO_LIST) return;

@@ -8,7 +8,7 @@ import { MessageType, type ClusterMessage, type ClusterResponse } from "socket.i
 import type { Channel, Subscription } from "../api.ts";
 import type { Client } from "../../../client/client.ts";
 import { scopeOf, type Scope, type ScopedResource } from "../../../client/scope/scope.ts";
-import { SOCKET_IO_HEADER_BYTES, SOCKET_IO_ID_BYTES, SocketIoOutbox } from "./socket-io-outbox.ts";
+import { SOCKET_IO_HEADER_BYTES, SOCKET_IO_ID_BYTES, SocketIoSendQueue } from "./socket-io-send-queue.ts";
 import { invokeCallback } from "../../../client/scope/feature-errors.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { decodeClusterMessage } from "./socket-io-codec.ts";
@@ -70,7 +70,7 @@ export class SocketIoLink implements ScopedResource {
   /** Undefined for an emitter. */
   readonly #subscription: Subscription<Buffer> | undefined;
   readonly #ready: Promise<unknown>;
-  readonly #outbox: SocketIoOutbox;
+  readonly #sendQueue: SocketIoSendQueue;
   readonly #clock = withUnrefTimers(createNodeClock());
   /** The adapters that are open, or still wait for responses. */
   readonly #byId = new Map<string, LinkedAdapter>();
@@ -95,7 +95,7 @@ export class SocketIoLink implements ScopedResource {
     // A member that has just started knows where to send events only once a subscription of its own is ready.
     this.#ready = Promise.allSettled([this.#subscription?.ready() ?? this.#whileSubscribed(() => undefined)]);
     const host = { ready: this.#ready, confirm: () => this.#confirm(), onError: this.#onError };
-    this.#outbox = new SocketIoOutbox(this.#scope, this.#channel.name, host);
+    this.#sendQueue = new SocketIoSendQueue(this.#scope, this.#channel.name, host);
   }
 
   add(adapter: LinkedAdapter, namespace?: string): void {
@@ -113,26 +113,26 @@ export class SocketIoLink implements ScopedResource {
     this.isClosed = this.#byId.size === 0;
     if (!this.isClosed) return;
     this.#scope.unregister(this);
-    void this.#outbox.close().then(() => this.#subscription?.close());
+    void this.#sendQueue.close().then(() => this.#subscription?.close());
   }
 
   /** A closing client takes its adapters with it, which notify the other servers. */
   async close(): Promise<void> {
     for (const adapter of this.#byId.values()) void adapter.close();
     this.#cancelRollCalls();
-    await this.#outbox.close();
+    await this.#sendQueue.close();
   }
 
   /** Never throws, and the caller may ignore a rejection. */
   send(message: object): Promise<void> {
-    return this.#outbox.send(message);
+    return this.#sendQueue.send(message);
   }
 
   respond(requester: string, response: ClusterResponse): void {
     // In the queue, two servers that both send a burst would wait for each other. A lost response is asked for again.
     if (response.data.requestId.startsWith(ROLL_CALL))
-      this.#outbox.sendNow([response], this.#outbox.id, requester).catch(() => {});
-    else void this.#outbox.send(response, requester);
+      this.#sendQueue.sendNow([response], this.#sendQueue.id, requester).catch(() => {});
+    else void this.#sendQueue.send(response, requester);
   }
 
   /** Resolves with the other servers' adapters of a namespace, or with undefined after a gap. Rejects if it takes too long. */
@@ -156,7 +156,7 @@ export class SocketIoLink implements ScopedResource {
       };
       this.#rollCalls.set(id, call);
       timer = this.#clock.setTimer(SOCKET_IO_TIMEOUT_MS, () => reject(new Error("a server missed the roll call")));
-      this.#outbox.sendNow(messages, id).then((subscribers) => this.#check(Object.assign(call, { subscribers })), reject);
+      this.#sendQueue.sendNow(messages, id).then((subscribers) => this.#check(Object.assign(call, { subscribers })), reject);
     }).finally(() => {
       timer?.cancel();
       this.#rollCalls.delete(id);
@@ -211,7 +211,7 @@ export class SocketIoLink implements ScopedResource {
 
   #onPart(part: Buffer): void {
     const from = part.toString("latin1", 0, SOCKET_IO_ID_BYTES);
-    if (from === this.#outbox.id) return;
+    if (from === this.#sendQueue.id) return;
     const echoed = this.#rollCalls.get(from);
     if (echoed !== undefined) return this.#check(Object.assign(echoed, { isEchoed: true }));
     const to = part.toString("latin1", SOCKET_IO_ID_BYTES, 2 * SOCKET_IO_ID_BYTES);

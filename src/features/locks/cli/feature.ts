@@ -8,7 +8,7 @@ import { formatAgeOf, formatCell, formatRows } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, emptyPageResult, pageResult } from "../../../cli/paging.ts";
 import type { LockHolder, LockInfo } from "../api.ts";
 import { namespacedCommand } from "../../../cli/client.ts";
-import { lockCommand, electCommand } from "./holding.ts";
+import { lockCommand, electCommand } from "./lock-and-elect.ts";
 
 const HOLDER_COLUMNS = ["holder lease", "token", "held for", "waiting", "longest wait", "owner"];
 

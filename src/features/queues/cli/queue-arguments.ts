@@ -1,7 +1,7 @@
 /** What the commands of queues share. */
 import type { Client } from "../../../client/client.ts";
 import type { Queue } from "../api.ts";
-import { EncodedValue, jsonTextOf } from "../client/job-records.ts";
+import { EncodedValue, jsonTextOf } from "../client/job-codec.ts";
 import { blameUsage } from "../../../cli/exit.ts";
 import type { CommandLine } from "../../../cli/command.ts";
 import { JsonText } from "../../../cli/json-text.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { until } from "../../../host/test/until.ts";
-import { EncodedValue } from "../client/job-records.ts";
+import { EncodedValue } from "../client/job-codec.ts";
 import { startServed } from "../../../server/test/wire.ts";
 import { CliProcess } from "../../../cli/test/processes.ts";
 

@@ -13,7 +13,7 @@ import { escapeControlChars, formatCell } from "../../../cli/output.ts";
 import { queueOf } from "./queue-arguments.ts";
 import { JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { serverCommand } from "../../../cli/connection.ts";
-import { jsonTextOf, decodeValue } from "../client/job-records.ts";
+import { jsonTextOf, decodeValue } from "../client/job-codec.ts";
 
 /** The time between SIGTERM and SIGKILL for a job's program. By default, a lost job may run elsewhere after a second. */
 const JOB_KILL_DELAY_MS = 500;

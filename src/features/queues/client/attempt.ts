@@ -8,17 +8,18 @@ import type { QueueJobContext } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
-import { maxSettlementBytes, workerOwner, type WorkerContext } from "./dispatcher.ts";
-import * as records from "./job-records.ts";
-import { JOB_DELAY_RANGE, retryDelayMs } from "./queue-options.ts";
+import { maxAckBytes, workerOwner, type WorkerContext } from "./dispatcher.ts";
+import * as codec from "./job-codec.ts";
+import { retryDelayMs } from "./retry-backoff.ts";
 import { startProcessSpan } from "./queue-spans.ts";
-import { JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
+import { JOB_DELAY_RANGE, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import { toValueIssues } from "../../../client/schema.ts";
-import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
-import type { RunOutcome, Settlement } from "../commands/queue-command.ts";
+import type { Claim, AckResult } from "../commands/ack-and-claim-result.ts";
+import type { RunOutcome, Ack } from "../commands/queue-command.ts";
 import { encodeLossless } from "./lossless-json.ts";
 import { canceledRunId } from "../state/queue-records.ts";
+import { ProgressReporter } from "./progress-reporter.ts";
 
 /** The delays before a job that a worker's schema has rejected is offered again. */
 const QUEUE_DEFERRAL_BACKOFF = { delayMs: 1_000, factor: 2, maxDelayMs: 60_000, jitter: 0.25 };
@@ -40,7 +41,7 @@ export interface AttemptTenure {
   readonly lease: Lease;
   /** Canceled when the tenure is lost, which stops retries. The queue then requeues the job. */
   readonly lost: Cancellation;
-  settle(settlement: Settlement): Promise<SettlementResult>;
+  acknowledge(ack: Ack): Promise<AckResult>;
   /** Called once, when the job no longer needs its slot. */
   onHandlerEnded(attempt: Attempt): void;
 }
@@ -63,7 +64,7 @@ export class Attempt {
   readonly cancellation: Cancellation = new Cancellation();
   readonly #tenure: AttemptTenure;
   readonly #worker: WorkerContext;
-  readonly #options: records.JobOptions;
+  readonly #options: codec.JobOptions;
   #staged: { readonly compare: Comparison[]; readonly success: Op[] } | undefined;
   #progress: ProgressReporter | undefined;
   #snoozeMs: number | undefined;
@@ -72,10 +73,10 @@ export class Attempt {
 
   constructor(tenure: AttemptTenure, claim: Claim) {
     this.claim = claim;
-    this.id = records.decodeId(claim.id);
+    this.id = codec.decodeId(claim.id);
     this.#tenure = tenure;
     this.#worker = tenure.worker;
-    this.#options = records.decodeOptions(claim.options);
+    this.#options = codec.decodeOptions(claim.options);
   }
 
   /** Resolves once the outcome is recorded. Rejects if the payload cannot be read. */
@@ -97,10 +98,10 @@ export class Attempt {
     if (this.#progress !== undefined) await this.#progress.flushed;
     if (reason !== undefined && outcome.kind === "threw" && !isCausedByAbort(reason, outcome.error)) this.#report(outcome.error);
     if (reason?.code === "TIMEOUT") return await this.#fail(reason);
-    if (reason !== undefined) return reason.code === "LOST" ? undefined : void (await this.#settle("release"));
+    if (reason !== undefined) return reason.code === "LOST" ? undefined : void (await this.#acknowledge("release"));
     switch (outcome.kind) {
       case "returned":
-        if (this.#snoozeMs !== undefined) return void (await this.#settle("release", this.#snoozeMs));
+        if (this.#snoozeMs !== undefined) return void (await this.#acknowledge("release", this.#snoozeMs));
         return await this.#complete(this.#encodeResult(outcome.result));
       case "threw":
         return await this.#fail(outcome.error);
@@ -108,7 +109,7 @@ export class Attempt {
         return await this.#defer(outcome.error);
       case "skipped":
         this.#reportStall("the job has failed");
-        await this.#settle("giveUp");
+        await this.#acknowledge("giveUp");
     }
   }
 
@@ -119,7 +120,7 @@ export class Attempt {
     this.#report(reason);
   }
 
-  /** Aborts the handler of a job that the queue has canceled. Any settlement then ends the job as canceled. */
+  /** Aborts the handler of a job that the queue has canceled. Any ack then ends the job as canceled. */
   markCanceled(): void {
     this.cancellation.cancel(() => new EngineError("ABORTED", `job ${this.id} has been canceled`, { reason: "jobCanceled" }));
   }
@@ -132,7 +133,7 @@ export class Attempt {
     const { stalls, token } = this.claim;
     this.#worker.count("stalled");
     const times = stalls === 1 ? "once" : `${stalls} times`;
-    this.#report(records.stallError(this.id, `its worker died or lost its lease (${times} so far), so ${consequence}`, token));
+    this.#report(codec.stallError(this.id, `its worker died or lost its lease (${times} so far), so ${consequence}`, token));
   }
 
   async #readInput(): Promise<RunInput> {
@@ -140,16 +141,16 @@ export class Attempt {
     const found = await this.#retry(() => queue.calls.getJob(this.claim.id));
     if (found?.record.tiebreak === this.claim.token) return { payload: found.payload, progress: found.record.progress };
     const moved = await this.#retry(() => queue.calls.getJob(canceledRunId(this.claim.token)));
-    if (moved === undefined) throw records.stallError(this.id, "its claim ended before it started", this.claim.token);
+    if (moved === undefined) throw codec.stallError(this.id, "its claim ended before it started", this.claim.token);
     this.markCanceled();
-    return { payload: records.NO_BYTES, progress: records.NO_BYTES };
+    return { payload: codec.NO_BYTES, progress: codec.NO_BYTES };
   }
 
   async #invoke({ payload, progress }: RunInput): Promise<HandlerOutcome> {
     const { id, claim } = this;
     const { queue, handler } = this.#worker;
     try {
-      const decoded = records.decodeValue(payload, queue.keepsJson);
+      const decoded = codec.decodeValue(payload, queue.keepsJson);
       this.#mayRetry = decoded !== undefined;
       if (decoded === undefined) throw invalidValue(queue.prefix + id, [{ message: "the payload is not JSON" }]);
       let validation = queue.schema?.["~standard"].validate(decoded.value);
@@ -167,9 +168,9 @@ export class Attempt {
         addedAt: dateOf(addedAt),
         attempt: attemptsMade + 1,
         maxAttempts,
-        group: records.decodeName(claim.group),
-        progress: progress.length === 0 ? undefined : records.decodeValue(progress)?.value,
-        scheduledAt: records.scheduledAtOf(id, this.#options),
+        group: codec.decodeName(claim.group),
+        progress: progress.length === 0 ? undefined : codec.decodeValue(progress)?.value,
+        scheduledAt: codec.scheduledAtOf(id, this.#options),
       };
       const span = startProcessSpan(queue, job, this.#options.traceparent);
       const call = (): unknown => handler(job, this.#createContext());
@@ -197,23 +198,23 @@ export class Attempt {
     let problem: string;
     try {
       const bytes = encodeLossless(result);
-      const maxBytes = Math.min(JOB_RESULT_BYTES_MAX, maxSettlementBytes(this.#worker.queue));
+      const maxBytes = Math.min(JOB_RESULT_BYTES_MAX, maxAckBytes(this.#worker.queue));
       if (bytes.length <= maxBytes) return bytes;
       problem = `it exceeds ${maxBytes} bytes of JSON`;
     } catch (error) {
       problem = `it cannot be encoded as JSON (${messageOf(error).split("\n", 1)[0]})`;
     }
     this.#worker.warn(`completed without a result, because ${problem}; return only what you need`, { jobId: this.id });
-    return records.NO_BYTES;
+    return codec.NO_BYTES;
   }
 
   async #complete(result: Uint8Array): Promise<void> {
-    if (this.#staged === undefined) return void (await this.#settle("complete", 0, result));
+    if (this.#staged === undefined) return void (await this.#acknowledge("complete", 0, result));
     const { queue } = this.#worker;
-    const settlements = [this.#toSettlement("complete", 0, result, records.NO_BYTES)];
-    const exchange = { lease: this.#tenure.lease.id, serial: 0, settlements, maxJobs: 0, maxBytes: 0, wantsSuspect: false };
+    const acks = [this.#toAck("complete", 0, result, codec.NO_BYTES)];
+    const ackAndClaim = { lease: this.#tenure.lease.id, serial: 0, acks, maxJobs: 0, maxBytes: 0, wantsPoisonJobs: false };
     const { compare, success } = this.#staged;
-    const txn = { compare, success: [queue.calls.toOp(this.id, { kind: "exchange", ...exchange }), ...success] };
+    const txn = { compare, success: [queue.calls.toOp(this.id, { kind: "ackAndClaim", ...ackAndClaim }), ...success] };
     try {
       if ((await this.#retry(() => queue.scope.client.txn(txn))).succeeded) return this.#worker.count("completed");
       const message = "a comparison passed to stage() did not hold when the job completed";
@@ -221,21 +222,21 @@ export class Attempt {
     } catch (error) {
       if (this.#tenure.lost.isCancelled()) return;
       // An earlier try may have completed the job, in which case there is no failure to report.
-      const settled = await this.#settleFailure(error);
-      if (settled !== "lost" && settled !== "canceled") this.#report(error);
+      const ackResult = await this.#acknowledgeFailure(error);
+      if (ackResult !== "lost" && ackResult !== "canceled") this.#report(error);
     }
   }
 
   async #fail(error: unknown): Promise<void> {
     this.#report(error);
-    await this.#settleFailure(error);
+    await this.#acknowledgeFailure(error);
   }
 
-  #settleFailure(error: unknown): Promise<SettlementResult> {
+  #acknowledgeFailure(error: unknown): Promise<AckResult> {
     const { queue } = this.#worker;
     const delayMs = retryDelayMs(this.claim.attemptsMade + 1, queue.scope.host.random, this.#options.backoff);
-    const { value, stack } = records.encodeError(error, workerOwner(), maxSettlementBytes(queue));
-    return this.#settle(this.#mayRetry ? "fail" : "giveUp", delayMs, value, stack);
+    const { value, stack } = codec.encodeError(error, workerOwner(), maxAckBytes(queue));
+    return this.#acknowledge(this.#mayRetry ? "fail" : "giveUp", delayMs, value, stack);
   }
 
   /** During a rolling deployment, a newer worker may accept the job. */
@@ -245,16 +246,16 @@ export class Attempt {
     if (deferrals >= QUEUE_DEFERRALS_MAX) return await this.#fail(error);
     if (deferrals === 0) this.#report(error);
     const { random } = this.#worker.queue.scope.host;
-    await this.#settle("defer", retryDelayMs(deferrals + 1, random, QUEUE_DEFERRAL_BACKOFF));
+    await this.#acknowledge("defer", retryDelayMs(deferrals + 1, random, QUEUE_DEFERRAL_BACKOFF));
   }
 
-  async #settle(outcome: RunOutcome, delayMs = 0, value = records.NO_BYTES, stack = records.NO_BYTES): Promise<SettlementResult> {
-    const result = await this.#tenure.settle(this.#toSettlement(outcome, delayMs, value, stack));
+  async #acknowledge(outcome: RunOutcome, delayMs = 0, value = codec.NO_BYTES, stack = codec.NO_BYTES): Promise<AckResult> {
+    const result = await this.#tenure.acknowledge(this.#toAck(outcome, delayMs, value, stack));
     if (result !== "lost" && result !== "released") this.#worker.count(result);
     return result;
   }
 
-  #toSettlement(outcome: RunOutcome, delayMs: number, value: Uint8Array, stack: Uint8Array): Settlement {
+  #toAck(outcome: RunOutcome, delayMs: number, value: Uint8Array, stack: Uint8Array): Ack {
     return { id: this.claim.id, token: this.claim.token, outcome, delayMs, value, stack };
   }
 
@@ -265,7 +266,7 @@ export class Attempt {
         return await call();
       } catch (error) {
         // A missing lease or a full backlog is not retried, because only the handler's own writes can cause either error.
-        if (!isOutage(error) || isLeaseMissing(error) || records.isBacklogFull(error)) throw error;
+        if (!isOutage(error) || isLeaseMissing(error) || codec.isBacklogFull(error)) throw error;
       }
       await lost.sleep(this.#worker.queue.scope.host.clock, OUTAGE_RETRY_DELAY_MS);
       lost.throwIfCancelled();
@@ -296,7 +297,7 @@ export class Attempt {
     } catch (error) {
       const reason = EngineError.is(error, "REJECTED") ? error.details.reason : undefined;
       if (reason === "jobCanceled") this.markCanceled();
-      else if (reason === "claimLost") this.markLost(records.stallError(this.id, "its claim has ended", token));
+      else if (reason === "claimLost") this.markLost(codec.stallError(this.id, "its claim has ended", token));
       throw this.cancellation.reason ?? error;
     }
   }
@@ -331,29 +332,3 @@ export class Attempt {
   }
 }
 
-/** Sends the progress of one run, with at most one write in flight. Values that are superseded meanwhile are never sent. */
-class ProgressReporter {
-  /** Resolves once nothing is left to send. Never rejects. */
-  flushed: Promise<void> = Promise.resolve();
-  readonly #send: (value: Uint8Array) => Promise<void>;
-  #next: { value: Uint8Array; readonly sent: Promise<void> } | undefined;
-
-  constructor(send: (value: Uint8Array) => Promise<void>) {
-    this.#send = send;
-  }
-
-  /** The promise may be ignored, even if it rejects. */
-  report(value: Uint8Array): Promise<void> {
-    if (this.#next === undefined) {
-      const sent = this.flushed.then(() => {
-        const latest = this.#next!.value;
-        this.#next = undefined;
-        return this.#send(latest);
-      });
-      this.#next = { value, sent };
-      this.flushed = sent.catch(() => {});
-    }
-    this.#next.value = value;
-    return this.#next.sent;
-  }
-}

@@ -1,5 +1,5 @@
 /**
- * Talks to the queue for one worker tenure. Each exchange settles the runs that have ended since the last one, and claims
+ * Talks to the queue for one worker tenure. Each ackAndClaim acknowledges the runs that have ended since the last one, and claims
  * jobs for the free slots. Few are in flight at a time, so a busy worker batches by itself.
  */
 import { AsyncResource } from "node:async_hooks";
@@ -8,31 +8,31 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { processName } from "../../../host/node-process.ts";
 import type { WorkerStats, QueueHandler } from "../api.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
-import { encodeValue } from "./job-records.ts";
-import type { QueueContext } from "./queue-options.ts";
-import { SuspectIsolation } from "./suspect-isolation.ts";
+import { encodeValue } from "./job-codec.ts";
+import type { QueueContext } from "./queue-context.ts";
+import { PoisonJobIsolation } from "./poison-job-isolation.ts";
 import {
   QUEUE_CLAIM_BYTES_MAX,
   QUEUE_CLAIM_BYTES_MIN,
-  QUEUE_EXCHANGE_JOBS_MAX,
-  QUEUE_EXCHANGES_IN_FLIGHT_MAX,
+  QUEUE_BATCH_JOBS_MAX,
+  QUEUE_BATCHES_IN_FLIGHT_MAX,
   QUEUE_WAIT_MS,
   WORKER_OWNER_LENGTH_MAX,
 } from "../limits.ts";
-import { CLAIM_FIXED_BYTES, type Claim, type ExchangeResult, type SettlementResult } from "../commands/exchange-result.ts";
-import type { Settlement } from "../commands/queue-command.ts";
+import { CLAIM_FIXED_BYTES, type Claim, type AckAndClaimResult, type AckResult } from "../commands/ack-and-claim-result.ts";
+import type { Ack } from "../commands/queue-command.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { assert } from "../../../core/assert.ts";
 
-/** From this concurrency on, a worker pipelines its exchanges. Smaller batches would gain less than their extra syncs cost. */
+/** From this concurrency on, a worker pipelines its ackAndClaim commands. Smaller batches would gain less than their extra syncs cost. */
 export const QUEUE_PIPELINE_CONCURRENCY_MIN = 32;
-/** Maximum size of the results and errors in one exchange, unless a single job's are larger. */
-const QUEUE_SETTLEMENT_BYTES_MAX = 256 << 10;
-/** The part of `limits.maxRequestBytes` that is left for the queue's prefix and the headers of an exchange. */
+/** Maximum size of the results and errors in one ackAndClaim, unless a single job's are larger. */
+const QUEUE_ACK_BYTES_MAX = 256 << 10;
+/** The part of `limits.maxRequestBytes` that is left for the queue's prefix and the headers of an ackAndClaim. */
 const QUEUE_REQUEST_MARGIN_BYTES = 4_096;
-/** The size of a settlement without its byte arrays. */
-const SETTLEMENT_FIXED_BYTES = 29;
+/** The size of an ack without its byte arrays. */
+const ACK_FIXED_BYTES = 29;
 
 /** What a worker's tenures and attempts need from it. */
 export interface WorkerContext extends Pick<Supervisor, "report" | "warn" | "repeat"> {
@@ -57,15 +57,15 @@ export interface DispatcherHost {
   abandon(reason: string): void;
 }
 
-interface PendingSettlement {
-  readonly settlement: Settlement;
-  readonly resolve: (result: SettlementResult) => void;
+interface PendingAck {
+  readonly ack: Ack;
+  readonly resolve: (result: AckResult) => void;
 }
 
 /** Returns how many bytes of results and errors fit into one request. */
-export function maxSettlementBytes({ scope }: QueueContext): number {
+export function maxAckBytes({ scope }: QueueContext): number {
   const { maxRequestBytes } = scope.host;
-  return Math.min(QUEUE_SETTLEMENT_BYTES_MAX, Math.max(maxRequestBytes / 2, maxRequestBytes - QUEUE_REQUEST_MARGIN_BYTES));
+  return Math.min(QUEUE_ACK_BYTES_MAX, Math.max(maxRequestBytes / 2, maxRequestBytes - QUEUE_REQUEST_MARGIN_BYTES));
 }
 
 export function workerOwner(): string {
@@ -73,30 +73,30 @@ export function workerOwner(): string {
 }
 
 export class Dispatcher {
-  readonly isolation: SuspectIsolation;
+  readonly isolation: PoisonJobIsolation;
   isRegistered = false;
   readonly #asyncResource = new AsyncResource("d-engine");
   readonly #host: DispatcherHost;
   readonly #worker: WorkerContext;
-  #pending: PendingSettlement[] = [];
+  #pending: PendingAck[] = [];
   #serial = 0;
   /** The highest fencing token that this worker has accepted. */
   #lastToken = 0;
   #isClosing = false;
   #registeredConcurrency = 0;
-  /** Set if an exchange may have claimed jobs that this worker never received. */
+  /** Set if an ackAndClaim may have claimed jobs that this worker never received. */
   #isInDoubt = false;
   /** The writes in flight, and the slots that they may fill. */
   #inFlight = 0;
   #claiming = 0;
-  /** Resolves once the last exchange has been handled. */
-  #lastExchange: Promise<void> | undefined;
-  /** The error of an exchange, which the next step throws. */
+  /** Resolves once the last ackAndClaim has been handled. */
+  #lastBatch: Promise<void> | undefined;
+  /** The error of an ackAndClaim, which the next step throws. */
   #failure: { readonly error: unknown } | undefined;
-  /** Whether the last exchange left jobs behind, and whether the member has reported some since. */
+  /** Whether the last ackAndClaim left jobs behind, and whether the member has reported some since. */
   #hasMore = false;
   #isWoken = false;
-  /** The average size of the last claims. Asking for no more bytes than needed lets exchanges share log entries. */
+  /** The average size of the last claims. Asking for no more bytes than needed lets ackAndClaim commands share log entries. */
   #claimBytes = 0;
   /** Cancels the long poll for jobs. */
   #waiting: Cancellation | undefined;
@@ -104,29 +104,29 @@ export class Dispatcher {
   constructor(host: DispatcherHost) {
     this.#host = host;
     this.#worker = host.worker;
-    this.isolation = new SuspectIsolation(host.worker.queue.scope.host, host.worker);
+    this.isolation = new PoisonJobIsolation(host.worker.queue.scope.host, host.worker);
   }
 
   get #maxInFlight(): number {
-    return this.#worker.concurrency < QUEUE_PIPELINE_CONCURRENCY_MIN ? 1 : QUEUE_EXCHANGES_IN_FLIGHT_MAX;
+    return this.#worker.concurrency < QUEUE_PIPELINE_CONCURRENCY_MIN ? 1 : QUEUE_BATCHES_IN_FLIGHT_MAX;
   }
 
   get #maxJobs(): number {
-    return Math.min(QUEUE_EXCHANGE_JOBS_MAX, Math.ceil(this.#worker.concurrency / this.#maxInFlight));
+    return Math.min(QUEUE_BATCH_JOBS_MAX, Math.ceil(this.#worker.concurrency / this.#maxInFlight));
   }
 
   /** Whether the queue knows of no claim that this worker does not. */
-  get isSettled(): boolean {
+  get isInSync(): boolean {
     return this.#inFlight === 0 && !this.#isInDoubt;
   }
 
   /** Resolves once the queue has recorded how a run ended. Never rejects, and never settles if the tenure is lost. */
-  settle(settlement: Settlement): Promise<SettlementResult> {
+  acknowledge(ack: Ack): Promise<AckResult> {
     this.#host.notify();
-    return new Promise((resolve) => this.#pending.push({ settlement, resolve }));
+    return new Promise((resolve) => this.#pending.push({ ack, resolve }));
   }
 
-  /** Sends the next write, if there is one. Returns the delay until the next step. `hasJobs` is whether any run is unsettled. */
+  /** Sends the next write, if there is one. Returns the delay until the next step. `hasJobs` is whether any run is unacknowledged. */
   async step(hasJobs: boolean): Promise<number> {
     const host = this.#host;
     const isStopping = host.stopping.isCancelled();
@@ -134,7 +134,7 @@ export class Dispatcher {
       this.#isInDoubt || (isStopping ? hasJobs && !this.#isClosing : this.#registeredConcurrency !== this.#worker.concurrency);
     const plan = isStopping ? "nothing" : this.isolation.plan(this.#worker.active + this.#claiming);
     if (plan === "nothing" || host.freeSlots === 0) this.#waiting?.cancel(() => closedError("wait"));
-    const isExclusive = mustRegister || this.#failure !== undefined || plan === "suspect";
+    const isExclusive = mustRegister || this.#failure !== undefined || plan === "poison";
     if (this.#inFlight >= (isExclusive ? 1 : this.#maxInFlight)) return Number.POSITIVE_INFINITY;
     if (this.#failure !== undefined) {
       const { error } = this.#failure;
@@ -143,10 +143,10 @@ export class Dispatcher {
     }
     if (mustRegister) return await this.#register(isStopping).then(() => 0);
     const freeSlots = Math.max(0, host.freeSlots - this.#claiming);
-    const maxJobs = plan === "nothing" ? 0 : Math.min(freeSlots, plan === "suspect" ? 1 : this.#maxJobs);
-    const expectsJobs = plan === "suspect" || this.#hasMore || this.#isWoken;
+    const maxJobs = plan === "nothing" ? 0 : Math.min(freeSlots, plan === "poison" ? 1 : this.#maxJobs);
+    const expectsJobs = plan === "poison" || this.#hasMore || this.#isWoken;
     if (this.#pending.length === 0 && (maxJobs === 0 || !expectsJobs)) return this.isolation.delayMs;
-    this.#lastExchange = this.#exchange(maxJobs, plan === "suspect" && maxJobs > 0, this.#lastExchange);
+    this.#lastBatch = this.#ackAndClaim(maxJobs, plan === "poison" && maxJobs > 0, this.#lastBatch);
     return this.#inFlight < this.#maxInFlight ? 0 : Number.POSITIVE_INFINITY;
   }
 
@@ -159,7 +159,7 @@ export class Dispatcher {
     if (stopping.isCancelled() || this.isolation.plan(running) !== "jobs") return Number.POSITIVE_INFINITY;
     const waiting = (this.#waiting = new Cancellation());
     const undo = waiting.cancelWith(stopping);
-    const query = { kind: "claimable", lease: lease.id, capacity, wantsSuspect: !this.isolation.hasSuspects } as const;
+    const query = { kind: "claimable", lease: lease.id, capacity, wantsSuspect: !this.isolation.hasPoisonJobs } as const;
     try {
       const options = { waitMs: QUEUE_WAIT_MS, signal: waiting.signal };
       // Otherwise the handlers would run in the AsyncLocalStorage context of whichever request has added a job.
@@ -178,15 +178,15 @@ export class Dispatcher {
   /** Sends a claim at once, unless step() has anything else to do first. */
   #claimIfIdle(): boolean {
     const { freeSlots, stopping } = this.#host;
-    if (!this.isSettled || this.#failure !== undefined || freeSlots === 0 || stopping.isCancelled()) return false;
+    if (!this.isInSync || this.#failure !== undefined || freeSlots === 0 || stopping.isCancelled()) return false;
     if (this.#registeredConcurrency !== this.#worker.concurrency || this.isolation.plan(this.#worker.active) !== "jobs")
       return false;
-    this.#lastExchange = this.#exchange(Math.min(freeSlots, this.#maxJobs), false, this.#lastExchange);
+    this.#lastBatch = this.#ackAndClaim(Math.min(freeSlots, this.#maxJobs), false, this.#lastBatch);
     return true;
   }
 
   async #register(isClosing: boolean): Promise<void> {
-    assert(this.#inFlight === 0, "no exchange is in flight during a registration, which would requeue its claims");
+    assert(this.#inFlight === 0, "no ackAndClaim is in flight during a registration, which would requeue its claims");
     const { queue, concurrency } = this.#worker;
     const info = encodeValue({ owner: workerOwner(), concurrency });
     const registration = { lease: this.#host.lease.id, serial: ++this.#serial, lastToken: this.#lastToken, isClosing, info };
@@ -204,26 +204,26 @@ export class Dispatcher {
     this.#host.notify();
   }
 
-  /** Handles its result after that of the `previous` exchange. Never rejects. */
-  async #exchange(maxJobs: number, wantsSuspect: boolean, previous: Promise<void> | undefined): Promise<void> {
+  /** Handles its result after that of the `previous` ackAndClaim. Never rejects. */
+  async #ackAndClaim(maxJobs: number, wantsPoisonJobs: boolean, previous: Promise<void> | undefined): Promise<void> {
     const host = this.#host;
     const { queue } = this.#worker;
     const lease = host.lease.id;
     const pending = this.#takePending();
-    const settlements = pending.map(({ settlement }) => settlement);
+    const acks = pending.map(({ ack }) => ack);
     const expectedBytes = Math.ceil(1.25 * maxJobs * this.#claimBytes);
     const maxBytes = Math.min(QUEUE_CLAIM_BYTES_MAX, Math.max(QUEUE_CLAIM_BYTES_MIN, expectedBytes));
     const isOvertaking = this.#inFlight++ > 0;
     this.#claiming += maxJobs;
     this.#isWoken &&= maxJobs === 0;
     try {
-      const sent = queue.calls.exchange({ lease, serial: ++this.#serial, settlements, maxJobs, maxBytes, wantsSuspect });
+      const sent = queue.calls.ackAndClaim({ lease, serial: ++this.#serial, acks, maxJobs, maxBytes, wantsPoisonJobs });
       if (isOvertaking) await Promise.allSettled([sent, previous]);
       const result = await sent;
-      for (const [at, { resolve }] of pending.entries()) resolve(result.settled[at]!);
-      this.#onResult(result, wantsSuspect);
+      for (const [at, { resolve }] of pending.entries()) resolve(result.ackResults[at]!);
+      this.#onResult(result, wantsPoisonJobs);
     } catch (error) {
-      // Their tokens make the settlements safe to repeat.
+      // Their tokens make the acks safe to repeat.
       this.#pending = [...pending, ...this.#pending];
       this.#failure = { error };
       this.#isInDoubt ||= maxJobs > 0 && EngineError.is(error) && error.mayHaveApplied;
@@ -236,15 +236,15 @@ export class Dispatcher {
     host.notify();
   }
 
-  #onResult({ settled, claims, hasMore, hasSuspects }: ExchangeResult, wantsSuspect: boolean): void {
+  #onResult({ ackResults, claims, hasMore, hasPoisonJobs }: AckAndClaimResult, wantsPoisonJobs: boolean): void {
     this.#hasMore = hasMore;
-    this.isolation.hasSuspects = hasSuspects;
+    this.isolation.hasPoisonJobs = hasPoisonJobs;
     // The next registration requeues these claims together with the earlier ones that are in doubt.
     if (this.#isInDoubt) return;
-    if (wantsSuspect) this.isolation.onClaimed(claims[0]);
-    // A claim that accompanies a settlement costs nothing.
-    if (claims.length > 0 || settled.length === 0) this.#worker.count("claims");
-    if (claims.length === 0 && settled.length === 0) this.#worker.count("wastedClaims");
+    if (wantsPoisonJobs) this.isolation.onClaimed(claims[0]);
+    // A claim that accompanies an ack costs nothing.
+    if (claims.length > 0 || ackResults.length === 0) this.#worker.count("claims");
+    if (claims.length === 0 && ackResults.length === 0) this.#worker.count("wastedClaims");
     if (claims.length === 0) return;
     this.#lastToken = claims.at(-1)!.token;
     this.#claimBytes = claims.reduce((sum, claim) => sum + sizeOf(claim), 0) / claims.length;
@@ -256,12 +256,12 @@ export class Dispatcher {
     if (isLeaseMissing(error)) this.#host.abandon("its lease expired or was revoked");
   }
 
-  #takePending(): PendingSettlement[] {
-    let spareBytes = maxSettlementBytes(this.#worker.queue);
+  #takePending(): PendingAck[] {
+    let spareBytes = maxAckBytes(this.#worker.queue);
     let count = 0;
-    for (const { settlement } of this.#pending) {
-      spareBytes -= SETTLEMENT_FIXED_BYTES + settlement.id.length + settlement.value.length + settlement.stack.length;
-      if (count === QUEUE_EXCHANGE_JOBS_MAX || (spareBytes < 0 && count > 0)) break;
+    for (const { ack } of this.#pending) {
+      spareBytes -= ACK_FIXED_BYTES + ack.id.length + ack.value.length + ack.stack.length;
+      if (count === QUEUE_BATCH_JOBS_MAX || (spareBytes < 0 && count > 0)) break;
       count++;
     }
     return this.#pending.splice(0, count);

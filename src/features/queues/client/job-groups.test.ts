@@ -179,7 +179,7 @@ test("a group's rate limit and pause outlast its jobs, and then it leaves nothin
   await queue.waitForResult(id);
 });
 
-test("raising the default rate limit reaches more waiting groups than one step of upkeep does", async (context) => {
+test("raising the default rate limit reaches more waiting groups than one step of maintenance does", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q", { groupRateLimit: { max: 1, windowMs: 86_400_000 } });
   await queue.addBulk(Array.from({ length: 600 }, (_, at) => ({ data: null, group: `g${at % 300}` })));

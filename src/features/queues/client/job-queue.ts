@@ -36,32 +36,14 @@ import {
 } from "../../../client/validation.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
-import { encodeValue, toJobInfo } from "./job-records.ts";
+import { encodeValue, toJobInfo } from "./job-codec.ts";
 import { waitForResult, watchJob } from "./job-waits.ts";
 import { Producer } from "./producer.ts";
-import {
-  checkRateLimit,
-  createQueueContext,
-  fromStoredSettings,
-  POLICY_OPTIONS,
-  toLimit,
-  toStoredSettings,
-  checkNotOptions,
-  type QueueContext,
-} from "./queue-options.ts";
-import {
-  changeAll,
-  JOB_STATES,
-  listJobPage,
-  listsOf,
-  toJobId,
-  toNameBytes,
-  readQueuePage,
-  toGroupInfo,
-  toJobScheduleInfo,
-  toWorkerInfo,
-  findSchedule,
-} from "./queue-pages.ts";
+import { checkRateLimit, fromStoredSettings, POLICY_OPTIONS, toLimit, toStoredSettings } from "./queue-options.ts";
+import { createQueueContext, type QueueContext } from "./queue-context.ts";
+import { checkNotOptions } from "./misplaced-arguments.ts";
+import { JOB_STATES, listJobPage, listsOf, toJobId, toNameBytes, readQueuePage, toGroupInfo, toJobScheduleInfo, toWorkerInfo, findSchedule } from "./queue-pages.ts";
+import { changeAll } from "./bulk-changes.ts";
 import { startSendSpan } from "./queue-spans.ts";
 import { Worker } from "./worker.ts";
 import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../limits.ts";

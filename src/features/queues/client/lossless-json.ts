@@ -1,7 +1,7 @@
 /** Encodes the application's values, and rejects those that JSON would change without a trace. */
 import { types } from "node:util";
 import { describeValue } from "../../../client/validation.ts";
-import { EncodedValue, encodeValue } from "./job-records.ts";
+import { EncodedValue, encodeValue } from "./job-codec.ts";
 
 /** Like encodeValue(). What toJSON() returns, such as the ISO string of a Date, counts as intended. */
 export function encodeLossless(value: unknown): Uint8Array {

@@ -7,13 +7,16 @@ import { CALL_OPTIONS, checkOptions, checkTimeout, describeValue } from "../../.
 import type { AddOptions, JobPolicy } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
-import { decodeValue, encodeOptions, NO_BYTES, type JobOptions } from "./job-records.ts";
-import { checkAddOptions, checkNotNamed, KNOWN_ADD, toKeyArguments, type QueueContext } from "./queue-options.ts";
+import { decodeValue, encodeOptions, NO_BYTES, type JobOptions } from "./job-codec.ts";
+import { checkAddOptions, KNOWN_ADD } from "./queue-options.ts";
+import type { QueueContext } from "./queue-context.ts";
+import { toKeyArguments } from "./deduplication-options.ts";
+import { checkNotNamed } from "./misplaced-arguments.ts";
 import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
 import type { JobTemplate, AddCommand } from "../commands/queue-command.ts";
 import { encodeLossless } from "./lossless-json.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 
 /** Default number of attempts, enough to outlast a brief failure of a dependency. */
 const QUEUE_ATTEMPTS_DEFAULT = 3;
@@ -105,7 +108,7 @@ export class Producer {
   async pack(data: unknown, options: AddOptions): Promise<{ readonly id: string; readonly command: Uint8Array }> {
     const { id, command, validation } = this.#prepare(data, options);
     await validation;
-    return { id, command: QUEUE_FAMILY.pack({ ...command, settings: undefined }).slice() };
+    return { id, command: QUEUE_COMMAND_SET.pack({ ...command, settings: undefined }).slice() };
   }
 
   /** Validates the job of a schedule. It has no trace context, which would make every upsert differ. */

@@ -5,9 +5,9 @@ import { malformedLookupError, type InternalCalls, type LookupOptions } from "..
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import { EngineError } from "../../../errors.ts";
 import type { JobState, QueueCounts, QueueActivity } from "../api.ts";
-import type { ExchangeResult, SettlementResult } from "../commands/exchange-result.ts";
-import type { QueueCommand, AddCommand, Exchange, QueueResults, Settlement } from "../commands/queue-command.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import type { AckAndClaimResult, AckResult } from "../commands/ack-and-claim-result.ts";
+import type { QueueCommand, AddCommand, AckAndClaim, QueueResults, Ack } from "../commands/queue-command.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import type { QueueListingItems, QueueListing } from "../state/queue-listings.ts";
 import {
@@ -87,21 +87,21 @@ export class QueueCalls {
   }
 
   /** Rejects with `mayHaveApplied` if the result is lost. */
-  exchange({ lease, serial, settlements, maxJobs, maxBytes, wantsSuspect }: Exchange): Promise<ExchangeResult> {
-    return this.#send({ kind: "exchange", lease, serial, settlements, maxJobs, maxBytes, wantsSuspect }, undefined, (result) => {
-      if (result?.settled.length === settlements.length) return result;
+  ackAndClaim({ lease, serial, acks, maxJobs, maxBytes, wantsPoisonJobs }: AckAndClaim): Promise<AckAndClaimResult> {
+    return this.#send({ kind: "ackAndClaim", lease, serial, acks, maxJobs, maxBytes, wantsPoisonJobs }, undefined, (result) => {
+      if (result?.ackResults.length === acks.length) return result;
       const details = { limit: "responseBytes", max: maxBytes, retryAfterMs: 0 };
       throw new EngineError("OVERLOADED", "the claimed jobs could not be returned", details, { mayHaveApplied: true });
     });
   }
 
-  report(lease: string, settlement: Settlement): Promise<SettlementResult> {
-    return this.#send({ kind: "report", lease, ...settlement }, undefined, (result) => result);
+  report(lease: string, ack: Ack): Promise<AckResult> {
+    return this.#send({ kind: "report", lease, ...ack }, undefined, (result) => result);
   }
 
   /** Returns an operation for a transaction, whose result says whether the command had an effect. */
   toOp(id: string, command: QueueCommand): JobOp {
-    return { id, job: { key: this.#key, command: QUEUE_FAMILY.pack(command).slice() } };
+    return { id, job: { key: this.#key, command: QUEUE_COMMAND_SET.pack(command).slice() } };
   }
 
   async counts(options?: CallOptions): Promise<QueueCounts> {
@@ -169,9 +169,9 @@ export class QueueCalls {
     read: (result: QueueResults[Kind]) => T,
   ): Promise<T> {
     try {
-      const result = this.#calls.run(QUEUE_FAMILY, this.#key, command, options, read);
+      const result = this.#calls.run(QUEUE_COMMAND_SET, this.#key, command, options, read);
       const { calls } = this.#calls.context;
-      if ("settlements" in command) calls.onCostlyWork(command.settlements.length);
+      if ("acks" in command) calls.onCostlyWork(command.acks.length);
       else if (command.kind === "add") calls.onCostlyWork(1);
       return result;
     } catch (error) {

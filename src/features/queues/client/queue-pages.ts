@@ -1,32 +1,20 @@
-/** Lists queues and their jobs, groups, schedules and workers, and changes jobs in bulk. See the Queue interface. */
+/** Lists queues and their jobs, groups, schedules and workers. See the Queue interface. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { parseTimetableOrEmpty, type StoredTimetable } from "../../../host/timetable.ts";
 import type { PageOptions, CallOptions } from "../../../client/common-types.ts";
 import { invalidCursor } from "../../../client/cursor.ts";
-import type {
-  GroupInfo,
-  JobScheduleInfo,
-  WorkerInfo,
-  JobState,
-  ListJobsOptions,
-  JobPage,
-  BulkOptions,
-  JobInfo,
-  QueueInfo,
-} from "../api.ts";
-import { CALL_OPTIONS, checkNumber, checkOptions, checkName, checkChoice, checkCallback } from "../../../client/validation.ts";
-import { decodeName, decodeValue, toJobInfo } from "./job-records.ts";
-import { QUEUES_PREFIX, type QueueContext } from "./queue-options.ts";
+import type { GroupInfo, JobScheduleInfo, WorkerInfo, JobState, ListJobsOptions, JobPage, QueueInfo } from "../api.ts";
+import { CALL_OPTIONS, checkNumber, checkOptions, checkName, checkChoice } from "../../../client/validation.ts";
+import { decodeName, decodeValue, toJobInfo } from "./job-codec.ts";
+import { QUEUES_PREFIX, type QueueContext } from "./queue-context.ts";
 import { JOB_ID_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
 import type { QueueListingItems } from "../state/queue-listings.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
-import { EngineError } from "../../../errors.ts";
 import { STATES_OF_LISTS, toQueueCounts } from "./queue-calls.ts";
-import type { QueueCommand } from "../commands/queue-command.ts";
 import type { JobPosition, JobCounts } from "../state/queue-lookups.ts";
 import { listOf } from "../state/queue-records.ts";
 
@@ -143,39 +131,6 @@ function parseCursor(cursor: string, lists: readonly number[]): JobPosition {
   const [, list, rank, tiebreak] = (typeof cursor === "string" && /^jobs\.(\d)\.(-?\d{1,16})\.(\d{1,16})$/.exec(cursor)) || [];
   if (!lists.includes(Number(list))) throw invalidCursor(cursor);
   return [Number(list), Number(rank), Number(tiebreak)];
-}
-
-/**
- * Applies a command to the selected jobs of one state, and returns how many it changed. It visits at most as many jobs as
- * there were at the start, because retried jobs may fail again.
- */
-export async function changeAll(
-  queue: QueueContext,
-  state: JobState,
-  options: BulkOptions,
-  toCommand: (id: Uint8Array) => QueueCommand,
-): Promise<number> {
-  const { where, signal, timeoutMs } = options;
-  if (where !== undefined) checkCallback(where, "where");
-  const call = { signal, timeoutMs };
-  const change = (job: JobInfo): Promise<boolean> =>
-    queue.calls.run(toCommand(toBytes(job.id, "id")), call).catch((error: unknown) => {
-      // Each entry admits its first commands, so this makes progress.
-      if (EngineError.is(error, "OVERLOADED") && error.details.limit === "entryBytes") return change(job);
-      if (EngineError.is(error, "REJECTED") && error.details.reason === "superseded") return false;
-      throw error;
-    });
-  let changed = 0;
-  let cursor: string | undefined;
-  for (let remaining = (await queue.calls.counts(call))[state]; remaining > 0;) {
-    const page = await listJobPage(queue, { ...call, state, cursor, limit: Math.min(remaining, JOB_PAGE_JOBS_MAX) });
-    const selected: JobInfo[] = [];
-    for (const job of page.jobs) if (where === undefined || (await where(job))) selected.push(job);
-    changed += (await Promise.all(selected.map(change))).filter(Boolean).length;
-    cursor = page.cursor;
-    remaining = cursor === undefined ? 0 : remaining - page.jobs.length;
-  }
-  return changed;
 }
 
 /** Implements inspect.queues(). */

@@ -1,6 +1,6 @@
 /** The spans of a queue, named as in OpenTelemetry's conventions for messaging. */
 import type { SpanOptions, TraceSpan } from "../../../host/tracing.ts";
-import type { QueueContext } from "./queue-options.ts";
+import type { QueueContext } from "./queue-context.ts";
 
 export function startSendSpan(queue: QueueContext): TraceSpan | undefined {
   const { tracing } = queue.scope.host;

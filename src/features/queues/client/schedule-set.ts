@@ -7,7 +7,7 @@ import { toFeatureLease } from "../../../client/scope/scope.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { EngineError } from "../../../errors.ts";
 import { decodeJson } from "../../../host/text.ts";
-import type { QueueContext } from "./queue-options.ts";
+import type { QueueContext } from "./queue-context.ts";
 import { toNameBytes, findSchedule } from "./queue-pages.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { CallOptions } from "../../../client/common-types.ts";

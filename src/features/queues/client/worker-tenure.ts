@@ -8,9 +8,9 @@ import type { Lease } from "../../../client/lease.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import { Attempt, type AttemptTenure } from "./attempt.ts";
 import { Dispatcher, type DispatcherHost, type WorkerContext } from "./dispatcher.ts";
-import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_WAIT_MS } from "../limits.ts";
-import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
-import type { Settlement } from "../commands/queue-command.ts";
+import { QUEUE_BATCH_JOBS_MAX, QUEUE_WAIT_MS } from "../limits.ts";
+import type { Claim, AckResult } from "../commands/ack-and-claim-result.ts";
+import type { Ack } from "../commands/queue-command.ts";
 
 /** A worker returns to the event loop after starting handlers for this long, so that finished jobs are recorded. */
 const QUEUE_START_SLICE_MS = 20;
@@ -21,7 +21,7 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
   readonly lost: Cancellation = new Cancellation();
   /** Canceled when the tenure is lost or the worker closes. */
   readonly stopping: Cancellation = new Cancellation();
-  /** Canceled when the tenure has stopped, and none of its jobs is running or unsettled. */
+  /** Canceled when the tenure has stopped, and none of its jobs is running or unacknowledged. */
   readonly drained: Cancellation = new Cancellation();
   readonly #clock: Clock;
   readonly #dispatcher: Dispatcher;
@@ -81,8 +81,8 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
     for (const wakeup of this.#wakeups) wakeup.notify();
   }
 
-  settle(settlement: Settlement): Promise<SettlementResult> {
-    return this.#dispatcher.settle(settlement);
+  acknowledge(ack: Ack): Promise<AckResult> {
+    return this.#dispatcher.acknowledge(ack);
   }
 
   start(claims: readonly Claim[]): void {
@@ -126,7 +126,7 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
     const startNext = (): void => {
       if (this.#clock.now() - startedAt < QUEUE_START_SLICE_MS) this.#startNext();
     };
-    const later = Math.min(this.#unstarted.length, QUEUE_EXCHANGE_JOBS_MAX) - 1;
+    const later = Math.min(this.#unstarted.length, QUEUE_BATCH_JOBS_MAX) - 1;
     for (let i = 0; i < later; i++) this.#clock.defer(startNext);
     if (later > 0) this.#clock.defer(() => this.#unstarted.length > 0 && this.#clock.defer(() => this.#startSome()));
     this.#startNext();
@@ -154,7 +154,7 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
     if (!this.stopping.isCancelled()) return;
     const isDrained = this.lost.isCancelled()
       ? this.#running.size === 0
-      : this.#attempts.size === 0 && this.#dispatcher.isSettled;
+      : this.#attempts.size === 0 && this.#dispatcher.isInSync;
     if (isDrained) this.drained.cancelWith(this.stopping);
   }
 

@@ -246,12 +246,12 @@ test("a worker whose lease is revoked aborts its jobs without waiting for its ne
   assert.equal(signals[0]!.aborted, true);
 });
 
-test("a worker without a free slot does not keep the other workers of its client from running suspects", async (context) => {
+test("a worker without a free slot does not keep the other workers of its client from running poison jobs", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
   const crashing = await cluster.connect();
   for (const name of ["busy", "other"]) {
-    await engine.queue(name).add("suspect", { id: "suspect", maxStalls: 1 });
+    await engine.queue(name).add("poison", { id: "poison", maxStalls: 1 });
     crashing.queue(name).work({ ttlMs: 2_000, onError: () => {} }, () => new Promise(() => {}));
     await untilCount(cluster, engine.queue(name), "active", 1);
   }
@@ -262,6 +262,6 @@ test("a worker without a free slot does not keep the other workers of its client
   engine.queue("busy").work((_job, { signal }) => untilAborted(signal));
   await untilCount(cluster, engine.queue("busy"), "active", 1);
   engine.queue("other").work({ onError: () => {} }, () => "ran");
-  assert.equal(await engine.queue("other").waitForResult("suspect", { timeoutMs: 60_000 }), "ran");
+  assert.equal(await engine.queue("other").waitForResult("poison", { timeoutMs: 60_000 }), "ran");
   cluster.heal();
 });

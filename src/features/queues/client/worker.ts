@@ -3,7 +3,8 @@ import type { QueueHandler, QueueWorker, WorkerStats, WorkOptions } from "../api
 import { Cancellation } from "../../../host/cancellation.ts";
 import { ABORT_WAIT_MS } from "../../../client/limits.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
-import { checkConcurrency, checkWorkOptions, type QueueContext } from "./queue-options.ts";
+import { checkConcurrency, checkWorkOptions } from "./queue-options.ts";
+import type { QueueContext } from "./queue-context.ts";
 import { WorkerTenure } from "./worker-tenure.ts";
 import { toFeatureLease, metricsOf } from "../../../client/scope/scope.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";

@@ -25,12 +25,12 @@ import {
   JOB_RESULT_BYTES_MAX,
   QUEUE_CLAIM_BYTES_MAX,
   QUEUE_CLAIM_BYTES_MIN,
-  QUEUE_EXCHANGE_JOBS_MAX,
+  QUEUE_BATCH_JOBS_MAX,
   SCHEDULE_PAYLOAD_BYTES_MAX,
   SCHEDULE_TIMETABLE_BYTES_MAX,
   WORKER_INFO_BYTES_MAX,
 } from "../limits.ts";
-import type { RejectionDeclaration, ResultBody, FamilyDeclaration } from "../../../core/kv/declarations/command-family.ts";
+import type { RejectionDeclaration, ResultBody, CommandSetDeclaration } from "../../../core/kv/declarations/command-set.ts";
 import {
   bytesField,
   integerField,
@@ -43,7 +43,7 @@ import {
   type Codec,
   type Layout,
 } from "../../../core/kv/declarations/layout.ts";
-import { readExchangeResult, EXCHANGE_FIXED_BYTES, type ExchangeResult, type SettlementResult } from "./exchange-result.ts";
+import { readAckAndClaimResult, ACK_AND_CLAIM_FIXED_BYTES, type AckAndClaimResult, type AckResult } from "./ack-and-claim-result.ts";
 
 /** A job's ID is the name of its schedule followed by an at sign and a time. Replicated. */
 const SCHEDULE_NAME_BYTES_MAX = JOB_ID_BYTES_MAX - 32;
@@ -96,7 +96,7 @@ export interface ScheduleStep {
 export type RunOutcome = (typeof OUTCOMES)[number];
 const OUTCOMES = ["complete", "fail", "giveUp", "release", "defer"] as const;
 
-export interface Settlement {
+export interface Ack {
   readonly id: Uint8Array;
   readonly token: number;
   readonly outcome: RunOutcome;
@@ -106,13 +106,13 @@ export interface Settlement {
   readonly stack: Uint8Array;
 }
 
-export type RunReport = Settlement & { readonly lease: string };
+export type RunReport = Ack & { readonly lease: string };
 export type ProgressReport = Pick<RunReport, "lease" | "id" | "token" | "value">;
 
 /**
  * Registers the worker that holds a lease. A worker numbers its commands, and one that arrives after a higher `serial` claims
  * nothing, so tokens ascend in the order in which the worker has asked for them. If it does not learn the outcome of an
- * exchange, it registers again. That fences the exchange, and requeues the jobs whose tokens are above `lastToken`.
+ * ackAndClaim, it registers again. That fences the ackAndClaim, and requeues the jobs whose tokens are above `lastToken`.
  */
 export interface WorkerRegistration {
   readonly lease: string;
@@ -124,23 +124,23 @@ export interface WorkerRegistration {
   readonly info: Uint8Array;
 }
 
-/** Settles runs, each with its own result, and then claims jobs. */
-export interface Exchange {
+/** Acknowledges runs, each with its own result, and then claims jobs. */
+export interface AckAndClaim {
   readonly lease: string;
   readonly serial: number;
-  readonly settlements: readonly Settlement[];
+  readonly acks: readonly Ack[];
   readonly maxJobs: number;
   /** The size of the claims in the result. */
   readonly maxBytes: number;
   /** Claims from the jobs that may have crashed their workers, instead of from the others. */
-  readonly wantsSuspect: boolean;
+  readonly wantsPoisonJobs: boolean;
 }
 
 export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undefined } & (
   | ({ readonly kind: "add" } & NewJob)
   | ({ readonly kind: "register" } & WorkerRegistration)
-  | ({ readonly kind: "exchange" } & Exchange)
-  /** An exchange that only settles one run, and returns the same result if it is repeated (report-receipts.ts). */
+  | ({ readonly kind: "ackAndClaim" } & AckAndClaim)
+  /** An ackAndClaim that only acknowledges one run, and returns the same result if it is repeated (report-receipts.ts). */
   | ({ readonly kind: "report" } & RunReport)
   /** Records whether the worker is known to have received its claims, as it is by default. The others use no stall. */
   | { readonly kind: "confirm"; readonly lease: string; readonly isConfirmed: boolean }
@@ -168,11 +168,11 @@ export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undef
 
 export type AddCommand = QueueCommand & { readonly kind: "add" };
 
-/** An add returns the ID of the job whose key has absorbed it, if any. An exchange returns null if its claims were too large. */
-export interface QueueResults extends Readonly<Record<Exclude<QueueCommand["kind"], "add" | "exchange" | "report">, boolean>> {
+/** An add returns the ID of the job whose key has absorbed it, if any. An ackAndClaim returns null if its claims were too large. */
+export interface QueueResults extends Readonly<Record<Exclude<QueueCommand["kind"], "add" | "ackAndClaim" | "report">, boolean>> {
   readonly add: true | Uint8Array;
-  readonly exchange: ExchangeResult | null;
-  readonly report: SettlementResult;
+  readonly ackAndClaim: AckAndClaimResult | null;
+  readonly report: AckResult;
 }
 
 /** `u8 1` and an f64 per setting, which is NaN if it is unchanged, or else `u8 0`. */
@@ -218,7 +218,7 @@ const DEFINITION = codecOf<ScheduleDefinition>({
   job: codecOf(templateLayout(SCHEDULE_PAYLOAD_BYTES_MAX)),
 });
 
-const SETTLEMENT: Layout<Settlement> = {
+const ACK: Layout<Ack> = {
   id: ID,
   token: COUNT,
   outcome: choiceField(OUTCOMES),
@@ -227,7 +227,7 @@ const SETTLEMENT: Layout<Settlement> = {
   stack: bytesField(0, JOB_ERROR_BYTES_MAX),
 };
 
-function isSettlementValid({ outcome, value }: Settlement): boolean {
+function isAckValid({ outcome, value }: Ack): boolean {
   return outcome === "complete" || value.length <= JOB_ERROR_BYTES_MAX;
 }
 
@@ -293,7 +293,7 @@ const OF_JOB = { id: "job" };
 const OF_WORKER = { lease: "lease" };
 const OF_NAME = { name: "name" };
 
-export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, QueueRejectionCode> = {
+export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, QueueRejectionCode> = {
   opcode: 19,
   name: "queue",
   noun: "queue",
@@ -335,7 +335,7 @@ export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, Queue
       audit: { operation: "WorkerRegister", fields: OF_WORKER },
       countsTowardRate: false,
     },
-    exchange: {
+    ackAndClaim: {
       ...CHANGE,
       code: 2,
       featureLevel: 1,
@@ -343,27 +343,27 @@ export const QUEUE_COMMANDS: FamilyDeclaration<QueueCommand, QueueResults, Queue
         settings: NO_SETTINGS,
         lease: LEASE,
         serial: COUNT,
-        maxJobs: u32Field(0, QUEUE_EXCHANGE_JOBS_MAX),
+        maxJobs: u32Field(0, QUEUE_BATCH_JOBS_MAX),
         maxBytes: u32Field(0, QUEUE_CLAIM_BYTES_MAX),
-        wantsSuspect: FLAG,
-        settlements: listField(QUEUE_EXCHANGE_JOBS_MAX, SETTLEMENT),
+        wantsPoisonJobs: FLAG,
+        acks: listField(QUEUE_BATCH_JOBS_MAX, ACK),
       },
-      isValid: ({ maxJobs, maxBytes, settlements }) =>
-        (maxJobs === 0 || maxBytes >= QUEUE_CLAIM_BYTES_MIN) && settlements.every(isSettlementValid),
-      result: (result) => (result.truncated ? null : (readExchangeResult(result.body()) ?? null)),
-      resultBytes: ({ settlements, maxJobs, maxBytes }) => EXCHANGE_FIXED_BYTES + settlements.length + (maxJobs && maxBytes),
+      isValid: ({ maxJobs, maxBytes, acks }) =>
+        (maxJobs === 0 || maxBytes >= QUEUE_CLAIM_BYTES_MIN) && acks.every(isAckValid),
+      result: (result) => (result.truncated ? null : (readAckAndClaimResult(result.body()) ?? null)),
+      resultBytes: ({ acks, maxJobs, maxBytes }) => ACK_AND_CLAIM_FIXED_BYTES + acks.length + (maxJobs && maxBytes),
       permissions: "readWrite",
       audit: { operation: "WorkerExchange", fields: OF_WORKER },
-      inTxn: { accepts: ({ maxJobs, settlements }) => maxJobs === 0 && settlements.length === 1, idBytes: () => 0 },
+      inTxn: { accepts: ({ maxJobs, acks }) => maxJobs === 0 && acks.length === 1, idBytes: () => 0 },
       isHot: true,
     },
     report: {
       ...CHANGE,
       code: 23,
       featureLevel: 2,
-      layout: { settings: NO_SETTINGS, lease: LEASE, ...SETTLEMENT },
-      isValid: isSettlementValid,
-      result: (result) => (result.truncated ? undefined : readExchangeResult(result.body())?.settled[0]),
+      layout: { settings: NO_SETTINGS, lease: LEASE, ...ACK },
+      isValid: isAckValid,
+      result: (result) => (result.truncated ? undefined : readAckAndClaimResult(result.body())?.ackResults[0]),
       permissions: "readWrite",
       audit: { operation: "JobReport", fields: OF_JOB },
     },
@@ -487,7 +487,7 @@ export const IS_REWRITING: Readonly<Record<QueueCommand["kind"], boolean>> = {
   report: false, confirm: false, retryEdited: true,
   progress: true, retry: true, cancel: true, promote: true, configureGroup: true, pauseGroup: true, advanceSchedule: true,
   pauseSchedule: true, runSchedule: true,
-  add: false, register: false, exchange: false, remove: false, configure: false, delete: false,
+  add: false, register: false, ackAndClaim: false, remove: false, configure: false, delete: false,
   upsertSchedule: false, removeSchedule: false,
 };
 

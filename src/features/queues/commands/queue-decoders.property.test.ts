@@ -7,7 +7,7 @@ import { listNamedRecords } from "../state/queue-listings.ts";
 import { decodeFoundJobs, isQueueLookup, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
 import { QueueCommandGenerator } from "../test/queue-commands.ts";
 import { corrupt, EDGE_NUMBERS, FUZZ_TARGETS, simulate } from "../test/queue-fuzzer.ts";
-import { QUEUE_FAMILY } from "./queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "./queue-codecs.generated.ts";
 
 const OWNER = mapKeyToBytes("q/");
 const LEASE = "0000000000000001";
@@ -24,15 +24,15 @@ test("a corrupt command is either rejected, or decoded to one with the same enco
   const generator = new QueueCommandGenerator(random, 12);
   const hints = { lease: LEASE, serial: 7, claims: [1, 2].map((token) => ({ id: Uint8Array.of(token), token })) };
   for (let round = 0; round < 5_000; round++) {
-    const packed = QUEUE_FAMILY.pack(generator.command(hints)).slice();
-    assert.deepEqual(QUEUE_FAMILY.pack(QUEUE_FAMILY.read(packed)!), packed);
-    assert.equal(QUEUE_FAMILY.read(packed.subarray(0, random.below(packed.length))), undefined);
-    const command = QUEUE_FAMILY.read(corrupt(packed, random));
-    if (command !== undefined) assert.equal(QUEUE_FAMILY.pack(command).length, packed.length);
+    const packed = QUEUE_COMMAND_SET.pack(generator.command(hints)).slice();
+    assert.deepEqual(QUEUE_COMMAND_SET.pack(QUEUE_COMMAND_SET.read(packed)!), packed);
+    assert.equal(QUEUE_COMMAND_SET.read(packed.subarray(0, random.below(packed.length))), undefined);
+    const command = QUEUE_COMMAND_SET.read(corrupt(packed, random));
+    if (command !== undefined) assert.equal(QUEUE_COMMAND_SET.pack(command).length, packed.length);
   }
 });
 
-test("corrupt commands or records of queues cause no exception, endless upkeep or divergence", () => {
+test("corrupt commands or records of queues cause no exception, endless maintenance or divergence", () => {
   for (const target of FUZZ_TARGETS) for (let seed = 1; seed <= 2; seed++) simulate({ seed, steps: 200, target });
 });
 

@@ -18,7 +18,7 @@ import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 import { DASHBOARD_PAGE_ROWS, DASHBOARD_EXCERPT_BYTES } from "../../../dashboard/limits.ts";
 import type { QueueReads, JobSummary, FailureKind, QueueWrites, QueueName, JobScan, JobFilter, JobAction } from "./protocol.ts";
 import { JobQueue } from "../client/job-queue.ts";
-import { EncodedValue, decodeValue, jsonTextOf } from "../client/job-records.ts";
+import { EncodedValue, decodeValue, jsonTextOf } from "../client/job-codec.ts";
 import { bestEffort } from "../../../host/best-effort.ts";
 
 /** Jobs in one page, and in the preview of a bulk action. A search stops once it has at least as many. */

@@ -6,7 +6,7 @@ import { schedulesDueAt, planSchedules } from "./schedule-planner.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { countJobs, isQueueLookup, encodeFoundJob, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
 import type { QueueMachine } from "../state/queue-machine.ts";
-import { READY, SUSPECT, SCHEDULES } from "../state/queue-records.ts";
+import { READY, POISON, SCHEDULES } from "../state/queue-records.ts";
 import { encodeJson } from "../../../host/text.ts";
 import type { NodeFeature, FeatureLookups } from "../../../node/feature-hooks.ts";
 import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
@@ -56,7 +56,7 @@ function read(queues: QueueMachine, waits: QueueWaits, { key, waitMs }: Call<"lo
     case "activity":
       return encodeJson(waits.activity.read(mapKey(key)));
     case "claimable": {
-      const lists = query.wantsSuspect ? [READY, SUSPECT] : [READY];
+      const lists = query.wantsSuspect ? [READY, POISON] : [READY];
       return encodeJson([queue !== undefined && lists.some((list) => queues.countClaimable(queue, list) > 0)]);
     }
   }

@@ -4,7 +4,7 @@ import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { addCommand, registerCommand } from "../test/queue-commands.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
 import { QueueWaits } from "./queue-waits.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 
 test("a new job wakes one worker at once, even behind waits whose leases belong to no worker", () => {
   const machine = newMachine();
@@ -16,7 +16,7 @@ test("a new job wakes one worker at once, even behind waits whose leases belong 
     if (id >= 2) {
       apply(machine, (batch) => {
         batch.grantLease(lease, 1_000);
-        batch.record(QUEUE_FAMILY, key, registerCommand(lease));
+        batch.record(QUEUE_COMMAND_SET, key, registerCommand(lease));
       });
     }
     const read = { call: id, consistency: "linearizable", minRevision: 0, timeoutMs: 25_000 } as const;
@@ -28,7 +28,7 @@ test("a new job wakes one worker at once, even behind waits whose leases belong 
   }
   waits.step(0);
   assert.equal(ended.length, 0);
-  apply(machine, (batch) => batch.record(QUEUE_FAMILY, key, addCommand("j")));
+  apply(machine, (batch) => batch.record(QUEUE_COMMAND_SET, key, addCommand("j")));
   waits.step(0);
   assert.deepEqual(ended, [0, 1, 2]);
 });

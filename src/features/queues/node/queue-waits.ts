@@ -8,7 +8,7 @@
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { encodeFoundJob, readWorkerState, type QueueLookup, type WorkerState } from "../state/queue-lookups.ts";
 import type { QueueMachine } from "../state/queue-machine.ts";
-import { READY, SUSPECT, listOf, COMPLETED, type JobRecord } from "../state/queue-records.ts";
+import { READY, POISON, listOf, COMPLETED, type JobRecord } from "../state/queue-records.ts";
 import type { RunCounts, QueueListener } from "../state/queue-store.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
@@ -196,11 +196,11 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     const stored = claimers.size === 0 ? undefined : machine.store.findQueue(prefix);
     if (stored === undefined) return;
     const ready = machine.countClaimable(stored, READY);
-    const suspects = machine.countClaimable(stored, SUSPECT);
+    const poisonJobs = machine.countClaimable(stored, POISON);
     for (const wait of claimers) {
-      if (expected >= ready + suspects) return;
-      const { lease, capacity, wantsSuspect } = wait.query;
-      if (expected >= ready && !wantsSuspect) continue;
+      if (expected >= ready + poisonJobs) return;
+      const { lease, capacity, wantsSuspect: wantsPoisonJobs } = wait.query;
+      if (expected >= ready && !wantsPoisonJobs) continue;
       this.#end(wait);
       // Anyone who may read the queue can wait, but only its workers may make the others wait for their claims.
       if (machine.store.findLiveWorker(prefix, lease) === undefined) continue;

@@ -7,7 +7,7 @@ import { packScheduleDefinition, type JobTemplate, type QueueCommand } from "../
 import { addCommand, scheduleVersions } from "../test/queue-commands.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
 import { planSchedules, schedulesDueAt } from "./schedule-planner.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 
 const NAME = mapKeyToBytes("s");
 const NOW_MS = 1_800_000_000_000;
@@ -18,7 +18,7 @@ function run(machine: KvMachine, command: QueueCommand, user?: string): string |
   const results = apply(
     machine,
     (batch) => {
-      batch.record(QUEUE_FAMILY, mapKeyToBytes("q/"), command);
+      batch.record(QUEUE_COMMAND_SET, mapKeyToBytes("q/"), command);
       if (user !== undefined) batch.setCaller(createCaller({ user }));
     },
     NOW_MS,

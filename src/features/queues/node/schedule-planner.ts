@@ -8,7 +8,7 @@ import { dateOf, type Clock } from "../../../host/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { occurrenceToRun, parseTimetableOrEmpty, toMisfirePolicy, type StoredTimetable } from "../../../host/timetable.ts";
 import type { StateBatch } from "../../../node/context/replicated-state.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 
 /** Limits on the stored schedules that a leader advances with one entry. Parsing a cron expression takes up to a millisecond. */
 const SCHEDULE_STEPS_MAX = 128;
@@ -33,7 +33,7 @@ export function planSchedules(machine: KvMachine, clockMs: number, clock: Pick<C
   for (let ref = unversioned.seek(queue.id + SCHEDULES); ref !== 0 && batch.count < SCHEDULE_STEPS_MAX;) {
     const schedule = decodeSchedule(unversioned.read(ref))!;
     if (schedule.dueAt > wallMs) break;
-    batch.record(QUEUE_FAMILY, queue.prefix, {
+    batch.record(QUEUE_COMMAND_SET, queue.prefix, {
       kind: "advanceSchedule",
       ...planStep(store.nameOf(queue, ref), schedule, wallMs),
     });

@@ -12,19 +12,20 @@ import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
 import { randomLeaseId } from "../../../host/random.ts";
 import { decodeText } from "../../../host/text.ts";
 import { isLeaseMissing } from "../../../client/scope/feature-errors.ts";
-import * as records from "../client/job-records.ts";
-import { retryDelayMs, type QueueContext } from "../client/queue-options.ts";
+import * as codec from "../client/job-codec.ts";
+import type { QueueContext } from "../client/queue-context.ts";
+import { retryDelayMs } from "../client/retry-backoff.ts";
 import { JOB_ID_BYTES_MAX, JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
-import type { Claim, SettlementResult } from "../commands/exchange-result.ts";
-import type { Settlement } from "../commands/queue-command.ts";
+import type { Claim, AckResult } from "../commands/ack-and-claim-result.ts";
+import type { Ack } from "../commands/queue-command.ts";
 import { assert } from "../../../core/assert.ts";
-import { maxSettlementBytes } from "../client/dispatcher.ts";
+import { maxAckBytes } from "../client/dispatcher.ts";
 import { toWorkerInfo } from "../client/queue-pages.ts";
 
 /** How many times in a row a poll tries to claim, if it loses races or finds jobs that must fail, before it checks its deadline. */
 const CLAIM_TRIES_MAX = 8;
-/** Maximum number of queues that a thread remembers as having suspects. Forgetting one delays its suspects by one claim. */
-const SUSPECT_QUEUES_MAX = 1_000;
+/** Maximum number of queues that a thread remembers as having poison jobs. Forgetting one delays its poison jobs by one claim. */
+const POISON_QUEUES_MAX = 1_000;
 
 export interface ClaimOptions {
   readonly waitMs: number;
@@ -43,7 +44,7 @@ export interface ClaimHandle {
   readonly id: Uint8Array;
 }
 
-type Ending = Pick<Settlement, "outcome"> & Partial<Settlement>;
+type Ending = Pick<Ack, "outcome"> & Partial<Ack>;
 
 interface ReportResponse {
   readonly outcome: string;
@@ -71,7 +72,7 @@ export function parseHandle(handle: string): ClaimHandle {
 
 /** Returns stored JSON as text, or undefined if it is absent or is not JSON. */
 export function toJsonField(bytes: Uint8Array): string | undefined {
-  return records.decodeValue(bytes)?.value === undefined ? undefined : decodeText(bytes);
+  return codec.decodeValue(bytes)?.value === undefined ? undefined : decodeText(bytes);
 }
 
 /** The long polls of one server thread. */
@@ -81,8 +82,8 @@ export class ClaimPolls {
    * Otherwise each new job would cause a write for each of them.
    */
   readonly #lines = new Map<string, Set<Cancellation>>();
-  /** The queues that had a suspect at their last claim. Suspects go first, so that a backlog cannot starve them. */
-  readonly #withSuspects = new Set<string>();
+  /** The queues that had a poison job at their last claim. Poison jobs go first, so that a backlog cannot starve them. */
+  readonly #withPoisonJobs = new Set<string>();
 
   /** Resolves with undefined if no job became available. Rejects with the reason of `stop`, and then holds no job. */
   async claim(queue: QueueContext, options: ClaimOptions, stop: Cancellation): Promise<object | undefined> {
@@ -119,28 +120,28 @@ export class ClaimPolls {
   async #tryClaim(queue: QueueContext, { ttlMs, worker }: ClaimOptions, stop: Cancellation): Promise<object | undefined> {
     const { calls, scope } = queue;
     const [key, lease] = [mapKey(queue.key), randomLeaseId(scope.host.random)];
-    const info = records.encodeValue({ owner: worker, concurrency: 1 });
+    const info = codec.encodeValue({ owner: worker, concurrency: 1 });
     const registration = { kind: "register", lease, lastToken: 0, info } as const;
-    const request = { lease, serial: 2, settlements: [], maxJobs: 1, maxBytes: QUEUE_CLAIM_BYTES_MAX };
+    const request = { lease, serial: 2, acks: [], maxJobs: 1, maxBytes: QUEUE_CLAIM_BYTES_MAX };
     // These share a log entry.
     const granted = scope.rootClient.lease({ id: lease, ttlMs, keepAlive: false }).then((held) => held.abandon());
     const registered = calls.run({ ...registration, serial: 1, isClosing: false });
     calls.run({ kind: "confirm", lease, isConfirmed: false }).catch(ignore);
-    const exchanged = calls.exchange({ ...request, wantsSuspect: this.#withSuspects.has(key) });
+    const claimed = calls.ackAndClaim({ ...request, wantsPoisonJobs: this.#withPoisonJobs.has(key) });
     try {
       // The first rejection explains the later ones.
-      for (const each of await Promise.allSettled([granted, registered, exchanged]))
+      for (const each of await Promise.allSettled([granted, registered, claimed]))
         if (each.status === "rejected") throw each.reason;
-      const { claims, hasSuspects } = await exchanged;
-      if (this.#withSuspects.size >= SUSPECT_QUEUES_MAX) this.#withSuspects.clear();
-      if (hasSuspects) this.#withSuspects.add(key);
-      else this.#withSuspects.delete(key);
+      const { claims, hasPoisonJobs } = await claimed;
+      if (this.#withPoisonJobs.size >= POISON_QUEUES_MAX) this.#withPoisonJobs.clear();
+      if (hasPoisonJobs) this.#withPoisonJobs.add(key);
+      else this.#withPoisonJobs.delete(key);
       if (claims[0] === undefined) revoke(queue, lease);
       const job = claims[0] && (await startRun(queue, lease, claims[0]));
       stop.throwIfCancelled();
       return job;
     } catch (error) {
-      // Registering again fences the exchange, and requeues its job without counting a stall.
+      // Registering again fences the ackAndClaim, and requeues its job without counting a stall.
       const fenced = calls.run({ ...registration, serial: 3, isClosing: true });
       void fenced.catch(ignore).then(() => revoke(queue, lease));
       if (isLeaseMissing(error)) return undefined;
@@ -153,8 +154,8 @@ export class ClaimPolls {
 async function startRun(queue: QueueContext, lease: string, claim: Claim): Promise<object | undefined> {
   const { clock, random } = queue.scope.host;
   const { token, attemptsMade, maxAttempts } = claim;
-  const id = records.decodeId(claim.id);
-  const options = records.decodeOptions(claim.options);
+  const id = codec.decodeId(claim.id);
+  const options = codec.decodeOptions(claim.options);
   const { attemptTimeoutMs, backoff } = options;
   const delayMs = retryDelayMs(attemptsMade + 1, random, backoff);
   const timesOutAt = attemptTimeoutMs === undefined ? 0 : Math.ceil(clock.wallNow() + attemptTimeoutMs);
@@ -181,8 +182,8 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
     data,
     progress: toJsonField(progress),
     attemptTimeoutMs,
-    group: records.decodeName(claim.group),
-    scheduledAt: records.scheduledAtOf(id, options),
+    group: codec.decodeName(claim.group),
+    scheduledAt: codec.scheduledAtOf(id, options),
   };
 }
 
@@ -195,13 +196,13 @@ async function giveUp(queue: QueueContext, run: ClaimHandle, ending: Ending, rea
 
 function warnOfJob({ scope }: QueueContext, run: ClaimHandle, message: string): void {
   const jobs = failureWarnings.record(message, scope.host.clock.now());
-  if (jobs > 0) scope.host.log?.({ level: "warn", message, fields: { jobId: records.decodeId(run.id), jobs } });
+  if (jobs > 0) scope.host.log?.({ level: "warn", message, fields: { jobId: codec.decodeId(run.id), jobs } });
 }
 
 export async function toFailure(queue: QueueContext, run: ClaimHandle, error: unknown, mayRetry: boolean): Promise<Ending> {
   const { items } = await queue.calls.list({ kind: "workers", from: run.lease, limit: 1 }, {});
   const owner = items[0]?.name === run.lease ? toWorkerInfo(items[0]).owner : undefined;
-  const encoded = records.encodeError(error, owner, maxSettlementBytes(queue));
+  const encoded = codec.encodeError(error, owner, maxAckBytes(queue));
   return { outcome: mayRetry ? "fail" : "giveUp", delayMs: run.retryDelayMs, ...encoded };
 }
 
@@ -226,9 +227,9 @@ export async function heartbeat(queue: QueueContext, run: ClaimHandle, progress?
 
 /** As in a Node.js worker, a result that is too large is dropped. */
 export async function completeRun(queue: QueueContext, run: ClaimHandle, value: Uint8Array): Promise<ReportResponse> {
-  const maxBytes = Math.min(JOB_RESULT_BYTES_MAX, maxSettlementBytes(queue));
+  const maxBytes = Math.min(JOB_RESULT_BYTES_MAX, maxAckBytes(queue));
   const fits = value.length <= maxBytes;
-  const response = await settle(queue, run, { outcome: "complete", ...(fits && { value }) });
+  const response = await acknowledge(queue, run, { outcome: "complete", ...(fits && { value }) });
   if (fits || response.outcome !== "completed") return response;
   const warning = `completed without a result, because it exceeds ${maxBytes} bytes of JSON; return only what you need`;
   warnOfJob(queue, run, `a job of queue ${queue.name} ${warning}`);
@@ -236,7 +237,7 @@ export async function completeRun(queue: QueueContext, run: ClaimHandle, value: 
 }
 
 /** Ends a run, or returns the outcome of the same report again. Rejects with REJECTED if something else has ended the claim. */
-export async function settle(queue: QueueContext, run: ClaimHandle, ending: Ending): Promise<ReportResponse> {
+export async function acknowledge(queue: QueueContext, run: ClaimHandle, ending: Ending): Promise<ReportResponse> {
   const timeout = await findTimeout(queue, run);
   const result = await endRun(queue, run, timeout ?? ending, true);
   const sent = [ending, timeout].map((each) => (each?.outcome === "giveUp" ? "fail" : each?.outcome));
@@ -246,17 +247,17 @@ export async function settle(queue: QueueContext, run: ClaimHandle, ending: Endi
 
 async function findTimeout(queue: QueueContext, run: ClaimHandle): Promise<Ending | undefined> {
   if (run.timesOutAt === 0 || queue.scope.host.clock.wallNow() < run.timesOutAt) return undefined;
-  const message = `job ${records.decodeId(run.id)} did not finish within its attemptTimeoutMs`;
+  const message = `job ${codec.decodeId(run.id)} did not finish within its attemptTimeoutMs`;
   return await toFailure(queue, run, { name: "TimeoutError", code: "TIMEOUT", message }, true);
 }
 
 /** Only a worker's own report leaves a receipt. */
-async function endRun(queue: QueueContext, run: ClaimHandle, ending: Ending, isReport = false): Promise<SettlementResult> {
+async function endRun(queue: QueueContext, run: ClaimHandle, ending: Ending, isReport = false): Promise<AckResult> {
   const { lease, id, token } = run;
-  const settlement = { id, token, delayMs: 0, value: records.NO_BYTES, stack: records.NO_BYTES, ...ending };
-  const request = { lease, serial: 0, settlements: [settlement], maxJobs: 0, maxBytes: 0, wantsSuspect: false };
+  const ack = { id, token, delayMs: 0, value: codec.NO_BYTES, stack: codec.NO_BYTES, ...ending };
+  const request = { lease, serial: 0, acks: [ack], maxJobs: 0, maxBytes: 0, wantsPoisonJobs: false };
   try {
-    const result = isReport ? await queue.calls.report(lease, settlement) : (await queue.calls.exchange(request)).settled[0]!;
+    const result = isReport ? await queue.calls.report(lease, ack) : (await queue.calls.ackAndClaim(request)).ackResults[0]!;
     // A wrong token must not end the claim of the lease that it names.
     if (result !== "lost") revoke(queue, lease);
     return result;

@@ -6,9 +6,9 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import type { AddOptions } from "../api.ts";
 import { JobQueue } from "../client/job-queue.ts";
-import { EncodedValue, NO_BYTES, toJobInfo } from "../client/job-records.ts";
+import { EncodedValue, NO_BYTES, toJobInfo } from "../client/job-codec.ts";
 import { Producer } from "../client/producer.ts";
-import { QUEUES_PREFIX, type QueueContext } from "../client/queue-options.ts";
+import { QUEUES_PREFIX, type QueueContext } from "../client/queue-context.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { Rule } from "../../../server/auth/rule.ts";
 import type { ServiceContext } from "../../../server/grpc/service-context.ts";
@@ -137,9 +137,9 @@ function createHandlers(context: ServiceContext): Readonly<Record<QueueOperation
       completeRun(openQueue(client, queue), parseHandle(claim), Buffer.from(result)),
     Fail: async (client, { queue: queueName, claim, retry, name, message = "the worker gave no reason", stack }) => {
       const [queue, run] = [openQueue(client, queueName), parseHandle(claim)];
-      return await settle(queue, run, await toFailure(queue, run, { name, message, stack }, retry));
+      return await acknowledge(queue, run, await toFailure(queue, run, { name, message, stack }, retry));
     },
     Snooze: (client, { queue, claim, delayMs }) =>
-      settle(openQueue(client, queue), parseHandle(claim), { outcome: "release", delayMs }),
+      acknowledge(openQueue(client, queue), parseHandle(claim), { outcome: "release", delayMs }),
   };
 }

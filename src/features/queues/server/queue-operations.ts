@@ -12,7 +12,7 @@ import {
 } from "../limits.ts";
 import { SCHEMAS, operation, type Operation, type OperationTable } from "../../../server/operations/operation.ts";
 import { JOB_STATES } from "../client/queue-pages.ts";
-import { OVERSIZED_ERROR_MESSAGE } from "../client/job-records.ts";
+import { OVERSIZED_ERROR_MESSAGE } from "../client/job-codec.ts";
 
 /** The longest poll for a job. Proxies commonly close a connection that has been idle for a minute. */
 const CLAIM_WAIT_MS_MAX = 55_000;
@@ -34,7 +34,7 @@ const progress = json(JOB_PROGRESS_BYTES_MAX);
 const result: Schema = { description: `Any JSON value. It is not stored if it exceeds ${JOB_RESULT_BYTES_MAX} bytes.` };
 const priority = described(integer(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX), "Lower numbers run first.");
 const HEARTBEAT = object({ isCanceling: described(FLAG, "If true, stop working, and complete or fail the job.") });
-const SETTLEMENT = object(
+const ACK = object(
   { outcome: choice("completed", "retried", "failed", "snoozed", "canceled") },
   { warning: described(STRING, "Set if a part of the report was too large to store.") },
 );
@@ -141,13 +141,13 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
   ),
   Heartbeat: onClaim("Confirm a claim, and restart its TTL.", "heartbeat", object({}), HEARTBEAT),
   SetProgress: onClaim("Store a job's progress. This counts as a heartbeat.", "progress", object({ progress }), HEARTBEAT),
-  Complete: onClaim("Complete a job.", "complete", object({}, { result }), SETTLEMENT, {}),
+  Complete: onClaim("Complete a job.", "complete", object({}, { result }), ACK, {}),
   Fail: onClaim(
     "Fail an attempt. The job is retried after its backoff if it has attempts left.",
     "fail",
     object({}, { message: ERROR_TEXT, name: ERROR_TEXT, stack: ERROR_TEXT, retry: { ...FLAG, default: true } }),
-    SETTLEMENT,
+    ACK,
     { message: OVERSIZED_ERROR_MESSAGE },
   ),
-  Snooze: onClaim("Run a job again later, without using an attempt.", "snooze", object({ delayMs: DELAY }), SETTLEMENT),
+  Snooze: onClaim("Run a job again later, without using an attempt.", "snooze", object({ delayMs: DELAY }), ACK),
 };

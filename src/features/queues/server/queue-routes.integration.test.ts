@@ -6,7 +6,7 @@ import { connect } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../../host/test/until.ts";
-import { EncodedValue } from "../client/job-records.ts";
+import { EncodedValue } from "../client/job-codec.ts";
 import { serve } from "../../../server/serve.ts";
 import { fetchAuthToken, startWithUsers } from "../../../server/test/http-users.ts";
 import { startServed } from "../../../server/test/wire.ts";
@@ -95,7 +95,7 @@ void test("heartbeats keep a claim, and one whose response is lost expires", asy
   });
 });
 
-void test("suspects precede the backlog, large payloads are served, and jobs that must not run fail", async (context) => {
+void test("poison jobs precede the backlog, large payloads are served, and jobs that must not run fail", async (context) => {
   const { engine, address } = await startServed(context);
   const [post, queue] = [poster(address), engine.queue("q")];
   const claim = async (): Promise<any> => (await post("claims", { waitMs: 0 }))["job"];

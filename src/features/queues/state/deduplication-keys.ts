@@ -15,7 +15,7 @@ import { HEADER_BYTES, openRecord, recordKey } from "../../../core/kv/unversione
 import { KEY_MODES, type KeyMode } from "../commands/queue-command.ts";
 import { TYPE_QUEUE_METADATA, beginPlain, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
-import { JOB_ID_BYTES_MAX, QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
 
 /** The size of a key's value without its IDs. */
 export const DEDUPLICATION_KEY_BYTES: number = HEADER_BYTES + 2 * 4;
@@ -94,9 +94,9 @@ export class DeduplicationKeys {
   }
 
   /** Removes a bounded number of throttles whose windows have ended. */
-  upkeep({ id }: StoredQueue): void {
+  maintenance({ id }: StoredQueue): void {
     const { records, wallMs } = this.#store;
-    for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS && records.firstRank(id + DEDUPLICATION_KEYS) <= wallMs; i++)
+    for (let i = 0; i < QUEUE_MAINTENANCE_STEP_JOBS && records.firstRank(id + DEDUPLICATION_KEYS) <= wallMs; i++)
       records.delete(records.seek(id + DEDUPLICATION_KEYS));
   }
 

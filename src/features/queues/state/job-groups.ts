@@ -18,11 +18,11 @@ import {
   WINDOW_TIMERS,
   type RecordHeader,
 } from "../../../core/kv/unversioned/record-format.ts";
-import { adaptBuckets, appendClaims, countClaims } from "./claim-log.ts";
+import { adaptBuckets, appendClaims, countClaims } from "./claim-rate-limit.ts";
 import * as records from "./queue-records.ts";
 import { readGroupLimits, writeGroupLimits, type GroupLimits } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
-import { QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
+import { QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
 
 /** The size of a group's value with one bucket. */
 export const GROUP_BYTES: number = HEADER_BYTES + 4 + 8 * 8;
@@ -156,7 +156,7 @@ export class JobGroups {
     let [list, rank] = [queue.id + records.IDLE_GROUPS, NEVER];
     if (first !== 0 && group.running < limits.concurrency) {
       const job = blockedUntil === 0 ? this.#store.job(first) : undefined;
-      if (job !== undefined) list = queue.id + (records.isSuspect(job) ? records.SUSPECT_GROUPS : records.READY_GROUPS);
+      if (job !== undefined) list = queue.id + (records.isPoison(job) ? records.POISON_GROUPS : records.READY_GROUPS);
       rank = job === undefined ? blockedUntil : this.rankOf(job.priority, group.running);
     } else if (first === 0 && group.running === 0 && (group.ownLimits.concurrency ?? group.ownLimits.rateMax) === undefined) {
       rank = Math.max(group.pausedUntil, group.buckets.at(-1)?.expiresAt ?? 0);
@@ -185,13 +185,13 @@ export class JobGroups {
   }
 
   /** Moves a bounded number of groups whose pause or rate window has ended, or whose default limits have changed. */
-  upkeep(queue: StoredQueue): void {
+  maintenance(queue: StoredQueue): void {
     const { records: all, windowMs } = this.#store;
     const isRefreshing = queue.refreshFrom !== undefined;
     const idle = queue.id + records.IDLE_GROUPS;
-    for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS && all.firstRank(idle) <= windowMs; i++)
+    for (let i = 0; i < QUEUE_MAINTENANCE_STEP_JOBS && all.firstRank(idle) <= windowMs; i++)
       this.save(queue, this.at(queue, all.seek(idle)), "jobs");
-    for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS && queue.refreshFrom !== undefined; i++) {
+    for (let i = 0; i < QUEUE_MAINTENANCE_STEP_JOBS && queue.refreshFrom !== undefined; i++) {
       const ref = this.#store.firstNamed(queue, records.TAG_GROUP, queue.refreshFrom);
       const group = ref === 0 ? undefined : this.at(queue, ref);
       queue.refreshFrom = group && Uint8Array.of(...group.name, 0);
@@ -201,7 +201,7 @@ export class JobGroups {
     this.#store.setRanking(queue, records.TAG_GROUP_TIMER, WINDOW_TIMERS, this.#dueAt(queue));
   }
 
-  /** Returns when upkeep() has work, if ever. A queue with more work goes behind the others that are due. */
+  /** Returns when maintenance() has work, if ever. A queue with more work goes behind the others that are due. */
   #dueAt(queue: StoredQueue): number | undefined {
     const dueAt = queue.refreshFrom === undefined ? this.#store.records.firstRank(queue.id + records.IDLE_GROUPS) : 0;
     return dueAt === NEVER ? undefined : Math.max(dueAt, this.#store.windowMs);

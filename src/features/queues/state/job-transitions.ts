@@ -256,7 +256,7 @@ export class JobTransitions {
     if (delayMs > 0) this.#setPosition(job, queue.id + records.DELAYED, store.wallMs + delayMs);
     else {
       job.readyAt = readyAt;
-      job.list = queue.id + (group !== undefined ? records.GROUPED : records.isSuspect(job) ? records.SUSPECT : records.READY);
+      job.list = queue.id + (group !== undefined ? records.GROUPED : records.isPoison(job) ? records.POISON : records.READY);
       job.rank = group?.id ?? job.priority;
       if (job.order === 0 || this.#isOrderTaken(queue, target, job)) job.order = store.records.sequence + 1;
       job.tiebreak = job.order;

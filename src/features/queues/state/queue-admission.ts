@@ -1,7 +1,7 @@
 /**
  * Decides whether a queue's command may run. It writes nothing, so a transaction can check all of its operations first.
  *
- * Only what creates a record can be rejected for lack of space. Claims and settlements are always admitted, so that a full
+ * Only what creates a record can be rejected for lack of space. Claims and acks are always admitted, so that a full
  * store can be drained. They drop what does not fit instead.
  */
 import type { LimitExcess, CommandRejection } from "../../../core/kv/rejections.ts";
@@ -55,7 +55,7 @@ export class QueueAdmission {
       }
       case "register":
         return this.#checkRegistration(prefix, command, queue);
-      case "exchange":
+      case "ackAndClaim":
         return queue !== undefined && store.findLiveWorker(prefix, command.lease)
           ? undefined
           : { code: "leaseNotFound", lease: command.lease };
@@ -90,11 +90,11 @@ export class QueueAdmission {
     }
   }
 
-  /** Like check(), for a transaction, whose other writes must not be applied unless its settlement is. */
+  /** Like check(), for a transaction, whose other writes must not be applied unless its ack is. */
   checkInTxn(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
     if (command.kind === "add") return this.#checkAdd(prefix, command, true, this.#store.findQueue(prefix));
-    return command.kind === "exchange"
-      ? this.#checkClaim(prefix, command.lease, command.settlements[0]!)
+    return command.kind === "ackAndClaim"
+      ? this.#checkClaim(prefix, command.lease, command.acks[0]!)
       : this.check(prefix, command);
   }
 

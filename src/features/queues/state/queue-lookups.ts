@@ -40,7 +40,7 @@ export type QueueLookup =
     }
   /** A WorkerState. A wait lasts until the worker is dead, or its version exceeds `version`. */
   | { readonly kind: "worker"; readonly lease: string; readonly version: number }
-  /** Whether the worker should claim. A wait lasts until it is this worker's turn. */
+  /** Whether the worker should claim. A wait lasts until it is its turn. `wantsSuspect` is `wantsPoisonJobs` on the wire. */
   | { readonly kind: "claimable"; readonly lease: string; readonly capacity: number; readonly wantsSuspect: boolean };
 
 export interface JobCounts extends Record<"waiting" | "delayed" | "active" | "completed" | "failed" | "canceled", number> {

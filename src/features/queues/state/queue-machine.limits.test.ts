@@ -6,17 +6,17 @@ import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import { apply, newMachine, nextEntry } from "../../../core/kv/test/apply-helpers.ts";
-import { readExchangeResult, type Claim } from "../commands/exchange-result.ts";
-import type { QueueCommand, Settlement } from "../commands/queue-command.ts";
+import { readAckAndClaimResult, type Claim } from "../commands/ack-and-claim-result.ts";
+import type { QueueCommand, Ack } from "../commands/queue-command.ts";
 import { countJobs } from "./queue-lookups.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import { addCommand, registerCommand } from "../test/queue-commands.ts";
 import { restoreEdited } from "../test/queue-fuzzer.ts";
-import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
+import { MAINTENANCE_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { JOB_ERROR_BYTES_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
 import { JOB_ERRORS_MAX } from "./queue-records.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 
 const PREFIX = "q/";
 const LEASE = "0000000000000001";
@@ -41,17 +41,17 @@ class TestQueue {
     return registerCommand(LEASE, { serial: ++this.#serial });
   }
 
-  exchange(maxJobs: number, claims: readonly Claim[] = [], fields: Partial<Settlement> = {}): QueueCommand {
+  ackAndClaim(maxJobs: number, claims: readonly Claim[] = [], fields: Partial<Ack> = {}): QueueCommand {
     const rest = { outcome: "complete", delayMs: 0, value: EMPTY, stack: EMPTY, ...fields } as const;
-    const settlements = claims.map(({ id, token }) => ({ id, token, ...rest }));
-    const limits = { maxJobs, maxBytes: QUEUE_CLAIM_BYTES_MAX, wantsSuspect: false };
-    return { kind: "exchange", lease: LEASE, serial: ++this.#serial, settlements, ...limits };
+    const acks = claims.map(({ id, token }) => ({ id, token, ...rest }));
+    const limits = { maxJobs, maxBytes: QUEUE_CLAIM_BYTES_MAX, wantsPoisonJobs: false };
+    return { kind: "ackAndClaim", lease: LEASE, serial: ++this.#serial, acks, ...limits };
   }
 
   /** Returns the rejection of each command, or "applied". */
   run(commands: readonly QueueCommand[], prefix = PREFIX): string[] {
     const results = apply(this.machine, (batch) => {
-      for (const command of commands) batch.record(QUEUE_FAMILY, mapKeyToBytes(prefix), command);
+      for (const command of commands) batch.record(QUEUE_COMMAND_SET, mapKeyToBytes(prefix), command);
     });
     return commands.map(() => (results.next(), results.rejection?.code ?? "applied"));
   }
@@ -64,10 +64,10 @@ class TestQueue {
   }
 
   claim(maxJobs: number, clockMs?: number): readonly Claim[] {
-    const command = this.exchange(maxJobs);
-    const results = apply(this.machine, (batch) => batch.record(QUEUE_FAMILY, mapKeyToBytes(PREFIX), command), clockMs);
+    const command = this.ackAndClaim(maxJobs);
+    const results = apply(this.machine, (batch) => batch.record(QUEUE_COMMAND_SET, mapKeyToBytes(PREFIX), command), clockMs);
     results.next();
-    return readExchangeResult(results.body())!.claims;
+    return readAckAndClaimResult(results.body())!.claims;
   }
 
   addMany(count: number, fields: Parameters<typeof add>[1] = {}): void {
@@ -109,13 +109,13 @@ test("an ID that a command frees before it adds the job does not exempt that job
     });
     queue.addMany(3);
     const [first, second, active] = queue.claim(3);
-    queue.run([queue.exchange(0, [first!, second!])]);
+    queue.run([queue.ackAndClaim(0, [first!, second!])]);
     const large = { payload: new Uint8Array(90_000) };
     const settings = { completedMaxAgeMs: 0 };
     assert.deepEqual(queue.run([add("0", large), add("0", { ...large, settings })]), ["applied", limit]);
     assert.equal(queue.txn(add("new", { settings }), add("1", large)), limit);
     queue.run([{ kind: "configure", settings }]);
-    assert.equal(queue.txn(queue.exchange(0, [active!]), add("2", large)), limit);
+    assert.equal(queue.txn(queue.ackAndClaim(0, [active!]), add("2", large)), limit);
   }
 });
 
@@ -124,25 +124,25 @@ test("one entry cannot rewrite large jobs without limit, and the next entry clai
   queue.addMany(20);
   const error = new Uint8Array(JOB_ERROR_BYTES_MAX);
   for (let i = 0; i < JOB_ERRORS_MAX; i++)
-    queue.run([queue.exchange(0, queue.claim(20), { outcome: "fail", value: error, stack: error })]);
+    queue.run([queue.ackAndClaim(0, queue.claim(20), { outcome: "fail", value: error, stack: error })]);
   const { unversioned } = queue.machine;
   const before = unversioned.writtenBytes;
-  queue.run(Array.from({ length: 40 }, () => [queue.exchange(20), queue.register()]).flat());
+  queue.run(Array.from({ length: 40 }, () => [queue.ackAndClaim(20), queue.register()]).flat());
   assert.ok(unversioned.writtenBytes - before < 32 << 20, `${unversioned.writtenBytes - before} bytes`);
   assert.equal(queue.claim(20).length, 20);
 });
 
-test("each entry does a bounded part of the upkeep, and a large queue does not hold up a small one", () => {
+test("each entry does a bounded part of the maintenance, and a large queue does not hold up a small one", () => {
   const queue = new TestQueue();
   const { machine } = queue;
-  const jobs = 3 * UPKEEP_WRITES_MAX;
+  const jobs = 3 * MAINTENANCE_WRITES_MAX;
   queue.addMany(jobs, { delayMs: 10 });
   queue.run([add("small", { delayMs: 15 })], "other/");
   const drain = (): void => {
-    while (machine.nextUpkeepAt() <= 20) {
+    while (machine.nextMaintenanceAt() <= 20) {
       const { sequence } = machine.unversioned;
       apply(machine, () => {}, 20);
-      assert.ok(machine.unversioned.sequence - sequence < 1.2 * UPKEEP_WRITES_MAX);
+      assert.ok(machine.unversioned.sequence - sequence < 1.2 * MAINTENANCE_WRITES_MAX);
       assert.equal(queue.counts("other/").waiting, 1);
     }
   };
@@ -166,19 +166,19 @@ test("a group's pause and rate window end on time although the wall clock has st
   queue.run([{ kind: "pauseGroup", name: paused, forMs: 100 }, add("job", { group: paused })]);
   assert.equal(queue.claim(9).length, 1);
   setWallClock(8 * DAY_MS);
-  assert.equal(machine.nextUpkeepAt(), 100);
+  assert.equal(machine.nextMaintenanceAt(), 100);
   assert.equal(queue.claim(9, 100).length, 2);
 });
 
 test("lower default limits hold at once, and higher ones reach more groups than one entry can update", () => {
   const queue = new TestQueue();
-  const groups = 2 * UPKEEP_WRITES_MAX;
+  const groups = 2 * MAINTENANCE_WRITES_MAX;
   queue.run(Array.from({ length: 2 * groups }, (_, at) => add(String(at), { group: mapKeyToBytes(String(at % groups)) })));
-  queue.run([{ kind: "configure", settings: { groupConcurrency: 0 } }, queue.exchange(9)]);
+  queue.run([{ kind: "configure", settings: { groupConcurrency: 0 } }, queue.ackAndClaim(9)]);
   assert.equal(queue.counts().active, 0);
   for (const groupConcurrency of [1, 2]) {
     queue.run([{ kind: "configure", settings: { groupConcurrency } }]);
-    while (queue.machine.nextUpkeepAt() <= 0) queue.run([]);
+    while (queue.machine.nextMaintenanceAt() <= 0) queue.run([]);
     while (queue.claim(256).length > 0);
     assert.equal(queue.counts().active, groupConcurrency * groups);
   }
@@ -188,7 +188,7 @@ test("one entry cannot store progress without limit, and the next entry stores i
   const queue = new TestQueue();
   queue.addMany(1);
   const error = new Uint8Array(JOB_ERROR_BYTES_MAX);
-  for (let i = 0; i < JOB_ERRORS_MAX; i++) queue.run([queue.exchange(0, queue.claim(1), { outcome: "fail", value: error })]);
+  for (let i = 0; i < JOB_ERRORS_MAX; i++) queue.run([queue.ackAndClaim(0, queue.claim(1), { outcome: "fail", value: error })]);
   const { id, token } = queue.claim(1)[0]!;
   const progress = { kind: "progress", lease: LEASE, id, token, value: EMPTY } as const;
   const before = queue.machine.unversioned.writtenBytes;

@@ -4,15 +4,15 @@ import { mapKeyToBytes } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { ResultReader } from "../../../core/kv/results/result.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
-import { readExchangeResult, type Claim } from "../commands/exchange-result.ts";
+import { readAckAndClaimResult, type Claim } from "../commands/ack-and-claim-result.ts";
 import type { QueueCommand } from "../commands/queue-command.ts";
 import { countJobs, type JobCounts } from "./queue-lookups.ts";
-import { addCommand, exchangeCommand, registerCommand, settlementOf } from "../test/queue-commands.ts";
+import { addCommand, ackAndClaimCommand, registerCommand, ackOf } from "../test/queue-commands.ts";
 import { simulate } from "../test/queue-simulation.ts";
-import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
-import { QUEUE_EXCHANGE_JOBS_MAX } from "../limits.ts";
+import { MAINTENANCE_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
+import { QUEUE_BATCH_JOBS_MAX } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import { JOB_SHARES } from "./queue-budget.ts";
 
 const MIB = 1 << 20;
@@ -22,7 +22,7 @@ const LEASE = leaseOf(1);
 /** Applies the commands in one entry, and returns the result of the last. */
 function run(machine: KvMachine, commands: readonly QueueCommand[], prefix = "q/"): ResultReader {
   const results = apply(machine, (batch) => {
-    for (const command of commands) batch.record(QUEUE_FAMILY, mapKeyToBytes(prefix), command);
+    for (const command of commands) batch.record(QUEUE_COMMAND_SET, mapKeyToBytes(prefix), command);
   });
   commands.forEach(() => results.next());
   return results;
@@ -34,13 +34,13 @@ function addJobs(machine: KvMachine, count: number, job: Parameters<typeof addCo
   return run(machine, commands);
 }
 
-function claim(machine: KvMachine, maxJobs = QUEUE_EXCHANGE_JOBS_MAX): readonly Claim[] {
-  return readExchangeResult(run(machine, [exchangeCommand(LEASE, { serial: machine.appliedIndex, maxJobs })]).body())!.claims;
+function claim(machine: KvMachine, maxJobs = QUEUE_BATCH_JOBS_MAX): readonly Claim[] {
+  return readAckAndClaimResult(run(machine, [ackAndClaimCommand(LEASE, { serial: machine.appliedIndex, maxJobs })]).body())!.claims;
 }
 
 function completions(claims: readonly Claim[], resultBytes: number): QueueCommand[] {
   return claims.map((job) =>
-    exchangeCommand(LEASE, { settlements: [settlementOf(job, { value: new Uint8Array(resultBytes) })] }),
+    ackAndClaimCommand(LEASE, { acks: [ackOf(job, { value: new Uint8Array(resultBytes) })] }),
   );
 }
 
@@ -52,8 +52,8 @@ function counts({
   return countJobs(store, store.findQueue(mapKeyToBytes("q/")));
 }
 
-function finishUpkeep(machine: KvMachine): void {
-  while (machine.nextUpkeepAt() <= machine.clockMs) apply(machine, () => {});
+function finishMaintenance(machine: KvMachine): void {
+  while (machine.nextMaintenanceAt() <= machine.clockMs) apply(machine, () => {});
 }
 
 /** Returns a machine whose queue has a worker, and retains every completed job. */
@@ -80,7 +80,7 @@ test("one group's bytes leave space for the others, whether its jobs wait, are d
     assert.equal(addJobs(machine, 300, jobOf("runaway")).rejection?.code, "queueShare");
     const failure = { outcome: "fail", delayMs: 1e9, value: new Uint8Array(9_000) } as const;
     for (let claims; (claims = claim(machine, 20)).length > 0;)
-      run(machine, [exchangeCommand(LEASE, { settlements: claims.map((job) => settlementOf(job, failure)) })]);
+      run(machine, [ackAndClaimCommand(LEASE, { acks: claims.map((job) => ackOf(job, failure)) })]);
     assert.equal(addJobs(machine, 300, jobOf("second")).rejection?.code, "queueShare");
     assert.equal(addJobs(machine, 5, jobOf("quiet")).rejection, undefined);
   }
@@ -94,7 +94,7 @@ test("a lower rate limit wakes the workers as soon as it allows a claim", () => 
   apply(machine, () => {}, 900);
   claim(machine, 1);
   run(machine, [{ kind: "configure", settings: { rateMax: 2 } }]);
-  assert.equal(machine.nextUpkeepAt(), 1_000);
+  assert.equal(machine.nextMaintenanceAt(), 1_000);
 });
 
 test("a runaway queue leaves space for the other queues and for keys", () => {
@@ -121,7 +121,7 @@ test("completed jobs give way to new ones in a crowded store", () => {
   run(machine, completions(claim(machine), 1_000));
   const fillerBytes = MIB * RECORDS_QUOTA_SHARE - machine.usedBytes - 1_000;
   apply(machine, (batch) => batch.put(mapKeyToBytes("filler"), new Uint8Array(fillerBytes)));
-  finishUpkeep(machine);
+  finishMaintenance(machine);
   assert.equal(addJobs(machine, 1, { payload: new Uint8Array(5_000) }).rejection, undefined);
   assert.ok(counts(machine).completed > 0);
 });
@@ -137,17 +137,17 @@ test("the workers that a full store admits do not take the space of keys", () =>
   assert.ok(machine.unversioned.bytes <= MIB * RECORDS_QUOTA_SHARE, String(machine.unversioned.bytes));
 });
 
-test("an entry does a bounded part of the upkeep, and later entries do the rest", () => {
+test("an entry does a bounded part of the maintenance, and later entries do the rest", () => {
   const machine = openQueue();
   addJobs(machine, 3_000, { delayMs: 10 });
   apply(machine, () => {}, 10);
-  assert.ok(counts(machine).waiting < 1.2 * UPKEEP_WRITES_MAX);
-  finishUpkeep(machine);
+  assert.ok(counts(machine).waiting < 1.2 * MAINTENANCE_WRITES_MAX);
+  finishMaintenance(machine);
   while (claim(machine).length > 0);
   assert.equal(counts(machine).active, 3_000);
   apply(machine, () => {}, 86_400_000);
-  assert.ok(counts(machine).waiting < 1.2 * UPKEEP_WRITES_MAX);
-  finishUpkeep(machine);
+  assert.ok(counts(machine).waiting < 1.2 * MAINTENANCE_WRITES_MAX);
+  finishMaintenance(machine);
   assert.deepEqual([counts(machine).waiting, counts(machine).workers], [3_000, 0]);
   assert.equal(run(machine, [{ kind: "delete" }]).succeeded, false);
   while (!run(machine, [{ kind: "delete" }]).succeeded);

@@ -3,36 +3,36 @@ import { ByteWriter, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { LEASED_RECORDS, splitRecordKey, recordKey } from "../../../core/kv/unversioned/record-format.ts";
-import { adaptClaimLog, claimAllowance, logClaims, expireClaims } from "./claim-log.ts";
+import { adaptClaimLog, claimAllowance, logClaims, expireClaims } from "./claim-rate-limit.ts";
 import { modeOf } from "./deduplication-keys.ts";
 import {
-  beginExchangeResult,
+  beginAckAndClaimResult,
   CLAIM_FIXED_BYTES,
-  endExchangeResult,
+  endAckAndClaimResult,
   writeClaim,
-  type SettlementResult,
-} from "../commands/exchange-result.ts";
+  type AckResult,
+} from "../commands/ack-and-claim-result.ts";
 import type { Group } from "./job-groups.ts";
 import { JobTransitions } from "./job-transitions.ts";
 import { QueueAdmission } from "./queue-admission.ts";
 import {
   createsQueue,
   decodeDefinition,
-  type Exchange,
+  type AckAndClaim,
   type NewJob,
   type ProgressReport,
   type QueueCommand,
   type ScheduleStep,
-  type Settlement,
+  type Ack,
   type WorkerRegistration,
   type RunReport,
 } from "../commands/queue-command.ts";
 import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "../commands/queue-settings.ts";
 import { QueueStore, type RunCounts, type StoredQueue } from "./queue-store.ts";
-import { QueueUpkeep } from "./queue-upkeep.ts";
+import { QueueMaintenance } from "./queue-maintenance.ts";
 import { StoredSchedules, toScheduledAdd, type SkipReason } from "./stored-schedules.ts";
-import { QUEUE_EXCHANGE_JOBS_MAX, QUEUE_EXCHANGES_IN_FLIGHT_MAX, QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
+import { QUEUE_BATCH_JOBS_MAX, QUEUE_BATCHES_IN_FLIGHT_MAX, QUEUE_MAINTENANCE_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 import {
   ENTRY_SUPERSEDED_BYTES_MAX,
   type FeatureMachine,
@@ -49,8 +49,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   readonly store: QueueStore;
   readonly jobs: JobTransitions;
   readonly admission: QueueAdmission;
-  readonly upkeep: QueueUpkeep;
-  /** The body of the last command's result: that of an exchange, or the ID of the job whose key has absorbed an add. */
+  readonly maintenance: QueueMaintenance;
+  /** The body of the last command's result: that of an ackAndClaim, or the ID of the job whose key has absorbed an add. */
   readonly result: ByteWriter = new ByteWriter();
   readonly #schedules: StoredSchedules;
 
@@ -59,7 +59,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     this.jobs = new JobTransitions(this.store);
     this.#schedules = new StoredSchedules(this.store);
     this.admission = new QueueAdmission(this.store, this.jobs, this.#schedules);
-    this.upkeep = new QueueUpkeep(this.store, this.jobs);
+    this.maintenance = new QueueMaintenance(this.store, this.jobs);
   }
 
   apply(prefix: Uint8Array, command: QueueCommand): void {
@@ -86,8 +86,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
 
   onTimer(ref: RecordRef): void {
     const { type } = this.store.records.header(ref);
-    if (type === records.TYPE_QUEUE) this.upkeep.onTimer(ref);
-    else if (type === records.TYPE_RANKING) this.upkeep.onGroupTimer(ref);
+    if (type === records.TYPE_QUEUE) this.maintenance.onTimer(ref);
+    else if (type === records.TYPE_RANKING) this.maintenance.onGroupTimer(ref);
     else expireClaims(this.store, ref);
   }
 
@@ -105,11 +105,11 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     // A new job is by far the most frequent command, and needs nothing else unless it has replaced a record.
     if (kind === "add" && !isReconfigured && supersededBytes === store.records.supersededBytes)
       store.listener?.onQueueChanged(queue.prefixText, undefined);
-    else this.upkeep.afterChange(queue, "lease" in command ? command.lease : undefined);
+    else this.maintenance.afterChange(queue, "lease" in command ? command.lease : undefined);
     return succeeded;
   }
 
-  /** Returns how many jobs may be claimed now, at least. A group counts once. `list` is READY or SUSPECT. */
+  /** Returns how many jobs may be claimed now, at least. A group counts once. `list` is READY or POISON. */
   countClaimable(queue: StoredQueue, list: number): number {
     const waiting = this.store.count(queue, list) + this.store.count(queue, records.READY_GROUPS + list);
     return waiting === 0 ? 0 : Math.min(waiting, this.#allowance(queue));
@@ -117,7 +117,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
 
   onLeaseRemoved(lease: string): void {
     const ref = this.store.findWorkerOfLease(lease);
-    if (ref !== 0) this.upkeep.endWorker(ref, false);
+    if (ref !== 0) this.maintenance.endWorker(ref, false);
   }
 
   prefixOfLease(lease: string): Uint8Array | undefined {
@@ -132,8 +132,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       case "register":
         this.#register(queue, command);
         return true;
-      case "exchange":
-        this.#exchange(queue, command);
+      case "ackAndClaim":
+        this.#ackAndClaim(queue, command);
         return true;
       case "report":
         this.#report(queue, command);
@@ -175,7 +175,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       case "advanceSchedule":
         return this.#advanceSchedule(queue, command);
       case "configure":
-        this.upkeep.trim(queue, QUEUE_UPKEEP_STEP_JOBS);
+        this.maintenance.trim(queue, QUEUE_MAINTENANCE_STEP_JOBS);
         return true;
       case "delete":
         return this.#deleteSome(queue);
@@ -193,11 +193,11 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   }
 
   #add(queue: StoredQueue, job: NewJob): boolean {
-    const { store, upkeep } = this;
+    const { store, maintenance } = this;
     const other = this.jobs.add(queue, job);
     if (other !== undefined && other !== job.id) this.result.raw(other);
-    if (job.delayMs > 0) upkeep.schedule(queue, store.records.firstRank(queue.id + records.DELAYED));
-    if (modeOf(job.key) === "throttle") upkeep.schedule(queue, store.wallMs + job.keyMs + RETENTION_SLACK_MS);
+    if (job.delayMs > 0) maintenance.schedule(queue, store.records.firstRank(queue.id + records.DELAYED));
+    if (modeOf(job.key) === "throttle") maintenance.schedule(queue, store.wallMs + job.keyMs + RETENTION_SLACK_MS);
     if (job.group.length + job.key.length > 0) this.jobs.groups.schedule(queue);
     return other === undefined;
   }
@@ -229,7 +229,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const [rank, tiebreak] = [leaseHigh(lease), leaseLow(lease)];
     const worker = { list: LEASED_RECORDS, rank, tiebreak, id, serial, isClosing, isUnconfirmed: false, startedAt, info };
     store.records.put(store.workerKey(queue.prefix, lease), records.encodeWorker(worker));
-    for (let i = 0; i < QUEUE_EXCHANGES_IN_FLIGHT_MAX * QUEUE_EXCHANGE_JOBS_MAX; i++) {
+    for (let i = 0; i < QUEUE_BATCHES_IN_FLIGHT_MAX * QUEUE_BATCH_JOBS_MAX; i++) {
       const ref = store.anyJobOf(queue, worker, lastToken + 1);
       if (ref === 0) break;
       this.jobs.requeue(queue, ref, store.job(ref), 0);
@@ -248,35 +248,35 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const { store, jobs, result } = this;
     const receipt = jobs.receipts.find(queue.prefix, report);
     if (receipt !== undefined) return result.raw(receipt);
-    const exchange = { lease: report.lease, serial: 0, settlements: [report], maxJobs: 0, maxBytes: 0, wantsSuspect: false };
-    if (this.#exchange(queue, exchange)[0] === "lost") return;
+    const ackAndClaim = { lease: report.lease, serial: 0, acks: [report], maxJobs: 0, maxBytes: 0, wantsPoisonJobs: false };
+    if (this.#ackAndClaim(queue, ackAndClaim)[0] === "lost") return;
     const fits = (bytes: number): boolean =>
       !this.admission.checkSpace(queue, bytes) &&
       !store.data.checkUsageGrowth(recordKey(queue.prefix, records.TAG_QUEUE), { keys: 1, bytes }, store.context.user);
     jobs.receipts.add(queue, report, result.written(), fits);
   }
 
-  #exchange(queue: StoredQueue, exchange: Exchange): readonly SettlementResult[] {
+  #ackAndClaim(queue: StoredQueue, ackAndClaim: AckAndClaim): readonly AckResult[] {
     const { store, result } = this;
-    const { settlements } = exchange;
-    const workerRef = store.records.find(store.workerKey(queue.prefix, exchange.lease));
-    assert(workerRef !== 0, "an exchange is admitted only for a live worker");
+    const { acks } = ackAndClaim;
+    const workerRef = store.records.find(store.workerKey(queue.prefix, ackAndClaim.lease));
+    assert(workerRef !== 0, "an ackAndClaim is admitted only for a live worker");
     const worker = store.worker(workerRef);
     const activity = { started: 0, waitedMs: 0, completed: 0, failed: 0 };
-    const settled = settlements.map((settlement) => this.#settle(queue, worker, settlement));
-    for (const each of settled) {
+    const ackResults = acks.map((ack) => this.#acknowledge(queue, worker, ack));
+    for (const each of ackResults) {
       if (each === "completed") activity.completed++;
       else if (each === "retried" || each === "failed") activity.failed++;
     }
-    beginExchangeResult(result, settled);
-    this.upkeep.trim(queue, 2 * settlements.length);
-    this.upkeep.trimToUsageLimits(queue, QUEUE_UPKEEP_STEP_JOBS + settlements.length, this.store.context.user);
-    if (exchange.serial > worker.serial && !worker.isClosing && store.context.supersededBytes < ENTRY_SUPERSEDED_BYTES_MAX)
-      this.#claim(queue, worker, exchange, activity);
-    if (activity.started > 0) store.records.replace(workerRef, records.encodeWorker(worker, exchange.serial));
-    endExchangeResult(result, this.countClaimable(queue, records.READY) > 0, this.countClaimable(queue, records.SUSPECT) > 0);
+    beginAckAndClaimResult(result, ackResults);
+    this.maintenance.trim(queue, 2 * acks.length);
+    this.maintenance.trimToUsageLimits(queue, QUEUE_MAINTENANCE_STEP_JOBS + acks.length, this.store.context.user);
+    if (ackAndClaim.serial > worker.serial && !worker.isClosing && store.context.supersededBytes < ENTRY_SUPERSEDED_BYTES_MAX)
+      this.#claim(queue, worker, ackAndClaim, activity);
+    if (activity.started > 0) store.records.replace(workerRef, records.encodeWorker(worker, ackAndClaim.serial));
+    endAckAndClaimResult(result, this.countClaimable(queue, records.READY) > 0, this.countClaimable(queue, records.POISON) > 0);
     store.listener?.onActivity(queue.prefixText, store.wallMs, activity);
-    return settled;
+    return ackResults;
   }
 
   /** Returns how many claims the queue's own limits allow now. */
@@ -286,20 +286,20 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     return slots <= 0 ? 0 : Math.max(0, Math.min(slots, claimAllowance(this.store, queue)));
   }
 
-  #claim(queue: StoredQueue, worker: records.WorkerRecord, exchange: Exchange, activity: RunCounts): void {
+  #claim(queue: StoredQueue, worker: records.WorkerRecord, ackAndClaim: AckAndClaim, activity: RunCounts): void {
     const { store, jobs, result } = this;
-    const { maxJobs, maxBytes, wantsSuspect } = exchange;
-    const list = wantsSuspect ? records.SUSPECT : records.READY;
+    const { maxJobs, maxBytes, wantsPoisonJobs } = ackAndClaim;
+    const list = wantsPoisonJobs ? records.POISON : records.READY;
     const count = Math.min(maxJobs, this.#allowance(queue));
     const { turn } = queue;
     let ungroupedRuns = count === 0 ? 0 : jobs.groups.countUngroupedRuns(queue, list);
     const end = result.length + maxBytes;
-    for (let steps = 0; activity.started < count && steps < count + QUEUE_UPKEEP_STEP_JOBS; steps++) {
+    for (let steps = 0; activity.started < count && steps < count + QUEUE_MAINTENANCE_STEP_JOBS; steps++) {
       const first = store.records.seek(queue.id + list);
       const firstGroup = store.records.seek(queue.id + records.READY_GROUPS + list);
       const group = firstGroup === 0 ? undefined : this.#groupIfNext(queue, firstGroup, first, ungroupedRuns);
       const ref = group === undefined ? first : jobs.groups.firstJobOf(queue, group);
-      // The default limits have changed, and upkeep has not reached this group yet.
+      // The default limits have changed, and maintenance has not reached this group yet.
       if (group !== undefined && (ref === 0 || !jobs.groups.mayStart(queue, group))) {
         jobs.groups.save(queue, group, "fields");
         continue;
@@ -309,7 +309,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       const spareBytes = end - result.length - CLAIM_FIXED_BYTES - id.length - job.group.length - job.options.length;
       const payload = store.payload(queue, id, job);
       const bytes = payload.length + job.progress.length;
-      // A large payload that does not fit is looked up later, unless the next exchange could return it.
+      // A large payload that does not fit is looked up later, unless the next ackAndClaim could return it.
       if (bytes > spareBytes && (spareBytes < 0 || (activity.started > 0 && bytes < maxBytes / 2))) break;
       jobs.claim(queue, ref, job, worker.id, group);
       writeClaim(result, id, job, bytes <= spareBytes ? payload : undefined);
@@ -331,11 +331,11 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     return (group.rank === rank ? group.tiebreak < queue.turn : group.rank < rank) ? group : undefined;
   }
 
-  #settle(queue: StoredQueue, worker: records.WorkerRecord, settlement: Settlement): SettlementResult {
+  #acknowledge(queue: StoredQueue, worker: records.WorkerRecord, ack: Ack): AckResult {
     const { store, jobs } = this;
-    const ref = store.findClaimed(queue, worker, settlement);
+    const ref = store.findClaimed(queue, worker, ack);
     if (ref === 0) return "lost";
-    const { outcome, value, stack, delayMs } = settlement;
+    const { outcome, value, stack, delayMs } = ack;
     const job = store.job(ref);
     job.wasStalled = false;
     if (records.listOf(job) === records.CANCELING) {
@@ -411,7 +411,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   /** Returns true once no record is left. With its settings reset, the queue is then removed like any unused one. */
   #deleteSome(queue: StoredQueue): boolean {
     const { records: all } = this.store;
-    for (let i = 0; i < QUEUE_EXCHANGE_JOBS_MAX; i++) {
+    for (let i = 0; i < QUEUE_BATCH_JOBS_MAX; i++) {
       // Schedules go first, because they add jobs. Deleting a job can move another to an earlier list.
       const schedule = all.seek(queue.id + records.SCHEDULES);
       let [list, ref] = [records.READY, 0];

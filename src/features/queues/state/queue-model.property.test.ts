@@ -20,7 +20,7 @@ test("queues agree with the reference model in long runs, which reach every outc
       throw new Error(`seed ${seed} failed`, { cause: error });
     }
   }
-  const settled = ["completed", "retried", "failed", "released", "lost", "claimed ready", "claimed suspect", "removed"];
+  const ackResults = ["completed", "retried", "failed", "released", "lost", "claimed ready", "claimed poison", "removed"];
   const rejected = ["maxBacklog", "queueShare", "storeCrowded", "keysLimit", "bytesLimit", "claimLost", "jobActive"];
   const controlled = [
     "canceled",
@@ -31,11 +31,11 @@ test("queues agree with the reference model in long runs, which reach every outc
     "runSchedule",
     "progress",
     "claimed ready group",
-    "claimed suspect group",
+    "claimed poison group",
   ];
   const absorbed = ["unique", "throttle", "debounce", "state blocked", "missed", "overlap", "full"];
   const remote = ["confirm", "repeated report", "retryEdited"];
-  for (const outcome of [...settled, ...rejected, ...controlled, ...absorbed, ...remote])
+  for (const outcome of [...ackResults, ...rejected, ...controlled, ...absorbed, ...remote])
     assert.ok(outcomes.has(outcome), outcome);
 });
 
@@ -51,21 +51,21 @@ type Mutant = readonly [name: string, file: string, find: string, replace: strin
 // oxfmt-ignore
 const MODEL_MUTANTS: readonly Mutant[] = [
   ["a retried job loses its position", "job-transitions.ts", "job.order === 0 || this.#isOrderTaken(queue, target, job)", "true"],
-  ["a settlement's token is not checked", "queue-store.ts", " && tiebreak === token ? ref", " ? ref"],
+  ["an ack's token is not checked", "queue-store.ts", " && tiebreak === token ? ref", " ? ref"],
   ["a transaction is applied although its claim is lost", "queue-admission.ts", 'if (ref === 0) return { code: "claimLost" };', "if (ref === 0) return;"],
-  ["an overtaken exchange claims jobs", "queue-machine.ts", "exchange.serial > worker.serial && ", ""],
+  ["an overtaken ackAndClaim claims jobs", "queue-machine.ts", "ackAndClaim.serial > worker.serial && ", ""],
   ["a registration requeues a job that its worker has accepted", "queue-machine.ts", "lastToken + 1", "lastToken"],
-  ["the end of a lease leaves its jobs active", "queue-machine.ts", "if (ref !== 0) this.upkeep.endWorker(ref, false);", ""],
-  ["a closing worker's jobs count a stall", "queue-upkeep.ts", "if (!worker.isClosing) {", "if (true) {"],
-  ["an unconfirmed claim uses a stall", "queue-upkeep.ts", "worker.isUnconfirmed && ", "false && "],
-  ["an unconfirmed claim runs a job again that allows no stall", "queue-upkeep.ts", "job.maxStalls > 0 && ", ""],
+  ["the end of a lease leaves its jobs active", "queue-machine.ts", "if (ref !== 0) this.maintenance.endWorker(ref, false);", ""],
+  ["a closing worker's jobs count a stall", "queue-maintenance.ts", "if (!worker.isClosing) {", "if (true) {"],
+  ["an unconfirmed claim uses a stall", "queue-maintenance.ts", "worker.isUnconfirmed && ", "false && "],
+  ["an unconfirmed claim runs a job again that allows no stall", "queue-maintenance.ts", "job.maxStalls > 0 && ", ""],
   ["a report leaves no receipt", "queue-machine.ts", "jobs.receipts.add(queue, report, result.written(), fits);", ""],
   ["an edited retry keeps the old payload", "job-transitions.ts", "payload: edited, ", ""],
-  ["a restore counts against the jobs of the old workers", "queue-upkeep.ts", "endWorker(stale, true)", "endWorker(stale, false)"],
+  ["a restore counts against the jobs of the old workers", "queue-maintenance.ts", "endWorker(stale, true)", "endWorker(stale, false)"],
   ["the global concurrency limit is off by one", "queue-machine.ts", "globalConcurrency - this", "globalConcurrency + 1 - this"],
-  ["the rate limit's window is too short", "claim-log.ts", "claims, rateWindowMs, store.windowMs", "claims, rateWindowMs >> 1, store.windowMs"],
-  ["the end of a rate window wakes no worker", "claim-log.ts", "store.listener?.onQueueChanged(queue.prefixText, undefined);", ""],
-  ["a delayed job sets no timer", "queue-machine.ts", "if (job.delayMs > 0) upkeep", "if (false) upkeep"],
+  ["the rate limit's window is too short", "claim-rate-limit.ts", "claims, rateWindowMs, store.windowMs", "claims, rateWindowMs >> 1, store.windowMs"],
+  ["the end of a rate window wakes no worker", "claim-rate-limit.ts", "store.listener?.onQueueChanged(queue.prefixText, undefined);", ""],
+  ["a delayed job sets no timer", "queue-machine.ts", "if (job.delayMs > 0) maintenance", "if (false) maintenance"],
   ["an idle leader logs its entry late", "../../../core/kv/machine/feature-dispatcher.ts", "(WALL_TIMERS) - (times", "(WALL_TIMERS) + 1 - (times"],
   ["finished jobs never expire", "job-transitions.ts", "return list >= records.COMPLETED && job", "return false && job"],
   ["a removed job leaves its payload behind", "queue-store.ts", "extraBytes > 0) this.deletePayload", "extraBytes < 0) this.deletePayload"],
@@ -98,14 +98,14 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["the end of a job is not reported", "job-transitions.ts", "store.reportEnd(queue, ref, job);", ""],
   ["a replaced job is not reported", "queue-store.ts", "if (job.key.length > 0) this.listener", "if (false) this.listener"],
   ["a stale step advances a schedule", "queue-machine.ts", "schedule?.version !== step.version", "schedule === undefined"],
-  ["the end of a group's pause sets no timer", "queue-upkeep.ts", "this.#jobs.groups.schedule(queue);", ""],
+  ["the end of a group's pause sets no timer", "queue-maintenance.ts", "this.#jobs.groups.schedule(queue);", ""],
   ["a usage counter misses removed records", "../../../core/kv/unversioned/unversioned-store.ts", "if (this.#usage.isActive)", "if (this.#usage.isActive && sign > 0)"],
 ];
 
 // oxfmt-ignore
 const FUZZ_MUTANTS: readonly Mutant[] = [
   ["a rejected command creates its queue", "queue-machine.ts", "const rejection = ", "this.store.findOrCreateQueue(prefix);\nconst rejection = "],
-  ["an exchange of an unknown worker is run", "queue-admission.ts", "queue !== undefined && store.findLiveWorker(prefix, command.lease)", "true"],
+  ["an ackAndClaim of an unknown worker is run", "queue-admission.ts", "queue !== undefined && store.findLiveWorker(prefix, command.lease)", "true"],
   ["a queue's budget is ignored", "queue-admission.ts", "usedBytes + growthBytes <= max", "true"],
   ["the state depends on when memory is freed", "queue-machine.ts", "paused === 1 ? 0", "this.store.records.table!.historyBytes > 2_000 ? 0"],
 ];

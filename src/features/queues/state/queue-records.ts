@@ -20,7 +20,7 @@
  *
  * A job's list is its state:
  *
- *   ready, suspect                  (priority, order)
+ *   ready, poison                   (priority, order)
  *   grouped                         (group's ID, order)
  *   blocked, delayed                (due time, sequence)
  *   active, canceling               (worker's ID, fencing token)
@@ -39,12 +39,12 @@ import {
   JOB_PROGRESS_BYTES_MAX,
   WORKER_INFO_BYTES_MAX,
 } from "../limits.ts";
-import type { ClaimedJob } from "../commands/exchange-result.ts";
+import type { ClaimedJob } from "../commands/ack-and-claim-result.ts";
 
 /** The number of errors that are stored with a job. Its record is rewritten for each claim. Replicated. */
 export const JOB_ERRORS_MAX = 5;
 /** A job runs alone once this many workers have died while running it. Replicated. */
-const SUSPECT_STALLS = 2;
+const POISON_STALLS = 2;
 export const TAG_QUEUE = 0x71;
 export const TAG_JOB = 0x6a;
 export const TAG_PAYLOAD = 0x70;
@@ -82,7 +82,7 @@ export const SCHEDULE_TIMERS = 7;
 /** A queue's lists, relative to its ID. */
 export const READY = 0;
 /** Waiting jobs that may have crashed their workers, and therefore run alone. */
-export const SUSPECT = 1;
+export const POISON = 1;
 /** Waiting jobs that belong to a group. */
 export const GROUPED = 2;
 /** Debounced jobs that wait for their predecessors to finish. */
@@ -94,9 +94,9 @@ export const CANCELING = 6;
 export const COMPLETED = 7;
 export const FAILED = 8;
 export const CANCELED = 9;
-/** The groups whose first job may be claimed, at (its priority, sequence), and those whose first job is also a suspect. */
+/** The groups whose first job may be claimed, at (its priority, sequence), and those whose first job is also a poison job. */
 export const READY_GROUPS = 10;
-export const SUSPECT_GROUPS = 11;
+export const POISON_GROUPS = 11;
 /** All other groups, and the deduplication keys, at (when they change by themselves, sequence). */
 export const IDLE_GROUPS = 12;
 export const DEDUPLICATION_KEYS = 13;
@@ -173,9 +173,9 @@ export function listOf({ list }: Pick<JobRecord, "list">): number {
   return list % format.LISTS_PER_PREFIX;
 }
 
-/** One dead worker is routine. A job is suspected of killing them after the second, or before its last permitted run. */
-export function isSuspect({ stalls, maxStalls }: Pick<JobRecord, "stalls" | "maxStalls">): boolean {
-  return stalls > 0 && stalls <= maxStalls && stalls >= Math.min(SUSPECT_STALLS, maxStalls);
+/** One dead worker is routine. A job counts as poison after the second, or before its last permitted run. */
+export function isPoison({ stalls, maxStalls }: Pick<JobRecord, "stalls" | "maxStalls">): boolean {
+  return stalls > 0 && stalls <= maxStalls && stalls >= Math.min(POISON_STALLS, maxStalls);
 }
 
 /** The ID under which a canceled run ends if a new job has taken its own. Replicated. */

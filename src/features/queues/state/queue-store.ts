@@ -10,7 +10,7 @@ import type { JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import { assert } from "../../../core/assert.ts";
-import type { Settlement } from "../commands/queue-command.ts";
+import type { Ack } from "../commands/queue-command.ts";
 import { limitAppliesTo } from "../../../core/kv/state/usage-counters.ts";
 import type { LimitValues } from "../../../core/kv/auth/usage-limits.ts";
 
@@ -21,7 +21,7 @@ export interface StoredQueue extends QueueRecord {
 }
 
 /** Identifies one run of a job. */
-export type RunId = Pick<Settlement, "id" | "token">;
+export type RunId = Pick<Ack, "id" | "token">;
 
 /** Counts of runs. `failed` includes the attempts that are retried, and `waitedMs` is the total wait of those that started. */
 export interface RunCounts {

@@ -1,12 +1,12 @@
 /**
  * The results of recent reports, so that a worker that repeats one gets the same result, whatever has become of its job.
- * A receipt is stored and expires like a throttle (deduplication-keys.ts), with the exchange's result in place of a job:
+ * A receipt is stored and expires like a throttle (deduplication-keys.ts), with the ackAndClaim's result in place of a job:
  *
  *   k 0xff LEASE TOKEN   The lease's 16 digits, and the token in decimal.
  */
 import { EMPTY_BYTES, mapKeyToBytes, prefixEnd } from "../../../core/bytes.ts";
 import { recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
-import { QUEUE_UPKEEP_STEP_JOBS } from "../limits.ts";
+import { QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
 import { DEDUPLICATION_KEY_BYTES, type DeduplicationKeys } from "./deduplication-keys.ts";
 import { DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
@@ -49,7 +49,7 @@ export class ReportReceipts {
   #deleteOldest(queue: StoredQueue): boolean {
     const { records } = this.#store;
     const list = queue.id + DEDUPLICATION_KEYS;
-    for (let i = 0, ref = records.seek(list); i < QUEUE_UPKEEP_STEP_JOBS && ref !== 0; i++) {
+    for (let i = 0, ref = records.seek(list); i < QUEUE_MAINTENANCE_STEP_JOBS && ref !== 0; i++) {
       if (this.#store.nameOf(queue, ref)[0] === RECEIPT_MODE) {
         records.delete(ref);
         return true;

@@ -2,7 +2,7 @@
 import type { GroupLimits, StoredSettings } from "../commands/queue-settings.ts";
 import type { ModelJob, QueueModel } from "./queue-model.ts";
 
-export type Line = "ready" | "suspect";
+export type Line = "ready" | "poison";
 
 interface ModelGroup {
   ownLimits: Partial<GroupLimits>;

@@ -11,12 +11,12 @@ import { NO_LIST } from "../../../core/kv/unversioned/record-format.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
 import {
   packScheduleDefinition,
-  type Exchange,
+  type AckAndClaim,
   type JobTemplate,
   type NewJob,
   type QueueCommand,
   type ScheduleStep,
-  type Settlement,
+  type Ack,
   type WorkerRegistration,
 } from "../commands/queue-command.ts";
 import { SCHEDULES } from "../state/queue-records.ts";
@@ -41,20 +41,20 @@ export function registerCommand(lease: string, registration: Partial<WorkerRegis
   return { kind: "register", lease, serial: 0, lastToken: 0, isClosing: false, info: EMPTY, ...registration };
 }
 
-export function exchangeCommand(lease: string, exchange: Partial<Exchange>): QueueCommand {
-  const defaults = { serial: 0, settlements: [], maxJobs: 0, maxBytes: QUEUE_CLAIM_BYTES_MAX, wantsSuspect: false };
-  return { kind: "exchange", lease, ...defaults, ...exchange };
+export function ackAndClaimCommand(lease: string, ackAndClaim: Partial<AckAndClaim>): QueueCommand {
+  const defaults = { serial: 0, acks: [], maxJobs: 0, maxBytes: QUEUE_CLAIM_BYTES_MAX, wantsPoisonJobs: false };
+  return { kind: "ackAndClaim", lease, ...defaults, ...ackAndClaim };
 }
 
-export function settlementOf({ id, token }: Pick<Settlement, "id" | "token">, settlement: Partial<Settlement> = {}): Settlement {
-  return { id, token, outcome: "complete", delayMs: 0, value: EMPTY, stack: EMPTY, ...settlement };
+export function ackOf({ id, token }: Pick<Ack, "id" | "token">, ack: Partial<Ack> = {}): Ack {
+  return { id, token, outcome: "complete", delayMs: 0, value: EMPTY, stack: EMPTY, ...ack };
 }
 
 /** What the generator needs to know to produce commands that usually have an effect. */
 export interface CommandHints {
   readonly lease: string;
   readonly serial: number;
-  readonly claims: readonly Pick<Settlement, "id" | "token">[];
+  readonly claims: readonly Pick<Ack, "id" | "token">[];
   readonly schedules?: readonly Pick<ScheduleStep, "name" | "version">[];
   /** Jobs on which administrative commands may have an effect. */
   readonly ids?: readonly Uint8Array[];
@@ -86,19 +86,19 @@ export class QueueCommandGenerator {
     if (choice < 32) return this.#groupCommand();
     if (choice < 35 || choice === 61) return this.#scheduleCommand(hints);
     if (choice < 37 && claims.length > 0) {
-      const claim = this.settlement(this.#pick(claims));
+      const claim = this.ack(this.#pick(claims));
       return { kind: "progress", lease, id: claim.id, token: claim.token, value: this.#bytes([0, 9, 2_000]) };
     }
     if (choice < 38) {
       const lastToken = this.#pick([0, ...claims.map(({ token }) => token)]);
       return { ...registerCommand(lease, { serial, lastToken, isClosing: this.#oneIn(6) }), settings: this.#rareSettings() };
     }
-    return exchangeCommand(lease, {
+    return ackAndClaimCommand(lease, {
       serial,
-      settlements: claims.filter(() => this.#oneIn(2)).map((claim) => this.settlement(claim)),
+      acks: claims.filter(() => this.#oneIn(2)).map((claim) => this.ack(claim)),
       maxJobs: this.#pick([0, 1, 1, 2, 5, 20]),
       maxBytes: this.#pick([QUEUE_CLAIM_BYTES_MIN, QUEUE_CLAIM_BYTES_MAX]),
-      wantsSuspect: this.#oneIn(4),
+      wantsPoisonJobs: this.#oneIn(4),
     });
   }
 
@@ -112,8 +112,8 @@ export class QueueCommandGenerator {
     return { ...command, settings: this.#rareSettings() };
   }
 
-  settlement(claim: Pick<Settlement, "id" | "token">): Settlement {
-    return settlementOf(claim, {
+  ack(claim: Pick<Ack, "id" | "token">): Ack {
+    return ackOf(claim, {
       token: claim.token + Number(this.#oneIn(12)),
       outcome: this.#pick(["complete", "complete", "fail", "fail", "giveUp", "release", "defer"]),
       delayMs: this.#delayMs(),
@@ -125,7 +125,7 @@ export class QueueCommandGenerator {
   #remoteWorkerCommand({ lease, claims }: CommandHints, id: Uint8Array): QueueCommand {
     if (this.#oneIn(3)) return { kind: "retryEdited", id, payload: this.#template().payload };
     if (claims.length > 0 && !this.#oneIn(4))
-      this.#reports.push({ kind: "report", lease, ...this.settlement(this.#pick(claims)) });
+      this.#reports.push({ kind: "report", lease, ...this.ack(this.#pick(claims)) });
     else if (this.#reports.length === 0 || this.#oneIn(2)) return { kind: "confirm", lease, isConfirmed: this.#oneIn(3) };
     return this.#reports.at(-1)!;
   }
@@ -268,5 +268,5 @@ export function describeMachine(machine: KvMachine): unknown {
     return { keys, bytes: unversioned.bytesOf(list) };
   });
   const bytesByType = Array.from({ length: 16 }, (_, type) => unversioned.bytesOfType(type));
-  return { hash: stateHash(machine), bytes: unversioned.bytes, bytesByType, upkeepAt: machine.nextUpkeepAt(), index };
+  return { hash: stateHash(machine), bytes: unversioned.bytes, bytesByType, maintenanceAt: machine.nextMaintenanceAt(), index };
 }

@@ -12,7 +12,7 @@ import {
   DEDUPLICATION_KEYS,
   READY,
   SCHEDULES,
-  SUSPECT,
+  POISON,
   TAG_SCHEDULE_TIMER,
 } from "../state/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
@@ -42,7 +42,7 @@ export class QueueComparison {
     this.#count = count;
   }
 
-  /** The machine must have no upkeep left. */
+  /** The machine must have no maintenance left. */
   compare(machine: KvMachine, pageJobs: number): void {
     const [model, { queues }] = [this.#model, machine.features];
     const queue = queues.store.findQueue(mapKeyToBytes(this.#prefix));
@@ -52,8 +52,8 @@ export class QueueComparison {
     this.#compareKeys(machine);
     this.#compareSchedules(machine);
     assert.deepEqual(listNamedRecords(queues, queue, { kind: "groups", from: "", limit: 99 }).items, model.groups.describe());
-    for (const line of ["ready", "suspect"] as const) {
-      const count = queue === undefined ? 0 : queues.countClaimable(queue, line === "ready" ? READY : SUSPECT);
+    for (const line of ["ready", "poison"] as const) {
+      const count = queue === undefined ? 0 : queues.countClaimable(queue, line === "ready" ? READY : POISON);
       const { min, max } = model.countClaimable(line);
       assert.ok(count >= min && count <= max, `${count} ${line} jobs can be claimed, instead of ${min} to ${max}`);
     }

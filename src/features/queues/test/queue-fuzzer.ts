@@ -1,6 +1,6 @@
 /**
  * Corrupts the commands, results or records of random work on queues. Nothing may throw, a rejection may change nothing,
- * the upkeep must end, the budgets must hold, and members must agree.
+ * the maintenance must end, the budgets must hold, and members must agree.
  */
 import assert from "node:assert/strict";
 import { SimRandom } from "../../../testing/simulated/sim-random.ts";
@@ -17,14 +17,14 @@ import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import { createTable } from "../../../core/kv/table/packed-table.ts";
 import { newMachine, nextEntry, packBatch, type Build, type PackedBatch } from "../../../core/kv/test/apply-helpers.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
-import { readExchangeResult, type Claim } from "../commands/exchange-result.ts";
+import { readAckAndClaimResult, type Claim } from "../commands/ack-and-claim-result.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { countJobs, decodeFoundJobs, listJobs, readWorkerState } from "../state/queue-lookups.ts";
 import { TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB, CANCELED, decodeErrors } from "../state/queue-records.ts";
 import { describeMachine, QueueCommandGenerator, registerCommand, restoreCopy, scheduleVersions } from "./queue-commands.ts";
 import { COMMAND_HEADER_BYTES } from "../../../core/kv/commands/command-header.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import { JOB_SHARES } from "../state/queue-budget.ts";
 
 export const FUZZ_TARGETS = ["commands", "records"] as const;
@@ -143,7 +143,7 @@ class QueueFuzzer {
       else if (choice > 4) this.#runCommand();
       else if (target === "records") this.#restoreCorrupted();
       else this.#follower = restoreCopy(this.#leader);
-      this.#finishUpkeep();
+      this.#finishMaintenance();
       this.#read();
       if (target === "commands") this.#checkBudgets();
     }
@@ -178,7 +178,7 @@ class QueueFuzzer {
     const { prefix, lease } = this.#random.pick(QUEUES);
     const command = registerCommand(lease, { serial: this.#leader.appliedIndex, lastToken: this.#claims.at(-1)?.token ?? 0 });
     this.#log(packBatch((batch) => batch.grantLease(lease, 3_000)));
-    this.#log(packBatch((batch) => batch.record(QUEUE_FAMILY, prefix, command)));
+    this.#log(packBatch((batch) => batch.record(QUEUE_COMMAND_SET, prefix, command)));
   }
 
   #runCommand(): void {
@@ -189,11 +189,11 @@ class QueueFuzzer {
     const mayCorrupt = this.#options.target === "commands";
     const [isCorrupt, isInTxn] = [
       mayCorrupt && random.chance(0.3),
-      QUEUE_FAMILY.declarationOf(command.kind).inTxn?.accepts(command) === true && random.chance(0.2),
+      QUEUE_COMMAND_SET.declarationOf(command.kind).inTxn?.accepts(command) === true && random.chance(0.2),
     ];
     const build: Build = isInTxn
       ? (batch) => batch.txn(packTxn({ compare: [], success: [{ kind: "record", key: prefix, command }], failure: [] }))
-      : (batch) => batch.record(QUEUE_FAMILY, prefix, command);
+      : (batch) => batch.record(QUEUE_COMMAND_SET, prefix, command);
     const valid = packBatch(build).record;
     const record = isCorrupt ? corrupt(valid, random, BATCH_PREFIX_BYTES + COMMAND_HEADER_BYTES) : valid;
     classifyGrowth(record, 1);
@@ -203,15 +203,15 @@ class QueueFuzzer {
     assert.ok(results.next());
     if (results.rejection !== undefined)
       return assert.deepEqual([leader.revision, leader.unversioned.sequence], before, "a rejection changes nothing");
-    if (command.kind !== "exchange" || isCorrupt || isInTxn) return;
-    this.#claims.push(...readExchangeResult(results.body().slice())!.claims);
-    this.#readCorrupted(results.body(), readExchangeResult);
+    if (command.kind !== "ackAndClaim" || isCorrupt || isInTxn) return;
+    this.#claims.push(...readAckAndClaimResult(results.body().slice())!.claims);
+    this.#readCorrupted(results.body(), readAckAndClaimResult);
   }
 
-  #finishUpkeep(): void {
+  #finishMaintenance(): void {
     const leader = this.#leader;
-    for (let entries = 0; Math.min(leader.nextUpkeepAt(), leader.nextDue() ?? Infinity) <= this.#clockMs; entries++) {
-      assert.ok(entries < 2, "the upkeep ends");
+    for (let entries = 0; Math.min(leader.nextMaintenanceAt(), leader.nextDue() ?? Infinity) <= this.#clockMs; entries++) {
+      assert.ok(entries < 2, "the maintenance ends");
       this.#log(packBatch(() => {}));
     }
   }

@@ -3,7 +3,7 @@
  * about space, sequence numbers or timers.
  */
 import { mapKey } from "../../../core/bytes.ts";
-import type { SettlementResult } from "../commands/exchange-result.ts";
+import type { AckResult } from "../commands/ack-and-claim-result.ts";
 import {
   KEY_MODES,
   decodeDefinition,
@@ -11,7 +11,7 @@ import {
   type NewJob,
   type QueueCommand,
   type ScheduleStep,
-  type Settlement,
+  type Ack,
   type AddCommand,
 } from "../commands/queue-command.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
@@ -21,7 +21,7 @@ import { GroupModel, type Line } from "./group-model.ts";
 /** In the order of the stored lists. */
 // oxfmt-ignore
 export const MODEL_STATES = [
-  "ready", "suspect", "grouped", "blocked", "delayed", "active", "canceling", "completed", "failed", "canceled",
+  "ready", "poison", "grouped", "blocked", "delayed", "active", "canceling", "completed", "failed", "canceled",
 ] as const;
 export type ModelState = (typeof MODEL_STATES)[number];
 
@@ -102,7 +102,7 @@ export class QueueModel {
   /** One whose window has ended stays until the machine has removed it, because the wall clock may step back. */
   readonly throttles: Map<string, { readonly job: ModelJob; readonly until: number }> = new Map();
   /** By lease and token. They expire like throttles. */
-  readonly receipts: Map<string, { readonly result: SettlementResult; readonly until: number }> = new Map();
+  readonly receipts: Map<string, { readonly result: AckResult; readonly until: number }> = new Map();
   /** The ID of the job that has absorbed the last add. */
   absorbedBy = "";
   readonly jobs: Map<string, ModelJob> = new Map();
@@ -119,7 +119,7 @@ export class QueueModel {
   /** Returns the jobs in the order in which they leave this state. Running jobs are in the order of their tokens. */
   list(state: ModelState): ModelJob[] {
     const jobs = [...this.jobs.values()].filter((job) => job.state === state);
-    if (state === "ready" || state === "suspect") return jobs.sort((a, b) => a.priority - b.priority || a.order - b.order);
+    if (state === "ready" || state === "poison") return jobs.sort((a, b) => a.priority - b.priority || a.order - b.order);
     if (state === "grouped") return jobs.sort((a, b) => a.group.localeCompare(b.group) || a.order - b.order);
     return jobs.sort((a, b) => (state === "delayed" || state === "blocked" ? a.dueAt - b.dueAt : 0) || a.since - b.since);
   }
@@ -129,7 +129,7 @@ export class QueueModel {
   }
 
   lineOf({ stalls, maxStalls }: ModelJob): Line {
-    return stalls > 0 && stalls <= maxStalls && (stalls >= 2 || stalls === maxStalls) ? "suspect" : "ready";
+    return stalls > 0 && stalls <= maxStalls && (stalls >= 2 || stalls === maxStalls) ? "poison" : "ready";
   }
 
   /** Returns the deduplication keys that must be stored. */
@@ -194,8 +194,8 @@ export class QueueModel {
         const schedule = this.schedules.get(mapKey(command.name));
         return schedule && command.kind === "runSchedule" ? this.check(addOf(schedule, command.jobId), false) : undefined;
       }
-      case "exchange":
-        if (isInTxn) return this.#checkClaim(command.lease, command.settlements[0]!);
+      case "ackAndClaim":
+        if (isInTxn) return this.#checkClaim(command.lease, command.acks[0]!);
         return this.workers.has(command.lease) ? undefined : "leaseNotFound";
       case "report":
         return this.workers.has(command.lease) || this.#findReceipt(command) !== undefined ? undefined : "leaseNotFound";
@@ -217,7 +217,7 @@ export class QueueModel {
   }
 
   /**
-   * Returns whether the command had an effect. Of an exchange, it runs only the settlements. Without `hasSpace`, progress is
+   * Returns whether the command had an effect. Of an ackAndClaim, it runs only the acks. Without `hasSpace`, progress is
    * dropped and an occurrence is skipped.
    */
   run(command: QueueCommand, hasSpace = true): boolean {
@@ -229,22 +229,22 @@ export class QueueModel {
     return succeeded;
   }
 
-  settle(lease: string, settlement: Settlement): SettlementResult {
-    const job = this.#findClaimed(lease, settlement);
-    const result = job === undefined ? "lost" : this.#settle(job, settlement);
+  acknowledge(lease: string, ack: Ack): AckResult {
+    const job = this.#findClaimed(lease, ack);
+    const result = job === undefined ? "lost" : this.#acknowledge(job, ack);
     this.groups.update();
     return result;
   }
 
-  report(report: Settlement & { readonly lease: string }): SettlementResult {
+  report(report: Ack & { readonly lease: string }): AckResult {
     const earlier = this.#findReceipt(report);
     if (earlier !== undefined) return earlier;
-    const result = this.settle(report.lease, report);
+    const result = this.acknowledge(report.lease, report);
     if (result !== "lost") this.receipts.set(`${report.lease}${report.token}`, { result, until: this.wallMs + 300_000 });
     return result;
   }
 
-  #findReceipt({ lease, token }: { readonly lease: string; readonly token: number }): SettlementResult | undefined {
+  #findReceipt({ lease, token }: { readonly lease: string; readonly token: number }): AckResult | undefined {
     const receipt = this.receipts.get(`${lease}${token}`);
     return receipt !== undefined && receipt.until > this.wallMs ? receipt.result : undefined;
   }
@@ -270,8 +270,8 @@ export class QueueModel {
         for (const job of this.running()) if (job.lease === lease && job.token > lastToken) this.#interrupt(job);
         return true;
       }
-      case "exchange":
-        for (const settlement of command.settlements) this.settle(command.lease, settlement);
+      case "ackAndClaim":
+        for (const ack of command.acks) this.acknowledge(command.lease, ack);
         return true;
       case "report":
         this.report(command);
@@ -393,7 +393,7 @@ export class QueueModel {
     return true;
   }
 
-  #settle(job: ModelJob, { outcome, value, delayMs }: Settlement): SettlementResult {
+  #acknowledge(job: ModelJob, { outcome, value, delayMs }: Ack): AckResult {
     job.wasStalled = false;
     if (job.state === "canceling") return this.#finish(job, "canceled");
     if (outcome === "defer") job.deferrals++;
@@ -410,7 +410,7 @@ export class QueueModel {
     return "retried";
   }
 
-  #finish(job: ModelJob, state: "completed" | "failed" | "canceled"): SettlementResult {
+  #finish(job: ModelJob, state: "completed" | "failed" | "canceled"): AckResult {
     const wasBlocked = job.state === "blocked";
     if (job.id === `__d-engine/canceled-${job.token}`) this.jobs.delete(job.id);
     job.isCharged = false;
@@ -549,12 +549,12 @@ export class QueueModel {
     return key.startsWith("debounce") ? this.#unfinishedWith(key).find(isReplaceable) : undefined;
   }
 
-  #findClaimed(lease: string, { id, token }: Pick<Settlement, "id" | "token">): ModelJob | undefined {
+  #findClaimed(lease: string, { id, token }: Pick<Ack, "id" | "token">): ModelJob | undefined {
     const job = this.jobs.get(`__d-engine/canceled-${token}`) ?? this.jobs.get(mapKey(id));
     return job !== undefined && isRunning(job) && job.lease === lease && job.token === token ? job : undefined;
   }
 
-  #checkClaim(lease: string, claim: Pick<Settlement, "id" | "token">): string | undefined {
+  #checkClaim(lease: string, claim: Pick<Ack, "id" | "token">): string | undefined {
     const job = this.#findClaimed(lease, claim);
     return job === undefined ? "claimLost" : job.state === "canceling" ? "jobCanceled" : undefined;
   }

@@ -18,14 +18,14 @@ import { ResultReader } from "../../../core/kv/results/result.ts";
 import { readBootstrapSnapshot, readSnapshot } from "../../../core/kv/snapshots/snapshot-serializer.ts";
 import { newMachine, nextEntry, type Build } from "../../../core/kv/test/apply-helpers.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
-import { CLAIM_FIXED_BYTES, readExchangeResult } from "../commands/exchange-result.ts";
-import { KEY_MODES, type Exchange, type QueueCommand, type ScheduleStep } from "../commands/queue-command.ts";
-import { READY, SUSPECT } from "../state/queue-records.ts";
+import { CLAIM_FIXED_BYTES, readAckAndClaimResult } from "../commands/ack-and-claim-result.ts";
+import { KEY_MODES, type AckAndClaim, type QueueCommand, type ScheduleStep } from "../commands/queue-command.ts";
+import { READY, POISON } from "../state/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import * as commands from "./queue-commands.ts";
 import {
   describeMachine,
-  exchangeCommand,
+  ackAndClaimCommand,
   QueueCommandGenerator,
   registerCommand,
   restoreCopy,
@@ -35,7 +35,7 @@ import { QueueComparison, readSchedules } from "./queue-comparison.ts";
 import { isFinished, MODEL_STATES, QueueModel, keyOf } from "./queue-model.ts";
 import { QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import { retainedBytesOf } from "../../../core/kv/test/simple-table.ts";
 import type { MachineEntry } from "../../../core/kv/machine/entry-applier.ts";
 
@@ -200,10 +200,10 @@ class QueueSimulation {
     const expired = [...this.#leases].filter(([, { dueMs }]) => dueMs <= this.#clockMs);
     this.#advanceModels(expired.sort(([a, x], [b, y]) => x.dueMs - y.dueMs || a.localeCompare(b)).map(([lease]) => lease));
     const { sequence } = this.#machine.unversioned;
-    const isDue = Math.min(this.#machine.nextUpkeepAt(), this.#machine.nextDue() ?? Infinity) <= this.#clockMs;
+    const isDue = Math.min(this.#machine.nextMaintenanceAt(), this.#machine.nextDue() ?? Infinity) <= this.#clockMs;
     const isMark = ms === 0 || stepMs !== 0;
     this.#apply(() => {}, isMark ? { wallMs } : {});
-    assert.ok(isDue || isMark || this.#machine.unversioned.sequence === sequence, "the leader is told of all upkeep");
+    assert.ok(isDue || isMark || this.#machine.unversioned.sequence === sequence, "the leader is told of all maintenance");
   }
 
   /** Ends leases, and lets the models catch up with the clocks. */
@@ -235,15 +235,15 @@ class QueueSimulation {
   #runCommand(prefix: string, command: QueueCommand): void {
     const model = this.#models.get(prefix)!;
     const { revision } = this.#machine;
-    const result = this.#send((batch) => batch.record(QUEUE_FAMILY, mapKeyToBytes(prefix), command));
+    const result = this.#send((batch) => batch.record(QUEUE_COMMAND_SET, mapKeyToBytes(prefix), command));
     assert.equal(this.#machine.revision, revision, "a queue creates no revision");
     const expected = command.kind === "register" ? this.#checkLease(model, command.lease) : model.check(command, false);
-    if (this.#isRejected(result, expected, command.kind !== "exchange" && command.kind !== "report")) return;
+    if (this.#isRejected(result, expected, command.kind !== "ackAndClaim" && command.kind !== "report")) return;
     if (command.kind === "report") {
       if (!model.workers.has(command.lease)) this.#count("repeated report");
-      return assert.deepEqual(readExchangeResult(result.body())!.settled, [model.report(command)]);
+      return assert.deepEqual(readAckAndClaimResult(result.body())!.ackResults, [model.report(command)]);
     }
-    if (command.kind === "exchange") return this.#checkExchange(model, command, result.body());
+    if (command.kind === "ackAndClaim") return this.#checkAckAndClaim(model, command, result.body());
     const hasSpace = !this.#options.isTight || this.#hadSpace(prefix, command, result.succeeded);
     assert.equal(result.succeeded, model.run(command, hasSpace), `the result of ${command.kind}`);
     if (command.kind === "add") assert.equal(mapKey(result.body()), model.absorbedBy, "the job that absorbed the add");
@@ -269,18 +269,18 @@ class QueueSimulation {
     return rejection !== undefined;
   }
 
-  #checkExchange(model: QueueModel, exchange: Exchange, body: Uint8Array): void {
-    const { lease, serial, settlements, maxJobs, maxBytes, wantsSuspect } = exchange;
-    const { settled, claims, hasMore, hasSuspects } = readExchangeResult(body)!;
+  #checkAckAndClaim(model: QueueModel, ackAndClaim: AckAndClaim, body: Uint8Array): void {
+    const { lease, serial, acks, maxJobs, maxBytes, wantsPoisonJobs } = ackAndClaim;
+    const { ackResults, claims, hasMore, hasPoisonJobs } = readAckAndClaimResult(body)!;
     assert.deepEqual(
-      settled,
-      settlements.map((settlement) => model.settle(lease, settlement)),
+      ackResults,
+      acks.map((ack) => model.acknowledge(lease, ack)),
     );
-    for (const outcome of settled) this.#count(outcome);
-    const line = wantsSuspect ? "suspect" : "ready";
+    for (const outcome of ackResults) this.#count(outcome);
+    const line = wantsPoisonJobs ? "poison" : "ready";
     const worker = model.workers.get(lease)!;
     const wanted = serial > worker.serial && !worker.isClosing ? maxJobs : 0;
-    const spareBytes = 6 + settled.length + maxBytes - body.length;
+    const spareBytes = 6 + ackResults.length + maxBytes - body.length;
     assert.ok(claims.length <= wanted && spareBytes >= 0, "the claims fit their limits");
     for (const claim of claims) {
       assert.ok(model.countClaimable(line).max > 0, "no more jobs are claimed than allowed");
@@ -294,7 +294,7 @@ class QueueSimulation {
         assert.ok(maxBytes === QUEUE_CLAIM_BYTES_MIN && job.payload.length + job.progress.length > 1_024);
       else assert.deepEqual([mapKey(claim.payload), mapKey(claim.progress)], [job.payload, job.progress]);
       assert.ok(claim.token > this.#lastToken, "tokens ascend");
-      model.claim(job, exchange, (this.#lastToken = claim.token));
+      model.claim(job, ackAndClaim, (this.#lastToken = claim.token));
       this.#count(`claimed ${line}${job.group === "" ? "" : " group"}`);
     }
     if (claims.length < wanted && model.countClaimable(line).min > 0) {
@@ -305,12 +305,12 @@ class QueueSimulation {
     }
     for (const [flag, bounds] of [
       [hasMore, model.countClaimable("ready")],
-      [hasSuspects, model.countClaimable("suspect")],
+      [hasPoisonJobs, model.countClaimable("poison")],
     ] as const)
       assert.ok(flag ? bounds.max > 0 : bounds.min === 0, "the result says whether jobs are left");
   }
 
-  /** Adds and settles jobs together with a counter of the transactions that have committed. */
+  /** Adds and acknowledges jobs together with a counter of the transactions that have committed. */
   #runTxn(): void {
     const random = this.#random;
     const ops = random
@@ -320,7 +320,7 @@ class QueueSimulation {
         const { lease, claims } = this.#hints(prefix);
         const command =
           claims.length > 0
-            ? exchangeCommand(lease, { settlements: [this.#generator.settlement(random.pick(claims))] })
+            ? ackAndClaimCommand(lease, { acks: [this.#generator.ack(random.pick(claims))] })
             : this.#generator.add();
         return { kind: "record", key: mapKeyToBytes(prefix), command, model: this.#models.get(prefix)! } as const;
       });
@@ -376,11 +376,11 @@ class QueueSimulation {
   /** Logs empty entries, as a leader does, and compares the queues that may have changed. */
   #compare(): void {
     const { unversioned } = this.#machine;
-    for (let entries = 0; this.#machine.nextUpkeepAt() <= this.#clockMs; entries++) {
-      assert.ok(entries < 3, "the upkeep ends");
+    for (let entries = 0; this.#machine.nextMaintenanceAt() <= this.#clockMs; entries++) {
+      assert.ok(entries < 3, "the maintenance ends");
       const { sequence } = unversioned;
       this.#apply(() => {});
-      assert.ok(unversioned.sequence > sequence, "upkeep that is due makes progress");
+      assert.ok(unversioned.sequence > sequence, "maintenance that is due makes progress");
     }
     for (const [prefix, comparison] of this.#comparisons)
       if (this.#touched.delete(prefix)) comparison.compare(this.#machine, this.#random.pick([2, 1_000]));
@@ -430,11 +430,11 @@ class QueueSimulation {
     for (let round = 0; [...model.jobs.values()].some((job) => !isFinished(job)); round++) {
       assert.ok(round < 10, "no job is stranded");
       this.#startWorker(prefix, lease);
-      for (const wantsSuspect of [false, true])
-        run(exchangeCommand(lease, { serial: ++this.#serial, maxJobs: 99, wantsSuspect }));
+      for (const wantsPoisonJobs of [false, true])
+        run(ackAndClaimCommand(lease, { serial: ++this.#serial, maxJobs: 99, wantsPoisonJobs }));
       run(
-        exchangeCommand(lease, {
-          settlements: model.running().map(({ id, token }) => commands.settlementOf({ id: mapKeyToBytes(id), token })),
+        ackAndClaimCommand(lease, {
+          acks: model.running().map(({ id, token }) => commands.ackOf({ id: mapKeyToBytes(id), token })),
         }),
       );
       this.#revoke(lease);
@@ -463,7 +463,7 @@ class QueueSimulation {
     const totals = Array.from({ length: 256 }, (_, at) => unversioned.bytesOfType(at) + unversioned.countOf(at));
     const retainedBytes = unversioned.table === undefined ? 0 : retainedBytesOf(unversioned.table);
     assert.deepEqual([unversioned.bytes, retainedBytes, Math.max(...totals)], [0, 0, 0], "nothing is left");
-    assert.equal(this.#machine.nextUpkeepAt(), Number.POSITIVE_INFINITY);
+    assert.equal(this.#machine.nextMaintenanceAt(), Number.POSITIVE_INFINITY);
   }
 
   #count(outcome: string): void {
@@ -473,5 +473,5 @@ class QueueSimulation {
 
 function isClaimable({ features: { queues } }: KvMachine, prefix: string): boolean {
   const queue = queues.store.findQueue(mapKeyToBytes(prefix));
-  return queue !== undefined && queues.countClaimable(queue, READY) + queues.countClaimable(queue, SUSPECT) > 0;
+  return queue !== undefined && queues.countClaimable(queue, READY) + queues.countClaimable(queue, POISON) > 0;
 }

@@ -1,6 +1,6 @@
 /**
- * The busy queue of a simulated day. Its workers pipeline their exchanges, and its bursts of short jobs coincide with the
- * instants at which half of the faults strike, so that the outcomes of exchanges are lost.
+ * The busy queue of a simulated day. Its workers pipeline their ackAndClaim commands, and its bursts of short jobs coincide with the
+ * instants at which half of the faults strike, so that the outcomes of ackAndClaim commands are lost.
  */
 import type { Client } from "../../../client/client.ts";
 import { EngineError } from "../../../errors.ts";
@@ -12,7 +12,7 @@ import { QUEUE_PIPELINE_CONCURRENCY_MIN } from "../client/dispatcher.ts";
 
 const COMPLETIONS = "burst-completions/";
 const BURST_JOBS_MAX = 80;
-/** Longer than a call's timeout, so that a worker outlives an exchange in doubt. */
+/** Longer than a call's timeout, so that a worker outlives an ackAndClaim in doubt. */
 const TTL_MS = 20_000;
 /** By the end of a quiet period, every job of this age has finished, and no fault has affected the bursts of the calm time. */
 const FINISHED_MS = 30_000;

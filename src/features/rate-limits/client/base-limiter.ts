@@ -1,6 +1,6 @@
 /** What fixed windows and token buckets share. The state machine decides each request. */
 import type { CallOptions } from "../../../client/kv.ts";
-import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow, RateLimiterInfo } from "../api.ts";
+import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "../api.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, describeValue, checkName } from "../../../client/validation.ts";
 import { mapKeyToBytes, mapKey } from "../../../core/bytes.ts";
 import { invalidArgument, overLimitError, type EngineError } from "../../../errors.ts";
@@ -11,11 +11,9 @@ import { limiterMemoryOf, type LimiterMemory, type LimiterTotals, type RequestOu
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 import { malformedLookupError } from "../../../client/internal-calls.ts";
 import type { Consume, Take, LimiterCommand, CounterCommand } from "../commands/limiter-command.ts";
-import { LIMITER_FAMILY } from "../commands/limiter-codecs.generated.ts";
+import { LIMITER_COMMAND_SET } from "../commands/limiter-codecs.generated.ts";
 import { readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import type { CounterPosition, CounterPage } from "../state/limiter-lookups.ts";
-import type { InspectionPage } from "../../../client/inspection.ts";
-import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
 
 /** Maximum length of a limiter's name. It has space for a store's name and a route. */
 const RATE_LIMIT_NAME_LENGTH_MAX = 512;
@@ -128,12 +126,12 @@ export abstract class BaseLimiter {
 
   /** See InternalCalls.run(). */
   protected run<T>(command: LimiterCommand, options: CallOptions, read: (result: LimiterResult) => T): Promise<T> {
-    return this.scope.internalCalls.run(LIMITER_FAMILY, this.#prefixBytes, command, options, read);
+    return this.scope.internalCalls.run(LIMITER_COMMAND_SET, this.#prefixBytes, command, options, read);
   }
 
   /** Resolves with the result that the command would have, and writes nothing. */
   async #preview(command: CounterCommand, { signal, timeoutMs }: CallOptions): Promise<LimiterResult> {
-    const query = { kind: "preview", command: mapKey(LIMITER_FAMILY.pack(command)) };
+    const query = { kind: "preview", command: mapKey(LIMITER_COMMAND_SET.pack(command)) };
     const bytes = await this.scope.internalCalls.lookUp(this.#prefixBytes, query, { signal, timeoutMs });
     return readLimiterResultAt(new DataView(bytes.buffer), bytes.byteOffset, bytes.length) ?? malformedLookupError();
   }
@@ -247,11 +245,3 @@ function capacityOf(hit: Consume | Take): number {
   return hit.kind === "take" ? hit.maxBurst : hit.max;
 }
 
-/** Implements inspect.rateLimiters(). */
-export async function readRateLimiters(
-  lister: Lister,
-  request: ListRequest,
-): Promise<InspectionPage & { limiters: RateLimiterInfo[] }> {
-  const { items, cursor } = await lister.listPrefixes<{ keys: number }>("limiters", RATE_LIMITS_PREFIX, request);
-  return { limiters: items, cursor, isIncomplete: false };
-}

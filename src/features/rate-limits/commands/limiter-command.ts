@@ -1,7 +1,7 @@
 /** The commands of a rate limiter. It has no stored settings. Each command brings its own, so they can differ by key or by request. */
 import { RECORD_NAME_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../../core/limits.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
-import type { ResultBody, FamilyDeclaration } from "../../../core/kv/declarations/command-family.ts";
+import type { ResultBody, CommandSetDeclaration } from "../../../core/kv/declarations/command-set.ts";
 import { bytesField, integerField, choiceField, FLAG } from "../../../core/kv/declarations/layout.ts";
 import { readLimiterResultAt, type LimiterResult } from "./limiter-result.ts";
 
@@ -85,7 +85,7 @@ const RESETTING = { ...ADMITTED, permissions: "write", countsTowardRate: false }
 const HIT = { ...COUNTING, audit: { operation: "RateLimitConsume" }, isHot: true } as const;
 const SHARING = { ...COUNTING, audit: HIT.audit } as const;
 
-export const LIMITER_COMMANDS: FamilyDeclaration<LimiterCommand, LimiterResults> = {
+export const LIMITER_COMMANDS: CommandSetDeclaration<LimiterCommand, LimiterResults> = {
   opcode: 20,
   name: "rateLimit",
   noun: "rate limiter",

@@ -68,10 +68,10 @@ export function deadlineOf(counter: Counter): number {
 }
 
 /** Returns a view that is valid until the next record is encoded. */
-export function encodeCounterRecord(counter: Counter, list: number, id: number, payer: number): Uint8Array {
+export function encodeCounterRecord(counter: Counter, list: number, id: number, userHash: number): Uint8Array {
   const flags = counter.kind === "bucket" ? FLAG_BUCKET : 2 * counter.shares;
   const rank = deadlineOf(counter);
-  const writer = format.beginRecord({ type: TYPE_COUNTER, flags, payer, extraBytes: 0, list, rank, tiebreak: id });
+  const writer = format.beginRecord({ type: TYPE_COUNTER, flags, userHash, extraBytes: 0, list, rank, tiebreak: id });
   if (counter.kind === "window") {
     writer.f64(counter.used);
     writer.f64(counter.endsAt);

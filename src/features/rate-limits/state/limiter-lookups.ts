@@ -5,7 +5,7 @@ import { toResult } from "./counter-rules.ts";
 import type { CounterCommand } from "../commands/limiter-command.ts";
 import type { LimiterMachine } from "./limiter-machine.ts";
 import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
-import { LIMITER_FAMILY } from "../commands/limiter-codecs.generated.ts";
+import { LIMITER_COMMAND_SET } from "../commands/limiter-codecs.generated.ts";
 
 /** A counter's deadline and ID. */
 export type CounterPosition = readonly [rank: number, tiebreak: number];
@@ -31,7 +31,7 @@ export function isLimiterLookup(parsed: object): parsed is LimiterLookup {
 }
 
 export function previewedCommand(text: string): CounterCommand | undefined {
-  const command = LIMITER_FAMILY.read(mapKeyToBytes(text));
+  const command = LIMITER_COMMAND_SET.read(mapKeyToBytes(text));
   return command?.kind === "reset" || command?.kind === "resetAll" ? undefined : command;
 }
 

@@ -9,9 +9,9 @@ import { WINDOW_TIMERS } from "../../../core/kv/unversioned/record-format.ts";
 import type { LimiterCommand } from "../commands/limiter-command.ts";
 import { isLimiterLookup } from "./limiter-lookups.ts";
 import { packLimiterResult, readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
-import { UPKEEP_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
+import { MAINTENANCE_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES } from "../../../core/kv/unversioned/expiring-entries.ts";
-import { LIMITER_FAMILY } from "../commands/limiter-codecs.generated.ts";
+import { LIMITER_COMMAND_SET } from "../commands/limiter-codecs.generated.ts";
 
 type Step = { readonly owner: string; readonly command: LimiterCommand; readonly afterMs: number } | "restore";
 
@@ -68,7 +68,7 @@ const steps: fc.Arbitrary<Step[]> = fc.array(
 );
 
 function run(machine: KvMachine, owner: string, packed: Uint8Array, clockMs: number): LimiterResult | undefined {
-  const results = apply(machine, (batch) => batch.packedRecord(LIMITER_FAMILY, bytesOf(owner), packed), clockMs, 2);
+  const results = apply(machine, (batch) => batch.packedRecord(LIMITER_COMMAND_SET, bytesOf(owner), packed), clockMs, 2);
   assert.ok(results.next());
   return results.decodeBody(readLimiterResultAt);
 }
@@ -91,10 +91,10 @@ function agreesWithModel(sequence: readonly Step[], mutate: (machine: KvMachine)
     nowMs += step.afterMs;
     const isPreviewable = command.kind === "consume" || command.kind === "take";
     const preview = isPreviewable ? machine.features.limiters.preview(bytesOf(owner), command, nowMs, undefined) : undefined;
-    const result = run(machine, owner, LIMITER_FAMILY.pack(command), nowMs)!;
+    const result = run(machine, owner, LIMITER_COMMAND_SET.pack(command), nowMs)!;
     const { windowId, ...visible } = result;
     assert.deepEqual(visible, model.run(owner, command, nowMs));
-    assert.deepEqual(run(twin, owner, LIMITER_FAMILY.pack(command), nowMs), result);
+    assert.deepEqual(run(twin, owner, LIMITER_COMMAND_SET.pack(command), nowMs), result);
     if (preview !== undefined && preview.outcome !== "done") assert.deepEqual(preview, result);
     else if (preview !== undefined) assert.notEqual(result.outcome, "denied");
     assert.equal(windowId === 0, result.resetAfterMs === 0);
@@ -137,15 +137,15 @@ for (const [name, mutate] of Object.entries(MUTANTS)) {
 test("an entry removes a bounded number of expired counters, and an idle limiter is due about once a second", () => {
   const machine = newMachine();
   const consume = (at: number): Uint8Array =>
-    LIMITER_FAMILY.pack({ kind: "consume", key: bytesOf(String(at)), maxKeys: 1e6, cost: 1, max: 1, windowMs: 1 + at });
+    LIMITER_COMMAND_SET.pack({ kind: "consume", key: bytesOf(String(at)), maxKeys: 1e6, cost: 1, max: 1, windowMs: 1 + at });
   apply(machine, (batch) => {
-    for (let at = 0; at < 5_000; at++) batch.packedRecord(LIMITER_FAMILY, bytesOf("l/"), consume(at));
+    for (let at = 0; at < 5_000; at++) batch.packedRecord(LIMITER_COMMAND_SET, bytesOf("l/"), consume(at));
   });
   const keys = (): number => machine.unversioned.countOf(machine.features.limiters.counters.listOf(bytesOf("l/")));
-  assert.equal(machine.nextUpkeepAt(), 1 + EXPIRY_SLACK_MS);
+  assert.equal(machine.nextMaintenanceAt(), 1 + EXPIRY_SLACK_MS);
   apply(machine, () => {}, 10_000);
-  assert.ok(keys() < 5_000 && keys() >= 5_000 - UPKEEP_WRITES_MAX - EXPIRY_STEP_ENTRIES, String(keys()));
-  for (let entries = 0; machine.nextUpkeepAt() <= 10_000; entries++) {
+  assert.ok(keys() < 5_000 && keys() >= 5_000 - MAINTENANCE_WRITES_MAX - EXPIRY_STEP_ENTRIES, String(keys()));
+  for (let entries = 0; machine.nextMaintenanceAt() <= 10_000; entries++) {
     assert.ok(entries < 5);
     apply(machine, () => {});
   }
@@ -178,10 +178,10 @@ test("a damaged command is rejected or applied, and the state stays restorable",
   const property = fc.property(fc.array(fc.tuple(command, damages, small(0, 1)), { maxLength: 30, size: "max" }), (commands) => {
     const machine = newMachine();
     for (const [at, [original, changes, cut]] of commands.entries()) {
-      const whole = damaged(LIMITER_FAMILY.pack(original), changes);
+      const whole = damaged(LIMITER_COMMAND_SET.pack(original), changes);
       const bytes = at % 5 === 0 ? whole.subarray(0, whole.length - cut) : whole;
-      const decoded = LIMITER_FAMILY.read(bytes);
-      if (decoded !== undefined) assert.deepEqual(LIMITER_FAMILY.pack(decoded), bytes);
+      const decoded = LIMITER_COMMAND_SET.read(bytes);
+      if (decoded !== undefined) assert.deepEqual(LIMITER_COMMAND_SET.pack(decoded), bytes);
       assert.equal(run(machine, "l/", bytes, at * 3) === undefined, decoded === undefined);
     }
     assert.ok(restore(serialize(machine), machine.appliedIndex));
@@ -197,7 +197,7 @@ test("a snapshot with a damaged record is rejected, or restores a limiter that s
     fc.array(command),
     (before, nth, changes, after) => {
       const machine = newMachine();
-      for (const each of before) run(machine, "l/", LIMITER_FAMILY.pack(each), 5);
+      for (const each of before) run(machine, "l/", LIMITER_COMMAND_SET.pack(each), 5);
       const { unversioned } = machine;
       const ref =
         nth % 3 === 0
@@ -209,7 +209,7 @@ test("a snapshot with a damaged record is rejected, or restores a limiter that s
       stream.set(damaged(value, changes), Buffer.from(stream).indexOf(value));
       const restored = restore(stream, machine.appliedIndex);
       if (restored === undefined) return assert.ok(changes.length > 0);
-      for (const [at, each] of after.entries()) assert.ok(run(restored, "l/", LIMITER_FAMILY.pack(each), 5 + at * 900));
+      for (const [at, each] of after.entries()) assert.ok(run(restored, "l/", LIMITER_COMMAND_SET.pack(each), 5 + at * 900));
     },
   );
   fc.assert(property, { numRuns: 300 });

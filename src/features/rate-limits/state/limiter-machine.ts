@@ -24,7 +24,7 @@ import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
 import type { FeatureMachine, RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import { assert } from "../../../core/assert.ts";
 import { localUserOf, type Caller } from "../../../core/kv/auth/caller.ts";
-import { payerOf } from "../../../core/kv/unversioned/space-budget.ts";
+import { userHashOf } from "../../../core/kv/unversioned/space-budget.ts";
 
 /** When a new key should be retried if other data, and not its limiter's own keys, has taken the space. Replicated. */
 const RATE_LIMIT_FULL_RETRY_MS = 1_000;
@@ -102,8 +102,8 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const list = header?.list ?? scheduled;
     assert(list !== NO_LIST, "every counter is in its limiter's list, or it would never expire");
     const id = counter.id || records.sequence + 1;
-    const payer = header?.payer ?? payerOf(this.#context.caller);
-    const value = encodeCounterRecord(counter, list, id, payer);
+    const userHash = header?.userHash ?? userHashOf(this.#context.caller);
+    const value = encodeCounterRecord(counter, list, id, userHash);
     if (ref === 0) records.put(recordKey(prefix, COUNTERS.entryTag, key), value);
     else records.replace(ref, value);
     return id;
@@ -118,7 +118,7 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const bytes = keys * (prefix.length + 2) + command.key.length + COUNTER_VALUE_BYTES + (keys - 1) * HEADER_BYTES;
     const growthBytes = keys * recordBytes(0, 0) + bytes;
     // A limiter may take as much as would still be offered afterward, so a flooded one takes at most half of what is left.
-    const maxBytes = data.budget.offeredBytes(COUNTERS_SHARE, this.recordTypes, payerOf(caller)) - growthBytes;
+    const maxBytes = data.budget.offeredBytes(COUNTERS_SHARE, this.recordTypes, userHashOf(caller)) - growthBytes;
     if (this.#records.bytesOf(list) + growthBytes > maxBytes) return false;
     if (!data.usageCounters.isActive) return true;
     return data.checkUsageGrowth(recordKey(prefix, COUNTERS.headTag), { keys, bytes }, localUserOf(caller)) === undefined;

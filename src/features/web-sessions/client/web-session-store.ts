@@ -20,7 +20,7 @@ import {
   type PlainSessionCommand,
   type WebSessionResult,
 } from "../commands/web-session-command.ts";
-import { WEB_SESSION_FAMILY } from "../commands/web-session-codecs.generated.ts";
+import { WEB_SESSION_COMMAND_SET } from "../commands/web-session-codecs.generated.ts";
 import type { WebSessionLookup, WebSessionUsage } from "../state/web-session-machine.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import type { ExpressSessionStoreOptions } from "../api.ts";
@@ -163,7 +163,7 @@ export class WebSessionStore {
     let destroyed = 0;
     let result: DestroyByUserResult;
     do {
-      result = await this.#scope.internalCalls.run(WEB_SESSION_FAMILY, this.#prefix, command, this.#call, (step) => step);
+      result = await this.#scope.internalCalls.run(WEB_SESSION_COMMAND_SET, this.#prefix, command, this.#call, (step) => step);
       destroyed += result.destroyed;
     } while (result.hasMore);
     if (result.unindexed === 0) return destroyed;
@@ -211,7 +211,7 @@ export class WebSessionStore {
 
   #run(unbounded: PlainSessionCommand | LabeledSessionCommand): Promise<WebSessionResult["outcome"]> {
     const command = { ...unbounded, ttlMs: Math.min(unbounded.ttlMs, WEB_SESSION_TTL_MS_MAX) };
-    return this.#scope.internalCalls.run(WEB_SESSION_FAMILY, this.#prefix, command, this.#call, ({ outcome, maxBytes }) => {
+    return this.#scope.internalCalls.run(WEB_SESSION_COMMAND_SET, this.#prefix, command, this.#call, ({ outcome, maxBytes }) => {
       if (outcome !== "full") return outcome;
       const message = `the session store has reached its ${maxBytes} bytes; store nothing for anonymous visitors, shorten the cookie's maxAge, or raise limits.maxDataBytes`;
       throw overLimitError(message, "sessionStoreBytes", maxBytes, RETRY_AFTER_RESOURCE_MS);

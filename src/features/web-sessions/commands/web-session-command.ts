@@ -2,7 +2,7 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { RECORD_NAME_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../../core/limits.ts";
 import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX } from "../limits.ts";
-import type { ResultBody, FamilyDeclaration } from "../../../core/kv/declarations/command-family.ts";
+import type { ResultBody, CommandSetDeclaration } from "../../../core/kv/declarations/command-set.ts";
 import { bytesField, integerField, codecOf, choiceField, FLAG, type Codec } from "../../../core/kv/declarations/layout.ts";
 
 /**
@@ -110,7 +110,7 @@ const LABELED = {
 } as const;
 const REMOVING = { ...COMMON, growth: "none", countsTowardRate: false } as const;
 
-export const WEB_SESSION_COMMANDS: FamilyDeclaration<WebSessionCommand, WebSessionResults> = {
+export const WEB_SESSION_COMMANDS: CommandSetDeclaration<WebSessionCommand, WebSessionResults> = {
   opcode: 21,
   name: "webSession",
   noun: "session store",

@@ -16,7 +16,7 @@ import { isWebSessionLookup, type WebSessionLookup } from "./web-session-machine
 import { EXPIRY_SLACK_MS } from "../../../core/kv/unversioned/expiring-entries.ts";
 import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
-import { WEB_SESSION_FAMILY } from "../commands/web-session-codecs.generated.ts";
+import { WEB_SESSION_COMMAND_SET } from "../commands/web-session-codecs.generated.ts";
 import { WEB_SESSIONS } from "./web-session-records.ts";
 
 const OWNERS = ["s/", "s/t/"];
@@ -93,10 +93,10 @@ function runModel(sessions: Map<string, ModelSession>, next: WebSessionCommand, 
 }
 
 function run(machine: KvMachine, owner: string, packed: Uint8Array, nowMs: number): string | undefined {
-  const results = apply(machine, (batch) => batch.packedRecord(WEB_SESSION_FAMILY, bytesOf(owner), packed), nowMs, 2);
+  const results = apply(machine, (batch) => batch.packedRecord(WEB_SESSION_COMMAND_SET, bytesOf(owner), packed), nowMs, 2);
   assert.ok(results.next());
   if (results.rejection !== undefined) return undefined;
-  const result = WEB_SESSION_FAMILY.declarationOf(WEB_SESSION_FAMILY.read(packed)!.kind).result(results)!;
+  const result = WEB_SESSION_COMMAND_SET.declarationOf(WEB_SESSION_COMMAND_SET.read(packed)!.kind).result(results)!;
   return "outcome" in result ? result.outcome : `destroyed ${result.destroyed}`;
 }
 
@@ -132,7 +132,7 @@ const agreesWithModel = (mutate: (command: WebSessionCommand) => WebSessionComma
       expire();
       const outcome = runModel(models.get(owner)!, command, nowMs);
       for (const each of [machine, twin])
-        assert.equal(run(each, owner, WEB_SESSION_FAMILY.pack(mutate(command)), nowMs), outcome);
+        assert.equal(run(each, owner, WEB_SESSION_COMMAND_SET.pack(mutate(command)), nowMs), outcome);
       expire();
       for (const [name, model] of models) {
         const all = new Map([...model].map(([id, { user: _user, ...session }]) => [id, session]));
@@ -174,10 +174,10 @@ test("the model rejects a store that ignores which session to spare", () => {
 test("an entry of touches copies a bounded number of bytes", () => {
   const machine = newMachine();
   const large = { ...fc.sample(plain, 1)[0]!, expected: bytesOf("g"), generation: bytesOf("g"), ttlMs: 1_000 };
-  run(machine, "s/", WEB_SESSION_FAMILY.pack({ ...large, kind: "create", data: new Uint8Array(WEB_SESSION_BYTES_MAX) }), 0);
+  run(machine, "s/", WEB_SESSION_COMMAND_SET.pack({ ...large, kind: "create", data: new Uint8Array(WEB_SESSION_BYTES_MAX) }), 0);
   apply(machine, (batch) => {
     for (let at = 0; at < 600; at++)
-      batch.record(WEB_SESSION_FAMILY, bytesOf("s/"), { ...large, kind: "touch", ttlMs: 2_000 << (at % 2) });
+      batch.record(WEB_SESSION_COMMAND_SET, bytesOf("s/"), { ...large, kind: "touch", ttlMs: 2_000 << (at % 2) });
   });
   const share = machine.unversioned.writtenBytes / ENTRY_SUPERSEDED_BYTES_MAX;
   assert.ok(share > 0.9 && share < 1.1, String(share));
@@ -190,7 +190,7 @@ test("damaged commands, records and queries are rejected or harmless", () => {
     const machine = newMachine();
     const runAll = (on: KvMachine, fromMs: number): void => {
       for (const [at, [original, [position, value]]] of sequence.entries()) {
-        const bytes = WEB_SESSION_FAMILY.pack(original).slice();
+        const bytes = WEB_SESSION_COMMAND_SET.pack(original).slice();
         bytes[position % bytes.length] = value;
         run(on, "s/", bytes, fromMs + at * 300);
         read(on, "s/", { user: "u" }, fromMs + at * 300);

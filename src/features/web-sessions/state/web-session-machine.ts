@@ -22,7 +22,7 @@ import { WEB_SESSION_LOOKUP_MAX } from "../limits.ts";
 import type { LimitExcess } from "../../../core/kv/rejections.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX, type FeatureMachine, type RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
-import { payerOf } from "../../../core/kv/unversioned/space-budget.ts";
+import { userHashOf } from "../../../core/kv/unversioned/space-budget.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
 import {
   WEB_SESSIONS,
@@ -91,7 +91,7 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     if (typeof outcome === "object") return context.rejectExcess(outcome);
     if (!context.wantsResult) return;
     const isNew = command.kind === "create" || command.kind === "add";
-    const maxBytes = outcome === "full" ? this.usageOf(prefix, isNew, this.#payer).maxBytes : 0;
+    const maxBytes = outcome === "full" ? this.usageOf(prefix, isNew, this.#userHash).maxBytes : 0;
     WEB_SESSION_RESULT.write(this.#result, { outcome, maxBytes });
     context.respond(true, this.#result);
   }
@@ -161,16 +161,16 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
 
   /**
    * Returns a store's size, and the size up to which it accepts new sessions, or larger versions of existing ones. That depends
-   * on the payer, which defaults to that of a recent session.
+   * on the user, who defaults to the creator of a recent session.
    */
-  usageOf(prefix: Uint8Array, isNew = true, payer?: number): WebSessionUsage {
+  usageOf(prefix: Uint8Array, isNew = true, userHash?: number): WebSessionUsage {
     const records = this.#records;
     const list = this.entries.listOf(prefix);
     const exists = list !== format.NO_LIST;
-    const recent = exists && payer === undefined ? records.last(list + INDEXED_SESSIONS) || records.last(list) : 0;
-    payer ??= recent === 0 ? 0 : records.header(recent).payer;
+    const recent = exists && userHash === undefined ? records.last(list + INDEXED_SESSIONS) || records.last(list) : 0;
+    userHash ??= recent === 0 ? 0 : records.header(recent).userHash;
     const bytes = exists ? records.bytesOf(list, list + SESSION_MARKERS) : 0;
-    const offeredBytes = this.#data.budget.offeredBytes(WEB_SESSIONS_SHARE, this.recordTypes, payer);
+    const offeredBytes = this.#data.budget.offeredBytes(WEB_SESSIONS_SHARE, this.recordTypes, userHash);
     return {
       sessions: exists ? records.countOf(list, list + INDEXED_SESSIONS) : 0,
       emptySessions: exists ? records.countOf(list + EMPTY_SESSIONS) : 0,
@@ -227,12 +227,12 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     const rejection = bytes > 0 || keys > 0 ? this.#makeSpace(prefix, ref, { keys, bytes }, contents === "empty") : undefined;
     if (rejection !== undefined) return rejection;
     if (!equalBytes(user, oldUser)) this.#unindex(prefix, oldUser, id);
-    const payer = ref === 0 ? this.#payer : records.header(ref).payer;
-    const writer = this.#beginEntry(prefix, WEB_SESSION_CONTENTS.indexOf(contents), session.ttlMs, payer);
+    const userHash = ref === 0 ? this.#userHash : records.header(ref).userHash;
+    const writer = this.#beginEntry(prefix, WEB_SESSION_CONTENTS.indexOf(contents), session.ttlMs, userHash);
     for (const field of fields) writer.bytes(field);
     records.put(format.recordKey(prefix, WEB_SESSIONS.entryTag, id), writer.written());
     if (user.length === 0) return "done";
-    const marker = this.#beginEntry(prefix, SESSION_MARKERS, session.ttlMs, payer);
+    const marker = this.#beginEntry(prefix, SESSION_MARKERS, session.ttlMs, userHash);
     records.put(userIndexKey(prefix, user, id), marker.written());
     return "done";
   }
@@ -245,7 +245,7 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     const records = this.#records;
     const growthBytes = growth.keys * format.recordBytes(0, 0) + growth.bytes;
     for (const owed = { ...growth }; owed.keys > 0 || owed.bytes > 0;) {
-      const { bytes, maxBytes, emptySessions } = this.usageOf(prefix, ref === 0, this.#payer);
+      const { bytes, maxBytes, emptySessions } = this.usageOf(prefix, ref === 0, this.#userHash);
       const headKey = format.recordKey(prefix, WEB_SESSIONS.headTag);
       const rejection =
         bytes + growthBytes > maxBytes ? "full" : this.#data.checkUsageGrowth(headKey, growth, this.#context.user);
@@ -275,11 +275,11 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
   }
 
   /** The next write must be that of this entry. */
-  #beginEntry(prefix: Uint8Array, position: number, ttlMs: number, payer: number): ByteWriter {
+  #beginEntry(prefix: Uint8Array, position: number, ttlMs: number, userHash: number): ByteWriter {
     const rank = this.#context.wallMs + ttlMs;
     const list = this.entries.schedule(prefix, rank) + position;
     const tiebreak = this.#records.sequence + 1;
-    return format.beginRecord({ type: WEB_SESSIONS.entryType, flags: 0, payer, extraBytes: 0, list, rank, tiebreak });
+    return format.beginRecord({ type: WEB_SESSIONS.entryType, flags: 0, userHash, extraBytes: 0, list, rank, tiebreak });
   }
 
   #delete(prefix: Uint8Array, id: Uint8Array, ref: RecordRef): void {
@@ -296,8 +296,8 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     return ref === 0 ? undefined : readWebSessionRecord(this.#records.read(ref));
   }
 
-  get #payer(): number {
-    return payerOf(this.#context.caller);
+  get #userHash(): number {
+    return userHashOf(this.#context.caller);
   }
 }
 

@@ -29,10 +29,10 @@ import {
 import { DENIED, OK } from "./outcomes.ts";
 import { call, type RequestOf } from "./transports.ts";
 import { NO_SPACE_BYTES, OP_NO_SPACE } from "../../../core/kv/commands/command-header.ts";
-import { QUEUE_FAMILY } from "../../../features/queues/commands/queue-codecs.generated.ts";
-import { LIMITER_FAMILY } from "../../../features/rate-limits/commands/limiter-codecs.generated.ts";
-import { WEB_SESSION_FAMILY } from "../../../features/web-sessions/commands/web-session-codecs.generated.ts";
-import type { Families } from "../../../features/commands.ts";
+import { QUEUE_COMMAND_SET } from "../../../features/queues/commands/queue-codecs.generated.ts";
+import { LIMITER_COMMAND_SET } from "../../../features/rate-limits/commands/limiter-codecs.generated.ts";
+import { WEB_SESSION_COMMAND_SET } from "../../../features/web-sessions/commands/web-session-codecs.generated.ts";
+import type { CommandSets } from "../../../features/commands.ts";
 
 type Request = RequestOf<"Remote.Calls">;
 type Fields = (typeof PROTO_MESSAGES)["d_engine.remote.Request"];
@@ -87,17 +87,17 @@ function noSpace(): Request {
   return request;
 }
 
-const EXCHANGE = {
-  kind: "exchange",
+const ACK_AND_CLAIM = {
+  kind: "ackAndClaim",
   lease: EMPTY_LEASE,
   serial: 1,
-  settlements: [],
+  acks: [],
   maxJobs: 0,
   maxBytes: 0,
-  wantsSuspect: false,
+  wantsPoisonJobs: false,
 } as const;
 
-const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof Families> = {
+const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof CommandSets> = {
   OP_PUT: [
     ["write", write((batch) => batch.put(key, key)), reseed],
     ["read and write", write((batch) => batch.put(key, key, { prevKv: true })), revealsAndChanges],
@@ -158,18 +158,18 @@ const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof Families> =
   OP_HISTORY_LIMITS: [["any user", write((batch) => batch.limitHistory({ maxRevisions: 1, maxBytes: 1 })), onlyMembers]],
   OP_STORAGE_QUOTA: [["any user", write((batch) => batch.setStorageQuota(1)), onlyMembers]],
   queues: [
-    ["write", write((batch) => batch.record(QUEUE_FAMILY, key, { kind: "retry", id: key }))],
-    ["read and write", write((batch) => batch.record(QUEUE_FAMILY, key, EXCHANGE)), { served: "leaseNotFound" }],
+    ["write", write((batch) => batch.record(QUEUE_COMMAND_SET, key, { kind: "retry", id: key }))],
+    ["read and write", write((batch) => batch.record(QUEUE_COMMAND_SET, key, ACK_AND_CLAIM)), { served: "leaseNotFound" }],
   ],
   limiters: [
-    ["write", write((batch) => batch.record(LIMITER_FAMILY, key, { kind: "reset", key }))],
-    ["read and write", write((batch) => batch.record(LIMITER_FAMILY, key, { kind: "refund", key, amount: 1 }))],
+    ["write", write((batch) => batch.record(LIMITER_COMMAND_SET, key, { kind: "reset", key }))],
+    ["read and write", write((batch) => batch.record(LIMITER_COMMAND_SET, key, { kind: "refund", key, amount: 1 }))],
   ],
   webSessions: [
     [
       "write",
       write((batch) =>
-        batch.record(WEB_SESSION_FAMILY, key, {
+        batch.record(WEB_SESSION_COMMAND_SET, key, {
           kind: "destroy",
           id: key,
           ttlMs: 0,

@@ -9,16 +9,16 @@
  *
  * A receipt is replaced only after its rows are gone, so a row of step 2 that has a job is in one of the receipts of step 1.
  */
-import type { Supervisor } from "../../../client/supervision/supervisor.ts";
-import type { JobOp, Op } from "../../../client/transaction.ts";
-import { toRecordPrefix } from "../../../client/scope/record-names.ts";
-import { EngineError, invalidArgument } from "../../../errors.ts";
-import { randomId } from "../../../host/random.ts";
-import { decodeId } from "../client/job-records.ts";
-import { QUEUE_FAMILY } from "../commands/queue-codecs.generated.ts";
+import type { Supervisor } from "../../../../client/supervision/supervisor.ts";
+import type { JobOp, Op } from "../../../../client/transaction.ts";
+import { toRecordPrefix } from "../../../../client/scope/record-names.ts";
+import { EngineError, invalidArgument } from "../../../../errors.ts";
+import { randomId } from "../../../../host/random.ts";
+import { decodeId } from "../../client/job-codec.ts";
+import { QUEUE_COMMAND_SET } from "../../commands/queue-codecs.generated.ts";
 import type { OutboxRow, OutboxTable, QueueLanes } from "./outbox-table.ts";
-import { QUEUES_PREFIX } from "../client/queue-options.ts";
-import { QueueCalls } from "../client/queue-calls.ts";
+import { QUEUES_PREFIX } from "../../client/queue-context.ts";
+import { QueueCalls } from "../../client/queue-calls.ts";
 
 /**
  * The number of receipts, of which a new one replaces the oldest. It exceeds what one batch can write. The others recognize the
@@ -142,7 +142,7 @@ export class OutboxRelay {
     this.#holds.set(row.id, lane);
     if (lane === row.heldIn) return false;
     const message = `row ${row.id} of d_engine_outbox is held, and retried until it is added or deleted: ${cause.message}`;
-    const command = QUEUE_FAMILY.read(row.job);
+    const command = QUEUE_COMMAND_SET.read(row.job);
     const subject = command?.kind === "add" ? { jobId: decodeId(command.id) } : {};
     this.#outbox.report(new EngineError(cause.code, message, cause.details, { cause }), subject);
     return isInvalid;
@@ -193,7 +193,7 @@ export class OutboxRelay {
 
   /** Whoever can write to the table may add jobs in the outbox's namespace, and nothing else. */
   #toOp({ id, queue, job }: OutboxRow): JobOp {
-    const command = QUEUE_FAMILY.read(job);
+    const command = QUEUE_COMMAND_SET.read(job);
     const isInScope = queue.startsWith(this.#outbox.scope.namespace) && QUEUE_PREFIX.test(queue);
     if (command?.kind !== "add" || command.settings !== undefined || !isInScope)
       throw invalidArgument("job", "was not written by add() of this outbox");

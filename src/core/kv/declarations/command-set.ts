@@ -31,7 +31,7 @@ export interface ResultBody {
 }
 
 export interface RecordDeclaration<Command, Result> extends CommandTraits {
-  /** Unique in its family, and never reused. */
+  /** Unique in its command set, and never reused. */
   readonly code: number;
   readonly layout: Layout<Command>;
   /** Decodes the result. It returns undefined if that is missing. */
@@ -71,7 +71,7 @@ type CommandOf<Command, Kind> = Command extends { readonly kind: infer Kinds }
 /** The type of each command's result. */
 export type ResultsOf<Command extends RecordCommand> = Readonly<Record<Command["kind"], unknown>>;
 
-export interface FamilyDeclaration<
+export interface CommandSetDeclaration<
   Command extends RecordCommand,
   Results extends ResultsOf<Command>,
   Code extends string = never,
@@ -102,13 +102,13 @@ interface CommandEntry {
   readonly codec: Codec<RecordCommand>;
 }
 
-export class CommandFamily<
+export class CommandSet<
   Command extends RecordCommand = RecordCommand,
   Results extends ResultsOf<Command> = ResultsOf<Command>,
   Code extends string = never,
 > {
   readonly opcode: number;
-  readonly declaration: Omit<FamilyDeclaration<Command, Results, Code>, "commands">;
+  readonly declaration: Omit<CommandSetDeclaration<Command, Results, Code>, "commands">;
   readonly declarations: readonly AnyDeclaration[];
   readonly #byCode: (CommandEntry | undefined)[] = [];
   readonly #byKind = new Map<string, CommandEntry>();
@@ -117,14 +117,14 @@ export class CommandFamily<
 
   /** `generated` has the codecs of the hot commands. The others' layouts are interpreted. */
   constructor(
-    family: FamilyDeclaration<Command, Results, Code>,
+    commandSet: CommandSetDeclaration<Command, Results, Code>,
     generated: { readonly [Kind in Command["kind"]]?: Codec<CommandOf<Command, Kind>> },
   ) {
-    this.opcode = family.opcode;
-    this.declaration = family;
-    this.declarations = Object.values(family.commands) as AnyDeclaration[];
-    for (const [kind, declaration] of Object.entries(family.commands) as [string, AnyDeclaration][]) {
-      assert(this.#byCode[declaration.code] === undefined, "no two commands of a family have the same code");
+    this.opcode = commandSet.opcode;
+    this.declaration = commandSet;
+    this.declarations = Object.values(commandSet.commands) as AnyDeclaration[];
+    for (const [kind, declaration] of Object.entries(commandSet.commands) as [string, AnyDeclaration][]) {
+      assert(this.#byCode[declaration.code] === undefined, "no two commands of a set have the same code");
       const codec =
         (generated as unknown as Record<string, CommandEntry["codec"]>)[kind] ?? codecOf(declaration.layout, { kind });
       this.#byKind.set(kind, (this.#byCode[declaration.code] = { declaration, codec }));

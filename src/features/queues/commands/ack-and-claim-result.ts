@@ -1,7 +1,7 @@
 /**
- * The body of an exchange's result. `bytes` is a u32 length followed by that many bytes.
+ * The body of an ackAndClaim's result. `bytes` is a u32 length followed by that many bytes.
  *
- *   result   u8 hasMore | u8 hasSuspects | u32 settlements | u8 state of the job ... | claim ...
+ *   result   u8 hasMore | u8 hasPoisonJobs | u32 acks | u8 state of the job ... | claim ...
  *   claim    bytes id | f64 token | f64 addedAt | f64 priority | u32 attemptsMade | u32 maxAttempts | u32 stalls
  *            | u32 maxStalls | u32 deferrals | u8 wasStalled | bytes group | bytes options | u8 omitsPayload
  *            | bytes payload | bytes progress
@@ -9,8 +9,8 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { EMPTY_BYTES, type ByteWriter } from "../../../core/bytes.ts";
 
-/** What a settlement did to its job. "lost" means that the claim was no longer valid, so nothing changed. */
-export type SettlementResult = (typeof RESULTS)[number];
+/** What an ack did to its job. "lost" means that the claim was no longer valid, so nothing changed. */
+export type AckResult = (typeof RESULTS)[number];
 const RESULTS = ["lost", "completed", "retried", "failed", "released", "canceled"] as const;
 
 /** What a claim takes from its job's record (queue-records.ts). */
@@ -37,27 +37,27 @@ export interface Claim extends Readonly<ClaimedJob> {
   readonly payload: Uint8Array | undefined;
 }
 
-export interface ExchangeResult {
-  /** Whether more jobs could be claimed now, and whether suspects could. */
+export interface AckAndClaimResult {
+  /** Whether more jobs could be claimed now, and whether poison jobs could. */
   readonly hasMore: boolean;
-  readonly hasSuspects: boolean;
-  readonly settled: readonly SettlementResult[];
+  readonly hasPoisonJobs: boolean;
+  readonly ackResults: readonly AckResult[];
   readonly claims: readonly Claim[];
 }
 
-/** The size of a result without its settlements and claims, and of a claim without its byte arrays. */
-export const EXCHANGE_FIXED_BYTES = 6;
+/** The size of a result without its acks and claims, and of a claim without its byte arrays. */
+export const ACK_AND_CLAIM_FIXED_BYTES = 6;
 export const CLAIM_FIXED_BYTES = 66;
 
 const reader = new ByteReader();
 
-/** Starts a result at the start of the writer. Call writeClaim() for each claim, then endExchangeResult(). */
-export function beginExchangeResult(writer: ByteWriter, settled: readonly SettlementResult[]): void {
+/** Starts a result at the start of the writer. Call writeClaim() for each claim, then endAckAndClaimResult(). */
+export function beginAckAndClaimResult(writer: ByteWriter, ackResults: readonly AckResult[]): void {
   writer.length = 0;
   writer.u8(0);
   writer.u8(0);
-  writer.u32(settled.length);
-  for (const result of settled) writer.u8(RESULTS.indexOf(result));
+  writer.u32(ackResults.length);
+  for (const result of ackResults) writer.u8(RESULTS.indexOf(result));
 }
 
 /** `job` must be active. */
@@ -84,16 +84,16 @@ export function writeClaim(
   writer.bytes(payload === undefined ? EMPTY_BYTES : job.progress);
 }
 
-export function endExchangeResult(writer: ByteWriter, hasMore: boolean, hasSuspects: boolean): void {
+export function endAckAndClaimResult(writer: ByteWriter, hasMore: boolean, hasPoisonJobs: boolean): void {
   writer.setU8(0, Number(hasMore));
-  writer.setU8(1, Number(hasSuspects));
+  writer.setU8(1, Number(hasPoisonJobs));
 }
 
 /** The claims alias `bytes`. Returns undefined if they are malformed. */
-export function readExchangeResult(bytes: Uint8Array): ExchangeResult | undefined {
+export function readAckAndClaimResult(bytes: Uint8Array): AckAndClaimResult | undefined {
   reader.open(bytes);
-  const [hasMore, hasSuspects] = [reader.flag(), reader.flag()];
-  const settled = Array.from(reader.bytes(), (code) => RESULTS[code] ?? "lost");
+  const [hasMore, hasPoisonJobs] = [reader.flag(), reader.flag()];
+  const ackResults = Array.from(reader.bytes(), (code) => RESULTS[code] ?? "lost");
   const claims: Claim[] = [];
   while (reader.hasMore) {
     claims.push({
@@ -113,7 +113,7 @@ export function readExchangeResult(bytes: Uint8Array): ExchangeResult | undefine
       progress: reader.bytes(),
     });
   }
-  return reader.close() ? { hasMore, hasSuspects, settled, claims } : undefined;
+  return reader.close() ? { hasMore, hasPoisonJobs, ackResults, claims } : undefined;
 }
 
 function readPayload(): Uint8Array | undefined {

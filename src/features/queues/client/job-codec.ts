@@ -9,7 +9,8 @@ import { decodeJson, decodeText } from "../../../host/text.ts";
 import { STATES_OF_LISTS } from "./queue-calls.ts";
 import type { JobError, JobInfo, JobPolicy } from "../api.ts";
 import { parseStoredError, stackOf, toStoredError } from "../../../client/supervision/error-serializer.ts";
-import { checkPolicy, KEY_GROUP_SEPARATOR } from "./queue-options.ts";
+import { checkPolicy } from "./queue-options.ts";
+import { KEY_GROUP_SEPARATOR } from "./deduplication-options.ts";
 import type { FoundJob } from "../state/queue-lookups.ts";
 import { CANCELING, decodeErrors, listOf } from "../state/queue-records.ts";
 import { JOB_ERROR_BYTES_MAX, WORKER_OWNER_LENGTH_MAX } from "../limits.ts";
@@ -88,13 +89,13 @@ export function decodeOptions(bytes: Uint8Array): JobOptions {
   }
 }
 
-/** `owner` is that of the worker. What does not fit into `maxSettlementBytes` is left out. */
+/** `owner` is that of the worker. What does not fit into `maxAckBytes` is left out. */
 export function encodeError(
   error: unknown,
   owner: string | undefined,
-  maxSettlementBytes: number,
+  maxAckBytes: number,
 ): { readonly value: Uint8Array; readonly stack: Uint8Array } {
-  const maxBytes = Math.min(JOB_ERROR_BYTES_MAX, maxSettlementBytes / 2);
+  const maxBytes = Math.min(JOB_ERROR_BYTES_MAX, maxAckBytes / 2);
   const [value, stack] = [encodeValue({ ...toStoredError(error), owner }), encodeValue(stackOf(error))];
   return {
     value: value.length <= maxBytes ? value : encodeValue({ name: "Error", message: OVERSIZED_ERROR_MESSAGE, owner }),

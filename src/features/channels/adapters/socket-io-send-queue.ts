@@ -24,7 +24,7 @@ const OUTBOX_PART_OVERHEAD_BYTES = 128;
 const OUTBOX_WINDOW_BYTES = 2 << 20;
 const EVERYONE = "*".repeat(SOCKET_IO_ID_BYTES);
 
-interface OutboxHost {
+interface SendQueueHost {
   /** Nothing is published before it resolves, because a response could be missed. */
   readonly ready: Promise<unknown>;
   /** Resolves once the servers have read what was published so far, and rejects if they take too long. */
@@ -32,11 +32,11 @@ interface OutboxHost {
   readonly onError: (error: unknown) => void;
 }
 
-export class SocketIoOutbox implements ScopedResource {
+export class SocketIoSendQueue implements ScopedResource {
   readonly id: string;
   readonly #scope: Scope;
   readonly #key: string;
-  readonly #host: OutboxHost;
+  readonly #host: SendQueueHost;
   readonly #parts: Buffer[] = [];
   #pendingBytes = 0;
   /** The flush that will take the queued parts, and the end of the last one, which never rejects. */
@@ -49,7 +49,7 @@ export class SocketIoOutbox implements ScopedResource {
   /** Set from a failure to publish until the next message, which for a server is at the latest a heartbeat. */
   #isGapDue = false;
 
-  constructor(scope: Scope, name: string, host: OutboxHost) {
+  constructor(scope: Scope, name: string, host: SendQueueHost) {
     this.id = randomId(scope.host.random);
     this.#scope = scope;
     this.#key = Buffer.from(channelInterval(scope.namespace, name, false).start).toString();

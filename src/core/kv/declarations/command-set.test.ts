@@ -3,9 +3,9 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { ByteReader } from "../../byte-reader.ts";
 import { CommandBatch } from "../commands/command.ts";
-import { CommandFamily, type RecordDeclaration, type FamilyDeclaration, type RecordCommand } from "./command-family.ts";
+import { CommandSet, type RecordDeclaration, type CommandSetDeclaration, type RecordCommand } from "./command-set.ts";
 import { bytesField, integerField, type Codec } from "./layout.ts";
-import { FAMILIES } from "../../../features/commands.ts";
+import { COMMAND_SETS } from "../../../features/commands.ts";
 
 type Note = { readonly kind: "note"; readonly text: Uint8Array; readonly count: number };
 
@@ -19,8 +19,8 @@ const NOTE: RecordDeclaration<Note, boolean> = {
   growth: "record",
   countsTowardRate: true,
 };
-const FAMILY = { opcode: 99, name: "note", noun: "notebook", overheadBytes: 0, rejections: {} };
-const notes = new CommandFamily<Note, { note: boolean }>({ ...FAMILY, commands: { note: NOTE } }, {});
+const COMMAND_SET = { opcode: 99, name: "note", noun: "notebook", overheadBytes: 0, rejections: {} };
+const notes = new CommandSet<Note, { note: boolean }>({ ...COMMAND_SET, commands: { note: NOTE } }, {});
 
 test("a command is its code and its fields, which must be in range and complete", () => {
   const note = { kind: "note", text: Uint8Array.of(97), count: 2 } as const;
@@ -41,7 +41,7 @@ test("below its feature level, a command can be neither sent nor decoded", () =>
 
 test("omitting a command, a part of its declaration or a field of its layout does not compile", () => {
   const { audit, ...withoutAudit } = NOTE;
-  const incomplete: FamilyDeclaration<Note, { note: boolean }>["commands"][] = [
+  const incomplete: CommandSetDeclaration<Note, { note: boolean }>["commands"][] = [
     // @ts-expect-error -- the command is missing
     {},
     // @ts-expect-error -- `audit` is missing
@@ -50,7 +50,7 @@ test("omitting a command, a part of its declaration or a field of its layout doe
     { note: { ...withoutAudit, audit, layout: { text: NOTE.layout.text } } },
   ];
   assert.throws(
-    () => new CommandFamily({ ...FAMILY, commands: { note: NOTE, twin: NOTE, ...incomplete[0] } as never }, {}),
+    () => new CommandSet({ ...COMMAND_SET, commands: { note: NOTE, twin: NOTE, ...incomplete[0] } as never }, {}),
     /same code/,
   );
 });
@@ -59,9 +59,9 @@ test("omitting a command, a part of its declaration or a field of its layout doe
 const PARTS = ["00", "01", "00000000", "01000000", "0100000061", "020000000062", "000000000000f03f", "0000000000000000"];
 
 test("the generated codecs read and write what their layouts do", () => {
-  for (const family of Object.values(FAMILIES) as CommandFamily[]) {
-    const interpreted = new CommandFamily(family.declaration as FamilyDeclaration<RecordCommand, never>, {});
-    for (const { code, layout } of family.declarations.filter(({ isHot }) => isHot)) {
+  for (const commandSet of Object.values(COMMAND_SETS) as CommandSet[]) {
+    const interpreted = new CommandSet(commandSet.declaration as CommandSetDeclaration<RecordCommand, never>, {});
+    for (const { code, layout } of commandSet.declarations.filter(({ isHot }) => isHot)) {
       // Each field gets bytes that it accepts by itself.
       const fields = Object.values<Codec<unknown>>(layout).map((field) => {
         const candidates = [...PARTS, ["01000000", "0100000061", PARTS[6], "00", PARTS[7], PARTS[4], PARTS[2]].join("")];
@@ -70,14 +70,14 @@ test("the generated codecs read and write what their layouts do", () => {
       let decoded = 0;
       const compare = (parts: readonly string[]): void => {
         const bytes = Uint8Array.of(code, ...Buffer.from(parts.join(""), "hex"));
-        const command = family.read(bytes);
+        const command = commandSet.read(bytes);
         assert.deepEqual(command, interpreted.read(bytes));
         if (command === undefined) return;
-        assert.deepEqual(family.pack(command), bytes);
+        assert.deepEqual(commandSet.pack(command), bytes);
         decoded++;
       };
       fc.assert(fc.property(fc.tuple(...fields), compare));
-      assert.ok(decoded > 0, `${family.declaration.name} ${code}`);
+      assert.ok(decoded > 0, `${commandSet.declaration.name} ${code}`);
     }
   }
 });

@@ -2,11 +2,11 @@
  * The statements of an outbox. A row's `lane` stands for its queue and group, within which rows keep their order. `held_in` is
  * empty unless the row is held back, which moves it out of the index range that the relay polls.
  */
-import { describeValue } from "../../../client/validation.ts";
-import { invalidArgument } from "../../../errors.ts";
-import { isPostgresConnection } from "../../../postgres/connection.ts";
-import type { Database, TableDefinition } from "../../../postgres/database.ts";
-import { runStatement, type SqlRow, type SqlValue } from "../../../postgres/drivers.ts";
+import { describeValue } from "../../../../client/validation.ts";
+import { invalidArgument } from "../../../../errors.ts";
+import { isPostgresConnection } from "../../../../postgres/connection.ts";
+import type { Database, TableDefinition } from "../../../../postgres/database.ts";
+import { runStatement, type SqlRow, type SqlValue } from "../../../../postgres/drivers.ts";
 import type { OutboxBacklog, OutboxTransaction } from "./outbox-api.ts";
 
 /** Limits on a batch, which fits into one transaction of the engine by default. It ends with the first row beyond the size. */

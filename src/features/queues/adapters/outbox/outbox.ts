@@ -1,24 +1,24 @@
 /** Implements Outbox. Each replica relays after its own adds, and an elected one polls for the rows that are left. */
-import { checkClient } from "../../../adapters/client-argument.ts";
-import type { Client } from "../../../client/client.ts";
-import { closedError, isOutage, rejectIfEtcd } from "../../../client/scope/feature-errors.ts";
-import { shortened } from "../../../client/scope/record-names.ts";
-import { scopeOf, usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";
-import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
-import { checkOptions, checkSegment, describeValue } from "../../../client/validation.ts";
-import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
-import { invalidArgument, messageOf, EngineError } from "../../../errors.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
-import { createNodeClock } from "../../../host/node-clock.ts";
-import { isPostgresConnection } from "../../../postgres/connection.ts";
-import { Database } from "../../../postgres/database.ts";
-import type { AddOptions } from "../api.ts";
-import type { JobQueue } from "../client/job-queue.ts";
+import { checkClient } from "../../../../adapters/client-argument.ts";
+import type { Client } from "../../../../client/client.ts";
+import { closedError, isOutage, rejectIfEtcd } from "../../../../client/scope/feature-errors.ts";
+import { shortened } from "../../../../client/scope/record-names.ts";
+import { scopeOf, usageSourcesOf, type Scope, type UsageSample } from "../../../../client/scope/scope.ts";
+import { BACKGROUND_OPTIONS, Supervisor } from "../../../../client/supervision/supervisor.ts";
+import { checkOptions, checkSegment, describeValue } from "../../../../client/validation.ts";
+import { RESERVED_SEGMENT } from "../../../../core/feature-keys.ts";
+import { invalidArgument, messageOf, EngineError } from "../../../../errors.ts";
+import { Cancellation } from "../../../../host/cancellation.ts";
+import { createNodeClock } from "../../../../host/node-clock.ts";
+import { isPostgresConnection } from "../../../../postgres/connection.ts";
+import { Database } from "../../../../postgres/database.ts";
+import type { AddOptions } from "../../api.ts";
+import type { JobQueue } from "../../client/job-queue.ts";
 import type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./outbox-api.ts";
 import { OutboxRelay } from "./outbox-relay.ts";
 import { OutboxTable, type NewOutboxRow } from "./outbox-table.ts";
-import type { CloseOptions } from "../../../client/background-work.ts";
-import type { Leadership } from "../../locks/api.ts";
+import type { CloseOptions } from "../../../../client/background-work.ts";
+import type { Leadership } from "../../../locks/api.ts";
 
 /**
  * A commit cannot be seen, so add() leaves a hint. Its replica polls without a pause for as long as a prompt commit takes, and then

@@ -9,7 +9,7 @@ import { maxAgeMs, maxRetained, type JobTransitions } from "./job-transitions.ts
 import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
-import { QUEUE_UPKEEP_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
+import { QUEUE_MAINTENANCE_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 import { JOB_SHARES, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
 
 /**
@@ -18,7 +18,7 @@ import { JOB_SHARES, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue
  */
 const UNCONFIRMED_CLAIMS_MAX = 20;
 
-export class QueueUpkeep {
+export class QueueMaintenance {
   readonly #store: QueueStore;
   readonly #jobs: JobTransitions;
 
@@ -55,12 +55,12 @@ export class QueueUpkeep {
     const store = this.#store;
     const queue = store.queueOf(ref)!;
     const { wallMs } = store;
-    for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS && store.records.firstRank(queue.id + records.DELAYED) <= wallMs; i++) {
+    for (let i = 0; i < QUEUE_MAINTENANCE_STEP_JOBS && store.records.firstRank(queue.id + records.DELAYED) <= wallMs; i++) {
       const due = store.records.seek(queue.id + records.DELAYED);
       this.#jobs.requeue(queue, due, store.job(due), 0);
     }
-    this.#jobs.keys.upkeep(queue);
-    this.trim(queue, QUEUE_UPKEEP_STEP_JOBS);
+    this.#jobs.keys.maintenance(queue);
+    this.trim(queue, QUEUE_MAINTENANCE_STEP_JOBS);
     // A queue with more work goes behind the others that are due.
     queue.dueAt = Math.max(wallMs, this.#nextDueAt(queue));
     store.saveQueue(queue);
@@ -70,7 +70,7 @@ export class QueueUpkeep {
   onGroupTimer(ref: RecordRef): void {
     const queue = this.#store.queueOf(ref);
     if (queue === undefined) return this.#store.records.delete(ref);
-    this.#jobs.groups.upkeep(queue);
+    this.#jobs.groups.maintenance(queue);
     this.afterChange(queue, undefined);
   }
 
@@ -182,7 +182,7 @@ export class QueueUpkeep {
     const worker = store.worker(workerRef);
     const queue = store.queueOf(workerRef);
     if (queue === undefined) return store.records.delete(workerRef);
-    for (let i = 0; i < QUEUE_UPKEEP_STEP_JOBS; i++) {
+    for (let i = 0; i < QUEUE_MAINTENANCE_STEP_JOBS; i++) {
       const ref = store.anyJobOf(queue, worker);
       if (ref === 0) {
         store.records.delete(workerRef);
