@@ -100,15 +100,21 @@ export function loadInspector(): NonNullable<typeof loading> {
 
 /** Most applications never use `client.inspect` and `client.admin`, so their implementation is loaded on demand. */
 function createLazyInspection(scope: Scope): { readonly inspect: Inspection; readonly admin: Admin } {
-  type Inspector = Inspection & Admin;
-  const forward =
-    (name: keyof Inspector) =>
-    async (...args: unknown[]): Promise<unknown> =>
-      Reflect.apply((await loadInspector()).createInspector(scope)[name], undefined, args);
-  const methods = <Name extends keyof Inspector>(...names: Name[]) =>
-    Object.fromEntries(names.map((name) => [name, forward(name)])) as Pick<Inspector, Name>;
-  return {
-    inspect: methods("children", "search", "locks", "leases", "schedules", "queues", "rateLimiters"),
-    admin: methods("forceRelease", "runSchedule", "pauseSchedule", "resumeSchedule"),
+  const load = async (): Promise<Inspection & Admin> => (await loadInspector()).createInspector(scope);
+  const inspect: Inspection = {
+    children: async (...args) => (await load()).children(...args),
+    search: async (...args) => (await load()).search(...args),
+    locks: async (...args) => (await load()).locks(...args),
+    leases: async (...args) => (await load()).leases(...args),
+    schedules: async (...args) => (await load()).schedules(...args),
+    queues: async (...args) => (await load()).queues(...args),
+    rateLimiters: async (...args) => (await load()).rateLimiters(...args),
   };
+  const admin: Admin = {
+    forceRelease: async (...args) => (await load()).forceRelease(...args),
+    runSchedule: async (...args) => (await load()).runSchedule(...args),
+    pauseSchedule: async (...args) => (await load()).pauseSchedule(...args),
+    resumeSchedule: async (...args) => (await load()).resumeSchedule(...args),
+  };
+  return { inspect, admin };
 }

@@ -9,7 +9,11 @@ export interface CommandSets {
   readonly webSessions: typeof WEB_SESSION_COMMAND_SET;
 }
 
-export const COMMAND_SETS: CommandSets = { queues: QUEUE_COMMAND_SET, limiters: LIMITER_COMMAND_SET, webSessions: WEB_SESSION_COMMAND_SET };
+export const COMMAND_SETS: CommandSets = {
+  queues: QUEUE_COMMAND_SET,
+  limiters: LIMITER_COMMAND_SET,
+  webSessions: WEB_SESSION_COMMAND_SET,
+};
 
 /** The command set whose commands a transaction may contain. There is one, because such an operation has no opcode. */
 export const TXN_COMMAND_SET: CommandSets["queues"] = QUEUE_COMMAND_SET;

@@ -1,7 +1,7 @@
 /** The mutants for the queue's part of the simulated day, which features.simulation.test.ts runs. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
+import { WITHOUT_ASSERTIONS, buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
 import type { SoakGuarantee } from "../../src/features/test/soak-checker.ts";
 import type { simulate } from "../../src/features/test/soak-simulation.ts";
 
@@ -11,7 +11,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job lost",
     edits: [
       {
-        file: "features/queues/state/queue-maintenance.ts",
+        file: "features/queues/state/stalled-jobs.ts",
         find: "this.#jobs.requeue(queue, ref, job, 0);",
         replace: "store.deleteJob(queue, ref);",
       },
@@ -34,15 +34,10 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "features/queues/state/queue-store.ts",
-        find: "rank === worker.id && tiebreak === token ? ref : 0;",
-        replace: "rank === worker.id && tiebreak === token ? ref : ref;",
+        find: "workerId === worker.id && claimedToken === token ? ref : 0;",
+        replace: "workerId === worker.id && claimedToken === token ? ref : ref;",
       },
-      // The assertion would stop the node before the checker sees a second completion.
-      {
-        file: "features/queues/state/job-transitions.ts",
-        find: "records.listOf(job) < records.COMPLETED && list",
-        replace: "list",
-      },
+      WITHOUT_ASSERTIONS,
     ],
   },
   {
@@ -61,9 +56,9 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "burst order",
     edits: [
       {
-        file: "features/queues/state/job-transitions.ts",
-        find: "job.tiebreak = job.order;",
-        replace: "job.tiebreak = job.order;\njob.rank -= job.order / 1e9;",
+        file: "features/queues/state/queue-records.ts",
+        find: "return job.priority;",
+        replace: "return job.priority - job.order / 1e9;",
       },
     ],
   },
@@ -87,6 +82,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
         find: "globalConcurrency - this.store.count",
         replace: "globalConcurrency + 1 - this.store.count",
       },
+      WITHOUT_ASSERTIONS,
     ],
   },
   {
@@ -122,7 +118,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "features/queues/state/job-transitions.ts",
-        find: "if (isBlocked) this.block(queue, id, job, Math.min(delayMs, keyMs));",
+        find: "if (isBlocked) this.block(queue, id, job, waitMs);",
         replace: "if (isBlocked) return current;",
       },
     ],

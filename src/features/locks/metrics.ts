@@ -13,7 +13,8 @@ const LOCK_KINDS: readonly LockKind[] = ["lock", "election", "semaphore", "singl
 
 export async function lockMetrics(lister: Lister, tasks: TaskPage): Promise<FeatureMetric[]> {
   const { locks } = await readLockPage(lister, scrapeRequest(lister, METRICS_LOCKS_MAX), { tasks: tasks.tasks });
-  const now = lister.scope.host.clock.wallNow();
+  const { clock } = lister.scope.host;
+  const now = clock.wallNow();
   const byKind = (name: string, help: string, reduce: (total: number, lock: LockInfo) => number): FeatureMetric => {
     const samples = LOCK_KINDS.map((kind) => ({
       labels: { kind },

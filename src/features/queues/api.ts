@@ -47,21 +47,22 @@ export interface AddOptions extends JobPolicy {
   readonly delayMs?: number | undefined;
   /**
    * Up to 256 characters, such as a tenant's ID. A free slot goes to the group with the fewest running jobs, and no group can
-   * fill the backlog. A group's jobs start in the order in which they became due, and the `priority` of its first job decides its turn.
+   * fill the backlog. A group's jobs start in the order in which they became due, and the `priority` of its first job decides its
+   * turn.
    */
   readonly group?: string | undefined;
   /**
-   * Ignores the add while an unfinished job that is not canceled has this key. A job can have one of `unique`, `throttle` and `debounce`. Their
-   * keys have up to 256 characters, and are separate from each other and from IDs. Each group has its own.
+   * Ignores the add while an unfinished job that is not canceled has this key. A job can have one of `unique`, `throttle` and
+   * `debounce`. Their keys have up to 256 characters, and are separate from each other and from IDs. Each group has its own.
    */
   readonly unique?: { readonly key: string } | undefined;
   /** Ignores the add if a job with this key was added within the last `windowMs`. */
   readonly throttle?: { readonly key: string; readonly windowMs: number } | undefined;
   /**
    * Runs the newest payload once no job with this key has been added for `delayMs`, or `maxWaitMs` after the first one was.
-   * `maxWaitMs` defaults to ten times `delayMs`, and may be Infinity. An add replaces a job that is backing off or snoozed. During
-   * a run it leaves one successor, which starts afterward. If that run would be repeated, its job is canceled instead.
-   * It cannot be combined with `id` or `delayMs`.
+   * `maxWaitMs` defaults to ten times `delayMs`, and may be Infinity. An add replaces a job that is backing off or snoozed.
+   * During a run it leaves one successor, which starts afterward. If that run would be repeated, its job is canceled instead. It
+   * cannot be combined with `id` or `delayMs`.
    */
   readonly debounce?: { readonly key: string; readonly delayMs: number; readonly maxWaitMs?: number | undefined } | undefined;
 }
@@ -440,8 +441,8 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   /** Returns the stored settings, or their defaults. */
   getSettings(options?: CallOptions): Promise<QueueSettings>;
   /**
-   * Removes all jobs, groups, schedules and settings. Rejects with REJECTED while the queue has a worker. It is not atomic, and `timeoutMs`
-   * applies to each batch of jobs.
+   * Removes all jobs, groups, schedules and settings. Rejects with REJECTED while the queue has a worker. It is not atomic, and
+   * `timeoutMs` applies to each batch of jobs.
    */
   delete(options?: CallOptions): Promise<void>;
   /** Returns a page of workers. */
@@ -453,7 +454,9 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   /** None of the group's jobs starts for `forMs`, or by default until resumeGroup(). It never shortens an earlier pause. */
   pauseGroup(group: string, options?: CallOptions & { readonly forMs?: number | undefined }): Promise<void>;
   resumeGroup(group: string, options?: CallOptions): Promise<void>;
-  /** Returns a page of groups, by name. A group is stored only while it has due jobs, limits of its own, a pause or a rate window. */
+  /**
+   * Returns a page of groups, by name. A group is stored only while it has due jobs, limits of its own, a pause or a rate window.
+   */
   listGroups(options?: PageOptions): Promise<Page & { readonly groups: readonly GroupInfo[] }>;
 
   /**

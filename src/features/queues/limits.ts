@@ -39,8 +39,8 @@ export const JOB_PAGE_BYTES_MAX: number = 2 << 20;
 /** Maximum number of jobs that one command acknowledges, claims or deletes, which takes a few milliseconds. Replicated. */
 export const QUEUE_BATCH_JOBS_MAX = 256;
 /**
- * A worker's ackAndClaim commands in flight, and thus those whose claims it can miss. With two, it runs one batch while the next commits.
- * Replicated.
+ * Maximum number of a worker's ackAndClaim commands in flight, which also limits the claims that it can miss. With two, it runs
+ * one batch while the next commits. Replicated.
  */
 export const QUEUE_BATCHES_IN_FLIGHT_MAX = 2;
 /**
@@ -49,7 +49,9 @@ export const QUEUE_BATCHES_IN_FLIGHT_MAX = 2;
  */
 export const QUEUE_CLAIM_BYTES_MIN = 2_400;
 export const QUEUE_CLAIM_BYTES_MAX = 131_072;
-/** The number of jobs that one step of maintenance promotes, removes or requeues, before other queues get their turn. Replicated. */
+/**
+ * The number of jobs that one step of maintenance promotes, removes or requeues, before other queues get their turn. Replicated.
+ */
 export const QUEUE_MAINTENANCE_STEP_JOBS = 128;
 /** An idle queue removes expired jobs this much later, so that one log entry removes many. Replicated. */
 export const RETENTION_SLACK_MS = 1_000;

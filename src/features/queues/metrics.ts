@@ -8,7 +8,8 @@ import { QUEUE_METRICS_QUEUES_MAX } from "./limits.ts";
 import { readQueues, JOB_STATES } from "./client/queue-pages.ts";
 
 export async function queueMetrics(lister: Lister): Promise<FeatureMetric[]> {
-  const now = lister.scope.host.clock.wallNow();
+  const { clock } = lister.scope.host;
+  const now = clock.wallNow();
   const page = await readQueues(lister, scrapeRequest(lister, QUEUE_METRICS_QUEUES_MAX));
   const queues = page.queues.map((counts) => ({ counts, labels: labelsOf("queue", counts) }));
   const gaugeOf = (field: "workers" | "isPaused"): MetricSample[] =>

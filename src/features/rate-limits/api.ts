@@ -81,7 +81,10 @@ export interface RateLimiter {
   get(key: string, options?: CallOptions): Promise<RateLimitWindow | undefined>;
   /** Refunds up to `amount` of what the key has consumed, and resolves like get(). */
   refund(key: string, amount?: number, options?: CallOptions): Promise<RateLimitWindow | undefined>;
-  /** Replaces the key's window. With a `used` of at least `max`, this blocks the key. Rejects with OVERLOADED if the limiter is full. */
+  /**
+   * Replaces the key's window. With a `used` of at least `max`, this blocks the key. Rejects with OVERLOADED if the limiter is
+   * full.
+   */
   set(key: string, window: RateLimitWindow, options?: CallOptions): Promise<void>;
   /** Restores the key's full allowance. Resolves with false if it was not being counted. */
   reset(key: string, options?: CallOptions): Promise<boolean>;
@@ -99,8 +102,9 @@ export interface RateLimiter {
 export interface TokenBucketLimiter extends Omit<RateLimiter, "set"> {
   /**
    * Reserves tokens with one write, and resolves when they are due. Callers on all replicas get their turns in the order of
-   * those writes. If the turn is more than `timeoutMs` away (by default, ten minutes), it rejects with TIMEOUT at once and reserves nothing. If `signal`
-   * aborts or the client closes, the turn goes unused. Rejects with OVERLOADED if the limiter is full and denies the key.
+   * those writes. If the turn is more than `timeoutMs` away (by default, ten minutes), it rejects with TIMEOUT at once and
+   * reserves nothing. If `signal` aborts or the client closes, the turn goes unused. Rejects with OVERLOADED if the limiter is
+   * full and denies the key.
    */
   wait(key: string, options?: ConsumeOptions): Promise<void>;
 }

@@ -39,6 +39,8 @@ export interface ExpressSessionStoreOptions<Session = object> extends SessionSto
 export interface UserSessions<Session> {
   /** Resolves with the user's sessions. The store's destroy() accepts their `id`, which is a secret. */
   listByUser(user: string | number): Promise<(Session & { readonly id: string })[]>;
-  /** Logs the user out everywhere, except in the session with the ID `except`. Resolves with the number of sessions that ended. */
+  /**
+   * Logs the user out everywhere, except in the session with the ID `except`. Resolves with the number of sessions that ended.
+   */
   destroyByUser(user: string | number, options?: { readonly except?: string | undefined }): Promise<number>;
 }

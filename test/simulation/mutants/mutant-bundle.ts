@@ -18,6 +18,9 @@ export interface Edit {
   readonly replace: string;
 }
 
+/** For a mutant that an assertion would stop before the checker under test can see its effect. */
+export const WITHOUT_ASSERTIONS: Edit = { file: "core/assert.ts", find: "if (!condition)", replace: "if (false)" };
+
 export type Simulate = (options: SimulationOptions) => Promise<SimulationResult>;
 
 export const SOURCES: string = repoPath("src");

@@ -242,7 +242,9 @@ const KERNEL_COMMANDS: Readonly<Record<KernelOpcode, CommandDeclaration>> = {
 /** By opcode. A command set's item stands for the codes that it does not know. */
 const DECLARATIONS: (CommandDeclaration | undefined)[] = Object.assign(Array.from({ length: 256 }), KERNEL_COMMANDS) as never;
 /** By opcode, the command set and its declarations by code. */
-const COMMAND_SETS_BY_OPCODE = DECLARATIONS.map(() => undefined as { commandSet: CommandSet; byCode: CommandDeclaration[] } | undefined);
+const COMMAND_SETS_BY_OPCODE = DECLARATIONS.map(
+  () => undefined as { commandSet: CommandSet; byCode: CommandDeclaration[] } | undefined,
+);
 
 for (const commandSet of Object.values(COMMAND_SETS) as CommandSet[]) {
   assert(DECLARATIONS[commandSet.opcode] === undefined, "no two commands have the same opcode");

@@ -402,7 +402,8 @@ export class TxnReader {
   #record(bodyAt: number, end: number): TxnCommandOp | undefined {
     const keyAt = bodyAt + 4;
     const commandAt = keyAt > end ? keyAt : keyAt + this.#view.getUint32(bodyAt, true);
-    const command = commandAt > end ? undefined : TXN_COMMAND_SET.readAt(this.#view, commandAt, end - commandAt, this.#featureLevel);
+    const command =
+      commandAt > end ? undefined : TXN_COMMAND_SET.readAt(this.#view, commandAt, end - commandAt, this.#featureLevel);
     return command && { kind: "record", key: this.#bytes.subarray(keyAt, commandAt), command };
   }
 

@@ -85,7 +85,7 @@ class CommandGenerator {
   queueCommand(isInTxn: boolean): QueueCommand {
     const { store } = this.#machine.features.queues;
     const { jobs } = decodeFoundJobs(listJobs(store, store.findQueue(QUEUE), { kind: "jobs", lists: [ACTIVE], limit: 5 }))!;
-    const claims = jobs.map(({ id, record }) => ({ id, token: record.tiebreak }));
+    const claims = jobs.map(({ id, record }) => ({ id, token: record.token }));
     if (!isInTxn || this.#draw(8) === 0)
       return this.#queueCommands.command({ lease: WORKER_LEASE, serial: this.#machine.appliedIndex + this.#draw(3), claims });
     if (claims.length === 0 || this.#draw(2) === 0) return this.#queueCommands.add();

@@ -34,7 +34,7 @@ export interface RecordHeader extends ListPosition {
   readonly type: number;
   readonly flags: number;
   readonly extraBytes: number;
-  /** The user whose share of the space the record counts toward (space-budget.ts), or 0. */
+  /** The hash of the user whose share of the space the record counts toward (space-budget.ts), or 0. */
   readonly userHash?: number;
 }
 

@@ -9,10 +9,10 @@ import { principalOf, type Caller } from "../auth/caller.ts";
 export const RECORDS_QUOTA_SHARE: number = 7 / 8;
 /** The part of the space available to a user that all of that user's prefixes may take together. Replicated. */
 const USER_SHARE = 3 / 4;
-/** Below this fraction of some space, what is left of it is rationed. Replicated. */
+/** Free space is rationed once it is less than this fraction of the total. Replicated. */
 const SCARCE_FRACTION = 1 / 3;
 
-/** Returns the number under which a caller's records are counted. Two users have the same one with a probability of 2^-16. */
+/** Returns the 16-bit hash under which a user's records are counted, or 0 for the application. Users may collide. */
 export function userHashOf(caller: Caller | undefined): number {
   const principal = principalOf(caller);
   // FNV-1a.
@@ -21,7 +21,11 @@ export function userHashOf(caller: Caller | undefined): number {
   return principal === "" ? 0 : 1 + ((hash >>> 0) % 0xffff);
 }
 
-/** If each of n floods takes a fixed part of the result, they leave about 1/n of the space, instead of exponentially little. */
+/**
+ * Returns how much of the free space is available. Once less than SCARCE_FRACTION of the total is free, that shrinks with the
+ * square of the free space. A flooded prefix takes a fixed fraction of what is available. Without this, n of them would leave
+ * exponentially little space for the others. With it, they leave about 1/n.
+ */
 function ration(freeBytes: number, totalBytes: number): number {
   return freeBytes <= 0 ? freeBytes : Math.floor(freeBytes * Math.min(1, freeBytes / (totalBytes * SCARCE_FRACTION)));
 }
@@ -35,7 +39,7 @@ export class SpaceBudget {
     this.#keys = keys;
   }
 
-  /** The bytes that the store may still grow by before only keys may grow it. Negative if it is crowded. */
+  /** How much the records may still grow before they reach the space that is reserved for keys. It can be negative. */
   get headroomBytes(): number {
     return this.share(RECORDS_QUOTA_SHARE) - this.#keys.liveBytes - this.#store.bytes;
   }
@@ -57,8 +61,8 @@ export class SpaceBudget {
     return Math.min(this.unusedBytes(fraction, types), this.headroomBytes);
   }
 
-  /** Returns the part of freeBytes() that one prefix may count on, if this user fills it (decision 157). */
-  offeredBytes(fraction: number, types: readonly number[], userHash: number): number {
+  /** Returns the part of freeBytes() that is available to one prefix of this user (decision 157). */
+  availableBytes(fraction: number, types: readonly number[], userHash: number): number {
     const freeBytes = Math.min(ration(this.unusedBytes(fraction, types), this.share(fraction)), this.headroomBytes);
     if (userHash === 0) return freeBytes;
     const usedBytes = types.reduce((sum, type) => sum + this.#store.bytesOfUser(userHash, type), 0);

@@ -217,7 +217,8 @@ export class SocketIoLink implements ScopedResource {
     const to = part.toString("latin1", SOCKET_IO_ID_BYTES, 2 * SOCKET_IO_ID_BYTES);
     const isForAll = to[0] === "*" && this.#subscription !== undefined;
     if (!isForAll && !this.#byId.has(to) && !to.startsWith(this.#mainId)) return;
-    const [index, count] = [part.readUInt16LE(2 * SOCKET_IO_ID_BYTES), part.readUInt16LE(2 * SOCKET_IO_ID_BYTES + 2)];
+    const index = part.readUInt16LE(2 * SOCKET_IO_ID_BYTES);
+    const count = part.readUInt16LE(2 * SOCKET_IO_ID_BYTES + 2);
     if (count === 0) return this.#onGap();
     let bytes = part.subarray(SOCKET_IO_HEADER_BYTES);
     if (count > 1) {

@@ -63,7 +63,8 @@ export class ChannelSubscription<T> implements Subscription<T> {
   }
 
   ready(options: CallOptions = {}): Promise<void> {
-    return this.#scope.internalCalls.context.waitForStream(options, () => this.#ready, "subscription");
+    const { context } = this.#scope.internalCalls;
+    return context.waitForStream(options, () => this.#ready, "subscription");
   }
 
   close(): Promise<void> {
@@ -109,7 +110,8 @@ export class ChannelSubscription<T> implements Subscription<T> {
     this.#end.throwIfCancelled();
     if (this.#current === undefined) return await this.#subscribe(false).then(() => GAP);
     const { clock } = this.#scope.host;
-    const [sentAt, maxBytes] = [clock.now(), this.#window.bytes];
+    const sentAt = clock.now();
+    const maxBytes = this.#window.bytes;
     try {
       const { bytes, batches } = await this.#end.race(this.#current.receive(maxBytes));
       // The time of a small response is mostly the wait for a message, and says nothing about the connection.
@@ -117,7 +119,8 @@ export class ChannelSubscription<T> implements Subscription<T> {
       this.heldBytes = bytes;
       return batches;
     } catch (error) {
-      // Such a poll has not reached the backlog, so nothing is lost. A gap would make the application reload, and add to the load.
+      // Such a poll has not reached the backlog, so nothing is lost. A gap would make the application reload, and add to the
+      // load.
       if (EngineError.is(error, "OVERLOADED")) return await this.#end.sleep(clock, OVERLOADED_POLL_RETRY_MS).then(() => []);
       this.#onError(error, false);
       return GAP;
@@ -128,7 +131,8 @@ export class ChannelSubscription<T> implements Subscription<T> {
     for (let delayMs = RESUBSCRIBE_MS_MIN; ; delayMs = nextBackoff(delayMs, RESUBSCRIBE_MS_MIN, RESUBSCRIBE_MS_MAX)) {
       try {
         this.#end.throwIfCancelled();
-        this.#current = new MemberSubscription(this.#scope.internalCalls.context.calls, this.#spec.interval);
+        const { context } = this.#scope.internalCalls;
+        this.#current = new MemberSubscription(context.calls, this.#spec.interval);
         await this.#end.race(this.#current.ready);
         return;
       } catch (error) {
@@ -148,7 +152,9 @@ export class ChannelSubscription<T> implements Subscription<T> {
   }
 }
 
-/** A subscription on one member. It has one call pending at a time, and is useless once a call has failed, except with OVERLOADED. */
+/**
+ * A subscription on one member. It has one call pending at a time, and is useless once a call has failed, except with OVERLOADED.
+ */
 class MemberSubscription {
   readonly ready: Promise<unknown>;
   readonly #calls: CallSender;

@@ -24,7 +24,8 @@ const SUBSCRIPTION_OPTIONS: ReadonlySet<string> = new Set(["prefix", "signal"]);
 /** Returns the keys that a subscription covers. The first is the channel's own. Throws INVALID_ARGUMENT. */
 export function channelInterval(namespace: string, name: string, isPrefix: boolean): KeyInterval {
   if (typeof name !== "string" || name === "" || toBytes(namespace + name, "name").length > CHANNEL_NAME_BYTES_MAX) {
-    const reason = `must be a string of 1 to ${CHANNEL_NAME_BYTES_MAX} bytes, including its namespace, got ${describeValue(name)}`;
+    const expected = `must be a string of 1 to ${CHANNEL_NAME_BYTES_MAX} bytes, including its namespace`;
+    const reason = `${expected}, got ${describeValue(name)}`;
     throw invalidArgument("name", reason);
   }
   const start = encodeText(namespace + CHANNELS_PREFIX + name);

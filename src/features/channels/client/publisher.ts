@@ -101,7 +101,9 @@ export class Publisher implements ScopedResource {
     let batch = this.#queue.at(-1);
     const maxBytes = Math.min(this.#window.bytes, PUBLISHER_BATCH_BYTES_MAX, this.#scope.host.maxRequestBytes);
     if (startsBatch || batch?.key !== key || batch.timeoutMs !== timeoutMs || !batch.hasSpace(bytes, maxBytes)) {
-      this.#queue.push((batch = new PendingBatch(key, timeoutMs, this.#scope.host.clock.now())));
+      const { clock } = this.#scope.host;
+      batch = new PendingBatch(key, timeoutMs, clock.now());
+      this.#queue.push(batch);
       this.#pendingBytes += batch.bytes + PUBLISHER_BATCH_OVERHEAD_BYTES;
     }
     batch.fields.push(message);
@@ -126,7 +128,8 @@ export class Publisher implements ScopedResource {
   async #sendAll(): Promise<void> {
     const { clock } = this.#scope.host;
     while (this.#queue.length > 0) {
-      let [count, bytes] = [0, 0];
+      let count = 0;
+      let bytes = 0;
       while (count < Math.min(this.#queue.length, PUBLISHER_CALLS_MAX) && bytes < this.#window.bytes)
         bytes += this.#queue[count++]!.bytes;
       const sentAt = clock.now();

@@ -92,7 +92,10 @@ async function streamMessages(
   call.end();
 }
 
-/** Charges the messages that the stream holds meanwhile. Rejects with OVERLOADED if it holds the most while they exceed the budget. */
+/**
+ * Counts the stream's unsent messages toward a shared budget. If that is exceeded, the stream with the most rejects with
+ * OVERLOADED.
+ */
 async function waitForDrain(call: HttpCall, heldBytes: number, unsent: ResponseBacklogBudget): Promise<void> {
   const eviction = new Cancellation();
   const backlog = new ResponseBacklog(unsent, () => {

@@ -57,7 +57,8 @@ function changeCommand(method: "add" | "remove", summary: string, outcome: strin
   return namespacedCommand(`distribution ${method} <name> <item>`)
     .description(summary)
     .runs(async (client, line) => {
-      const [name, item] = [line.positional("name"), line.positional("item")];
+      const name = line.positional("name");
+      const item = line.positional("item");
       const distribution = client.distribution(name);
       await distribution[method](item);
       // Items may be added before the first replica starts, but a mistyped name is more likely.

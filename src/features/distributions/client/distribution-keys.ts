@@ -1,6 +1,6 @@
 /** A distribution's key layout (docs/formats.md), and the state that its keys describe. */
 import { decodeText } from "../../../host/text.ts";
-import type { KeyMeta, KeyValue } from "../../../client/kv.ts";
+import type { KeyMeta, KeyValue, LeaseId } from "../../../client/kv.ts";
 import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 import { bestEffort } from "../../../host/best-effort.ts";
 
@@ -40,6 +40,10 @@ export class DistributionKeys {
     this.owners = `${this.prefix}owners/`;
     this.replicas = `${this.prefix}replicas/`;
     this.shares = `${this.prefix}shares`;
+  }
+
+  replica(lease: LeaseId): string {
+    return this.replicas + lease;
   }
 
   /** `kvs` is everything under the prefix, in key order. */

@@ -20,6 +20,7 @@ import { DistributionKeys, type DistributionState } from "./distribution-keys.ts
 import { toBatches } from "./item-set.ts";
 import { OwnedItem, type ItemHost, type ReplicaSettings } from "./owned-item.ts";
 import { RESTART_DELAY_MS, OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
+import type { Clock } from "../../../host/clock.ts";
 
 export class ReplicaTenure implements ItemHost {
   readonly supervisor: Supervisor;
@@ -33,6 +34,7 @@ export class ReplicaTenure implements ItemHost {
   /** Whether the tenure ended because the whole distribution was deleted. */
   wasDeleted = false;
   readonly #keys: DistributionKeys;
+  readonly #clock: Clock;
   readonly #wakeup: Wakeup;
   readonly #window: RebalanceWindow;
   readonly #startedAt: number;
@@ -53,9 +55,10 @@ export class ReplicaTenure implements ItemHost {
     this.lease = lease;
     this.settings = settings;
     this.#keys = new DistributionKeys(supervisor.name);
-    this.#wakeup = new Wakeup(this.scope.host.clock);
+    this.#clock = this.scope.host.clock;
+    this.#wakeup = new Wakeup(this.#clock);
     this.#window = new RebalanceWindow(settings.rebalanceDelayMs);
-    this.#startedAt = this.scope.host.clock.now();
+    this.#startedAt = this.#clock.now();
     lease.signal.addEventListener("abort", () => this.checkLease());
     this.ended.cancelWith(this.lost);
     this.ended.onCancel(() => this.#wakeup.notify());
@@ -72,7 +75,7 @@ export class ReplicaTenure implements ItemHost {
   /** Rejects with the reason for ending, once every item has stopped and the lease is closed. */
   async run(): Promise<never> {
     const { client } = this.scope;
-    const key = this.#keys.replicas + this.lease.id;
+    const key = this.#keys.replica(this.lease.id);
     let cache: RangeCache | undefined;
     try {
       this.ended.throwIfCancelled();
@@ -161,7 +164,7 @@ export class ReplicaTenure implements ItemHost {
   }
 
   #decideShares({ replicas, shares }: DistributionState): ReturnType<RebalanceWindow["observe"]> {
-    const now = this.scope.host.clock.now();
+    const now = this.#clock.now();
     const decision = this.#window.observe(replicas.length, shares, now);
     // During the first replica's rebalance delay, additional replicas are part of the same startup rather than restarts, so they
     // need not stand by.

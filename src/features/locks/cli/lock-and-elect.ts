@@ -40,10 +40,12 @@ interface LockHold {
 
 export const lockCommand: CliCommand = serverCommand("lock <name> [command...]")
   .description(
-    "Acquire a lock and run COMMAND while holding it. Exits with the status of COMMAND. Without COMMAND, hold the lock until interrupted.",
+    "Acquire a lock and run COMMAND while holding it. Exits with the status of COMMAND. Without COMMAND, hold the lock " +
+      "until interrupted.",
   )
   .notes(
-    "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. If the lock is lost, COMMAND receives SIGTERM a tenth of --ttl",
+    "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. If the lock is lost, COMMAND receives SIGTERM a " +
+      "tenth of --ttl",
     "before another client can acquire the lock, and SIGKILL as soon as one can. d-engine then exits with status 4.",
     "On Windows, COMMAND and its descendants are terminated instead of receiving SIGTERM.",
   )
@@ -99,7 +101,8 @@ async function runWhileLocked(
 
 export const electCommand: CliCommand = serverCommand("elect <election> [value]")
   .description(
-    "Campaign in ELECTION and lead until interrupted. Reports when elected, and publishes VALUE to observers. With --listen, only observe the election.",
+    "Campaign in ELECTION and lead until interrupted. Reports when elected, and publishes VALUE to observers. With " +
+      "--listen, only observe the election.",
   )
   .option("-l, --listen", "Print the current leader and each leader change")
   .addOption(TTL_OPTION)

@@ -8,6 +8,8 @@ import { EXIT } from "../../../cli/exit.ts";
 import { run } from "../../../cli/test/run-cli.ts";
 import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
 
+const SHARED_HOLDER = /locks\/x +lock +shared +\w+ +\d+ +\d+ s +1 +\d+ s +/;
+
 test(
   "the CLI and the metrics show shared locks, semaphores, schedules and distributions",
   { timeout: 120_000 },
@@ -36,7 +38,7 @@ test(
 
     await expectOutput(
       "lock-holder list",
-      /^name.*\nlocks\/x +lock +shared +\w+ +\d+ +\d+ s +1 +\d+ s +ann\nlocks\/x +lock +shared +\w+ +\d+ +\d+ s +1 +\d+ s +bob\n$/,
+      new RegExp(`^name.*\n${["ann", "bob"].map((owner) => `${SHARED_HOLDER.source}${owner}\n`).join("")}$`),
     );
     await expectOutput(
       "semaphore list --namespace app/",

@@ -261,7 +261,9 @@ async function enqueue(
   }
 }
 
-/** `key` is the one in the first queue. Shared locks and those with several names need a transaction, which does not count keys. */
+/**
+ * `key` is the one in the first queue. Shared locks and those with several names need a transaction, which does not count keys.
+ */
 function putKeys(scope: Scope, request: LockRequest, key: string, lease: LeaseId, timeoutMs: number): Promise<Placement> {
   const { names, isShared, value } = request;
   if (names.length === 1 && !isShared) return scope.internalCalls.putCandidate(scope.namespace + key, value, lease, timeoutMs);

@@ -46,6 +46,7 @@ export class Candidate {
   readonly #lease: Lease;
   #holdDeadline = Number.POSITIVE_INFINITY;
   #holdTimer: Timer | undefined;
+  /** Starts the watches on a held lock's keys. */
   #watchTimer: Timer | undefined;
   #stampTimer: Timer | undefined;
   /** Whether the lease may have a stamp attached, which rules out reusing it. */

@@ -23,8 +23,9 @@ export class NamedElection implements Election {
   readonly #name: string;
 
   constructor(scope: Scope, name: string) {
+    checkNonEmptyString(name, "name");
     this.#scope = scope;
-    this.#name = checkNonEmptyString(name, "name");
+    this.#name = name;
   }
 
   async campaign(options: CampaignOptions = {}, extra?: unknown): Promise<Leadership> {

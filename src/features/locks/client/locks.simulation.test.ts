@@ -63,7 +63,7 @@ test("by default a waiter outlasts a crashed holder, and waits ttlMs plus five s
   assert.equal(Math.round((sim.now - startedAt) / 100), 70);
 });
 
-test("redlock 253, etcd3 57 and 110: on a silent connection the signal aborts within ttlMs, before another client acquires the lock", async (context) => {
+test("redlock 253, etcd3 57 and 110: on a silent connection the signal aborts before the lock moves", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   const lock = await sim.wait(a.lock("a", { ttlMs: 3_000 }));
@@ -91,7 +91,7 @@ test("redlock 288: a held lock and quorum loss produce different errors", async 
   await assert.rejects(sim.wait(b.tryLock("a", { timeoutMs: 500 })), { details: { timeoutMs: 500, waitedFor: "quorum" } });
 });
 
-test("redlock 283 and 169: without a quorum, close() resolves within a second and finished work stays finished", async (context) => {
+test("redlock 283 and 169: without a quorum, close() resolves in a second and work stays finished", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   const held = await sim.wait(

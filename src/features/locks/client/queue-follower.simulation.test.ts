@@ -68,7 +68,7 @@ test("a handover within a client reads nothing and opens no watch", async (conte
   assert.equal((await engine.put("k", "")).revision, revision + WAITERS + 2);
 });
 
-test("a short hold that reads its signal opens no watch, and a longer one learns of a deletion in its first moments", async (context) => {
+test("a short hold that reads its signal opens no watch, and a longer one sees an early deletion", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
   const watch = context.mock.method(engine, "watch");

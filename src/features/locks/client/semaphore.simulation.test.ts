@@ -6,7 +6,7 @@ import { Replicas } from "../../../client/test/replicas.ts";
 const PATIENT = { timeoutMs: Number.POSITIVE_INFINITY };
 
 for (const permits of [3, 20]) {
-  test(`a semaphore with ${permits} permits admits waiters in order, uses every permit, and is not blocked by a long holder`, async (context) => {
+  test(`a semaphore with ${permits} permits is fair, uses them all, and passes a long holder`, async (context) => {
     const sim = await Replicas.open(context);
     const semaphores = sim.engines.map((engine) => engine.semaphore("s", { permits }));
     await sim.wait(semaphores[0]!.acquire());

@@ -50,7 +50,8 @@ export class NamedSemaphore implements Semaphore {
   }
 
   readonly #parse = (options: PermitOptions, host: FeatureHost): LockRequest => {
-    const [name, permits] = [this.name, this.#permits];
+    const name = this.name;
+    const permits = this.#permits;
     checkOptions(options, ACQUIRE_OPTIONS, "options");
     const request = toLockRequest(name, options, host);
     const value = formatPermitValue(request.value as string, permits);

@@ -72,7 +72,9 @@ function* readQueue({ keys, leases, machine }: ListingContext, prefix: string): 
   const textOf = (ref: RecordRef): string => mapKey(table.value(ref).subarray(0, LISTING_LOCK_VALUE_BYTES_MAX));
   const candidates: ListedCandidate[] = [];
   for (const ref of refs) {
-    const [key, lease, token] = [keys.keyOf(ref), table.lease(ref)!, table.createRevision(ref)];
+    const key = keys.keyOf(ref);
+    const lease = table.lease(ref)!;
+    const token = table.createRevision(ref);
     const stamp = keys.walk(key + STAMP_SUFFIX, `${key}${STAMP_SUFFIX}\0`).next();
     candidates.push({
       suffix: key.slice(prefix.length),

@@ -1,7 +1,7 @@
 /** Commands that inspect and administer job queues. */
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { JobInfo, JobState } from "../api.ts";
-import { parseInteger, type CommandLine, type CliCommand, type FeatureCli, type CommandResult } from "../../../cli/command.ts";
+import { parseInteger, type CommandLine, type CliCommand, type FeatureCli } from "../../../cli/command.ts";
 import { parseDurationMs } from "../../../engine/settings/setting.ts";
 import { ExitError, usageError, negativeError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatRows, formatNameInNamespace, formatColumns, formatCountOf } from "../../../cli/output.ts";
@@ -11,103 +11,8 @@ import { workCommand } from "./queue-work.ts";
 import { namespacedCommand } from "../../../cli/client.ts";
 import { JOB_STATES } from "../client/queue-pages.ts";
 import { formatJson } from "../../../cli/json-text.ts";
-
-function pauseScheduleCommand(action: "pause" | "resume", summary: string): CliCommand {
-  return namespacedCommand(`queue ${action}-schedule <queue> <name>`)
-    .description(summary)
-    .runs(async (client, line) => {
-      const name = line.positional("name");
-      await queueOf(client, line)[`${action}Schedule`](name);
-      return { json: { name, isPaused: action === "pause" }, text: `schedule ${escapeControlChars(name)} ${action}d\n` };
-    });
-}
-
-const jobScheduleCommands: readonly CliCommand[] = [
-  namespacedCommand("queue list-schedules <queue>")
-    .description("List the schedules that add jobs to QUEUE.")
-    .addOptions(PAGE_OPTIONS)
-    .runs(async (client, line, signal) => {
-      const page = await queueOf(client, line).listSchedules(pageOf(line, signal));
-      const text = formatColumns(page.schedules, {
-        SCHEDULE: ({ name }) => name,
-        WHEN: ({ when, timeZone }) => (typeof when === "string" ? `${when} (${timeZone})` : `every ${when.everyMs} ms`),
-        NEXT: ({ nextAt, isPaused }) => (isPaused ? "paused" : formatJobTime(nextAt)),
-        "LAST JOB": ({ lastJobId }) => lastJobId,
-        SKIPPED: ({ skipped, lastSkipReason }) => (skipped === 0 ? "" : `${skipped} (${lastSkipReason})`),
-      });
-      return pageResult({ ...page, schedules: page.schedules.map(toPrintable) }, text);
-    }),
-  namespacedCommand("queue upsert-schedule <queue> <name> <when> <json>")
-    .description("Create or replace a schedule that adds jobs whose payload is JSON.")
-    .notes("WHEN is a cron expression, or an interval such as 15m.")
-    .option("--time-zone <zone>", "Time zone of a cron expression. Default: UTC")
-    .option("--group <name>", "Group of its jobs")
-    .runs(async (client, line) => {
-      const [name, text] = [line.positional("name"), line.positional("when")];
-      const when = /^@|\s/.test(text) ? text : { everyMs: parseDurationMs(text, "WHEN") };
-      const options = { timeZone: line.text("time-zone"), group: line.text("group") };
-      const changed = await queueOf(client, line).upsertSchedule(name, when, parsePayload(line), options);
-      return { json: { name, changed }, text: `schedule ${escapeControlChars(name)} ${changed ? "stored" : "unchanged"}\n` };
-    }),
-  namespacedCommand("queue run-schedule <queue> <name>")
-    .description("Add the job of a schedule now, even if it is paused, and print its ID.")
-    .runs(async (client, line) => {
-      const json = await queueOf(client, line).runSchedule(line.positional("name"));
-      return { json, text: `${escapeControlChars(json.id)}\n` };
-    }),
-  pauseScheduleCommand("pause", "Drop the occurrences of a schedule until it is resumed."),
-  pauseScheduleCommand("resume", "Resume a paused schedule at its next occurrence."),
-  namespacedCommand("queue remove-schedule <queue> <name>")
-    .description("Remove a schedule. Its jobs remain.")
-    .runs(async (client, line) => {
-      const name = line.positional("name");
-      if (!(await queueOf(client, line).removeSchedule(name))) throw negativeError(`schedule ${JSON.stringify(name)} not found`);
-      return { json: { name }, text: `schedule ${escapeControlChars(name)} removed\n` };
-    }),
-];
-
-function changed(name: string, how: string): CommandResult {
-  return { json: { name }, text: `group ${escapeControlChars(name)} ${how}\n` };
-}
-
-const groupCommands: readonly CliCommand[] = [
-  namespacedCommand("queue list-groups <queue>")
-    .description("List the groups of QUEUE with their jobs and limits.")
-    .addOptions(PAGE_OPTIONS)
-    .runs(async (client, line, signal) => {
-      const page = await queueOf(client, line).listGroups(pageOf(line, signal));
-      const text = formatColumns(page.groups, {
-        GROUP: ({ name }) => name,
-        WAITING: ({ waiting }) => waiting,
-        RUNNING: ({ running }) => running,
-        CONCURRENCY: ({ concurrency }) => (Number.isFinite(concurrency) ? concurrency : ""),
-        "RATE LIMIT": ({ rateLimit: { max, windowMs } }) => (Number.isFinite(max) ? `${max} per ${windowMs} ms` : ""),
-        PAUSED: ({ isPaused, resumesAt }) =>
-          resumesAt === undefined ? (isPaused ? "yes" : "no") : `until ${formatJobTime(resumesAt)}`,
-      });
-      return pageResult(page, text);
-    }),
-  namespacedCommand("queue configure-group <queue> <group> <json>")
-    .description("Replace the limits of GROUP.")
-    .notes(`'{}' restores the queue's defaults. For example: d-engine queue configure-group mail acme '{"concurrency":5}'`)
-    .runs(async (client, line) => {
-      await queueOf(client, line).configureGroup(line.positional("group"), parseSettings(line.positional("json")));
-      return changed(line.positional("group"), "configured");
-    }),
-  namespacedCommand("queue pause-group <queue> <group>")
-    .description("Stop the jobs of GROUP from starting.")
-    .option("--for <time>", "Duration of the pause, such as 5m. Default: until it is resumed")
-    .runs(async (client, line) => {
-      await queueOf(client, line).pauseGroup(line.positional("group"), { forMs: line.durationMs("for") });
-      return changed(line.positional("group"), "paused");
-    }),
-  namespacedCommand("queue resume-group <queue> <group>")
-    .description("Allow the jobs of GROUP to start again.")
-    .runs(async (client, line) => {
-      await queueOf(client, line).resumeGroup(line.positional("group"));
-      return changed(line.positional("group"), "resumed");
-    }),
-];
+import { jobScheduleCommands } from "./queue-schedules.ts";
+import { groupCommands } from "./queue-groups.ts";
 
 function notFound(what: string, line: CommandLine): ExitError {
   return negativeError(`${what} ${JSON.stringify(line.positional("id"))} not found`);
@@ -235,7 +140,8 @@ const remove = namespacedCommand("queue remove <queue> [id]")
   .option("--all <state>", "Remove all jobs in STATE")
   .runs(async (client, line) => {
     const queue = queueOf(client, line);
-    const [id, state] = [line.optionalPositional("id"), line.text("all") as "failed" | undefined];
+    const id = line.optionalPositional("id");
+    const state = line.text("all") as "failed" | undefined;
     if ((id === undefined) === (state === undefined)) throw usageError("specify either ID or --all");
     if (id !== undefined && !(await queue.remove(id))) throw notFound("job", line);
     const removed = state === undefined ? 1 : await queue.removeAll({ state });

@@ -17,7 +17,7 @@ function isRunning(pid: number): boolean {
   }
 }
 
-void test("queue work turns a program's output and status into the job's outcome, and kills it on cancellation", async (context) => {
+void test("queue work takes a job's outcome from its program, and kills that on cancellation", async (context) => {
   const { engine, address } = await startServed(context);
   const queue = engine.queue("q", { defaults: { maxAttempts: 2, backoff: { delayMs: 0 } } });
   const scripts = {

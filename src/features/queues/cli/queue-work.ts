@@ -27,7 +27,8 @@ const HAS_PROCESS_GROUPS = process.platform !== "win32";
 export const workCommand: CliCommand = serverCommand("queue work <queue> [command...]")
   .description("Run COMMAND for each job of QUEUE, until interrupted.")
   .notes(
-    "COMMAND reads the payload as JSON from stdin. D_ENGINE_JOB_ID, D_ENGINE_JOB_GROUP, D_ENGINE_JOB_ATTEMPT and D_ENGINE_JOB_TOKEN are set.",
+    "COMMAND reads the payload as JSON from stdin. D_ENGINE_JOB_ID, D_ENGINE_JOB_GROUP, D_ENGINE_JOB_ATTEMPT and " +
+      "D_ENGINE_JOB_TOKEN are set.",
     "Status 0 completes the job, with up to 64 KiB of stdout as its result: as JSON if it is valid, and otherwise as a string.",
     "Status 65 fails the job at once. Any other status fails the attempt, with the end of stderr as its error.",
     "If the job is canceled, times out or is lost, or --grace ends, COMMAND and its descendants receive SIGTERM, and SIGKILL",
@@ -44,7 +45,8 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
     if (concurrency === 0 || ttl === 0) throw usageError("--concurrency and --ttl must be at least 1");
     const onError = (error: unknown, { jobId }: { readonly jobId?: string }): void =>
       io.printStderr(
-        `d-engine: ${jobId === undefined ? "" : `job ${escapeControlChars(formatCell(jobId))}: `}${messageOf(error).split("\n", 1)[0]}`,
+        `d-engine: ${jobId === undefined ? "" : `job ${escapeControlChars(formatCell(jobId))}: `}` +
+          messageOf(error).split("\n", 1)[0],
       );
     const children = new Set<ChildProcess>();
     // A second interrupt exits at once.

@@ -142,7 +142,7 @@ test("the CLI cancels and promotes jobs, and manages groups and schedules", { ti
   assert.deepEqual((JSON.parse(stdout) as { locks: unknown[] }).locks, []);
 });
 
-test("a payload is shown unchanged, with its large integers and deep nesting, and harms neither a worker nor the server", async (context) => {
+test("a payload with large integers and deep nesting is shown unchanged, and harms no process", async (context) => {
   const { engine, address } = await open(context);
   const cli = async (...words: readonly string[]): Promise<string> => {
     const { code, stdout, stderr } = await run(["queue", ...words, "--endpoints", address]);

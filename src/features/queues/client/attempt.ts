@@ -20,6 +20,7 @@ import type { RunOutcome, Ack } from "../commands/queue-command.ts";
 import { encodeLossless } from "./lossless-json.ts";
 import { canceledRunId } from "../state/queue-records.ts";
 import { ProgressReporter } from "./progress-reporter.ts";
+import type { FeatureHost } from "../../../client/scope/scope.ts";
 
 /** The delays before a job that a worker's schema has rejected is offered again. */
 const QUEUE_DEFERRAL_BACKOFF = { delayMs: 1_000, factor: 2, maxDelayMs: 60_000, jitter: 0.25 };
@@ -64,6 +65,7 @@ export class Attempt {
   readonly cancellation: Cancellation = new Cancellation();
   readonly #tenure: AttemptTenure;
   readonly #worker: WorkerContext;
+  readonly #host: FeatureHost;
   readonly #options: codec.JobOptions;
   #staged: { readonly compare: Comparison[]; readonly success: Op[] } | undefined;
   #progress: ProgressReporter | undefined;
@@ -76,6 +78,7 @@ export class Attempt {
     this.id = codec.decodeId(claim.id);
     this.#tenure = tenure;
     this.#worker = tenure.worker;
+    this.#host = tenure.worker.scope.host;
     this.#options = codec.decodeOptions(claim.options);
   }
 
@@ -90,7 +93,7 @@ export class Attempt {
         outcome = await this.#invoke(claim.payload === undefined ? await this.#readInput() : (claim as RunInput));
     } finally {
       this.#hasEnded = true;
-      this.#worker.queue.scope.host.heartbeat();
+      this.#host.heartbeat();
       this.#tenure.onHandlerEnded(this);
     }
     // A handler that was told to stop may return without having done its work.
@@ -98,7 +101,10 @@ export class Attempt {
     if (this.#progress !== undefined) await this.#progress.flushed;
     if (reason !== undefined && outcome.kind === "threw" && !isCausedByAbort(reason, outcome.error)) this.#report(outcome.error);
     if (reason?.code === "TIMEOUT") return await this.#fail(reason);
-    if (reason !== undefined) return reason.code === "LOST" ? undefined : void (await this.#acknowledge("release"));
+    if (reason !== undefined) {
+      if (reason.code !== "LOST") await this.#acknowledge("release");
+      return;
+    }
     switch (outcome.kind) {
       case "returned":
         if (this.#snoozeMs !== undefined) return void (await this.#acknowledge("release", this.#snoozeMs));
@@ -139,7 +145,7 @@ export class Attempt {
   async #readInput(): Promise<RunInput> {
     const { queue } = this.#worker;
     const found = await this.#retry(() => queue.calls.getJob(this.claim.id));
-    if (found?.record.tiebreak === this.claim.token) return { payload: found.payload, progress: found.record.progress };
+    if (found?.record.token === this.claim.token) return { payload: found.payload, progress: found.record.progress };
     const moved = await this.#retry(() => queue.calls.getJob(canceledRunId(this.claim.token)));
     if (moved === undefined) throw codec.stallError(this.id, "its claim ended before it started", this.claim.token);
     this.markCanceled();
@@ -157,7 +163,7 @@ export class Attempt {
       if (validation !== undefined && "then" in validation) validation = await validation;
       if (validation?.issues !== undefined)
         return { kind: "mismatch", error: invalidValue(queue.prefix + id, toValueIssues(validation.issues)) };
-      queue.scope.host.heartbeat();
+      this.#host.heartbeat();
       this.#throwIfLost();
       const { priority, addedAt, attemptsMade, maxAttempts } = claim;
       const data = (validation ?? decoded).value;
@@ -187,7 +193,7 @@ export class Attempt {
     // The timeout has its own Cancellation, because it is the only reason to stop waiting for the handler.
     const timeout = new Cancellation();
     this.cancellation.cancelWith(timeout);
-    const undo = timeout.cancelAfter(withUnrefTimers(this.#worker.queue.scope.host.clock), timeoutMs, () => {
+    const undo = timeout.cancelAfter(withUnrefTimers(this.#host.clock), timeoutMs, () => {
       return new EngineError("TIMEOUT", `job ${this.id} did not finish within ${timeoutMs} ms`, { timeoutMs, waitedFor: "job" });
     });
     return await timeout.race(Promise.resolve(call())).finally(undo);
@@ -234,7 +240,7 @@ export class Attempt {
 
   #acknowledgeFailure(error: unknown): Promise<AckResult> {
     const { queue } = this.#worker;
-    const delayMs = retryDelayMs(this.claim.attemptsMade + 1, queue.scope.host.random, this.#options.backoff);
+    const delayMs = retryDelayMs(this.claim.attemptsMade + 1, this.#host.random, this.#options.backoff);
     const { value, stack } = codec.encodeError(error, workerOwner(), maxAckBytes(queue));
     return this.#acknowledge(this.#mayRetry ? "fail" : "giveUp", delayMs, value, stack);
   }
@@ -245,7 +251,7 @@ export class Attempt {
     this.#mayRetry = false;
     if (deferrals >= QUEUE_DEFERRALS_MAX) return await this.#fail(error);
     if (deferrals === 0) this.#report(error);
-    const { random } = this.#worker.queue.scope.host;
+    const { random } = this.#host;
     await this.#acknowledge("defer", retryDelayMs(deferrals + 1, random, QUEUE_DEFERRAL_BACKOFF));
   }
 
@@ -268,7 +274,7 @@ export class Attempt {
         // A missing lease or a full backlog is not retried, because only the handler's own writes can cause either error.
         if (!isOutage(error) || isLeaseMissing(error) || codec.isBacklogFull(error)) throw error;
       }
-      await lost.sleep(this.#worker.queue.scope.host.clock, OUTAGE_RETRY_DELAY_MS);
+      await lost.sleep(this.#host.clock, OUTAGE_RETRY_DELAY_MS);
       lost.throwIfCancelled();
     }
   }
@@ -331,4 +337,3 @@ export class Attempt {
     return Object.defineProperty(context, "signal", LAZY_SIGNAL) as typeof context & { readonly signal: AbortSignal };
   }
 }
-

@@ -9,10 +9,10 @@ import { KEY_MODES, type NewJob } from "../commands/queue-command.ts";
 /** A debounced job waits at most this many times its delay by default, so that steady adds cannot keep it from running. */
 const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
 
-type KeyArguments = Pick<NewJob, "key" | "keyMs"> & Pick<AddOptions, "delayMs">;
+type KeyArguments = Pick<NewJob, "key" | "keyWindowMs"> & Pick<AddOptions, "delayMs">;
 
 export const KEY_GROUP_SEPARATOR = 0xff;
-const NO_KEY: KeyArguments = { key: new Uint8Array(0), keyMs: 0 };
+const NO_KEY: KeyArguments = { key: new Uint8Array(0), keyWindowMs: 0 };
 const KNOWN_OF_MODES = {
   unique: new Set(["key"]),
   throttle: new Set(["key", "windowMs"]),
@@ -32,13 +32,12 @@ export function toKeyArguments(options: AddOptions): KeyArguments {
   const key = Uint8Array.of(KEY_MODES.indexOf(mode!), ...toBytes(options[mode!]!.key, "key"), ...scope);
   if (throttle !== undefined)
     checkNumber(throttle.windowMs ?? Number.NaN, "throttle.windowMs", { min: 1, max: JOB_DELAY_MS_MAX });
-  if (debounce === undefined) return { key, keyMs: throttle?.windowMs ?? 0 };
+  if (debounce === undefined) return { key, keyWindowMs: throttle?.windowMs ?? 0 };
   if (options.delayMs !== undefined) throw invalidArgument("delayMs", "cannot be combined with debounce, which has its own");
   if (options.id !== undefined)
     throw invalidArgument("id", "cannot be combined with debounce, because it would drop newer payloads");
   checkNumber(debounce.delayMs ?? Number.NaN, "debounce.delayMs", JOB_DELAY_RANGE);
   const { delayMs, maxWaitMs = DEBOUNCE_WAIT_FACTOR_DEFAULT * delayMs } = debounce;
   checkNumber(maxWaitMs, "debounce.maxWaitMs", { min: delayMs, max: Number.POSITIVE_INFINITY, integer: false });
-  return { key, keyMs: Math.min(JOB_DELAY_MS_MAX, Math.ceil(maxWaitMs)), delayMs };
+  return { key, keyWindowMs: Math.min(JOB_DELAY_MS_MAX, Math.ceil(maxWaitMs)), delayMs };
 }
-

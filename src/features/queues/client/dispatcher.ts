@@ -25,7 +25,7 @@ import type { Lease } from "../../../client/lease.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { assert } from "../../../core/assert.ts";
 
-/** From this concurrency on, a worker pipelines its ackAndClaim commands. Smaller batches would gain less than their extra syncs cost. */
+/** From this concurrency on, a worker pipelines its batches. Smaller ones would gain less than their extra syncs cost. */
 export const QUEUE_PIPELINE_CONCURRENCY_MIN = 32;
 /** Maximum size of the results and errors in one ackAndClaim, unless a single job's are larger. */
 const QUEUE_ACK_BYTES_MAX = 256 << 10;
@@ -35,7 +35,7 @@ const QUEUE_REQUEST_MARGIN_BYTES = 4_096;
 const ACK_FIXED_BYTES = 29;
 
 /** What a worker's tenures and attempts need from it. */
-export interface WorkerContext extends Pick<Supervisor, "report" | "warn" | "repeat"> {
+export interface WorkerContext extends Pick<Supervisor, "scope" | "report" | "warn" | "repeat"> {
   readonly queue: QueueContext;
   readonly handler: QueueHandler;
   readonly concurrency: number;
@@ -52,7 +52,7 @@ export interface DispatcherHost {
   readonly freeSlots: number;
   readonly stopping: Cancellation;
   start(claims: readonly Claim[]): void;
-  /** Has step() and waitForJobs() called again. */
+  /** Schedules another call of step() and of waitForJobs(). */
   notify(): void;
   abandon(reason: string): void;
 }
@@ -96,15 +96,16 @@ export class Dispatcher {
   /** Whether the last ackAndClaim left jobs behind, and whether the member has reported some since. */
   #hasMore = false;
   #isWoken = false;
-  /** The average size of the last claims. Asking for no more bytes than needed lets ackAndClaim commands share log entries. */
+  /** The average size of the last claims. Asking for no more bytes than needed lets more commands share log entries. */
   #claimBytes = 0;
   /** Cancels the long poll for jobs. */
   #waiting: Cancellation | undefined;
 
   constructor(host: DispatcherHost) {
+    const { worker } = host;
     this.#host = host;
-    this.#worker = host.worker;
-    this.isolation = new PoisonJobIsolation(host.worker.queue.scope.host, host.worker);
+    this.#worker = worker;
+    this.isolation = new PoisonJobIsolation(worker.scope.host, worker);
   }
 
   get #maxInFlight(): number {
@@ -115,7 +116,7 @@ export class Dispatcher {
     return Math.min(QUEUE_BATCH_JOBS_MAX, Math.ceil(this.#worker.concurrency / this.#maxInFlight));
   }
 
-  /** Whether the queue knows of no claim that this worker does not. */
+  /** Whether this worker has received every claim that the queue has granted it. */
   get isInSync(): boolean {
     return this.#inFlight === 0 && !this.#isInDoubt;
   }
@@ -126,7 +127,9 @@ export class Dispatcher {
     return new Promise((resolve) => this.#pending.push({ ack, resolve }));
   }
 
-  /** Sends the next write, if there is one. Returns the delay until the next step. `hasJobs` is whether any run is unacknowledged. */
+  /**
+   * Sends the next write, if there is one. Returns the delay until the next step. `hasJobs` is whether any run is unacknowledged.
+   */
   async step(hasJobs: boolean): Promise<number> {
     const host = this.#host;
     const isStopping = host.stopping.isCancelled();

@@ -96,7 +96,8 @@ export function encodeError(
   maxAckBytes: number,
 ): { readonly value: Uint8Array; readonly stack: Uint8Array } {
   const maxBytes = Math.min(JOB_ERROR_BYTES_MAX, maxAckBytes / 2);
-  const [value, stack] = [encodeValue({ ...toStoredError(error), owner }), encodeValue(stackOf(error))];
+  const value = encodeValue({ ...toStoredError(error), owner });
+  const stack = encodeValue(stackOf(error));
   return {
     value: value.length <= maxBytes ? value : encodeValue({ name: "Error", message: OVERSIZED_ERROR_MESSAGE, owner }),
     stack: stack.length <= maxBytes ? stack : NO_BYTES,
@@ -114,11 +115,11 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson 
   const isFinished = listOf(record) > CANCELING;
   const keyEnd = record.key.indexOf(KEY_GROUP_SEPARATOR);
   const stack = stackOf({ stack: decodeValue(record.stack)?.value });
-  const errors = decodeErrors(record.errors).map(({ startedAt, failedAt, error }, at, all): JobError => {
-    const stored = decodeValue(error)?.value;
+  const errors = decodeErrors(record.errors).map(({ startedAt, failedAt, cause }, at, all): JobError => {
+    const stored = decodeValue(cause)?.value;
     const { name, owner } = Object(stored) as Record<string, unknown>;
     // A stall has at most the description of its worker.
-    const isStall = error.length === 0 || (name === undefined && owner !== undefined);
+    const isStall = cause.length === 0 || (name === undefined && owner !== undefined);
     return {
       ...(isStall ? toStoredError(stallError(id, "its worker died or lost its lease")) : parseStoredError(stored)),
       ...(typeof owner === "string" && { worker: owner.slice(0, WORKER_OWNER_LENGTH_MAX) }),
@@ -133,7 +134,7 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson 
     data: decodeValue(payload, keepsJson)?.value,
     priority,
     addedAt: dateOf(record.addedAt),
-    dueAt: state === "delayed" ? dateOf(record.rank) : undefined,
+    dueAt: state === "delayed" ? dateOf(record.dueAt) : undefined,
     startedAt: startedAt === 0 ? undefined : dateOf(startedAt),
     finishedAt: isFinished ? dateOf(finishedAt) : undefined,
     durationMs: isFinished && startedAt > 0 && startedAt >= record.readyAt ? Math.max(0, finishedAt - startedAt) : undefined,

@@ -4,7 +4,7 @@ import type { JobInfo } from "../api.ts";
 import type { EngineError } from "../../../errors.ts";
 import { numberedJobs, openCluster, until, untilAborted, untilCount, workerLeases } from "../test/queue-fixture.ts";
 
-test("canceling from another member aborts the handler, holds its slot until it ends, and discards its writes", async (context) => {
+test("canceling on another member aborts the handler, holds its slot, and discards its writes", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const queue = cluster.engine("n1").queue("q", { globalConcurrency: 1 });
   const other = (await cluster.connect()).queue("q");
@@ -184,7 +184,7 @@ test("a worker's concurrency changes at run time, and is listed", async (context
   assert.deepEqual(await listed(), [[2, 2]]);
 });
 
-test("progress neither outlives a timeout nor lets close() requeue a finished job, and a watch ends while it waits", async (context) => {
+test("progress neither outlives a timeout nor requeues a finished job, and a waiting watch can end", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q", { defaults: { maxAttempts: 1 } });
   await queue.add(null, { id: "late", attemptTimeoutMs: 100 });

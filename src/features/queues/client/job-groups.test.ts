@@ -28,7 +28,7 @@ test("groups take turns with each other and with the jobs that have none, and li
   assert.deepEqual((await queue.listGroups()).groups, []);
 });
 
-test("a group with long jobs gets no more slots than one with short jobs, and neither do the jobs without a group", async (context) => {
+test("neither a group with long jobs nor the jobs without a group get more slots than the others", async (context) => {
   const cluster = await openCluster(context);
   for (const [slow, fast] of [
     ["a", "b"],

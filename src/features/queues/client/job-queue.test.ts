@@ -89,7 +89,7 @@ test("an ID deduplicates a job until the job is removed", async (context) => {
   assert.equal(await queue.waitForResult("a"), 5);
 });
 
-test("a failing job is retried with exponential backoff and jitter, fails with its errors, and can be retried", async (context) => {
+test("a failing job backs off exponentially with jitter, fails with its errors, and can be retried", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q", { defaults: { maxAttempts: 4, backoff: { delayMs: 400, jitter: 0.5 } } });
   const starts: number[] = [];

@@ -42,7 +42,18 @@ import { Producer } from "./producer.ts";
 import { checkRateLimit, fromStoredSettings, POLICY_OPTIONS, toLimit, toStoredSettings } from "./queue-options.ts";
 import { createQueueContext, type QueueContext } from "./queue-context.ts";
 import { checkNotOptions } from "./misplaced-arguments.ts";
-import { JOB_STATES, listJobPage, listsOf, toJobId, toNameBytes, readQueuePage, toGroupInfo, toJobScheduleInfo, toWorkerInfo, findSchedule } from "./queue-pages.ts";
+import {
+  JOB_STATES,
+  listJobPage,
+  listsOf,
+  toJobId,
+  toNameBytes,
+  readQueuePage,
+  toGroupInfo,
+  toJobScheduleInfo,
+  toWorkerInfo,
+  findSchedule,
+} from "./queue-pages.ts";
 import { changeAll } from "./bulk-changes.ts";
 import { startSendSpan } from "./queue-spans.ts";
 import { Worker } from "./worker.ts";
@@ -197,7 +208,8 @@ export class JobQueue implements Queue {
 
   async delete(options?: CallOptions): Promise<void> {
     while (!(await this.#run({ kind: "delete" }, options)));
-    await this.#queue.scope.client.delete(this.prefix + DECLARED_NAMES_KEY, options);
+    const { client } = this.#queue.scope;
+    await client.delete(this.prefix + DECLARED_NAMES_KEY, options);
     this.#queue.unsavedSettings = this.#declaredSettings;
   }
 
@@ -254,7 +266,8 @@ export class JobQueue implements Queue {
     const writers = new Map<string, ScheduleWriter>();
     for (const schedule of schedules) {
       checkOptions(schedule ?? null, KNOWN_DECLARED, "schedules");
-      const [{ name }, definition] = [schedule, await this.#defineSchedule(schedule)];
+      const { name } = schedule;
+      const definition = await this.#defineSchedule(schedule);
       if (writers.has(name)) throw invalidArgument("schedules", `has two named ${name}`);
       writers.set(name, async (mayReplace, signal) => {
         const found = await findSchedule(this.#queue, name, { signal });
@@ -305,7 +318,8 @@ export class JobQueue implements Queue {
 
   async runSchedule(name: string, options?: CallOptions): Promise<{ readonly id: string }> {
     checkName(name, "name", SCHEDULE_NAME_LENGTH_MAX);
-    const id = `${name}@${dateOf(this.#queue.scope.host.clock.wallNow()).toISOString()}`;
+    const { host } = this.#queue.scope;
+    const id = `${name}@${dateOf(host.clock.wallNow()).toISOString()}`;
     await this.#runOnSchedule(name, { kind: "runSchedule", name: toNameBytes(name, "name"), jobId: toJobId(id) }, options);
     return { id };
   }

@@ -54,14 +54,17 @@ async function* followJob(
       throw error;
     };
     const read = (waitMs: number, version?: number): Promise<FoundJob> => wait.hold(wait.read(waitMs, version).catch(orFinished));
-    for (yield toJobInfo(found); !isFinished(found); yield toJobInfo(found)) {
+    yield toJobInfo(found);
+    while (!isFinished(found)) {
       const { version, payload, record } = found;
       do found = await read(QUEUE_WAIT_MS, version);
       while (found.version === version);
-      if (found.payload.length > 0) continue;
       // A wait omits a large payload, which a debounced add can replace whenever the job is not running.
-      if (record.key.length === 0) found = { ...found, payload };
-      else if (found.record.extraBytes > 0) found = await read(0);
+      if (found.payload.length === 0) {
+        if (record.key.length === 0) found = { ...found, payload };
+        else if (found.record.extraBytes > 0) found = await read(0);
+      }
+      yield toJobInfo(found);
     }
   } catch (error) {
     if (!returned.isCancelled()) throw error;
@@ -95,7 +98,8 @@ class JobWait {
   /** Keeps the process alive until the promise settles or the wait ends. */
   hold<T>(promise: Promise<T>): Promise<T> {
     const raced = this.ended.race(promise);
-    this.#queue.scope.host.keepAliveFor?.(raced);
+    const { host } = this.#queue.scope;
+    host.keepAliveFor?.(raced);
     return raced;
   }
 
@@ -120,7 +124,8 @@ class JobWait {
         await this.ended.sleep(queue.scope.host.clock, OUTAGE_RETRY_DELAY_MS);
       }
     }
-    const message = `job ${this.#id} of queue ${queue.name} not found: it was never added, or has been removed or is no longer retained`;
+    const reason = "it was never added, or has been removed or is no longer retained";
+    const message = `job ${this.#id} of queue ${queue.name} not found: ${reason}`;
     throw new EngineError("NOT_FOUND", message, { resource: "job", id: this.#id });
   }
 }

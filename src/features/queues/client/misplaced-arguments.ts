@@ -13,7 +13,10 @@ const JOB_NAME = /^[a-z][\w .:-]{0,63}$/i;
 const ADD_ADVICE = "add() takes (data, options); if a job needs a name, put it in the data";
 const warnedOfNames = new WeakSet<FeatureHost>();
 
-/** Catches add(name, data, options) as in BullMQ, which would store the name as the payload. A call that may be correct warns once. */
+/**
+ * Catches add(name, data, options) as in BullMQ, which would store the name as the payload. A call that may be correct warns
+ * once.
+ */
 export function checkNotNamed({ scope, name, schema }: QueueContext, data: unknown, options: AddOptions, third: unknown): void {
   const keys = Object.keys(typeof options === "object" ? (options ?? {}) : {});
   const unknown = keys.find((key) => !KNOWN_ADD.has(key));
@@ -39,4 +42,3 @@ export function checkNotOptions(data: unknown): void {
   const advice = "upsertSchedule() takes (name, when, data, options); if this is the payload, pass {} as the options";
   throw invalidArgument("data", `looks like options, because it has ${keys.join(", ")}. ${advice}`);
 }
-

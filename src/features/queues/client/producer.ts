@@ -136,7 +136,7 @@ export class Producer {
   #prepare(data: unknown, options: AddOptions, known?: ReadonlySet<string>): PreparedJob {
     checkAddOptions(options, known);
     const { prefix, defaults, scope, unsavedSettings } = this.#queue;
-    const { key, keyMs, delayMs = options.delayMs ?? 0 } = toKeyArguments(options);
+    const { key, keyWindowMs, delayMs = options.delayMs ?? 0 } = toKeyArguments(options);
     const id = options.id ?? this.#nextId();
     const payload = toPayload(data, prefix, id);
     const command = {
@@ -146,7 +146,7 @@ export class Producer {
       options: encodeOptions(this.#toJobOptions(options, scope.host.tracing?.activeTraceparent())),
       group: options.group === undefined ? NO_BYTES : toBytes(options.group, "group"),
       key,
-      keyMs,
+      keyWindowMs,
       payload,
       priority: options.priority ?? defaults.priority ?? 0,
       delayMs: Math.ceil(delayMs),
@@ -159,7 +159,9 @@ export class Producer {
   /** The random suffix keeps anyone who may choose IDs from taking this one first. IDs that ascend are cheaper to index. */
   #nextId(): string {
     const count = (++this.#sequence.count).toString(36).padStart(5, "0");
-    return `${this.#sequence.producer}-${count}-${(this.#queue.scope.host.random.uint32() >>> 2).toString(36)}`;
+    const { host } = this.#queue.scope;
+    const suffix = (host.random.uint32() >>> 2).toString(36);
+    return `${this.#sequence.producer}-${count}-${suffix}`;
   }
 
   /** Validates what a worker will read, so that a payload that does not survive JSON is rejected now. */

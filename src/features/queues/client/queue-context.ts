@@ -35,4 +35,3 @@ export function createQueueContext(scope: Scope, name: string, options: QueueOpt
   const calls = new QueueCalls(scope.internalCalls, key);
   return { scope, calls, name, prefix, key, schema, defaults: { ...defaults }, unsavedSettings: toStoredSettings(settings) };
 }
-

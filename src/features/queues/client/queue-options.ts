@@ -120,4 +120,3 @@ export function checkWorkOptions(options: WorkOptions, host: FeatureHost): void 
   checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
   if (id !== undefined) checkName(id, "id");
 }
-

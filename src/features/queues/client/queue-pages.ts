@@ -15,8 +15,7 @@ import { toBytes } from "../../../client/calls/arguments.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
 import { STATES_OF_LISTS, toQueueCounts } from "./queue-calls.ts";
-import type { JobPosition, JobCounts } from "../state/queue-lookups.ts";
-import { listOf } from "../state/queue-records.ts";
+import { positionOf, type JobPosition, type JobCounts } from "../state/queue-lookups.ts";
 
 /** Default page size of list(). */
 const QUEUE_LIST_JOBS_DEFAULT = 100;
@@ -122,7 +121,7 @@ export async function listJobPage(queue: QueueContext, options: ListJobsOptions)
   const last = hasMore ? jobs.at(-1)?.record : undefined;
   return {
     jobs: jobs.map((job) => toJobInfo(job, queue.keepsJson)),
-    cursor: last && `jobs.${listOf(last)}.${last.rank}.${last.tiebreak}`,
+    cursor: last && `jobs.${positionOf(last).join(".")}`,
   };
 }
 

@@ -39,7 +39,7 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
   constructor(worker: WorkerContext, lease: Lease) {
     this.worker = worker;
     this.lease = lease;
-    this.#clock = worker.queue.scope.host.clock;
+    this.#clock = worker.scope.host.clock;
     this.#dispatcher = new Dispatcher(this);
     this.lost.cancelOnAbort(lease.signal, (reason) => reason as EngineError);
     this.lost.onCancel(() => {
@@ -54,7 +54,7 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
     this.#ended.onCancel(() => this.notify());
   }
 
-  /** As many finished jobs as it has slots may still wait for their outcome to be recorded. */
+  /** A finished job frees its slot before its ack is recorded, up to `concurrency` such jobs. */
   get freeSlots(): number {
     const { concurrency, active } = this.worker;
     return Math.max(0, Math.min(concurrency - active, 2 * concurrency - this.#attempts.size));
@@ -152,16 +152,15 @@ export class WorkerTenure implements DispatcherHost, AttemptTenure {
 
   #checkDrained(): void {
     if (!this.stopping.isCancelled()) return;
-    const isDrained = this.lost.isCancelled()
-      ? this.#running.size === 0
-      : this.#attempts.size === 0 && this.#dispatcher.isInSync;
+    const isDrained = this.lost.isCancelled() ? this.#running.size === 0 : this.#attempts.size === 0 && this.#dispatcher.isInSync;
     if (isDrained) this.drained.cancelWith(this.stopping);
   }
 
   /** Notices at once if a job is canceled, the lease is revoked, or a restore has removed the worker. */
   async #watchRegistration(): Promise<number> {
     if (!this.#dispatcher.isRegistered) return Number.POSITIVE_INFINITY;
-    const { isAlive, canceled, version } = await this.worker.queue.calls.waitForWorker(
+    const { calls } = this.worker.queue;
+    const { isAlive, canceled, version } = await calls.waitForWorker(
       { kind: "worker", lease: this.lease.id, version: this.#canceled.version },
       { waitMs: QUEUE_WAIT_MS, signal: this.#ended.signal },
     );

@@ -24,7 +24,7 @@ test("the concurrency and rate limits hold across the cluster", async (context) 
   assert.ok(Math.min(...windows) >= 980 && Math.max(...windows) < 1_300, String(windows));
 });
 
-test("idle workers write nothing, one job causes at most one claim per member, and 32 busy workers waste few claims", async (context) => {
+test("idle workers write nothing, a job causes at most one claim per member, and few are wasted", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
   const queue = leader.queue("q");
@@ -44,7 +44,7 @@ test("idle workers write nothing, one job causes at most one claim per member, a
   assert.ok(workers.every(({ stats }) => stats.completed > 0));
 });
 
-test("an idle worker of the client that adds a job claims it in the same entry, and other members' workers stay asleep", async (context) => {
+test("an idle worker of the client that adds a job claims it in the same entry, and no other wakes", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
   const local = cluster.engines.find((engine) => engine !== leader)!;

@@ -10,17 +10,22 @@ import { ByteReader } from "../../../core/byte-reader.ts";
 import { EMPTY_BYTES, type ByteWriter } from "../../../core/bytes.ts";
 
 /** What an ack did to its job. "lost" means that the claim was no longer valid, so nothing changed. */
-export type AckResult = (typeof RESULTS)[number];
-const RESULTS = ["lost", "completed", "retried", "failed", "released", "canceled"] as const;
+export type AckResult = "lost" | "completed" | "retried" | "failed" | "released" | "canceled";
+
+/** A result's position is its encoding. */
+const RESULTS: readonly AckResult[] = ["lost", "completed", "retried", "failed", "released", "canceled"];
 
 /** What a claim takes from its job's record (queue-records.ts). */
 export interface ClaimedJob {
+  /** The fencing token of its run, which is the sequence number of the claim. It is 0 unless the job is running. */
+  token: number;
   readonly addedAt: number;
   readonly priority: number;
   attemptsMade: number;
   readonly maxAttempts: number;
   stalls: number;
   readonly maxStalls: number;
+  /** How many runs were put off without using an attempt or a stall. */
   deferrals: number;
   /** Whether the last run ended with the worker's lease, which no worker has reported yet. */
   wasStalled: boolean;
@@ -32,7 +37,6 @@ export interface ClaimedJob {
 
 export interface Claim extends Readonly<ClaimedJob> {
   readonly id: Uint8Array;
-  readonly token: number;
   /** Undefined if it did not fit together with the progress. Both must then be looked up. */
   readonly payload: Uint8Array | undefined;
 }
@@ -61,14 +65,9 @@ export function beginAckAndClaimResult(writer: ByteWriter, ackResults: readonly 
 }
 
 /** `job` must be active. */
-export function writeClaim(
-  writer: ByteWriter,
-  id: Uint8Array,
-  job: ClaimedJob & { readonly tiebreak: number },
-  payload: Uint8Array | undefined,
-): void {
+export function writeClaim(writer: ByteWriter, id: Uint8Array, job: ClaimedJob, payload: Uint8Array | undefined): void {
   writer.bytes(id);
-  writer.f64(job.tiebreak);
+  writer.f64(job.token);
   writer.f64(job.addedAt);
   writer.f64(job.priority);
   writer.u32(job.attemptsMade);
@@ -84,7 +83,10 @@ export function writeClaim(
   writer.bytes(payload === undefined ? EMPTY_BYTES : job.progress);
 }
 
-export function endAckAndClaimResult(writer: ByteWriter, hasMore: boolean, hasPoisonJobs: boolean): void {
+export function endAckAndClaimResult(
+  writer: ByteWriter,
+  { hasMore, hasPoisonJobs }: Pick<AckAndClaimResult, "hasMore" | "hasPoisonJobs">,
+): void {
   writer.setU8(0, Number(hasMore));
   writer.setU8(1, Number(hasPoisonJobs));
 }
@@ -92,7 +94,8 @@ export function endAckAndClaimResult(writer: ByteWriter, hasMore: boolean, hasPo
 /** The claims alias `bytes`. Returns undefined if they are malformed. */
 export function readAckAndClaimResult(bytes: Uint8Array): AckAndClaimResult | undefined {
   reader.open(bytes);
-  const [hasMore, hasPoisonJobs] = [reader.flag(), reader.flag()];
+  const hasMore = reader.flag();
+  const hasPoisonJobs = reader.flag();
   const ackResults = Array.from(reader.bytes(), (code) => RESULTS[code] ?? "lost");
   const claims: Claim[] = [];
   while (reader.hasMore) {

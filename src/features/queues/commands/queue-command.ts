@@ -43,7 +43,12 @@ import {
   type Codec,
   type Layout,
 } from "../../../core/kv/declarations/layout.ts";
-import { readAckAndClaimResult, ACK_AND_CLAIM_FIXED_BYTES, type AckAndClaimResult, type AckResult } from "./ack-and-claim-result.ts";
+import {
+  readAckAndClaimResult,
+  ACK_AND_CLAIM_FIXED_BYTES,
+  type AckAndClaimResult,
+  type AckResult,
+} from "./ack-and-claim-result.ts";
 
 /** A job's ID is the name of its schedule followed by an at sign and a time. Replicated. */
 const SCHEDULE_NAME_BYTES_MAX = JOB_ID_BYTES_MAX - 32;
@@ -65,8 +70,8 @@ export interface NewJob extends JobTemplate {
   readonly id: Uint8Array;
   /** The name of its deduplication key (deduplication-keys.ts), or empty. */
   readonly key: Uint8Array;
-  /** The window of a throttle, or the longest wait of a debounce. */
-  readonly keyMs: number;
+  /** For how long after this add its key may absorb later ones: a throttle drops them, and a debounce is postponed by them. */
+  readonly keyWindowMs: number;
   readonly delayMs: number;
 }
 
@@ -78,7 +83,10 @@ export interface ScheduleDefinition {
   readonly job: JobTemplate;
 }
 
-/** Adds the job of the occurrence at `handledUntil` unless `jobId` is empty. It has no effect if the schedule has changed, or is further ahead. */
+/**
+ * Adds the job of the occurrence at `handledUntil` unless `jobId` is empty. It has no effect if the schedule has changed, or is
+ * further ahead.
+ */
 export interface ScheduleStep {
   readonly name: Uint8Array;
   readonly version: number;
@@ -93,9 +101,12 @@ export interface ScheduleStep {
  * How a run ends. "fail" retries the job after `delayMs` if it has attempts left, and "giveUp" never does. "release" and
  * "defer" requeue it without using an attempt, and "defer" counts how often that has happened.
  */
-export type RunOutcome = (typeof OUTCOMES)[number];
-const OUTCOMES = ["complete", "fail", "giveUp", "release", "defer"] as const;
+export type RunOutcome = "complete" | "fail" | "giveUp" | "release" | "defer";
 
+/** An outcome's position is its encoding. */
+const OUTCOMES: readonly RunOutcome[] = ["complete", "fail", "giveUp", "release", "defer"];
+
+/** A worker's acknowledgment that a run has ended, with its outcome. */
 export interface Ack {
   readonly id: Uint8Array;
   readonly token: number;
@@ -142,7 +153,7 @@ export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undef
   | ({ readonly kind: "ackAndClaim" } & AckAndClaim)
   /** An ackAndClaim that only acknowledges one run, and returns the same result if it is repeated (report-receipts.ts). */
   | ({ readonly kind: "report" } & RunReport)
-  /** Records whether the worker is known to have received its claims, as it is by default. The others use no stall. */
+  /** Records whether the worker is known to have received its claims, as it is by default. An unconfirmed claim uses no stall. */
   | { readonly kind: "confirm"; readonly lease: string; readonly isConfirmed: boolean }
   /** Like "retry", but it replaces the payload and discards the progress. */
   | { readonly kind: "retryEdited"; readonly id: Uint8Array; readonly payload: Uint8Array }
@@ -168,7 +179,9 @@ export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undef
 
 export type AddCommand = QueueCommand & { readonly kind: "add" };
 
-/** An add returns the ID of the job whose key has absorbed it, if any. An ackAndClaim returns null if its claims were too large. */
+/**
+ * An add returns the ID of the job whose key has absorbed it, if any. An ackAndClaim returns null if its claims were too large.
+ */
 export interface QueueResults extends Readonly<Record<Exclude<QueueCommand["kind"], "add" | "ackAndClaim" | "report">, boolean>> {
   readonly add: true | Uint8Array;
   readonly ackAndClaim: AckAndClaimResult | null;
@@ -247,19 +260,22 @@ const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration
     number: 53,
     limit: "maxBacklog",
     describe: (queue, max) =>
-      `the backlog of ${queue} is full: it has reached ${max} jobs, or this group its share of them; add workers, retry later or raise maxBacklog`,
+      `the backlog of ${queue} is full: it has reached ${max} jobs, or this group its share of them; add workers, ` +
+      "retry later or raise maxBacklog",
   },
   queueShare: {
     number: 54,
     limit: "queueBytes",
     describe: (queue, max) =>
-      `the backlog of ${queue} is full: its jobs may take ${max} bytes, its share of the space for all queues, and one group a part of that; add workers, retry later or raise limits.maxDataBytes`,
+      `the backlog of ${queue} is full: its jobs may take ${max} bytes, its share of the space for all queues, and one ` +
+      "group a part of that; add workers, retry later or raise limits.maxDataBytes",
   },
   storeCrowded: {
     number: 55,
     limit: "storeBytes",
     describe: (queue, max) =>
-      `the backlog of ${queue} is full: its jobs may take only ${max} bytes, because other data takes most of the storage quota; delete keys or raise limits.maxDataBytes`,
+      `the backlog of ${queue} is full: its jobs may take only ${max} bytes, because other data takes most of the ` +
+      "storage quota; delete keys or raise limits.maxDataBytes",
   },
   claimLost: { number: 56, reason: "claimLost", describe: (queue) => `this attempt no longer owns its job of ${queue}` },
   jobActive: {
@@ -308,7 +324,7 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
         settings: SETTINGS,
         id: ID,
         key: bytesField(0, JOB_KEY_BYTES_MAX),
-        keyMs: DELAY,
+        keyWindowMs: DELAY,
         delayMs: DELAY,
         ...templateLayout(JOB_PAYLOAD_BYTES_MAX),
       },
@@ -348,8 +364,7 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
         wantsPoisonJobs: FLAG,
         acks: listField(QUEUE_BATCH_JOBS_MAX, ACK),
       },
-      isValid: ({ maxJobs, maxBytes, acks }) =>
-        (maxJobs === 0 || maxBytes >= QUEUE_CLAIM_BYTES_MIN) && acks.every(isAckValid),
+      isValid: ({ maxJobs, maxBytes, acks }) => (maxJobs === 0 || maxBytes >= QUEUE_CLAIM_BYTES_MIN) && acks.every(isAckValid),
       result: (result) => (result.truncated ? null : (readAckAndClaimResult(result.body()) ?? null)),
       resultBytes: ({ acks, maxJobs, maxBytes }) => ACK_AND_CLAIM_FIXED_BYTES + acks.length + (maxJobs && maxBytes),
       permissions: "readWrite",
@@ -481,19 +496,38 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
   },
 };
 
-/** Whether a command can rewrite a record many times its size, again and again. An entry admits only so many of those. */
-// oxfmt-ignore
+/** Whether a short command can rewrite a large record. An entry admits a limited number of those, to bound its memory. */
 export const IS_REWRITING: Readonly<Record<QueueCommand["kind"], boolean>> = {
-  report: false, confirm: false, retryEdited: true,
-  progress: true, retry: true, cancel: true, promote: true, configureGroup: true, pauseGroup: true, advanceSchedule: true,
-  pauseSchedule: true, runSchedule: true,
-  add: false, register: false, ackAndClaim: false, remove: false, configure: false, delete: false,
-  upsertSchedule: false, removeSchedule: false,
+  report: false,
+  confirm: false,
+  retryEdited: true,
+  progress: true,
+  retry: true,
+  cancel: true,
+  promote: true,
+  configureGroup: true,
+  pauseGroup: true,
+  advanceSchedule: true,
+  pauseSchedule: true,
+  runSchedule: true,
+  add: false,
+  register: false,
+  ackAndClaim: false,
+  remove: false,
+  configure: false,
+  delete: false,
+  upsertSchedule: false,
+  removeSchedule: false,
 };
 
 /** Returns whether the command creates its queue if that does not exist. Only such a command may carry settings. */
 export function createsQueue(kind: QueueCommand["kind"]): boolean {
   return kind === "add" || QUEUE_COMMANDS.commands[kind].layout.settings !== NO_SETTINGS;
+}
+
+/** Returns whether the bit mask of a "remove" command selects this list. */
+export function includesList(lists: number, list: number): boolean {
+  return ((lists >>> list) & 1) === 1;
 }
 
 export function packScheduleDefinition(definition: ScheduleDefinition): Uint8Array {

@@ -34,7 +34,8 @@ const reads: DashboardHandlers<QueueReads> = {
   queues: (_params, { client, signal }) => client.inspect.queues({ limit: DASHBOARD_PAGE_ROWS, signal }),
 
   async queue(params, context) {
-    const [queue, { signal }] = [queueOf(params, context), context];
+    const queue = queueOf(params, context);
+    const { signal } = context;
     return { prefix: queue.prefix, counts: await queue.counts({ signal }), settings: await queue.getSettings({ signal }) };
   },
 
@@ -111,14 +112,18 @@ const writes: DashboardHandlers<QueueWrites> = {
     queueOf(params, context)[params.flag("isPaused") ? "pause" : "resume"]({ signal: context.signal }),
 
   pauseGroup(params, context) {
-    const [queue, { signal }] = [queueOf(params, context), context];
-    const [group, forMs] = [params.text("group"), params.optional("number", "forMs")];
+    const queue = queueOf(params, context);
+    const { signal } = context;
+    const group = params.text("group");
+    const forMs = params.optional("number", "forMs");
     return forMs === 0 ? queue.resumeGroup(group, { signal }) : queue.pauseGroup(group, { forMs, signal });
   },
 
   setLimits(params, context) {
-    const [queue, { signal }] = [queueOf(params, context), context];
-    const [group, concurrency] = [params.optional("text", "group"), params.optional("number", "concurrency")];
+    const queue = queueOf(params, context);
+    const { signal } = context;
+    const group = params.optional("text", "group");
+    const concurrency = params.optional("number", "concurrency");
     const max = params.optional("number", "max");
     const rateLimit = max === undefined ? undefined : { max, windowMs: params.number("windowMs") };
     if (group !== undefined) return queue.configureGroup(group, { concurrency, rateLimit }, { signal });
@@ -139,7 +144,9 @@ const writes: DashboardHandlers<QueueWrites> = {
   },
 
   async changeJob(params, context) {
-    const [queue, action, { signal }] = [queueOf(params, context), readAction(params), context];
+    const queue = queueOf(params, context);
+    const action = readAction(params);
+    const { signal } = context;
     const job = await queue.get(params.text("id"), { signal });
     const isUnchanged = job !== undefined && fingerprintOf(job) === params.text("fingerprint");
     const data = action === "retry" ? readPayload(params) : undefined;
@@ -149,7 +156,9 @@ const writes: DashboardHandlers<QueueWrites> = {
 
   /** Scans again instead of keeping the preview, so that any member can serve either call. */
   async changeJobs(params, context) {
-    const [queue, action, state] = [queueOf(params, context), readAction(params), params.text("state") as JobState];
+    const queue = queueOf(params, context);
+    const action = readAction(params);
+    const state = params.text("state") as JobState;
     const selection = Buffer.from(params.base64("selection"));
     const maxBytes = FINGERPRINT_BYTES * DASHBOARD_SCAN_PAGES_MAX * DASHBOARD_PAGE_ROWS;
     const selected = new Set<string>();
@@ -202,7 +211,8 @@ async function scanJobs(
   visit: (page: readonly JobInfo[]) => boolean,
 ): Promise<JobScan> {
   const { maxPages = DASHBOARD_SCAN_PAGES_MAX, ...options } = scan;
-  let [examined, cursor] = [0, options.cursor];
+  let examined = 0;
+  let cursor = options.cursor;
   for (let pages = 0; pages < maxPages; pages++) {
     const page = await queue.list({ ...options, order: "newest", cursor });
     examined += page.jobs.length;

@@ -57,7 +57,8 @@ export class ActivityLog {
     if (this.#changed.size > 0 && this.#sampleAt === Number.POSITIVE_INFINITY)
       this.#sampleAt = now + ACTIVITY_INTERVAL_MS - (this.#wallMs() % ACTIVITY_INTERVAL_MS);
     if (now >= this.#sampleAt && this.#due.length === 0) {
-      [this.#due, this.#sampleAt] = [[...this.#changed], Number.POSITIVE_INFINITY];
+      this.#due = [...this.#changed];
+      this.#sampleAt = Number.POSITIVE_INFINITY;
       this.#changed.clear();
     }
     if (this.#due.length === 0) return this.#sampleAt;
@@ -76,12 +77,14 @@ export class ActivityLog {
   }
 
   #sample(prefixText: string, sampledAt: number): SampledBacklog {
-    const { store } = this.#context.machine.features.queues;
+    const { features } = this.#context.machine;
+    const { store } = features.queues;
     return { ...countJobs(store, store.findQueue(mapKeyToBytes(prefixText))), sampledAt };
   }
 
   #wallMs(): number {
-    return this.#context.machine.data.wallMsAt(this.#context.clockMs());
+    const { data } = this.#context.machine;
+    return data.wallMsAt(this.#context.clockMs());
   }
 }
 

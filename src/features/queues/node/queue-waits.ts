@@ -15,10 +15,8 @@ import type { CallId } from "../../../protocol/messages.ts";
 import { ActivityLog } from "./activity-log.ts";
 import type { LookupWait, LookupWaits, LookupContext } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
-import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
-import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
-import { decodeText } from "../../../host/text.ts";
 import type { SkipReason } from "../state/stored-schedules.ts";
+import { SkipLog } from "./skip-log.ts";
 
 /** Minimum interval between two scans for waits that have ended. */
 const LOOKUP_WAIT_SCAN_MS = 250;
@@ -27,13 +25,6 @@ const LOOKUP_WAIT_SCAN_MS = 250;
  * is the delay that a hung worker adds.
  */
 const WORKER_WAKE_MS = 100;
-/** An older entry is being replayed, and has been reported before. */
-const SKIP_AGE_MS_MAX = 60_000;
-const SKIP_ADVICE = {
-  overlap: "its last job has not finished; check the workers, cancel that job, or set attemptTimeoutMs",
-  full: "the queue is full; add workers or raise its limits",
-  missed: "the cluster was unavailable at that time, or its leader cannot evaluate the cron expression or time zone",
-};
 
 type QueueWait = LookupWait<QueueLookup & { readonly kind: "job" | "worker" | "claimable" }>;
 type ClaimWait = QueueWait & { readonly query: { readonly kind: "claimable" } };
@@ -53,7 +44,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   deadline: number = Number.POSITIVE_INFINITY;
   readonly activity: ActivityLog;
   readonly #context: LookupContext;
-  readonly #skipWarnings = new LogRateLimiter();
+  readonly #skipLog: SkipLog;
   readonly #waits = new Map<CallId, QueueWait>();
   readonly #queues = new Map<string, WaitingQueue>();
   /** The queues whose idle workers must be considered. Those with woken workers stay here. */
@@ -66,11 +57,18 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   constructor(context: LookupContext) {
     this.#context = context;
     this.activity = new ActivityLog(context);
-    context.machine.features.queues.store.listener = this;
+    this.#skipLog = new SkipLog(context);
+    this.#machine.store.listener = this;
+  }
+
+  /** A snapshot replaces it. */
+  get #machine(): QueueMachine {
+    const { features } = this.#context.machine;
+    return features.queues;
   }
 
   mustWait({ key }: Call<"lookup">, query: QueueLookup): boolean {
-    const { store } = this.#context.machine.features.queues;
+    const { store } = this.#machine;
     if (query.kind === "worker") return !hasWorkerChanged(readWorkerState(store, key, query.lease), query);
     if (query.kind !== "job") return query.kind === "claimable";
     const ref = store.findJob(key, mapKeyToBytes(query.id));
@@ -106,12 +104,13 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   }
 
   clear(): QueueWait[] {
-    this.#context.machine.features.queues.store.listener = this;
+    this.#machine.store.listener = this;
     this.activity.onStateReplaced();
     const waits = [...this.#waits.values()];
     for (const collection of [this.#waits, this.#queues, this.#changed, this.#changedWorkers, this.#canceling])
       collection.clear();
-    this.deadline = this.#scanAt = Number.POSITIVE_INFINITY;
+    this.deadline = Number.POSITIVE_INFINITY;
+    this.#scanAt = Number.POSITIVE_INFINITY;
     return waits;
   }
 
@@ -145,17 +144,8 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     if (queue !== undefined) this.#canceling.add(queue);
   }
 
-  /** Warns of the occurrences that schedules skip. Every member does, as it applies their entries. */
   onScheduleSkipped(prefixText: string, name: Uint8Array, reason: NonNullable<SkipReason>): void {
-    const context = this.#context;
-    const now = context.clockMs();
-    if (now - context.machine.clockMs > SKIP_AGE_MS_MAX) return;
-    const queue = decodeText(mapKeyToBytes(prefixText))?.replace(`${RESERVED_SEGMENT}queues/`, "").slice(0, -1);
-    const message = `schedule ${JSON.stringify(decodeText(name))} of queue ${JSON.stringify(queue)} skipped an occurrence`;
-    const count = this.#skipWarnings.record(message + reason, now);
-    const record = { level: "warn", message, fields: { reason: SKIP_ADVICE[reason], count }, isRoutine: true } as const;
-    // Every restart of a single node misses some, which is no reason for a process warning.
-    if (count > 0) context.log(reason === "missed" ? record : { ...record, isUrgent: true });
+    this.#skipLog.onSkipped(prefixText, name, reason);
   }
 
   onActivity(prefixText: string, wallMs: number, activity: RunCounts): void {
@@ -163,7 +153,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   }
 
   step(now: number): void {
-    const machine = this.#context.machine.features.queues;
+    const machine = this.#machine;
     for (const wait of this.#changedWorkers)
       if (wait.query.kind === "worker" && !machine.store.findLiveWorker(wait.call.key, wait.query.lease)) this.#end(wait);
     // This runs in every iteration, and clear() allocates even when empty.

@@ -1,4 +1,4 @@
-/** Evaluates the timetables of the stored schedules that are due, on the leader (features/queues/state/stored-schedules.ts). */
+/** Evaluates the timetables of the stored schedules that are due, on the leader (state/stored-schedules.ts). */
 import { CommandBatch } from "../../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { decodeDefinition, type ScheduleStep } from "../commands/queue-command.ts";
@@ -17,8 +17,8 @@ const SCHEDULE_PLANNING_MS_MAX = 2;
 const SCHEDULE_REPLAN_MS = 600_000;
 
 /** Returns the lease clock reading at which a schedule is next due, or Infinity. */
-export function schedulesDueAt({ unversioned, features }: KvMachine): number {
-  return unversioned.firstRank(SCHEDULE_TIMERS) - (features.queues.store.data.times.offsetMs ?? 0);
+export function schedulesDueAt({ unversioned, data }: KvMachine): number {
+  return unversioned.firstRank(SCHEDULE_TIMERS) - (data.times.offsetMs ?? 0);
 }
 
 /** Returns the next steps of the queue whose schedules have been due the longest, if there is one. */

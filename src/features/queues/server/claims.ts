@@ -22,7 +22,9 @@ import { assert } from "../../../core/assert.ts";
 import { maxAckBytes } from "../client/dispatcher.ts";
 import { toWorkerInfo } from "../client/queue-pages.ts";
 
-/** How many times in a row a poll tries to claim, if it loses races or finds jobs that must fail, before it checks its deadline. */
+/**
+ * How many times in a row a poll tries to claim, if it loses races or finds jobs that must fail, before it checks its deadline.
+ */
 const CLAIM_TRIES_MAX = 8;
 /** Maximum number of queues that a thread remembers as having poison jobs. Forgetting one delays its poison jobs by one claim. */
 const POISON_QUEUES_MAX = 1_000;
@@ -51,7 +53,7 @@ interface ReportResponse {
   readonly warning?: string;
 }
 
-/** The report that each result stems from. */
+/** The outcome of the report that leads to each result. */
 const REPORTS = { completed: "complete", retried: "fail", failed: "fail", released: "release" } as const;
 
 const HANDLE = /^(\w{16})-(\d{1,16})-(\d{1,16})-(\d{1,16})-([\w-]{2,})$/;
@@ -119,7 +121,8 @@ export class ClaimPolls {
 
   async #tryClaim(queue: QueueContext, { ttlMs, worker }: ClaimOptions, stop: Cancellation): Promise<object | undefined> {
     const { calls, scope } = queue;
-    const [key, lease] = [mapKey(queue.key), randomLeaseId(scope.host.random)];
+    const key = mapKey(queue.key);
+    const lease = randomLeaseId(scope.host.random);
     const info = codec.encodeValue({ owner: worker, concurrency: 1 });
     const registration = { kind: "register", lease, lastToken: 0, info } as const;
     const request = { lease, serial: 2, acks: [], maxJobs: 1, maxBytes: QUEUE_CLAIM_BYTES_MAX };
@@ -164,7 +167,7 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   let { payload, progress } = claim;
   if (payload === undefined) {
     const found = await queue.calls.getJob(claim.id);
-    if (found?.record.tiebreak !== token) return undefined;
+    if (found?.record.token !== token) return undefined;
     [payload, progress] = [found.payload, found.record.progress];
   }
   const data = toJsonField(payload);
@@ -216,7 +219,8 @@ export async function heartbeat(queue: QueueContext, run: ClaimHandle, progress?
   if (!isAlive || timeout !== undefined) throw claimEnded();
   try {
     const confirmed = isUnconfirmed === true ? queue.calls.run({ kind: "confirm", lease, isConfirmed: true }) : undefined;
-    await Promise.all([queue.scope.rootClient.leases.renew(lease), confirmed]);
+    const { rootClient } = queue.scope;
+    await Promise.all([rootClient.leases.renew(lease), confirmed]);
     if (progress !== undefined) await queue.calls.run({ kind: "progress", lease, id, token, value: progress });
   } catch (error) {
     if (EngineError.is(error, "REJECTED") && error.details.reason === "jobCanceled") return true;
@@ -246,7 +250,8 @@ export async function acknowledge(queue: QueueContext, run: ClaimHandle, ending:
 }
 
 async function findTimeout(queue: QueueContext, run: ClaimHandle): Promise<Ending | undefined> {
-  if (run.timesOutAt === 0 || queue.scope.host.clock.wallNow() < run.timesOutAt) return undefined;
+  const { clock } = queue.scope.host;
+  if (run.timesOutAt === 0 || clock.wallNow() < run.timesOutAt) return undefined;
   const message = `job ${codec.decodeId(run.id)} did not finish within its attemptTimeoutMs`;
   return await toFailure(queue, run, { name: "TimeoutError", code: "TIMEOUT", message }, true);
 }

@@ -14,7 +14,16 @@ import type { Rule } from "../../../server/auth/rule.ts";
 import type { ServiceContext } from "../../../server/grpc/service-context.ts";
 import { readRequest, type Fields } from "../../../server/operations/schema.ts";
 import { QUEUE_OPERATIONS, type QueueOperationName } from "./queue-operations.ts";
-import { ClaimPolls, heartbeat, parseHandle, settle, toFailure, toJsonField, completeRun, type ClaimOptions } from "./claims.ts";
+import {
+  ClaimPolls,
+  heartbeat,
+  parseHandle,
+  acknowledge,
+  toFailure,
+  toJsonField,
+  completeRun,
+  type ClaimOptions,
+} from "./claims.ts";
 import {
   toOperationError,
   toServiceHandlers,
@@ -136,7 +145,8 @@ function createHandlers(context: ServiceContext): Readonly<Record<QueueOperation
     Complete: (client, { queue, claim, result = "" }) =>
       completeRun(openQueue(client, queue), parseHandle(claim), Buffer.from(result)),
     Fail: async (client, { queue: queueName, claim, retry, name, message = "the worker gave no reason", stack }) => {
-      const [queue, run] = [openQueue(client, queueName), parseHandle(claim)];
+      const queue = openQueue(client, queueName);
+      const run = parseHandle(claim);
       return await acknowledge(queue, run, await toFailure(queue, run, { name, message, stack }, retry));
     },
     Snooze: (client, { queue, claim, delayMs }) =>

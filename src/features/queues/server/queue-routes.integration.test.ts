@@ -29,7 +29,7 @@ async function countCalls(address: string, counter: "started" | "handled"): Prom
   return [...lines].reduce((sum, [, count]) => sum + Number(count), 0);
 }
 
-void test("a job is added, claimed, checkpointed, snoozed, retried and completed, each step on either of two servers", async (context) => {
+void test("a job is added, claimed, checkpointed, snoozed, retried and completed on two servers", async (context) => {
   const { engine, address } = await startServed(context);
   const second = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
   context.after(() => second.close({ graceMs: 0 }));
@@ -192,7 +192,7 @@ void test("bad input is rejected with the name of its field, and changes nothing
   assert.match((await post("jobs", { data: 1 })).text, /backlog of queue q is full.*OVERLOADED/);
 });
 
-void test("a user shares a namespace's queues and limiters with Node.js, within its limits and while it has permission", async (context) => {
+void test("a user shares queues and limiters with Node.js, within its limits and permissions", async (context) => {
   const { engine, address } = await startWithUsers(context);
   const post = poster(address, { authorization: `Bearer ${await fetchAuthToken(address, "ann")}` });
   const team = engine.namespace("a/");
@@ -224,7 +224,7 @@ void test("a user shares a namespace's queues and limiters with Node.js, within 
   });
 });
 
-void test("a claim uses a stall only once it is confirmed, unless that has been excused too often or the job allows none", async (context) => {
+void test("an unconfirmed claim uses no stall, unless it is one of many or the job allows none", async (context) => {
   const { engine, address } = await startServed(context);
   const [post, queue] = [poster(address), engine.queue("q")];
   const abandon = async (isConfirmed = false): Promise<number> => {

@@ -1,6 +1,6 @@
 /**
  * Enforces the rate limit of a queue or a group with a sliding log of its claims. Claims that are close in time share a
- * bucket, which expires with the last of them. That bounds the log, and errs only toward fewer claims.
+ * bucket, which expires with the last of them. That bounds the log, and can only delay a claim.
  */
 import { leaseDeadline } from "../../../core/kv/state/lease-table.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
@@ -8,12 +8,14 @@ import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { decodeClaimLog, encodeClaimLog, TAG_CLAIM_LOG, type ClaimBucket } from "./queue-records.ts";
 import type { RateSettings } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** Buckets per window of a queue's rate limit. Merging claims costs at most one bucket's share of the rate. Replicated. */
 const CLAIM_LOG_BUCKETS_MAX = 64;
 
 /** Adds claims to a log that has no expired buckets. */
 export function appendClaims(buckets: ClaimBucket[], claims: number, rateWindowMs: number, nowMs: number): void {
+  assert(claims > 0, "a bucket counts at least one claim");
   const last = buckets.at(-1);
   const expiresAt = Math.max(leaseDeadline(nowMs, rateWindowMs), last?.expiresAt ?? 0);
   const slotOf = (time: number): number => Math.floor(time / (rateWindowMs / CLAIM_LOG_BUCKETS_MAX));
@@ -53,6 +55,7 @@ export function logClaims(store: QueueStore, queue: StoredQueue, claims: number)
   if (rateMax === Number.POSITIVE_INFINITY) return;
   const buckets = readLog(store, queue);
   appendClaims(buckets, claims, rateWindowMs, store.windowMs);
+  assert(countClaims(buckets) <= rateMax, "the claims of one window never exceed the queue's rate limit");
   writeLog(store, queue, buckets);
 }
 

@@ -5,8 +5,8 @@
  *
  *   unique     The key exists while its job is unfinished.
  *   throttle   It exists until its window ends, or its job is removed or canceled before it finishes.
- *   debounce   It names the job that runs next or is running, and the one that is blocked behind that. It also outlives a failure,
- *              so that the job can be retried only as long as no newer one has been added.
+ *   debounce   It names the job that runs next or is running, and the one that is blocked behind that. It also outlives a
+ *              failure, so that the job can be retried only as long as no newer one has been added.
  */
 import type { ByteReader } from "../../../core/byte-reader.ts";
 import { equalBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
@@ -16,6 +16,7 @@ import { KEY_MODES, type KeyMode } from "../commands/queue-command.ts";
 import { TYPE_QUEUE_METADATA, beginPlain, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { JOB_ID_BYTES_MAX, QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** The size of a key's value without its IDs. */
 export const DEDUPLICATION_KEY_BYTES: number = HEADER_BYTES + 2 * 4;
@@ -25,6 +26,19 @@ export interface DeduplicationKey {
   readonly job: Uint8Array;
   /** Empty if there is none. */
   readonly successor: Uint8Array;
+}
+
+/** How a job has left the unfinished ones. */
+export interface JobEnd {
+  /** It was canceled or removed, and neither completed nor failed. */
+  readonly wasDropped: boolean;
+  /** It is retained as a failed or canceled job. */
+  readonly mayBeRetried: boolean;
+}
+
+function outlivesJob(mode: KeyMode | undefined, { wasDropped, mayBeRetried }: JobEnd): boolean {
+  if (mode === "unique") return false;
+  return mode === "throttle" ? !wasDropped : mayBeRetried;
 }
 
 export function modeOf(key: Uint8Array): KeyMode | undefined {
@@ -62,39 +76,35 @@ export class DeduplicationKeys {
     expiresAt: number = Infinity,
   ): void {
     const { records } = this.#store;
+    assert(job.length > 0, "a deduplication key names a job");
+    assert(successor.length === 0 || modeOf(name) === "debounce", "only a debounced job has a successor");
+    assert(expiresAt === Infinity || modeOf(name) === "throttle", "only a throttle expires");
     const writer = beginPlain(TYPE_QUEUE_METADATA, id + DEDUPLICATION_KEYS, expiresAt, records.sequence + 1);
     writer.bytes(job);
     writer.bytes(successor);
     records.put(recordKey(prefix, TAG_KEY, name), writer.written());
   }
 
-  /**
-   * Updates a job's key when the job finishes or is deleted. Returns the ID of the successor that this unblocks, if any.
-   * `end` is "ran" if it completed or failed, and "dropped" if it did neither.
-   */
-  release(
-    queue: StoredQueue,
-    name: Uint8Array,
-    id: Uint8Array,
-    end: "ran" | "dropped",
-    mayBeRetried: boolean,
-  ): Uint8Array | undefined {
+  /** Updates a job's key when the job finishes or is deleted. Returns the ID of the successor that this unblocks, if any. */
+  release(queue: StoredQueue, name: Uint8Array, id: Uint8Array, end: JobEnd): Uint8Array | undefined {
     const key = this.find(queue.prefix, name);
     if (key === undefined) return undefined;
-    const mode = modeOf(name);
-    if (equalBytes(key.successor, id)) this.put(queue, name, key.job);
+    if (equalBytes(key.successor, id)) {
+      this.put(queue, name, key.job);
+      return undefined;
+    }
     // A newer job may have taken the key.
-    else if (!equalBytes(key.job, id)) return undefined;
-    else if (key.successor.length > 0) {
+    if (!equalBytes(key.job, id)) return undefined;
+    if (key.successor.length > 0) {
       this.put(queue, name, key.successor);
       return key.successor;
-    } else if (mode === "throttle" ? end === "dropped" : mode === "unique" || !mayBeRetried)
-      this.#store.records.delete(this.#refOf(queue.prefix, name));
+    }
+    if (!outlivesJob(modeOf(name), end)) this.#store.records.delete(this.#refOf(queue.prefix, name));
     return undefined;
   }
 
   /** Removes a bounded number of throttles whose windows have ended. */
-  maintenance({ id }: StoredQueue): void {
+  removeExpired({ id }: StoredQueue): void {
     const { records, wallMs } = this.#store;
     for (let i = 0; i < QUEUE_MAINTENANCE_STEP_JOBS && records.firstRank(id + DEDUPLICATION_KEYS) <= wallMs; i++)
       records.delete(records.seek(id + DEDUPLICATION_KEYS));

@@ -12,12 +12,14 @@ import { NO_LIST, openRecord, recordBytes, recordKey } from "../../../core/kv/un
 import { maxQueueBytes } from "./queue-budget.ts";
 import * as records from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { assert } from "../../../core/assert.ts";
 
 type GroupShare = Readonly<Record<"jobs" | "bytes", number>>;
 
 export function decodeGroupShare(reader: ByteReader): GroupShare | undefined {
   openRecord(reader);
-  const [jobs, bytes] = [reader.f64(), reader.f64()];
+  const jobs = reader.f64();
+  const bytes = reader.f64();
   return reader.close() && isCount(jobs) && isCount(bytes) ? { jobs, bytes } : undefined;
 }
 
@@ -44,6 +46,7 @@ export class GroupShares {
 
   /** Call it before a new job is written. */
   charge(queue: StoredQueue, id: Uint8Array, job: records.JobRecord): void {
+    assert(!job.isCharged, "a job is charged to its group once");
     job.isCharged = this.#isCrowded(queue, job.group, queue.settings.maxBacklog);
     if (job.isCharged) this.#account(queue, id, job, 1);
   }
@@ -63,7 +66,7 @@ export class GroupShares {
     return this.#store.count(queue, records.READY, records.DELAYED);
   }
 
-  /** Each byte that the queue takes also lowers its limit by two. */
+  /** Returns how much the queue may still grow. Each byte that it adds also lowers its limit by two (maxQueueBytes). */
   #freeBytes(queue: StoredQueue): number {
     return (maxQueueBytes(this.#store.data.budget, 0) - this.#store.usedBytes(queue)) / 3;
   }
@@ -75,6 +78,7 @@ export class GroupShares {
 
   /** A job's size includes its key's record, and nothing that changes while it is unfinished. */
   #account(queue: StoredQueue, id: Uint8Array, job: records.JobRecord, sign: 1 | -1): void {
+    assert(job.group.length > 0, "only a job of a group is charged");
     const { jobs, bytes } = this.#find(queue, job.group) ?? { jobs: 0, bytes: 0 };
     const key = recordKey(queue.prefix, records.TAG_GROUP_SHARE, job.group);
     if (jobs + sign <= 0) return this.#store.deleteIfPresent(key);

@@ -23,13 +23,14 @@ import * as records from "./queue-records.ts";
 import { readGroupLimits, writeGroupLimits, type GroupLimits } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** The size of a group's value with one bucket. */
 export const GROUP_BYTES: number = HEADER_BYTES + 4 + 8 * 8;
 
-/** The running jobs of a group are the fraction of its rank, for which a priority leaves enough bits. Replicated. */
+/** A group's rank is an integer priority, plus this much per running job, so that less busy groups go first. Replicated. */
 const RANK_PER_RUN = 2 ** -29;
-/** The number of active jobs from which those without a group are estimated. Replicated. */
+/** Sample size for estimating how many running jobs have no group. Replicated. */
 const RUN_SAMPLE_JOBS = 256;
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -58,10 +59,18 @@ export function decodeJobGroup(reader: ByteReader): GroupRecord | undefined {
 
 function readGroup(reader: ByteReader, ref: RecordRef, name: Uint8Array): Group {
   const { list, rank, tiebreak } = openRecord(reader);
-  // oxfmt-ignore
   return {
-    ref, name, list, rank, tiebreak, id: reader.f64(), running: reader.u32(), pausedUntil: reader.f64(),
-    ownLimits: readGroupLimits(reader), loggedWindowMs: reader.f64(), buckets: records.readBuckets(reader),
+    ref,
+    name,
+    list,
+    rank,
+    tiebreak,
+    id: reader.f64(),
+    running: reader.u32(),
+    pausedUntil: reader.f64(),
+    ownLimits: readGroupLimits(reader),
+    loggedWindowMs: reader.f64(),
+    buckets: records.readBuckets(reader),
   };
 }
 
@@ -84,15 +93,24 @@ export class JobGroups {
     return this.#store.records.find(recordKey(prefix, records.TAG_GROUP, name)) !== 0;
   }
 
-  /** Returns the group, which is new if it does not exist. A record must be written before another new one is opened. */
+  /** Returns the group, or a new one. A new group's ID is the next sequence number, so write a record before opening another. */
   open(queue: StoredQueue, name: Uint8Array): Group {
     const { records: all } = this.#store;
+    assert(name.length > 0, "a group has a name");
     const ref = all.find(recordKey(queue.prefix, records.TAG_GROUP, name));
     if (ref !== 0) return readGroup(all.read(ref), ref, name);
-    // oxfmt-ignore
     return {
-      ref, name, list: 0, rank: 0, tiebreak: 0, id: all.sequence + 1, running: 0, pausedUntil: 0,
-      ownLimits: {}, loggedWindowMs: 0, buckets: [],
+      ref,
+      name,
+      list: 0,
+      rank: 0,
+      tiebreak: 0,
+      id: all.sequence + 1,
+      running: 0,
+      pausedUntil: 0,
+      ownLimits: {},
+      loggedWindowMs: 0,
+      buckets: [],
     };
   }
 
@@ -119,13 +137,14 @@ export class JobGroups {
   }
 
   /**
-   * Returns about how many jobs without a group are running, if they compete with a group for the next job of `list`. A stored
-   * count would cost every job a write.
+   * Estimates how many jobs without a group are running, from a sample. A stored count would cost every job a write. Returns 0
+   * unless both they and a group have a job waiting in `list`.
    */
   countUngroupedRuns(queue: StoredQueue, list: number): number {
     const store = this.#store;
     if (store.count(queue, records.READY_GROUPS + list) === 0 || store.count(queue, list) === 0) return 0;
-    let [sampled, ungrouped] = [0, 0];
+    let sampled = 0;
+    let ungrouped = 0;
     for (const runs of [queue.id + records.ACTIVE, queue.id + records.CANCELING]) {
       for (let ref = store.records.seek(runs); ref !== 0 && sampled < RUN_SAMPLE_JOBS; sampled++) {
         const { flags, rank, tiebreak } = store.records.header(ref);
@@ -138,7 +157,10 @@ export class JobGroups {
 
   /** Counts a job that mayStart() has allowed, and moves the group behind the others. Call it after the job is written. */
   onClaimed(queue: StoredQueue, group: Group): void {
-    const { rateMax, rateWindowMs } = limitsOf(queue, group);
+    const { concurrency, rateMax, rateWindowMs } = limitsOf(queue, group);
+    assert(group.ref !== 0, "a group is stored for as long as one of its jobs waits");
+    assert(group.running < concurrency, "a claim never exceeds its group's concurrency");
+    assert(group.pausedUntil <= this.#store.windowMs, "no job of a paused group is claimed");
     if (rateMax !== NEVER) appendClaims(group.buckets, 1, rateWindowMs, this.#store.windowMs);
     group.running++;
     this.save(queue, group, "back");
@@ -153,12 +175,15 @@ export class JobGroups {
     const limits = this.#adaptLog(queue, group);
     const first = this.firstJobOf(queue, group);
     const blockedUntil = this.#blockedUntil(group, limits);
-    let [list, rank] = [queue.id + records.IDLE_GROUPS, NEVER];
+    let list = queue.id + records.IDLE_GROUPS;
+    let rank = NEVER;
     if (first !== 0 && group.running < limits.concurrency) {
+      // It has a job and a slot for it, so it is ready, or idle until its pause or its rate window ends.
       const job = blockedUntil === 0 ? this.#store.job(first) : undefined;
       if (job !== undefined) list = queue.id + (records.isPoison(job) ? records.POISON_GROUPS : records.READY_GROUPS);
       rank = job === undefined ? blockedUntil : this.rankOf(job.priority, group.running);
     } else if (first === 0 && group.running === 0 && (group.ownLimits.concurrency ?? group.ownLimits.rateMax) === undefined) {
+      // It has no jobs and no limits of its own, so it is kept only for its pause and its recent claims.
       rank = Math.max(group.pausedUntil, group.buckets.at(-1)?.expiresAt ?? 0);
       if (rank <= windowMs) return group.ref === 0 ? undefined : all.delete(group.ref);
     }
@@ -175,7 +200,7 @@ export class JobGroups {
     else all.put(recordKey(queue.prefix, records.TAG_GROUP, group.name), writer.written());
   }
 
-  /** Brings the groups' timer forward if necessary. They have their own, so that a step of the wall clock cannot prolong a pause. */
+  /** Brings the groups' timer forward if necessary. It runs on the window clock, so that clock steps cannot prolong a pause. */
   schedule(queue: StoredQueue): void {
     const { records: all } = this.#store;
     const dueAt = this.#dueAt(queue);
@@ -185,7 +210,7 @@ export class JobGroups {
   }
 
   /** Moves a bounded number of groups whose pause or rate window has ended, or whose default limits have changed. */
-  maintenance(queue: StoredQueue): void {
+  onTimer(queue: StoredQueue): void {
     const { records: all, windowMs } = this.#store;
     const isRefreshing = queue.refreshFrom !== undefined;
     const idle = queue.id + records.IDLE_GROUPS;
@@ -201,7 +226,7 @@ export class JobGroups {
     this.#store.setRanking(queue, records.TAG_GROUP_TIMER, WINDOW_TIMERS, this.#dueAt(queue));
   }
 
-  /** Returns when maintenance() has work, if ever. A queue with more work goes behind the others that are due. */
+  /** Returns when onTimer() has work, if ever. A queue with more work goes behind the others that are due. */
   #dueAt(queue: StoredQueue): number | undefined {
     const dueAt = queue.refreshFrom === undefined ? this.#store.records.firstRank(queue.id + records.IDLE_GROUPS) : 0;
     return dueAt === NEVER ? undefined : Math.max(dueAt, this.#store.windowMs);

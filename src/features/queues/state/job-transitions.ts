@@ -5,7 +5,7 @@
 import { equalBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
-import { DeduplicationKeys, modeOf } from "./deduplication-keys.ts";
+import { DeduplicationKeys, modeOf, type JobEnd } from "./deduplication-keys.ts";
 import { JobGroups, limitsOf, type Group } from "./job-groups.ts";
 import type { NewJob } from "../commands/queue-command.ts";
 import * as records from "./queue-records.ts";
@@ -37,7 +37,7 @@ export class JobTransitions {
     this.#store = store;
     this.groups = new JobGroups(store);
     this.keys = new DeduplicationKeys(store);
-    this.receipts = new ReportReceipts(store, this.keys);
+    this.receipts = new ReportReceipts(store);
     this.shares = new GroupShares(store);
   }
 
@@ -47,7 +47,7 @@ export class JobTransitions {
     return list >= records.COMPLETED && job.finishedAt + maxAgeMs(queue, list) <= this.#store.wallMs;
   }
 
-  /** Returns the ID of the job because of which an add has no effect, if there is one. */
+  /** Returns the ID of the job that makes an add a duplicate, if there is one. */
   findDuplicate(queue: StoredQueue, { id, key }: NewJob): Uint8Array | undefined {
     const ref = this.#store.findJob(queue.prefix, id);
     if (ref !== 0 && !this.#yieldsId(queue, this.#store.job(ref))) return id;
@@ -65,15 +65,17 @@ export class JobTransitions {
   /** Returns undefined if it added the job, or the ID of the one that made it a duplicate or took its payload. */
   add(queue: StoredQueue, added: NewJob): Uint8Array | undefined {
     const store = this.#store;
-    const { id, key, keyMs, delayMs } = added;
+    const { id, key, keyWindowMs, delayMs } = added;
     const sameId = store.findJob(queue.prefix, id);
     const duplicate = sameId === 0 && key.length === 0 ? undefined : this.findDuplicate(queue, added);
     if (duplicate !== undefined) return duplicate;
     if (sameId !== 0) this.#freeId(queue, sameId, id);
     const mode = modeOf(key);
+    assert(key.length === 0 || mode !== undefined, "the name of a deduplication key starts with its mode");
     if (mode !== "debounce") {
       this.#enqueue(queue, id, this.#create(queue, id, added, store.wallMs), delayMs);
-      if (mode !== undefined) this.keys.put(queue, key, id, EMPTY_BYTES, mode === "throttle" ? store.wallMs + keyMs : Infinity);
+      if (mode !== undefined)
+        this.keys.put(queue, key, id, EMPTY_BYTES, mode === "throttle" ? store.wallMs + keyWindowMs : Infinity);
       return undefined;
     }
     const replaced = this.findReplaced(queue, added);
@@ -81,32 +83,40 @@ export class JobTransitions {
     const current = this.keys.find(queue.prefix, key)?.job;
     const job = this.#create(queue, id, added, store.wallMs);
     const isBlocked = current !== undefined && store.isUnfinished(queue, current);
-    if (isBlocked) this.block(queue, id, job, Math.min(delayMs, keyMs));
-    else this.#enqueue(queue, id, job, Math.min(delayMs, keyMs));
+    const waitMs = Math.min(delayMs, keyWindowMs);
+    if (isBlocked) this.block(queue, id, job, waitMs);
+    else this.#enqueue(queue, id, job, waitMs);
     this.keys.put(queue, key, isBlocked ? current : id, isBlocked ? id : EMPTY_BYTES);
     return undefined;
   }
 
   /** Sets the due time of a job that is, or becomes, the successor of another. */
   block(queue: StoredQueue, id: Uint8Array, job: JobRecord, delayMs: number): void {
-    this.#setPosition(job, queue.id + records.BLOCKED, this.#store.wallMs + delayMs);
+    this.#moveTo(job, queue.id + records.BLOCKED);
+    job.dueAt = this.#store.wallMs + delayMs;
     this.#store.putJob(queue, id, job);
   }
 
   /** Makes a job that is not waiting wait for `delayMs`, and then for a worker, unless it is no longer wanted. */
   requeue(queue: StoredQueue, ref: RecordRef, job: JobRecord, delayMs: number): void {
-    if (records.listOf(job) === records.CANCELING || this.#hasSuccessor(queue, job))
-      this.finish(queue, ref, job, records.CANCELED);
+    const list = records.listOf(job);
+    assert(list === records.DELAYED || records.isRunningList(list), "only a delayed or running job is requeued");
+    if (list === records.CANCELING || this.#hasSuccessor(queue, job)) this.finish(queue, ref, job, records.CANCELED);
     else this.#enqueue(queue, ref, job, delayMs);
   }
 
   /** `group` must be the job's, and allow it to start. */
   claim(queue: StoredQueue, ref: RecordRef, job: JobRecord, workerId: number, group: Group | undefined): void {
     assert(records.listOf(job) <= records.GROUPED, "only a waiting job is claimed");
-    this.#setPosition(job, queue.id + records.ACTIVE, workerId);
-    job.startedAt = this.#store.wallMs;
+    assert((group !== undefined) === job.group.length > 0, "a job is claimed through its group, if it has one");
+    const store = this.#store;
+    this.#moveTo(job, queue.id + records.ACTIVE);
+    job.workerId = workerId;
+    job.token = store.records.sequence + 1;
+    job.startedAt = store.wallMs;
     job.holdsSlot = group !== undefined;
-    this.#store.saveJob(queue, ref, job);
+    store.saveJob(queue, ref, job);
+    assert(job.token === store.records.sequence, "a fencing token is the sequence number of its claim, so tokens only increase");
     if (group !== undefined) this.groups.onClaimed(queue, group);
   }
 
@@ -121,15 +131,19 @@ export class JobTransitions {
       store.deletePayload(queue, ref);
       job.extraBytes = 0;
     }
-    this.#setPosition(job, queue.id + list, 0);
+    this.#moveTo(job, queue.id + list);
     job.finishedAt = store.wallMs;
     job.holdsSlot = false;
+    assert(!job.isCharged, "a finished job no longer counts toward its group's share");
     store.reportEnd(queue, ref, job);
     if (isRetained) store.saveJob(queue, ref, job);
     else store.deleteJob(queue, ref);
     if (job.group.length > 0) this.#leaveGroup(queue, job, holdsSlot);
     if (job.key.length > 0)
-      this.#releaseKey(queue, ref, job, list === records.CANCELED, isRetained && list !== records.COMPLETED);
+      this.#releaseKey(queue, ref, job, {
+        wasDropped: list === records.CANCELED,
+        mayBeRetried: isRetained && list !== records.COMPLETED,
+      });
   }
 
   /** Deletes a job that is not active. */
@@ -140,10 +154,10 @@ export class JobTransitions {
     this.shares.refund(queue, this.#store.nameOf(queue, ref), job);
     this.#store.deleteJob(queue, ref);
     if (isUnfinished && job.group.length > 0) this.#leaveGroup(queue, job, job.holdsSlot);
-    if (job.key.length > 0) this.#releaseKey(queue, ref, job, isUnfinished, false);
+    if (job.key.length > 0) this.#releaseKey(queue, ref, job, { wasDropped: isUnfinished, mayBeRetried: false });
   }
 
-  /** Returns whether a finished job may run again: another job must not have taken its key, or a newer payload its place. */
+  /** Returns whether a finished job may be retried, which it may not once a newer job has its `unique` or `debounce` key. */
   mayRetry(queue: StoredQueue, id: Uint8Array, job: JobRecord): boolean {
     const mode = modeOf(job.key);
     if (mode === undefined || mode === "throttle") return true;
@@ -153,16 +167,23 @@ export class JobTransitions {
 
   /** Moves a failed or canceled job to the back, with all of its attempts. It keeps its progress. */
   retry(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
-    const reset = { order: 0, startedAt: 0, finishedAt: 0, attemptsMade: 0, stalls: 0, deferrals: 0, wasStalled: false };
-    if (modeOf(job.key) === "unique") this.keys.put(queue, job.key, this.#store.nameOf(queue, ref));
-    this.#enqueue(queue, ref, { ...job, ...reset, errors: EMPTY_BYTES, stack: EMPTY_BYTES }, 0);
+    assert(records.listOf(job) >= records.FAILED, "only a failed or canceled job is retried");
+    this.#restart(queue, ref, job);
   }
 
   /** Like retry(), with another payload. The progress is discarded, because it is a checkpoint of the old one. */
   retryEdited(queue: StoredQueue, ref: RecordRef, job: JobRecord, edited: Uint8Array): void {
+    assert(records.listOf(job) >= records.FAILED, "only a failed or canceled job is edited");
     if (job.extraBytes > 0) this.#store.deletePayload(queue, ref);
     const id = this.#store.nameOf(queue, ref);
-    this.retry(queue, ref, this.#create(queue, id, { ...job, id, payload: edited, keyMs: 0, delayMs: 0 }, job.addedAt));
+    const added = { ...job, id, payload: edited, keyWindowMs: 0, delayMs: 0 };
+    this.#restart(queue, ref, this.#create(queue, id, added, job.addedAt));
+  }
+
+  #restart(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
+    const reset = { order: 0, startedAt: 0, finishedAt: 0, attemptsMade: 0, stalls: 0, deferrals: 0, wasStalled: false };
+    if (modeOf(job.key) === "unique") this.keys.put(queue, job.key, this.#store.nameOf(queue, ref));
+    this.#enqueue(queue, ref, { ...job, ...reset, errors: EMPTY_BYTES, stack: EMPTY_BYTES }, 0);
   }
 
   /** Returns whether a new job may take this one's ID. */
@@ -170,24 +191,31 @@ export class JobTransitions {
     if (this.isExpired(queue, job)) return true;
     const list = records.listOf(job);
     if (list !== records.CANCELING) return list === records.CANCELED;
-    return this.#store.findJob(queue.prefix, records.canceledRunId(job.tiebreak)) === 0;
+    return this.#store.findJob(queue.prefix, records.canceledRunId(job.token)) === 0;
   }
 
-  /** A canceled run moves to another ID. Its worker must still learn of the cancellation, and it keeps its slots until it ends. */
+  /**
+   * Removes the job that has the ID of a new one. A canceled job that is still running moves to a reserved ID instead, because
+   * its worker must still learn of the cancellation, and it keeps its slots until the run ends.
+   */
   #freeId(queue: StoredQueue, ref: RecordRef, id: Uint8Array): void {
     const store = this.#store;
     const job = store.findCanceling(queue, id);
-    if (job === undefined) return this.delete(queue, ref);
-    store.reportEnd(queue, ref, { ...job, list: queue.id + records.CANCELED, finishedAt: store.wallMs });
+    if (job === undefined) {
+      assert(!store.isUnfinished(queue, id), "a job gives up its ID only once it has finished or has been canceled");
+      return this.delete(queue, ref);
+    }
+    store.reportEnd(queue, ref, { ...job, list: queue.id + records.CANCELED, sequence: job.token, finishedAt: store.wallMs });
     this.shares.refund(queue, id, job);
     store.deleteJob(queue, ref);
-    store.putJob(queue, records.canceledRunId(job.tiebreak), { ...job, key: EMPTY_BYTES, payload: EMPTY_BYTES, extraBytes: 0 });
-    if (job.key.length > 0) this.#releaseKey(queue, ref, job, true, false);
+    store.putJob(queue, records.canceledRunId(job.token), { ...job, key: EMPTY_BYTES, payload: EMPTY_BYTES, extraBytes: 0 });
+    if (job.key.length > 0) this.#releaseKey(queue, ref, job, { wasDropped: true, mayBeRetried: false });
   }
 
-  #hasLostId(queue: StoredQueue, ref: RecordRef, { list, tiebreak }: JobRecord): boolean {
+  /** Returns whether #freeId() has moved the job to a reserved ID. */
+  #hasLostId(queue: StoredQueue, ref: RecordRef, { list, token }: JobRecord): boolean {
     if (list !== queue.id + records.CANCELING) return false;
-    return equalBytes(this.#store.nameOf(queue, ref), records.canceledRunId(tiebreak));
+    return equalBytes(this.#store.nameOf(queue, ref), records.canceledRunId(token));
   }
 
   /** Returns the ID of the job that has the key, unless that has been canceled. */
@@ -209,15 +237,40 @@ export class JobTransitions {
     const isInline = payload.length <= JOB_INLINE_PAYLOAD_BYTES_MAX;
     let extraBytes = 0;
     if (!isInline) {
-      const [payloadKey, value] = [recordKey(queue.prefix, records.TAG_PAYLOAD, id), records.encodePayload(payload)];
+      const payloadKey = recordKey(queue.prefix, records.TAG_PAYLOAD, id);
+      const value = records.encodePayload(payload);
       this.#store.records.put(payloadKey, value);
       extraBytes = recordBytes(payloadKey.length, value.length);
     }
-    // oxfmt-ignore
     const job = {
-      list: 0, rank: 0, tiebreak: 0, extraBytes, wasStalled: false, holdsSlot: false, order: 0, addedAt, readyAt: 0, startedAt: 0,
-      finishedAt: 0, priority, attemptsMade: 0, maxAttempts, stalls: 0, maxStalls, deferrals: 0, group, key, options,
-      payload: isInline ? payload : EMPTY_BYTES, progress: EMPTY_BYTES, errors: EMPTY_BYTES, stack: EMPTY_BYTES, result: EMPTY_BYTES,
+      list: 0,
+      groupId: 0,
+      dueAt: 0,
+      workerId: 0,
+      token: 0,
+      sequence: 0,
+      extraBytes,
+      wasStalled: false,
+      holdsSlot: false,
+      order: 0,
+      addedAt,
+      readyAt: 0,
+      startedAt: 0,
+      finishedAt: 0,
+      priority,
+      attemptsMade: 0,
+      maxAttempts,
+      stalls: 0,
+      maxStalls,
+      deferrals: 0,
+      group,
+      key,
+      options,
+      payload: isInline ? payload : EMPTY_BYTES,
+      progress: EMPTY_BYTES,
+      errors: EMPTY_BYTES,
+      stack: EMPTY_BYTES,
+      result: EMPTY_BYTES,
       isCharged: false,
     };
     if (group.length > 0) this.shares.charge(queue, id, job);
@@ -227,12 +280,14 @@ export class JobTransitions {
   /** Gives a debounced job a new payload, options and due time. Once its longest wait is over, it keeps its position. */
   #replace(queue: StoredQueue, ref: RecordRef, added: NewJob): Uint8Array {
     const store = this.#store;
-    const [id, old] = [store.nameOf(queue, ref), store.job(ref)];
+    const id = store.nameOf(queue, ref);
+    const old = store.job(ref);
+    assert(records.listOf(old) < records.ACTIVE, "a debounced add never replaces a running or finished job");
     this.shares.refund(queue, id, old);
     if (old.extraBytes > 0) store.deletePayload(queue, ref);
     // The longest wait starts again after a run.
     const job = this.#create(queue, id, added, old.startedAt === 0 ? old.addedAt : store.wallMs);
-    const delayMs = Math.max(0, Math.min(added.delayMs, job.addedAt + added.keyMs - store.wallMs));
+    const delayMs = Math.max(0, Math.min(added.delayMs, job.addedAt + added.keyWindowMs - store.wallMs));
     if (delayMs === 0) job.order = old.order;
     if (records.listOf(old) === records.BLOCKED) this.block(queue, id, job, delayMs);
     else this.#enqueue(queue, id, job, delayMs, job.order === 0 ? store.wallMs : old.readyAt);
@@ -249,17 +304,20 @@ export class JobTransitions {
     readyAt = this.#store.wallMs,
   ): void {
     const store = this.#store;
+    assert(delayMs >= 0, "a delay is never negative");
     const group = job.group.length > 0 && (delayMs === 0 || job.holdsSlot) ? this.groups.open(queue, job.group) : undefined;
     // At concurrency 1, a job keeps its slot while it backs off, so that no later job overtakes it.
     const freesSlot = job.holdsSlot && (delayMs === 0 || limitsOf(queue, group!).concurrency !== 1);
     if (freesSlot) job.holdsSlot = false;
-    if (delayMs > 0) this.#setPosition(job, queue.id + records.DELAYED, store.wallMs + delayMs);
-    else {
+    if (delayMs > 0) {
+      this.#moveTo(job, queue.id + records.DELAYED);
+      job.dueAt = store.wallMs + delayMs;
+    } else {
+      const ungroupedList = records.isPoison(job) ? records.POISON : records.READY;
+      this.#moveTo(job, queue.id + (group === undefined ? ungroupedList : records.GROUPED));
+      job.groupId = group?.id ?? 0;
       job.readyAt = readyAt;
-      job.list = queue.id + (group !== undefined ? records.GROUPED : records.isPoison(job) ? records.POISON : records.READY);
-      job.rank = group?.id ?? job.priority;
       if (job.order === 0 || this.#isOrderTaken(queue, target, job)) job.order = store.records.sequence + 1;
-      job.tiebreak = job.order;
     }
     if (typeof target === "number") store.saveJob(queue, target, job);
     else store.putJob(queue, target, job);
@@ -267,10 +325,10 @@ export class JobTransitions {
   }
 
   /** Only a corrupt snapshot gives two jobs the same order, and a restore would need a set of all jobs to detect that. */
-  #isOrderTaken({ prefix }: StoredQueue, target: RecordRef | Uint8Array, { list, rank, order }: JobRecord): boolean {
+  #isOrderTaken({ prefix }: StoredQueue, target: RecordRef | Uint8Array, job: JobRecord): boolean {
     const store = this.#store;
-    const ref = store.records.seek(list, rank, order);
-    if (ref === 0 || store.records.header(ref).tiebreak !== order) return false;
+    const ref = store.records.seek(job.list, records.rankOfJob(job), job.order);
+    if (ref === 0 || store.records.header(ref).tiebreak !== job.order) return false;
     return ref !== (typeof target === "number" ? target : store.findJob(prefix, target));
   }
 
@@ -279,23 +337,27 @@ export class JobTransitions {
   }
 
   #saveGroup(queue: StoredQueue, group: Group, freesSlot: boolean): void {
+    // A corrupt snapshot can have a group that counts fewer running jobs than it has.
     if (freesSlot) group.running = Math.max(0, group.running - 1);
     this.groups.save(queue, group, freesSlot ? "fields" : "jobs");
   }
 
-  #releaseKey(queue: StoredQueue, ref: RecordRef, job: JobRecord, isDropped: boolean, mayBeRetried: boolean): void {
+  #releaseKey(queue: StoredQueue, ref: RecordRef, job: JobRecord, end: JobEnd): void {
     const store = this.#store;
-    const id = this.keys.release(queue, job.key, store.nameOf(queue, ref), isDropped ? "dropped" : "ran", mayBeRetried);
+    const id = this.keys.release(queue, job.key, store.nameOf(queue, ref), end);
     const next = id === undefined ? 0 : store.findJob(queue.prefix, id);
     const successor = next === 0 ? undefined : store.job(next);
     if (successor !== undefined && records.listOf(successor) === records.BLOCKED)
-      this.#enqueue(queue, next, successor, Math.max(0, successor.rank - store.wallMs));
+      this.#enqueue(queue, next, successor, Math.max(0, successor.dueAt - store.wallMs));
   }
 
-  /** The job must be the next record that is written. */
-  #setPosition(job: JobRecord, list: number, rank: number): void {
+  /** Clears the fields that ordered the job in its previous list. It must be the next record that is written. */
+  #moveTo(job: JobRecord, list: number): void {
     job.list = list;
-    job.rank = rank;
-    job.tiebreak = this.#store.records.sequence + 1;
+    job.groupId = 0;
+    job.dueAt = 0;
+    job.workerId = 0;
+    job.token = 0;
+    job.sequence = this.#store.records.sequence + 1;
   }
 }

@@ -12,8 +12,10 @@ import { GROUP_BYTES } from "./job-groups.ts";
 import type { JobTransitions } from "./job-transitions.ts";
 import {
   createsQueue,
+  includesList,
   IS_REWRITING,
   type NewJob,
+  type ProgressReport,
   type QueueCommand,
   type WorkerRegistration,
   type AddCommand,
@@ -48,13 +50,13 @@ export class QueueAdmission {
       return { code: "entryFull", max: ENTRY_SUPERSEDED_BYTES_MAX };
     switch (command.kind) {
       case "add":
-        return this.#checkAdd(prefix, command, false, queue);
+        return this.#checkAdd(prefix, queue, command);
       case "runSchedule": {
         const add = this.#schedules.findJobToRun(prefix, command);
-        return add && this.#checkAdd(prefix, add, false, queue);
+        return add && this.#checkAdd(prefix, queue, add);
       }
       case "register":
-        return this.#checkRegistration(prefix, command, queue);
+        return this.#checkRegistration(prefix, queue, command);
       case "ackAndClaim":
         return queue !== undefined && store.findLiveWorker(prefix, command.lease)
           ? undefined
@@ -68,18 +70,19 @@ export class QueueAdmission {
         return this.check(prefix, { kind: "retry", id: command.id }) ?? (growth && this.checkSpace(queue, logicalBytes(growth)));
       }
       case "progress":
-        return this.#checkClaim(prefix, command.lease, command);
-      case "remove":
+        return this.#checkProgress(prefix, command);
+      case "remove": {
+        const ref = queue === undefined ? 0 : store.findJob(prefix, command.id);
+        if (ref === 0) return undefined;
+        const list = records.listOf(store.records.header(ref));
+        return records.isRunningList(list) && includesList(command.lists, list) ? { code: "jobActive" } : undefined;
+      }
       case "retry": {
         const ref = queue === undefined ? 0 : store.findJob(prefix, command.id);
         if (ref === 0) return undefined;
         const job = store.job(ref);
-        const list = records.listOf(job);
-        if (command.kind === "remove") {
-          const isActive = list === records.ACTIVE || list === records.CANCELING;
-          return isActive && (command.lists >>> list) % 2 === 1 ? { code: "jobActive" } : undefined;
-        }
-        return list >= records.FAILED && !this.#jobs.mayRetry(queue!, command.id, job) ? { code: "jobSuperseded" } : undefined;
+        const isSuperseded = records.listOf(job) >= records.FAILED && !this.#jobs.mayRetry(queue!, command.id, job);
+        return isSuperseded ? { code: "jobSuperseded" } : undefined;
       }
       case "delete":
         return queue !== undefined && store.countWorkers(queue) > 0 ? { code: "queueHasWorkers" } : undefined;
@@ -92,13 +95,13 @@ export class QueueAdmission {
 
   /** Like check(), for a transaction, whose other writes must not be applied unless its ack is. */
   checkInTxn(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
-    if (command.kind === "add") return this.#checkAdd(prefix, command, true, this.#store.findQueue(prefix));
+    if (command.kind === "add") return this.#checkAdd(prefix, this.#store.findQueue(prefix), command, true);
     return command.kind === "ackAndClaim"
       ? this.#checkClaim(prefix, command.lease, command.acks[0]!)
       : this.check(prefix, command);
   }
 
-  /** Returns about what the command adds to the records and to the size of their keys and values, if it can be rejected for that. */
+  /** Estimates the records and bytes that the command adds. Returns undefined if it is never rejected for its growth. */
   growthOf(prefix: Uint8Array, command: QueueCommand, isInTxn = false): StorageUsage | undefined {
     const queue = this.#store.findQueue(prefix);
     const record = (name: Uint8Array, valueBytes: number): StorageUsage => ({
@@ -144,7 +147,12 @@ export class QueueAdmission {
     return { code: isCrowded(budget) ? "storeCrowded" : "queueShare", max };
   }
 
-  #checkAdd(prefix: Uint8Array, command: AddCommand, isInTxn: boolean, queue?: StoredQueue): CommandRejection | undefined {
+  #checkAdd(
+    prefix: Uint8Array,
+    queue: StoredQueue | undefined,
+    command: AddCommand,
+    isInTxn = false,
+  ): CommandRejection | undefined {
     const maxBacklog = command.settings?.maxBacklog ?? (queue?.settings ?? DEFAULT_SETTINGS).maxBacklog;
     const backlog = queue === undefined ? 0 : this.#store.count(queue, records.READY, records.DELAYED);
     // A replacement does not lengthen the backlog.
@@ -158,7 +166,10 @@ export class QueueAdmission {
     return found === undefined || this.#isDuplicate(queue, command, isInTxn) ? undefined : found;
   }
 
-  /** Returns whether the add is certain to have no effect. A transaction's earlier operations may remove any job that has been claimed. */
+  /**
+   * Returns whether the add is certain to have no effect. A transaction's earlier operations may remove any job that has been
+   * claimed.
+   */
   #isDuplicate(queue: StoredQueue | undefined, command: AddCommand, isInTxn: boolean): boolean {
     const id = queue && this.#jobs.findDuplicate({ ...queue, settings: { ...queue.settings, ...command.settings } }, command);
     if (id === undefined || !isInTxn) return id !== undefined;
@@ -166,7 +177,11 @@ export class QueueAdmission {
     return ref !== 0 && records.listOf(this.#store.records.header(ref)) < records.ACTIVE;
   }
 
-  #checkRegistration(prefix: Uint8Array, { lease, info }: WorkerRegistration, queue?: StoredQueue): CommandRejection | undefined {
+  #checkRegistration(
+    prefix: Uint8Array,
+    queue: StoredQueue | undefined,
+    { lease, info }: WorkerRegistration,
+  ): CommandRejection | undefined {
     const store = this.#store;
     if (store.findLiveWorker(prefix, lease) !== undefined) return undefined;
     const key = store.workerKey(prefix, lease);
@@ -179,24 +194,48 @@ export class QueueAdmission {
     return isGuaranteed ? undefined : this.checkSpace(queue, bytes, workers * bytes);
   }
 
+  /**
+   * findClaimed() also finds a run under the reserved ID of its token, whatever ID the caller names. Any client can add a job
+   * with such an ID, so a valid claim does not prove that the named job exists.
+   */
+  #checkProgress(prefix: Uint8Array, report: ProgressReport): CommandRejection | undefined {
+    const rejection = this.#checkClaim(prefix, report.lease, report);
+    if (rejection !== undefined) return rejection;
+    const ref = this.#store.findJob(prefix, report.id);
+    const job = ref === 0 ? undefined : this.#store.job(ref);
+    const isClaimed = job !== undefined && records.listOf(job) === records.ACTIVE && job.token === report.token;
+    return isClaimed ? undefined : { code: "claimLost" };
+  }
+
   /** Fences what a run writes besides its outcome. */
   #checkClaim(prefix: Uint8Array, lease: string, run: RunId): CommandRejection | undefined {
     const store = this.#store;
-    const [queue, worker] = [store.findQueue(prefix), store.findLiveWorker(prefix, lease)];
+    const queue = store.findQueue(prefix);
+    const worker = store.findLiveWorker(prefix, lease);
     const ref = queue && worker ? store.findClaimed(queue, worker, run) : 0;
     if (ref === 0) return { code: "claimLost" };
     return records.listOf(store.records.header(ref)) === records.CANCELING ? { code: "jobCanceled" } : undefined;
   }
 }
 
-/** It assumes that the job's group and deduplication key are new. */
+/** Assumes that the job's group and deduplication key are new. */
 function growthOfJob(prefix: Uint8Array, { id, group, key, options, payload }: NewJob): StorageUsage {
   const prefixBytes = prefix.length + 2;
   let keys = 1;
   let bytes = prefixBytes + id.length + records.JOB_FIXED_BYTES + options.length + payload.length;
-  if (payload.length > JOB_INLINE_PAYLOAD_BYTES_MAX) [keys, bytes] = [keys + 1, bytes + prefixBytes + id.length + HEADER_BYTES];
-  if (group.length > 0) [keys, bytes] = [keys + 1, bytes + prefixBytes + 2 * group.length + GROUP_BYTES];
-  if (key.length > 0) [keys, bytes] = [keys + 1, bytes + prefixBytes + 2 * key.length + DEDUPLICATION_KEY_BYTES + id.length];
+  if (payload.length > JOB_INLINE_PAYLOAD_BYTES_MAX) {
+    keys++;
+    bytes += prefixBytes + id.length + HEADER_BYTES;
+  }
+  // A group's name and a key's are stored twice: in the job, and as the name of their own record.
+  if (group.length > 0) {
+    keys++;
+    bytes += prefixBytes + 2 * group.length + GROUP_BYTES;
+  }
+  if (key.length > 0) {
+    keys++;
+    bytes += prefixBytes + 2 * key.length + DEDUPLICATION_KEY_BYTES + id.length;
+  }
   return { keys, bytes };
 }
 

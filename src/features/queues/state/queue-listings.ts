@@ -8,9 +8,8 @@ import type { QueueLookup } from "./queue-lookups.ts";
 import type { QueueMachine } from "./queue-machine.ts";
 import * as records from "./queue-records.ts";
 import type { StoredQueue } from "./queue-store.ts";
-import { decodeSchedule, type SkipReason } from "./stored-schedules.ts";
+import { decodeSchedule, definitionOf, type SkipReason } from "./stored-schedules.ts";
 import { JOB_PAGE_BYTES_MAX } from "../limits.ts";
-import { decodeDefinition } from "../commands/queue-command.ts";
 
 export interface QueueListingItems {
   readonly groups: {
@@ -67,8 +66,9 @@ const describeGroup: Describe<"groups"> = ({ store, jobs }, queue, ref) => {
 
 const describeSchedule: Describe<"schedules"> = ({ store }, _, ref) => {
   const { definition, handledUntil, isPaused, lastJob, skipped, lastSkipReason } = decodeSchedule(store.records.read(ref))!;
-  const { timetable, allowsOverlap, job } = decodeDefinition(definition)!;
-  const [group, payload] = [mapKey(job.group), mapKey(job.payload)];
+  const { timetable, allowsOverlap, job } = definitionOf({ definition });
+  const group = mapKey(job.group);
+  const payload = mapKey(job.payload);
   const texts = { timetable: mapKey(timetable), group, payload, lastJob: mapKey(lastJob) };
   return { ...texts, allowsOverlap, checksum: crc32(definition), handledUntil, isPaused, skipped, lastSkipReason };
 };

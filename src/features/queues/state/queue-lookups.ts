@@ -16,11 +16,18 @@ import { JOB_ID_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limi
 
 /** The number of priorities, and of groups, that are searched for the oldest waiting job. Not replicated. */
 const OLDEST_JOB_SEEKS_MAX = 200;
-/** Maximum number of canceled runs in the report to one worker. It exceeds what a worker of the highest concurrency has. Not replicated. */
+/**
+ * Maximum number of canceled runs in the report to one worker. It exceeds what a worker of the highest concurrency has. Not
+ * replicated.
+ */
 const CANCELED_RUNS_REPORTED_MAX = 20_000;
 
 /** One of a queue's lists, with the rank and the tiebreak of a job in it. */
 export type JobPosition = readonly [list: number, rank: number, tiebreak: number];
+
+export function positionOf(job: records.JobRecord): JobPosition {
+  return [records.listOf(job), records.rankOfJob(job), records.tiebreakOfJob(job)];
+}
 
 export type QueueLookup =
   /** In the settings, null stands for Infinity. */
@@ -43,7 +50,13 @@ export type QueueLookup =
   /** Whether the worker should claim. A wait lasts until it is its turn. `wantsSuspect` is `wantsPoisonJobs` on the wire. */
   | { readonly kind: "claimable"; readonly lease: string; readonly capacity: number; readonly wantsSuspect: boolean };
 
-export interface JobCounts extends Record<"waiting" | "delayed" | "active" | "completed" | "failed" | "canceled", number> {
+export interface JobCounts {
+  readonly waiting: number;
+  readonly delayed: number;
+  readonly active: number;
+  readonly completed: number;
+  readonly failed: number;
+  readonly canceled: number;
   readonly workers: number;
   readonly isPaused: boolean;
   /** When the oldest waiting job began to wait, on the cluster's wall clock. Absent if none waits. */
@@ -129,26 +142,31 @@ export function countJobs(store: QueueStore, queue: StoredQueue | undefined): Jo
   };
 }
 
-/** Compares the first jobs of the highest priorities and of the oldest groups. A retried job is first, and counts from its retry. */
+/**
+ * Estimates when the oldest waiting job began to wait, from the first job of each priority and of each group. A retried job
+ * keeps its position at the front, but its wait starts at the retry.
+ */
 function findWaitingSince(store: QueueStore, queue: StoredQueue): number | undefined {
   let since = Number.POSITIVE_INFINITY;
   for (let list = queue.id + records.READY; list <= queue.id + records.GROUPED; list++) {
     for (let i = 0, ref = store.records.seek(list); i < OLDEST_JOB_SEEKS_MAX && ref !== 0; i++) {
-      const { readyAt, rank } = store.job(ref);
-      since = Math.min(since, readyAt);
-      ref = store.records.seek(list, rank + 1);
+      since = Math.min(since, store.job(ref).readyAt);
+      ref = store.records.seek(list, store.records.header(ref).rank + 1);
     }
   }
   return Number.isFinite(since) ? since : undefined;
 }
 
 export function readWorkerState(store: QueueStore, prefix: Uint8Array, lease: string): WorkerState {
-  const [queue, worker] = [store.findQueue(prefix), store.findLiveWorker(prefix, lease)];
+  const queue = store.findQueue(prefix);
+  const worker = store.findLiveWorker(prefix, lease);
   const canceled: number[] = [];
   let version = 0;
-  for (let ref; queue && worker && canceled.length < CANCELED_RUNS_REPORTED_MAX;) {
-    if ((ref = store.firstJobOf(queue, records.CANCELING, worker, (canceled.at(-1) ?? 0) + 1)) === 0) break;
-    canceled.push(store.records.header(ref).tiebreak);
+  while (queue !== undefined && worker !== undefined && canceled.length < CANCELED_RUNS_REPORTED_MAX) {
+    const ref = store.firstJobOf(queue, records.CANCELING, worker, (canceled.at(-1) ?? 0) + 1);
+    if (ref === 0) break;
+    const { tiebreak: token } = store.records.header(ref);
+    canceled.push(token);
     version = Math.max(version, store.records.sequenceOf(ref));
   }
   return { isAlive: worker !== undefined, isUnconfirmed: worker?.isUnconfirmed, canceled, version };
@@ -177,7 +195,8 @@ function writeFoundJob(writer: ByteWriter, id: Uint8Array, version: number, reco
 export function listJobs(store: QueueStore, queue: StoredQueue | undefined, query: QueueLookup & { kind: "jobs" }): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(0);
-  const [all, isReversed] = [store.records, query.isReversed === true];
+  const all = store.records;
+  const isReversed = query.isReversed === true;
   let count = 0;
   for (const list of queue === undefined ? [] : query.lists) {
     let [, rank, tiebreak] = query.after?.[0] === list ? query.after : [list, isReversed ? Infinity : -Infinity, 0];
@@ -188,10 +207,11 @@ export function listJobs(store: QueueStore, queue: StoredQueue | undefined, quer
         writer.setU8(0, 1);
         return writer.take();
       }
-      const [id, job] = [store.nameOf(queue!, ref), store.job(ref)];
+      const id = store.nameOf(queue!, ref);
+      const job = store.job(ref);
       const payload = job.extraBytes === 0 ? EMPTY_BYTES : store.payload(queue!, id, job);
       writeFoundJob(writer, id, all.sequenceOf(ref), all.value(ref), payload);
-      ({ rank, tiebreak } = job);
+      ({ rank, tiebreak } = all.header(ref));
     }
   }
   return writer.take();
@@ -203,8 +223,10 @@ export function decodeFoundJobs(bytes: Uint8Array): FoundJobs | undefined {
   const hasMore = reader.flag();
   const jobs: FoundJob[] = [];
   while (reader.hasMore) {
-    const [id, version] = [reader.bytes(), reader.f64()];
-    const [record, payload] = [records.decodeJob(new ByteReader().open(reader.bytes())), reader.bytes()];
+    const id = reader.bytes();
+    const version = reader.f64();
+    const record = records.decodeJob(new ByteReader().open(reader.bytes()));
+    const payload = reader.bytes();
     if (record === undefined) return undefined;
     jobs.push({ id, version, record, payload: record.extraBytes === 0 ? record.payload : payload });
   }

@@ -35,13 +35,12 @@ function addJobs(machine: KvMachine, count: number, job: Parameters<typeof addCo
 }
 
 function claim(machine: KvMachine, maxJobs = QUEUE_BATCH_JOBS_MAX): readonly Claim[] {
-  return readAckAndClaimResult(run(machine, [ackAndClaimCommand(LEASE, { serial: machine.appliedIndex, maxJobs })]).body())!.claims;
+  return readAckAndClaimResult(run(machine, [ackAndClaimCommand(LEASE, { serial: machine.appliedIndex, maxJobs })]).body())!
+    .claims;
 }
 
 function completions(claims: readonly Claim[], resultBytes: number): QueueCommand[] {
-  return claims.map((job) =>
-    ackAndClaimCommand(LEASE, { acks: [ackOf(job, { value: new Uint8Array(resultBytes) })] }),
-  );
+  return claims.map((job) => ackAndClaimCommand(LEASE, { acks: [ackOf(job, { value: new Uint8Array(resultBytes) })] }));
 }
 
 function counts({

@@ -17,7 +17,7 @@ import { JobTransitions } from "./job-transitions.ts";
 import { QueueAdmission } from "./queue-admission.ts";
 import {
   createsQueue,
-  decodeDefinition,
+  includesList,
   type AckAndClaim,
   type NewJob,
   type ProgressReport,
@@ -31,7 +31,7 @@ import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "../commands/queue-settings.ts";
 import { QueueStore, type RunCounts, type StoredQueue } from "./queue-store.ts";
 import { QueueMaintenance } from "./queue-maintenance.ts";
-import { StoredSchedules, toScheduledAdd, type SkipReason } from "./stored-schedules.ts";
+import { definitionOf, StoredSchedules, toScheduledAdd, type SkipReason } from "./stored-schedules.ts";
 import { QUEUE_BATCH_JOBS_MAX, QUEUE_BATCHES_IN_FLIGHT_MAX, QUEUE_MAINTENANCE_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 import {
   ENTRY_SUPERSEDED_BYTES_MAX,
@@ -42,6 +42,9 @@ import {
 import { admitsResult } from "./queue-budget.ts";
 import { assert } from "../../../core/assert.ts";
 import type { CommandRejection } from "../../../core/kv/rejections.ts";
+
+/** The commands with which an operator changes one job. */
+type JobCommand = QueueCommand & { readonly kind: "remove" | "retry" | "retryEdited" | "promote" | "cancel" };
 
 /** One per state machine. */
 export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<QueueCommand> {
@@ -81,7 +84,9 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   }
 
   runInTxn(prefix: Uint8Array, command: QueueCommand): boolean | Uint8Array {
-    return this.#run(prefix, command) || (command.kind === "add" && this.result.length > 0 && this.result.written());
+    if (this.#run(prefix, command)) return true;
+    const isAbsorbed = command.kind === "add" && this.result.length > 0;
+    return isAbsorbed ? this.result.written() : false;
   }
 
   onTimer(ref: RecordRef): void {
@@ -97,6 +102,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const { kind, settings } = command;
     this.result.length = 0;
     const queue = createsQueue(kind) ? store.findOrCreateQueue(prefix) : store.findQueue(prefix);
+    assert(settings === undefined || createsQueue(kind), "only a command that can create a queue carries settings");
     if (queue === undefined) return kind === "delete";
     const isReconfigured = settings !== undefined && !includesSettings(queue.settings, settings);
     if (isReconfigured) this.#reconfigure(queue, settings);
@@ -109,7 +115,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     return succeeded;
   }
 
-  /** Returns how many jobs may be claimed now, at least. A group counts once. `list` is READY or POISON. */
+  /** Returns a lower bound of the jobs that may be claimed now, in which a group counts as one. `list` is READY or POISON. */
   countClaimable(queue: StoredQueue, list: number): number {
     const waiting = this.store.count(queue, list) + this.store.count(queue, records.READY_GROUPS + list);
     return waiting === 0 ? 0 : Math.min(waiting, this.#allowance(queue));
@@ -117,7 +123,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
 
   onLeaseRemoved(lease: string): void {
     const ref = this.store.findWorkerOfLease(lease);
-    if (ref !== 0) this.maintenance.endWorker(ref, false);
+    if (ref !== 0) this.maintenance.stalledJobs.endWorker(ref);
   }
 
   prefixOfLease(lease: string): Uint8Array | undefined {
@@ -175,7 +181,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       case "advanceSchedule":
         return this.#advanceSchedule(queue, command);
       case "configure":
-        this.maintenance.trim(queue, QUEUE_MAINTENANCE_STEP_JOBS);
+        this.maintenance.retention.trim(queue, QUEUE_MAINTENANCE_STEP_JOBS);
         return true;
       case "delete":
         return this.#deleteSome(queue);
@@ -197,28 +203,40 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const other = this.jobs.add(queue, job);
     if (other !== undefined && other !== job.id) this.result.raw(other);
     if (job.delayMs > 0) maintenance.schedule(queue, store.records.firstRank(queue.id + records.DELAYED));
-    if (modeOf(job.key) === "throttle") maintenance.schedule(queue, store.wallMs + job.keyMs + RETENTION_SLACK_MS);
+    if (modeOf(job.key) === "throttle") maintenance.schedule(queue, store.wallMs + job.keyWindowMs + RETENTION_SLACK_MS);
     if (job.group.length + job.key.length > 0) this.jobs.groups.schedule(queue);
     return other === undefined;
   }
 
-  #administer(queue: StoredQueue, ref: RecordRef, command: QueueCommand & { readonly id: Uint8Array }): boolean {
+  #administer(queue: StoredQueue, ref: RecordRef, command: JobCommand): boolean {
     const { store, jobs } = this;
     const job = store.job(ref);
     const list = records.listOf(job);
-    if (command.kind === "remove" && (command.lists >>> list) % 2 === 1) jobs.delete(queue, ref);
-    else if (command.kind === "retry" && list >= records.FAILED) jobs.retry(queue, ref, job);
-    else if (command.kind === "retryEdited" && list >= records.FAILED) jobs.retryEdited(queue, ref, job, command.payload);
-    else if (command.kind === "promote" && list === records.DELAYED) jobs.requeue(queue, ref, job, 0);
-    else if (command.kind === "promote" && list === records.BLOCKED) jobs.block(queue, command.id, job, 0);
-    else if (command.kind !== "cancel" || list > records.CANCELING) return false;
-    else if (list < records.ACTIVE) jobs.finish(queue, ref, job, records.CANCELED);
-    else if (list === records.ACTIVE) {
-      // It keeps its slots until its run ends, so that no limit is exceeded while the handler winds down.
-      store.saveJob(queue, ref, { ...job, list: queue.id + records.CANCELING });
-      store.listener?.onRunCanceled(queue.prefixText);
+    switch (command.kind) {
+      case "remove":
+        if (!includesList(command.lists, list)) return false;
+        assert(!records.isRunningList(list), "a running job is canceled, and never removed");
+        jobs.delete(queue, ref);
+        return true;
+      case "retry":
+      case "retryEdited":
+        if (list < records.FAILED) return false;
+        if (command.kind === "retry") jobs.retry(queue, ref, job);
+        else jobs.retryEdited(queue, ref, job, command.payload);
+        return true;
+      case "promote":
+        if (list === records.DELAYED) jobs.requeue(queue, ref, job, 0);
+        else if (list === records.BLOCKED) jobs.block(queue, command.id, job, 0);
+        return list === records.DELAYED || list === records.BLOCKED;
+      case "cancel":
+        if (list < records.ACTIVE) jobs.finish(queue, ref, job, records.CANCELED);
+        else if (list === records.ACTIVE) {
+          // It keeps its slots until its run ends, so that no limit is exceeded while the handler winds down.
+          store.saveJob(queue, ref, { ...job, list: queue.id + records.CANCELING });
+          store.listener?.onRunCanceled(queue.prefixText);
+        }
+        return list <= records.CANCELING;
     }
-    return true;
   }
 
   #register(queue: StoredQueue, { lease, serial, lastToken, isClosing, info }: WorkerRegistration): void {
@@ -226,9 +244,10 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const previous = store.findLiveWorker(queue.prefix, lease);
     if (previous !== undefined && serial <= previous.serial) return;
     const { id, startedAt } = previous ?? { id: store.records.sequence + 1, startedAt: store.wallMs };
-    const [rank, tiebreak] = [leaseHigh(lease), leaseLow(lease)];
-    const worker = { list: LEASED_RECORDS, rank, tiebreak, id, serial, isClosing, isUnconfirmed: false, startedAt, info };
+    const position = { list: LEASED_RECORDS, rank: leaseHigh(lease), tiebreak: leaseLow(lease) };
+    const worker = { ...position, id, serial, isClosing, isUnconfirmed: false, startedAt, info };
     store.records.put(store.workerKey(queue.prefix, lease), records.encodeWorker(worker));
+    // The worker never received the claims above `lastToken`.
     for (let i = 0; i < QUEUE_BATCHES_IN_FLIGHT_MAX * QUEUE_BATCH_JOBS_MAX; i++) {
       const ref = store.anyJobOf(queue, worker, lastToken + 1);
       if (ref === 0) break;
@@ -248,20 +267,21 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const { store, jobs, result } = this;
     const receipt = jobs.receipts.find(queue.prefix, report);
     if (receipt !== undefined) return result.raw(receipt);
-    const ackAndClaim = { lease: report.lease, serial: 0, acks: [report], maxJobs: 0, maxBytes: 0, wantsPoisonJobs: false };
-    if (this.#ackAndClaim(queue, ackAndClaim)[0] === "lost") return;
+    const command = { lease: report.lease, serial: 0, acks: [report], maxJobs: 0, maxBytes: 0, wantsPoisonJobs: false };
+    if (this.#ackAndClaim(queue, command)[0] === "lost") return;
     const fits = (bytes: number): boolean =>
       !this.admission.checkSpace(queue, bytes) &&
       !store.data.checkUsageGrowth(recordKey(queue.prefix, records.TAG_QUEUE), { keys: 1, bytes }, store.context.user);
     jobs.receipts.add(queue, report, result.written(), fits);
   }
 
-  #ackAndClaim(queue: StoredQueue, ackAndClaim: AckAndClaim): readonly AckResult[] {
+  #ackAndClaim(queue: StoredQueue, command: AckAndClaim): readonly AckResult[] {
     const { store, result } = this;
-    const { acks } = ackAndClaim;
-    const workerRef = store.records.find(store.workerKey(queue.prefix, ackAndClaim.lease));
+    const { acks } = command;
+    const workerRef = store.records.find(store.workerKey(queue.prefix, command.lease));
     assert(workerRef !== 0, "an ackAndClaim is admitted only for a live worker");
     const worker = store.worker(workerRef);
+    assert(worker.list === LEASED_RECORDS, "a dead worker neither acknowledges nor claims");
     const activity = { started: 0, waitedMs: 0, completed: 0, failed: 0 };
     const ackResults = acks.map((ack) => this.#acknowledge(queue, worker, ack));
     for (const each of ackResults) {
@@ -269,12 +289,15 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       else if (each === "retried" || each === "failed") activity.failed++;
     }
     beginAckAndClaimResult(result, ackResults);
-    this.maintenance.trim(queue, 2 * acks.length);
-    this.maintenance.trimToUsageLimits(queue, QUEUE_MAINTENANCE_STEP_JOBS + acks.length, this.store.context.user);
-    if (ackAndClaim.serial > worker.serial && !worker.isClosing && store.context.supersededBytes < ENTRY_SUPERSEDED_BYTES_MAX)
-      this.#claim(queue, worker, ackAndClaim, activity);
-    if (activity.started > 0) store.records.replace(workerRef, records.encodeWorker(worker, ackAndClaim.serial));
-    endAckAndClaimResult(result, this.countClaimable(queue, records.READY) > 0, this.countClaimable(queue, records.POISON) > 0);
+    this.maintenance.retention.trim(queue, 2 * acks.length);
+    this.maintenance.retention.trimToUsageLimits(queue, QUEUE_MAINTENANCE_STEP_JOBS + acks.length, this.store.context.user);
+    if (command.serial > worker.serial && !worker.isClosing && store.context.supersededBytes < ENTRY_SUPERSEDED_BYTES_MAX)
+      this.#claim(queue, worker, command, activity);
+    if (activity.started > 0) store.records.replace(workerRef, records.encodeWorker(worker, command.serial));
+    endAckAndClaimResult(result, {
+      hasMore: this.countClaimable(queue, records.READY) > 0,
+      hasPoisonJobs: this.countClaimable(queue, records.POISON) > 0,
+    });
     store.listener?.onActivity(queue.prefixText, store.wallMs, activity);
     return ackResults;
   }
@@ -286,9 +309,9 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     return slots <= 0 ? 0 : Math.max(0, Math.min(slots, claimAllowance(this.store, queue)));
   }
 
-  #claim(queue: StoredQueue, worker: records.WorkerRecord, ackAndClaim: AckAndClaim, activity: RunCounts): void {
+  #claim(queue: StoredQueue, worker: records.WorkerRecord, command: AckAndClaim, activity: RunCounts): void {
     const { store, jobs, result } = this;
-    const { maxJobs, maxBytes, wantsPoisonJobs } = ackAndClaim;
+    const { maxJobs, maxBytes, wantsPoisonJobs } = command;
     const list = wantsPoisonJobs ? records.POISON : records.READY;
     const count = Math.min(maxJobs, this.#allowance(queue));
     const { turn } = queue;
@@ -305,7 +328,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         continue;
       }
       if (ref === 0) break;
-      const [id, job] = [store.nameOf(queue, ref), store.job(ref)];
+      const id = store.nameOf(queue, ref);
+      const job = store.job(ref);
       const spareBytes = end - result.length - CLAIM_FIXED_BYTES - id.length - job.group.length - job.options.length;
       const payload = store.payload(queue, id, job);
       const bytes = payload.length + job.progress.length;
@@ -319,6 +343,11 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       activity.waitedMs += Math.max(0, job.startedAt - job.readyAt);
     }
     if (activity.started === 0) return;
+    const { paused, globalConcurrency } = queue.settings;
+    const running = store.count(queue, records.ACTIVE, records.CANCELING);
+    assert(paused === 0, "no job of a paused queue is claimed");
+    assert(running <= globalConcurrency, "a claim never exceeds the queue's concurrency");
+    assert(activity.started <= maxJobs && result.length <= end, "a worker gets no more jobs and bytes than it has asked for");
     if (queue.turn !== turn) store.saveQueue(queue);
     logClaims(store, queue, activity.started);
   }
@@ -335,8 +364,9 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const { store, jobs } = this;
     const ref = store.findClaimed(queue, worker, ack);
     if (ref === 0) return "lost";
-    const { outcome, value, stack, delayMs } = ack;
+    const { outcome, value, delayMs } = ack;
     const job = store.job(ref);
+    assert(job.workerId === worker.id && job.token === ack.token, "only the holder of a claim ends its run");
     job.wasStalled = false;
     if (records.listOf(job) === records.CANCELING) {
       jobs.finish(queue, ref, job, records.CANCELED);
@@ -355,15 +385,22 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       jobs.requeue(queue, ref, job, delayMs);
       return "released";
     }
+    return this.#recordFailure(queue, ref, job, ack);
+  }
+
+  #recordFailure(queue: StoredQueue, ref: RecordRef, job: records.JobRecord, ack: Ack): "retried" | "failed" {
+    const { store, jobs } = this;
+    const { outcome, value, stack, delayMs } = ack;
+    // A job that is given up without an error was not attempted.
     if (outcome === "fail" || value.length > 0) job.attemptsMade = records.incremented(job.attemptsMade);
     const isFinal = outcome === "giveUp" || job.attemptsMade >= job.maxAttempts;
-    // Errors can be many times larger than their jobs.
+    // An error can be many times larger than its job, so it is stored only if there is space.
     const bytes = value.length + stack.length;
     const hasSpace = isFinal
       ? store.data.budget.headroomBytes >= bytes
       : !this.admission.checkSpace(queue, bytes) && !jobs.shares.isShortOfSpace(queue, job.group);
     if (value.length > 0 && hasSpace && this.#isWithinUsageLimits(ref, bytes)) {
-      job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, error: value });
+      job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, cause: value });
       job.stack = stack;
     }
     if (isFinal) jobs.finish(queue, ref, job, records.FAILED);
@@ -376,6 +413,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const ref = this.store.findJob(queue.prefix, id);
     assert(ref !== 0, "progress is admitted only for a claimed job");
     const job = this.store.job(ref);
+    assert(records.listOf(job) === records.ACTIVE, "only an active job reports progress");
     const bytes = value.length - job.progress.length;
     if (bytes > 0 && (this.admission.checkSpace(queue, bytes) || !this.#isWithinUsageLimits(ref, bytes))) return false;
     job.progress = value;
@@ -393,7 +431,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const { store, admission } = this;
     const schedule = this.#schedules.find(queue.prefix, step.name);
     if (schedule?.version !== step.version || step.handledUntil < schedule.handledUntil) return false;
-    const definition = decodeDefinition(schedule.definition)!;
+    const definition = definitionOf(schedule);
     const add = toScheduledAdd(definition, step.jobId);
     let skipReason: SkipReason;
     if (step.jobId.length > 0) {
@@ -411,11 +449,13 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   /** Returns true once no record is left. With its settings reset, the queue is then removed like any unused one. */
   #deleteSome(queue: StoredQueue): boolean {
     const { records: all } = this.store;
+    assert(this.store.countWorkers(queue) === 0, "a queue is deleted only once it has no workers");
     for (let i = 0; i < QUEUE_BATCH_JOBS_MAX; i++) {
       // Schedules go first, because they add jobs. Deleting a job can move another to an earlier list.
       const schedule = all.seek(queue.id + records.SCHEDULES);
-      let [list, ref] = [records.READY, 0];
-      while (list < records.SCHEDULES && (ref = all.seek(queue.id + list)) === 0) list++;
+      let list = records.READY;
+      while (list < records.SCHEDULES && all.countOf(queue.id + list) === 0) list++;
+      const ref = list === records.SCHEDULES ? 0 : all.seek(queue.id + list);
       if (schedule !== 0) this.#schedules.remove(queue, schedule);
       else if (ref !== 0 && list <= records.CANCELED) this.jobs.delete(queue, ref);
       else if (ref !== 0) all.delete(ref);

@@ -7,8 +7,7 @@
  *   j ID     a job: f64 order | f64 addedAt | f64 readyAt | f64 startedAt | f64 finishedAt | f64 priority | u32 attemptsMade
  *            | u32 maxAttempts | u32 stalls | u32 maxStalls | u32 deferrals | bytes group | bytes key | bytes options
  *            | bytes payload | bytes progress | bytes errors | bytes stack | bytes result.
- *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes error, where a stall has the info of its
- *            worker, or no bytes if the store was full.
+ *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes cause.
  *   p ID     a payload that is too large to be rewritten with its job
  *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim | f64 startedAt | bytes info
  *   r        the recent claims, for the rate limit: a sequence of f64 expiresAt | f64 claims
@@ -18,13 +17,13 @@
  *   b NAME   a group's part of a crowded backlog (group-shares.ts)
  *   g, k, s  groups, deduplication keys and schedules (job-groups.ts, deduplication-keys.ts, stored-schedules.ts)
  *
- * A job's list is its state:
+ * A job's list is its state. The rank and the tiebreak in its header order it within that list, and store these fields:
  *
- *   ready, poison                   (priority, order)
- *   grouped                         (group's ID, order)
- *   blocked, delayed                (due time, sequence)
- *   active, canceling               (worker's ID, fencing token)
- *   completed, failed, canceled     (0, sequence)
+ *   ready, poison                   priority, order
+ *   grouped                         groupId, order
+ *   blocked, delayed                dueAt, sequence
+ *   active, canceling               workerId, token
+ *   completed, failed, canceled     0, sequence
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter, mapKeyToBytes } from "../../../core/bytes.ts";
@@ -81,7 +80,7 @@ export const SCHEDULE_TIMERS = 7;
 
 /** A queue's lists, relative to its ID. */
 export const READY = 0;
-/** Waiting jobs that may have crashed their workers, and therefore run alone. */
+/** Waiting jobs that may have crashed their workers (poison jobs), and therefore run alone. */
 export const POISON = 1;
 /** Waiting jobs that belong to a group. */
 export const GROUPED = 2;
@@ -124,8 +123,14 @@ export interface QueueRecord {
 /** The byte arrays are views, which must not outlive the command. */
 export interface JobRecord extends ClaimedJob {
   list: number;
-  rank: number;
-  tiebreak: number;
+  /** The ID of the group in which it waits, or 0. */
+  groupId: number;
+  /** When it becomes due on the cluster's wall clock, if it is blocked or delayed. Otherwise 0. */
+  dueAt: number;
+  /** The ID of the worker that runs it, or 0. */
+  workerId: number;
+  /** The sequence number at which it entered its list. It is stored only if the job is blocked, delayed or finished. */
+  sequence: number;
   /** The logical size of the payload's own record, or 0 if it has none. */
   extraBytes: number;
   /** Whether the job counts toward the concurrency of its group. */
@@ -146,9 +151,11 @@ export interface JobRecord extends ClaimedJob {
   result: Uint8Array;
 }
 
+/** A live worker's position is its lease in LEASED_RECORDS. A dead one waits in DEAD_WORKERS until its jobs are requeued. */
 export interface WorkerRecord extends Pick<format.RecordHeader, "list" | "rank" | "tiebreak"> {
   readonly id: number;
   readonly serial: number;
+  /** Whether it has been told to stop, by its owner or by a restore. It claims nothing, and its end counts as no stall. */
   readonly isClosing: boolean;
   /** Whether it may never have received its claims. */
   readonly isUnconfirmed: boolean;
@@ -159,7 +166,8 @@ export interface WorkerRecord extends Pick<format.RecordHeader, "list" | "rank" 
 export interface JobErrorEntry {
   readonly startedAt: number;
   readonly failedAt: number;
-  readonly error: Uint8Array;
+  /** JSON about what ended the run: the handler's error, or the description of the worker that stalled. */
+  readonly cause: Uint8Array;
 }
 
 /** Claims that leave the rate limit's window together, on the window clock. */
@@ -173,7 +181,27 @@ export function listOf({ list }: Pick<JobRecord, "list">): number {
   return list % format.LISTS_PER_PREFIX;
 }
 
-/** One dead worker is routine. A job counts as poison after the second, or before its last permitted run. */
+/** Returns whether a worker holds a claim on the jobs of this list. */
+export function isRunningList(list: number): boolean {
+  return list === ACTIVE || list === CANCELING;
+}
+
+/** Returns the rank of the job's position in its list. */
+export function rankOfJob(job: JobRecord): number {
+  const list = listOf(job);
+  if (list < GROUPED) return job.priority;
+  if (list === GROUPED) return job.groupId;
+  return list < ACTIVE ? job.dueAt : job.workerId;
+}
+
+/** Returns what orders the job among those of the same rank. */
+export function tiebreakOfJob(job: JobRecord): number {
+  const list = listOf(job);
+  if (list <= GROUPED) return job.order;
+  return isRunningList(list) ? job.token : job.sequence;
+}
+
+/** One stall is routine. A job counts as poison, which may crash its workers, after its second or its last permitted one. */
 export function isPoison({ stalls, maxStalls }: Pick<JobRecord, "stalls" | "maxStalls">): boolean {
   return stalls > 0 && stalls <= maxStalls && stalls >= Math.min(POISON_STALLS, maxStalls);
 }
@@ -203,13 +231,18 @@ export function encodeQueue({ id, dueAt, settings, turn, refreshFrom, skips }: Q
 export function decodeQueue(reader: ByteReader): QueueRecord | undefined {
   const { rank: dueAt, tiebreak: id } = format.openRecord(reader);
   const settings = { ...DEFAULT_SETTINGS, ...readSettings(reader) };
-  const [turn, isRefreshing, from] = [reader.f64(), reader.flag(), reader.bytes(JOB_ID_BYTES_MAX + 1)];
-  const [refreshFrom, skips] = [isRefreshing ? new Uint8Array(from) : undefined, reader.hasMore ? reader.f64() : 0];
+  const turn = reader.f64();
+  const isRefreshing = reader.flag();
+  const nextGroup = reader.bytes(JOB_ID_BYTES_MAX + 1);
+  const refreshFrom = isRefreshing ? new Uint8Array(nextGroup) : undefined;
+  const skips = reader.hasMore ? reader.f64() : 0;
   return reader.close() && isCount(skips) ? { id, dueAt, settings, turn, refreshFrom, skips } : undefined;
 }
 
 export function encodeJob(job: JobRecord): Uint8Array {
-  const { list, rank, tiebreak, extraBytes } = job;
+  const { list, extraBytes } = job;
+  const rank = rankOfJob(job);
+  const tiebreak = tiebreakOfJob(job);
   const flags =
     (job.wasStalled ? FLAG_WAS_STALLED : 0) | (job.holdsSlot ? FLAG_HOLDS_SLOT : 0) | (job.isCharged ? FLAG_CHARGED : 0);
   const writer = format.beginRecord({ type: typeOfJob(job), flags, extraBytes, list, rank, tiebreak });
@@ -240,10 +273,14 @@ export const JOB_FIXED_BYTES: number = format.HEADER_BYTES + 6 * 8 + 13 * 4;
 
 export function decodeJob(reader: ByteReader): JobRecord | undefined {
   const { flags, extraBytes, list, rank, tiebreak } = format.openRecord(reader);
+  const own = list % format.LISTS_PER_PREFIX;
   const job = {
     list,
-    rank,
-    tiebreak,
+    groupId: own === GROUPED ? rank : 0,
+    dueAt: own === BLOCKED || own === DELAYED ? rank : 0,
+    workerId: own >= ACTIVE ? rank : 0,
+    token: isRunningList(own) ? tiebreak : 0,
+    sequence: own > GROUPED && !isRunningList(own) ? tiebreak : 0,
     extraBytes,
     wasStalled: (flags & FLAG_WAS_STALLED) !== 0,
     holdsSlot: (flags & FLAG_HOLDS_SLOT) !== 0,
@@ -288,17 +325,17 @@ export function typeOfJob(job: Pick<JobRecord, "list">): number {
 export function decodeErrors(errors: Uint8Array): JobErrorEntry[] {
   const entries: JobErrorEntry[] = [];
   const reader = new ByteReader().open(errors);
-  while (reader.hasMore) entries.push({ startedAt: reader.f64(), failedAt: reader.f64(), error: reader.bytes() });
+  while (reader.hasMore) entries.push({ startedAt: reader.f64(), failedAt: reader.f64(), cause: reader.bytes() });
   return entries;
 }
 
 /** Returns the errors with one more, and without the oldest if there would be too many. */
 export function appendError(errors: Uint8Array, entry: JobErrorEntry): Uint8Array {
-  const writer = new ByteWriter(errors.length + entry.error.length + 20);
-  for (const { startedAt, failedAt, error } of [...decodeErrors(errors), entry].slice(-JOB_ERRORS_MAX)) {
+  const writer = new ByteWriter(errors.length + entry.cause.length + 20);
+  for (const { startedAt, failedAt, cause } of [...decodeErrors(errors), entry].slice(-JOB_ERRORS_MAX)) {
     writer.f64(startedAt);
     writer.f64(failedAt);
-    writer.bytes(error);
+    writer.bytes(cause);
   }
   return writer.written();
 }
@@ -356,7 +393,8 @@ export function writeBuckets(writer: ByteWriter, buckets: readonly ClaimBucket[]
 export function readBuckets(reader: ByteReader): ClaimBucket[] {
   const buckets: ClaimBucket[] = [];
   while (reader.hasMore) {
-    const [expiresAt, claims] = [reader.f64(), reader.f64()];
+    const expiresAt = reader.f64();
+    const claims = reader.f64();
     reader.check(isCount(expiresAt) && isCount(claims));
     buckets.push({ expiresAt, claims });
   }

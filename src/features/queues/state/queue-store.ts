@@ -13,6 +13,7 @@ import { assert } from "../../../core/assert.ts";
 import type { Ack } from "../commands/queue-command.ts";
 import { limitAppliesTo } from "../../../core/kv/state/usage-counters.ts";
 import type { LimitValues } from "../../../core/kv/auth/usage-limits.ts";
+import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
 
 export interface StoredQueue extends QueueRecord {
   readonly prefix: Uint8Array;
@@ -75,7 +76,10 @@ export class QueueStore {
   findQueue(prefix: Uint8Array): StoredQueue | undefined {
     if (this.#lastQueue !== undefined && equalBytes(this.#lastQueue.prefix, prefix)) return this.#lastQueue;
     const ref = this.records.find(recordKey(prefix, records.TAG_QUEUE));
-    return ref === 0 ? undefined : this.#remember(prefix, records.decodeQueue(this.records.read(ref))!);
+    if (ref === 0) return undefined;
+    const record = records.decodeQueue(this.records.read(ref));
+    assert(record !== undefined, "a record with a queue's key is a well-formed queue");
+    return this.#remember(prefix, record);
   }
 
   queueOf(ref: RecordRef): StoredQueue | undefined {
@@ -96,7 +100,9 @@ export class QueueStore {
     this.records.put(recordKey(queue.prefix, records.TAG_QUEUE), records.encodeQueue(queue));
   }
 
-  deleteQueue({ prefix }: StoredQueue): void {
+  deleteQueue(queue: StoredQueue): void {
+    const { prefix } = queue;
+    assert(this.count(queue, records.READY, records.SCHEDULES) === 0, "a queue outlives the records in its lists");
     this.#lastQueue = undefined;
     this.deleteIfPresent(recordKey(prefix, records.TAG_CLAIM_LOG));
     this.deleteIfPresent(recordKey(prefix, records.TAG_GROUP_TIMER));
@@ -119,7 +125,9 @@ export class QueueStore {
 
   /** Returns the number of records in the queue's lists from `list` to `lastList`. */
   count({ id }: StoredQueue, list: number, lastList: number = list): number {
-    return this.records.countOf(id + list, id + lastList);
+    const count = this.records.countOf(id + list, id + lastList);
+    assert(count >= 0, "a list's count is never negative");
+    return count;
   }
 
   /** Returns the logical size of the queue's unfinished jobs, groups, deduplication keys and schedules. */
@@ -175,11 +183,13 @@ export class QueueStore {
   }
 
   putJob({ prefix, prefixText }: StoredQueue, id: Uint8Array, job: JobRecord): void {
+    assertConsistent(job);
     this.records.put(recordKey(prefix, records.TAG_JOB, id), records.encodeJob(job));
     if (job.key.length > 0) this.listener?.onJobChanged(prefixText, id);
   }
 
   saveJob(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
+    assertConsistent(job);
     this.records.replace(ref, records.encodeJob(job));
     if (this.listener?.awaitsJobs(queue.prefixText) === true)
       this.listener.onJobChanged(queue.prefixText, this.nameOf(queue, ref));
@@ -211,7 +221,9 @@ export class QueueStore {
   }
 
   worker(ref: RecordRef): WorkerRecord {
-    return records.decodeWorker(this.records.read(ref))!;
+    const worker = records.decodeWorker(this.records.read(ref));
+    assert(worker !== undefined, "a record with a worker's key, or in a list of workers, is a well-formed worker");
+    return worker;
   }
 
   /** Returns the queue's worker with this lease, unless it has ended. */
@@ -222,7 +234,7 @@ export class QueueStore {
     return worker?.list === LEASED_RECORDS ? worker : undefined;
   }
 
-  /** The lease of a put ends silently with its last key, so it cannot own jobs. */
+  /** The implicit lease of a put with a TTL ends with its last key, without notice, so it cannot own jobs. */
   isLeaseLive(lease: string): boolean {
     const { leases } = this.data;
     return leases.isLive(lease, this.context.clockMs) && !leases.isImplicit(lease);
@@ -231,7 +243,8 @@ export class QueueStore {
   /** Returns the record of the live worker, of any queue, that has this lease, or 0. */
   findWorkerOfLease(lease: string): RecordRef {
     if (this.records.countOf(LEASED_RECORDS) === 0) return 0;
-    const [high, low] = [leaseHigh(lease), leaseLow(lease)];
+    const high = leaseHigh(lease);
+    const low = leaseLow(lease);
     const ref = this.records.seek(LEASED_RECORDS, high, low);
     const header = ref === 0 ? undefined : this.records.header(ref);
     return header?.rank === high && header.tiebreak === low ? ref : 0;
@@ -240,15 +253,17 @@ export class QueueStore {
   /** Returns the job if this claim of the worker is still valid, or 0. */
   findClaimed(queue: StoredQueue, worker: WorkerRecord, { id, token }: RunId): RecordRef {
     const ref = this.#findRun(queue, worker, id, token);
+    // A canceled run has moved to a reserved ID if a new job has taken its own.
     return ref !== 0 ? ref : this.#findRun(queue, worker, records.canceledRunId(token), token);
   }
 
   #findRun(queue: StoredQueue, worker: WorkerRecord, id: Uint8Array, token: number): RecordRef {
     const ref = this.findJob(queue.prefix, id);
     if (ref === 0) return 0;
-    const { list, rank, tiebreak } = this.records.header(ref);
-    const isActive = list === queue.id + records.ACTIVE || list === queue.id + records.CANCELING;
-    return isActive && rank === worker.id && tiebreak === token ? ref : 0;
+    // The header is enough, and much cheaper than decoding the job.
+    const { list, rank: workerId, tiebreak: claimedToken } = this.records.header(ref);
+    const isRunning = records.isRunningList(list - queue.id);
+    return isRunning && workerId === worker.id && claimedToken === token ? ref : 0;
   }
 
   /** Returns one of the worker's jobs whose token is at least `token`, or 0. */
@@ -263,6 +278,23 @@ export class QueueStore {
 
   #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom, skips }: QueueRecord): StoredQueue {
     const copy = new Uint8Array(prefix);
-    return (this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, skips, prefix: copy, prefixText: mapKey(prefix) });
+    this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, skips, prefix: copy, prefixText: mapKey(prefix) };
+    return this.#lastQueue;
+  }
+}
+
+/** A job's list is its state, so it must agree with its other fields. A restore would reject most jobs that violate this. */
+function assertConsistent(job: JobRecord): void {
+  const list = records.listOf(job);
+  const hasGroup = job.group.length > 0;
+  assert(list <= records.CANCELED, "a job is in one of the lists of jobs");
+  assert(hasGroup || !(job.holdsSlot || job.isCharged), "only a job of a group holds one of its slots, or is charged to it");
+  assert(job.payload.length <= JOB_INLINE_PAYLOAD_BYTES_MAX, "a large payload has a record of its own");
+  if (list <= records.GROUPED) {
+    assert(hasGroup === (list === records.GROUPED), "a job waits in the list of grouped jobs exactly if it has a group");
+    assert(hasGroup || records.isPoison(job) === (list === records.POISON), "poison jobs wait apart from the others");
+    assert(job.order > 0 && !job.holdsSlot, "a waiting job has a position, and holds no slot");
+  } else if (list >= records.COMPLETED) {
+    assert(job.workerId === 0 && !job.holdsSlot, "a finished job has no worker, and holds no slot");
   }
 }

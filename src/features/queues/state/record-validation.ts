@@ -70,7 +70,10 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
   }
 }
 
-/** Also rejects the records that are valid by themselves, but would make a later write take another record's position. One per restore. */
+/**
+ * Also rejects the records that are valid by themselves, but would make a later write take another record's position. One per
+ * restore.
+ */
 export class QueueRecordValidator implements RecordValidator {
   readonly isValid: RecordValidator["isValid"] = isQueueRecord;
   /** The prefix of each queue, by its ID. */

@@ -1,6 +1,6 @@
 /**
  * The schedules of a queue. The state machine never evaluates a timetable, because members' time zone data can differ. The
- * leader does (features/queues/node/schedule-planner.ts), and proposes each step as a command that is guarded by the schedule's version.
+ * leader does (node/schedule-planner.ts), and proposes each step as a command that is guarded by the schedule's version.
  *
  *   s NAME   f64 handledUntil | f64 lastFiredAt | f64 skipped | u8 why the last was skipped | bytes lastJob | definition
  *            | the user who stored it, as a JSON string or null
@@ -25,6 +25,7 @@ import {
 } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { JOB_ID_BYTES_MAX } from "../limits.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** A value's position is its encoding. */
 const SKIP_REASONS = [undefined, "missed", "overlap", "full"] as const;
@@ -55,16 +56,27 @@ export interface StoredSchedule {
 
 export function decodeSchedule(reader: ByteReader): StoredSchedule | undefined {
   const { flags, rank: dueAt, tiebreak: version } = openRecord(reader);
-  const [handledUntil, lastFiredAt, skipped, reason] = [reader.f64(), reader.f64(), reader.f64(), reader.u8()];
-  const [lastJob, definition, name] = [reader.bytes(JOB_ID_BYTES_MAX), reader.bytes(), parseAsciiJson(reader.bytes())];
-  const user = typeof name === "string" ? name : undefined;
+  const isPaused = flags === FLAG_PAUSED;
+  const handledUntil = reader.f64();
+  const lastFiredAt = reader.f64();
+  const skipped = reader.f64();
+  const lastSkipReason = SKIP_REASONS[reader.u8()];
+  const lastJob = reader.bytes(JOB_ID_BYTES_MAX);
+  const definition = reader.bytes();
+  const userName = parseAsciiJson(reader.bytes());
+  const user = typeof userName === "string" ? userName : undefined;
   if (!reader.close() || ![handledUntil, lastFiredAt, skipped].every(isCount) || !decodeDefinition(definition)) return undefined;
-  const [isPaused, lastSkipReason] = [flags === FLAG_PAUSED, SKIP_REASONS[reason]];
   return { dueAt, version, isPaused, handledUntil, lastFiredAt, lastJob, skipped, lastSkipReason, definition, user };
 }
 
+export function definitionOf({ definition }: Pick<StoredSchedule, "definition">): ScheduleDefinition {
+  const decoded = decodeDefinition(definition);
+  assert(decoded !== undefined, "a schedule's definition was validated with its command or its snapshot");
+  return decoded;
+}
+
 export function toScheduledAdd({ job }: ScheduleDefinition, id: Uint8Array): AddCommand {
-  return { ...job, kind: "add", id, key: EMPTY_BYTES, keyMs: 0, delayMs: 0 };
+  return { ...job, kind: "add", id, key: EMPTY_BYTES, keyWindowMs: 0, delayMs: 0 };
 }
 
 export class StoredSchedules {
@@ -88,7 +100,7 @@ export class StoredSchedules {
     const { wallMs } = this.#store;
     const old = this.find(queue.prefix, name);
     if (old !== undefined && equalBytes(old.definition, definition)) return false;
-    const keepsTimes = old && equalBytes(decodeDefinition(old.definition)!.timetable, decodeDefinition(definition)!.timetable);
+    const keepsTimes = old && equalBytes(definitionOf(old).timetable, definitionOf({ definition }).timetable);
     const history = old ?? { isPaused: false, lastFiredAt: 0, lastJob: new Uint8Array(0), skipped: 0, lastSkipReason: undefined };
     const times = keepsTimes ? old : { dueAt: wallMs, handledUntil: Math.max(wallMs, old?.handledUntil ?? 0) };
     this.#save(queue, name, { ...history, dueAt: times.dueAt, handledUntil: times.handledUntil, definition, user });
@@ -106,12 +118,13 @@ export class StoredSchedules {
 
   findJobToRun(prefix: Uint8Array, { name, jobId }: Pick<ScheduleStep, "name" | "jobId">): AddCommand | undefined {
     const schedule = this.find(prefix, name);
-    return schedule && toScheduledAdd(decodeDefinition(schedule.definition)!, jobId);
+    return schedule && toScheduledAdd(definitionOf(schedule), jobId);
   }
 
-  /** Records a job that was added on request, so that no occurrence overlaps it. An unfinished one may be hung, and stays. */
+  /** Records a job that was added on request, so that no occurrence overlaps it, unless the last job is still unfinished. */
   onRun(queue: StoredQueue, name: Uint8Array, lastJob: Uint8Array): void {
-    const schedule = this.find(queue.prefix, name)!;
+    const schedule = this.find(queue.prefix, name);
+    assert(schedule !== undefined, "only an existing schedule is run");
     if (this.#store.isUnfinished(queue, schedule.lastJob) && !this.#store.findCanceling(queue, schedule.lastJob)) return;
     this.#save(queue, name, { ...schedule, lastFiredAt: this.#store.wallMs, lastJob });
   }
@@ -124,6 +137,8 @@ export class StoredSchedules {
   /** Records a step. `skipReason` is why its occurrence added no job, if it had one. */
   advance(queue: StoredQueue, schedule: StoredSchedule, step: ScheduleStep, skipReason: SkipReason): void {
     const { name, jobId, handledUntil, dueAt, hasMissed } = step;
+    assert(step.version === schedule.version, "a step applies only to the version for which it was planned");
+    assert(handledUntil >= schedule.handledUntil, "a schedule never goes back, so no occurrence adds two jobs");
     const reason = skipReason ?? (hasMissed ? "missed" : undefined);
     this.#save(queue, name, {
       ...schedule,

@@ -34,7 +34,7 @@ const GROUP_WINDOWS_MS = [32, 64];
 
 export function addCommand(id: string, job: Partial<NewJob> = {}): QueueCommand {
   const defaults = { options: EMPTY, payload: EMPTY, priority: 0, delayMs: 0, maxAttempts: 3, maxStalls: 3 };
-  return { kind: "add", id: mapKeyToBytes(id), group: EMPTY, key: EMPTY, keyMs: 0, ...defaults, ...job };
+  return { kind: "add", id: mapKeyToBytes(id), group: EMPTY, key: EMPTY, keyWindowMs: 0, ...defaults, ...job };
 }
 
 export function registerCommand(lease: string, registration: Partial<WorkerRegistration> = {}): QueueCommand {
@@ -106,7 +106,7 @@ export class QueueCommandGenerator {
     const command = addCommand(this.#id(), {
       ...this.#template(),
       key: mapKeyToBytes(this.#pick(KEYS)),
-      keyMs: this.#pick([0, 150, 3_000]),
+      keyWindowMs: this.#pick([0, 150, 3_000]),
       delayMs: this.#delayMs(),
     });
     return { ...command, settings: this.#rareSettings() };
@@ -124,8 +124,7 @@ export class QueueCommandGenerator {
 
   #remoteWorkerCommand({ lease, claims }: CommandHints, id: Uint8Array): QueueCommand {
     if (this.#oneIn(3)) return { kind: "retryEdited", id, payload: this.#template().payload };
-    if (claims.length > 0 && !this.#oneIn(4))
-      this.#reports.push({ kind: "report", lease, ...this.ack(this.#pick(claims)) });
+    if (claims.length > 0 && !this.#oneIn(4)) this.#reports.push({ kind: "report", lease, ...this.ack(this.#pick(claims)) });
     else if (this.#reports.length === 0 || this.#oneIn(2)) return { kind: "confirm", lease, isConfirmed: this.#oneIn(3) };
     return this.#reports.at(-1)!;
   }

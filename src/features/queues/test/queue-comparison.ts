@@ -4,7 +4,7 @@ import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
-import { countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../state/queue-lookups.ts";
+import { positionOf, countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../state/queue-lookups.ts";
 import {
   SCHEDULE_TIMERS,
   JOB_ERRORS_MAX,
@@ -63,7 +63,7 @@ export class QueueComparison {
     const unfinished = new Map<string, { readonly version: number; readonly state: ModelState }>();
     for (const [list, state] of MODEL_STATES.entries()) {
       const found = readList(machine, this.#prefix, list, pageJobs);
-      if (state === "active" || state === "canceling") found.sort((a, b) => a.record.tiebreak - b.record.tiebreak);
+      if (state === "active" || state === "canceling") found.sort((a, b) => a.record.token - b.record.token);
       if (state === "grouped") found.sort((a, b) => mapKey(a.record.group).localeCompare(mapKey(b.record.group)));
       if (isFinished({ state })) this.#adoptRetention(state, found);
       else for (const { id, version } of found) unfinished.set(mapKey(id), { version, state });
@@ -165,7 +165,7 @@ function readList(
     const { jobs, hasMore } = decodeFoundJobs(listJobs(store, queue, { kind: "jobs", lists: [list], after, limit }))!;
     found.push(...jobs);
     if (!hasMore) break;
-    after = [list, jobs.at(-1)!.record.rank, jobs.at(-1)!.record.tiebreak];
+    after = positionOf(jobs.at(-1)!.record);
   }
   assert.equal(store.count(queue, list), found.length);
   return found;
@@ -179,8 +179,8 @@ function detailOf(state: ModelState, dueAt: number, token: number): number {
 function describeStored({ id, record, payload }: FoundJob, state: ModelState, isTight: boolean): unknown[] {
   const { priority, addedAt, finishedAt, attemptsMade, stalls, deferrals, wasStalled, holdsSlot } = record;
   const texts = [id, payload, record.group, record.progress, record.result].map((bytes) => mapKey(bytes));
-  const errors = isTight ? [] : decodeErrors(record.errors).map(({ error }) => mapKey(error));
-  const numbers = [priority, addedAt, finishedAt, attemptsMade, stalls, deferrals, detailOf(state, record.rank, record.tiebreak)];
+  const errors = isTight ? [] : decodeErrors(record.errors).map(({ cause }) => mapKey(cause));
+  const numbers = [priority, addedAt, finishedAt, attemptsMade, stalls, deferrals, detailOf(state, record.dueAt, record.token)];
   return [...texts, keyOf(record.key), ...numbers, wasStalled, holdsSlot, record.isCharged, record.startedAt > 0, ...errors];
 }
 

@@ -19,9 +19,17 @@ import type { SkipReason } from "../state/stored-schedules.ts";
 import { GroupModel, type Line } from "./group-model.ts";
 
 /** In the order of the stored lists. */
-// oxfmt-ignore
 export const MODEL_STATES = [
-  "ready", "poison", "grouped", "blocked", "delayed", "active", "canceling", "completed", "failed", "canceled",
+  "ready",
+  "poison",
+  "grouped",
+  "blocked",
+  "delayed",
+  "active",
+  "canceling",
+  "completed",
+  "failed",
+  "canceled",
 ] as const;
 export type ModelState = (typeof MODEL_STATES)[number];
 
@@ -353,22 +361,46 @@ export class QueueModel {
     const isBlocked = old === undefined ? isDebounced && this.#unfinishedWith(key).length > 0 : old.state === "blocked";
     const job = this.#create(old?.id ?? id, added, key, old?.hasStarted === false ? old.addedAt : this.wallMs);
     job.isCharged = isCharged;
-    const delayMs = isDebounced ? Math.max(0, Math.min(added.delayMs, job.addedAt + added.keyMs - this.wallMs)) : added.delayMs;
+    const delayMs = isDebounced
+      ? Math.max(0, Math.min(added.delayMs, job.addedAt + added.keyWindowMs - this.wallMs))
+      : added.delayMs;
     if (old !== undefined && delayMs === 0) job.order = old.order;
     if (isBlocked) this.#block(job, delayMs);
     else this.#enqueue(job, delayMs);
     if (isDebounced && !isBlocked) this.#supersedeOthers(job);
-    if (key.startsWith("throttle")) this.throttles.set(key, { job, until: this.wallMs + added.keyMs });
+    if (key.startsWith("throttle")) this.throttles.set(key, { job, until: this.wallMs + added.keyWindowMs });
     this.absorbedBy = old?.id ?? "";
     return old === undefined;
   }
 
   #create(id: string, { group, payload, priority, maxAttempts, maxStalls }: JobTemplate, key: string, addedAt: number): ModelJob {
-    // oxfmt-ignore
     const job: ModelJob = {
-      id, payload: mapKey(payload), priority, maxAttempts, maxStalls, addedAt, group: mapKey(group), key, hasStarted: false,
-      holdsSlot: false, isCharged: false, isSuperseded: false, progress: "", state: "ready", order: 0, since: 0, dueAt: 0, finishedAt: 0, lease: "",
-      token: 0, attemptsMade: 0, stalls: 0, deferrals: 0, wasStalled: false, errors: [], result: "",
+      id,
+      payload: mapKey(payload),
+      priority,
+      maxAttempts,
+      maxStalls,
+      addedAt,
+      group: mapKey(group),
+      key,
+      hasStarted: false,
+      holdsSlot: false,
+      isCharged: false,
+      isSuperseded: false,
+      progress: "",
+      state: "ready",
+      order: 0,
+      since: 0,
+      dueAt: 0,
+      finishedAt: 0,
+      lease: "",
+      token: 0,
+      attemptsMade: 0,
+      stalls: 0,
+      deferrals: 0,
+      wasStalled: false,
+      errors: [],
+      result: "",
     };
     this.jobs.set(id, job);
     return job;
@@ -573,7 +605,7 @@ export class QueueModel {
 }
 
 function addOf({ definition }: ModelSchedule, id: Uint8Array): AddCommand {
-  return { ...decodeDefinition(definition)!.job, kind: "add", id, key: EMPTY, keyMs: 0, delayMs: 0 };
+  return { ...decodeDefinition(definition)!.job, kind: "add", id, key: EMPTY, keyWindowMs: 0, delayMs: 0 };
 }
 
 function isSelected({ state }: ModelJob, lists: number): boolean {

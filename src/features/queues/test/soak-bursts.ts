@@ -1,6 +1,6 @@
 /**
- * The busy queue of a simulated day. Its workers pipeline their ackAndClaim commands, and its bursts of short jobs coincide with the
- * instants at which half of the faults strike, so that the outcomes of ackAndClaim commands are lost.
+ * The busy queue of a simulated day. Its workers pipeline their ackAndClaim commands, and its bursts of short jobs coincide with
+ * the instants at which half of the faults strike, so that the outcomes of ackAndClaim commands are lost.
  */
 import type { Client } from "../../../client/client.ts";
 import { EngineError } from "../../../errors.ts";

@@ -34,7 +34,8 @@ export function JobButtons({ queue, job }: JobProps) {
   const { id, state, fingerprint } = job;
   const buttons = ACTIONS_BY_STATE[state].map((action) => {
     const { verb, done, effect } = ACTIONS[action];
-    const [label, confirmation] = [`${verb} job`, `${done} ${showName(id)}`];
+    const label = `${verb} job`;
+    const confirmation = `${done} ${showName(id)}`;
     const run = () => call("changeJob", { ...queue, id, action, fingerprint }).then(() => confirmation);
     const confirm = (
       <Dialog title={`${verb} ${showName(id)}?`} confirm={label} dismiss="Back" isDestructive action={run}>

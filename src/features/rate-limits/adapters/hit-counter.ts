@@ -119,7 +119,9 @@ export class HitCounter {
   async hit(key: string, hit: Hit): Promise<RateLimitWindow & { readonly blockedMs: number }> {
     this.#numbers.isServing = true;
     const { max, batchesFrom = max, penalty = "none", restartsIfUnused = false } = hit;
-    const [cost, windowMs, blockMs] = [toCost(hit.cost ?? 1), toDuration(hit.windowMs), toDuration(hit.blockMs ?? 0, 0)];
+    const cost = toCost(hit.cost ?? 1);
+    const windowMs = toDuration(hit.windowMs);
+    const blockMs = toDuration(hit.blockMs ?? 0, 0);
     const counted = { cost, max: Math.max(0, toAmount(max)), windowMs, penalty, blockMs, restartsIfUnused, batchesFrom };
     const { outcome, used, resetAfterMs, waitMs } = await this.#limiter.countHit(key, counted, this.#call);
     if (outcome !== "full") return { used, resetAfterMs, blockedMs: waitMs };

@@ -11,7 +11,8 @@ export interface RateLimitStoreOptions {
   readonly ifFull?: "deny" | "allow" | undefined;
   /**
    * The fraction by which a key may exceed its limit, so that replicas allow most hits without a round trip. Defaults to 0. A
-   * limit that the store cannot see, such as one that express-rate-limit computes per request, stays exact. See RateLimiterOptions.
+   * limit that the store cannot see, such as one that express-rate-limit computes per request, stays exact. See
+   * RateLimiterOptions.
    */
   readonly tolerance?: number | undefined;
   /** Timeout of each call. Defaults to the client's. */

@@ -73,7 +73,7 @@ test("the refund of a denied hit does not cancel an allowed one, and neither is 
   );
 });
 
-test("a limit without a route has its own counters, even if its window is computed or it is created per request", async (context) => {
+test("a limit without a route has its own counters, even if its window is computed or it is new", async (context) => {
   const app = await openFastify((await openCluster(context)).engine("n1"));
   let leftMs = MINUTE_MS;
   const limit = { max: 2, timeWindow: () => leftMs-- };

@@ -10,10 +10,11 @@ import { encodeKey, toRecordPrefix } from "../../../client/scope/record-names.ts
 import { limiterMemoryOf, type LimiterMemory, type LimiterTotals, type RequestOutcome } from "./limiter-memory.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 import { malformedLookupError } from "../../../client/internal-calls.ts";
-import type { Consume, Take, LimiterCommand, CounterCommand } from "../commands/limiter-command.ts";
+import type { Consume, Take, LimiterCommand, LimiterResults, CounterCommand } from "../commands/limiter-command.ts";
 import { LIMITER_COMMAND_SET } from "../commands/limiter-codecs.generated.ts";
 import { readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import type { CounterPosition, CounterPage } from "../state/limiter-lookups.ts";
+import type { Clock } from "../../../host/clock.ts";
 
 /** Maximum length of a limiter's name. It has space for a store's name and a route. */
 const RATE_LIMIT_NAME_LENGTH_MAX = 512;
@@ -30,6 +31,7 @@ export abstract class BaseLimiter {
   readonly name: string;
   readonly allowsIfFull: boolean;
   protected readonly scope: Scope;
+  protected readonly clock: Clock;
   protected readonly memory: LimiterMemory;
   /** The prefix in the whole store. */
   protected readonly prefix: string;
@@ -55,6 +57,7 @@ export abstract class BaseLimiter {
     this.name = name;
     this.allowsIfFull = options.ifFull === "allow";
     this.scope = scope;
+    this.clock = scope.host.clock;
     this.memory = limiterMemoryOf(scope.host);
     this.max = options.max;
     this.windowMs = options.windowMs;
@@ -87,17 +90,18 @@ export abstract class BaseLimiter {
     const command = { kind: "reset", key: encodeKey(key) } as const;
     this.memory.unwritten.delete(this.prefix, key);
     this.memory.shares.delete(this.prefix, key);
-    return await this.run(command, options, ({ outcome }) => outcome === "done");
+    return await this.run(command, options, ({ wasAbsent }) => !wasAbsent);
   }
 
   async resetAll(options: CallOptions = {}): Promise<number> {
     checkOptions(options, CALL_OPTIONS, "options");
     const command = { kind: "resetAll", key: new Uint8Array(0) } as const;
-    const startedAt = this.scope.host.clock.now();
-    for (let keys = 0, call = options; ; call = this.remaining(options, startedAt)) {
-      const { outcome, used } = await this.run(command, call, (result) => result);
-      keys += used;
-      if (outcome === "done") return keys;
+    const startedAt = this.clock.now();
+    let total = 0;
+    for (let call = options; ; call = this.remaining(options, startedAt)) {
+      const { keys, hasMore } = await this.run(command, call, (result) => result);
+      total += keys;
+      if (!hasMore) return total;
     }
   }
 
@@ -117,15 +121,22 @@ export abstract class BaseLimiter {
   async heaviestKeys(limit: number, options: CallOptions): Promise<(RateLimitWindow & { readonly key: string })[]> {
     const windows = new Map<string, RateLimitWindow & { readonly key: string }>();
     const heaviest = () => [...windows.values()].sort((a, b) => b.used - a.used);
-    for await (const window of this.listKeys(options))
-      if (windows.set(window.key, window).size > 2 * limit) for (const { key } of heaviest().slice(limit)) windows.delete(key);
+    for await (const window of this.listKeys(options)) {
+      windows.set(window.key, window);
+      if (windows.size <= 2 * limit) continue;
+      for (const { key } of heaviest().slice(limit)) windows.delete(key);
+    }
     return heaviest().slice(0, limit);
   }
 
   protected abstract createHit(key: Uint8Array, options: ConsumeOptions): Consume | Take;
 
   /** See InternalCalls.run(). */
-  protected run<T>(command: LimiterCommand, options: CallOptions, read: (result: LimiterResult) => T): Promise<T> {
+  protected run<Kind extends LimiterCommand["kind"], T>(
+    command: LimiterCommand & { readonly kind: Kind },
+    options: CallOptions,
+    read: (result: LimiterResults[Kind]) => T,
+  ): Promise<T> {
     return this.scope.internalCalls.run(LIMITER_COMMAND_SET, this.#prefixBytes, command, options, read);
   }
 
@@ -156,7 +167,7 @@ export abstract class BaseLimiter {
   }
 
   async #previewAndRun<T>(hit: Consume | Take, options: CallOptions, finish: (result: LimiterResult) => T): Promise<T> {
-    const startedAt = this.scope.host.clock.now();
+    const startedAt = this.clock.now();
     const result = await this.#preview(hit, options);
     if (result.outcome !== "done") return finish(result);
     return await this.run(hit, this.remaining(options, startedAt), finish);
@@ -168,7 +179,7 @@ export abstract class BaseLimiter {
 
   /** Returns the options of a call's next request. */
   protected remaining({ signal, timeoutMs = this.scope.host.timeoutMs }: CallOptions, startedAt: number): CallOptions {
-    return { signal, timeoutMs: Math.max(0, Math.ceil(timeoutMs - (this.scope.host.clock.now() - startedAt))) };
+    return { signal, timeoutMs: Math.max(0, Math.ceil(timeoutMs - (this.clock.now() - startedAt))) };
   }
 
   protected isPresumedFull(): boolean {
@@ -179,7 +190,7 @@ export abstract class BaseLimiter {
   #isPresumed(presumptions: LimiterMemory["fullUntil"], key?: string): boolean {
     const until = presumptions.get(this.prefix, key);
     if (until === undefined) return false;
-    if (this.scope.host.clock.now() < until) return true;
+    if (this.clock.now() < until) return true;
     presumptions.delete(this.prefix, key);
     return false;
   }
@@ -188,7 +199,7 @@ export abstract class BaseLimiter {
     if (outcome === "full") return this.onFull();
     this.countRequest(outcome === "done" ? "allowed" : "denied");
     const { exhaustedUntil } = this.memory;
-    const now = this.scope.host.clock.now();
+    const now = this.clock.now();
     if (outcome === "denied") {
       // A busy bucket refills within milliseconds, and is then exhausted again.
       if (hit.cost <= capacityOf(hit)) exhaustedUntil.set(this.prefix, key, now + Math.max(waitMs, RATE_LIMIT_RECHECK_MS));
@@ -209,7 +220,8 @@ export abstract class BaseLimiter {
     this.memory.fullUntil.set(this.prefix, "", now + RATE_LIMIT_RECHECK_MS);
     const requests = log === undefined ? 0 : this.memory.warnings.record(this.prefix, now);
     if (requests === 0) return;
-    const message = `${this.#describeFull()}, so it ${this.allowsIfFull ? "allows new keys without counting them" : "denies new keys"}`;
+    const consequence = this.allowsIfFull ? "allows new keys without counting them" : "denies new keys";
+    const message = `${this.#describeFull()}, so it ${consequence}`;
     log!({ level: "warn", message, fields: { limiter: this.name, requests } });
   }
 
@@ -220,7 +232,10 @@ export abstract class BaseLimiter {
 
   #describeFull(): string {
     const maxKeys = this.maxKeys === Number.MAX_SAFE_INTEGER ? "" : `maxKeys (${this.maxKeys}), `;
-    return `rate limiter ${describeValue(this.name)} has reached ${maxKeys}its share of limits.maxDataBytes, or a user or prefix limit`;
+    return (
+      `rate limiter ${describeValue(this.name)} has reached ${maxKeys}its share of limits.maxDataBytes, or a user or ` +
+      "prefix limit"
+    );
   }
 
   #toResult(hit: Consume | Take, { outcome, windowId, used, resetAfterMs, waitMs }: LimiterResult): RateLimitResult {
@@ -244,4 +259,3 @@ export function toWindow({ windowId, used, resetAfterMs }: LimiterResult): RateL
 function capacityOf(hit: Consume | Take): number {
   return hit.kind === "take" ? hit.maxBurst : hit.max;
 }
-

@@ -34,7 +34,9 @@ export class BucketLimiter extends BaseLimiter implements TokenBucketLimiter {
     const result = await this.decide(key, hit, options, (decided) => decided);
     if (result.outcome === "full" && !this.allowsIfFull) throw this.fullError(result);
     if (result.outcome === "denied") {
-      const message = `the next turn of rate limiter ${describeValue(this.name)} is ${result.waitMs} ms away; raise timeoutMs (${timeoutMs}) or retry later`;
+      const message =
+        `the next turn of rate limiter ${describeValue(this.name)} is ${result.waitMs} ms away; raise timeoutMs ` +
+        `(${timeoutMs}) or retry later`;
       throw timeoutError(message, timeoutMs, "rateLimit");
     }
     if (result.outcome === "done" && result.waitMs > 0) await this.#sleep(result.waitMs, signal);

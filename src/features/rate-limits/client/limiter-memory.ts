@@ -8,7 +8,10 @@ import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
 import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "../limits.ts";
 
-/** Maximum number of exhausted keys, of keys with unwritten hits, and of shares that a client remembers. Forgetting one costs a write. */
+/**
+ * Maximum number of exhausted keys, of keys with unwritten hits, and of shares that a client remembers. Forgetting one costs a
+ * write.
+ */
 const RATE_LIMIT_REMEMBERED_KEYS_MAX = 100_000;
 
 export type RequestOutcome = "allowed" | "denied" | "full";
@@ -87,7 +90,10 @@ class RecentMap<Value> {
   }
 
   set(prefix: string, key: string, value: Value): void {
-    if (this.#current.size >= RATE_LIMIT_REMEMBERED_KEYS_MAX / 2) [this.#previous, this.#current] = [this.#current, new Map()];
+    if (this.#current.size >= RATE_LIMIT_REMEMBERED_KEYS_MAX / 2) {
+      this.#previous = this.#current;
+      this.#current = new Map();
+    }
     this.#current.set(join(prefix, key), value);
   }
 

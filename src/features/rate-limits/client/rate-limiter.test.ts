@@ -148,7 +148,7 @@ test("in a full store, counted keys are still served and new ones are denied wit
   assert.deepEqual([(await limiter.consume("ann")).used, (await limiter.consume("bob")).isFull], [2, true]);
 });
 
-test("a full limiter stops writing even if it is created per request, and admits a key as soon as there is capacity", async (context) => {
+test("a full limiter stops writing even if created per request, and admits a key once it can", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const open = (ifFull?: "allow"): RateLimiter => engine.rateLimiter("api", { ...LIMIT, maxKeys: 1, ifFull });
   const limiter = open();
@@ -244,7 +244,7 @@ test("denials stay out of the log, even between the allowed hits of a busy bucke
   }
 });
 
-test("callers that disagree on the algorithm still share the limit, and a wait outlasts the timeout of calls", async (context) => {
+test("callers that disagree on the algorithm share the limit, and a wait outlasts the call timeout", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const limit = { max: 2, windowMs: 60_000 };
   const bucket = engine.rateLimiter("api", { ...BUCKET, ...limit });

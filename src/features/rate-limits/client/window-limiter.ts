@@ -13,10 +13,10 @@ import { BaseLimiter, DURATION, LIMITER_OPTIONS, NO_OPTIONS } from "./base-limit
 import { encodeKey } from "../../../client/scope/record-names.ts";
 import type { UnwrittenHits } from "./limiter-memory.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
-import type { Consume, Count, LimiterCommand } from "../commands/limiter-command.ts";
+import type { Consume, Count } from "../commands/limiter-command.ts";
 import type { LimiterResult } from "../commands/limiter-result.ts";
 import { extensionMs } from "../state/counter-rules.ts";
-import { WindowShares } from "./window-shares.ts";
+import { WindowShares, type ShareCalls } from "./window-shares.ts";
 
 /** A store writes its denied hits once they reach this number, and that fraction of the stored count. */
 const DENIED_HITS_BATCH_MIN = 32;
@@ -42,8 +42,11 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     super(scope, name, options, 0);
     const { tolerance = 0 } = options;
     checkNumber(tolerance, "tolerance", { min: 0, max: 0.5, integer: false });
-    const send = (command: LimiterCommand): Promise<LimiterResult> => this.run(command, NO_OPTIONS, (result) => result);
-    this.#shares = tolerance > 0 ? new WindowShares(scope, this.prefix, tolerance, send) : undefined;
+    const calls: ShareCalls = {
+      takeShare: (key) => this.run({ kind: "takeShare", key }, NO_OPTIONS, (result) => result),
+      report: (key, windowId, cost) => this.run({ kind: "report", key, windowId, cost }, NO_OPTIONS, (result) => result),
+    };
+    this.#shares = tolerance > 0 ? new WindowShares(scope, this.prefix, tolerance, calls) : undefined;
   }
 
   protected override decide<T>(key: string, hit: Consume, options: CallOptions, read: (result: LimiterResult) => T): Promise<T> {
@@ -88,7 +91,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     this.memory.shares.delete(this.prefix, key);
     const result = await this.run(command, options, (stored) => stored);
     if (result.outcome === "full") throw this.fullError(result);
-    if (used >= this.max) this.memory.exhaustedUntil.set(this.prefix, key, this.scope.host.clock.now() + windowMs);
+    if (used >= this.max) this.memory.exhaustedUntil.set(this.prefix, key, this.clock.now() + windowMs);
   }
 
   /** Counts a hit, whatever the limit. The result includes this client's unwritten hits. */
@@ -116,7 +119,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
   async refundHit(key: string, options: CallOptions): Promise<RateLimitWindow | undefined> {
     if (this.memory.unwritten.get(this.prefix, key) === undefined && !this.isPresumedFull())
       return await this.refund(key, 1, options);
-    const startedAt = this.scope.host.clock.now();
+    const startedAt = this.clock.now();
     const stored = await this.#readStored(key, options);
     const unwritten = this.memory.unwritten.get(this.prefix, key);
     if (unwritten !== undefined && unwritten.cost > 0) unwritten.cost--;
@@ -146,7 +149,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
   #writeHit(key: string, hit: CountedHit, options: CallOptions): Promise<LimiterResult> {
     const { cost, max, windowMs, penalty, blockMs, restartsIfUnused } = hit;
     const unwritten = this.memory.unwritten.get(this.prefix, key);
-    const sentAt = this.scope.host.clock.now();
+    const sentAt = this.clock.now();
     const command: Count = {
       kind: "count",
       key: encodeKey(key),
@@ -173,7 +176,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
   }
 
   async #readStored(key: string, options: CallOptions): Promise<LimiterResult> {
-    const sentAt = this.scope.host.clock.now();
+    const sentAt = this.clock.now();
     const stored = await this.read(key, options);
     this.#reconcile(key, stored, sentAt);
     return stored;
@@ -184,7 +187,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     const unwritten = this.memory.unwritten.get(this.prefix, key);
     if (unwritten === undefined) return undefined;
     if (stored.windowId === 0 || stored.windowId !== unwritten.windowId) {
-      const now = this.scope.host.clock.now();
+      const now = this.clock.now();
       // A window that has gone before its time was reset. One that has expired lives on here for as long as it is held.
       if (now < unwritten.storedUntil || now >= unwritten.heldUntil) {
         this.memory.unwritten.delete(this.prefix, key);
@@ -201,7 +204,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
   #withUnwritten(key: string, { windowId, used, resetAfterMs }: LimiterResult): RateLimitWindow | undefined {
     const unwritten = this.memory.unwritten.get(this.prefix, key);
     if (unwritten === undefined) return windowId === 0 ? undefined : { used, resetAfterMs };
-    const heldMs = remainingHoldMs(unwritten, this.scope.host.clock.now());
+    const heldMs = remainingHoldMs(unwritten, this.clock.now());
     return { used: used + unwritten.cost, resetAfterMs: Math.max(resetAfterMs, heldMs) };
   }
 }

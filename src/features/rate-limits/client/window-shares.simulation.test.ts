@@ -14,7 +14,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly scenario: type
     name: "a window issues the same share again",
     file: RULES,
     find: "{ ...open, shares: open.shares + 1 }",
-    replace: "open",
+    replace: "{ ...open, shares: 1 }",
     scenario: staysWithinTolerance,
   },
   {

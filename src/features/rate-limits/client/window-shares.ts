@@ -9,10 +9,10 @@
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { encodeKey } from "../../../client/scope/record-names.ts";
-import type { LimiterCommand } from "../commands/limiter-command.ts";
-import type { LimiterResult } from "../commands/limiter-result.ts";
+import type { LimiterResult, ShareResult } from "../commands/limiter-result.ts";
 import { limiterMemoryOf, type LimiterMemory, type WindowShare } from "./limiter-memory.ts";
 import { EngineError } from "../../../errors.ts";
+import type { Clock } from "../../../host/clock.ts";
 
 /** Hits are reported this long after the first of them, or once they fill half of their share. */
 const REPORT_DELAY_MS = 1_000;
@@ -21,23 +21,29 @@ const REPORT_KEYS_MAX = 1_000;
 /** How long a client that got no share decides exactly before it asks again. */
 const SHARE_RETRY_MS = 1_000;
 
-/** Sends a command of the limiter. It may throw instead of rejecting. */
-type Send = (command: LimiterCommand) => Promise<LimiterResult>;
+/** The limiter's commands for shares. They may throw instead of rejecting. */
+export interface ShareCalls {
+  takeShare(key: Uint8Array): Promise<ShareResult>;
+  report(key: Uint8Array, windowId: number, cost: number): Promise<LimiterResult>;
+}
+
 type Hit = Readonly<Record<"cost" | "max", number>>;
 
 export class WindowShares {
-  readonly #scope: Scope;
+  readonly #clock: Clock;
+  readonly #client: { readonly isClosed: boolean };
   readonly #memory: LimiterMemory;
   readonly #prefix: string;
   readonly #tolerance: number;
-  readonly #send: Send;
+  readonly #calls: ShareCalls;
 
-  constructor(scope: Scope, prefix: string, tolerance: number, send: Send) {
-    this.#scope = scope;
+  constructor(scope: Scope, prefix: string, tolerance: number, calls: ShareCalls) {
+    this.#clock = scope.host.clock;
+    this.#client = scope.internalCalls.context;
     this.#memory = limiterMemoryOf(scope.host);
     this.#prefix = prefix;
     this.#tolerance = tolerance;
-    this.#send = send;
+    this.#calls = calls;
   }
 
   /** Returns the result of a hit that may be allowed locally. Otherwise it reports the key's hits, and returns undefined. */
@@ -46,22 +52,23 @@ export class WindowShares {
     if (share === undefined) return undefined;
     const size = this.#sizeOf(share.number, max);
     const unconfirmed = share.unconfirmed + cost;
-    const isRejected = signal?.aborted === true || this.#scope.internalCalls.context.isClosed;
+    const isRejected = signal?.aborted === true || this.#client.isClosed;
     if (cost <= 0 || unconfirmed > size || share.stored + unconfirmed > max || isRejected) return void this.report(key);
     share.unconfirmed = unconfirmed;
     share.unsent += cost;
     if (share.unsent > size / 2) void this.report(key);
     else this.#reportLater(key, share);
-    const resetAfterMs = Math.ceil(share.endsAt - this.#scope.host.clock.now());
+    const resetAfterMs = Math.ceil(share.endsAt - this.#clock.now());
     return { outcome: "done", windowId: share.windowId, used: share.stored + unconfirmed, resetAfterMs, waitMs: 0 };
   }
 
   /** Takes a share of the window that a hit has just been sent for, unless this client has asked already. */
   take(key: string, { cost, max }: Hit): void {
-    const { clock } = this.#scope.host;
+    const clock = this.#clock;
     // The stores pass the highest `max` if they do not know their library's limit.
     if (cost > this.#sizeOf(1, max) || max === Number.MAX_SAFE_INTEGER || this.#find(key) !== undefined) return;
-    const [sentAt, sentWallAt] = [clock.now(), clock.wallNow()];
+    const sentAt = clock.now();
+    const sentWallAt = clock.wallNow();
     const share: WindowShare = {
       windowId: 0,
       number: 0,
@@ -73,12 +80,17 @@ export class WindowShares {
       wallUntil: sentWallAt + SHARE_RETRY_MS,
     };
     this.#memory.shares.set(this.#prefix, key, share);
-    void this.#trySend({ kind: "takeShare", key: encodeKey(key) }, ({ outcome, windowId, used, resetAfterMs, waitMs }) => {
+    const send = (): Promise<ShareResult> => this.#calls.takeShare(encodeKey(key));
+    void trySend(send, ({ windowId, used, resetAfterMs, shareNumber }) => {
       if (windowId === 0) return;
       // Allows for a cluster whose clock runs a little faster than this one.
       const usableMs = Math.floor(resetAfterMs * 0.99) - 1;
-      const [until, wallUntil, endsAt] = [sentAt + usableMs, sentWallAt + usableMs, clock.now() + resetAfterMs];
-      Object.assign(share, { windowId, number: outcome === "done" ? waitMs : 0, stored: used, until, wallUntil, endsAt });
+      share.windowId = windowId;
+      share.number = shareNumber;
+      share.stored = used;
+      share.until = sentAt + usableMs;
+      share.wallUntil = sentWallAt + usableMs;
+      share.endsAt = clock.now() + resetAfterMs;
     });
   }
 
@@ -94,8 +106,9 @@ export class WindowShares {
     if (share === undefined || share.unsent === 0) return;
     const { windowId, unsent: cost } = share;
     share.unsent = 0;
+    const send = (): Promise<LimiterResult> => this.#calls.report(encodeKey(key), windowId, cost);
     // The hits of a failed report keep using up the share. It may have been applied, so repeating it could deny the key early.
-    await this.#trySend({ kind: "report", key: encodeKey(key), windowId, cost }, (result) => {
+    await trySend(send, (result) => {
       share.unconfirmed -= cost;
       observe(share, result);
     });
@@ -103,7 +116,7 @@ export class WindowShares {
 
   /** Returns the key's share, unless its window may have ended. The monotonic clock stops while the machine is suspended. */
   #find(key: string): WindowShare | undefined {
-    const { clock } = this.#scope.host;
+    const clock = this.#clock;
     const share = this.#memory.shares.get(this.#prefix, key);
     if (share === undefined || (clock.now() < share.until && clock.wallNow() < share.wallUntil)) return share;
     void this.report(key, share);
@@ -123,17 +136,18 @@ export class WindowShares {
       for (const report of dueReports.values()) report();
       dueReports.clear();
     };
-    if (dueReports.size === 0) this.#scope.host.clock.setTimer(REPORT_DELAY_MS, reportAll).unref?.();
-    if (dueReports.set(share, () => void this.report(key, share)).size >= REPORT_KEYS_MAX) reportAll();
+    if (dueReports.size === 0) this.#clock.setTimer(REPORT_DELAY_MS, reportAll).unref?.();
+    dueReports.set(share, () => void this.report(key, share));
+    if (dueReports.size >= REPORT_KEYS_MAX) reportAll();
   }
+}
 
-  /** A failure only makes this client decide exactly, and an exact hit reports the cause to its caller. */
-  async #trySend(command: LimiterCommand, onResult: (result: LimiterResult) => void): Promise<void> {
-    try {
-      onResult(await this.#send(command));
-    } catch (error) {
-      if (!EngineError.is(error)) throw error;
-    }
+/** A failure only makes this client decide exactly, and an exact hit reports the cause to its caller. */
+async function trySend<Result>(send: () => Promise<Result>, onResult: (result: Result) => void): Promise<void> {
+  try {
+    onResult(await send());
+  } catch (error) {
+    if (!EngineError.is(error)) throw error;
   }
 }
 

@@ -1,9 +1,21 @@
-/** The commands of a rate limiter. It has no stored settings. Each command brings its own, so they can differ by key or by request. */
+/**
+ * The commands of a rate limiter. It has no stored settings. Each command brings its own, so they can differ by key or by
+ * request.
+ */
 import { RECORD_NAME_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../../core/limits.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 import type { ResultBody, CommandSetDeclaration } from "../../../core/kv/declarations/command-set.ts";
 import { bytesField, integerField, choiceField, FLAG } from "../../../core/kv/declarations/layout.ts";
-import { readLimiterResultAt, type LimiterResult } from "./limiter-result.ts";
+import {
+  readLimiterResultAt,
+  readResetAllResultAt,
+  readResetResultAt,
+  readShareResultAt,
+  type LimiterResult,
+  type ResetAllResult,
+  type ResetResult,
+  type ShareResult,
+} from "./limiter-result.ts";
 
 interface Keyed {
   readonly key: Uint8Array;
@@ -62,20 +74,30 @@ export type CounterCommand =
   | (Creating & { readonly kind: "set"; readonly used: number; readonly windowMs: number })
   | (Creating & { readonly kind: "get" })
   | (Keyed & { readonly kind: "refund"; readonly amount: number })
-  /** Takes the open window's next share of its tolerance (client/window-shares.ts). */
-  | (Keyed & { readonly kind: "takeShare" })
   /** Adds hits that a client has allowed under its share, unless their window has ended. */
   | (Keyed & { readonly kind: "report"; readonly windowId: number; readonly cost: number });
 
-/** "resetAll" ignores its key, and removes a bounded number of counters. */
-export type LimiterCommand = CounterCommand | (Keyed & { readonly kind: "reset" }) | (Keyed & { readonly kind: "resetAll" });
+export type LimiterCommand =
+  | CounterCommand
+  /** Takes the open window's next share of its tolerance (client/window-shares.ts). */
+  | (Keyed & { readonly kind: "takeShare" })
+  | (Keyed & { readonly kind: "reset" })
+  /** Ignores its key, and removes a bounded number of counters. */
+  | (Keyed & { readonly kind: "resetAll" });
 
-export type LimiterResults = Readonly<Record<LimiterCommand["kind"], LimiterResult>>;
+export interface LimiterResults extends Readonly<Record<CounterCommand["kind"], LimiterResult>> {
+  readonly takeShare: ShareResult;
+  readonly reset: ResetResult;
+  readonly resetAll: ResetAllResult;
+}
 
 const KEYED = { key: bytesField(0, RECORD_NAME_BYTES_MAX) };
 const CREATING = { ...KEYED, maxKeys: integerField(1) };
-const [ANY, COUNT, POSITIVE] = [integerField(Number.MIN_SAFE_INTEGER), integerField(0), integerField(1)];
-const [DURATION, WINDOW] = [integerField(0, RATE_LIMIT_WINDOW_MS_MAX), integerField(1, RATE_LIMIT_WINDOW_MS_MAX)];
+const ANY = integerField(Number.MIN_SAFE_INTEGER);
+const COUNT = integerField(0);
+const POSITIVE = integerField(1);
+const DURATION = integerField(0, RATE_LIMIT_WINDOW_MS_MAX);
+const WINDOW = integerField(1, RATE_LIMIT_WINDOW_MS_MAX);
 
 /** A full store admits every command, so that it fails no request. The state machine denies new keys instead. */
 const ADMITTED = { result: (result: ResultBody) => result.decodeBody(readLimiterResultAt), growth: "none" } as const;
@@ -132,9 +154,23 @@ export const LIMITER_COMMANDS: CommandSetDeclaration<LimiterCommand, LimiterResu
       layout: { ...KEYED, amount: COUNT },
       audit: { operation: "RateLimitRefund" },
     },
-    reset: { ...RESETTING, code: 6, featureLevel: 1, layout: KEYED, audit: { operation: "RateLimitReset" } },
-    resetAll: { ...RESETTING, code: 7, featureLevel: 1, layout: KEYED, audit: { operation: "RateLimitResetAll" } },
-    takeShare: { ...SHARING, code: 8, featureLevel: 2, layout: KEYED },
+    reset: {
+      ...RESETTING,
+      code: 6,
+      featureLevel: 1,
+      layout: KEYED,
+      result: (result) => result.decodeBody(readResetResultAt),
+      audit: { operation: "RateLimitReset" },
+    },
+    resetAll: {
+      ...RESETTING,
+      code: 7,
+      featureLevel: 1,
+      layout: KEYED,
+      result: (result) => result.decodeBody(readResetAllResultAt),
+      audit: { operation: "RateLimitResetAll" },
+    },
+    takeShare: { ...SHARING, code: 8, featureLevel: 2, layout: KEYED, result: (result) => result.decodeBody(readShareResultAt) },
     report: { ...SHARING, code: 9, featureLevel: 2, layout: { ...KEYED, windowId: POSITIVE, cost: POSITIVE } },
   },
 };

@@ -18,8 +18,10 @@ export interface Decision {
   readonly waitMs: number;
 }
 
-/** `counter` is undefined if the key has none, or it has expired. A hit converts a counter of the other algorithm, so
- * that callers which disagree, as during a deployment, cannot reset it for each other. */
+/**
+ * `counter` is undefined if the key has none, or it has expired. A hit converts a counter of the other algorithm, so that
+ * callers which disagree, as during a deployment, cannot reset it for each other.
+ */
 export function decide(counter: Counter | undefined, command: CounterCommand, nowMs: number): Decision {
   switch (command.kind) {
     case "consume":
@@ -34,18 +36,19 @@ export function decide(counter: Counter | undefined, command: CounterCommand, no
       return done(counter, nowMs);
     case "refund":
       return done(counter && refund(counter, command.amount, nowMs), nowMs);
-    case "takeShare": {
-      const open = openWindow(counter, nowMs);
-      if (open === undefined || open.shares === WINDOW_SHARES_MAX || open.blockedUntil > 0)
-        return { outcome: "denied", counter, waitMs: 0 };
-      return { outcome: "done", counter: { ...open, shares: open.shares + 1 }, waitMs: open.shares + 1 };
-    }
     case "report": {
       const open = openWindow(counter, nowMs);
       if (open?.id !== command.windowId) return done(counter, nowMs);
       return done({ ...open, used: Math.min(open.used + command.cost, Number.MAX_SAFE_INTEGER) }, nowMs);
     }
   }
+}
+
+/** Returns the window with one more of its shares issued, or undefined if it has none to issue. */
+export function issueShare(counter: Counter | undefined, nowMs: number): WindowCounter | undefined {
+  const open = openWindow(counter, nowMs);
+  if (open === undefined || open.shares === WINDOW_SHARES_MAX || open.blockedUntil > 0) return undefined;
+  return { ...open, shares: open.shares + 1 };
 }
 
 /** `id` is that of the counter, which a new one does not have yet. */

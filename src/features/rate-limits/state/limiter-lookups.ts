@@ -32,7 +32,7 @@ export function isLimiterLookup(parsed: object): parsed is LimiterLookup {
 
 export function previewedCommand(text: string): CounterCommand | undefined {
   const command = LIMITER_COMMAND_SET.read(mapKeyToBytes(text));
-  return command?.kind === "reset" || command?.kind === "resetAll" ? undefined : command;
+  return command?.kind === "takeShare" || command?.kind === "reset" || command?.kind === "resetAll" ? undefined : command;
 }
 
 export function listCounters(

@@ -13,13 +13,24 @@ import {
   COUNTER_VALUE_BYTES,
   COUNTERS,
   deadlineOf,
+  DEBT_MAX,
+  WINDOW_SHARES_MAX,
   decodeCounterRecord,
   encodeCounterRecord,
   type Counter,
 } from "./counter-records.ts";
-import { decide, toResult } from "./counter-rules.ts";
+import { decide, issueShare, toResult } from "./counter-rules.ts";
 import type { CounterCommand, LimiterCommand } from "../commands/limiter-command.ts";
-import { packLimiterResult, type LimiterOutcome, type LimiterResult } from "../commands/limiter-result.ts";
+import {
+  packLimiterResult,
+  packResetAllResult,
+  packResetResult,
+  packShareResult,
+  type LimiterResult,
+  type ResetAllResult,
+  type ResetResult,
+  type ShareResult,
+} from "../commands/limiter-result.ts";
 import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
 import type { FeatureMachine, RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import { assert } from "../../../core/assert.ts";
@@ -49,37 +60,65 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
 
   apply(prefix: Uint8Array, command: LimiterCommand): void {
     const context = this.#context;
-    const result = this.#run(prefix, command, context.windowMs, context.caller);
-    if (context.wantsResult) context.respond(true, packLimiterResult(result));
+    const nowMs = context.windowMs;
+    switch (command.kind) {
+      case "takeShare":
+        return context.respond(true, packShareResult(this.#takeShare(prefix, command.key, nowMs)));
+      case "reset":
+        return context.respond(true, packResetResult(this.#reset(prefix, command.key, nowMs)));
+      case "resetAll":
+        return context.respond(true, packResetAllResult(this.#resetAll(prefix, nowMs)));
+      default: {
+        const result = this.#run(prefix, command, nowMs, context.caller);
+        if (context.wantsResult) context.respond(true, packLimiterResult(result));
+      }
+    }
   }
 
   onTimer(ref: RecordRef): void {
     this.counters.onTimer(ref, this.#context.windowMs);
   }
 
-  #run(prefix: Uint8Array, command: LimiterCommand, nowMs: number, caller: Caller | undefined): LimiterResult {
+  #run(prefix: Uint8Array, command: CounterCommand, nowMs: number, caller: Caller | undefined): LimiterResult {
     const { counters } = this;
-    if (command.kind === "resetAll") {
-      const keys = counters.deleteFirst(prefix, RATE_LIMIT_PAGE_KEYS, Number.POSITIVE_INFINITY, nowMs);
-      return plainResult(counters.listOf(prefix) === NO_LIST ? "done" : "denied", keys, 0);
-    }
     const ref = counters.find(prefix, command.key);
     const counter = this.liveCounter(ref, nowMs);
-    if (command.kind === "reset") {
-      if (ref !== 0) counters.delete(prefix, ref);
-      return plainResult(counter === undefined ? "denied" : "done", 0, 0);
-    }
     const decision = decide(counter, command, nowMs);
     const changed = decision.counter;
+    assert(decision.waitMs >= 0, "a wait is never negative");
+    assert(decision.outcome === "done" || changed === counter, "a denied command changes nothing");
     if (changed === undefined || changed === counter) return toResult(decision, counter?.id ?? 0, nowMs);
+    assert(counter !== undefined || "maxKeys" in command, "only a command that is subject to maxKeys creates a counter");
     if (ref === 0 && !this.#hasCapacity(prefix, command, caller)) {
+      // An expired counter may still take up space until its timer fires.
       counters.deleteFirst(prefix, 1, nowMs, nowMs);
       if (!this.#hasCapacity(prefix, command, caller)) return this.#full(prefix, nowMs);
     }
     return toResult(decision, this.#save(prefix, command.key, ref, changed), nowMs);
   }
 
-  /** Returns what apply() would, without writing. It also reports whether "get" has found the limiter full. */
+  #takeShare(prefix: Uint8Array, key: Uint8Array, nowMs: number): ShareResult {
+    const ref = this.counters.find(prefix, key);
+    const counter = this.liveCounter(ref, nowMs);
+    const shared = issueShare(counter, nowMs);
+    if (shared !== undefined) this.#save(prefix, key, ref, shared);
+    const { windowId, used, resetAfterMs } = toResult({ outcome: "done", counter, waitMs: 0 }, counter?.id ?? 0, nowMs);
+    return { windowId, used, resetAfterMs, shareNumber: shared?.shares ?? 0 };
+  }
+
+  #reset(prefix: Uint8Array, key: Uint8Array, nowMs: number): ResetResult {
+    const ref = this.counters.find(prefix, key);
+    const wasAbsent = this.liveCounter(ref, nowMs) === undefined;
+    if (ref !== 0) this.counters.delete(prefix, ref);
+    return { wasAbsent };
+  }
+
+  #resetAll(prefix: Uint8Array, nowMs: number): ResetAllResult {
+    const keys = this.counters.deleteFirst(prefix, RATE_LIMIT_PAGE_KEYS, Number.POSITIVE_INFINITY, nowMs);
+    return { keys, hasMore: this.counters.listOf(prefix) !== NO_LIST };
+  }
+
+  /** Returns what apply() would, without writing. Unlike there, "get" also reports whether the limiter is full. */
   preview(prefix: Uint8Array, command: CounterCommand, nowMs: number, caller: Caller | undefined): LimiterResult {
     const ref = this.counters.find(prefix, command.key);
     const decision = decide(this.liveCounter(ref, nowMs), command, nowMs);
@@ -89,18 +128,22 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
   }
 
   liveCounter(ref: RecordRef, nowMs: number): Counter | undefined {
-    const counter = ref === 0 ? undefined : decodeCounterRecord(this.#records.read(ref));
-    return counter !== undefined && deadlineOf(counter) > nowMs ? counter : undefined;
+    if (ref === 0) return undefined;
+    const counter = decodeCounterRecord(this.#records.read(ref));
+    assert(counter !== undefined, "a record with a counter's key is a well-formed counter");
+    return deadlineOf(counter) > nowMs ? counter : undefined;
   }
 
   /** Returns the counter's ID. */
   #save(prefix: Uint8Array, key: Uint8Array, ref: RecordRef, counter: Counter): number {
     const records = this.#records;
+    assertInRange(counter);
     const deadline = deadlineOf(counter);
     const header = ref === 0 ? undefined : records.header(ref);
     const scheduled = header === undefined || deadline < header.rank ? this.counters.schedule(prefix, deadline) : NO_LIST;
     const list = header?.list ?? scheduled;
     assert(list !== NO_LIST, "every counter is in its limiter's list, or it would never expire");
+    assert(counter.id === 0 || counter.id === header?.tiebreak, "a window keeps its ID, and a new one gets a higher ID");
     const id = counter.id || records.sequence + 1;
     const userHash = header?.userHash ?? userHashOf(this.#context.caller);
     const value = encodeCounterRecord(counter, list, id, userHash);
@@ -117,8 +160,8 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const keys = list === NO_LIST ? 2 : 1;
     const bytes = keys * (prefix.length + 2) + command.key.length + COUNTER_VALUE_BYTES + (keys - 1) * HEADER_BYTES;
     const growthBytes = keys * recordBytes(0, 0) + bytes;
-    // A limiter may take as much as would still be offered afterward, so a flooded one takes at most half of what is left.
-    const maxBytes = data.budget.offeredBytes(COUNTERS_SHARE, this.recordTypes, userHashOf(caller)) - growthBytes;
+    // A limiter may be as large as the space that would remain available, so a flooded one stops at half of the space.
+    const maxBytes = data.budget.availableBytes(COUNTERS_SHARE, this.recordTypes, userHashOf(caller)) - growthBytes;
     if (this.#records.bytesOf(list) + growthBytes > maxBytes) return false;
     if (!data.usageCounters.isActive) return true;
     return data.checkUsageGrowth(recordKey(prefix, COUNTERS.headTag), { keys, bytes }, localUserOf(caller)) === undefined;
@@ -126,10 +169,18 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
 
   #full(prefix: Uint8Array, nowMs: number): LimiterResult {
     const freedAt = this.#records.firstRank(this.counters.listOf(prefix));
-    return plainResult("full", 0, freedAt === Number.POSITIVE_INFINITY ? RATE_LIMIT_FULL_RETRY_MS : Math.max(1, freedAt - nowMs));
+    const waitMs = freedAt === Number.POSITIVE_INFINITY ? RATE_LIMIT_FULL_RETRY_MS : Math.max(1, freedAt - nowMs);
+    return { outcome: "full", windowId: 0, used: 0, resetAfterMs: 0, waitMs };
   }
 }
 
-function plainResult(outcome: LimiterOutcome, used: number, waitMs: number): LimiterResult {
-  return { outcome, windowId: 0, used, resetAfterMs: 0, waitMs };
+/** A restore would reject a counter that violates this. */
+function assertInRange(counter: Counter): void {
+  if (counter.kind === "window") {
+    assert(Number.isSafeInteger(counter.used), "a window's count saturates before it becomes inexact");
+    assert(counter.shares >= 0 && counter.shares <= WINDOW_SHARES_MAX, "a window issues a limited number of shares");
+  } else {
+    assert(counter.debt >= 0 && counter.debt <= DEBT_MAX, "a bucket never holds more than its burst, and its debt saturates");
+    assert(counter.max > 0 && counter.windowMs > 0, "a bucket refills");
+  }
 }

@@ -1,5 +1,5 @@
 /** A reference model of rate limiters. It keeps plain objects, and drains its buckets one millisecond at a time. */
-import type { CounterCommand, Count, LimiterCommand, Take } from "../commands/limiter-command.ts";
+import type { Count, LimiterCommand, Take } from "../commands/limiter-command.ts";
 import type { LimiterOutcome, LimiterResult } from "../commands/limiter-result.ts";
 import { textOf } from "../../../core/kv/test/model.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
@@ -19,6 +19,7 @@ interface ModelBucket {
 }
 
 type ModelCounter = ModelWindow | ModelBucket;
+/** The model predicts the encoding, which the results of all commands share (limiter-result.ts). */
 type ModelResult = Omit<LimiterResult, "windowId">;
 
 export class LimiterModel {
@@ -69,7 +70,10 @@ export class LimiterModel {
       : this.#nowMs + Math.ceil(counter.missingParts / counter.max);
   }
 
-  #decide(counter: ModelCounter | undefined, command: CounterCommand): [LimiterOutcome, ModelCounter | undefined, number] {
+  #decide(
+    counter: ModelCounter | undefined,
+    command: Exclude<LimiterCommand, { kind: "reset" | "resetAll" }>,
+  ): [LimiterOutcome, ModelCounter | undefined, number] {
     const nowMs = this.#nowMs;
     const window = counter !== undefined && "used" in counter ? counter : undefined;
     const open = window !== undefined && window.endsAt > nowMs ? window : undefined;

@@ -116,7 +116,10 @@ function announceRequeue({ holder, cancellation }: Acquisition): Promise<boolean
   );
 }
 
-/** Returns a function that calls `work` in a new trace. The span that was active when the task was declared is unrelated to its runs. */
+/**
+ * Returns a function that calls `work` in a new trace. The span that was active when the task was declared is unrelated to its
+ * runs.
+ */
 export function traceRuns<Context extends LockContext>(
   { tracing }: FeatureHost,
   kind: "singleton" | "schedule",

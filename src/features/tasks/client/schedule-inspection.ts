@@ -45,7 +45,8 @@ export function describeSchedules(
     // The log was read before the lock, so a run that it shows as unfinished may have ended with its tenure since.
     const isStale = log.token !== lock?.holders[0]?.token && log.runs.some(({ outcome }) => outcome === "running");
     const latest = isStale ? parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value) : undefined;
-    return describeSchedule({ name, log: latest ?? log }, lock, paused !== undefined, lister.scope.host.clock.wallNow());
+    const { clock } = lister.scope.host;
+    return describeSchedule({ name, log: latest ?? log }, lock, paused !== undefined, clock.wallNow());
   });
 }
 

@@ -39,7 +39,6 @@ interface StoredRecord extends ScheduleMarks {
 }
 
 export class ScheduleRecord {
-  marks: ScheduleMarks;
   /** The stored timetable, if it differs from this replica's. */
   otherTimetable: Timetable | undefined;
   /** Whether the stored record was written by a different cluster. */
@@ -53,6 +52,7 @@ export class ScheduleRecord {
   readonly #host: FeatureHost;
   readonly #origin: ScheduleOrigin;
   readonly #key: string;
+  #marks: ScheduleMarks;
   /** 0 until the key is known to exist. */
   #modRevision = 0;
 
@@ -67,7 +67,11 @@ export class ScheduleRecord {
     // A restored backup may predate the record, so after a restore the schedule starts from the current time.
     const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
     const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;
-    this.marks = { claimed: since, confirmed: since };
+    this.#marks = { claimed: since, confirmed: since };
+  }
+
+  get marks(): ScheduleMarks {
+    return this.#marks;
   }
 
   /** Creates the record or reads the existing one. */
@@ -76,9 +80,9 @@ export class ScheduleRecord {
     if (hasStoodBy || lastConfirmed !== undefined) {
       // If the record is missing now, it may have been deleted, and past occurrences may already have run.
       const claimed = Math.floor(this.#host.clock.wallNow());
-      this.marks = { claimed, confirmed: Math.min(claimed, Math.max(this.marks.confirmed, lastConfirmed ?? 0)) };
+      this.#marks = { claimed, confirmed: Math.min(claimed, Math.max(this.#marks.confirmed, lastConfirmed ?? 0)) };
     }
-    await this.write(this.marks);
+    await this.write(this.#marks);
     this.runLog.flush();
   }
 
@@ -91,7 +95,7 @@ export class ScheduleRecord {
     for (;;) {
       try {
         const isWritten = await this.#tryWrite(marks);
-        this.#origin.lastConfirmed = this.marks.confirmed;
+        this.#origin.lastConfirmed = this.#marks.confirmed;
         return isWritten;
       } catch (error) {
         if (!isOutage(error) || this.#tenure.hasEnded()) throw error;
@@ -122,7 +126,7 @@ export class ScheduleRecord {
     this.#isLogLoaded = true;
     if (result.succeeded) {
       logWrite?.onStored();
-      this.marks = marks;
+      this.#marks = marks;
       this.#modRevision = result.revision;
       this.otherTimetable = undefined;
       this.isRestored = false;
@@ -140,7 +144,7 @@ export class ScheduleRecord {
     this.otherTimetable = JSON.stringify(timetable) === JSON.stringify(this.#origin.timetable) ? undefined : timetable;
     this.isRestored = cluster !== this.#host.clusterId();
     // After a restore, any occurrence since the backup may already have run in the old cluster.
-    this.marks = { claimed: this.isRestored ? Math.max(claimed, Math.floor(this.#host.clock.wallNow())) : claimed, confirmed };
+    this.#marks = { claimed: this.isRestored ? Math.max(claimed, Math.floor(this.#host.clock.wallNow())) : claimed, confirmed };
   }
 }
 

@@ -141,10 +141,14 @@ export class ScheduleRunner {
     this.#skipAll({ after: claimed, until: last - 1 }, "missed");
     if (this.#clock.wallNow() - last > misfireGraceMs || this.#tenure.holder.isLost()) this.#skip(last, "missed");
     else if (this.#isAtRunLimit()) this.#skip(last, "overlap");
-    // The task was closed while the claim was in flight, so the occurrence is left to the next replica.
-    else if (this.#tenure.hasEnded()) return void (await this.#record.write({ claimed: last - 1, confirmed: last - 1 }));
+    else if (this.#tenure.hasEnded()) return await this.#releaseClaim(last - 1);
     else await this.#start(last);
     await this.#record.write({ claimed: last, confirmed: last });
+  }
+
+  /** Leaves an occurrence to the next replica, because the task was closed while the claim was in flight. */
+  async #releaseClaim(before: number): Promise<void> {
+    await this.#record.write({ claimed: before, confirmed: before });
   }
 
   #isAtRunLimit(): boolean {

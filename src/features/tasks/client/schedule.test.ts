@@ -41,7 +41,7 @@ async function startSchedule(
   return { sim, jobs, events };
 }
 
-test("nestjs/schedule 28, node-cron 93: three replicas run an occurrence once, even if their clocks are set back", async (context) => {
+test("nestjs/schedule 28, node-cron 93: replicas run an occurrence once, even if clocks go back", async (context) => {
   const { sim, jobs, events } = await startSchedule(context, NIGHTLY);
   assert.deepEqual(jobs[2]!.nextAt, new Date("2025-03-01T03:00Z"));
   await sim.advance(5_000);

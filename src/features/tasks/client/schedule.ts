@@ -35,7 +35,8 @@ export class ScheduledTask extends ExclusiveTask implements Schedule {
   }
 
   get nextAt(): Date | undefined {
-    const occurrence = this.#nextOccurrence(this.scope.host.clock.wallNow());
+    const { clock } = this.scope.host;
+    const occurrence = this.#nextOccurrence(clock.wallNow());
     return this.shutdown.stopping.isCancelled() || !Number.isFinite(occurrence) ? undefined : dateOf(occurrence);
   }
 }

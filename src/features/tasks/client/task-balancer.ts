@@ -33,6 +33,7 @@ export interface BalancedTask {
   move(): void;
 }
 
+/** A task's entry in its balancer. */
 interface Entry {
   readonly task: BalancedTask;
   readonly removed: Cancellation;
@@ -224,8 +225,8 @@ export class TaskBalancer {
         return false;
       });
     };
-    // Watch errors are not reported here, because the task reports any error that also keeps it from running. Until the retry, the
-    // task counts as having no other candidates.
+    // Watch errors are not reported here, because the task reports any error that also keeps it from running. Until the retry,
+    // the task counts as having no other candidates.
     follow().catch(async () => {
       if (entry.removed.isCancelled()) return;
       this.#apply(entry, { kind: "reset", kvs: [], revision: 0, reason: "initial" });

@@ -52,10 +52,10 @@ function FailingSchedules() {
   const schedules = useCall("schedules", { prefix: "" }, TASKS_POLL_MS).data?.schedules ?? [];
   const [first, ...others] = schedules.filter(({ consecutiveFailures, isPaused }) => consecutiveFailures > 0 && !isPaused);
   if (first === undefined) return null;
+  const andOthers = others.length > 0 && `and of ${plural(others.length, "other schedule")}`;
   return (
     <Notice tone="warn" action={<LinkButton href={linkTo("schedules")}>Show schedules</LinkButton>}>
-      The last run of <strong>{first.name}</strong> {others.length > 0 && `and of ${plural(others.length, "other schedule")}`}{" "}
-      failed.
+      The last run of <strong>{first.name}</strong> {andOthers} failed.
     </Notice>
   );
 }

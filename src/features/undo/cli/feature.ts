@@ -147,8 +147,9 @@ function formatPreview({ toRevision, writtenAt, changes, skipped }: RevertPlan):
   const written = writtenAt === undefined ? "" : `, written at ${writtenAt.toISOString()}`;
   const omitted = changes.length + skipped.length - rows.length;
   const count = (kind: string): number => changes.filter((change) => change.kind === kind).length;
-  const summary = `${count("create")} to create, ${count("update")} to update, ${count("delete")} to delete, ${skipped.length} skipped`;
-  return `${table}${omitted > 0 ? `and ${omitted} more, which --output json lists\n` : ""}revision ${toRevision}${written}: ${summary}\n`;
+  const changed = `${count("create")} to create, ${count("update")} to update, ${count("delete")} to delete`;
+  const more = omitted > 0 ? `and ${omitted} more, which --output json lists\n` : "";
+  return `${table}${more}revision ${toRevision}${written}: ${changed}, ${skipped.length} skipped\n`;
 }
 
 async function confirm(io: ProcessIo): Promise<boolean> {

@@ -39,7 +39,8 @@ function isTooLarge(error: unknown): boolean {
 
 /**
  * Applies the writes in as few transactions as fit. Returns those whose key had changed.
- * A write that is too large even alone causes INVALID_ARGUMENT, but only after the others, so that it cannot block them on every attempt.
+ * A write that is too large even alone causes INVALID_ARGUMENT, but only after the others, so that it cannot block them on every
+ * attempt.
  */
 export async function writeGuarded(
   scope: Scope,
@@ -63,7 +64,8 @@ export async function writeGuarded(
     await write(batch.slice(batch.length >> 1));
   };
   const maxKeys = Math.min(UNDO_TXN_KEYS_MAX, scope.host.maxTxnOps);
-  let [start, bytes] = [0, 0];
+  let start = 0;
+  let bytes = 0;
   for (const [at, { key, value }] of writes.entries()) {
     const writeBytes = 2 * key.length + (value?.length ?? 0);
     if (at > start && (at - start >= maxKeys || bytes + writeBytes > UNDO_TXN_BYTES_MAX)) {
@@ -78,6 +80,8 @@ export async function writeGuarded(
   const others = oversized.length > 1 ? `, nor were ${oversized.length - 1} more` : "";
   throw invalidArgument(
     "value",
-    `key ${describeValue(typeof key === "string" ? key : Buffer.from(key).toString())} with ${value?.length ?? 0} bytes was not written${others}, because a guarded write of that size exceeds the server's request limit; write it with put, or raise the limit. Other keys may have been written`,
+    `key ${describeValue(typeof key === "string" ? key : Buffer.from(key).toString())} with ${value?.length ?? 0} bytes ` +
+      `was not written${others}, because a guarded write of that size exceeds the server's request limit; ` +
+      "write it with put, or raise the limit. Other keys may have been written",
   );
 }

@@ -12,11 +12,17 @@ import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
 
 /** Maximum size of an imported line: a value of 16 MiB in which JSON escapes every byte, and its key. */
 const IMPORT_LINE_BYTES_MAX = 100 << 20;
-/** Maximum number of JSON values in an imported line. A valid one has five, and millions of them would exhaust the heap when parsed. */
+/**
+ * Maximum number of JSON values in an imported line. A valid one has five, and millions of them would exhaust the heap when
+ * parsed.
+ */
 const IMPORT_LINE_ELEMENTS_MAX = 1_000;
 const KNOWN_EXPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "revision"]);
 const KNOWN_IMPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "ifExists", "dryRun"]);
-const [NEWLINE, SPACE, QUOTE, BACKSLASH] = [10, 32, 34, 92];
+const NEWLINE = 10;
+const SPACE = 32;
+const QUOTE = 34;
+const BACKSLASH = 92;
 const ELEMENT_STARTS = encodeText("[{,");
 const LONE_SURROGATE = /\p{Surrogate}/u;
 
@@ -115,7 +121,8 @@ async function* encodeChunks(chunks: Chunks): AsyncGenerator<Uint8Array> {
 
 function parseLine(line: Uint8Array, number: number): SourceKeyValue {
   const fields: Readonly<Record<string, unknown>> = { ...(hasFewElements(line) ? decodeJson(line) : undefined) };
-  const [key, value] = [decodeField(fields["key"]), decodeField(fields["value"])];
+  const key = decodeField(fields["key"]);
+  const value = decodeField(fields["value"]);
   if (key === undefined || value === undefined)
     throw lineError(number, 'must be one JSON object with a "key" and a "value", each a string or { "base64": string }');
   if (key.length === 0 || key.length > KEY_BYTES_MAX)
@@ -125,7 +132,8 @@ function parseLine(line: Uint8Array, number: number): SourceKeyValue {
 
 /** Counts the arrays, objects and commas outside strings, without parsing. */
 function hasFewElements(line: Uint8Array): boolean {
-  let [count, isInString] = [0, false];
+  let count = 0;
+  let isInString = false;
   for (let at = 0; at < line.length && count <= IMPORT_LINE_ELEMENTS_MAX; at++) {
     const byte = line[at]!;
     if (byte === QUOTE) isInString = !isInString;

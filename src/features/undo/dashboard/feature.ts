@@ -80,7 +80,8 @@ const reads: DashboardHandlers<UndoReads> = {
 const writes: DashboardHandlers<UndoWrites> = {
   async restore(params, context) {
     const { client, signal } = context;
-    const [key, revision] = [params.key("key"), params.number("revision")];
+    const key = params.key("key");
+    const revision = params.number("revision");
     const old = await client.get(key, { revision, signal }).catch(async (error: unknown) => {
       if (!EngineError.is(error, "COMPACTED")) throw error;
       // A version outlives its revision if it was still current when the history was compacted.
@@ -127,7 +128,8 @@ async function planSmallRevert(
   params: CallParams<"prefix" | "revision">,
   { client, signal }: HandlerContext,
 ): Promise<RevertPlan> {
-  const [range, to] = [params.prefix("prefix"), params.number("revision")];
+  const range = params.prefix("prefix");
+  const to = params.number("revision");
   let bytes = 0;
   for (const revision of [to, undefined]) {
     for await (const { keyBytes, value } of client.scan(range, { revision, signal })) {

@@ -198,7 +198,8 @@ function haveSameData(a: WebSession, b: WebSession): boolean {
 
 /** Returns whether two cookies differ in nothing but when their maxAge began. */
 function haveSameSettings(a: WebSessionCookie | undefined, b: WebSessionCookie | undefined): boolean {
-  const [first, second] = [a?.originalMaxAge, b?.originalMaxAge];
+  const first = a?.originalMaxAge;
+  const second = b?.originalMaxAge;
   const haveSameLifetime =
     first && second ? Math.abs(first - second) <= MAX_AGE_DRIFT_MS_MAX : !first && !second && Object.is(expiryOf(a), expiryOf(b));
   return haveSameLifetime && JSON.stringify(a, omitLifetime) === JSON.stringify(b, omitLifetime);

@@ -256,7 +256,7 @@ async function openFastify(client: Client, options?: SessionStoreOptions, pause 
   return { store, createBrowser };
 }
 
-test("a slow Fastify request that changes nothing undoes no change, and one that changes its cookie keeps newer data", async (context) => {
+test("a slow Fastify request that changes nothing, or only its cookie, undoes no other change", async (context) => {
   const cluster = await openCluster(context, SLOW_HEARTBEATS);
   let meanwhile = "";
   const { createBrowser } = await openFastify(cluster.engine("n1"), {}, () => visit(meanwhile));
@@ -283,7 +283,7 @@ test("with disableTouch, page views extend no session", async (context) => {
   assert.deepEqual([await store.get("a"), (await visit())["user"]], [null, undefined]);
 });
 
-test("a flood of empty sessions prevents no login, even one whose session is evicted meanwhile, and logs nobody out", async (context) => {
+test("a flood of empty sessions prevents no login, even of an evicted session, and logs nobody out", async (context) => {
   for (const limit of ["quota", "prefix"]) {
     const maxDataBytes = limit === "quota" ? 1 << 19 : 1 << 30;
     const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes } } })).engine("n1");
@@ -373,7 +373,7 @@ test("an error of the application's functions reaches the callback", async (cont
   await assert.rejects(openStore(engine, { userOf }).set("b", session({ user: {} })), { code: "INVALID_ARGUMENT" });
 });
 
-test("a resave that changes nothing undoes no change despite an encrypting serializer, and respects disableTouch", async (context) => {
+test("an unchanged resave undoes no change despite encryption, and respects disableTouch", async (context) => {
   const cluster = await openCluster(context, SLOW_HEARTBEATS);
   let nonce = 0;
   const serializer = {

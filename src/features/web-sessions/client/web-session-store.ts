@@ -47,7 +47,9 @@ export type EncodedWebSession = Pick<WebSessionBody, "cookie" | "data"> & WebSes
 
 export interface StoredWebSession {
   readonly session: WebSession;
-  /** A second copy, if there is a serializer. Its output cannot show changes, because it includes the cookie and may be encrypted. */
+  /**
+   * A second copy, if there is a serializer. Its output cannot show changes, because it includes the cookie and may be encrypted.
+   */
   readonly original?: WebSession;
   readonly body: WebSessionBody;
   /** On the client's monotonic clock. */
@@ -132,7 +134,8 @@ export class WebSessionStore {
   }
 
   remainingMs(deadline: number): number {
-    return deadline - this.#scope.host.clock.now();
+    const { clock } = this.#scope.host;
+    return deadline - clock.now();
   }
 
   /**
@@ -154,10 +157,16 @@ export class WebSessionStore {
 
   /** Outpaces any flood of logins, because each step removes more sessions than can be created meanwhile. */
   async clear(): Promise<void> {
-    while ((await this.#run({ ...BLANK, kind: "clear" })) !== "done");
+    const command = { ...BLANK, kind: "clear" } as const;
+    const { internalCalls } = this.#scope;
+    let hasMore: boolean;
+    do hasMore = await internalCalls.run(WEB_SESSION_COMMAND_SET, this.#prefix, command, this.#call, (step) => step.hasMore);
+    while (hasMore);
   }
 
-  /** Without `userOf`, as in the CLI, it ends the user's indexed sessions, and then rejects with REJECTED if there may be others. */
+  /**
+   * Without `userOf`, as in the CLI, it ends the user's indexed sessions, and then rejects with REJECTED if there may be others.
+   */
   async destroyByUser(user: string | number, except = ""): Promise<number> {
     const command = { kind: "destroyByUser", user: encodeUser(user), except: encodeKey(except) } as const;
     let destroyed = 0;
@@ -213,7 +222,9 @@ export class WebSessionStore {
     const command = { ...unbounded, ttlMs: Math.min(unbounded.ttlMs, WEB_SESSION_TTL_MS_MAX) };
     return this.#scope.internalCalls.run(WEB_SESSION_COMMAND_SET, this.#prefix, command, this.#call, ({ outcome, maxBytes }) => {
       if (outcome !== "full") return outcome;
-      const message = `the session store has reached its ${maxBytes} bytes; store nothing for anonymous visitors, shorten the cookie's maxAge, or raise limits.maxDataBytes`;
+      const message =
+        `the session store has reached its ${maxBytes} bytes; store nothing for anonymous visitors, shorten the cookie's ` +
+        "maxAge, or raise limits.maxDataBytes";
       throw overLimitError(message, "sessionStoreBytes", maxBytes, RETRY_AFTER_RESOURCE_MS);
     });
   }

@@ -30,12 +30,11 @@ export interface WebSessionLabel {
 export interface PlainSessionCommand extends WebSessionBody {
   /**
    * "touch" sets the cookie and the deadline of a live session of the `expected` generation, so it cannot undo a logout.
-   * "clear" removes a bounded number of sessions.
    *
    * This version never sends "create" and "update", which are "add" and "replace" without a label. 1.0.0-rc.2 sends them while
    * its member has no cluster yet, so its logs and backups can contain them.
    */
-  readonly kind: "create" | "update" | "touch" | "destroy" | "clear";
+  readonly kind: "create" | "update" | "touch" | "destroy";
   readonly id: Uint8Array;
   readonly ttlMs: number;
   readonly expected: Uint8Array;
@@ -50,6 +49,11 @@ export interface LabeledSessionCommand extends Omit<PlainSessionCommand, "kind">
   readonly wasEmpty: boolean;
 }
 
+/** Removes a bounded number of sessions. Its other fields are empty. */
+export interface ClearCommand extends Omit<PlainSessionCommand, "kind"> {
+  readonly kind: "clear";
+}
+
 /** Removes a bounded number of a user's indexed sessions. It spares the one whose ID or generation is `except`. */
 export interface DestroyByUserCommand {
   readonly kind: "destroyByUser";
@@ -57,13 +61,17 @@ export interface DestroyByUserCommand {
   readonly except: Uint8Array;
 }
 
-export type WebSessionCommand = PlainSessionCommand | LabeledSessionCommand | DestroyByUserCommand;
+export type WebSessionCommand = PlainSessionCommand | LabeledSessionCommand | ClearCommand | DestroyByUserCommand;
 
 export interface WebSessionResult {
-  /** "missed" means that there was no such session, or that "clear" has more to do. "changed" means that "extend" came too late. */
+  /** "missed" means that there was no such session. "changed" means that another write preceded an "extend". */
   readonly outcome: "done" | "missed" | "full" | "changed";
   /** The size that a full store has reached. */
   readonly maxBytes: number;
+}
+
+export interface ClearResult {
+  readonly hasMore: boolean;
 }
 
 export interface DestroyByUserResult {
@@ -73,18 +81,34 @@ export interface DestroyByUserResult {
   readonly unindexed: number;
 }
 
-export type WebSessionResults = Readonly<
-  Record<Exclude<WebSessionCommand["kind"], "destroyByUser">, WebSessionResult> & { destroyByUser: DestroyByUserResult }
->;
+export interface WebSessionResults extends Readonly<
+  Record<Exclude<WebSessionCommand["kind"], "clear" | "destroyByUser">, WebSessionResult>
+> {
+  readonly clear: ClearResult;
+  readonly destroyByUser: DestroyByUserResult;
+}
 
 const NAME = bytesField(0, RECORD_NAME_BYTES_MAX);
 const PART = bytesField(0, WEB_SESSION_BYTES_MAX);
-const [TTL, COUNT] = [integerField(0, WEB_SESSION_TTL_MS_MAX), integerField(0)];
+const TTL = integerField(0, WEB_SESSION_TTL_MS_MAX);
+const COUNT = integerField(0);
 
 export const WEB_SESSION_RESULT: Codec<WebSessionResult> = codecOf<WebSessionResult>({
   outcome: choiceField(["done", "missed", "full", "changed"]),
   maxBytes: COUNT,
 });
+/** It is padded to the size of the other results. */
+export const CLEAR_RESULT: Codec<ClearResult> = {
+  read(reader) {
+    const hasMore = reader.flag();
+    reader.skip(8);
+    return { hasMore };
+  },
+  write(writer, { hasMore }) {
+    writer.u8(Number(hasMore));
+    writer.f64(0);
+  },
+};
 export const DESTROY_BY_USER_RESULT: Codec<DestroyByUserResult> = codecOf<DestroyByUserResult>({
   destroyed: COUNT,
   hasMore: FLAG,
@@ -123,7 +147,7 @@ export const WEB_SESSION_COMMANDS: CommandSetDeclaration<WebSessionCommand, WebS
     // In a full store, users stay logged in, and can log out.
     touch: { ...SAVING, code: 2, featureLevel: 1, audit: { operation: "WebSessionTouch" }, growth: "none" },
     destroy: { ...REMOVING, code: 3, featureLevel: 1, audit: { operation: "WebSessionDestroy" } },
-    clear: { ...REMOVING, code: 4, featureLevel: 1, audit: { operation: "WebSessionClear" } },
+    clear: { ...REMOVING, code: 4, featureLevel: 1, result: resultOf(CLEAR_RESULT), audit: { operation: "WebSessionClear" } },
     add: { ...LABELED, code: 5, featureLevel: 2, audit: { operation: "WebSessionCreate" } },
     replace: { ...LABELED, code: 6, featureLevel: 2, audit: { operation: "WebSessionUpdate" } },
     extend: { ...LABELED, code: 7, featureLevel: 2, audit: { operation: "WebSessionTouch" }, growth: "none" },

@@ -8,6 +8,7 @@ import { apply, newMachine, restore, serialize } from "../../../core/kv/test/app
 import { bytesOf } from "../../../core/kv/test/model.ts";
 import {
   readWebSessionBody,
+  type ClearCommand,
   type WebSessionCommand,
   type PlainSessionCommand,
   type LabeledSessionCommand,
@@ -29,7 +30,7 @@ const FIELDS = {
   cookie: text("", "c", "c", "cc"),
   data: text("", "d", "d", "dd"),
 };
-const plain: fc.Arbitrary<PlainSessionCommand> = fc.record({
+const plain: fc.Arbitrary<PlainSessionCommand | ClearCommand> = fc.record({
   kind: fc.constantFrom("create", "create", "update", "update", "touch", "touch", "touch", "destroy", "clear"),
   ...FIELDS,
 });
@@ -97,7 +98,9 @@ function run(machine: KvMachine, owner: string, packed: Uint8Array, nowMs: numbe
   assert.ok(results.next());
   if (results.rejection !== undefined) return undefined;
   const result = WEB_SESSION_COMMAND_SET.declarationOf(WEB_SESSION_COMMAND_SET.read(packed)!.kind).result(results)!;
-  return "outcome" in result ? result.outcome : `destroyed ${result.destroyed}`;
+  if ("destroyed" in result) return `destroyed ${result.destroyed}`;
+  if ("outcome" in result) return result.outcome;
+  return result.hasMore ? "more" : "done";
 }
 
 function read(machine: KvMachine, owner: string, query: Omit<WebSessionLookup, "kind">, nowMs: number): Map<string, Session> {

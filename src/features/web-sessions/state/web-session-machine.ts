@@ -1,4 +1,6 @@
-/** Stores the sessions of web applications (decisions 144 and 157), which are unrelated to the sessions that deduplicate writes. */
+/**
+ * Stores the sessions of web applications (decisions 144 and 157), which are unrelated to the sessions that deduplicate writes.
+ */
 import { ByteWriter, equalBytes, mapKeyToBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { RECORD_NAME_BYTES_MAX } from "../../../core/limits.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
@@ -7,6 +9,8 @@ import { ExpiringEntries } from "../../../core/kv/unversioned/expiring-entries.t
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import {
   isTouchDue,
+  CLEAR_RESULT,
+  type ClearResult,
   WEB_SESSION_RESULT,
   DESTROY_BY_USER_RESULT,
   WEB_SESSION_CONTENTS,
@@ -18,7 +22,7 @@ import {
   type DestroyByUserCommand,
   type DestroyByUserResult,
 } from "../commands/web-session-command.ts";
-import { WEB_SESSION_LOOKUP_MAX } from "../limits.ts";
+import { WEB_SESSION_LOOKUP_MAX, WEB_SESSION_TTL_MS_MAX } from "../limits.ts";
 import type { LimitExcess } from "../../../core/kv/rejections.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX, type FeatureMachine, type RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
@@ -34,6 +38,7 @@ import {
   readWebSessionRecord,
   type WebSessionRecord,
 } from "./web-session-records.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** Maximum number of sessions that one command removes, which takes about a millisecond. Replicated. */
 export const WEB_SESSION_CLEAR_MAX = 1_000;
@@ -87,6 +92,10 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
       DESTROY_BY_USER_RESULT.write(this.#result, this.#destroyByUser(prefix, command));
       return context.respond(true, this.#result);
     }
+    if (command.kind === "clear") {
+      CLEAR_RESULT.write(this.#result, this.#clear(prefix));
+      return context.respond(true, this.#result);
+    }
     const outcome = this.#run(prefix, command);
     if (typeof outcome === "object") return context.rejectExcess(outcome);
     if (!context.wantsResult) return;
@@ -135,13 +144,16 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
       case "destroy":
         if (ref !== 0) this.#delete(prefix, command.id, ref);
         return live === undefined ? "missed" : "done";
-      case "clear":
-        entries.deleteFirst(prefix, WEB_SESSION_CLEAR_MAX, Number.POSITIVE_INFINITY, nowMs);
-        return entries.listOf(prefix) === format.NO_LIST ? "done" : "missed";
     }
   }
 
+  #clear(prefix: Uint8Array): ClearResult {
+    this.entries.deleteFirst(prefix, WEB_SESSION_CLEAR_MAX, Number.POSITIVE_INFINITY, this.#context.wallMs);
+    return { hasMore: this.entries.listOf(prefix) !== format.NO_LIST };
+  }
+
   #destroyByUser(prefix: Uint8Array, { user, except }: DestroyByUserCommand): DestroyByUserResult {
+    assert(user.length > 0, "sessions without a user are not indexed, and cannot be destroyed by user");
     const ids = this.#namesUnder(userIndexKey(prefix, user), EMPTY_BYTES, WEB_SESSION_CLEAR_MAX);
     let destroyed = 0;
     let spared = 0;
@@ -170,12 +182,13 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     const recent = exists && userHash === undefined ? records.last(list + INDEXED_SESSIONS) || records.last(list) : 0;
     userHash ??= recent === 0 ? 0 : records.header(recent).userHash;
     const bytes = exists ? records.bytesOf(list, list + SESSION_MARKERS) : 0;
-    const offeredBytes = this.#data.budget.offeredBytes(WEB_SESSIONS_SHARE, this.recordTypes, userHash);
+    assert(bytes >= 0, "a store's size is never negative");
+    const availableBytes = this.#data.budget.availableBytes(WEB_SESSIONS_SHARE, this.recordTypes, userHash);
     return {
       sessions: exists ? records.countOf(list, list + INDEXED_SESSIONS) : 0,
       emptySessions: exists ? records.countOf(list + EMPTY_SESSIONS) : 0,
       bytes,
-      maxBytes: Math.max(0, Math.floor((bytes + offeredBytes) * STORE_SHARES[isNew ? "new" : "existing"])),
+      maxBytes: Math.max(0, Math.floor((bytes + availableBytes) * STORE_SHARES[isNew ? "new" : "existing"])),
     };
   }
 
@@ -214,16 +227,16 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
   #save(prefix: Uint8Array, ref: RecordRef, session: SessionWrite): Outcome {
     const records = this.#records;
     const { id, contents, user } = session;
+    assert(contents === "indexed" || user.length === 0, "only an indexed session has a user");
     const oldUser = this.#read(ref)?.user ?? EMPTY_BYTES;
-    const fields = [session.generation, session.cookie, session.data, ...(contents === "indexed" ? [user] : [])];
-    const indexBytes = ({ length }: Uint8Array): number => (length === 0 ? 0 : 1 + length + id.length);
-    // A store's first session also creates its own record.
-    const created = ref !== 0 ? 0 : this.entries.listOf(prefix) === format.NO_LIST ? 2 : 1;
-    const keys = created + Math.sign(user.length) - Math.sign(oldUser.length);
-    const bytes =
-      fields.reduce((sum, field) => sum + 4 + field.length, keys * (prefix.length + 2 + format.HEADER_BYTES)) +
-      (ref === 0 ? id.length : format.HEADER_BYTES - records.value(ref).length) +
-      (indexBytes(user) - indexBytes(oldUser));
+    const fields = [session.generation, session.cookie, session.data];
+    if (contents === "indexed") fields.push(user);
+    // Each record that this creates or removes: the session, the store's own with its first session, and the index entry.
+    const isFirst = ref === 0 && this.entries.listOf(prefix) === format.NO_LIST;
+    const keys = Number(ref === 0) + Number(isFirst) + Math.sign(user.length) - Math.sign(oldUser.length);
+    let bytes = keys * (prefix.length + 2 + format.HEADER_BYTES) + indexNameBytes(user, id) - indexNameBytes(oldUser, id);
+    for (const field of fields) bytes += 4 + field.length;
+    bytes += ref === 0 ? id.length : format.HEADER_BYTES - records.value(ref).length;
     const rejection = bytes > 0 || keys > 0 ? this.#makeSpace(prefix, ref, { keys, bytes }, contents === "empty") : undefined;
     if (rejection !== undefined) return rejection;
     if (!equalBytes(user, oldUser)) this.#unindex(prefix, oldUser, id);
@@ -238,8 +251,8 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
   }
 
   /**
-   * Evicts the empty sessions that would expire first, until the growth fits or they have made up for it, which bounds the work.
-   * Returns the rejection if they cannot.
+   * Evicts the empty sessions that would expire first, until the write fits. It stops once it has freed as much as the write
+   * adds, which bounds the work. Returns the rejection if there are too few.
    */
   #makeSpace(prefix: Uint8Array, ref: RecordRef, growth: StorageUsage, isEmpty: boolean): Outcome | undefined {
     const records = this.#records;
@@ -255,7 +268,8 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
       let victim = records.seek(list);
       if (victim === ref) victim = records.seek(list, records.header(ref).rank, records.header(ref).tiebreak + 1);
       if (victim === 0) return rejection;
-      // The first victim makes space for the record of the eviction.
+      assert(victim !== ref, "a session is never evicted to make space for itself");
+      // The first eviction frees nothing, because the marker that records it takes its space.
       if (records.find(format.recordKey(prefix, TAG_EVICTION)) !== 0) {
         owed.keys--;
         owed.bytes -= records.key(victim).length + records.value(victim).length;
@@ -271,19 +285,33 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
   /** Returns how much longer the store remembers an eviction. */
   #evictionMemoryMs(prefix: Uint8Array): number {
     const ref = this.#records.find(format.recordKey(prefix, TAG_EVICTION));
-    return ref === 0 ? 0 : this.#records.header(ref).rank - this.#context.wallMs;
+    if (ref === 0) return 0;
+    const { rank: deadline } = this.#records.header(ref);
+    return deadline - this.#context.wallMs;
   }
 
-  /** The next write must be that of this entry. */
+  /** Its position includes the next sequence number, so it must be the next record that is written. */
   #beginEntry(prefix: Uint8Array, position: number, ttlMs: number, userHash: number): ByteWriter {
-    const rank = this.#context.wallMs + ttlMs;
-    const list = this.entries.schedule(prefix, rank) + position;
+    assert(position >= 0 && position < WEB_SESSIONS.lists, "every entry is in a list of its store, or it would never expire");
+    assert(ttlMs >= 0 && ttlMs <= WEB_SESSION_TTL_MS_MAX, "every entry expires, and never before it is written");
+    const deadline = this.#context.wallMs + ttlMs;
+    const list = this.entries.schedule(prefix, deadline) + position;
     const tiebreak = this.#records.sequence + 1;
-    return format.beginRecord({ type: WEB_SESSIONS.entryType, flags: 0, userHash, extraBytes: 0, list, rank, tiebreak });
+    return format.beginRecord({
+      type: WEB_SESSIONS.entryType,
+      flags: 0,
+      userHash,
+      extraBytes: 0,
+      list,
+      rank: deadline,
+      tiebreak,
+    });
   }
 
   #delete(prefix: Uint8Array, id: Uint8Array, ref: RecordRef): void {
-    this.#unindex(prefix, this.#read(ref)!.user, id);
+    const session = this.#read(ref);
+    assert(session !== undefined, "only a stored session is deleted");
+    this.#unindex(prefix, session.user, id);
     this.entries.delete(prefix, ref);
   }
 
@@ -299,6 +327,11 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
   get #userHash(): number {
     return userHashOf(this.#context.caller);
   }
+}
+
+/** Returns the length of the name of a session's index entry (userIndexKey), or 0 if it has none. */
+function indexNameBytes(user: Uint8Array, id: Uint8Array): number {
+  return user.length === 0 ? 0 : 1 + user.length + id.length;
 }
 
 /** Returns whether a parsed query, which may come from any client, is a valid WebSessionLookup. */

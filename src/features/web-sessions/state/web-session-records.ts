@@ -18,6 +18,7 @@ import {
   type WebSessionBody,
   type WebSessionLabel,
 } from "../commands/web-session-command.ts";
+import { assert } from "../../../core/assert.ts";
 
 export const WEB_SESSIONS: ExpiringKind = {
   headTag: 0x6f,
@@ -43,7 +44,8 @@ export interface WebSessionRecord extends WebSessionBody, WebSessionLabel {
 /** Takes a reader of the whole value. */
 export function readWebSessionRecord(reader: ByteReader): WebSessionRecord {
   const { list, rank } = format.openRecord(reader);
-  const contents = WEB_SESSION_CONTENTS[entryListOf(list)]!;
+  const contents = WEB_SESSION_CONTENTS[entryListOf(list)];
+  assert(contents !== undefined, "a session is in the list of its contents, apart from the markers");
   const { generation, cookie, data } = readWebSessionBody(reader);
   const user = contents === "indexed" ? reader.bytes(RECORD_NAME_BYTES_MAX) : EMPTY_BYTES;
   return { generation, cookie, data, contents, user, deadline: rank };

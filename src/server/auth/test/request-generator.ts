@@ -33,7 +33,7 @@ export interface GeneratedRequest {
 
 const EMPTY = new Uint8Array(0);
 const NEW_JOB = { id: Uint8Array.of(1), options: EMPTY, payload: EMPTY, priority: 0, delayMs: 0, maxAttempts: 1, maxStalls: 0 };
-const ADD_JOB = { key: new Uint8Array(0), group: new Uint8Array(0), keyMs: 0, kind: "add", ...NEW_JOB } as const;
+const ADD_JOB = { key: new Uint8Array(0), group: new Uint8Array(0), keyWindowMs: 0, kind: "add", ...NEW_JOB } as const;
 const KV = "etcdserverpb.KV";
 const ENGINE = "d_engine.client.RaftClientService";
 const ELECTION = "v3electionpb.Election";

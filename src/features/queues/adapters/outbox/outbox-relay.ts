@@ -4,7 +4,7 @@
  *
  *   1. If another replica has had the turn, read its receipts.
  *   2. Read a batch. There is no cursor, so a row that commits late is read like any other.
- *   3. In one transaction, which fails if anyone else has written since step 1, add the jobs and a receipt with the IDs of their rows.
+ *   3. In one transaction, which fails if anyone else has written since step 1, add the jobs and a receipt with their rows' IDs.
  *   4. Delete the rows.
  *
  * A receipt is replaced only after its rows are gone, so a row of step 2 that has a job is in one of the receipts of step 1.
@@ -25,7 +25,9 @@ import { QueueCalls } from "../../client/queue-calls.ts";
  * rows that return when a database failover forgets their deletion.
  */
 const OUTBOX_RECEIPTS = 256;
-/** Each rejection is a write to the log, so a pass over the held rows leaves a queue after this many. The next continues there. */
+/**
+ * Each rejection is a write to the log, so a pass over the held rows leaves a queue after this many. The next continues there.
+ */
 const OUTBOX_PASS_REJECTIONS_MAX = 100;
 /** The codes with which the engine rejects the rows, rather than the relay. */
 const ROW_REJECTIONS: ReadonlySet<string> = new Set(["OVERLOADED", "NO_SPACE", "PERMISSION_DENIED", "INVALID_ARGUMENT"]);
@@ -47,7 +49,10 @@ export class OutboxRelay {
   #spareKeys: string[] = [];
   /** The lanes in which rows of the current batch are to be held, by ID. */
   readonly #holds = new Map<string, string>();
-  /** The current pass over the held rows. For each queue, it counts the lanes that stay held, and has the last if it skips the rest. */
+  /**
+   * The current pass over the held rows. By queue, it has the number of lanes that stay held, and the lane after which this pass
+   * has started or has given up.
+   */
   #pass = { afterLane: "", rejections: new Map<string, number>(), starts: {} as QueueLanes, skipped: {} as QueueLanes };
   /** The value of the turn's key, while this relay has the turn. */
   #token: string | undefined;
@@ -116,7 +121,10 @@ export class OutboxRelay {
     return rows.length > 0;
   }
 
-  /** Splits rejected rows by lane, and then into halves, to find those that are to blame. Resolves with false if their lane is held. */
+  /**
+   * Splits rejected rows by lane, and then into halves, to find those that are to blame. Resolves with false if their lane is
+   * held.
+   */
   async #add(rows: readonly OutboxRow[]): Promise<boolean> {
     const error = rows.length === 0 ? undefined : await this.#send(rows);
     if (error === undefined) return true;
@@ -129,7 +137,8 @@ export class OutboxRelay {
       return !(await Promise.all(outcomes)).includes(false);
     }
     if (rows.length === 1) return this.#onRejected(rows[0]!, error);
-    const [head, tail] = [rows.slice(0, rows.length >> 1), rows.slice(rows.length >> 1)];
+    const head = rows.slice(0, rows.length >> 1);
+    const tail = rows.slice(rows.length >> 1);
     if (await this.#add(head)) return await this.#add(tail);
     for (const row of tail) this.#holds.set(row.id, laneOf(row));
     return false;
@@ -150,7 +159,8 @@ export class OutboxRelay {
 
   /** Resolves with the error if the rows were rejected. */
   async #send(rows: readonly OutboxRow[]): Promise<EngineError | undefined> {
-    const [key, ids] = [this.#spareKeys.shift()!, rows.map(({ id }) => id)];
+    const key = this.#spareKeys.shift()!;
+    const ids = rows.map(({ id }) => id);
     try {
       const added = this.#commit([{ put: key, value: ids.join(",") }, ...rows.map((row) => this.#toOp(row))]);
       new QueueCalls(this.#outbox.scope.internalCalls, toRecordPrefix(rows[0]!.queue)).claimIfIdle();
@@ -166,12 +176,11 @@ export class OutboxRelay {
 
   /** Takes the turn unless anyone has written since catchUp(), or keeps it. Rejects with LOST. */
   async #commit(ops: readonly Op[]): Promise<void> {
-    const [key, token] = [this.#turnKey, this.#token ?? randomId(this.#outbox.scope.host.random)];
+    const { client, host } = this.#outbox.scope;
+    const key = this.#turnKey;
+    const token = this.#token ?? randomId(host.random);
     const compare = [token === this.#token ? { key, value: token } : { key, modRevision: this.#readRevision ?? 0 }];
-    const { succeeded, revision } = await this.#outbox.scope.client.txn({
-      compare,
-      success: [{ put: key, value: token }, ...ops],
-    });
+    const { succeeded, revision } = await client.txn({ compare, success: [{ put: key, value: token }, ...ops] });
     this.#txnRevision = revision;
     if (!succeeded) throw new EngineError("LOST", "another replica is relaying", { resource: "key", name: key });
     this.#token = token;

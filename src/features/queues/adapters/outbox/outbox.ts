@@ -21,11 +21,12 @@ import type { CloseOptions } from "../../../../client/background-work.ts";
 import type { Leadership } from "../../../locks/api.ts";
 
 /**
- * A commit cannot be seen, so add() leaves a hint. Its replica polls without a pause for as long as a prompt commit takes, and then
- * after a share of the hint's age, until the row is relayed or the hint expires. The elected replica polls at least every `maxMs`.
+ * add() cannot see when its transaction commits, so it leaves a hint, and its replica polls until the row is relayed or the hint
+ * expires. It polls continuously for `immediateMs`, and then at intervals that grow with the hint's age. The elected replica
+ * polls at least every `maxMs`.
  */
 const OUTBOX_POLL = { immediateMs: 2, ageShare: 1 / 8, maxMs: 250, hintTtlMs: 2_000 };
-/** After more polls in vain than one hint causes, as during a long import or a series of rollbacks, each is followed by a pause. */
+/** After this many empty polls in a row, as during a long import or a series of rollbacks, each is followed by a pause. */
 const OUTBOX_MISSES = { max: 64, pauseMs: 20 };
 /** A replica that has lost a race for the turn leaves its rows to the others, until they have written nothing for this long. */
 const OUTBOX_YIELD_MS = 20;
@@ -125,18 +126,24 @@ class PostgresOutbox extends Supervisor implements Outbox {
     const { stopping } = this.shutdown;
     // A replica that cannot reach the database must not be elected, nor read a megabyte of receipts for each attempt.
     await this.table.delete([]);
-    const [relay, tenure] = [new OutboxRelay(this, this.table, this.#prefix), new Cancellation()];
+    const relay = new OutboxRelay(this, this.table, this.#prefix);
+    const tenure = new Cancellation();
     const campaign = this.#client
       .election(`${this.#prefix}relay`)
       .campaign({ signal: tenure.signal })
       .then(
-        (leadership) => ((this.#leadership = leadership), this.#wake()),
+        (leadership) => {
+          this.#leadership = leadership;
+          this.#wake();
+        },
         (error: unknown) => tenure.cancel(() => error as EngineError),
       );
     try {
       let retryAt = 0;
+      let hadRows = false;
       // The batch that starts after close() has what this replica committed before it.
-      for (let [isLast, hadRows] = [false, false]; !isLast; this.#leadership?.throwIfLost()) {
+      let isLast = false;
+      while (!isLast) {
         isLast = stopping.isCancelled();
         if (!isLast) tenure.throwIfCancelled();
         try {
@@ -149,6 +156,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
           if (!EngineError.is(error, "LOST")) throw error;
           while (!stopping.isCancelled() && (await relay.catchUp())) await stopping.sleep(this.#clock, OUTBOX_YIELD_MS);
         }
+        this.#leadership?.throwIfLost();
       }
     } finally {
       tenure.cancel(() => closedError("wait"));
@@ -188,7 +196,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
       throw invalidArgument("queue", "must belong to the outbox's client, or to one of its namespaces");
     const maxBytes = host.maxRequestBytes - OUTBOX_TXN_OVERHEAD_BYTES;
     if (command.length > maxBytes) throw invalidArgument("data", `a job may take ${maxBytes} bytes, got ${command.length}`);
-    // In the row, they could undo a later change, such as the one that makes space for it.
+    // The queue's settings are saved separately. In the row, they could undo a later change, such as a higher maxBacklog.
     if (context.unsavedSettings !== undefined) this.#inBackground(queue.configure({}));
     const prefix = namespace + context.prefix;
     return { jobId: id, queue: prefix, lane: shortened(JSON.stringify([prefix, options.group])), job: command };
@@ -209,8 +217,10 @@ class PostgresOutbox extends Supervisor implements Outbox {
   async #monitor(): Promise<void> {
     const { stopping } = this.shutdown;
     let values: UsageSample["values"] = {};
-    const [sources, sample] = [usageSourcesOf(this.scope.host), (): UsageSample => ({ kind: "outbox", name: this.name, values })];
-    for (sources.add(sample); !stopping.isCancelled(); await stopping.sleep(this.#clock, OUTBOX_SAMPLE_MS)) {
+    const sources = usageSourcesOf(this.scope.host);
+    const sample = (): UsageSample => ({ kind: "outbox", name: this.name, values });
+    sources.add(sample);
+    while (!stopping.isCancelled()) {
       try {
         const { rows, heldRows, lagMs } = await this.getBacklog();
         values = { rows, heldRows, lagSeconds: lagMs / 1_000 };
@@ -220,6 +230,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
         values = {};
         if (!stopping.isCancelled()) this.warn(`cannot read its table: ${messageOf(error)}`, {});
       }
+      await stopping.sleep(this.#clock, OUTBOX_SAMPLE_MS);
     }
     sources.delete(sample);
   }

@@ -1,0 +1,35 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
+import type { ResultReader } from "../../../core/kv/results/result.ts";
+import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
+import { readAckAndClaimResult } from "../commands/ack-and-claim-result.ts";
+import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
+import type { QueueCommand } from "../commands/queue-command.ts";
+import { ackAndClaimCommand, addCommand, registerCommand } from "../test/queue-commands.ts";
+import { canceledRunId } from "./queue-records.ts";
+
+test("a job that has the reserved ID of its own token lets its worker report no progress for another", () => {
+  const machine = newMachine();
+  const lease = "0000000000000001";
+  const run = (command: QueueCommand): ResultReader => {
+    const results = apply(machine, (batch) => batch.record(QUEUE_COMMAND_SET, mapKeyToBytes("q/"), command));
+    assert.ok(results.next());
+    return results;
+  };
+  apply(machine, (batch) => batch.grantLease(lease, 3_600_000));
+  run(registerCommand(lease));
+  // The add and the claim each take one sequence number.
+  const token = machine.unversioned.sequence + 2;
+  run(addCommand(mapKey(canceledRunId(token))));
+  const { claims } = readAckAndClaimResult(run(ackAndClaimCommand(lease, { serial: 1, maxJobs: 1 })).body())!;
+  assert.equal(claims[0]?.token, token);
+
+  run(addCommand("waiting"));
+  const report = (id: Uint8Array) => run({ kind: "progress", lease, id, token, value: mapKeyToBytes("1") }).rejection?.code;
+  assert.deepEqual([mapKeyToBytes("absent"), mapKeyToBytes("waiting"), canceledRunId(token)].map(report), [
+    "claimLost",
+    "claimLost",
+    undefined,
+  ]);
+});
