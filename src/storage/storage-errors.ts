@@ -96,7 +96,7 @@ export function formatVersionError(
   format: { readonly found: number; readonly supported: number },
 ): EngineError<"INCOMPATIBLE"> {
   const advice = format.found > format.supported ? "A later version wrote it; use that version or later" : OLDER_DATA_ADVICE;
-  const message =
-    `${path} has format version ${format.found}, ` + `but d-engine ${VERSION} reads only version ${format.supported}. ${advice}`;
+  const problem = `${path} has format version ${format.found}, but d-engine ${VERSION} reads only version ${format.supported}`;
+  const message = `${problem}. ${advice}`;
   return incompatibleError(message, `format of ${path}`, String(format.found), String(format.supported));
 }

@@ -126,7 +126,7 @@ testMutants("test/simulation/read-scenarios.ts", [
     "a lease is granted after the term has changed",
     "a leader that is deposed",
     /stale session/,
-    [LEASES, 'raft.role !== "leader" || raft.term !== term || ', ""],
+    [LEASES, 'if (raft.role !== "leader" || raft.term !== term) return;', ""],
   ],
   ["the IDs of lease requests restart at 0", "a grant from before", /stale session/, [LEASES, "context.bootId * 2 ** 20", "0"]],
   [

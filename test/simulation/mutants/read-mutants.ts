@@ -36,7 +36,7 @@ const MUTANTS: readonly (readonly [name: string, profile: SwarmProfile, edits: r
   [
     "a request confirms a read before the leader has committed in its term",
     FOLLOWER_COMMITS,
-    [readIndex("(state.ready && state.configuration", "(state.configuration")],
+    [readIndex("(state.ready && isQuorumWith", "(isQuorumWith")],
   ],
   [
     "the IDs of read requests restart at 0",

@@ -15,7 +15,7 @@ import { toBytes } from "../../../client/calls/arguments.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
 import { STATES_OF_LISTS, toQueueCounts } from "./queue-calls.ts";
-import { positionOf, type JobPosition, type JobCounts } from "../state/queue-lookups.ts";
+import { positionOfJob, type JobPosition, type JobCounts } from "../state/queue-lookups.ts";
 
 /** Default page size of list(). */
 const QUEUE_LIST_JOBS_DEFAULT = 100;
@@ -121,7 +121,7 @@ export async function listJobPage(queue: QueueContext, options: ListJobsOptions)
   const last = hasMore ? jobs.at(-1)?.record : undefined;
   return {
     jobs: jobs.map((job) => toJobInfo(job, queue.keepsJson)),
-    cursor: last && `jobs.${positionOf(last).join(".")}`,
+    cursor: last && `jobs.${positionOfJob(last).join(".")}`,
   };
 }
 

@@ -25,7 +25,7 @@ const CANCELED_RUNS_REPORTED_MAX = 20_000;
 /** One of a queue's lists, with the rank and the tiebreak of a job in it. */
 export type JobPosition = readonly [list: number, rank: number, tiebreak: number];
 
-export function positionOf(job: records.JobRecord): JobPosition {
+export function positionOfJob(job: records.JobRecord): JobPosition {
   return [records.listOf(job), records.rankOfJob(job), records.tiebreakOfJob(job)];
 }
 

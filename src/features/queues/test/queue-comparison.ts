@@ -4,7 +4,7 @@ import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
-import { positionOf, countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../state/queue-lookups.ts";
+import { positionOfJob, countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../state/queue-lookups.ts";
 import {
   SCHEDULE_TIMERS,
   JOB_ERRORS_MAX,
@@ -165,7 +165,7 @@ function readList(
     const { jobs, hasMore } = decodeFoundJobs(listJobs(store, queue, { kind: "jobs", lists: [list], after, limit }))!;
     found.push(...jobs);
     if (!hasMore) break;
-    after = positionOf(jobs.at(-1)!.record);
+    after = positionOfJob(jobs.at(-1)!.record);
   }
   assert.equal(store.count(queue, list), found.length);
   return found;
