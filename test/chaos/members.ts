@@ -33,8 +33,6 @@ interface ChaosContext {
   readonly network: ChaosNetwork;
   readonly names: readonly string[];
   readonly initialMembers: readonly string[];
-  /** Keeps the default log size, so that a short run discards no entry. */
-  readonly keepsLog?: boolean;
   readonly log: (text: string) => void;
   readonly onNotification: (notification: WatchNotification) => void;
   readonly onViolation: (violation: string) => void;
@@ -112,7 +110,7 @@ export class ChaosMember {
         workerUrl: compiledUrl("test/support/faulty/worker.ts"),
       },
       listen: this.clientAddress,
-      faulty: { routes: endpoint.routes, logBytes: this.#context.keepsLog === true ? 0 : LOG_BYTES },
+      faulty: { routes: endpoint.routes, logBytes: LOG_BYTES },
       logFile: `${this.dataDir}.log`,
     };
     const node = new NodeProcess<MemberCommand>(this.name, {

@@ -3,7 +3,7 @@
  * process, so each direction can be cut, held or delayed independently.
  *
  * There is one port per pair of members, because a proxy cannot tell who dialed it. The members'
- * threads dial these ports instead of the real ones (../faulty/worker.ts).
+ * threads dial these ports instead of the real ones (../support/faulty/peer-routes.ts).
  */
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";

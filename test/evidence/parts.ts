@@ -405,16 +405,19 @@ test suites. Their control runs against a real etcd are not counted.`,
   {
     name: "robustness",
     title: "etcd's robustness suite",
-    description: `Each round runs one of the suite's workloads against three processes, while our harness injects one fault. A round passes only if all of
-the suite's validators succeed: linearizability, the watch guarantees, reads of past revisions, and equal hashes on all members.
-A validator that times out fails the round. The first round also checks doctored histories and diverged servers.
+    description: `Each round runs one of the suite's workloads against three \`d-engine serve\` processes, under one of our fault schedules.
+A round passes only if all of the suite's validators succeed: linearizability, the watch guarantees, reads of past revisions, and
+equal hashes on all members. A validator that times out fails the round. The first round also checks doctored histories and
+diverged servers. Three schedules aim at a follower's commit and at a deposed leader's reads. Their rounds are repeated with a
+mutant, whose history the suite must prove illegal.
 
-The setup differs from etcd's. Every round uses the medium load profile, of up to 200 requests per second, with a request timeout of 5 s instead of
-200 ms. It requires 60 revisions before and after the fault instead of a minimum throughput. The clusters keep their whole log, from which one member
-supplies the persisted requests. To shorten the search, failed writes are first resolved against that log, and each operation's interval is narrowed to what its revision implies.`,
+The setup differs from etcd's. Every round uses the medium load profile, of up to 200 requests per second, with a request timeout
+of 5 s instead of 200 ms. It requires 60 revisions before and after the fault instead of a minimum throughput. The clusters keep
+their whole log, from which one member supplies the persisted requests. To shorten the search, failed writes are first resolved
+against that log, and each operation's interval is narrowed to what its revision implies.`,
     units: "rounds",
-    // Eleven rounds include each fault.
-    size: { short: 11, full: 200 }[profile],
+    // Fourteen rounds include each schedule.
+    size: { short: 14, full: 200 }[profile],
     shortSeconds: 190,
     roots: [...findTests("robustness.interop"), "test/interop/robustness/"],
     peers: ["robustness"],

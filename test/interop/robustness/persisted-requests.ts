@@ -1,5 +1,5 @@
 /**
- * Reads the client requests in a stopped member's Raft log, in the JSON form of `model.EtcdRequest`
+ * Reads the client requests in a stopped cluster's Raft log, in the JSON form of `model.EtcdRequest`
  * from etcd's robustness framework. Its validator replays them to learn what every watch and every
  * read of a past revision should have returned. The log is the source, and not a watch, so that the
  * expected history does not come from the code under test.
@@ -31,14 +31,26 @@ const INTERNAL = new Set([OP_SESSION_OPEN, OP_SESSION_CLOSE, OP_HISTORY_LIMITS, 
 /** The framework stores a hash in place of a value of this length or more. */
 const HASHED_VALUE_LENGTH = 20;
 
-/** Returns a JSON array. The member must never have discarded a part of its log. */
-export async function persistedRequests(directory: string): Promise<string> {
+/**
+ * Returns a JSON array, from the longest of the members' complete logs. A member may apply an entry before it has written it,
+ * so only a quorum of logs is sure to include the last one.
+ */
+export async function persistedRequests(directories: readonly string[]): Promise<string> {
+  const logs = (await Promise.all(directories.map(readRequests))).filter((log) => log !== undefined);
+  assert.ok(logs.length > directories.length / 2, "a quorum of the members must have kept their whole log");
+  const [longest] = logs.toSorted((a, b) => b.length - a.length);
+  // Lease ids have 64 bits, so they are strings until here.
+  return JSON.stringify(longest).replaceAll(/"LeaseID":"(-?\d+)"/g, '"LeaseID":$1');
+}
+
+/** Returns undefined if the log starts from a snapshot. */
+async function readRequests(directory: string): Promise<readonly object[] | undefined> {
   const storage = await openStorage({ port: await openInlineDisk({ directory, unsafeNoFsync: false }) });
   const requests: object[] = [];
   const seen = new Set<string>();
   const reader = new command.CommandReader();
   try {
-    assert.ok(storage.firstIndex <= 2, `the log in ${directory} starts at index ${storage.firstIndex}`);
+    if (storage.firstIndex > 2) return undefined;
     for (let from = storage.firstIndex; from <= storage.lastIndex;) {
       for (const entry of await storage.read({ from, through: storage.lastIndex, maxBytes: 1 << 20 })) {
         from++;
@@ -57,8 +69,7 @@ export async function persistedRequests(directory: string): Promise<string> {
   } finally {
     await storage.close();
   }
-  // Lease ids have 64 bits, so they are strings until here.
-  return JSON.stringify(requests).replaceAll(/"LeaseID":"(-?\d+)"/g, '"LeaseID":$1');
+  return requests;
 }
 
 function toRequest(reader: command.CommandReader): object {

@@ -1,149 +1,126 @@
 /**
- * Runs etcd's robustness framework against three processes. Each round starts a cluster, runs one of
- * the framework's workloads through one fault, and validates linearizability, the watch guarantees,
- * reads of past revisions and the members' hashes. ETCD_ROBUSTNESS names the program built from driver/.
+ * Runs etcd's robustness framework against three `d-engine serve` processes. Each round starts a cluster, runs one of the
+ * framework's workloads through one fault schedule, and validates linearizability, the watch guarantees, reads of past revisions
+ * and the members' hashes. If the schedule has a mutant, the round is repeated with it. ETCD_ROBUSTNESS names the program built
+ * from driver/.
  *
- * D_ENGINE_ROBUSTNESS_ROUNDS sets the number of rounds. 44 cover every workload with every fault.
- * D_ENGINE_ROBUSTNESS_FROM sets the first round.
+ * A round's number is its seed. Any 56 consecutive rounds cover every workload with every schedule.
  */
 import assert from "node:assert/strict";
+import path from "node:path";
 import { test, type TestContext } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { CliProcess } from "../../../src/cli/test/processes.ts";
 import { startServed } from "../../../src/server/test/wire.ts";
 import { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
-import { Nemesis } from "../../chaos/nemesis.ts";
-import type { MembershipReport } from "../../chaos/member-protocol.ts";
-import { ChaosMembers } from "../../chaos/members.ts";
-import { ProxyNetwork } from "../../chaos/proxy-network.ts";
-import { persistedRequests } from "./persisted-requests.ts";
+import { seeds } from "../../support/depth.ts";
+import { copyPackage } from "../../support/edited-package.ts";
+import { CLI } from "../../support/paths.ts";
 import { temporaryDirectory } from "../../support/temporary-directory.ts";
+import { Cluster } from "./cluster.ts";
+import { Driver, DRIVER_PATH, type Outcome, type Verdict } from "./driver.ts";
+import { persistedRequests } from "./persisted-requests.ts";
+import { SCHEDULES, type Mutant, type Schedule } from "./schedules.ts";
 
-const { ETCD_ROBUSTNESS: DRIVER, D_ENGINE_ROBUSTNESS_ROUNDS: ROUNDS = "4", D_ENGINE_ROBUSTNESS_FROM: FROM = "1" } = process.env;
-const NAMES = ["n1", "n2", "n3"];
+/** The targeted schedules, and two of the others. */
+const DEFAULT_ROUNDS = 5;
+/** On an overloaded machine, a mutant's wrong response may come too late, or an election may disturb its schedule. */
+const MUTANT_ATTEMPTS_MAX = 3;
 const WORKLOADS = ["EtcdPutDeleteLease", "Kubernetes", "EtcdPut", "KubernetesCreateDelete"];
-/** The length is coprime to that of WORKLOADS, so that the rounds reach every pair. */
-const FAULTS = [
-  "kill -9 of the leader",
-  "pause of the leader",
-  "partition, leader alone",
-  "member replacement",
-  "kill -9 of all",
-  "partition, one way",
-  "pause",
-  "replacement of a wiped member",
-  "kill -9",
-  "partition in halves",
-  "kill -9 of a majority",
-];
-const PASSED = { assumptions: "Success", linearization: "Success", watch: "Success", serializable: "Success" };
+const PASSED: Verdict = { assumptions: "Success", linearization: "Success", watch: "Success", serializable: "Success" };
 /** The check that must reject each doctored history of driver/mutants.go. */
-const MUTANTS = {
-  "lost event": ["watch", /broke Reliable/],
-  "repeated event": ["watch", /broke (Unique|Ordered)/],
-  "progress goes back": ["watch", /broke Bookmarkable/],
-  "wrong linearizable read": ["linearization", /illegal/],
-  "wrong stale read": ["serializable", /didn't match/],
-} as const;
+const DOCTORED_HISTORIES: readonly { readonly name: string; readonly check: keyof Verdict; readonly reason: RegExp }[] = [
+  { name: "lost event", check: "watch", reason: /broke Reliable/ },
+  { name: "repeated event", check: "watch", reason: /broke (Unique|Ordered)/ },
+  { name: "progress goes back", check: "watch", reason: /broke Bookmarkable/ },
+  { name: "wrong linearizable read", check: "linearization", reason: /illegal/ },
+  { name: "wrong stale read", check: "serializable", reason: /didn't match/ },
+];
 
-interface Outcome {
-  readonly verdict: typeof PASSED;
-  readonly mutants: Readonly<Record<string, typeof PASSED>>;
-  readonly operations: number;
-  readonly failed: number;
-  readonly staleReads: number;
-  readonly events: number;
-  readonly validationMs: number;
+interface RoundPlan {
+  readonly seed: number;
+  readonly workload: string;
+  readonly schedule: Schedule;
 }
 
-/** Replaces n2 or n3. n1 stays, because its log must be complete. */
-async function replace(members: ChaosMembers, random: SimRandom, isRemovedFirst: boolean): Promise<void> {
-  const victim = random.pick(members.all.slice(1));
-  const victimRole = async (): Promise<string | undefined> => {
-    const membership = await members.ask<MembershipReport>({ kind: "members" });
-    return membership === undefined ? "unknown" : membership.members.find(({ name }) => name === victim.name)?.role;
+/** Each pass over the schedules shifts the workloads by one. */
+function planRound(seed: number): RoundPlan {
+  const position = (seed - 1) % SCHEDULES.length;
+  const pass = Math.floor((seed - 1) / SCHEDULES.length);
+  return { seed, workload: WORKLOADS[(position + pass) % WORKLOADS.length]!, schedule: SCHEDULES[position]! };
+}
+
+/** Rejects if a member crashes, the cluster does not recover, or the members' hashes differ. */
+async function runRound(
+  context: TestContext,
+  { seed, workload, schedule }: RoundPlan,
+  { cli, doctorsHistory }: { readonly cli: string; readonly doctorsHistory: boolean },
+): Promise<Outcome & { readonly output: string }> {
+  const cluster = await Cluster.create(context, { cli, pinsLeader: schedule.pinsLeader === true });
+  const { members } = cluster;
+  const record = async (): Promise<Driver> => {
+    await cluster.start();
+    const driver = new Driver(context, { workload, members, doctorsHistory });
+    await driver.waitForTraffic();
+    await schedule.run({ cluster, driver, random: new SimRandom(seed) });
+    await driver.finishTraffic();
+    return driver;
   };
-  if (isRemovedFirst) {
-    victim.isWanted = false;
-    while ((await victimRole()) !== undefined) {
-      await members.ask({ kind: "change", change: { kind: "remove", name: victim.name } });
-      await sleep(100);
-    }
-    await victim.retire();
-    victim.isWanted = true;
-  } else await victim.wipe();
-  await victim.start();
-  while (victim.status?.isReady !== true || (await victimRole()) !== "voter") await sleep(100);
+  const driver = await Promise.race([record(), cluster.crashed]);
+  await cluster.close();
+  const outcome = await driver.validate(await persistedRequests(members.map(({ dataDir }) => dataDir)));
+  return { ...outcome, output: driver.output.slice(0, 20_000) };
 }
 
-async function runRound(context: TestContext, round: number, workload: string, fault: string): Promise<Outcome> {
-  const violations: string[] = [];
-  const log = (): void => {};
-  // Registered before the directory, so that the members stop before it is removed.
-  context.after(() => members.close());
-  const members = new ChaosMembers({
-    directory: temporaryDirectory(),
-    network: await ProxyNetwork.open(NAMES),
-    names: NAMES,
-    initialMembers: NAMES,
-    keepsLog: true,
-    log,
-    onNotification: () => {},
-    onViolation: (violation) => violations.push(violation),
-  });
-  await members.start();
-  const flags = [`-traffic=${workload}`, `-mutants=${round === 0}`, ...members.all.map(({ clientAddress }) => clientAddress)];
-  const driver = new CliProcess(context, flags, { command: [DRIVER!] });
-  await driver.waitForOutput(/^running$/m);
-
-  const random = new SimRandom(round);
-  if (fault.includes("replacement")) await replace(members, random, fault === "member replacement");
-  // The fault outlasts the election timeout.
-  else assert.ok(await new Nemesis(members, { random, log }).inject(fault, random.between(2_000, 3_500)));
-  driver.child.stdin!.write("\n");
-  // The driver has its own timeouts, which say what is missing.
-  while (!driver.stdout.includes("recorded\n") && driver.child.exitCode === null)
-    await sleep(100, undefined, { signal: context.signal });
-  await driver.waitForOutput(/^recorded$/m);
-
-  await members.close();
-  assert.deepEqual(violations, []);
-  driver.child.stdin!.end(await persistedRequests(members.all[0]!.dataDir));
-  await driver.exited;
-  const outcome = JSON.parse((await driver.waitForOutput(/^outcome (.*)\n/m))[1]!) as Outcome;
-  const { verdict, operations, failed, staleReads, events, validationMs } = outcome;
+async function assertAccepted(context: TestContext, plan: RoundPlan): Promise<void> {
+  const doctorsHistory = plan.seed === 1;
+  const outcome = await runRound(context, plan, { cli: CLI, doctorsHistory });
+  const { verdict, operations, failed, staleReads, events, validationMs, output } = outcome;
   const counts = {
     operations,
     "operations that returned an error": failed,
     "reads of past revisions": staleReads,
     "watch events": events,
   };
-  context.diagnostic(JSON.stringify({ counts, faults: { [fault]: 1 }, validationMs }));
-  assert.deepEqual(verdict, PASSED, `${JSON.stringify(verdict)}\n${(driver.stdout + driver.stderr).slice(0, 20_000)}`);
+  context.diagnostic(JSON.stringify({ counts, faults: { [plan.schedule.name]: 1 }, validationMs }));
+  assert.deepEqual(verdict, PASSED, `${JSON.stringify(verdict)}\n${output}`);
   assert.ok(events > 0);
-  return outcome;
+  if (!doctorsHistory) return;
+  await assertDivergenceDetected(context);
+  for (const { name, check, reason } of DOCTORED_HISTORIES) {
+    assert.match(outcome.mutants[name]![check], reason, name);
+    context.diagnostic(JSON.stringify({ name, counts: { "doctored histories rejected": 1 } }));
+  }
 }
 
 /** The mutant for the hash check: two servers with different data at the same revision. */
 async function assertDivergenceDetected(context: TestContext): Promise<void> {
   const servers = [await startServed(context), await startServed(context)];
   for (const { engine, address } of servers) await engine.put("key", address);
-  const driver = new CliProcess(context, ["-hashes", ...servers.map(({ address }) => address)], { command: [DRIVER!] });
+  const driver = new CliProcess(context, ["-hashes", ...servers.map(({ address }) => address)], { command: [DRIVER_PATH!] });
   assert.equal(await driver.exited, 1);
   assert.match(driver.stderr, /hash mismatch/);
 }
 
-const skip = DRIVER === undefined && "ETCD_ROBUSTNESS is not set";
-for (let round = Number(FROM) - 1; round < Number(FROM) - 1 + Number(ROUNDS); round++) {
-  const [workload, fault] = [WORKLOADS[round % WORKLOADS.length]!, FAULTS[round % FAULTS.length]!];
-  const title = `etcd's robustness framework accepts the history of a cluster with faults, round ${round + 1}: ${workload}, ${fault}`;
-  void test(title, { skip, timeout: 600_000 }, async (context) => {
-    const { mutants } = await runRound(context, round, workload, fault);
-    if (round > 0) return;
-    await assertDivergenceDetected(context);
-    for (const [name, [check, reason]] of Object.entries(MUTANTS)) {
-      assert.match(mutants[name]![check], reason, name);
-      context.diagnostic(JSON.stringify({ name, counts: { "doctored histories rejected": 1 } }));
-    }
-  });
+/** Only a history that is proven illegal counts. A crash or a timeout fails the test. */
+async function assertCaught(context: TestContext, plan: RoundPlan, { find, replace }: Mutant): Promise<void> {
+  const directory = temporaryDirectory();
+  copyPackage(directory, [[find, replace]]);
+  const cli = path.join(directory, "dist/cli/main.js");
+  for (let attempt = 1; attempt <= MUTANT_ATTEMPTS_MAX; attempt++) {
+    const { verdict, validationMs, output } = await runRound(context, plan, { cli, doctorsHistory: false });
+    context.diagnostic(`attempt ${attempt}: linearization ${verdict.linearization}, validated in ${validationMs} ms`);
+    if (verdict.linearization !== PASSED.linearization) return assert.match(verdict.linearization, /illegal/, output);
+  }
+  assert.fail(`the mutant survived ${MUTANT_ATTEMPTS_MAX} rounds`);
+}
+
+const options = { skip: DRIVER_PATH === undefined && "ETCD_ROBUSTNESS is not set", timeout: 600_000 };
+for (const plan of seeds(DEFAULT_ROUNDS).map(planRound)) {
+  const { seed, workload, schedule } = plan;
+  const { name, mutant } = schedule;
+  const title = `etcd's robustness framework accepts the history of a cluster with faults, round ${seed}: ${workload}, ${name}`;
+  void test(title, options, (context) => assertAccepted(context, plan));
+  if (mutant === undefined) continue;
+  const mutantTitle = `etcd's robustness framework rejects the history of a mutant, round ${seed}: ${workload}, ${mutant.name}`;
+  void test(mutantTitle, options, (context) => assertCaught(context, plan, mutant));
 }

@@ -1,9 +1,10 @@
 /**
  * Injects disk faults into a data directory on demand. The file DIRECTORY.fault selects the fault
- * with a word and a number:
+ * with a word and an argument:
  *
  *   stall MS     delays the next fsync by MS, and removes the file
  *   slow MS      delays every fsync by MS
+ *   held TEXT    a write that contains TEXT creates DIRECTORY.held, and waits until the fault is removed
  *   full 0       no file can grow
  *   failing 0    every fsync fails
  *   crash 0      the next fsync kills its thread with an uncaught error, and removes the file
@@ -14,16 +15,18 @@
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 
-const pause = new Int32Array(new SharedArrayBuffer(4));
-const { existsSync, fdatasyncSync, fstatSync, ftruncateSync, readFileSync, rmSync, writeSync } = fs;
+const HELD_POLL_INTERVAL_MS = 5;
 
-function readFault(faultFile: string): readonly [kind: string, ms: number] {
-  if (!existsSync(faultFile)) return ["", 0];
+const pause = new Int32Array(new SharedArrayBuffer(4));
+const { existsSync, fdatasyncSync, fstatSync, ftruncateSync, readFileSync, rmSync, writeFileSync, writeSync } = fs;
+
+function readFault(faultFile: string): readonly [kind: string, argument: string] {
+  if (!existsSync(faultFile)) return ["", ""];
   try {
-    const [kind = "", ms = "0"] = readFileSync(faultFile, "utf8").split(" ");
-    return [kind, Number(ms)];
+    const [kind = "", argument = ""] = readFileSync(faultFile, "utf8").split(" ");
+    return [kind, argument];
   } catch {
-    return ["", 0]; // The fault was just removed.
+    return ["", ""]; // The fault was just removed.
   }
 }
 
@@ -37,14 +40,23 @@ function failIfFull(faultFile: string, file: number, bytes: number): void {
   if (readFault(faultFile)[0] === "full" && bytes > fstatSync(file).size) throw injectedError("ENOSPC");
 }
 
+/** Delays the write and not its fsync, because what is in the page cache survives a kill. */
+function waitIfHeld(directory: string, bytes: Uint8Array): void {
+  const faultFile = `${directory}.fault`;
+  const [kind, text] = readFault(faultFile);
+  if (kind !== "held" || !Buffer.from(bytes).includes(text)) return;
+  writeFileSync(`${directory}.held`, "");
+  while (existsSync(faultFile)) Atomics.wait(pause, 0, 0, HELD_POLL_INTERVAL_MS);
+}
+
 export function installDiskFaults(directory: string): void {
   const faultFile = `${directory}.fault`;
   fs.fdatasyncSync = (file) => {
-    const [kind, ms] = readFault(faultFile);
+    const [kind, argument] = readFault(faultFile);
     if (kind === "stall" || kind === "crash") rmSync(faultFile, { force: true });
-    if (kind === "crash" && ms === 1) process.once("uncaughtException", () => {});
+    if (kind === "crash" && argument === "1") process.once("uncaughtException", () => {});
     if (kind === "crash") process.nextTick(crash);
-    if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, ms);
+    if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, Number(argument));
     if (kind === "failing") throw injectedError("EIO");
     fdatasyncSync(file);
   };
@@ -54,6 +66,7 @@ export function installDiskFaults(directory: string): void {
   };
   fs.writeSync = ((file: number, bytes: Uint8Array, offset: number, length: number, position: number) => {
     failIfFull(faultFile, file, position + length);
+    waitIfHeld(directory, bytes.subarray(offset, offset + length));
     return writeSync(file, bytes, offset, length, position);
   }) as typeof writeSync;
   syncBuiltinESMExports();

@@ -4,16 +4,14 @@
  * The thread has no environment variables, so the process passes it a FaultySetup with
  * `setEnvironmentData("faulty", setup)`.
  */
-import { syncBuiltinESMExports } from "node:module";
-import net, { type NetConnectOpts } from "node:net";
 import { getEnvironmentData, workerData } from "node:worker_threads";
 import type { NodeOptions } from "../../../src/node/context/node-options.ts";
 import type { WorkerStart } from "../../../src/node/threads/worker.ts";
 import { installDiskFaults } from "./disk-faults.ts";
+import { installPeerRoutes, type PeerRoutes } from "./peer-routes.ts";
 
 export interface FaultySetup {
-  /** Maps each member's listen port to the proxy port that forwards to it. */
-  readonly routes?: Readonly<Record<string, number>>;
+  readonly routes?: PeerRoutes;
   /** Log size above which the log is compacted. */
   readonly logBytes?: number;
 }
@@ -24,10 +22,6 @@ if (logBytes > 0) Object.assign((workerData as WorkerStart).options, shortLog);
 
 const { directory } = (workerData as WorkerStart).options;
 if (directory !== undefined) installDiskFaults(directory);
-
-const { connect } = net;
-net.connect = ((options: NetConnectOpts, onReady?: () => void) =>
-  connect("port" in options ? { ...options, port: routes[options.port] ?? options.port } : options, onReady)) as typeof connect;
-syncBuiltinESMExports();
+installPeerRoutes(routes);
 
 await import("d-engine/worker");

@@ -3,10 +3,11 @@
 //	driver -traffic NAME [-mutants] ENDPOINT...
 //	driver -hashes ENDPOINT...
 //
-// The caller and the driver alternate, one line at a time:
+// The caller and the driver exchange lines:
 //
 //	stdout  "running"    the clients have started
-//	stdin   any line     the fault is over
+//	stdin   a probe      any number of times; see probes.go
+//	stdin   "healed"     the fault is over
 //	stdout  "recorded"   the clients have stopped, and every member has delivered the last revision and has the same hash
 //	stdin   JSON         the persisted requests, as []model.EtcdRequest
 //	stdout  "outcome"    followed by the results, as JSON
@@ -58,6 +59,8 @@ type verdict struct {
 	Serializable  string `json:"serializable"`
 }
 
+const illegal = "Failure: illegal"
+
 type outcome struct {
 	Verdict      verdict            `json:"verdict"`
 	Mutants      map[string]verdict `json:"mutants"`
@@ -88,9 +91,9 @@ func main() {
 	traffic.RequestTimeout = 5 * time.Second
 	input := bufio.NewReader(os.Stdin)
 
-	reports := record(logger, workload, flag.Args(), func() {
+	reports := record(logger, workload, flag.Args(), func(clients *client.ClientSet) {
 		fmt.Println("running")
-		must(input.ReadString('\n'))
+		serveProbes(input, clients)
 	})
 	check(compareHashes(flag.Args()))
 	fmt.Println("recorded")
@@ -107,7 +110,11 @@ func main() {
 		return verdict{result.Assumptions.String(), result.Linearization.String(), result.Watch.String(), result.Serializable.String()}
 	}
 	start := time.Now()
-	result.Verdict = run(logger, reports)
+	// A violation that a probe has seen is much faster to prove without the other reads.
+	result.Verdict = run(zap.NewNop(), selectReads(reports, isProbe))
+	if result.Verdict.Linearization != illegal {
+		result.Verdict = run(logger, reports)
+	}
 	result.ValidationMs = time.Since(start).Milliseconds()
 	if result.Verdict != (verdict{"Success", "Success", "Success", "Success"}) {
 		file := must(os.CreateTemp("", "robustness-*.json"))
@@ -122,7 +129,7 @@ func main() {
 }
 
 // Runs the clients before, during and after the fault, and returns what they observed.
-func record(logger *zap.Logger, workload traffic.Traffic, endpoints []string, fault func()) []report.ClientReport {
+func record(logger *zap.Logger, workload traffic.Traffic, endpoints []string, fault func(*client.ClientSet)) []report.ClientReport {
 	ctx := context.Background()
 	clients := client.NewSet(identity.NewIDProvider(), time.Now())
 	check(traffic.CheckEmptyDatabaseAtStart(ctx, logger, endpoints, clients))
@@ -156,7 +163,7 @@ func record(logger *zap.Logger, workload traffic.Traffic, endpoints []string, fa
 
 	observer := must(clients.NewClient(endpoints[:1]))
 	awaitWrites(observer)
-	fault()
+	fault(clients)
 	awaitWrites(observer)
 	close(finish)
 	running.Wait()

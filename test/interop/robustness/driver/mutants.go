@@ -5,6 +5,8 @@ import (
 	"log"
 	"slices"
 
+	"github.com/anishathalye/porcupine"
+
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/report"
 )
@@ -50,28 +52,25 @@ func changeWatch(change func(responses []model.WatchResponse, at int) []model.Wa
 	}
 }
 
-// Changes a value in the earliest matching read. Proving that a history is illegal takes longer the later it goes wrong.
+// Changes a value in a matching read.
 func changeRead(matches func(asked, current int64) bool) mutant {
 	return func(reports []report.ClientReport, validate func([]report.ClientReport) verdict) verdict {
-		var earliest *model.KeyValue
-		var earliestCall int64
 		for _, each := range reports {
 			for _, operation := range each.KeyValue {
 				request, response := operation.Input.(model.EtcdRequest), operation.Output.(model.MaybeEtcdResponse)
-				if request.Type != model.Range || response.Range == nil || len(response.Range.KVs) == 0 {
+				if response.Range == nil || len(response.Range.KVs) == 0 || !matches(request.Range.Revision, response.Revision) {
 					continue
 				}
-				if matches(request.Range.Revision, response.Revision) && (earliest == nil || operation.Call < earliestCall) {
-					earliest, earliestCall = &response.Range.KVs[0], operation.Call
-				}
+				changed := &response.Range.KVs[0]
+				original := changed.Value
+				changed.Value = model.ToValueOrHash("never written")
+				defer func() { changed.Value = original }()
+				return validate(selectReads(reports, func(read porcupine.Operation) bool {
+					return read.Output.(model.MaybeEtcdResponse).Range == response.Range
+				}))
 			}
 		}
-		if earliest == nil {
-			log.Fatal("no matching read returned a key")
-		}
-		original := earliest.Value
-		earliest.Value = model.ToValueOrHash("never written")
-		defer func() { earliest.Value = original }()
-		return validate(reports)
+		log.Fatal("no matching read returned a key")
+		return verdict{}
 	}
 }

@@ -73,3 +73,17 @@ func delayCompactions(reports []report.ClientReport) {
 		}
 	}
 }
+
+// Returns a copy of the history with only the selected reads, and the first client's read of the empty database.
+//
+// To prove a history illegal, the linearizability check tries every subset of the concurrent reads, which can take minutes.
+// Reads change nothing, so if the copy is illegal, so is the history.
+func selectReads(reports []report.ClientReport, isSelected func(read porcupine.Operation) bool) []report.ClientReport {
+	reduced := slices.Clone(reports)
+	for i := 1; i < len(reduced); i++ {
+		reduced[i].KeyValue = slices.DeleteFunc(slices.Clone(reduced[i].KeyValue), func(operation porcupine.Operation) bool {
+			return operation.Input.(model.EtcdRequest).Type == model.Range && !isSelected(operation)
+		})
+	}
+	return reduced
+}
